@@ -192,6 +192,12 @@ impl Birth {
         self.origin = origin;
     }
 
+    /// An earlier run of this very life belonged to a cluster (HC11d). To be said before anything else.
+    pub(crate) fn remember(&mut self, cluster_id: u64, origin: u64) {
+        self.standing = Standing::Member { cluster_id };
+        self.origin = origin;
+    }
+
     /// Hash of the state with which the cluster begins, or began; 0 = an empty one.
     #[must_use]
     pub fn origin(&self) -> u64 {

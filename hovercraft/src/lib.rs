@@ -11,6 +11,7 @@ pub mod audit;
 pub mod birth;
 pub mod command;
 mod copies;
+pub mod disk;
 pub mod entry;
 mod forwards;
 pub mod limits;

@@ -26,7 +26,7 @@ pub(crate) use totals;
 pub struct Refusals([u64; NAMES.len()]);
 
 /// By [`Reason`]'s number, from 1.
-const NAMES: [&str; 9] = [
+const NAMES: [&str; 10] = [
     "nack_overload",
     "nack_unknown_session",
     "nack_above_window",
@@ -36,6 +36,7 @@ const NAMES: [&str; 9] = [
     "nack_not_kept",
     "nack_failed",
     "nack_reply_too_long",
+    "nack_disk_full",
 ];
 
 impl Refusals {
@@ -67,6 +68,7 @@ mod tests {
             (Reason::NotKept, "nack_not_kept"),
             (Reason::Failed, "nack_failed"),
             (Reason::ReplyTooLong, "nack_reply_too_long"),
+            (Reason::DiskFull, "nack_disk_full"),
         ] {
             let before: Vec<_> = refusals.iter().collect();
             refusals.count(reason);

@@ -44,6 +44,8 @@ pub enum Reason {
     Failed = 8,
     /// The reply is longer than the cluster sends; a write was done. On the wire 8, and 1 in the place of the time.
     ReplyTooLong = 9,
+    /// The disks of the cluster have no room for it. On the wire 8, and 2 in the place of the time.
+    DiskFull = 10,
 }
 
 impl Refusal {
@@ -76,6 +78,7 @@ impl Refusal {
             6 => Reason::NoLeader,
             7 => Reason::NotKept,
             8 if [a, b, c, d] == [0, 0, 0, 1] => return Ok(Self::new(Reason::ReplyTooLong)),
+            8 if [a, b, c, d] == [0, 0, 0, 2] => return Ok(Self::new(Reason::DiskFull)),
             8 => Reason::Failed,
             _ => return Err(bad),
         };
@@ -85,11 +88,12 @@ impl Refusal {
     /// The payload.
     #[must_use]
     pub fn emit(&self) -> [u8; REFUSAL_LEN] {
-        if self.reason == Reason::ReplyTooLong {
-            // Clients that do not know it take it for a failure.
-            return [Reason::Failed as u8, 0, 0, 0, 1];
-        }
         let [a, b, c, d] = self.retry_after_us.to_be_bytes();
-        [self.reason as u8, a, b, c, d]
+        match self.reason {
+            // Clients that do not know these take them for a failure.
+            Reason::ReplyTooLong => [Reason::Failed as u8, 0, 0, 0, 1],
+            Reason::DiskFull => [Reason::Failed as u8, 0, 0, 0, 2],
+            reason => [reason as u8, a, b, c, d],
+        }
     }
 }

@@ -175,6 +175,8 @@ fn refusals() {
     let too_long = Refusal::new(Reason::ReplyTooLong);
     assert_eq!(too_long.emit(), [8, 0, 0, 0, 1]);
     assert_eq!(Refusal::parse(&[8, 0, 0, 0, 1]), Ok(too_long));
+    let full = Refusal::new(Reason::DiskFull);
+    assert_eq!((full.emit(), Refusal::parse(&[8, 0, 0, 0, 2])), ([8, 0, 0, 0, 2], Ok(full)));
     for bad in [&[0, 0, 0, 0, 0][..], &[9, 0, 0, 0, 0], &[1, 0, 0, 0], b"DROP"] {
         assert_eq!(Refusal::parse(bad), Err(ParseError::Payload(bad.len())));
     }

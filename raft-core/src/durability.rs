@@ -42,6 +42,11 @@ impl Durability {
         }
     }
 
+    /// The entry at `index` was on stable storage at the start, and none behind it.
+    pub(crate) fn found(&mut self, index: LogIndex) {
+        (self.written, self.index) = (index, index);
+    }
+
     /// The number under which a term and vote are handed over.
     pub(crate) fn hand_over_vote(&mut self) -> Seq {
         self.issued = self.issued.next();

@@ -5,7 +5,7 @@ use core::fmt::Debug;
 use crate::counters::Counters;
 use crate::election::Role;
 use crate::entry::{Command, Configuration, Entry};
-use crate::ids::{LogIndex, Member, NodeId, Round, Term};
+use crate::ids::{LogIndex, Member, NodeId, Round, Seq, Term};
 use crate::progress::Progress;
 use crate::raft::Raft;
 
@@ -50,6 +50,12 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     #[must_use]
     pub const fn commit(&self) -> LogIndex {
         self.commit.index()
+    }
+
+    /// What a message waits for that rests on this node's own copy of the log up to `index`; zero = nothing.
+    #[must_use]
+    pub fn needs(&self, index: LogIndex) -> Seq {
+        self.disk.needs_entries(index)
     }
 
     /// How far entries are committed by the highest word of this term, the leader's or an aggregator's: an upper bound of

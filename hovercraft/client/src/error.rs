@@ -142,6 +142,9 @@ pub fn reason_text(reason: Reason) -> &'static str {
         Reason::NoLeader => "the node that was asked knows no leader",
         Reason::NotKept => "it was done, but its reply is not kept",
         Reason::Failed => "the service failed or stopped",
+        Reason::DiskFull => {
+            "the cluster's disks are full; it goes on by itself when they have room"
+        }
         Reason::ReplyTooLong => {
             "the reply is longer than the cluster sends (limits.reply_max); a write was done"
         }

@@ -44,6 +44,7 @@ macro_rules! plants {
 }
 
 plants! {
+    R1 "R1" "HC1c" "an acknowledgement leaves before its entries are synced",
     R2 "R2" "HC11a" "a node without memory comes back under its old life",
     R3 "R3" "HC2a" "a leader commits an entry of an older term by counting",
     R4 "R4" "HC2b" "a follower's commit index follows the leader's word as far as its own log goes",
@@ -82,6 +83,8 @@ plants! {
     H29 "H29" "HC9e" "a leader waits for its aggregator, however long that is silent",
     Hc1bLast "HC1b-last" "HC1b" "an append is acknowledged as far as the log goes, whoever's entries those are",
     Hc1dEvicted "HC1d-evicted" "HC1d" "a body is let go when its entry commits, applied or not",
+    Hc1cSwitch "HC1c-switch" "HC1c" "what goes through the aggregator need not be on the leader's own disk",
+    Hc1cApplied "HC1c-applied" "HC1c" "an aggregator is told of entries that are applied and not on disk yet",
     Hc2Half "HC2-half" "HC2, Raft 5.3" "half of the voters commit",
     Hc2bVerified "HC2b-verified" "HC2b" "a new term's verified index starts at the end of the log",
     Hc3cLate "HC3c-late" "HC3c" "plain clients are answered however late",
@@ -109,8 +112,17 @@ plants! {
     Hc11aSilent "HC11a-silent" "HC11a" "a fresh life takes the place of one that lives",
     Hc11bNamed "HC11b-named" "HC11b" "a life that the configuration leaves out stands, votes and acknowledges",
     Hc11cBirth "HC11c-birth" "HC11c" "who does not answer is not waited for before a birth",
+    Hc11dEarly "HC11d-early" "HC11d" "a vote leaves before it is synced",
+    Hc11dVote "HC11d-vote" "HC11d" "a node forgets for whom it voted when it ends, disk or not",
     Hc11eTwo "HC11e-two" "HC11e" "a leader lets the next member go though the last one is not back",
     Hc12Parked "HC12-parked" "HC12" "appends are parked without limit",
+    Hc15Rename "HC15-rename" "HC15a" "a snapshot gets its name before its bytes are synced",
+    Hc15Old "HC15-old" "HC15a" "what an earlier use of a file left there passes for new records",
+    Hc15Torn "HC15-torn" "HC15b" "a torn write is taken for damage",
+    Hc15Damage "HC15-damage" "HC15b" "damage is taken for the end of the log",
+    Hc15Cut "HC15-cut" "HC15b" "a torn write is cut off without a sync",
+    Hc15Found "HC15-found" "HC15b" "what a killed process has left is taken for synced",
+    Hc15Again "HC15-again" "HC15c" "a sync that failed is tried again",
 }
 
 impl Plant {

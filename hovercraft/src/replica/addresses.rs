@@ -23,6 +23,8 @@ pub(super) struct Senders {
     pub(super) protocols: Protocols,
     /// Which member's fresh life asked last, and from where.
     pub(super) applicant: Option<(NodeId, SocketAddr)>,
+    /// Who is where this node's file says, whatever the configuration of this epoch does.
+    as_filed: (LogIndex, NodeSet),
 }
 
 /// Of all that [`Replica::address_of`] goes by.
@@ -36,6 +38,17 @@ pub struct AddressesVersion {
 }
 
 impl Senders {
+    pub(super) fn is_as_filed(&self, epoch: LogIndex, id: NodeId) -> bool {
+        self.as_filed.0 == epoch && self.as_filed.1.contains(id)
+    }
+
+    pub(super) fn set_as_filed(&mut self, epoch: LogIndex, id: NodeId, is: bool) {
+        let others = if self.as_filed.0 == epoch { self.as_filed.1 } else { NodeSet::EMPTY };
+        let one = NodeSet::only(id);
+        self.as_filed = (epoch, if is { others.or(one) } else { others.without(one) });
+        self.moves += 1;
+    }
+
     /// An append came. What was recorded changes nothing (HC13).
     #[inline]
     pub(super) fn hear_leader(&mut self, head: &Head, from: SocketAddr, append: &Append) {
@@ -104,6 +117,9 @@ impl Replica {
         let listed = |addresses: &[MemberAddress]| {
             addresses.iter().find(|address| address.id == id).map(|address| address.data)
         };
+        if self.senders.is_as_filed(self.core.configuration().epoch, id) {
+            return listed(&self.settings.group.addresses);
+        }
         let of_log = || listed(&newest_configuration(&self.core).data.addresses);
         let awaited = || self.roster.awaited().filter(|one| one.id == id).map(|one| one.data);
         of_log().or_else(awaited).or_else(|| listed(&self.settings.group.addresses))

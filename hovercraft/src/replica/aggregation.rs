@@ -106,6 +106,10 @@ pub(super) struct AggregationState {
 }
 
 impl Aggregation {
+    pub(super) fn takes_appends(&self) -> bool {
+        matches!(self.state, State::Trying | State::Used(_))
+    }
+
     /// Who refused an append of late.
     fn apart(&self, now: Instant) -> NodeSet {
         if now < self.apart.1 + APART { self.apart.0 } else { NodeSet::EMPTY }
@@ -210,7 +214,7 @@ impl Replica {
     pub(super) fn ways_of(&mut self, now: Instant, to: NodeSet, append: &Append) -> Ways {
         let all = Ways { direct: to, switch: None };
         let used = matches!(self.aggregation.state, State::Used(_));
-        if !used && self.aggregation.state != State::Trying {
+        if !self.aggregation.takes_appends() {
             return all;
         }
         let core = &self.core;

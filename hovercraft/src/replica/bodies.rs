@@ -150,7 +150,9 @@ impl Replica {
             // ask so for one body after the other.
             let behind = self.recovery.is_asked(&key, question.number)
                 && core.leader_commit().is_some_and(|word| word >= question.index.plus(FAR));
-            if behind || self.recovery.is_late(&key, question.number) {
+            if (behind || self.recovery.is_late(&key, question.number))
+                && !self.has_disk_trouble(now)
+            {
                 self.snapshots.fetch.want(now, question.index);
             }
             return self.recovery.ask_next(now, &key, question.number);

@@ -39,8 +39,9 @@ impl Replica {
                     self.record(index, None, Decided::Executed);
                 }
                 Payload::Command(request) => {
-                    let answers =
-                        answers_here(core, index, &request) && !self.is_late(term, &request);
+                    let answers = index > self.found_to
+                        && answers_here(core, index, &request)
+                        && !self.is_late(term, &request);
                     self.decide(index, &request, answers);
                     // Reads that others answer are not handed over.
                     if self.pending.back() == Some(&index) {

@@ -1,9 +1,11 @@
 //! What the core wants done: packets of elections and appends, entries that are new in the log or cut off it, a new role.
 
+use core::net::SocketAddr;
+
 use r2p2::Instant;
 use r2p2::request_id::RequestId;
 use raft_core::entry::Payload;
-use raft_core::ids::{LogIndex, NodeSet, Seq, Term};
+use raft_core::ids::{LogIndex, NodeId, NodeSet, Seq, Term};
 use raft_core::message::{Append, Message};
 use raft_core::output::Output as CoreOutput;
 
@@ -13,7 +15,15 @@ use crate::log_meta::{EntryMeta, LogMeta, Unapplied};
 use crate::log_time::LastStamp;
 use crate::store::BodyRef;
 use crate::trace::Phase;
-use crate::wire::{Head, Way};
+use crate::wire::{Head, Ticket, Way};
+
+/// Where a message of the core goes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Route {
+    Node(NodeId),
+    Address(SocketAddr),
+    Switch(SocketAddr, Ticket),
+}
 
 impl Replica {
     /// Does what the core wants, until it wants nothing more. Entries that are new in the log came at `arrived`.
@@ -22,6 +32,9 @@ impl Replica {
             let wants = self.core.has_output();
             let durable = if wants { self.perform_outputs(now, arrived) } else { Seq::ZERO };
             self.sync_meta(now, arrived);
+            if self.disk.is_some() {
+                self.hand_to_disk();
+            }
             let core = &mut self.core;
             if durable > Seq::ZERO {
                 // Memory mode: what stands in memory is as durable as it gets (HC1c).
@@ -42,7 +55,10 @@ impl Replica {
         let mut durable = Seq::ZERO;
         while let Some(output) = self.core.poll_output() {
             match *output {
-                CoreOutput::Persist { seq, .. } => durable = durable.max(seq),
+                CoreOutput::Persist { seq, what } => match &mut self.disk {
+                    Some(disk) => disk.ask(now, seq, what),
+                    None => durable = durable.max(seq),
+                },
                 CoreOutput::Truncated { from } => self.on_truncated(from),
                 CoreOutput::BecameLeader { .. } => self.on_became_leader(now),
                 CoreOutput::BecameFollower { term, .. } => {
@@ -54,24 +70,11 @@ impl Replica {
                     self.trace.record(Phase::Committed, index, &RequestId::default());
                 }
                 CoreOutput::Send { to, message, needs } => {
-                    let switch = match message {
-                        Message::Ack { epoch, index, .. } => self.answers_aggregator(epoch, index),
-                        _ => None,
-                    };
-                    let way = switch.map_or(Way::Direct, |(_, ticket)| Way::Switch(ticket));
-                    let head = Head { way, ..self.head(now) };
-                    let len = self.encoder.raft(&mut self.packet, &head, &message);
-                    let packet = &self.packet[..len];
-                    let vote = matches!(message, Message::Vote { .. });
-                    let stranger = self.senders.at_hand.filter(|&(id, at)| {
-                        // A voter may know nothing of a candidate that came while it was cut off, and be the one that is missing.
-                        vote && id == to && self.address_of(id) != Some(at)
-                    });
-                    match (switch, stranger) {
-                        (Some((at, _)), _) | (None, Some((_, at))) => {
-                            self.outbox.to_client(at, &[packet]);
-                        }
-                        (None, None) => self.outbox.to_nodes(NodeSet::only(to), packet, needs),
+                    let route = self.route_of(to, &message);
+                    if self.disk.is_some() {
+                        self.send_when_durable(now, route, message, needs);
+                    } else {
+                        self.send_message(route, self.head(now), &message, needs);
                     }
                     if matches!(message, Message::Ack { .. } | Message::Reject { .. }) {
                         self.applied_sent = (self.applied, now);
@@ -79,20 +82,66 @@ impl Replica {
                 }
                 CoreOutput::Append { to, append, needs } => {
                     self.sync_meta(now, arrived);
-                    let ways = self.ways_of(now, to, &append);
-                    if let Some((switch, ticket)) = ways.switch {
-                        let len = self.write_append(now, Way::Switch(ticket), &append);
-                        self.outbox.to_client(switch, &[&self.packet[..len]]);
-                        self.counters.appends_aggregated += 1;
-                    }
-                    if !ways.direct.is_empty() {
-                        let append = self.direct(now, append);
-                        self.send_append(now, ways.direct, append, needs);
+                    if self.disk.is_some() {
+                        self.append_when_durable(now, to, append);
+                    } else {
+                        self.route_append(now, to, append, needs);
                     }
                 }
             }
         }
         durable
+    }
+
+    #[inline]
+    fn route_of(&self, to: NodeId, message: &Message) -> Route {
+        match (*message, self.senders.at_hand) {
+            (Message::Ack { epoch, index, .. }, _) => {
+                let switch = self.answers_aggregator(epoch, index);
+                switch.map_or(Route::Node(to), |(at, ticket)| Route::Switch(at, ticket))
+            }
+            // A voter may know nothing of a candidate that came while it was cut off, and be the one that is missing.
+            (Message::Vote { .. }, Some((id, at)))
+                if id == to && self.address_of(id) != Some(at) =>
+            {
+                Route::Address(at)
+            }
+            _ => Route::Node(to),
+        }
+    }
+
+    #[inline]
+    pub(super) fn send_message(
+        &mut self,
+        route: Route,
+        mut head: Head,
+        message: &Message,
+        needs: Seq,
+    ) {
+        if let Route::Switch(_, ticket) = route {
+            head.way = Way::Switch(ticket);
+        }
+        let len = self.encoder.raft(&mut self.packet, &head, message);
+        let packet = &self.packet[..len];
+        match route {
+            Route::Node(to) => self.outbox.to_nodes(NodeSet::only(to), packet, needs),
+            Route::Address(at) | Route::Switch(at, _) => self.outbox.to_client(at, &[packet]),
+        }
+    }
+
+    /// Through the aggregator, directly, or both.
+    #[inline]
+    pub(super) fn route_append(&mut self, now: Instant, to: NodeSet, append: Append, needs: Seq) {
+        let ways = self.ways_of(now, to, &append);
+        if let Some((switch, ticket)) = ways.switch {
+            let len = self.write_append(now, Way::Switch(ticket), &append);
+            self.outbox.to_client(switch, &[&self.packet[..len]]);
+            self.counters.appends_aggregated += 1;
+        }
+        if !ways.direct.is_empty() {
+            let append = self.direct(now, append);
+            self.send_append(now, ways.direct, append, needs);
+        }
     }
 
     /// Gives every entry that is new in the log its meta, and pins its body (HC1a, S1).
@@ -162,7 +211,7 @@ impl Replica {
         self.consider_rewrap(now);
     }
 
-    fn send_append(&mut self, now: Instant, to: NodeSet, append: Append, needs: Seq) {
+    pub(super) fn send_append(&mut self, now: Instant, to: NodeSet, append: Append, needs: Seq) {
         let len = self.write_append(now, Way::Direct, &append);
         self.outbox.to_nodes(to, &self.packet[..len], needs);
         if append.count > 0 {

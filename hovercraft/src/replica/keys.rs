@@ -18,8 +18,8 @@ use raft_core::message::Message;
 use super::standing::hash_key_at_birth;
 use super::{Replica, Settings, is_leader};
 use crate::wire::{
-    self, BodyHashKey, ClusterKeys, Encoder, GroupConfig, Head, KeyCheck, MacKey, NodeMessage,
-    WireError, WrappedHashKey,
+    self, BodyHashKey, ClusterKeys, GroupConfig, Head, KeyCheck, MacKey, NodeMessage, WireError,
+    WrappedHashKey,
 };
 
 /// A node's cluster keys by their check values.
@@ -70,7 +70,7 @@ impl Replica {
     /// When this node has none: a cluster is born with a key or without.
     pub fn set_keys(&mut self, now: Instant, keys: ClusterKeys) {
         assert!(self.settings.keys.is_some(), "a cluster is born with a key or without");
-        self.encoder = Encoder::new(Some(keys.first_mac()));
+        self.encoder.set_key(keys.first_mac());
         self.keys.second_mac = keys.second_mac();
         self.settings.keys = Some(keys);
         self.keys.sealed_under = None;

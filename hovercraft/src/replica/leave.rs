@@ -44,6 +44,8 @@ pub enum Leaving {
 pub(super) struct Leavers {
     /// Of this node.
     own: Leaving,
+    /// When the operator said so.
+    since: Instant,
     /// When it next asks.
     ask_at: Instant,
     /// Of the others, as their leader knows them.
@@ -81,7 +83,8 @@ impl Replica {
     /// The operator wants this node to end; [`Self::leaving`] says when it may. There is no way back.
     pub fn wants_leave(&mut self, now: Instant) {
         if self.leavers.own == Leaving::Stays {
-            (self.leavers.own, self.leavers.ask_at) = (Leaving::Waits(None), now);
+            self.leavers.own = Leaving::Waits(None);
+            (self.leavers.since, self.leavers.ask_at) = (now, now);
             self.check_leave(now);
         }
     }
@@ -107,6 +110,9 @@ impl Replica {
             self.leavers.own = Leaving::Granted;
             return;
         }
+        if self.disk.is_some() {
+            return self.leave_with_disk(now);
+        }
         if is_leader(core) {
             return self.leave_as_leader(now);
         }
@@ -117,6 +123,17 @@ impl Replica {
         let mut packet = [0; PACKET_MAX];
         let len = self.encoder.wants_leave(&mut packet, &self.head(now), term);
         self.outbox.to_nodes(to, &packet[..len], Seq::ZERO);
+    }
+
+    /// HC11d: what it promised outlives it, so nobody has to let it go. A leader hands over first, if anybody follows it within an election
+    /// timeout.
+    fn leave_with_disk(&mut self, now: Instant) {
+        let waited = now >= self.leavers.since + self.settings.election_timeout_max;
+        if !is_leader(&self.core) || waited {
+            self.leavers.own = Leaving::Granted;
+        } else if !self.core.is_transferring() {
+            self.hand_leadership_over(now, None);
+        }
     }
 
     /// V3. Its successor decides.

@@ -95,7 +95,7 @@ impl Replica {
         let mut roster = core::mem::replace(&mut self.roster, crate::members::Roster::new(0));
         let next = roster.next(&self.members_standing(now, core));
         self.roster = roster;
-        let Some(next) = next else { return };
+        let Some(next) = next.or_else(|| self.with_moved()) else { return };
         // What a message cannot carry must not come to stand in a log: an address in another form, say.
         self.configuration_bytes.clear();
         if wire::configuration::encode(&next, &mut self.configuration_bytes).is_err() {
@@ -148,7 +148,7 @@ impl Replica {
 }
 
 /// Whether a follower has answered one of the last rounds.
-fn answers_of_late(core: &Core, follower: &Progress) -> bool {
+pub(super) fn answers_of_late(core: &Core, follower: &Progress) -> bool {
     let (newest, _) = core.newest_round();
     follower.answered.to_wire() + 3 >= newest.to_wire()
 }

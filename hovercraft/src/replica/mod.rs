@@ -27,6 +27,7 @@
 //! | `standing.rs` | HC11 birth, lives, who may vote |
 //! | `usual.rs` | the same as `client.rs`, by fewer steps, where nothing is in the way |
 //! | `deaf_leader.rs` | requests that reach followers and not their leader |
+//! | `disk.rs` | HC1c, HC11d, HC15 what is durable before a message rests on it; full and slow disks |
 
 #![allow(
     clippy::expect_used,
@@ -73,6 +74,7 @@ mod contacts;
 mod core_outputs;
 mod counters;
 mod deaf_leader;
+mod disk;
 mod forwarding;
 mod inspect;
 mod keys;
@@ -101,6 +103,7 @@ use aggregation::Aggregation;
 pub use client::Arrival;
 pub use counters::Counters;
 use deaf_leader::DeafLeader;
+use disk::Disk;
 use keys::Keys;
 pub use keys::KeysStatus;
 use lag::Still;
@@ -131,6 +134,10 @@ struct Noticed {
     stranger: Option<SocketAddr>,
     /// Who reported that it runs another mode.
     other_mode: Option<NodeId>,
+    /// Who reported that it keeps its log elsewhere, in memory or on disk.
+    other_durability: Option<NodeId>,
+    /// Who leads another cluster, and takes this node's address for a member's; and that cluster's id.
+    other_leader: Option<(NodeId, u64)>,
 }
 
 /// What a replica is in the life that it has.
@@ -187,6 +194,10 @@ pub struct Replica {
     /// When copies of the last published write have come: a sleeping loop looks then once more, so that it knows the next one for new (HC7c).
     copies_end: Option<Instant>,
     deaf_leader: DeafLeader,
+    /// What is on its way to stable storage; none in memory mode.
+    disk: Option<Box<Disk>>,
+    /// The log found there ended here: nobody is answered unasked from it (HC3b).
+    found_to: LogIndex,
     /// Handed over and not yet reported done.
     pending: VecDeque<LogIndex>,
     /// Commands on their way to the application half.
@@ -264,6 +275,8 @@ impl Replica {
             held_by_all_sent: (LogIndex::ZERO, now),
             copies_end: None,
             deaf_leader: DeafLeader::new(now),
+            disk: None,
+            found_to: LogIndex::ZERO,
             pending: VecDeque::with_capacity(commands),
             outstanding: 0,
             unapplied: Unapplied::default(),

@@ -46,6 +46,9 @@ impl Replica {
         }
         if self.life != Life::Member || head.cluster_id != self.cluster_id {
             self.ask_stranger(now, head, arrival.from);
+            if self.life == Life::Member && matches!(message, NodeMessage::Append { .. }) {
+                self.noticed.other_leader = Some((head.sender.id, head.cluster_id));
+            }
             return self.counters.other_cluster += 1;
         }
         self.heard.hear(head.log_time_us);
@@ -131,15 +134,19 @@ impl Replica {
     }
 
     pub(super) fn on_raft(&mut self, now: Instant, head: &Head, message: Message) {
-        let core = &mut self.core;
         let term = match message {
             Message::Ack { term, .. } => {
                 self.counters.acks_received += 1;
                 Some(term)
             }
             Message::Reject { term, .. } => Some(term),
+            Message::RequestVote { .. } | Message::Vote { .. } => {
+                self.hear_moved(head.sender);
+                None
+            }
             _ => None,
         };
+        let core = &mut self.core;
         let (matched, rounds) = (core.match_index(head.sender.id), core.counters().rounds_answered);
         core.receive(now, head.sender, message);
         if core.counters().rounds_answered > rounds
@@ -148,6 +155,7 @@ impl Replica {
             // Nothing else is a sign of life: what was recorded may come again at any time (HC11b, HC13).
             self.roster.heard(now, head.sender);
             let (newest, opened) = core.newest_round();
+            self.hear_room(head);
             if round == newest {
                 self.record_span(Span::RoundTrip(head.sender.id), opened);
             }
@@ -295,10 +303,14 @@ impl Replica {
         now: Instant,
         arrived: Instant,
         from: Member,
-        append: Append,
-        entries: &[Entry<Request>],
+        mut append: Append,
+        mut entries: &[Entry<Request>],
         configuration: Option<&Configuration<GroupConfig>>,
     ) {
+        if self.disk.is_some() {
+            entries = &entries[..self.disk_takes(entries)];
+            append.count = u16::try_from(entries.len()).unwrap_or(u16::MAX);
+        }
         self.enter_term(append.term);
         let core = &mut self.core;
         core.append(now, from, append, entries, configuration);
@@ -351,7 +363,7 @@ impl Replica {
         }
     }
 
-    fn mark_inline(&self, entries: &mut [Entry<Request>]) {
+    pub(super) fn mark_inline(&self, entries: &mut [Entry<Request>]) {
         if self.settings.mode != Mode::Raft {
             return;
         }

@@ -23,9 +23,11 @@ pub(crate) const INLINE_MAX: usize = 1_200;
 impl Replica {
     /// Appends what waits, oldest first, as long as somebody has room to answer it (HC4).
     pub(super) fn order(&mut self, now: Instant) {
-        let core = &self.core;
+        if !self.leads() || (self.disk.is_some() && !self.check_disks(now)) {
+            return;
+        }
         // HC7a: nor is anything ordered before this leader's log has a configuration.
-        if !is_leader(core) || !self.are_limits_in_force(core) {
+        if !self.are_limits_in_force(&self.core) {
             return;
         }
         let expiry = self.limits.unordered_expiry;

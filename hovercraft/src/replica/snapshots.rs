@@ -9,6 +9,7 @@ use raft_core::progress::Progress;
 
 use super::{Replica, is_leader};
 use crate::command::{Command, Install};
+use crate::disk::CHECKPOINT;
 use crate::limits::Limits;
 use crate::log_time::LastStamp;
 use crate::snapshot::fetch::Fetch;
@@ -162,7 +163,7 @@ impl Replica {
             return self.counters.unexpected_packets += 1;
         }
         // A service that a panic ended executes nothing any more, whatever its state.
-        if before > core.commit() && !self.stopped {
+        if before > core.commit() && !self.stopped && !self.has_disk_trouble(now) {
             // Nothing has followed the last snapshot: the leader's log went round while that was on its way.
             let is_bare = core.last_index() < core.first_index() && core.commit() > LogIndex::ZERO;
             self.counters.snapshots_overtaken +=
@@ -174,7 +175,8 @@ impl Replica {
     /// Somebody wants a snapshot, or chunks of the one that it gets.
     fn on_snapshot_request(&mut self, now: Instant, from: Member, request: &SnapshotRequest) {
         let named = self.core.configuration().names(from);
-        if !named {
+        // The highest number is the disk's own.
+        if !named || request.stream == CHECKPOINT {
             return self.counters.unexpected_packets += 1;
         }
         let refusal = match self.snapshots.serve.on_request(now, from, request) {
@@ -233,7 +235,11 @@ impl Replica {
     }
 
     /// The snapshot stands where the application half will be when it takes this command from the ring.
-    fn begin_snapshot(&mut self, stream: u64, needs: LogIndex) -> Result<(), NoSnapshot> {
+    pub(super) fn begin_snapshot(
+        &mut self,
+        stream: u64,
+        needs: LogIndex,
+    ) -> Result<(), NoSnapshot> {
         if self.stopped || self.outstanding >= self.settings.commands_max {
             return Err(NoSnapshot::Busy);
         }
@@ -369,15 +375,20 @@ impl Replica {
         let installed = core.install(now, &head.point);
         self.counters.snapshots_failed += u64::from(installed.is_err());
         if installed == Ok(Installed::Replaced) {
-            let Built { network: NetworkPart { head, table }, application } = built;
-            let replaced = core::mem::replace(&mut self.table, table);
-            self.snapshots.unwanted.push(Unwanted { _table: Some(replaced), _state: None });
-            self.go_on_behind(now, &head, application);
+            self.take_over(now, built);
         } else {
             self.snapshots.unwanted.push(built.into());
         }
         self.snapshots.fetch.reached(index);
         self.drain_core(now, now);
+    }
+
+    /// The core has taken the snapshot: tables, log and state go on behind it.
+    pub(super) fn take_over(&mut self, now: Instant, built: Built) {
+        let Built { network: NetworkPart { head, table }, application } = built;
+        let replaced = core::mem::replace(&mut self.table, table);
+        self.snapshots.unwanted.push(Unwanted { _table: Some(replaced), _state: None });
+        self.go_on_behind(now, &head, application);
     }
 
     /// The log begins behind the snapshot: so does all that stands beside it.

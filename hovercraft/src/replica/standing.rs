@@ -9,6 +9,7 @@ use raft_core::raft::Start;
 
 use super::{Arrival, Core, Life, Mode, Replica, Settings, is_leader};
 use crate::birth::{self, Birth, Output, Standing};
+use crate::entry::Request;
 use crate::wire::{
     self, BodyHashKey, ClusterKeys, GroupConfig, Head, PACKET_MAX, Report, ReportHead, Way,
 };
@@ -39,6 +40,12 @@ pub(super) fn no_member(settings: &Settings, now: Instant) -> Core {
     let me = Member { id: settings.me, incarnation: settings.incarnation };
     let data = GroupConfig { addresses: Vec::new(), ..settings.group.clone() };
     Core::outside(me, settings.raft.clone(), data, now)
+}
+
+/// A configuration before any that the log has.
+fn birth_list(voters: Vec<Member>, data: GroupConfig) -> Configuration<GroupConfig> {
+    let (outgoing, learners) = (Vec::new(), Vec::new());
+    Configuration { epoch: LogIndex::ZERO, voters, outgoing, learners, data }
 }
 
 impl Replica {
@@ -139,6 +146,10 @@ impl Replica {
     }
 
     pub(super) fn on_report(&mut self, now: Instant, head: &Head, report: &Report<'_>) {
+        if report.disk != self.disk.is_some() {
+            self.noticed.other_durability = Some(head.sender.id);
+            return self.counters.other_mode += 1; // HC11d
+        }
         // Its requests would take another way: no cluster, no place in one, with a node of another mode.
         if report.head.raft != (self.settings.mode == Mode::Raft) {
             self.noticed.other_mode = Some(head.sender.id);
@@ -181,7 +192,9 @@ impl Replica {
                 }
                 Output::Born { cluster_id, members } => {
                     self.counters.births += 1;
-                    self.begin(now, cluster_id, members.to_vec(), self.settings.group.clone());
+                    let birth = birth_list(members.to_vec(), self.settings.group.clone());
+                    self.begin(now, cluster_id, birth, Start::default());
+                    self.write_membership();
                     self.begin_behind_origin(now);
                 }
                 Output::Adopted { cluster_id, configuration } => {
@@ -193,31 +206,33 @@ impl Replica {
     }
 
     /// The cluster is known and names this life: Raft begins, with an empty log.
-    fn begin(&mut self, now: Instant, cluster_id: u64, voters: Vec<Member>, data: GroupConfig) {
-        let birth = Configuration {
-            epoch: LogIndex::ZERO,
-            voters,
-            outgoing: Vec::new(),
-            learners: Vec::new(),
-            data,
-        };
+    pub(super) fn begin(
+        &mut self,
+        now: Instant,
+        cluster_id: u64,
+        birth: Configuration<GroupConfig>,
+        start: Start<Request, GroupConfig>,
+    ) {
         let me = Member { id: self.settings.me, incarnation: self.settings.incarnation };
         let (config, seed) = (self.settings.raft.clone(), self.settings.seed);
         self.cluster_id = cluster_id;
         self.keys.hash_key = hash_key_at_birth(&self.settings, cluster_id);
-        self.core = Core::new(me, config, birth, Start::default(), seed, now);
+        self.core = Core::new(me, config, birth, start, seed, now);
         self.life = Life::Member;
     }
 
     fn adopt(&mut self, now: Instant, cluster_id: u64, configuration: &Configuration<GroupConfig>) {
         self.planted_at_adoption(configuration);
-        self.begin(now, cluster_id, configuration.voters.clone(), configuration.data.clone());
+        let birth = birth_list(configuration.voters.clone(), configuration.data.clone());
+        self.begin(now, cluster_id, birth, Start::default());
+        self.write_membership();
         self.begin_behind_origin(now);
         if configuration.epoch == LogIndex::ZERO {
             return;
         }
         self.take_hash_key(&configuration.data.wrapped_hash_key);
         self.core.adopt(configuration.clone());
+        self.write_membership();
     }
 
     /// HC7a: a leader whose log has no configuration appends one from its file.

@@ -146,6 +146,18 @@ impl Replica {
         self.noticed.other_mode
     }
 
+    /// A node that keeps its log elsewhere than this one, in memory or on disk: neither takes the other into a cluster (HC11d).
+    #[must_use]
+    pub fn other_durability(&self) -> Option<NodeId> {
+        self.noticed.other_durability
+    }
+
+    /// Who leads another cluster than this node's and sends appends here, while this node has no leader; with that cluster's id.
+    #[must_use]
+    pub fn other_leader(&self) -> Option<(NodeId, u64)> {
+        self.noticed.other_leader.filter(|_| self.core.leader().is_none())
+    }
+
     /// Who would begin a cluster with another state than this node, and the hash of that; 0 = an empty one.
     #[must_use]
     pub fn other_origin(&self) -> Option<(NodeId, u64)> {

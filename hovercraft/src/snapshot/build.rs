@@ -72,12 +72,36 @@ impl fmt::Debug for ApplicationPart {
 ///
 /// [`SnapshotError`]: the service is not to be used then.
 pub fn build<S: Service + Send + 'static>(
-    mut service: S,
+    service: S,
+    stream: &mut dyn Snapshot,
+    limits: &Limits,
+    seed: u64,
+) -> Result<Built, SnapshotError> {
+    read(service, Reader::new(stream), limits, seed)
+}
+
+/// As [`build`] without a look at the hash, for whoever has another thread [`verify`](super::verify) the same bytes meanwhile.
+///
+/// # Errors
+///
+/// As [`build`].
+pub fn build_unverified<S: Service + Send + 'static>(
+    service: S,
     stream: &mut dyn Snapshot,
     limits: &Limits,
     seed: u64,
 ) -> Result<Built, SnapshotError> {
     let mut reader = Reader::new(stream);
+    reader.hasher = None;
+    read(service, reader, limits, seed)
+}
+
+fn read<S: Service + Send + 'static>(
+    mut service: S,
+    mut reader: Reader<'_>,
+    limits: &Limits,
+    seed: u64,
+) -> Result<Built, SnapshotError> {
     let head = reader.head()?;
     if head.panicked.is_some() {
         return Err(SnapshotError::AfterPanic); // P4

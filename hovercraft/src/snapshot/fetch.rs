@@ -102,6 +102,11 @@ impl Fetch {
         new
     }
 
+    /// A life with a disk has several runs: the numbers of each lie above those of the one before.
+    pub(crate) fn count_from(&mut self, starts: u64) {
+        self.stream = (starts << 36 | self.draw() >> 29) & u64::MAX >> 1;
+    }
+
     /// The state cannot be had from the log: a snapshot that covers at least `needs` is wanted.
     pub(crate) fn want(&mut self, now: Instant, needs: LogIndex) {
         if matches!(self.state, State::Idle) {

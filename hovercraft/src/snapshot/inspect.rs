@@ -68,3 +68,17 @@ pub fn inspect(stream: &mut dyn Snapshot) -> Result<Summary, SnapshotError> {
     let (sessions, plain_ids, bytes) = (table.sessions(), table.plain_ids(), reader.read);
     Ok(Summary { head, sessions, plain_ids, kept_replies, service_bytes, hash, whole, bytes })
 }
+
+/// Holds a snapshot of `len` bytes against the hash at its end, and believes nothing else of it.
+///
+/// # Errors
+///
+/// [`SnapshotError::Hash`], or that it is shorter.
+pub fn verify(stream: &mut dyn Snapshot, len: u64) -> Result<(), SnapshotError> {
+    let (mut reader, mut piece) = (Reader::new(stream), vec![0; BLOCK]);
+    while let left @ 1.. = len.saturating_sub(reader.read + 8) {
+        reader.fill(&mut piece[..usize::try_from(left).map_or(BLOCK, |left| left.min(BLOCK))])?;
+    }
+    let (_, whole) = reader.hash()?;
+    whole.then_some(()).ok_or(SnapshotError::Hash)
+}

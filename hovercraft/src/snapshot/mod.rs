@@ -46,9 +46,9 @@ pub mod take;
 pub(crate) mod tests;
 
 pub use beginning::Beginning;
-pub use build::{ApplicationPart, Built, NetworkPart, Unwanted, build};
+pub use build::{ApplicationPart, Built, NetworkPart, Unwanted, build, build_unverified};
 pub use fetch::Part;
-pub use inspect::{Front, Summary, front, inspect};
+pub use inspect::{Front, Summary, front, inspect, verify};
 pub use serve::BLOCK_LEN;
 pub use take::{Start, Taken};
 

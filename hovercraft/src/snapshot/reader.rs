@@ -22,12 +22,13 @@ pub(super) struct Reader<'a> {
     pub(super) read: u64,
     /// What the bytes begin with.
     pub(super) magic: [u8; 8],
-    hasher: SipHasher13,
+    /// None where somebody else hashes.
+    pub(super) hasher: Option<SipHasher13>,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(stream: &'a mut dyn Snapshot) -> Self {
-        Self { stream, read: 0, magic: [0; 8], hasher: SipHasher13::new() }
+        Self { stream, read: 0, magic: [0; 8], hasher: Some(SipHasher13::new()) }
     }
 
     pub(super) fn head(&mut self) -> Result<SnapshotHead, SnapshotError> {
@@ -97,15 +98,16 @@ impl<'a> Reader<'a> {
 
     /// The hash of all that was read, and whether the bytes say the same.
     pub(super) fn hash(&mut self) -> Result<(u64, bool), SnapshotError> {
-        let hash = self.hasher.finish();
-        Ok((hash, u64::from_be_bytes(self.array()?) == hash))
+        let hash = self.hasher.as_ref().map(Hasher::finish);
+        let said = u64::from_be_bytes(self.array()?);
+        Ok(hash.map_or((said, true), |hash| (hash, hash == said)))
     }
 
     fn check(&self, sound: bool) -> Result<(), SnapshotError> {
         if sound { Ok(()) } else { Err(SnapshotError::Unreadable(self.read)) }
     }
 
-    fn fill(&mut self, buffer: &mut [u8]) -> Result<(), SnapshotError> {
+    pub(super) fn fill(&mut self, buffer: &mut [u8]) -> Result<(), SnapshotError> {
         let mut filled = 0;
         while filled < buffer.len() {
             let len = self.stream.read(&mut buffer[filled..]);
@@ -113,7 +115,9 @@ impl<'a> Reader<'a> {
             filled += len;
             self.read += len as u64;
         }
-        self.hasher.write(buffer);
+        if let Some(hasher) = &mut self.hasher {
+            hasher.write(buffer);
+        }
         Ok(())
     }
 

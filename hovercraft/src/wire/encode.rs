@@ -7,8 +7,8 @@ use zerocopy::IntoBytes;
 use zerocopy::byteorder::network_endian::{U16, U64};
 
 use super::layout::{
-    ANSWER, BODIES, CONFIGURATION, GRANTED, Kind, MEMORY, PLAIN, PRE, RAFT, RawHead, TRANSFER,
-    write_life,
+    ANSWER, BODIES, CONFIGURATION, DISK, GRANTED, Kind, MEMORY, PLAIN, PRE, RAFT, RawHead,
+    TRANSFER, write_life,
 };
 use super::{
     BodyQuestion, Chunk, Forward, HEAD_LEN, Head, MAC_LEN, MacKey, NodeMessage, PACKET_MAX, Packet,
@@ -20,6 +20,8 @@ use crate::entry::Request;
 #[derive(Clone, Debug, Default)]
 pub struct Encoder {
     key: Option<MacKey>,
+    /// Its node keeps its log on disk.
+    disk: bool,
 }
 
 /// An append being written: [`Self::entry`] for each, then [`Self::configuration`], then [`Self::body`], then
@@ -47,7 +49,17 @@ impl Encoder {
     /// With `key` every message gets a MAC.
     #[must_use]
     pub fn new(key: Option<MacKey>) -> Self {
-        Self { key }
+        Self { key, disk: false }
+    }
+
+    /// Every message gets a MAC by this key from now on.
+    pub fn set_key(&mut self, key: MacKey) {
+        self.key = Some(key);
+    }
+
+    /// Reports say from now on that the node keeps its log on disk.
+    pub fn keep_on_disk(&mut self) {
+        self.disk = true;
     }
 
     /// The key, for [`super::parse()`].
@@ -216,7 +228,7 @@ impl Encoder {
         }
         let ReportHead { nonce, memory, raft } = about;
         let flags = flag(memory, MEMORY) | flag(raft, RAFT);
-        let flags = flags | flag(configuration.is_some(), CONFIGURATION);
+        let flags = flags | flag(configuration.is_some(), CONFIGURATION) | flag(self.disk, DISK);
         let raw = RawHead {
             count: U16::new(count),
             flags: U16::new(flags),

@@ -17,6 +17,7 @@ pub(super) const PLAIN: u16 = 64;
 pub(super) const MEMORY: u16 = 128;
 pub(super) const LAST: u16 = 256;
 pub(super) const RAFT: u16 = 512;
+pub(super) const DISK: u16 = 1_024;
 
 /// Bytes of one life in a report.
 pub(super) const LIFE_LEN: usize = 9;
@@ -218,7 +219,7 @@ impl Kind {
             Self::Forward => (ONE_WAY, PLAIN, 0),
             Self::Question => (REQUEST, 0, ROUND),
             Self::NoBody => (REPLY, 0, TERM | PREVIOUS_INDEX | ROUND),
-            Self::Report => (REPLY, CONFIGURATION | MEMORY | RAFT, COUNT | ROUND),
+            Self::Report => (REPLY, CONFIGURATION | MEMORY | RAFT | DISK, COUNT | ROUND),
         }
     }
 

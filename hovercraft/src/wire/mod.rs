@@ -36,7 +36,7 @@
 //! | 9 body chunk | 6 | | 64 plain | a chunk |
 //! | 10 forward | 7 | | 64 plain | a chunk, with what R2P2's header said |
 //! | 11 question | 5 | round: the nonce | | |
-//! | 12 report | 6 | round: the nonce repeated | 16 configuration, 128 memory | `count` lives of 9 bytes; configuration |
+//! | 12 report | 6 | round: the nonce repeated | 16 configuration, 128 memory, 512 mode raft, 1024 log on disk | `count` lives of 9 bytes; configuration |
 //! | 13 applied | 7 | term | | |
 //! | 14 no body | 6 | term, previous index and round of the request | | the wanted that the sender has not got |
 //! | 15 held by all | 7 | term; previous index: every member acknowledged up to here | | |
@@ -329,6 +329,8 @@ pub struct Report<'a> {
     pub lives: Lives<'a>,
     /// The newest committed configuration of its cluster; see [`GroupConfig`].
     pub configuration: Option<&'a [u8]>,
+    /// It keeps its log on disk. Nobody forms a cluster with one that does not (HC11d).
+    pub disk: bool,
 }
 
 /// Members with the lives that somebody knows of, ascending by id; incarnation 0 = not known.

@@ -5,7 +5,7 @@ use raft_core::message::{Append, Message};
 use zerocopy::FromBytes;
 
 use super::layout::{
-    ANSWER, BODIES, CONFIGURATION, GRANTED, Kind, LAST, LIFE_LEN, MEMORY, PLAIN, PRE, RAFT,
+    ANSWER, BODIES, CONFIGURATION, DISK, GRANTED, Kind, LAST, LIFE_LEN, MEMORY, PLAIN, PRE, RAFT,
     RawHead, TRANSFER, read_life,
 };
 use super::{
@@ -294,5 +294,5 @@ fn read_report<'a>(raw: &RawHead, tail: &'a [u8]) -> Result<Report<'a>, WireErro
     }
     let (memory, raft) = (flags & MEMORY != 0, flags & RAFT != 0);
     let head = ReportHead { nonce: raw.round.get(), memory, raft };
-    Ok(Report { head, lives: Lives { bytes }, configuration })
+    Ok(Report { head, lives: Lives { bytes }, configuration, disk: flags & DISK != 0 })
 }
