@@ -1,0 +1,225 @@
+//! A folder of the file system, locked for one process.
+//!
+//! The log is written past the page cache where the file system lets it (`O_DIRECT`), else through it: the same bytes, and the same sync.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rustix::fs::{Advice, OFlags};
+
+use crate::error::StorageError;
+use crate::files::{Files, Name};
+use crate::sector::BLOCK;
+
+/// A folder. It is locked until the last clone is gone, or the process.
+#[derive(Debug)]
+pub struct Folder {
+    shared: Arc<Shared>,
+    /// The file used last.
+    open: Option<(Name, Use, File)>,
+    /// What goes past the page cache has to begin at a page.
+    aligned: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    path: PathBuf,
+    folder: File,
+    direct: AtomicBool,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Use {
+    Read,
+    Write,
+    WriteDirectly,
+}
+
+impl Folder {
+    /// For a node: made if it is not there, for this user's eyes alone.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Taken`], or what the system refuses.
+    pub fn take(path: &Path) -> Result<Self, StorageError> {
+        let made = std::path::absolute(path).and_then(|path| make(&path));
+        made.map_err(StorageError::io("make", None))?;
+        Self::lock(path, File::try_lock)
+    }
+
+    /// For whoever only reads, while no node has it.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Taken`], or what the system refuses.
+    pub fn look_at(path: &Path) -> Result<Self, StorageError> {
+        Self::lock(path, File::try_lock_shared)
+    }
+
+    fn lock(
+        path: &Path,
+        lock: fn(&File) -> Result<(), TryLockError>,
+    ) -> Result<Self, StorageError> {
+        let folder = OpenOptions::new().read(true).custom_flags(flag(OFlags::DIRECTORY)).open(path);
+        let folder = folder.map_err(StorageError::io("open", None))?;
+        lock(&folder).map_err(|error| match error {
+            TryLockError::WouldBlock => StorageError::Taken,
+            TryLockError::Error(cause) => StorageError::io("lock", None)(cause),
+        })?;
+        let shared = Shared { path: path.to_owned(), folder, direct: AtomicBool::new(true) };
+        Ok(Self { shared: Arc::new(shared), open: None, aligned: Vec::new() })
+    }
+
+    /// Whether the log is written past the page cache.
+    #[must_use]
+    pub fn is_direct(&self) -> bool {
+        self.shared.direct.load(Ordering::Relaxed)
+    }
+
+    /// The log is written through the page cache from now on.
+    pub fn use_page_cache(&self) {
+        self.shared.direct.store(false, Ordering::Relaxed);
+    }
+
+    /// Bytes that can still be written.
+    ///
+    /// # Errors
+    ///
+    /// The folder is gone.
+    pub fn free(&self) -> Result<u64, StorageError> {
+        // By a name: writes to an open file go on unnoticed when somebody has wiped the folder.
+        let about = rustix::fs::statvfs(self.path(Name::Identity)).map_err(io::Error::from);
+        let about = about.map_err(StorageError::io("find", Some(Name::Identity)))?;
+        Ok(about.f_bavail.saturating_mul(about.f_frsize))
+    }
+
+    fn path(&self, name: Name) -> PathBuf {
+        self.shared.path.join(name.to_string())
+    }
+
+    fn file(&mut self, name: Name, wanted: Use) -> io::Result<&File> {
+        let open = match self.open.take().filter(|open| (open.0, open.1) == (name, wanted)) {
+            Some(open) => open,
+            None => {
+                let flags = if wanted == Use::WriteDirectly { flag(OFlags::DIRECT) } else { 0 };
+                let mut options = OpenOptions::new();
+                options.read(true).write(wanted != Use::Read).custom_flags(flags);
+                (name, wanted, options.open(self.path(name))?)
+            }
+        };
+        Ok(&self.open.insert(open).2)
+    }
+
+    fn write_directly(&mut self, name: Name, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut room = core::mem::take(&mut self.aligned);
+        room.resize(room.len().max(bytes.len() + BLOCK), 0);
+        let from = room.as_ptr().align_offset(BLOCK);
+        let aligned = &mut room[from..from + bytes.len()];
+        aligned.copy_from_slice(bytes);
+        let written =
+            self.file(name, Use::WriteDirectly).and_then(|file| file.write_all_at(aligned, offset));
+        self.aligned = room;
+        written
+    }
+}
+
+fn flag(flag: OFlags) -> i32 {
+    flag.bits().cast_signed()
+}
+
+/// With the folders above it, each synced into its parent.
+fn make(path: &Path) -> io::Result<()> {
+    let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
+    make(parent)?;
+    // Recursive, so that it is no error when a neighbour has just made it.
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    File::open(parent)?.sync_all()
+}
+
+impl Clone for Folder {
+    fn clone(&self) -> Self {
+        Self { shared: Arc::clone(&self.shared), open: None, aligned: Vec::new() }
+    }
+}
+
+impl Files for Folder {
+    fn list(&mut self) -> Result<Vec<(Name, u64)>, StorageError> {
+        let mut all = Vec::new();
+        for entry in fs::read_dir(&self.shared.path).map_err(StorageError::io("list", None))? {
+            let entry = entry.map_err(StorageError::io("list", None))?;
+            if let Some(name) = entry.file_name().to_str().and_then(Name::parse) {
+                let about =
+                    fs::metadata(entry.path()).map_err(StorageError::io("read", Some(name)))?;
+                all.push((name, about.len()));
+            }
+        }
+        all.sort_unstable();
+        Ok(all)
+    }
+
+    fn read(&mut self, name: Name, offset: u64, buffer: &mut [u8]) -> Result<usize, StorageError> {
+        let failed = StorageError::io("read", Some(name));
+        let file = self.file(name, Use::Read).map_err(&failed)?;
+        let mut filled = 0;
+        while filled < buffer.len() {
+            match file.read_at(&mut buffer[filled..], offset + filled as u64).map_err(&failed)? {
+                0 => break,
+                len => filled += len,
+            }
+        }
+        Ok(filled)
+    }
+
+    fn create(&mut self, name: Name) -> Result<(), StorageError> {
+        self.remove(name)?;
+        let created =
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(self.path(name));
+        created.map(drop).map_err(StorageError::io("make", Some(name)))
+    }
+
+    fn write(&mut self, name: Name, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
+        let failed = StorageError::io("write", Some(name));
+        if matches!(name, Name::Log(_) | Name::NewLog) && self.is_direct() {
+            match self.write_directly(name, offset, bytes) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.use_page_cache(),
+                written => return written.map_err(failed),
+            }
+        }
+        self.file(name, Use::Write)
+            .and_then(|file| file.write_all_at(bytes, offset))
+            .map_err(failed)
+    }
+
+    fn sync(&mut self, name: Name) -> Result<(), StorageError> {
+        let failed = StorageError::io("sync", Some(name));
+        // By the descriptor that wrote: only that one is sure to be told of an error.
+        let wrote = self.open.as_ref().filter(|open| open.0 == name).map(|open| open.1);
+        let file = self.file(name, wrote.unwrap_or(Use::Write)).map_err(&failed)?;
+        file.sync_data().map_err(|cause| {
+            // Linux keeps such pages as if they were written: the next start is to see what the disk has.
+            let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
+            failed(cause)
+        })
+    }
+
+    fn rename(&mut self, from: Name, to: Name) -> Result<(), StorageError> {
+        self.open = None;
+        fs::rename(self.path(from), self.path(to)).map_err(StorageError::io("rename", Some(from)))
+    }
+
+    fn remove(&mut self, name: Name) -> Result<(), StorageError> {
+        self.open = None;
+        match fs::remove_file(self.path(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(StorageError::io("remove", Some(name))),
+        }
+    }
+
+    fn sync_folder(&mut self) -> Result<(), StorageError> {
+        self.shared.folder.sync_all().map_err(StorageError::io("sync", None))
+    }
+}

@@ -1,0 +1,188 @@
+//! A node begins on its folder: made if it is empty, else read, and brought to where it can be written.
+//!
+//! Invariants:
+//! - O1. A folder has its identity only when its log has a beginning: one without the other is damage, never a life that promised nothing.
+//! - O2. All that was found is synced before anything rests on it: a process that was killed leaves more than a power cut does.
+//! - O3. A torn write is erased, and that is synced, before another one takes its place: sectors of both would pass for one.
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::{io, thread};
+
+use hovercraft::disk::{Found, Record, Write};
+use hovercraft::snapshot::{self, Front, SnapshotError};
+use planted::Plant;
+use r2p2::service::{Service, Snapshot};
+use raft_core::ids::Seq;
+
+use crate::error::{Damage, StorageError};
+use crate::files::{Files, Name, Point};
+use crate::identity::Identity;
+use crate::keeper::Keeper;
+use crate::ledger::Ledger;
+use crate::record::Standing;
+use crate::snapshots::{Saver, read_snapshot};
+use crate::survey::{Survey, survey};
+use crate::writer::Writer;
+
+/// A folder that is whole, and this node's.
+#[derive(Debug)]
+pub struct Opened<F> {
+    /// Its files.
+    pub files: F,
+    /// What it holds.
+    pub survey: Survey,
+}
+
+/// Those who write a folder.
+#[derive(Debug)]
+pub struct Running<F> {
+    /// Of the log.
+    pub writer: Writer<F>,
+    /// Of its files.
+    pub keeper: Keeper<F>,
+    /// Of snapshots.
+    pub saver: Saver<F>,
+    /// What they share.
+    pub ledger: Ledger,
+}
+
+/// Reads a node's folder; an empty one gets the identity `new`.
+///
+/// # Errors
+///
+/// [`StorageError`]: it is another owner's, or damaged. Nothing was changed then.
+pub fn open<F: Files>(mut files: F, new: &Identity) -> Result<Opened<F>, StorageError> {
+    let mut survey = match survey(&files) {
+        Err(StorageError::Empty) => create(&mut files, new).and_then(|()| survey(&files)),
+        found => found,
+    }?;
+    survey.identity.owner.must_be(&new.owner)?;
+    survey.damage.take().map_or(Ok(Opened { files, survey }), |damage| Err(damage.into()))
+}
+
+/// O1.
+fn create<F: Files>(files: &mut F, identity: &Identity) -> Result<(), StorageError> {
+    files.remove(Name::Log(0))?;
+    files.sync_folder()?;
+    files.create(Name::NewIdentity)?;
+    files.write(Name::NewIdentity, 0, identity.to_text().as_bytes())?;
+    files.sync(Name::NewIdentity)?;
+    files.sync_folder()?;
+    let mut running = Running::new(files, &Survey::empty(identity.clone()), Standing::default(), 0);
+    running.keeper.step()?;
+    running.writer.seal();
+    running.flush()?;
+    files.rename(Name::NewIdentity, Name::Identity)?;
+    files.sync_folder()
+}
+
+impl<F: Files> Opened<F> {
+    /// What a replica goes on from, the snapshot read into a `service`; `None` while the life belongs to no cluster. `seed` is for its tables.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError`]: the snapshot is damaged, or the service does not take it.
+    pub fn found<S: Service + Send + 'static>(
+        &self,
+        service: impl FnOnce() -> S,
+        seed: u64,
+    ) -> Result<Option<Found>, StorageError> {
+        let Some(membership) = self.survey.membership.clone() else { return Ok(None) };
+        let Standing { term, vote, .. } = self.survey.standing;
+        let mut found = Found { membership, term, vote, snapshot: None };
+        let Some((point, _)) = self.survey.snapshot else { return Ok(Some(found)) };
+        // Its limits say how much memory is taken, long before its hash is seen: larger ones than at the birth are not believed unseen.
+        let limits = read_snapshot(&self.files, point, |bytes| match snapshot::front(bytes) {
+            Front::Snapshot(head) if Point::from(&*head) == point => {
+                Ok(head.point.configuration.data.limits)
+            }
+            _ => Err(SnapshotError::Unreadable(0)),
+        })?;
+        if !found.membership.birth.data.limits.cover(&limits) {
+            self.survey.verify_snapshot(&self.files)?;
+        }
+        let build = |bytes: &mut dyn Snapshot| {
+            let building =
+                AssertUnwindSafe(|| snapshot::build_unverified(service(), bytes, &limits, seed));
+            catch_unwind(building).unwrap_or(Err(SnapshotError::Panicked))
+        };
+        // Hashing takes as long as building.
+        let (survey, files) = (&self.survey, self.files.clone());
+        let (built, verified) = thread::scope(|scope| {
+            let verifying = scope.spawn(move || survey.verify_snapshot(&files));
+            (read_snapshot(&self.files, point, build), verifying.join())
+        });
+        verified.unwrap_or_else(|panic| resume_unwind(panic))?;
+        match built {
+            Err(StorageError::Damaged(Damage { file, what, .. })) => {
+                let why = format!(
+                    "{file} is whole, and this program does not take it: {what}. Run the one that wrote it"
+                );
+                return Err(StorageError::Unusable(why));
+            }
+            built => found.snapshot = Some(built?),
+        }
+        Ok(Some(found))
+    }
+
+    /// Counts one more start, durably. `snapshot_after` is in bytes of log.
+    ///
+    /// # Errors
+    ///
+    /// What the system refuses; room too, when not a block is left.
+    pub fn start(self, snapshot_after: u64) -> Result<Running<F>, StorageError> {
+        let Self { mut files, survey } = self;
+        files.sync_folder()?; // O2
+        let written = [survey.identity.locate(survey.position - 1).0, survey.end().file];
+        for &(name, _) in &survey.files {
+            match name {
+                Name::Log(_) if written.contains(&name) && !planted::is(Plant::Hc15Found) => {
+                    files.sync(name)?
+                }
+                Name::Identity | Name::Log(_) => {}
+                Name::Snapshot(point) if point == survey.covered() => {}
+                _ => files.remove(name)?,
+            }
+        }
+        files.sync_folder()?;
+        if survey.torn > 0 {
+            let end = survey.end();
+            files.write(end.file, end.offset, &vec![0; survey.torn])?;
+            if !planted::is(Plant::Hc15Cut) {
+                files.sync(end.file)?; // O3
+            }
+        }
+        let standing = Standing { starts: survey.standing.starts + 1, ..survey.standing.clone() };
+        let mut running = Running::new(&files, &survey, standing, snapshot_after);
+        if !survey.joins_snapshot {
+            let Point { index, term } = survey.covered();
+            running.writer.push(&Write { seq: Seq::ZERO, what: Record::Behind { index, term } });
+        }
+        running.writer.seal();
+        while running.keeper.step()? {}
+        running.flush()?;
+        Ok(running)
+    }
+}
+
+impl<F: Files> Running<F> {
+    fn new(files: &F, survey: &Survey, standing: Standing, snapshot_after: u64) -> Self {
+        let (ledger, identity) = (Ledger::new(survey, snapshot_after), &survey.identity);
+        Self {
+            writer: Writer::new(files.clone(), ledger.clone(), identity.clone(), standing),
+            keeper: Keeper {
+                files: files.clone(),
+                ledger: ledger.clone(),
+                file_bytes: identity.file_bytes,
+            },
+            saver: Saver { files: files.clone(), ledger: ledger.clone() },
+            ledger,
+        }
+    }
+
+    /// Where nobody can wait for room.
+    fn flush(&mut self) -> Result<(), StorageError> {
+        let full = || StorageError::io("write", None)(io::ErrorKind::StorageFull.into());
+        self.writer.flush()?.map(drop).ok_or_else(full)
+    }
+}

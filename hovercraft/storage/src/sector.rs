@@ -1,0 +1,90 @@
+//! Sectors: each says by itself which write it belongs to, for they land in any order.
+//!
+//! Invariants:
+//! - S1. A write is whole blocks of one file, so that none touches a block which an earlier one made durable.
+//! - S2. A sector counts at one position of one life's log alone: what an earlier use of its file left there names an earlier write.
+
+use planted::Plant;
+
+use crate::identity::Identity;
+
+/// Bytes that a disk may write together, and spoil together.
+pub const BLOCK: usize = 4_096;
+
+/// Bytes that land whole, or not at all.
+pub(crate) const SECTOR: usize = 512;
+
+/// Of these, bytes of records.
+pub(crate) const PAYLOAD: usize = SECTOR - 16;
+
+const BEGINS: u32 = 1 << 31;
+const ENDS: u32 = 1 << 30;
+
+/// A write, as each of its sectors names it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Extent {
+    /// Where it begins: bytes from the start of file 0.
+    pub(crate) position: u64,
+    /// Bytes of records.
+    pub(crate) len: usize,
+    /// Whether a batch begins with it, and whether one ends.
+    pub(crate) begins: bool,
+    pub(crate) ends: bool,
+}
+
+impl Extent {
+    /// On disk (S1).
+    pub(crate) fn bytes(&self) -> usize {
+        (self.len.div_ceil(PAYLOAD).max(1) * SECTOR).next_multiple_of(BLOCK)
+    }
+
+    /// Where the next write begins.
+    pub(crate) fn end(&self) -> u64 {
+        self.position + self.bytes() as u64
+    }
+
+    /// `out` becomes the sectors of a write of these `len` bytes.
+    pub(crate) fn write(&self, identity: &Identity, records: &[u8], out: &mut Vec<u8>) {
+        assert!(records.len() == self.len && self.len < ENDS as usize, "a write fits a file");
+        let flags = if self.begins { BEGINS } else { 0 } | if self.ends { ENDS } else { 0 };
+        let word = u32::try_from(self.len).unwrap_or(0) | flags;
+        out.clear();
+        let mut pieces = records.chunks(PAYLOAD);
+        for at in (self.position..self.end()).step_by(SECTOR) {
+            let (mut sector, piece) = ([0; SECTOR], pieces.next().unwrap_or_default());
+            sector[..piece.len()].copy_from_slice(piece);
+            sector[PAYLOAD..PAYLOAD + 8].copy_from_slice(&self.position.to_be_bytes());
+            sector[PAYLOAD + 8..SECTOR - 4].copy_from_slice(&word.to_be_bytes());
+            let sum = checksum(identity, at, &sector[..SECTOR - 4]);
+            sector[SECTOR - 4..].copy_from_slice(&sum.to_be_bytes());
+            out.extend_from_slice(&sector);
+        }
+    }
+
+    /// The write of the sector that was read at position `at`; `None` when none was written there (S2).
+    pub(crate) fn of(identity: &Identity, at: u64, sector: &[u8]) -> Option<Self> {
+        let (summed, sum) = sector.split_last_chunk()?;
+        let (front, word) = summed.split_last_chunk()?;
+        let (word, mut position) =
+            (u32::from_be_bytes(*word), u64::from_be_bytes(*front.last_chunk()?));
+        let file = at - at % identity.file_bytes;
+        if planted::is(Plant::Hc15Old) {
+            position = file + position % identity.file_bytes;
+        }
+        let len = (word & (ENDS - 1)) as usize;
+        let extent = Self { position, len, begins: word & BEGINS != 0, ends: word & ENDS != 0 };
+        let is_here = (file..=at).contains(&position)
+            && position.is_multiple_of(BLOCK as u64)
+            && (at + 1..=file + identity.file_bytes).contains(&extent.end());
+        (is_here && checksum(identity, at, summed) == u32::from_be_bytes(*sum)).then_some(extent)
+    }
+}
+
+fn checksum(identity: &Identity, at: u64, bytes: &[u8]) -> u32 {
+    let at = if planted::is(Plant::Hc15Old) { at % identity.file_bytes } else { at };
+    let mut summed = [0; 16 + SECTOR - 4];
+    summed[..8].copy_from_slice(&identity.incarnation.to_wire().to_be_bytes());
+    summed[8..16].copy_from_slice(&at.to_be_bytes());
+    summed[16..].copy_from_slice(bytes);
+    crc32fast::hash(&summed)
+}

@@ -1,0 +1,154 @@
+//! Snapshots on disk: the very files that `hovercraft-ctl snapshot save` writes.
+//!
+//! Invariant: one has its name only when all its bytes are durable, and the one before goes only when that name is (design HC15a).
+
+use hovercraft::snapshot::{SnapshotError, SnapshotHead};
+use planted::Plant;
+use r2p2::service::Snapshot;
+
+use crate::error::{Damage, StorageError};
+use crate::files::{Files, Name, Point};
+use crate::ledger::Ledger;
+
+/// Bytes read or written at a time.
+const PIECE: usize = 256 << 10;
+
+/// Bytes between two syncs: the log's own may have to wait for all that is unwritten.
+const SYNC_EVERY: u64 = 1 << 20;
+
+/// Who writes snapshots.
+#[derive(Debug)]
+pub struct Saver<F> {
+    pub(crate) files: F,
+    pub(crate) ledger: Ledger,
+}
+
+/// What became of a snapshot.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Saved {
+    /// It is durable, with so many bytes.
+    Written(u64),
+    /// The one on disk covers as much, or the caller gave it up.
+    Unwanted,
+    /// The disk has no room for it.
+    NoRoom,
+}
+
+impl From<&SnapshotHead> for Point {
+    fn from(head: &SnapshotHead) -> Self {
+        Self { index: head.point.index, term: head.point.term }
+    }
+}
+
+impl<F: Files> Saver<F> {
+    /// Writes the snapshot that ends with the entry at `point`, for as long as `go_on` says so.
+    ///
+    /// # Errors
+    ///
+    /// What the system refuses, but for room. The folder is not to be written any more.
+    pub fn save(
+        &mut self,
+        point: Point,
+        bytes: &mut dyn Snapshot,
+        go_on: impl Fn() -> bool,
+    ) -> Result<Saved, StorageError> {
+        let (covered, _) = self.ledger.books().snapshot.unwrap_or_default();
+        self.ledger.books().saving = true;
+        let saved = if point.index <= covered.index {
+            Saved::Unwanted
+        } else {
+            match self.write(point, bytes, go_on) {
+                Err(error) if error.is_full() => Saved::NoRoom,
+                saved => saved?,
+            }
+        };
+        if let Saved::Written(len) = saved {
+            self.files.sync_folder()?;
+            self.ledger.books().snapshot = Some((point, len));
+            self.files.remove(Name::Snapshot(covered))?;
+            self.files.sync_folder()?;
+        } else {
+            self.files.remove(Name::NewSnapshot)?;
+        }
+        let mut books = self.ledger.books();
+        (books.saving, books.no_snapshot) = (false, saved == Saved::NoRoom);
+        Ok(saved)
+    }
+
+    fn write(
+        &mut self,
+        point: Point,
+        bytes: &mut dyn Snapshot,
+        go_on: impl Fn() -> bool,
+    ) -> Result<Saved, StorageError> {
+        self.files.create(Name::NewSnapshot)?;
+        let (mut piece, mut written, mut synced) = (vec![0; PIECE], 0, 0);
+        while let len @ 1.. = bytes.read(&mut piece) {
+            if !go_on() {
+                return Ok(Saved::Unwanted);
+            }
+            self.files.write(Name::NewSnapshot, written, &piece[..len])?;
+            written += len as u64;
+            if written >= synced + SYNC_EVERY {
+                self.files.sync(Name::NewSnapshot)?;
+                synced = written;
+            }
+        }
+        if !planted::is(Plant::Hc15Rename) {
+            self.files.sync(Name::NewSnapshot)?;
+        }
+        self.files.rename(Name::NewSnapshot, Name::Snapshot(point))?;
+        Ok(Saved::Written(written))
+    }
+}
+
+/// The bytes of a file, and why they ended.
+struct Bytes<F> {
+    files: F,
+    name: Name,
+    /// Given out.
+    offset: u64,
+    piece: Vec<u8>,
+    unread: core::ops::Range<usize>,
+    error: Option<StorageError>,
+}
+
+impl<F: Files> Snapshot for Bytes<F> {
+    fn read(&mut self, buffer: &mut [u8]) -> usize {
+        if self.unread.is_empty() {
+            let read = self.files.read(self.name, self.offset, &mut self.piece);
+            self.unread = 0..read.map_err(|error| self.error = Some(error)).unwrap_or(0);
+        }
+        let len = self.unread.len().min(buffer.len());
+        buffer[..len].copy_from_slice(&self.piece[self.unread.start..][..len]);
+        self.unread.start += len;
+        self.offset += len as u64;
+        len
+    }
+}
+
+/// What `read` makes of the bytes of the snapshot at `point`.
+///
+/// # Errors
+///
+/// [`StorageError::Damaged`] with the offset at which `read` gave up; what the system refuses.
+pub fn read_snapshot<T>(
+    files: &impl Files,
+    point: Point,
+    read: impl FnOnce(&mut dyn Snapshot) -> Result<T, SnapshotError>,
+) -> Result<T, StorageError> {
+    let name = Name::Snapshot(point);
+    let mut bytes = Bytes {
+        files: files.clone(),
+        name,
+        offset: 0,
+        piece: vec![0; PIECE],
+        unread: 0..0,
+        error: None,
+    };
+    let made = read(&mut bytes);
+    match bytes.error {
+        Some(error) => Err(error),
+        None => made.map_err(|error| Damage::new(name, bytes.offset, error).into()),
+    }
+}

@@ -1,0 +1,275 @@
+//! What a folder holds, by reading all of its log and changing nothing.
+//!
+//! Invariants:
+//! - V1. The log reaches back to the newest snapshot, or to nothing: else a file is missing.
+//! - V2. Entries behind a snapshot count only if the log has the snapshot's own last entry (Raft, section 7).
+
+use core::ops::Range;
+
+use hovercraft::disk::Membership;
+use hovercraft::snapshot;
+use raft_core::ids::LogIndex;
+
+use crate::error::{Damage, StorageError};
+use crate::files::{Files, Name, Point};
+use crate::identity::Identity;
+use crate::reader::Reader;
+use crate::record::{FoundEntry, Standing, Stored};
+use crate::snapshots::read_snapshot;
+
+/// Positions have 64 bits.
+const FILES_MAX: u64 = 1 << 37;
+
+/// A place in a file.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Place {
+    /// The file.
+    pub file: Name,
+    /// Bytes from its start.
+    pub offset: u64,
+}
+
+/// A folder, as far as it is whole.
+#[derive(Clone, Debug)]
+pub struct Survey {
+    /// Whose it is.
+    pub identity: Identity,
+    /// Its files, each with its length in bytes.
+    pub files: Vec<(Name, u64)>,
+    /// The newest snapshot, with its length in bytes. Not read yet.
+    pub snapshot: Option<(Point, u64)>,
+    /// What the log says.
+    pub standing: Standing,
+    /// The cluster that its life belongs to.
+    pub membership: Option<Membership>,
+    /// The first entry that the log has, or would have.
+    pub first: LogIndex,
+    /// Bytes of a write that a power cut tore, at [`Self::end`]; zero without one.
+    pub torn: usize,
+    /// Why nobody goes on from it; all else is then as the log says up to there.
+    pub damage: Option<Damage>,
+    /// Where the next write begins.
+    pub(crate) position: u64,
+    /// Numbers of the log's files.
+    pub(crate) numbers: Range<u64>,
+    /// Files from which the log can be read, each with the last index before it.
+    pub(crate) marks: Vec<(u64, LogIndex)>,
+    /// V2.
+    pub(crate) joins_snapshot: bool,
+    /// Entries read.
+    entries: u64,
+    /// Of the first so many entries those from this index on were cut off; both rise.
+    cuts: Vec<(u64, LogIndex)>,
+}
+
+/// Reads a folder.
+///
+/// # Errors
+///
+/// [`StorageError`] when not even its identity can be read, or the system refuses. Other damage is part of the answer.
+pub fn survey(files: &impl Files) -> Result<Survey, StorageError> {
+    let listed = files.clone().list()?;
+    let has = |name| listed.iter().any(|file| file.0 == name);
+    if !has(Name::Identity) {
+        let unfinished = listed.is_empty() || has(Name::NewIdentity);
+        let missing =
+            Damage::new(Name::Identity, 0, "it is missing, and other files of a node are here");
+        return Err(if unfinished { StorageError::Empty } else { missing.into() });
+    }
+    let snapshot = listed.iter().rev().find_map(|&(name, len)| match name {
+        Name::Snapshot(point) => Some((point, len)),
+        _ => None,
+    });
+    let mut survey =
+        Survey { snapshot, files: listed, ..Survey::empty(Identity::read(&mut files.clone())?) };
+    match survey.read(files) {
+        Err(StorageError::Damaged(damage)) => survey.damage = Some(damage),
+        read => read?,
+    }
+    Ok(survey)
+}
+
+impl Survey {
+    pub(crate) fn empty(identity: Identity) -> Self {
+        Self {
+            identity,
+            files: Vec::new(),
+            snapshot: None,
+            standing: Standing::default(),
+            membership: None,
+            first: LogIndex::ZERO.next(),
+            torn: 0,
+            damage: None,
+            position: 0,
+            numbers: 0..0,
+            marks: Vec::new(),
+            joins_snapshot: true,
+            entries: 0,
+            cuts: Vec::new(),
+        }
+    }
+
+    /// Where the last whole write ends.
+    #[must_use]
+    pub fn end(&self) -> Place {
+        let (file, offset) = self.identity.locate(self.position);
+        Place { file, offset }
+    }
+
+    /// The last entry that the snapshot covers.
+    pub(crate) fn covered(&self) -> Point {
+        self.snapshot.map(|(point, _)| point).unwrap_or_default()
+    }
+
+    fn damaged(&self, position: u64, what: &str) -> Damage {
+        let (file, offset) = self.identity.locate(position);
+        Damage::new(file, offset, what)
+    }
+
+    fn read(&mut self, files: &impl Files) -> Result<(), StorageError> {
+        self.numbers = self.count_files()?;
+        let identity = self.identity.clone();
+        let mut reader = Reader::new(files.clone(), &identity, &self.numbers);
+        while let Some((position, mut batch)) = reader.next_batch()? {
+            while !batch.is_empty() {
+                let record = Stored::read(&mut batch).ok_or("a record makes no sense");
+                let followed = record.and_then(|record| self.follow(position, &record));
+                followed.map_err(|what| self.damaged(position, what))?;
+            }
+        }
+        self.position = reader.position;
+        self.torn = reader.torn()?;
+        if self.marks.is_empty() {
+            return Err(self
+                .damaged(self.position, "the log has no beginning: is a file missing?")
+                .into());
+        }
+        if self.membership.is_none() {
+            // A birth from a snapshot that came no further.
+            (self.snapshot, self.joins_snapshot) = (None, true);
+        }
+        Ok(())
+    }
+
+    /// They follow each other, and have one length.
+    fn count_files(&self) -> Result<Range<u64>, Damage> {
+        let mut numbers: Option<Range<u64>> = None;
+        for &(name, len) in &self.files {
+            let Name::Log(number) = name else { continue };
+            let numbers = numbers.get_or_insert(number..number);
+            if number != numbers.end || number >= FILES_MAX {
+                return Err(Damage::new(Name::Log(numbers.end), 0, "it is missing"));
+            }
+            let right = self.identity.file_bytes;
+            if len != right {
+                return Err(Damage::new(
+                    name,
+                    len.min(right),
+                    format_args!("it has {len} bytes, not {right}"),
+                ));
+            }
+            numbers.end += 1;
+        }
+        numbers.ok_or_else(|| Damage::new(Name::Log(0), 0, "all files of the log are missing"))
+    }
+
+    fn follow(&mut self, position: u64, record: &Stored<'_>) -> Result<(), &'static str> {
+        match *record {
+            Stored::Mark { last, .. } => {
+                if self.marks.is_empty() {
+                    self.begin_behind(last)?;
+                } else if last != self.standing.last {
+                    return Err("the log before ends elsewhere");
+                }
+                let number = position / self.identity.file_bytes;
+                if self.marks.last().is_none_or(|mark| mark.0 < number) {
+                    self.marks.push((number, last.index));
+                }
+            }
+            _ if self.marks.is_empty() => return Err("the log has no beginning"),
+            Stored::Behind(point) => self.begin_behind(point)?,
+            Stored::Entry(entry) => {
+                if entry.index <= self.standing.last.index {
+                    self.cut(entry.index);
+                }
+                if entry.index <= self.covered().index {
+                    self.joins_snapshot = entry.point() == self.covered();
+                }
+                self.first = self.first.min(entry.index);
+                self.entries += 1;
+            }
+            Stored::Membership(bytes) if !bytes.is_empty() => {
+                self.membership =
+                    Some(Membership::from_bytes(bytes).map_err(|_| "a record names no cluster")?);
+            }
+            Stored::Membership(_) | Stored::Vote(..) | Stored::Committed(_) => {}
+        }
+        self.standing.follow(record)
+    }
+
+    fn begin_behind(&mut self, point: Point) -> Result<(), &'static str> {
+        if point.index > self.covered().index {
+            return Err("what goes before is missing: a snapshot, or a file of the log"); // V1
+        }
+        self.cut(LogIndex::ZERO);
+        (self.first, self.joins_snapshot) = (point.index.next(), point == self.covered());
+        Ok(())
+    }
+
+    fn cut(&mut self, from: LogIndex) {
+        while self.cuts.pop_if(|cut| cut.1 >= from).is_some() {}
+        self.cuts.push((self.entries, from));
+    }
+
+    /// Reads the snapshot, if there is one, and holds it against its hash.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Damaged`]; what the system refuses.
+    pub fn verify_snapshot(&self, files: &impl Files) -> Result<(), StorageError> {
+        self.snapshot.map_or(Ok(()), |(point, len)| {
+            read_snapshot(files, point, |bytes| snapshot::verify(bytes, len))
+        })
+    }
+
+    /// Gives `take` each entry behind the snapshot that was not cut off later, in order.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Unusable`] with what `take` says; what the system refuses.
+    pub fn replay<E: core::fmt::Display>(
+        &self,
+        files: &impl Files,
+        mut take: impl FnMut(FoundEntry<'_>) -> Result<(), E>,
+    ) -> Result<(), StorageError> {
+        if !self.joins_snapshot {
+            return Ok(());
+        }
+        let mut reader = Reader::new(files.clone(), &self.identity, &self.numbers);
+        let (mut cuts, mut count) = (self.cuts.iter().peekable(), 0);
+        while let Some((position, mut batch)) = reader.next_batch()? {
+            while let Some(record) = Stored::read(&mut batch) {
+                let Stored::Entry(entry) = record else { continue };
+                count += 1;
+                while cuts.next_if(|cut| cut.0 < count).is_some() {}
+                if entry.index > self.covered().index
+                    && cuts.peek().is_none_or(|cut| entry.index < cut.1)
+                {
+                    take(entry).map_err(|why| {
+                        let ((file, offset), index) =
+                            (self.identity.locate(position), entry.index.to_wire());
+                        StorageError::Unusable(format!(
+                            "{file}, offset {offset}, entry {index}: {why}"
+                        ))
+                    })?;
+                }
+            }
+        }
+        if reader.position != self.position {
+            return Err(self
+                .damaged(reader.position, "it reads differently the second time")
+                .into());
+        }
+        Ok(())
+    }
+}

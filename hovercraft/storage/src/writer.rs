@@ -1,0 +1,213 @@
+//! Writing the log: all that gathered is one batch, made durable by one write and one sync, or by one in each file that it reaches into.
+//!
+//! Invariants:
+//! - W1. Nothing is reported before it was synced, and after a sync that failed nothing ever is (design HC15c).
+//! - W2. A batch that goes on behind a snapshot waits until that is durable.
+//! - W3. The first batch that begins in a file, and the first of a start, restate all but the entries.
+
+use hovercraft::disk::{Record, Write};
+use planted::Plant;
+use raft_core::ids::{LogIndex, Seq};
+
+use crate::error::StorageError;
+use crate::files::{Files, Point};
+use crate::identity::Identity;
+use crate::ledger::Ledger;
+use crate::record::{FoundEntry, Standing, Stored};
+use crate::sector::{Extent, PAYLOAD, SECTOR};
+
+/// Bytes of records after which a batch takes no more.
+const BATCH_MAX: usize = 4 << 20;
+
+/// Who writes the log.
+#[derive(Debug)]
+pub struct Writer<F> {
+    files: F,
+    ledger: Ledger,
+    identity: Identity,
+    /// Behind all that was pushed.
+    standing: Standing,
+    position: u64,
+    /// The file in which this start has last restated it.
+    marked: Option<u64>,
+    batch: Option<Batch>,
+    records: Vec<u8>,
+    sectors: Vec<u8>,
+    /// The last write holds nothing that anybody rests on.
+    sealed: bool,
+    failed: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Batch {
+    done: Flushed,
+    mark: Option<(u64, LogIndex)>,
+    behind: LogIndex,
+    /// Bytes of records that are on disk; none before the first try.
+    written: Option<usize>,
+}
+
+/// A batch that is durable.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Flushed {
+    /// The highest number in it; zero = none.
+    pub seq: Seq,
+    /// Entries in it.
+    pub entries: u64,
+    /// What it takes on disk.
+    pub bytes: u64,
+}
+
+impl<F: Files> Writer<F> {
+    pub(crate) fn new(files: F, ledger: Ledger, identity: Identity, standing: Standing) -> Self {
+        let position = ledger.books().position;
+        let (records, sectors, sealed, failed) = (Vec::new(), Vec::new(), false, false);
+        Self {
+            files,
+            ledger,
+            identity,
+            standing,
+            position,
+            marked: None,
+            batch: None,
+            records,
+            sectors,
+            sealed,
+            failed,
+        }
+    }
+
+    /// Whether [`Self::push`] may be called.
+    #[must_use]
+    pub fn takes_more(&self) -> bool {
+        self.batch.is_none_or(|batch| batch.written.is_none() && self.records.len() < BATCH_MAX)
+    }
+
+    /// Whether [`Self::flush`] has something to do.
+    #[must_use]
+    pub fn has_batch(&self) -> bool {
+        self.batch.is_some()
+    }
+
+    /// Adds to the batch.
+    ///
+    /// # Panics
+    ///
+    /// When it takes no more, or no log has this record here.
+    pub fn push(&mut self, write: &Write) {
+        assert!(self.takes_more(), "a batch that is being written is closed");
+        let membership;
+        let record = match write.what {
+            Record::Membership(ref one) => {
+                membership = one.to_bytes();
+                Stored::Membership(&membership)
+            }
+            Record::Vote { term, vote } => Stored::Vote(term, vote),
+            Record::Committed(index) => Stored::Committed(index),
+            Record::Entry { index, ref entry, ref bytes } => {
+                Stored::Entry(FoundEntry { index, entry, bytes })
+            }
+            Record::Behind { index, term } => Stored::Behind(Point { index, term }),
+        };
+        let batch = self.begin();
+        batch.done.seq = batch.done.seq.max(write.seq);
+        match record {
+            Stored::Entry(_) => batch.done.entries += 1,
+            Stored::Behind(point) => batch.behind = point.index,
+            _ => {}
+        }
+        assert_eq!(self.standing.follow(&record), Ok(()), "what is written can be read");
+        record.write(&mut self.records);
+        self.sealed = false;
+    }
+
+    /// Has a write without news follow the last one, unless one does: from then on damage there is not taken for a torn write.
+    pub fn seal(&mut self) {
+        if !self.sealed && self.batch.is_none() {
+            self.begin();
+            self.sealed = true;
+        }
+    }
+
+    fn begin(&mut self) -> &mut Batch {
+        self.batch.get_or_insert_with(|| {
+            self.records.clear();
+            let file = self.position / self.identity.file_bytes;
+            let is_first = self.marked.replace(file) != Some(file);
+            if is_first {
+                self.standing.restate(&mut self.records); // W3
+            }
+            Batch { mark: is_first.then_some((file, self.standing.last.index)), ..Batch::default() }
+        })
+    }
+
+    /// Makes the batch durable. `None` without one, and while it waits for a file, a snapshot or room: to be called again.
+    ///
+    /// # Errors
+    ///
+    /// What the system refuses, but for room.
+    ///
+    /// # Panics
+    ///
+    /// After an error (W1).
+    pub fn flush(&mut self) -> Result<Option<Flushed>, StorageError> {
+        assert!(!self.failed, "W1: a write that failed is not tried again");
+        let Some(mut batch) = self.batch.take() else { return Ok(None) };
+        if !self.write(&mut batch).inspect_err(|_| self.failed = true)? {
+            self.batch = Some(batch);
+            return Ok(None);
+        }
+        if let Some(mark) = batch.mark {
+            let marks = &mut self.ledger.books().marks;
+            // A reader begins at a file's first mark.
+            if marks.last().is_none_or(|last| last.0 < mark.0) {
+                marks.push(mark);
+            }
+        }
+        Ok(Some(batch.done))
+    }
+
+    /// As far as it can; whether that is all.
+    fn write(&mut self, batch: &mut Batch) -> Result<bool, StorageError> {
+        let written = batch.written.get_or_insert(0);
+        while self.may_write(batch.behind) {
+            let (name, offset) = self.identity.locate(self.position);
+            let room = usize::try_from(self.identity.file_bytes - offset).unwrap_or(0);
+            let rest = &self.records[*written..];
+            let len = rest.len().min(room / SECTOR * PAYLOAD);
+            let extent = Extent {
+                position: self.position,
+                len,
+                begins: *written == 0,
+                ends: len == rest.len(),
+            };
+            extent.write(&self.identity, &rest[..len], &mut self.sectors);
+            match self.files.write(name, offset, &self.sectors) {
+                // Where files are copied on write, nothing can be set aside.
+                Err(error) if error.is_full() => {
+                    self.ledger.books().no_write = true;
+                    return Ok(false);
+                }
+                written => written?,
+            }
+            match self.files.sync(name) {
+                Err(_) if planted::is(Plant::Hc15Again) => self.files.sync(name)?,
+                synced => synced?,
+            }
+            (self.position, *written) = (extent.end(), *written + len);
+            batch.done.bytes += extent.bytes() as u64;
+            let mut books = self.ledger.books();
+            (books.position, books.no_write) = (self.position, false);
+            if extent.ends {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn may_write(&self, behind: LogIndex) -> bool {
+        let mut books = self.ledger.books();
+        books.awaited = behind;
+        behind <= books.covered() && self.position / self.identity.file_bytes < books.numbers.end
+    }
+}
