@@ -15,6 +15,7 @@
 //! | [`mod@r2p2`] | R2P2's headers and payloads, reassembly, client and server endpoint |
 //! | [`mod@frames`] | the network stack: Ethernet, VLAN, ARP, IPv4, UDP, ICMP, IGMP |
 //! | [`mod@requests`] | what services read: requests, replies, snapshots |
+//! | [`mod@folder`] | a node's folder: any records under right checksums, any bytes spoilt |
 //! | [`mod@texts`] | `cluster.ron`; histories, audits and states |
 //!
 //! Invariants:
@@ -25,6 +26,7 @@
 pub mod cluster;
 pub mod consensus;
 mod draw;
+pub mod folder;
 mod forge;
 pub mod frames;
 mod group;
@@ -142,6 +144,15 @@ pub const TARGETS: &[Target] = &[
         len_max: 4_096,
         runs: 5_000,
         useful: 300,
+    },
+    Target {
+        name: "folder",
+        what: "the folder of a node",
+        body: folder::folder,
+        seeds: no_seeds,
+        len_max: 256,
+        runs: 1_000,
+        useful: 100,
     },
     Target {
         name: "config",

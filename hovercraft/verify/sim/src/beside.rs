@@ -36,7 +36,7 @@ impl Beside {
     }
 
     /// Does the same to both.
-    fn both<T>(&mut self, mut act: impl FnMut(&mut Replica) -> T) -> T {
+    pub fn both<T>(&mut self, mut act: impl FnMut(&mut Replica) -> T) -> T {
         if let Some(other) = &mut self.long_way {
             let _ = act(other);
         }

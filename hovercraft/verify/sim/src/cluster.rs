@@ -8,11 +8,10 @@ use core::time::Duration;
 
 use dataplane::backend::{Arrival as SimArrival, ArrivedAt};
 use dataplane::sim::{SimNetwork, Weather};
-use hovercraft::outbox::Output;
 use hovercraft::replica::{Arrival, Mode, Role, Status};
 use hovercraft::wire::ClusterKeys;
 use r2p2::client::{ClientConfig, EVERY_SERVER, Mode as ClientMode};
-use raft_core::ids::{NodeId, NodeSet};
+use raft_core::ids::NodeId;
 
 use crate::checks::{Checks, Found, Violation};
 use crate::client::{Habits, SimClient};
@@ -323,14 +322,22 @@ impl Cluster {
         self.network.clear_inbox(dead.endpoint);
     }
 
-    /// It comes back, with a fresh life (HC11a).
+    /// It comes back: with a fresh life (HC11a), or with the one that its disk remembers (HC11d).
     pub fn restart(&mut self, node: u8) {
         let place = usize::from(node - 1);
         let epoch = self.random.time_below(Duration::from_secs(1_000));
         let old = &mut self.nodes[place];
         let lives = old.lives + 1;
-        let mut fresh = Node::new(old.id, old.endpoint, &self.knobs, lives, epoch, self.now);
+        let mut fresh = Node::with_disk(
+            (old.id, old.endpoint),
+            old.disk.take(),
+            &self.knobs,
+            lives,
+            epoch,
+            self.now,
+        );
         fresh.past_audits = core::mem::take(&mut old.past_audits);
+        self.checks.coverage.add("resumed_from_disk", fresh.replica.core().is_some().into());
         *old = fresh;
         self.checks.begins_anew(place);
         let endpoint = self.nodes[place].endpoint;
@@ -420,59 +427,6 @@ impl Cluster {
             }
             self.network.recycle(delivery);
         }
-    }
-
-    fn step_nodes(&mut self) -> Found {
-        for place in 0..self.nodes.len() {
-            let node = &mut self.nodes[place];
-            if !node.alive || self.now < node.paused_until {
-                continue;
-            }
-            node.looked = self.now;
-            let now = node.clock.own(self.now);
-            let (seed, pace) = (self.knobs.seed, node.application_delay);
-            if node.courier.carry(self.now, now, &mut node.replica, seed, pace) {
-                node.touched = true;
-            }
-            let due = node.replica.deadline() <= now;
-            if due {
-                node.replica.tick(now);
-            }
-            if due || core::mem::take(&mut node.touched) {
-                node.replica.end_burst(now);
-                self.checks.look(self.now, node)?;
-                self.drain(place)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn drain(&mut self, place: usize) -> Found {
-        let node = &mut self.nodes[place];
-        let delay = self.random.time_below(node.application_delay);
-        while let Some(output) = node.replica.poll_output() {
-            match output {
-                Output::ToNodes { nodes, packet, .. } => {
-                    self.checks.says(self.now, place, nodes, packet, node.mac.as_ref())?;
-                    for to in nodes.iter() {
-                        self.network.send(self.now, node.endpoint, address(to.number()), packet);
-                    }
-                }
-                Output::ToClient { to, packet } => {
-                    if to == switch::address() {
-                        let nobody = NodeSet::EMPTY;
-                        self.checks.says(self.now, place, nobody, packet, node.mac.as_ref())?;
-                    }
-                    self.network.send(self.now, node.endpoint, to, packet);
-                }
-                Output::Command(command) => {
-                    self.checks.hands(self.now, place, &command)?;
-                    node.commands.push_back(command);
-                    node.application_due.get_or_insert(self.now + delay);
-                }
-            }
-        }
-        Ok(())
     }
 
     fn step_clients(&mut self) {

@@ -3,16 +3,19 @@
 use core::time::Duration;
 
 use hovercraft::application::Application;
+use hovercraft::disk::CHECKPOINT;
 use hovercraft::snapshot::{self, BLOCK_LEN, Taken};
 use kv::Kv;
 use r2p2::service::{Snapshot, SnapshotBytes};
 
 use crate::beside::Beside;
+use crate::disk::Saved;
 
 /// One node's.
 #[derive(Debug, Default)]
 pub struct Courier {
     reading: Option<Taken>,
+    for_disk: Option<Saved>,
     /// The stream that is coming, and its bytes.
     coming: Option<(u64, Vec<u8>)>,
     /// A whole one, and when it will have been built.
@@ -29,9 +32,18 @@ impl Courier {
     /// What the application half has taken is read from now on.
     pub fn fetch_taken(&mut self, application: &mut Application<Kv>) {
         let _ = application.take_replaced();
-        if let Some(taken) = application.take_snapshot() {
-            self.reading = Some(taken);
+        match application.take_snapshot() {
+            Some(mut taken) if taken.stream == CHECKPOINT => {
+                self.for_disk = Some((taken.head().into(), whole(&mut taken)));
+            }
+            Some(taken) => self.reading = Some(taken),
+            None => {}
         }
+    }
+
+    /// A snapshot that is to come to the disk.
+    pub fn take_for_disk(&mut self) -> Option<Saved> {
+        self.for_disk.take()
     }
 
     /// Carries bytes as far as there is room; building takes `pace` for each megabyte. Whether anything moved.
@@ -101,5 +113,17 @@ impl Courier {
                 .unwrap_or_else(|error| panic!("a snapshot that cannot be built: {error}"))
         });
         true
+    }
+}
+
+/// All bytes of a snapshot.
+fn whole(taken: &mut Taken) -> Vec<u8> {
+    let (mut bytes, mut block) = (Vec::new(), vec![0; BLOCK_LEN]);
+    loop {
+        let len = taken.read(&mut block);
+        bytes.extend_from_slice(&block[..len]);
+        if len < block.len() {
+            return bytes;
+        }
     }
 }

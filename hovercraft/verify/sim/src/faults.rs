@@ -6,6 +6,7 @@ use core::time::Duration;
 use dataplane::sim::Weather;
 
 use crate::clock::TRUE_RATE;
+use crate::disk::DiskFault;
 use crate::knobs::Knobs;
 use crate::random::Random;
 
@@ -76,6 +77,10 @@ pub enum Fault {
         /// From an end to the next life.
         back: Duration,
     },
+    /// All nodes lose their power at once, and begin again within this time (HC11d).
+    PowerCut(Duration),
+    /// Of a node's disk (HC15).
+    Disk(Target, DiskFault),
     /// A client asks as many things at once.
     Burst(u8, u16),
     /// A client stands still; packets to it are read when it goes on.
@@ -395,6 +400,10 @@ impl fmt::Display for Fault {
                     "all nodes are asked to end, {apart:?} apart; each begins again after {back:?}"
                 )
             }
+            Self::PowerCut(back) => {
+                write!(f, "all nodes lose their power, and begin again within {back:?}")
+            }
+            Self::Disk(target, fault) => write!(f, "the disk of {target}: {fault:?}"),
             Self::Burst(client, count) => write!(f, "client {client} asks {count} things at once"),
             Self::PauseClient(client, span) => {
                 write!(f, "client {client} stands still for {span:?}")

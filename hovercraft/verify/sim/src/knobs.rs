@@ -9,6 +9,7 @@ use r2p2::client::Mode as ClientMode;
 
 use crate::client::Habits;
 use crate::clock::TRUE_RATE;
+use crate::disk::DiskKnobs;
 use crate::faults::Plan;
 use crate::random::Random;
 
@@ -31,6 +32,8 @@ pub struct Knobs {
     pub replier: ReplierPolicy,
     /// Replies that a node may owe.
     pub bound: u32,
+    /// Its nodes keep their logs on disks; none: in memory.
+    pub disk: Option<DiskKnobs>,
     /// Whether messages between nodes carry MACs.
     pub key: bool,
     /// The replicated limits.
@@ -90,6 +93,7 @@ impl Knobs {
             middlebox: None,
             replier: ReplierPolicy::Jbsq,
             bound: 128,
+            disk: None,
             key: true,
             limits: Limits::default(),
             room: Room {
@@ -164,6 +168,7 @@ impl Knobs {
                 replier => replier,
             },
             bound: random.one_of(&[1, 4, 16, 128, 1_024]),
+            disk: draw_disk(seed, mode),
             key: random.chance(50),
             room: draw_room(&mut random),
             application_delays: draw_some(&mut random, count, |random| {
@@ -178,7 +183,7 @@ impl Knobs {
             storm: Duration::from_millis(400 + random.below(2_000)),
             black_box: random.chance(10),
         };
-        let plan = Plan::draw(&mut random, &knobs, plain).with_stops(&knobs);
+        let plan = Plan::draw(&mut random, &knobs, plain).with_stops(&knobs).with_disks(&knobs);
         (knobs, plan)
     }
 }
@@ -196,6 +201,15 @@ fn draw_middlebox(seed: u64, mode: Mode) -> Option<u32> {
     let mut random = Random::new(seed ^ 0xB0C5);
     let limit = random.one_of(&[4, 40, 1_000]);
     (mode == Mode::Hovercraft && random.chance(25)).then_some(limit)
+}
+
+/// Drawn apart: in a third of all runs nodes keep their logs.
+fn draw_disk(seed: u64, mode: Mode) -> Option<DiskKnobs> {
+    let mut random = Random::new(seed ^ 0xD15C);
+    let latency = Duration::from_micros(random.one_of(&[1, 100, 1_000, 8_000]));
+    let snapshot_after = random.one_of(&[64 << 10, 256 << 10, 2 << 20]);
+    let keeps = mode != Mode::Unreplicated && random.chance(34);
+    keeps.then_some(DiskKnobs { latency, snapshot_after })
 }
 
 /// The defaults, or times a tenth of them, so that windows and sessions end within a run; and small tables.

@@ -17,6 +17,7 @@ use crate::beside::Beside;
 use crate::clock::Clock;
 use crate::cluster::address;
 use crate::courier::Courier;
+use crate::disk::Disk;
 use crate::knobs::Knobs;
 use crate::switch;
 
@@ -42,6 +43,8 @@ pub struct Node {
     pub(crate) commands: VecDeque<Command>,
     /// Its snapshots.
     pub(crate) courier: Courier,
+    /// What survives it; none in memory mode.
+    pub disk: Option<Disk>,
     /// What it takes for the time.
     pub clock: Clock,
     /// Key of the messages that it sends to other nodes.
@@ -75,22 +78,42 @@ impl Node {
         epoch: Duration,
         now: Duration,
     ) -> Self {
+        Self::with_disk((id, endpoint), None, knobs, lives, epoch, now)
+    }
+
+    /// The same, or the life that `disk` remembers.
+    pub(crate) fn with_disk(
+        (id, endpoint): (NodeId, EndpointId),
+        disk: Option<Disk>,
+        knobs: &Knobs,
+        lives: u64,
+        epoch: Duration,
+        now: Duration,
+    ) -> Self {
         let place = usize::from(id.number() - 1);
         let clock = Clock::new(now, epoch, knobs.clock_rates[place]);
-        let settings = settings(id, knobs, lives);
-        let mut replica = Beside::new(settings, clock.own(now), knobs.seed.is_multiple_of(4));
+        let mut settings = settings(id, knobs, lives);
+        let mut disk = disk.or_else(|| Some(Disk::new(knobs.disk?, settings.seed)));
+        let opened =
+            disk.as_mut().map(|disk| disk.open(Member { id, incarnation: settings.incarnation }));
+        if let Some(opened) = &opened {
+            settings.incarnation = opened.survey.identity.incarnation;
+        }
+        let own = clock.own(now);
+        let mut replica = Beside::new(settings, own, knobs.seed.is_multiple_of(4));
         let mut application = Application::new(Kv::default(), application_settings(knobs));
         if knobs.middlebox.is_some() {
             replica.set_middleboxes(&[switch::address()], switch::RESYNC);
             application.set_middleboxes(vec![switch::address()]);
         }
-        Self {
+        let mut node = Self {
             id,
             endpoint,
             replica,
             application,
             commands: VecDeque::new(),
             courier: Courier::default(),
+            disk,
             clock,
             mac: knobs.key.then(|| MacKey::derive(&CLUSTER_KEY)),
             paused_until: Duration::ZERO,
@@ -102,7 +125,11 @@ impl Node {
             alive: true,
             lives,
             past_audits: Vec::new(),
+        };
+        if let Some(opened) = opened {
+            node.go_on_from(opened, own, knobs.seed);
         }
+        node
     }
 
     /// Which life it is.
@@ -125,6 +152,7 @@ impl Node {
         }
         let mut next = self.clock.when(self.replica.deadline()).min(self.courier.next_event());
         let long = self.application.deadline().map(|at| self.clock.when(at));
+        next = next.min(self.disk.as_ref().map_or(Duration::MAX, Disk::next_event));
         for due in self.application_due.into_iter().chain(long) {
             next = next.min(due.max(self.application_paused_until));
         }
@@ -137,6 +165,9 @@ impl Node {
         self.past_audits.push(self.replica.audit().iter().copied().collect());
         self.commands.clear();
         self.courier = Courier::default();
+        if let Some(disk) = &mut self.disk {
+            disk.end();
+        }
     }
 }
 

@@ -130,6 +130,7 @@ impl Run {
         self.cluster.run_until(began + self.cluster.knobs.storm)?;
         self.tell("calm");
         self.cluster.calm();
+        self.cluster.mend_disks();
         match self.cluster.end_stops().and_then(|()| self.come_to_an_end()) {
             Err(stuck) if stuck.rule == LIVENESS && !has_quorum(&self.cluster, |_| true) => {
                 self.end_without_quorum()
@@ -161,6 +162,8 @@ impl Run {
             Fault::Heal => cluster.network.heal(),
             Fault::HandOver => self.hand_over(),
             Fault::StopAll { apart, back } => cluster.stop_all(apart, back),
+            Fault::PowerCut(back) => cluster.cut_power(back),
+            Fault::Disk(target, fault) => self.cluster.strike_disk(self.place_of(target), fault),
             Fault::Member(node, wish) => self.wish(node, wish),
             Fault::Split(side) => self.split(side),
             Fault::Strand(other) => {
@@ -247,10 +250,13 @@ impl Run {
                 coverage.note("stalls_of_the_application");
                 cluster.nodes[place].application_paused_until = now + span;
             }
-            // Memory is not disk: more than a minority at a time is beyond what is promised. Who is about to end counts as gone.
+            // Memory is not disk: more than a minority at a time is beyond what it promises. Who is about to end counts as gone.
             Fault::Crash(_)
                 if cluster.nodes[place].alive
-                    && has_quorum(cluster, |node| stays(node) && node.id.number() != victim) =>
+                    && (cluster.knobs.disk.is_some()
+                        || has_quorum(cluster, |node| {
+                            stays(node) && node.id.number() != victim
+                        })) =>
             {
                 cluster.checks.coverage.note("crashes");
                 cluster.crash(victim);

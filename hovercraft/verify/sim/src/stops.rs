@@ -128,8 +128,10 @@ impl Cluster {
             Next::Waits | Next::Ends(_) if !node.alive => stop.next = Next::Begins(now + stop.back),
             Next::Waits if node.replica.leaving() == Leaving::Granted => {
                 let has_vote = node.replica.core().is_some_and(|core| core.is_voter());
-                if has_vote && !has_quorum(self, |node| node.replica.leaving() != Leaving::Granted)
-                {
+                // HC11d: a disk remembers what it promised.
+                let keeps = self.knobs.disk.is_some();
+                let left = |node: &Node| node.replica.leaving() != Leaving::Granted;
+                if has_vote && !keeps && !has_quorum(self, left) {
                     let text = format!("n{} may end, and no majority is left", stop.node);
                     return Err(Violation::new("HC11e", text));
                 }
@@ -149,6 +151,19 @@ impl Cluster {
             _ => {}
         }
         Ok(true)
+    }
+
+    /// All nodes lose their power, and begin again within `back`.
+    pub fn cut_power(&mut self, back: Duration) {
+        self.checks.coverage.note("power_cuts");
+        self.stops.list.clear();
+        for node in 1..=self.knobs.nodes {
+            if self.nodes[usize::from(node - 1)].alive {
+                self.crash(node);
+            }
+            let at = self.now + self.random.time_below(back);
+            self.stops.list.push(Stop { node, back, next: Next::Begins(at) });
+        }
     }
 
     /// In a calm network everybody who was asked to end does, and comes back: unless somebody is dead for good, and missed.

@@ -271,9 +271,13 @@ impl Book {
         let mirror = &mut self.mirrors[place];
         if mirror.life.is_none() {
             mirror.life = Some(core.me());
-            mirror.number = self.lives.len();
-            self.lives.push(core.me());
-            self.applied.push(0);
+            // One that comes back from its disk is the same one.
+            let known = self.lives.iter().position(|life| *life == core.me());
+            mirror.number = known.unwrap_or(self.lives.len());
+            if known.is_none() {
+                self.lives.push(core.me());
+                self.applied.push(0);
+            }
         }
         let snapshots = replica.counters().snapshots_installed;
         let installed = snapshots > mirror.snapshots;

@@ -5,6 +5,7 @@ mod contacts;
 mod hazards;
 mod keys;
 mod laggards;
+mod power;
 mod replays;
 mod returns;
 mod rolling;
