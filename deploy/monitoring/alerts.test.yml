@@ -191,3 +191,38 @@ tests:
         exp_samples:
           - {labels: '{alertname="HovercraftMemberSilent", job="hovercraft-five"}', value: 2}
           - {labels: '{alertname="HovercraftNoSpareMember", job="hovercraft-five"}', value: 1}
+
+  - name: A disk fills and is slow, beside one that is well
+    interval: 15s
+    input_series:
+      - series: 'hovercraft_disk_free_bytes{job="hovercraft", instance="one:9000"}'
+        values: '4000x20 2000x100'
+      - series: 'hovercraft_disk_wanted_bytes{job="hovercraft", instance="one:9000"}'
+        values: '1000x120'
+      - series: 'hovercraft_disk_slow{job="hovercraft", instance="one:9000"}'
+        values: '0x20 1x100'
+      - series: 'hovercraft_disk_full{job="hovercraft", instance="two:9000"}'
+        values: '0x120'
+      - series: 'hovercraft_disk_slow{job="hovercraft", instance="two:9000"}'
+        values: '0x20 1x4 0x96'
+    alert_rule_test:
+      - {eval_time: 5m, alertname: HovercraftDiskFilling}
+      - eval_time: 12m
+        alertname: HovercraftDiskFilling
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hovercraft, instance: 'one:9000'}
+            exp_annotations:
+              summary: The disk of member one:9000 of hovercraft is full, or will be.
+              description: >-
+                Make room on that file system, but remove nothing from the node's folder. Writes are refused while a majority is full.
+              docs: docs/health.md, check disk-room
+      - {eval_time: 5m, alertname: HovercraftDiskSlow}
+      - eval_time: 12m
+        alertname: HovercraftDiskSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hovercraft, instance: 'one:9000'}
+            exp_annotations:
+              summary: The disk of member one:9000 of hovercraft is slow.
+              description: >-
+                See who else writes there, and what `dmesg` says. Give the folder a disk of its own.
+              docs: docs/health.md, check disk-speed

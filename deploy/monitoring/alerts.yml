@@ -217,3 +217,25 @@ groups:
           description: >-
             Upgrade the members that are left, one after the other, each once `hovercraft-ctl health` says that all is well.
           docs: docs/operating.md
+
+      - alert: HovercraftDiskFilling
+        expr: hovercraft_disk_full > 0 or hovercraft_disk_free_bytes < 3 * hovercraft_disk_wanted_bytes
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of member {{ $labels.instance }} of {{ $labels.job }} is full, or will be.
+          description: >-
+            Make room on that file system, but remove nothing from the node's folder. Writes are refused while a majority is full.
+          docs: docs/health.md, check disk-room
+
+      - alert: HovercraftDiskSlow
+        expr: hovercraft_disk_slow > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of member {{ $labels.instance }} of {{ $labels.job }} is slow.
+          description: >-
+            See who else writes there, and what `dmesg` says. Give the folder a disk of its own.
+          docs: docs/health.md, check disk-speed

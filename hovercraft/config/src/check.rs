@@ -13,17 +13,16 @@ use raft_core::ids::NodeId;
 
 use crate::bounds::{Check, PLAIN, Remedies, limit_problem};
 use crate::cluster::{
-    Cluster, Dpdk, Durability, Group, Member, Middlebox, Mode, NodeConfig, Resources, Threads,
-    Timing,
+    Cluster, Dpdk, Group, Member, Middlebox, Mode, NodeConfig, Resources, Threads, Timing,
 };
 use crate::error::{Bound, ConfigError, Problem, Warning};
 use crate::position::Positions;
 use crate::quantity::{Quantity, Size, Span};
 use crate::settings::{
-    DpdkSettings, GroupSettings, LimitSettings, MemberSettings, MiddleboxSettings, Name,
+    DpdkSettings, GroupSettings, LimitSettings, MemberSettings, MiddleboxSettings,
     ResourceSettings, Settings, TimingSettings,
 };
-use crate::words::{DURABILITIES, HOVERCRAFT_PLUS_PLUS, IDLES, MODES, REPLIERS, ROUTINGS, THREADS};
+use crate::words::{HOVERCRAFT_PLUS_PLUS, IDLES, MODES, REPLIERS, ROUTINGS, THREADS};
 
 /// No memory is larger than this.
 const TIB: u64 = 1 << 40;
@@ -98,6 +97,7 @@ pub(crate) struct Taken {
     names: Vec<(String, String)>,
     pub(crate) data: Vec<(SocketAddr, String)>,
     admin: Vec<(SocketAddr, String)>,
+    pub(crate) folders: Vec<(String, String)>,
 }
 
 impl Check<'_> {
@@ -136,9 +136,9 @@ impl Check<'_> {
         let bound = self.count(&format!("{base}.bound"), wanted, bounds, remedies)?;
         let alone = mode == Mode::Unreplicated && middlebox.is_none();
         let (threads, threads_chosen) = self.threads(base, &settings)?;
+        let (durability, storage) = self.storage(base, mode, &settings, taken)?;
         let members = self.members(base, alone, settings.members, taken)?;
         let timing = self.timing(&format!("{base}.timing"), &settings.timing)?;
-        let durability = self.durability(&format!("{base}.durability"), &settings.durability)?;
         let idle = self.choice(&format!("{base}.idle"), &settings.idle, &IDLES)?;
         let cores = self.cores(&format!("{base}.cores"), threads, settings.cores)?;
         let dpdk = self.dpdk(&format!("{base}.dpdk"), &settings.dpdk)?;
@@ -156,6 +156,7 @@ impl Check<'_> {
             audit: settings.audit,
             trace_events,
             stop_wait,
+            storage,
         };
         let service = settings.service.0;
         Ok(Group {
@@ -226,14 +227,6 @@ impl Check<'_> {
             routing: self.choice(&field("routing"), &settings.routing, &ROUTINGS)?,
             slots: self.count(&field("slots"), settings.slots, 1..=1_024, PLAIN)?,
         }))
-    }
-
-    fn durability(&self, field: &str, name: &Name) -> Result<Durability, ConfigError> {
-        if matches!(name.0.as_str(), "disk" | "fsync" | "wal" | "file") {
-            let remedy = "this version keeps its log in memory only; choose memory";
-            return Err(self.error(field, Problem::NotServed { found: name.to_string(), remedy }));
-        }
-        self.choice(field, name, &DURABILITIES)
     }
 
     fn members(

@@ -18,6 +18,7 @@ use crate::key::KeyFile;
 use crate::names::{self, Named};
 use crate::position::{self, Position, Positions};
 use crate::settings::{Name, Settings, ron_options};
+use crate::storage::Storage;
 use crate::{mistakes, text, words};
 
 /// A checked cluster.ron.
@@ -111,6 +112,8 @@ pub struct NodeConfig {
     pub trace_events: usize,
     /// How long a node that was asked to end waits until the others can do without it.
     pub stop_wait: Duration,
+    /// Its folder, with `durability: disk`.
+    pub storage: Storage,
 }
 
 /// What the switches do with clients' requests (HC10).
@@ -167,6 +170,8 @@ pub enum ReplierPolicy {
 pub enum Durability {
     /// A majority has it in memory.
     Memory,
+    /// A majority has it on disk, synced.
+    Disk,
 }
 
 /// Threads of a node (design 5).

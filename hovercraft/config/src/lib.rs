@@ -30,6 +30,7 @@ mod place;
 mod position;
 mod quantity;
 mod settings;
+mod storage;
 #[cfg(test)]
 mod tests;
 pub mod text;
@@ -53,3 +54,4 @@ pub use settings::{
     DpdkSettings, GroupSettings, LimitSettings, MemberSettings, MiddleboxSettings, Name,
     ResourceSettings, Settings, TimingSettings, TraceSettings,
 };
+pub use storage::Storage;

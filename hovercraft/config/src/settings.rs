@@ -61,8 +61,12 @@ pub struct GroupSettings {
     pub limits: LimitSettings,
     /// Heartbeat and election.
     pub timing: TimingSettings,
-    /// `memory`.
+    /// `memory` or `disk`.
     pub durability: Name,
+    /// A node's folder with `durability: disk`, relative to this file; `{id}` stands for the member's number.
+    pub data_dir: Option<String>,
+    /// Bytes of log on disk after which a snapshot takes its place, or as many as the last snapshot has.
+    pub snapshot_after: Size,
     /// Memory of a node.
     pub resources: ResourceSettings,
     /// `split`: network and application on a thread each; `inline`: both on one, until the service takes long; `auto`: two threads where
@@ -208,6 +212,8 @@ impl Default for GroupSettings {
             limits: LimitSettings::default(),
             timing: TimingSettings::default(),
             durability: "memory".into(),
+            data_dir: None,
+            snapshot_after: Size(64 << 20),
             resources: ResourceSettings::default(),
             threads: "auto".into(),
             idle: "auto".into(),

@@ -50,8 +50,10 @@ pub(crate) const ROUTINGS: Words<Routing> = Words {
     words: &[("jbsq", Routing::Jbsq), ("random", Routing::Random), ("rotation", Routing::Rotation)],
     choices: "jbsq, random or rotation",
 };
-pub(crate) const DURABILITIES: Words<Durability> =
-    Words { words: &[("memory", Durability::Memory)], choices: "memory" };
+pub(crate) const DURABILITIES: Words<Durability> = Words {
+    words: &[("memory", Durability::Memory), ("disk", Durability::Disk)],
+    choices: "memory or disk",
+};
 /// None: as many as `cores` names.
 pub(crate) const THREADS: Words<Option<Threads>> = Words {
     words: &[("auto", None), ("split", Some(Threads::Split)), ("inline", Some(Threads::Inline))],

@@ -36,6 +36,7 @@ impl From<&Group> for GroupSettings {
             audit,
             trace_events,
             stop_wait,
+            storage,
         } = &group.node;
         let member = |member: &Member| MemberSettings {
             id: member.id.number().into(),
@@ -61,6 +62,8 @@ impl From<&Group> for GroupSettings {
                 election_max: Span(group.timing.election_max),
             },
             durability: words::DURABILITIES.name(group.durability),
+            data_dir: storage.data_dir.clone(),
+            snapshot_after: Size(storage.snapshot_after),
             resources: ResourceSettings::from(resources),
             threads: words::THREADS.name(threads_chosen.then_some(*threads)),
             idle: words::IDLES.name(*idle),

@@ -11,9 +11,9 @@ use rtrb::{Consumer, Producer, RingBuffer};
 
 use crate::application::ApplicationHalf;
 use crate::ends::Ends;
+use crate::halves::Halves;
 use crate::link::Shared;
 use crate::network::Network;
-use crate::node::Halves;
 use crate::plan::Plan;
 use crate::start_error::StartError;
 
@@ -37,7 +37,7 @@ pub fn halves<S: Service + Send + 'static, Q: Queue>(
 ) -> Result<(NetworkTurns<Q>, ApplicationTurns<S, Q>), StartError> {
     let ends = Ends { network, application, wake_network: None, wake_application: None };
     let Halves { network, application, handle: _ } =
-        crate::node::halves(plan, Arc::new(make), ends)?;
+        crate::halves::halves(plan, Arc::new(make), ends)?;
     Ok((NetworkTurns(network), ApplicationTurns(application)))
 }
 

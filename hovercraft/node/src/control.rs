@@ -84,7 +84,7 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
             None => {}
         }
         if !node.is_whole() {
-            return broken();
+            return broken(&handle);
         }
         watch.look(&handle, Instant::now());
     }
@@ -94,7 +94,7 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
     match ending::wait(&node, signals, &mut watch) {
         Waited::LetGo | Waited::CutShort => {}
         Waited::Enough => hand_over(&handle, signals),
-        Waited::Broken => return broken(),
+        Waited::Broken => return broken(&handle),
     }
     if let Some(ended) = cut_short(&node, signals, END_MAX) {
         // Waits for its threads; they go with the process.
@@ -106,8 +106,10 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
     Ended::Asked
 }
 
-fn broken() -> Ended {
-    error!("a thread of this node broke an invariant and ended; the node stops");
+fn broken(handle: &Handle) -> Ended {
+    if !handle.boards().disk.as_ref().is_some_and(|disk| disk.has_failed()) {
+        error!("a thread of this node broke an invariant and ended; the node stops");
+    }
     Ended::Broken
 }
 
@@ -187,6 +189,8 @@ pub(crate) struct Watch {
 #[derive(Debug, Default)]
 struct ToldOfBirth {
     modes: BTreeSet<NodeId>,
+    durabilities: BTreeSet<NodeId>,
+    leaders: BTreeSet<NodeId>,
     origins: BTreeSet<(NodeId, u64)>,
 }
 
@@ -220,11 +224,15 @@ impl Watch {
         }
         if !handle.is_serving() && !self.told_stopped {
             self.told_stopped = true;
+            let remedy = if handle.boards().disk.is_some() {
+                "mend the service and start them again: their folders have your data, and the request is executed anew"
+            } else {
+                "restart none of them, for their memory has your data: first `hovercraft-ctl snapshot save FILE --after-panic`, then mend \
+                 the service, stop all nodes, and start each with --restore FILE"
+            };
             error!(
                 "the service panicked and its state does not survive that: this node executes nothing any more and \
-                 answers no entry; the same request ends the other nodes alike. If it did, restart none of them, for their \
-                 memory has your data: first `hovercraft-ctl snapshot save FILE --after-panic`, then mend the service, stop all \
-                 nodes, and start each with --restore FILE"
+                 answers no entry; the same request ends the other nodes alike. If it did, {remedy}"
             );
         }
         if self.losses.is_due(now)
@@ -362,6 +370,22 @@ fn log_birth(view: &View, last: Option<&View>, told: &mut ToldOfBirth) {
         warn!(
             node = id.number(),
             "that node runs another mode (raft, hovercraft) than this one: neither takes the other into a cluster. Give both files the same mode"
+        );
+    }
+    if let Some(id) = view.other_durability.filter(|id| told.durabilities.insert(*id)) {
+        warn!(
+            node = id.number(),
+            "that node has another `durability` (memory, disk) than this one: neither takes the other into a cluster. docs/storage.md has \
+             the way from one to the other"
+        );
+    }
+    if let Some((id, other)) = view.other_leader.filter(|one| told.leaders.insert(one.0)) {
+        error!(
+            node = id.number(),
+            its_cluster = format_args!("{other:016x}"),
+            own_cluster = cluster,
+            "that node leads another cluster than the one that this node remembers: it takes no part there. If that one is right, stop this \
+             node, move its data_dir aside if it has one, and start it again"
         );
     }
     if let Some((id, other)) = view.other_origin.filter(|one| told.origins.insert(*one)) {

@@ -16,6 +16,7 @@ use raft_core::ids::{LogIndex, NodeId};
 use thiserror::Error;
 
 use crate::board::Board;
+use crate::disk::Meter;
 use crate::link::{Asks, Shared};
 use crate::plan::Plan;
 use crate::questions::{ApplicationQuestion, AuditPage, HalfTotals, NetworkQuestion, View};
@@ -52,6 +53,8 @@ pub(crate) struct Boards {
     pub(crate) traces: Vec<TraceReader>,
     /// How long requests take.
     pub(crate) spans: Vec<SpansReader>,
+    /// What the disk does; none in memory mode.
+    pub(crate) disk: Option<Arc<Meter>>,
 }
 
 /// Why a question has no answer.

@@ -15,6 +15,7 @@
 //! |---|---|---|
 //! | network | packets, consensus, R2P2 | `network.rs` |
 //! | application | executes, answers | `application.rs` |
+//! | log, files, checkpoint | write the folder, with `durability: disk` | `disk/threads.rs` |
 //! | control | signals, logs | `control.rs` |
 //! | admin | HTTP for tools | [`admin`] |
 //!
@@ -36,12 +37,14 @@ mod commands;
 mod control;
 
 pub mod ctl;
+mod disk;
 mod doctor;
 #[cfg(feature = "dpdk")]
 mod dpdk;
 mod ends;
 #[allow(unsafe_code, reason = "the one door to libc; see its header")]
 mod ffi;
+mod halves;
 mod handle;
 mod health;
 mod hex;

@@ -73,7 +73,8 @@ pub(crate) fn log_start(plan: &Plan) {
         cluster = cluster.name,
         group = group.name,
         id = member.id.number(),
-        incarnation = format_args!("{:016x}", plan.incarnation()),
+        // That of a folder is said when it was read.
+        incarnation = plan.group.node.storage.data_dir.is_none().then(|| tracing::field::display(format!("{:016x}", plan.incarnation()))),
         mode = group.mode_name().0,
         switches = ?group.switches,
         service = group.service,

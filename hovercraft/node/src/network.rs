@@ -5,8 +5,8 @@
 //!
 //! Invariants:
 //! - N1. A turn allocates, locks and logs nothing, but for questions of the operator, which are rare.
-//! - N2. Outputs are done in the order in which the replica gave them. In memory mode everything is durable at once, so
-//!   none of them waits for its `needs`.
+//! - N2. Outputs are done in the order in which the replica gave them. None of them waits for its `needs`: in memory mode everything is
+//!   durable at once, and with a disk the replica holds back what is not.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -21,6 +21,7 @@ use raft_core::ids::{LogIndex, NodeId, NodeSet};
 use rtrb::Producer;
 
 use crate::board::{Board, Publisher, queue_totals};
+use crate::disk::DiskPort;
 use crate::link::{Mailbox, Shared, Turn};
 use crate::questions::{AUDIT_PAGE, AuditPage, HalfTotals, MembersView, NetworkQuestion, View};
 use crate::report::Namesake;
@@ -47,6 +48,7 @@ pub(crate) struct Network<Q> {
     /// Commands that the application half is known to have taken.
     taken: u64,
     snapshot_io: SnapshotPort,
+    disk: Option<DiskPort>,
     publisher: Publisher,
     /// [`Replica::traffic`] after the last turn.
     traffic: (LogIndex, u32),
@@ -95,6 +97,7 @@ impl<Q: Queue> Network<Q> {
             addresses_version: AddressesVersion::default(),
             taken,
             snapshot_io,
+            disk: None,
             publisher,
             traffic: (LogIndex::ZERO, 0),
         }
@@ -108,6 +111,11 @@ impl<Q: Queue> Network<Q> {
     /// Whether the application half has another thread, which may sleep.
     pub(crate) fn set_apart(&mut self, apart: bool) {
         self.apart = apart;
+    }
+
+    /// What the replica wants durable goes here.
+    pub(crate) fn set_disk(&mut self, disk: DiskPort) {
+        self.disk = Some(disk);
     }
 
     /// Does what is to be done now.
@@ -133,6 +141,8 @@ impl<Q: Queue> Network<Q> {
             question => answer(replica, queue, now, question),
         });
         work += usize::from(self.snapshot_io.carry(now, &mut self.replica));
+        let synced = self.disk.as_mut().is_some_and(|disk| disk.tell(now, &mut self.replica));
+        work += usize::from(synced);
         self.replica.end_burst(now);
         if self.replica.deadline() <= now {
             self.replica.tick(now);
@@ -142,10 +152,15 @@ impl<Q: Queue> Network<Q> {
         self.follow_addresses();
         work += self.perform();
         self.queue.flush();
+        // After the packets: the writer may take this core, and the others' disks have the longer way.
+        if let Some(disk) = &mut self.disk {
+            disk.take_writes(&mut self.replica);
+            stop |= disk.has_failed();
+        }
         let (queue, replica, busy) = (&self.queue, &self.replica, work > 0);
         self.publisher.turn(now, busy, |tell| queue_totals(queue, tell), || numbers(replica));
         let before = core::mem::replace(&mut self.traffic, self.replica.traffic());
-        Turn { now, busy, requests: before != self.traffic, stop }
+        Turn { now, busy, requests: synced || before != self.traffic, stop }
     }
 
     /// Members come and move while this node serves.
@@ -246,6 +261,8 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
                 }),
                 applicant: replica.applicant(),
                 other_mode: replica.other_mode(),
+                other_durability: replica.other_durability(),
+                other_leader: replica.other_leader(),
                 origin: replica.origin(),
                 other_origin: replica.other_origin(),
             });

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
@@ -11,24 +11,15 @@ use dataplane::backend::Queue;
 use dataplane::capture::{Capture, CaptureTotals};
 use dataplane::udp::{BufferSizes, Memberships, Udp, Waker};
 use dataplane::xdp::{Xdp, XdpConfig};
-use hovercraft::application::Application;
-use hovercraft::replica::Replica;
-use hovercraft::spans::Spans;
-use hovercraft::trace::Trace;
 use hovercraft_config::{Group, Idle, NodeConfig};
 use r2p2::service::Service;
-use rtrb::RingBuffer;
 use tracing::{info, warn};
 
 use crate::admin::Admin;
-use crate::application::ApplicationHalf;
 use crate::ends::{Ends, Make};
-use crate::handle::{Boards, Handle};
-use crate::link::{Shared, mailbox};
-use crate::network::Network;
+use crate::halves::{Halves, halves};
+use crate::handle::Handle;
 use crate::plan::Plan;
-use crate::snapshot_io;
-use crate::snapshots;
 use crate::start_error::StartError;
 use crate::threads::{self, Started};
 use crate::turn::{self, Idling, Relief};
@@ -70,8 +61,7 @@ impl Node {
     ) -> Result<Self, StartError> {
         let service: Make<S> = Arc::new(make);
         let address = plan.member.admin;
-        let listener =
-            TcpListener::bind(address).map_err(|cause| StartError::Admin { address, cause })?;
+        let listener = listen(address).map_err(|cause| StartError::Admin { address, cause })?;
         let mut node = match plan.dpdk.clone() {
             None => match plan.card.clone() {
                 None => Self::start_on_udp(plan, service)?,
@@ -269,6 +259,19 @@ impl Drop for Node {
     }
 }
 
+/// A node that was killed a moment ago has its addresses until the kernel has taken its memory back: they are waited for, half a second.
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    const PAUSE: Duration = Duration::from_millis(20);
+    for tries in 0..25 {
+        match TcpListener::bind(address) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => thread::sleep(PAUSE),
+            // Its other sockets are being closed.
+            bound => return bound.inspect(|_| thread::sleep(PAUSE * tries.min(1))),
+        }
+    }
+    TcpListener::bind(address)
+}
+
 /// Starts who relieves the one thread of a node when the service takes long. It is pinned nowhere: its core would be the same.
 fn stand_by<Q: Queue + 'static>(
     handle: &Handle,
@@ -288,86 +291,6 @@ fn stand_by<Q: Queue + 'static>(
         });
     };
     thread::Builder::new().name("hc-relief".to_owned()).spawn(body)
-}
-
-/// Both halves, ready to run, and the handle to ask them.
-pub(crate) struct Halves<S, Q> {
-    pub(crate) network: Network<Q>,
-    pub(crate) application: ApplicationHalf<S, Q>,
-    pub(crate) handle: Handle,
-}
-
-/// The halves of a node, not yet on any thread.
-pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
-    plan: Plan,
-    make: Make<S>,
-    ends: Ends<Q>,
-) -> Result<Halves<S, Q>, StartError> {
-    let service = make();
-    let origin = plan.restore.as_ref().map(|file| snapshots::origin(file, &plan, make()));
-    let origin = origin.transpose()?;
-    let wake = ends.wake_network.clone();
-    let (snapshots, snapshot_io) =
-        snapshot_io::start(make, plan.replica.seed, wake).map_err(StartError::Thread)?;
-    let shared = Arc::new(Shared::default());
-    let commands_max = plan.replica.commands_max as usize;
-    let (producer, consumer) = RingBuffer::new(commands_max);
-    let inline = plan.is_inline();
-    // One thread that runs both halves sleeps on the network's queue alone.
-    let also = ends.wake_network.clone().filter(|_| inline);
-    let (ask_network, network_mailbox) = mailbox([ends.wake_network.clone(), None]);
-    let (ask_application, application_mailbox) = mailbox([ends.wake_application.clone(), also]);
-    let now = ends.network.now();
-    let (events, me) = (plan.group.node.trace_events, plan.member.id);
-    let (network_trace, application_trace) = (Trace::new(events, me, 0), Trace::new(events, me, 1));
-    let traces = [network_trace.reader(), application_trace.reader()];
-    let traces = traces.into_iter().flatten().collect();
-    let mut replica = Replica::new(plan.replica.clone(), now);
-    replica.set_trace(network_trace);
-    if let Some(origin) = origin {
-        replica.begin_with(origin);
-    }
-    let (network_spans, application_spans) = (Spans::new(), Spans::new());
-    let spans = [network_spans.reader(), application_spans.reader()];
-    let spans = spans.into_iter().flatten().collect();
-    replica.set_spans(network_spans);
-    let middleboxes = plan.group.middleboxes();
-    if let Some(middlebox) = &plan.group.middlebox {
-        replica.set_middleboxes(middleboxes.to_vec(), middlebox.resync);
-    }
-    let mut application = Application::new(service, plan.application);
-    application.set_trace(application_trace);
-    application.set_spans(application_spans);
-    application.set_middleboxes(middleboxes.to_vec());
-    let mut network = Network::new(
-        ends.network,
-        replica,
-        plan.group.members.iter().map(|member| (member.id, member.data)),
-        producer,
-        Arc::clone(&shared),
-        network_mailbox,
-        ends.wake_application,
-        snapshot_io,
-    );
-    let mut application = ApplicationHalf::new(
-        ends.application,
-        application,
-        consumer,
-        Arc::clone(&shared),
-        application_mailbox,
-        ends.wake_network,
-        plan.application.reply_max as usize,
-        snapshots,
-    );
-    network.set_apart(!inline);
-    application.set_apart(!inline);
-    if !inline {
-        shared.part();
-    }
-    let (network_board, application_board) = (network.board(), application.board());
-    let boards = Boards { network: network_board, application: application_board, traces, spans };
-    let handle = Handle::new(ask_network, ask_application, shared, boards, plan);
-    Ok(Halves { network, application, handle })
 }
 
 #[cfg(test)]

@@ -71,6 +71,10 @@ pub(crate) struct View {
     pub(crate) applicant: Option<(NodeId, SocketAddr)>,
     /// Who runs another mode.
     pub(crate) other_mode: Option<NodeId>,
+    /// Who keeps its log elsewhere, in memory or on disk.
+    pub(crate) other_durability: Option<NodeId>,
+    /// Who leads another cluster that has this node's address, and its id.
+    pub(crate) other_leader: Option<(NodeId, u64)>,
     /// Hash of the state with which its cluster begins, or began; 0 = an empty one.
     pub(crate) origin: u64,
     /// Who would begin with another one.

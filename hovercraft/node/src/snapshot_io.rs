@@ -21,6 +21,7 @@ use std::thread;
 use crossbeam::channel::{self, Receiver, Sender, TrySendError};
 use dataplane::udp::Waker;
 use hovercraft::application::Application;
+use hovercraft::disk::CHECKPOINT;
 use hovercraft::limits::Limits;
 use hovercraft::replica::Replica;
 use hovercraft::snapshot::{self, BLOCK_LEN, Built, OPERATORS, SnapshotError, Taken};
@@ -60,6 +61,8 @@ pub(crate) struct SnapshotDesk {
     jobs: Sender<Job>,
     /// Who waits for an operator's snapshot.
     operator: Option<Sender<Box<Taken>>>,
+    /// Who writes those for the disk.
+    disk: Option<Sender<Box<Taken>>>,
 }
 
 /// The network half's end.
@@ -119,10 +122,15 @@ pub(crate) fn start<S: Service + Send + 'static>(
         building: 0,
         giving: false,
     };
-    Ok((SnapshotDesk { jobs, operator: None }, snapshot_io))
+    Ok((SnapshotDesk { jobs, operator: None, disk: None }, snapshot_io))
 }
 
 impl SnapshotDesk {
+    /// Snapshots for the disk go to this one.
+    pub(crate) fn set_disk(&mut self, disk: Sender<Box<Taken>>) {
+        self.disk = Some(disk);
+    }
+
     /// The next snapshot for an operator goes to this one.
     pub(crate) fn expect(&mut self, operator: Sender<Box<Taken>>) {
         self.operator = Some(operator);
@@ -139,6 +147,9 @@ impl SnapshotDesk {
             // An operator that has gone meanwhile is no concern of ours.
             Some(taken) if taken.stream == OPERATORS => {
                 let _ = self.operator.take().map(|operator| operator.try_send(taken));
+            }
+            Some(taken) if taken.stream == CHECKPOINT => {
+                let _ = self.disk.as_ref().map(|disk| disk.try_send(taken));
             }
             // A snapshots that is full reads none: whoever waits for it asks somebody else.
             Some(taken) => drop(self.jobs.try_send(Job::Read(taken))),

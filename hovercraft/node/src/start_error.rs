@@ -2,8 +2,10 @@
 
 use core::net::SocketAddr;
 use std::io;
+use std::path::PathBuf;
 
 use dataplane::error::BackendError;
+use hovercraft_storage::StorageError;
 use thiserror::Error;
 
 /// Why a node cannot start.
@@ -40,6 +42,14 @@ pub enum StartError {
         file: String,
         /// What is wrong with it, and what to do.
         why: String,
+    },
+    /// The node's folder.
+    #[error("{}: {cause}", path.display())]
+    Storage {
+        /// Its `data_dir`.
+        path: PathBuf,
+        /// What is wrong with it, and what to do.
+        cause: StorageError,
     },
     /// A core.
     #[error(

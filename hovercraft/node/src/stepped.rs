@@ -39,10 +39,10 @@ use crate::admin::Admin;
 use crate::application::ApplicationHalf;
 use crate::control::Watch;
 use crate::ends::{Ends, Make};
+use crate::halves::{Halves, halves};
 use crate::handle::Handle;
 use crate::logs::{self, log_start};
 use crate::network::Network;
-use crate::node::{Halves, halves};
 use crate::plan::{Plan, PlanError};
 use crate::start_error::StartError;
 

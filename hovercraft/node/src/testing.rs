@@ -21,6 +21,11 @@ impl Scratch {
         Self(directory)
     }
 
+    /// Fields of a group whose nodes have their folders here.
+    pub(crate) fn disks(&self) -> String {
+        format!("durability: disk, data_dir: {:?}", self.0.join("{id}"))
+    }
+
     pub(crate) fn file(&self, name: &str, text: &str) -> PathBuf {
         let path = self.0.join(name);
         std::fs::write(&path, text).unwrap();

@@ -7,6 +7,7 @@ mod backups;
 mod cluster;
 mod compare;
 mod contacts;
+mod disk;
 mod doctor;
 #[cfg(feature = "dpdk")]
 mod dpdk;

@@ -216,10 +216,25 @@ fn choices_are_listed() {
         "5:11: groups[0].idle = nap is not known; choose spin, yield, sleep or auto",
     );
     added(
-        "durability: disk",
-        "5:17: groups[0].durability = disk is not served: this version keeps its log in memory only; choose memory",
+        "durability: paper",
+        "5:17: groups[0].durability = paper is not known; choose memory or disk",
     );
-    added("durability: paper", "5:17: groups[0].durability = paper is not known; choose memory");
+}
+
+#[test]
+fn a_disk_and_its_folder_come_together() {
+    added(
+        "durability: Disk, data_dir: \" \"",
+        "5:33: groups[0].data_dir: is missing; `durability: disk` needs a folder, like \"/var/lib/hovercraft/g0\"",
+    );
+    added(
+        "data_dir: \"d\"",
+        "5:15: groups[0].data_dir = \"d\" is not served: nothing would be written there; add `durability: disk`, or take this out",
+    );
+    added(
+        "durability: disk, data_dir: \"~/d\"",
+        "5:33: groups[0].data_dir = \"~/d\" is not served: no shell reads this file; write the path out, without blanks around it",
+    );
 }
 
 #[test]

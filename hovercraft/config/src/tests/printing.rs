@@ -97,7 +97,9 @@ fn group(place: u8) -> impl Strategy<Value = GroupSettings> {
                     election_min: ms(3 * heartbeat + ttl),
                     election_max: ms(6 * heartbeat + 2 * ttl),
                 },
-                durability: "memory".into(),
+                durability: if audit { "disk" } else { "memory" }.into(),
+                data_dir: audit.then(|| format!("g{place}/{{id}}")),
+                snapshot_after: Size(1 << (20 + place)),
                 resources: ResourceSettings {
                     log_entries: entries,
                     log_reserve: 16,

@@ -126,6 +126,7 @@ pub(super) const COUNTERS: &[Family] = &[
         net("nack_too_large", &[("reason", "too_large"), ("thread", "network")]),
         net("nack_no_leader", &[("reason", "no_leader"), ("thread", "network")]),
         net("nack_failed", &[("reason", "failed"), ("thread", "network")]),
+        net("nack_disk_full", &[("reason", "disk_full"), ("thread", "network")]),
         app("nack_overload", &[("reason", "overload"), ("thread", "application")]),
         app("nack_unknown_session", &[("reason", "unknown_session"), ("thread", "application")]),
         app("nack_above_window", &[("reason", "above_window"), ("thread", "application")]),

@@ -81,6 +81,7 @@ impl Collector for Snapshot {
             }
         }
         histograms::encode(&self.handle, &mut encoder)?;
+        self.handle.boards().disk.iter().try_for_each(|disk| disk.encode(&mut encoder))?;
         self.others(&mut encoder)
     }
 }

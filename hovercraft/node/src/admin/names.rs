@@ -30,7 +30,10 @@ impl Names {
         let (plan, now) = (handle.plan(), Instant::now());
         let seeks = [Role::Joining, Role::Silent, Role::Leader].map(|role| role as u64);
         let due = self.looked.is_none_or(|looked| now >= looked + EVERY);
-        if plan.cluster.names.is_empty() || !due || !seeks.contains(&role) {
+        // Lives with disks may all have moved, and find each other to elect a leader.
+        let seeks = seeks.contains(&role)
+            || (role == Role::Candidate as u64 && handle.boards().disk.is_some());
+        if plan.cluster.names.is_empty() || !due || !seeks {
             return;
         }
         self.looked = Some(now);

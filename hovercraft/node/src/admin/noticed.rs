@@ -19,6 +19,7 @@ use tracing::{error, info, warn};
 use super::names::Names;
 use super::waiting::Waiting;
 use crate::ctl::compare::{Comparison, Verdict, compare};
+use crate::disk::DiskReport;
 use crate::handle::Handle;
 use crate::report::Namesake;
 
@@ -42,6 +43,8 @@ pub(crate) struct Noticed {
     pub(crate) states: Option<Compared>,
     /// Two nodes with one number, while this node leads and hears both.
     pub(crate) namesake: Option<Namesake>,
+    /// How its disk is; none in memory mode.
+    pub(crate) disk: Option<DiskReport>,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -102,7 +105,12 @@ impl Notices {
             seconds_ago: at.elapsed().as_secs(),
             comparison: comparison.clone(),
         });
-        Noticed { born, states, namesake }
+        Noticed {
+            born,
+            states,
+            namesake,
+            disk: handle.boards().disk.as_ref().map(|disk| disk.report()),
+        }
     }
 }
 

@@ -81,7 +81,7 @@ struct Told {
 
 impl Told {
     fn tell(&mut self, handle: &Handle, most: Duration, leaving: Leaving) {
-        if !core::mem::replace(&mut self.begun, true) {
+        if !core::mem::replace(&mut self.begun, true) && handle.boards().disk.is_none() {
             info!(
                 at_most_s = most.as_secs_f64(),
                 "waiting until the others can do without this node's memory; a second signal ends it at once. To stop the \

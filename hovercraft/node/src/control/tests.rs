@@ -68,6 +68,8 @@ fn view(role: Role, leader: Option<u8>) -> View {
         namesake: None,
         applicant: None,
         other_mode: None,
+        other_durability: None,
+        other_leader: None,
         origin: 0,
         other_origin: None,
     }

@@ -1,5 +1,6 @@
 //! `hovercraft-ctl health`: what is wrong with each member and with the cluster, and what to do about it.
 
+mod disks;
 mod network;
 mod news;
 mod releases;
@@ -126,11 +127,12 @@ pub(super) fn look(cli: &Context<'_>, seen: &Survey) -> Health {
     network::find_deaf(&mut members);
     network::find_narrow(&mut members);
     let serves = best.is_some_and(|best| majority(best, &members, None).is_ok());
-    if !serves {
+    if !serves && !disks::are_used(&members) {
         news::keep_memories(&mut members);
     }
     releases::too_early(&mut members);
-    let cluster = judge(cli, seen, &members);
+    let mut cluster = judge(cli, seen, &members);
+    cluster.extend(disks::findings(&members));
     Health {
         healthy: cluster.is_empty() && members.iter().all(|member| member.well),
         leader: seen.leader().map(|(_, said)| said.node),

@@ -22,6 +22,7 @@ mod keys;
 mod members;
 mod snapshot;
 mod status;
+mod storage;
 mod survey;
 mod switch;
 #[cfg(test)]
@@ -68,7 +69,7 @@ and `message`, which standard error has too.";
 #[derive(Clone, Debug, Parser)]
 #[command(name = "hovercraft-ctl", version, after_help = BEHIND, max_term_width = 100)]
 struct Args {
-    /// The cluster.ron; without it the one that HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron. `snapshot show` needs none
+    /// The cluster.ron; without it the one that HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron. `snapshot show` and `storage` need none
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The group, where the file has several
@@ -109,6 +110,9 @@ enum Command {
     /// Backups of the state
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
+    /// The folder of a stopped node: what it holds, what is damaged, and what to do
+    #[command(subcommand)]
+    Storage(storage::StorageCommand),
     /// Makes ready for a stop: moves leadership away, and says whether the others go on without this member
     Drain(drain::DrainArgs),
     /// The members live: rates, queues, lag, latency, who leads; q ends
@@ -194,6 +198,9 @@ fn program(args: Args) -> ExitCode {
     if let Command::Snapshot(snapshot::SnapshotCommand::Show { file, json }) = &args.command {
         return ExitCode::from(snapshot::show(file, *json));
     }
+    if let Command::Storage(command) = &args.command {
+        return ExitCode::from(storage::run(command, args.json));
+    }
     let file = cluster_file(args.config.as_deref());
     let cluster = match file.and_then(|file| Cluster::load(&file)) {
         Ok(cluster) => cluster,
@@ -231,8 +238,8 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Snapshot(command) => snapshot::run(cli, command),
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
-        // It was served before a group was chosen.
-        Command::Switch(_) => WRONG,
+        // They were served before a group was chosen.
+        Command::Switch(_) | Command::Storage(_) => WRONG,
         Command::Config => config(cli, &now()),
         Command::Trace(which) => trace::run(&now(), cli.timeout, which),
         Command::Report(args) => bundle::run(cli, args),

@@ -11,7 +11,8 @@ use r2p2::service::{Context, Outcome, Reply, RestoreError, Service, Snapshot, Sn
 use super::*;
 use crate::ctl::{self, AdminError};
 use crate::ends::Ends;
-use crate::node::{Halves, Node, halves};
+use crate::halves::{Halves, halves};
+use crate::node::Node;
 use crate::plan::Plan;
 use crate::testing::{read, text};
 

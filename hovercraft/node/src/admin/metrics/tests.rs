@@ -92,7 +92,11 @@ fn a_back_end_s_own_gauges_are_shown_where_it_has_them() {
 #[test]
 fn the_page_lists_every_metric() {
     const HEAD: &str = "| metric | kind | |\n|---|---|---|\n";
-    let (_node, address) = node("");
+    let scratch = crate::testing::Scratch::new("metrics");
+    let plan =
+        crate::Plan::new(crate::testing::cluster(1, &scratch.disks()), None, Some(1)).unwrap();
+    let address = plan.member.admin;
+    let _node = crate::Node::start(plan, kv::Kv::default).unwrap();
     let text = get(address, "/metrics").unwrap();
     let described = |mark| {
         let lines = text.lines().filter_map(move |line| line.strip_prefix(mark)?.split_once(' '));

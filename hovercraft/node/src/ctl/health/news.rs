@@ -3,7 +3,7 @@
 
 use super::super::compare::{Verdict as States, names};
 use super::super::keys::{KeyedNode, without_our_key};
-use super::{Finding, Survey, Verdict, network, releases};
+use super::{Finding, Survey, Verdict, disks, network, releases};
 use crate::report::Namesake;
 
 /// How long it is said that a cluster was born empty, in seconds.
@@ -77,6 +77,11 @@ pub(super) fn namesake(members: &[Verdict]) -> Option<(String, &'static str)> {
 pub(super) fn no_majority(trouble: String, members: &[Verdict]) -> (String, &'static str) {
     let ended = |member: &&Verdict| member.findings.iter().any(|found| found.check == "service");
     let panicked: Vec<u8> = members.iter().filter(ended).map(|member| member.id).collect();
+    if disks::are_used(members) {
+        let remedy = "start the voters again, with a mended service if that has panicked: their folders have your data. If most folders are lost, \
+                      save what one that remembers has (`hovercraft-ctl snapshot save`), and begin anew with --restore";
+        return (trouble, remedy);
+    }
     if panicked.is_empty() {
         let remedy = "bring voters back before anything else: see each member. If most were started again without their memory, none comes back: \
                       save what one that remembers has (`hovercraft-ctl snapshot save`), and begin anew with --restore";

@@ -162,3 +162,9 @@ fn hc12_warm_threads_allocate_nothing_hovercraft() {
     allocates_nothing("hovercraft", "split");
     allocates_nothing("hovercraft", "inline");
 }
+
+#[test]
+fn hc12_warm_threads_allocate_nothing_with_disks() {
+    let scratch = crate::testing::Scratch::new("allocations");
+    allocates_nothing(&format!("hovercraft, {}", scratch.disks()), "inline");
+}

@@ -1,0 +1,89 @@
+//! Where a node keeps its log: in memory, or in a folder.
+
+use core::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use raft_core::ids::NodeId;
+
+use crate::bounds::{Check, PLAIN};
+use crate::check::Taken;
+use crate::cluster::{Cluster, Durability, Group, Mode};
+use crate::error::{ConfigError, Problem};
+use crate::settings::GroupSettings;
+use crate::words::DURABILITIES;
+
+/// Stands for the member's number in a `data_dir`.
+const ID: &str = "{id}";
+
+const SNAPSHOT_AFTER: RangeInclusive<u64> = 1 << 20..=1 << 40;
+
+/// A node's folder.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Storage {
+    /// As the file has it; none in memory. See [`Cluster::data_dir`].
+    pub data_dir: Option<String>,
+    /// Bytes of log after which a snapshot takes its place, or as many as the last snapshot has.
+    pub snapshot_after: u64,
+}
+
+impl Cluster {
+    /// The folder of a group's member; `None` where the log is in memory.
+    #[must_use]
+    pub fn data_dir(&self, group: &Group, member: NodeId) -> Option<PathBuf> {
+        let written = group.node.storage.data_dir.as_ref()?;
+        let beside = self.file.parent().unwrap_or(Path::new(""));
+        Some(beside.join(written.replace(ID, &member.number().to_string())))
+    }
+}
+
+impl Check<'_> {
+    pub(crate) fn storage(
+        &self,
+        base: &str,
+        mode: Mode,
+        settings: &GroupSettings,
+        taken: &mut Taken,
+    ) -> Result<(Durability, Storage), ConfigError> {
+        let [chosen, folder, after] =
+            ["durability", "data_dir", "snapshot_after"].map(|name| format!("{base}.{name}"));
+        let durability = self.choice(&chosen, &settings.durability, &DURABILITIES)?;
+        let refused =
+            |field, found, remedy| Err(self.error(field, Problem::NotServed { found, remedy }));
+        match (durability, settings.data_dir.as_deref().filter(|path| !path.trim().is_empty())) {
+            (Durability::Memory, None) => {}
+            (Durability::Memory, Some(path)) => {
+                let remedy =
+                    "nothing would be written there; add `durability: disk`, or take this out";
+                return refused(&folder, format!("{path:?}"), remedy);
+            }
+            (Durability::Disk, _) if mode == Mode::Unreplicated => {
+                let remedy = "mode unreplicated has no log; one member in mode raft has one";
+                return refused(&chosen, settings.durability.to_string(), remedy);
+            }
+            (Durability::Disk, None) => {
+                let remedy = "`durability: disk` needs a folder, like \"/var/lib/hovercraft/g0\"";
+                return Err(self.error(&folder, Problem::Missing { remedy }));
+            }
+            (Durability::Disk, Some(path))
+                if path.starts_with(['~', '$']) || path.trim() != path =>
+            {
+                let remedy =
+                    "no shell reads this file; write the path out, without blanks around it";
+                return refused(&folder, format!("{path:?}"), remedy);
+            }
+            (Durability::Disk, Some(path)) => {
+                let remedy = "give each group a folder of its own";
+                self.differs(
+                    &folder,
+                    path.trim_end_matches('/').to_owned(),
+                    &mut taken.folders,
+                    remedy,
+                )?;
+            }
+        }
+        let snapshot_after = self.bytes(&after, settings.snapshot_after, SNAPSHOT_AFTER, PLAIN)?;
+        let data_dir = settings.data_dir.clone().filter(|_| durability == Durability::Disk);
+        Ok((durability, Storage { data_dir, snapshot_after }))
+    }
+}

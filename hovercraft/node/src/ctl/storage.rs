@@ -1,0 +1,161 @@
+//! `hovercraft-ctl storage`: what the folder of a stopped node holds, and whether a node can go on from it. Nothing is written.
+
+use std::path::{Path, PathBuf};
+
+use clap::Subcommand;
+use hovercraft_storage::{Damage, FORMAT, Folder, Name, StorageError, Survey};
+use serde_json::{Value, json};
+use stdio::eprintln;
+
+use super::{REFUSED, say};
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum StorageCommand {
+    /// Whose it is, term, vote, first and last index, snapshot, files; reads the log
+    Show {
+        /// A node's data_dir
+        dir: PathBuf,
+    },
+    /// The same, and reads the snapshot too: status 0 when nothing is damaged
+    Verify {
+        /// A node's data_dir
+        dir: PathBuf,
+    },
+}
+
+/// Returns the exit code.
+pub(super) fn run(command: &StorageCommand, json: bool) -> u8 {
+    let (StorageCommand::Show { dir } | StorageCommand::Verify { dir }) = command;
+    let verifies = matches!(command, StorageCommand::Verify { .. });
+    match read(dir, verifies) {
+        Ok(survey) => {
+            say(&if json {
+                format!("{}\n", as_json(&survey, verifies))
+            } else {
+                in_words(&survey, verifies)
+            });
+            return if survey.damage.is_some() { REFUSED } else { 0 };
+        }
+        Err(StorageError::Taken) => {
+            eprintln!(
+                "{}: a node runs on this folder: stop it first, or ask it by `hovercraft-ctl health`",
+                dir.display()
+            );
+        }
+        Err(error) => eprintln!("{}: {error}", dir.display()),
+    }
+    REFUSED
+}
+
+fn read(dir: &Path, verifies: bool) -> Result<Survey, StorageError> {
+    let folder = Folder::look_at(dir)?;
+    let mut survey = hovercraft_storage::survey(&folder)?;
+    if verifies && survey.damage.is_none() {
+        match survey.verify_snapshot(&folder) {
+            Err(StorageError::Damaged(damage)) => survey.damage = Some(damage),
+            verified => verified?,
+        }
+    }
+    Ok(survey)
+}
+
+fn as_json(survey: &Survey, verified: bool) -> Value {
+    let (owner, standing, end) = (&survey.identity.owner, &survey.standing, survey.end());
+    let snapshots = survey.snapshot.iter().map(|&(point, bytes)| {
+        let (file, index, term) = (Name::Snapshot(point).to_string(), point.index.to_wire(), point.term.to_wire());
+        json!({"file": file, "index": index, "term": term, "bytes": bytes, "verified": verified && survey.damage.is_none()})
+    });
+    let files =
+        survey.files.iter().map(|(name, bytes)| json!({"file": name.to_string(), "bytes": bytes}));
+    let damage = survey.damage.as_ref().map(|Damage { file, offset, what }| {
+        json!({"file": file.to_string(), "offset": offset, "what": what, "remedy": Damage::REMEDY})
+    });
+    json!({
+        "format": FORMAT,
+        "cluster": owner.cluster,
+        "cluster_id": survey.membership.as_ref().map(|one| format!("{:016x}", one.cluster_id)),
+        "group": owner.group,
+        "member": owner.member.number(),
+        "mode": owner.mode,
+        "service": owner.service,
+        "incarnation": format!("{:016x}", survey.identity.incarnation.to_wire()),
+        "starts": standing.starts,
+        "term": standing.term.to_wire(),
+        "vote": standing.vote.map(|vote| vote.id.number()),
+        "first_index": survey.first.to_wire(),
+        "last_index": standing.last.index.to_wire(),
+        "commit": standing.committed.to_wire(),
+        "snapshots": Value::from_iter(snapshots),
+        "files": Value::from_iter(files),
+        "end": {"file": end.file.to_string(), "offset": end.offset},
+        "torn_bytes": survey.torn,
+        "damage": damage,
+    })
+}
+
+fn in_words(survey: &Survey, verified: bool) -> String {
+    let (owner, standing, end) = (&survey.identity.owner, &survey.standing, survey.end());
+    let id = survey
+        .membership
+        .as_ref()
+        .map_or("no id".to_owned(), |one| format!("{:016x}", one.cluster_id));
+    let snapshot = survey.snapshot.map(|(point, bytes)| {
+        format!("{}, up to index {}, {}", Name::Snapshot(point), point.index.to_wire(), size(bytes))
+    });
+    let bytes = size(survey.files.iter().map(|file| file.1).sum());
+    let life = survey.identity.incarnation.to_wire();
+    let mut lines = vec![
+        (
+            "cluster",
+            format!(
+                "{} ({id}), group {}, mode {}, service {}",
+                owner.cluster, owner.group, owner.mode, owner.service
+            ),
+        ),
+        ("member", format!("{}, incarnation {life:016x}", owner.member.number())),
+        ("term", standing.term.to_wire().to_string()),
+        (
+            "vote",
+            standing.vote.map_or("none".to_owned(), |vote| format!("node {}", vote.id.number())),
+        ),
+        ("first index", survey.first.to_wire().to_string()),
+        (
+            "last index",
+            format!(
+                "{}, committed at least up to {}",
+                standing.last.index.to_wire(),
+                standing.committed.to_wire()
+            ),
+        ),
+        ("snapshot", snapshot.unwrap_or_else(|| "none".to_owned())),
+        ("files", format!("{} with {bytes}, format {FORMAT}", survey.files.len())),
+    ];
+    if survey.torn > 0 {
+        let at = format!("the last write, in {} at offset {}", end.file, end.offset);
+        lines.push((
+            "torn",
+            format!("{at}, as by a power cut; nothing to do, the node cuts it off"),
+        ));
+    }
+    match &survey.damage {
+        Some(damage) => lines.extend([
+            ("DAMAGED", format!("{damage}. The lines above are of what could be read")),
+            ("what to do", Damage::REMEDY.to_owned()),
+        ]),
+        None if verified || survey.snapshot.is_none() => lines.push(("damage", "none".to_owned())),
+        None => lines.push((
+            "damage",
+            "none in the log; `storage verify` reads the snapshot too".to_owned(),
+        )),
+    }
+    lines.iter().map(|(name, value)| format!("{name:<12} {value}\n")).collect()
+}
+
+/// Bytes as people read them.
+pub(super) fn size(bytes: u64) -> String {
+    let unit =
+        [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(bits, _)| bytes >> bits > 0);
+    let Some((bits, name)) = unit else { return format!("{bytes} bytes") };
+    let tenths = (u128::from(bytes) * 10) >> bits;
+    format!("{}.{} {name}", tenths / 10, tenths % 10)
+}

@@ -1,0 +1,194 @@
+//! What a node's disk does, for `/metrics` and `hovercraft-ctl health`. Written by the folder's threads; no request waits for it.
+
+use core::fmt;
+use core::time::Duration;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use hovercraft::disk::Room;
+use hovercraft_config::Timing;
+use hovercraft_storage::{Flushed, Ledger, StorageError};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use serde::{Deserialize, Serialize};
+
+/// For so long a slow sync counts.
+const OF_LATE: Duration = Duration::from_secs(60);
+
+/// So many slow syncs make a slow disk.
+const SLOW: usize = 5;
+
+/// Of one folder.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    pub(super) path: PathBuf,
+    ledger: Ledger,
+    timing: Timing,
+    torn: bool,
+    direct: bool,
+    seconds: Histogram,
+    entries: Histogram,
+    numbers: Mutex<Numbers>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Numbers {
+    syncing: Option<Instant>,
+    /// The last syncs that took a third of the shortest election timeout, oldest first: when, and how long.
+    slow: [Option<(Instant, Duration)>; SLOW],
+    log_bytes: u64,
+    snapshot_bytes: u64,
+    snapshots: u64,
+    free: Option<u64>,
+    failed: bool,
+}
+
+/// How a node's disk is, in `GET /noticed`.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct DiskReport {
+    pub(crate) folder: String,
+    /// A [`Room`].
+    pub(crate) full: u8,
+    pub(crate) free_bytes: Option<u64>,
+    /// What the next snapshot, and the log until then, will take.
+    pub(crate) wanted_bytes: u64,
+    /// The longest sync of the last minute, if the disk counts as slow.
+    pub(crate) slow_ms: Option<u64>,
+}
+
+impl Meter {
+    pub(super) fn new(
+        path: PathBuf,
+        ledger: Ledger,
+        timing: Timing,
+        (torn, direct): (bool, bool),
+    ) -> Self {
+        let seconds = Histogram::new(exponential_buckets(16e-6, 2.0, 19));
+        let entries = Histogram::new(exponential_buckets(1.0, 2.0, 13));
+        Self { path, ledger, timing, torn, direct, seconds, entries, numbers: Mutex::default() }
+    }
+
+    fn numbers(&self) -> MutexGuard<'_, Numbers> {
+        self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Measures a batch's write and sync.
+    pub(super) fn time(
+        &self,
+        flush: impl FnOnce() -> Result<Option<Flushed>, StorageError>,
+    ) -> Result<Option<Flushed>, StorageError> {
+        let began = *self.numbers().syncing.insert(Instant::now());
+        let flushed = flush()?;
+        let (took, mut numbers) = (began.elapsed(), self.numbers());
+        numbers.syncing = None;
+        if took >= self.timing.election_min / 3 {
+            numbers.slow.rotate_left(1);
+            numbers.slow[SLOW - 1] = Some((began + took, took));
+        }
+        if let Some(Flushed { entries, bytes, .. }) = flushed {
+            numbers.log_bytes += bytes;
+            self.seconds.observe(took.as_secs_f64());
+            self.entries.observe(u32::try_from(entries).unwrap_or(u32::MAX).into());
+        }
+        Ok(flushed)
+    }
+
+    pub(super) fn saved(&self, bytes: u64) {
+        let mut numbers = self.numbers();
+        numbers.snapshots += 1;
+        numbers.snapshot_bytes += bytes;
+    }
+
+    pub(super) fn set_free(&self, bytes: u64) {
+        self.numbers().free = Some(bytes);
+    }
+
+    pub(super) fn fails(&self) {
+        self.numbers().failed = true;
+    }
+
+    /// Whether the system refused a write or a sync; the log has said which.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.numbers().failed
+    }
+
+    pub(crate) fn report(&self) -> DiskReport {
+        let numbers = *self.numbers();
+        let of_late = numbers
+            .slow
+            .iter()
+            .flatten()
+            .filter(|(at, _)| at.elapsed() < OF_LATE)
+            .map(|(_, took)| *took);
+        let longest = of_late.clone().chain(numbers.syncing.map(|since| since.elapsed())).max();
+        let slow = longest
+            .filter(|&longest| longest >= self.timing.election_max || of_late.count() == SLOW);
+        DiskReport {
+            folder: self.path.display().to_string(),
+            full: self.ledger.room() as u8,
+            free_bytes: numbers.free,
+            wanted_bytes: self.ledger.usage().wanted,
+            slow_ms: slow.and_then(|slow| slow.as_millis().try_into().ok()),
+        }
+    }
+
+    /// Its part of `/metrics`.
+    pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        for (name, histogram, help) in [
+            ("disk_sync_duration_seconds", &self.seconds, "Time of a batch's write and sync"),
+            ("disk_batch_entries", &self.entries, "Entries made durable by one sync"),
+        ] {
+            histogram.encode(encoder.encode_descriptor(
+                name,
+                help,
+                None,
+                MetricType::Histogram,
+            )?)?;
+        }
+        let (numbers, usage) = (*self.numbers(), self.ledger.usage());
+        for (name, value, help) in [
+            ("disk_log_written_bytes", numbers.log_bytes, "Written to the log, in whole blocks"),
+            ("disk_snapshot_written_bytes", numbers.snapshot_bytes, "Written as snapshots"),
+            ("disk_snapshots", numbers.snapshots, "Snapshots made durable"),
+            (
+                "disk_torn_writes",
+                self.torn.into(),
+                "Writes that a power cut had torn, cut off at this start",
+            ),
+        ] {
+            let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            metric.encode_counter::<[(&str, &str); 0], _, u64>(&value, None)?;
+        }
+        let room: Room = self.ledger.room();
+        for (name, value, help) in [
+            ("disk_used_bytes", usage.log + usage.snapshot, "What the folder takes"),
+            ("disk_free_bytes", numbers.free.unwrap_or(0), "What its file system has left"),
+            (
+                "disk_wanted_bytes",
+                usage.wanted,
+                "What the next snapshot, and the log until then, will take",
+            ),
+            (
+                "disk_snapshot_index",
+                usage.covered.to_wire(),
+                "The last entry that the snapshot on disk covers",
+            ),
+            (
+                "disk_full",
+                room as u64,
+                "1 while the log goes on in the room set aside, 2 when that is used up",
+            ),
+            (
+                "disk_slow",
+                self.report().slow_ms.is_some().into(),
+                "1 while `hovercraft-ctl health` names the disk as slow",
+            ),
+            ("disk_direct", self.direct.into(), "1 where the log is written past the page cache"),
+        ] {
+            encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,227 @@
+//! The threads that write a node's folder: the log, its files, snapshots. When one of them ends, the node does (design HC15c).
+
+use core::time::Duration;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, JoinHandle, Thread};
+use std::time::Instant;
+
+use crossbeam::channel::{self, Receiver};
+use dataplane::udp::Waker;
+use hovercraft::disk::{Room, Write};
+use hovercraft::snapshot::Taken;
+use hovercraft_storage::{Folder, Keeper, Ledger, Running, Saved, Saver, StorageError, Writer};
+use rtrb::{Consumer, RingBuffer};
+use tracing::{debug, error, info, warn};
+
+use super::Meter;
+use super::port::{DiskPort, News};
+
+/// Writes between the network half and the writer.
+const RING: usize = 4_096;
+
+/// After so long without work the log is sealed, and the free room looked at; what found no room is tried again.
+const REST: Duration = Duration::from_millis(500);
+
+/// Between two looks whether the node ends, while a snapshot is waited for.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// A snapshot that was asked for and has not come by then is asked for again.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+const WRITER: usize = 0;
+const KEEPER: usize = 1;
+const SAVER: usize = 2;
+const NAMES: [&str; 3] = ["hc-log", "hc-files", "hc-checkpoint"];
+
+/// What the three share.
+struct Crew {
+    ledger: Ledger,
+    news: Arc<News>,
+    meter: Arc<Meter>,
+    network: Option<Waker>,
+    threads: [OnceLock<Thread>; 3],
+}
+
+pub(super) fn start(
+    running: Running<Folder>,
+    folder: Folder,
+    meter: Meter,
+    network: Option<Waker>,
+) -> io::Result<DiskPort> {
+    let Running { writer, keeper, saver, ledger } = running;
+    let ((writes, ring), (checkpoints, taken)) = (RingBuffer::new(RING), channel::bounded(1));
+    let (news, meter) = (Arc::<News>::default(), Arc::new(meter));
+    let crew = Arc::new(Crew {
+        ledger,
+        news: Arc::clone(&news),
+        meter: Arc::clone(&meter),
+        network,
+        threads: Default::default(),
+    });
+    let mut port = DiskPort { writes, news, told: 0, threads: Vec::new(), checkpoints, meter };
+    port.threads.push(crew.spawn(WRITER, move |crew| crew.write(writer, ring))?);
+    port.threads.push(crew.spawn(KEEPER, move |crew| crew.keep(keeper, &folder))?);
+    port.threads.push(crew.spawn(SAVER, move |crew| crew.save(saver, &taken))?);
+    Ok(port)
+}
+
+/// However a thread ends.
+struct Ends(Arc<Crew>);
+
+impl Drop for Ends {
+    fn drop(&mut self) {
+        self.0.news.ends.store(true, Ordering::Release);
+        self.0.network.iter().for_each(Waker::wake);
+    }
+}
+
+impl Crew {
+    fn spawn(
+        self: &Arc<Self>,
+        which: usize,
+        work: impl FnOnce(&Self) -> Result<(), StorageError> + Send + 'static,
+    ) -> io::Result<JoinHandle<()>> {
+        let ends = Ends(Arc::clone(self));
+        thread::Builder::new().name(NAMES[which].to_owned()).spawn(move || {
+            let crew = &*ends.0;
+            let _ = crew.threads[which].set(thread::current());
+            if let Err(cause) = work(crew) {
+                crew.meter.fails();
+                error!(
+                    "{}: {cause}. The node stops: nobody knows what the disk holds now, and a second try would not tell. Look at the disk \
+                     (`dmesg`), then at the folder (`hovercraft-ctl storage verify`), and start the node again",
+                    crew.meter.path.display()
+                );
+            }
+        })
+    }
+
+    fn goes_on(&self) -> bool {
+        !self.news.ends.load(Ordering::Acquire)
+    }
+
+    fn wake(&self, which: usize) {
+        self.threads[which].get().into_iter().for_each(Thread::unpark);
+    }
+
+    /// Whoever wakes this thread meanwhile, but for the node's end.
+    fn rest(&self, span: Duration) {
+        let began = Instant::now();
+        while let Some(left) = span.checked_sub(began.elapsed()).filter(|_| self.goes_on()) {
+            thread::park_timeout(left);
+        }
+    }
+
+    fn write(
+        &self,
+        mut writer: Writer<Folder>,
+        mut ring: Consumer<Write>,
+    ) -> Result<(), StorageError> {
+        let mut written_at = Instant::now();
+        while self.goes_on() {
+            while writer.takes_more()
+                && let Ok(write) = ring.pop()
+            {
+                writer.push(&write);
+            }
+            if written_at.elapsed() >= REST {
+                writer.seal();
+            }
+            let flushed =
+                if writer.has_batch() { self.meter.time(|| writer.flush())? } else { None };
+            if let Some(flushed) = flushed {
+                self.news.durable.fetch_max(flushed.seq.to_wire(), Ordering::Release);
+                self.network.iter().for_each(Waker::wake);
+                written_at = Instant::now();
+            }
+            self.look_at_room();
+            if flushed.is_none() {
+                thread::park_timeout(REST);
+            }
+        }
+        if !self.meter.has_failed() {
+            writer.seal();
+            writer.flush()?;
+        }
+        Ok(())
+    }
+
+    /// The writer's, whom the others wake when they have done something, or could not.
+    fn look_at_room(&self) {
+        if self.ledger.wants_keeper() {
+            self.wake(KEEPER);
+        }
+        if self.ledger.wants_snapshot() {
+            self.wake(SAVER);
+        }
+        let (room, folder) = (self.ledger.room(), self.meter.path.display());
+        match room {
+            _ if self.news.room.swap(room as u8, Ordering::Relaxed) == room as u8 => {}
+            Room::Writes => info!(%folder, "the disk has room again"),
+            Room::Reads => {
+                warn!(%folder, "the disk is full: the log goes on in the room set aside. Writes are refused unless a majority has room")
+            }
+            Room::Elections => {
+                warn!(%folder, "the disk is full, and the room set aside is used up: this node takes no more requests")
+            }
+        }
+    }
+
+    fn keep(&self, mut keeper: Keeper<Folder>, folder: &Folder) -> Result<(), StorageError> {
+        while self.goes_on() {
+            self.meter.set_free(folder.free()?);
+            if !self.ledger.wants_keeper() {
+                thread::park_timeout(2 * REST);
+                continue;
+            }
+            let done = keeper.step()?;
+            self.wake(WRITER);
+            if !done {
+                self.rest(REST);
+            }
+        }
+        Ok(())
+    }
+
+    fn save(
+        &self,
+        mut saver: Saver<Folder>,
+        taken: &Receiver<Box<Taken>>,
+    ) -> Result<(), StorageError> {
+        while self.goes_on() {
+            if !self.ledger.wants_snapshot() {
+                thread::park();
+                continue;
+            }
+            let Some(mut taken) = self.ask(taken) else { continue };
+            let (began, point) = (Instant::now(), taken.head().into());
+            let saved = saver.save(point, &mut *taken, || self.goes_on())?;
+            drop(taken);
+            self.wake(WRITER);
+            if let Saved::Written(bytes) = saved {
+                self.meter.saved(bytes);
+                debug!(
+                    index = point.index.to_wire(),
+                    bytes,
+                    took_ms = began.elapsed().as_millis(),
+                    "a snapshot is on disk"
+                );
+            } else {
+                // Each try takes what room there is for a moment.
+                self.rest(REST + 4 * began.elapsed());
+            }
+        }
+        Ok(())
+    }
+
+    fn ask(&self, taken: &Receiver<Box<Taken>>) -> Option<Box<Taken>> {
+        self.news.wanted.store(self.ledger.usage().covered.next().to_wire(), Ordering::Relaxed);
+        self.network.iter().for_each(Waker::wake);
+        let began = Instant::now();
+        let look =
+            || (self.goes_on() && began.elapsed() < PATIENCE).then(|| taken.recv_timeout(LOOK));
+        core::iter::from_fn(look).find_map(Result::ok)
+    }
+}

@@ -1,0 +1,124 @@
+//! The two halves of a node, put together and not yet on any thread.
+
+use std::sync::Arc;
+
+use dataplane::backend::Queue;
+use hovercraft::application::Application;
+use hovercraft::replica::Replica;
+use hovercraft::spans::Spans;
+use hovercraft::trace::Trace;
+use r2p2::service::Service;
+use rtrb::RingBuffer;
+
+use crate::application::ApplicationHalf;
+use crate::disk::{Disk, DiskPort};
+use crate::ends::{Ends, Make};
+use crate::handle::{Boards, Handle};
+use crate::link::{Shared, mailbox};
+use crate::network::Network;
+use crate::plan::Plan;
+use crate::start_error::StartError;
+use crate::{snapshot_io, snapshots};
+
+/// Both halves, ready to run, and the handle to ask them.
+pub(crate) struct Halves<S, Q> {
+    pub(crate) network: Network<Q>,
+    pub(crate) application: ApplicationHalf<S, Q>,
+    pub(crate) handle: Handle,
+}
+
+/// The halves of a node, not yet on any thread.
+pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
+    mut plan: Plan,
+    make: Make<S>,
+    ends: Ends<Q>,
+) -> Result<Halves<S, Q>, StartError> {
+    let (mut replica, mut application, disk) = beginning(&mut plan, &make, &ends)?;
+    let wake = ends.wake_network.clone();
+    let (mut snapshots, snapshot_io) =
+        snapshot_io::start(make, plan.replica.seed, wake).map_err(StartError::Thread)?;
+    let shared = Arc::new(Shared::default());
+    // A service may have panicked over the log that was found.
+    shared.report(application.take_completion());
+    let commands_max = plan.replica.commands_max as usize;
+    let (producer, consumer) = RingBuffer::new(commands_max);
+    let inline = plan.is_inline();
+    // One thread that runs both halves sleeps on the network's queue alone.
+    let also = ends.wake_network.clone().filter(|_| inline);
+    let (ask_network, network_mailbox) = mailbox([ends.wake_network.clone(), None]);
+    let (ask_application, application_mailbox) = mailbox([ends.wake_application.clone(), also]);
+    let (events, me) = (plan.group.node.trace_events, plan.member.id);
+    let (network_trace, application_trace) = (Trace::new(events, me, 0), Trace::new(events, me, 1));
+    let traces = [network_trace.reader(), application_trace.reader()];
+    let traces = traces.into_iter().flatten().collect();
+    replica.set_trace(network_trace);
+    let (network_spans, application_spans) = (Spans::new(), Spans::new());
+    let spans = [network_spans.reader(), application_spans.reader()];
+    let spans = spans.into_iter().flatten().collect();
+    replica.set_spans(network_spans);
+    let middleboxes = plan.group.middleboxes();
+    if let Some(middlebox) = &plan.group.middlebox {
+        replica.set_middleboxes(middleboxes.to_vec(), middlebox.resync);
+    }
+    application.set_trace(application_trace);
+    application.set_spans(application_spans);
+    application.set_middleboxes(middleboxes.to_vec());
+    let mut network = Network::new(
+        ends.network,
+        replica,
+        plan.group.members.iter().map(|member| (member.id, member.data)),
+        producer,
+        Arc::clone(&shared),
+        network_mailbox,
+        ends.wake_application,
+        snapshot_io,
+    );
+    let disk = disk.map(|port| {
+        let meter = Arc::clone(&port.meter);
+        snapshots.set_disk(port.checkpoints.clone());
+        network.set_disk(port);
+        meter
+    });
+    let mut application = ApplicationHalf::new(
+        ends.application,
+        application,
+        consumer,
+        Arc::clone(&shared),
+        application_mailbox,
+        ends.wake_network,
+        plan.application.reply_max as usize,
+        snapshots,
+    );
+    network.set_apart(!inline);
+    application.set_apart(!inline);
+    if !inline {
+        shared.part();
+    }
+    let (network_board, application_board) = (network.board(), application.board());
+    let boards =
+        Boards { network: network_board, application: application_board, traces, spans, disk };
+    let handle = Handle::new(ask_network, ask_application, shared, boards, plan);
+    Ok(Halves { network, application, handle })
+}
+
+/// What a node begins with: nothing, a snapshot for a birth, or what its folder holds.
+fn beginning<S: Service + Send + 'static, Q: Queue>(
+    plan: &mut Plan,
+    make: &Make<S>,
+    ends: &Ends<Q>,
+) -> Result<(Replica, Application<S>, Option<DiskPort>), StartError> {
+    let mut application = Application::new(make(), plan.application);
+    let disk = Disk::open(plan)?;
+    let origin =
+        plan.restore.as_ref().map(|file| snapshots::origin(file, plan, make())).transpose()?;
+    let now = || ends.network.now();
+    let mut replica = Replica::new(plan.replica.clone(), now());
+    if let Some(origin) = origin
+        && disk.as_ref().map_or(Ok(true), |disk| disk.awaits_birth(origin.hash()))?
+    {
+        replica.begin_with(origin);
+    }
+    let (both, wake) = ((&mut replica, &mut application), ends.wake_network.clone());
+    let port = disk.map(|disk| disk.start(plan, both, &**make, now, wake)).transpose()?;
+    Ok((replica, application, port))
+}
