@@ -4,7 +4,9 @@
 #
 #   deploy/quickstart.sh [--mode raft|hovercraft|hovercraft++|unreplicated] [--nodes 3|5|7] [--service kv|synthetic]
 #                        [--middlebox [LIMIT]] [--switch bmv2] [--wire udp|xdp|af_packet|vhost|inproc] [--rate REQUESTS_PER_SECOND] [--seconds N] [--no-restart]
-#                        [--keep] [--json FILE]
+#                        [--durability disk] [--keep] [--json FILE]
+#
+# With --durability disk all nodes lose their power in the middle, and are started again.
 #
 # As root each node has a network namespace of its own, and is on DPDK where that can be installed; otherwise nodes are
 # processes on loopback addresses, on the kernel's UDP. It says which wire it took, and why.

@@ -29,6 +29,8 @@ pub enum Target {
     Paused,
     /// All nodes that have ended.
     Dead,
+    /// All nodes that live.
+    All,
     /// What joins the nodes.
     Switch,
     /// Through which appends go.
@@ -42,6 +44,12 @@ pub enum Action {
     /// `kill -9`.
     Kill {
         /// A number, or the leader.
+        node: Target,
+    },
+    /// Nodes end at once, and their disks lose what was not synced.
+    PowerCut {
+        /// Whose; of all if not given.
+        #[serde(default = "Target::all")]
         node: Target,
     },
     /// A new life of nodes, or of the switch; whoever lives is killed first.
@@ -101,6 +109,11 @@ pub enum Action {
 
 impl Target {
     /// For `serde`.
+    const fn all() -> Self {
+        Self::All
+    }
+
+    /// For `serde`.
     const fn dead() -> Self {
         Self::Dead
     }
@@ -129,6 +142,7 @@ impl Target {
             }
             Self::Paused => view.paused(),
             Self::Dead => view.dead(),
+            Self::All => view.living(),
             Self::Switch | Self::Aggregator => bail!("the {self} is no node"),
         };
         ensure!(!nodes.is_empty(), "no node is {self}");
@@ -142,6 +156,7 @@ impl Action {
     pub fn names_a_role(&self) -> bool {
         match self {
             Self::Kill { node }
+            | Self::PowerCut { node }
             | Self::Restart { node }
             | Self::Pause { node }
             | Self::Resume { node } => matches!(node, Target::Leader | Target::Follower),
@@ -163,10 +178,11 @@ impl FromStr for Target {
             "follower" => Self::Follower,
             "paused" => Self::Paused,
             "dead" => Self::Dead,
+"all" => Self::All,
             "switch" => Self::Switch,
             "aggregator" => Self::Aggregator,
             number => Self::Node(number.parse().map_err(
-                |_| "must be a node's number or `leader`, `follower`, `paused`, `dead`, `switch` or `aggregator`",
+                |_| "must be a node's number or `leader`, `follower`, `paused`, `dead`, `all`, `switch` or `aggregator`",
             )?),
         })
     }
@@ -194,6 +210,7 @@ impl fmt::Display for Target {
             Self::Follower => f.write_str("follower"),
             Self::Paused => f.write_str("paused"),
             Self::Dead => f.write_str("dead"),
+            Self::All => f.write_str("all"),
             Self::Switch => f.write_str("switch"),
             Self::Aggregator => f.write_str("aggregator"),
         }
@@ -266,6 +283,7 @@ impl View {
         };
         let words = match action {
             Action::Kill { node } => return self.signal(*node, libc::SIGKILL, "killed"),
+            Action::PowerCut { node } => return self.power_cut(*node, || ()),
             Action::Pause { node } => return self.signal(*node, libc::SIGSTOP, "stopped"),
             Action::Resume { node } => return self.signal(*node, libc::SIGCONT, "continued"),
             Action::Restart { .. } => bail!("a process is started by who has the lab"),
@@ -289,6 +307,25 @@ impl View {
             }
         };
         Ok(Done { words, nodes: Vec::new() })
+    }
+
+    /// As [`Self::cut_power`].
+    pub(crate) fn power_cut(
+        &self,
+        target: Target,
+        last_look: impl FnOnce(),
+    ) -> anyhow::Result<Done> {
+        let nodes = target.nodes(self)?;
+        self.cut_power(&nodes, last_look)?;
+        let lost = if self.has_simulated_disks() {
+            "is gone"
+        } else {
+            "stays, for their disks are real ones"
+        };
+        Ok(Done {
+            words: format!("cut the power of {}: what was not synced {lost}", names(&nodes)),
+            nodes,
+        })
     }
 
     /// By the operator's own tool, where clients are.

@@ -7,7 +7,7 @@
 //!     cluster: lancet --open N ──> nodes
 //! ```
 //!
-//! Other systems take their turn like clusters (`beside`).
+//! Other systems take their turn like clusters (`beside`). With disks the floor is theirs (`disk`).
 //!
 //! Invariants:
 //! - B1. Floor and cluster are measured in turn, in short rounds, and medians over the rounds are shown: what else the
@@ -17,6 +17,7 @@
 //! - B3. CPU time is that of whole processes, user and system, from the first packet to the last answer (`meter`).
 
 mod beside;
+mod disk;
 mod meter;
 mod row;
 
@@ -31,6 +32,7 @@ use r2p2::extension::{EXTENDED_LEN, EXTENDED_RESPONSE_LEN};
 use serde::Deserialize;
 
 use crate::cluster::{self, Lab};
+use crate::disks::Disks;
 use crate::floor::FloorReport;
 use crate::process::Identity;
 use crate::run::ELECTION;
@@ -74,6 +76,13 @@ pub struct Plan {
     pub request: u32,
     /// Bytes of a reply, 8 at least.
     pub reply: u32,
+}
+
+impl Plan {
+    /// How many nodes write to the disk; none in memory.
+    fn disks(&self) -> Option<u8> {
+        self.clusters.iter().find(|one| one.1.disks != Disks::None).map(|one| one.1.nodes)
+    }
 }
 
 /// What `lancet` reports of a closed loop, as far as it is read here.
@@ -151,6 +160,7 @@ fn cells(
     interrupted: &dyn Fn() -> bool,
 ) -> anyhow::Result<Vec<Vec<Round>>> {
     let mut cells: Vec<Vec<Round>> = plan.open.iter().map(|_| Vec::new()).collect();
+    let disks = plan.disks().map(disk::DiskFloor::new).transpose()?;
     for _ in 0..plan.rounds {
         for (&open, rounds) in plan.open.iter().zip(&mut cells) {
             let mut whole = |what: &str, measure: &dyn Fn() -> anyhow::Result<Sample>| {
@@ -165,7 +175,11 @@ fn cells(
                 }
                 bail!("{what}, {open} open: not everything is answered, {TRIES} times in a row")
             };
-            let floor = whole("the floor", &|| measured.floor(open))?;
+            let floor = whole("the floor", &|| {
+                disks
+                    .as_ref()
+                    .map_or_else(|| measured.floor(open), |disks| disks.measure(plan, open))
+            })?;
             let cluster = whole("the cluster", &|| measured.load(open))?;
             rounds.push(Round { floor, cluster });
         }
@@ -239,7 +253,7 @@ struct Peers<'a> {
 
 impl<'a> Peers<'a> {
     fn new(plan: &'a Plan, system: System) -> anyhow::Result<Self> {
-        let mut members = Members::start(system)?;
+        let mut members = Members::start(system, plan.disks().is_some())?;
         let servers = members.identities()?;
         let echo_at = beside::free(1)?[0].into();
         let echo = members.spawn(&mut echo(plan, echo_at)?, "echo.log")?;

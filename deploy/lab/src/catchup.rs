@@ -25,15 +25,14 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// When no leader says how far it is, or no thread can be started.
+    /// When no thread can be started.
     pub fn start(
         view: &View,
         node: u8,
         began: Instant,
         patience: Duration,
     ) -> anyhow::Result<Self> {
-        let leader = view.latest_leader().context("no node leads that could be caught up with")?;
-        let goal = view.status(leader)?.commit;
+        let goal = committed(view).ok();
         let view = view.clone();
         let watch = move || watch(&view, node, goal, began, patience);
         let thread = thread::Builder::new().name("catch-up".to_owned()).spawn(watch)?;
@@ -54,12 +53,13 @@ impl Watch {
 fn watch(
     view: &View,
     node: u8,
-    goal: u64,
+    mut goal: Option<u64>,
     began: Instant,
     patience: Duration,
 ) -> Result<Duration, String> {
     loop {
-        let found = look(view, node, goal);
+        let known = goal.map_or_else(|| committed(view), Ok);
+        let found = known.and_then(|known| look(view, node, *goal.insert(known)));
         let elapsed = began.elapsed();
         match found {
             Ok(()) => return Ok(elapsed),
@@ -69,6 +69,12 @@ fn watch(
             Err(_) => thread::sleep(LOOK),
         }
     }
+}
+
+/// As the leader says; after a power cut of all there is none for a while.
+fn committed(view: &View) -> anyhow::Result<u64> {
+    let leader = view.latest_leader().context("no node leads that could be caught up with")?;
+    Ok(view.status(leader)?.commit)
 }
 
 fn look(view: &View, node: u8, goal: u64) -> anyhow::Result<()> {

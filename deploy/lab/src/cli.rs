@@ -12,7 +12,9 @@ use clap::builder::ArgPredicate;
 use clap::{Args, Parser, Subcommand};
 use hovercraft_config::VOTERS_MAX;
 
-pub use self::names::{IdleName, ModeName, SwitchName, ThreadsName, WhereName, WireName};
+pub use self::names::{
+    DurabilityName, IdleName, ModeName, SwitchName, ThreadsName, WhereName, WireName,
+};
 use self::parse::{seconds, signal};
 use crate::action::Target;
 use crate::bench;
@@ -52,8 +54,8 @@ A scenario is a file in RON, such as those in deploy/lab/scenarios:
       ],
   )
 
-Steps: kill(node), restart(node), pause(node), resume(node), partition(links, multicast: true), loss(per_mille, links),
-delay(ms, jitter_ms, links), heal(links). A node is \"1\", \"leader\", \"follower\", \"paused\", \"dead\" or \"switch\", looked up when the
+Steps: kill(node), power_cut(node), restart(node), pause(node), resume(node), partition(links, multicast: true), loss(per_mille, links),
+delay(ms, jitter_ms, links), heal(links). A node is \"1\", \"leader\", \"follower\", \"paused\", \"dead\", \"all\" or \"switch\", looked up when the
 step is taken; restart() is for all that are dead, resume() for all that are paused; without links a step is for all of them. A
 link is \"A-B\", one way \"A>B\", or \"A\": all links of A; A and B are nodes, several joined by commas, or leader, follower,
 followers, nodes, clients, all. When the load has ended everything is healed and continued, and the history is checked.";
@@ -78,9 +80,15 @@ pub enum Command {
         #[arg(long, default_value = "KILL", value_parser = signal)]
         signal: i32,
     },
+    /// End nodes of a lab with --durability disk at once; with --faults their disks lose what was not synced. `restart` starts them again.
+    PowerCut {
+        /// A number, `leader`, `follower`, or `all`.
+        #[arg(long, default_value = "all")]
+        node: Target,
+    },
     /// Start the switch of a lab again, after it was killed; it then loses and delays nothing.
     StartSwitch,
-    /// Start a node again, in a new life that remembers nothing; one that lives is killed first.
+    /// Start a node again, which remembers nothing but what its disk has; one that lives is killed first.
     Restart {
         /// Its number, `leader`, `follower`, `switch`, or all that are `dead`.
         #[arg(long, default_value = "dead")]
@@ -208,6 +216,12 @@ pub enum Command {
         /// The lab's directory.
         directory: Option<PathBuf>,
     },
+    /// Be the simulated disks of a lab.
+    #[command(name = crate::disks::SERVE, hide = true)]
+    ServeDisks {
+        /// The lab's directory.
+        directory: PathBuf,
+    },
     /// Hold network namespaces open until ended; used by `up` and `run`.
     #[command(name = "hold-namespaces", hide = true)]
     Hold {
@@ -228,6 +242,10 @@ pub struct Cluster {
     /// Service of the nodes.
     #[arg(long, default_value = "kv")]
     pub service: String,
+    /// Where nodes keep their logs. Disks are simulated ones, whose power can be cut, for `run`, `torment` and with --faults; else folders in
+    /// $TMPDIR, or /var/tmp.
+    #[arg(long, value_enum, ignore_case = true, default_value = "memory")]
+    pub durability: DurabilityName,
     /// Network and application on two threads of a node, or on one; by default on one where nodes poll and cores are few.
     #[arg(long, value_enum)]
     pub threads: Option<ThreadsName>,
@@ -358,6 +376,10 @@ pub struct Bench {
     /// What an empty poll of a node does; by default what suits the cores of this machine.
     #[arg(long, value_enum)]
     pub idle: Option<IdleName>,
+    /// With `disk` every system syncs what it writes, in $TMPDIR or /var/tmp, and the floor is as many loops of the same writes and syncs as
+    /// there are nodes.
+    #[arg(long, value_enum, ignore_case = true, default_value = "memory")]
+    pub durability: DurabilityName,
     /// Measure these, too, on loopback: they have to be installed. Writes of as many bytes as a request has.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub beside: Vec<bench::System>,

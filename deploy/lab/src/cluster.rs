@@ -5,6 +5,7 @@
 
 mod aggregator;
 mod bmv2;
+mod folders;
 mod inproc;
 mod life;
 mod place;
@@ -25,6 +26,7 @@ use hovercraft_config::{Cluster, ClusterKey, Group, Mode};
 use stdio::eprintln;
 
 use crate::admin::{self, Answer, Status};
+use crate::disks::Disks;
 use crate::ffi;
 use crate::inproc::LOG;
 use crate::network::{Namespaces, Network};
@@ -84,6 +86,8 @@ pub struct Plan {
     pub faults: Option<u64>,
     /// Whether there is no multicast: clients send each node a copy.
     pub unicast: bool,
+    /// Where nodes keep their logs.
+    pub disks: Disks,
     /// Whether BMv2 joins the nodes, and is their aggregator and middlebox.
     pub bmv2: bool,
     /// Program of a node.
@@ -199,6 +203,7 @@ impl Lab {
         let ends_with_us = plan.ends_with_us;
         let (children, killed) = (Vec::new(), Vec::new());
         let mut lab = Self { view, directory, children, keep: false, ends_with_us, killed };
+        lab.start_disks(plan, say)?;
         lab.start(plan)?;
         Ok(lab)
     }

@@ -17,6 +17,7 @@ use kv::{Capacity, Kv};
 use r2p2::service::Service;
 use synthetic::{Pace, Synthetic};
 
+use crate::action::{Done, Target};
 use crate::admin::Status;
 use crate::cluster::View;
 use crate::process::Identity;
@@ -78,6 +79,13 @@ impl Auditor {
             // Another has it, too, or its absence is found by the check.
             let _ = self.read_audit(view, node);
         }
+    }
+
+    /// Cuts the power of nodes when their audits are read: what a snapshot on their disks covers, they will not do again.
+    pub(crate) fn power_cut(&mut self, view: &View, target: Target) -> anyhow::Result<Done> {
+        // Most of it while they serve.
+        self.look(view);
+        view.power_cut(target, || self.look(view))
     }
 
     /// Checks a history that goes on where the last one ended.

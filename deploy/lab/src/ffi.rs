@@ -75,6 +75,20 @@ pub fn new_network() -> io::Result<File> {
     File::open("/proc/thread-self/ns/net")
 }
 
+/// What this process mounts from now on nobody else has, and it goes with the process. Before any thread is started.
+///
+/// # Errors
+///
+/// Without the right to do so.
+pub fn own_mounts() -> io::Result<()> {
+    // SAFETY: changes the calling process's mount namespace; no memory is involved.
+    checked(unsafe { libc::unshare(libc::CLONE_NEWNS) })?;
+    let (none, flags) = (core::ptr::null(), libc::MS_REC | libc::MS_PRIVATE);
+    // SAFETY: the path is a string that ends, and with these flags the other pointers are not read.
+    checked(unsafe { libc::mount(none, c"/".as_ptr(), none, flags, none.cast()) })?;
+    Ok(())
+}
+
 /// Moves the calling thread into a network namespace.
 ///
 /// # Errors

@@ -4,7 +4,7 @@
 //! cli ─┬> run ─────> scenario, load (lancet), evidence (for history-checker), catchup, report
 //!      ├> torment ─> draw, change (by hovercraft-ctl), load, evidence, memory, summary
 //!      ├> bench ───> floor (the kernel's own echo)
-//!      ├> action ──> faults (on packets, by the switch's admin port)
+//!      ├> action ──> faults (on packets, by the switch's admin port), disks (which lose what was not synced)
 //!      └──────────> cluster ──> network (namespaces or loopback), state (what is left on disk), admin (asking nodes)
 //!                    ├────────────> process, ffi (system calls)
 //!                    └────────────> inproc (all nodes and the load in one process)
@@ -25,6 +25,7 @@ pub mod bench;
 pub mod catchup;
 pub mod cli;
 pub mod cluster;
+pub mod disks;
 pub mod evidence;
 pub mod faults;
 pub mod ffi;

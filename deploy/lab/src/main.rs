@@ -9,11 +9,15 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use clap::Parser as _;
 use hovercraft_lab::action::{Action, Target};
-use hovercraft_lab::cli::{self, Cli, Command, IdleName, ThreadsName, WhereName, WireName};
+use hovercraft_lab::cli::{
+    self, Cli, Command, DurabilityName, IdleName, ThreadsName, WhereName, WireName,
+};
 use hovercraft_lab::cluster::{self, Lab, Plan, View};
+use hovercraft_lab::disks::{self, Disks};
 use hovercraft_lab::scenario::Scenario;
 use hovercraft_lab::state::NODE_PROGRAM;
-use hovercraft_lab::torment::{self, draw::ALL};
+use hovercraft_lab::torment;
+use hovercraft_lab::torment::draw::{ALL, OF_DISKS};
 use hovercraft_lab::wire::{self, Wire};
 use hovercraft_lab::{bench, ffi, floor, inproc, network, run, status};
 #[cfg(feature = "dpdk")]
@@ -66,6 +70,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             Lab::of(&name)?.remove_node(id)?;
             println!("node {id} has ended, and cluster.ron lists it no more");
         }
+        Command::PowerCut { node } => act(&name, &Action::PowerCut { node })?,
         Command::Pause { node } => act(&name, &Action::Pause { node })?,
         Command::Resume { node } => act(&name, &Action::Resume { node })?,
         Command::Partition { links, multicast } => {
@@ -94,6 +99,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             floor::print(&bench::load(bench::Load { system, to, open, value, warm, length })?)?;
         }
         Command::StepNodes { directory } => step_nodes(directory.as_deref())?,
+        Command::ServeDisks { directory } => disks::serve(&directory)?,
         Command::Hold { count } => network::hold(count)?,
     }
     Ok(ExitCode::SUCCESS)
@@ -151,6 +157,11 @@ fn plan(
         wire: options.wire.map(Wire::from),
         faults: options.faults,
         unicast: options.unicast,
+        disks: match options.durability {
+            DurabilityName::Memory => Disks::None,
+            DurabilityName::Disk if audit || options.faults.is_some() => Disks::Simulated,
+            DurabilityName::Disk => Disks::Real,
+        },
         bmv2: options.switch == cli::SwitchName::Bmv2,
         node_program,
         other_program: options.other_node_program.as_ref().map(std::path::absolute).transpose()?,
@@ -243,12 +254,15 @@ fn headline(name: &str, options: &cli::Run) -> anyhow::Result<String> {
         nodes,
         threads: None,
         idle: None,
+        durability: options.cluster.durability,
         beside: Vec::new(),
         json: None,
         node_program: options.cluster.node_program.clone(),
         load_program: options.load_program.clone(),
     };
-    Ok(bench::headline(&measure(name, &bench, &mut |_| ())?, nodes))
+    let synced =
+        if bench.durability == DurabilityName::Disk { ", synced on its real disk" } else { "" };
+    Ok(bench::headline(&measure(name, &bench, &mut |_| ())?, nodes) + synced)
 }
 
 fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
@@ -258,6 +272,8 @@ fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     ensure!(cluster.service == "kv", "--service {}: a torment is of kv", cluster.service);
     ensure!(cluster.mode != cli::ModeName::Unreplicated, "one server has nobody to take over");
     let (spare, small_log) = (cluster::SPARE, Some(torment::LOG));
+    // With disks one fault in four is a power cut.
+    let cuts = OF_DISKS.repeat(if cluster.durability == DurabilityName::Disk { 3 } else { 0 });
     let plan = torment::Plan {
         cluster: Plan { spare, small_log, ..plan(name, &cluster, true, true)? },
         ctl_program: beside_us("hovercraft-ctl")?,
@@ -267,7 +283,11 @@ fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
         },
         length: Duration::from_secs(u64::from(options.minutes) * 60),
         seed: options.seed,
-        kinds: if options.kinds.is_empty() { ALL.to_vec() } else { options.kinds.clone() },
+        kinds: if options.kinds.is_empty() {
+            [&ALL[..], &cuts].concat()
+        } else {
+            options.kinds.clone()
+        },
         rate: options.rate,
     };
     let mut say = |line: &str| eprintln!("{line}");
@@ -306,15 +326,23 @@ fn measure(
         ensure!(!places.is_empty(), "nothing is left to measure");
     }
     options.beside.iter().try_for_each(|system| system.check())?;
+    let has_it = |mode: &&_| {
+        options.durability == DurabilityName::Memory || **mode != cli::ModeName::Unreplicated
+    };
+    ensure!(
+        options.modes.iter().any(|mode| has_it(&mode)),
+        "--durability disk: mode unreplicated has no log"
+    );
     let mut clusters = Vec::new();
     for place in places {
-        for &mode in &options.modes {
+        for &mode in options.modes.iter().filter(has_it) {
             let cluster = cli::Cluster {
                 mode,
                 nodes: Some(options.nodes),
                 service: "synthetic".to_owned(),
                 threads: options.threads,
                 idle: options.idle,
+                durability: options.durability,
                 small_tables: false,
                 unicast: false,
                 wire: match place {

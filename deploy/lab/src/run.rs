@@ -14,7 +14,8 @@ use stdio::{eprint, println};
 use crate::action::{Action, Target};
 use crate::catchup::Watch;
 use crate::cluster::{self, Lab};
-use crate::evidence;
+use crate::disks::Disks;
+use crate::evidence::{Auditor, read_history};
 use crate::load::{self, Load, Tick};
 use crate::report::{Outcome, Taken, live};
 use crate::scenario::{Scenario, Step};
@@ -80,10 +81,20 @@ struct Course {
 }
 
 impl Plan {
+    /// Whether all nodes end in the middle, and not the leader alone.
+    fn cuts_power(&self) -> bool {
+        self.cluster.disks != Disks::None && self.restart
+    }
+
     /// What is done, and when; nothing to a cluster that cannot lose a node.
     fn steps(&self) -> Vec<Step> {
         if let Some(scenario) = &self.scenario {
             return scenario.steps.clone();
+        }
+        if self.cuts_power() {
+            let both =
+                [Action::PowerCut { node: Target::All }, Action::Restart { node: Target::Dead }];
+            return both.map(|action| Step { at: 2 * (self.length / 5), action }).to_vec();
         }
         if self.cluster.mode == Mode::Unreplicated || self.cluster.node_count() < 3 {
             return Vec::new();
@@ -105,7 +116,8 @@ impl Plan {
         }
         let part = self.length / 5;
         let after = self.length.saturating_sub(3 * part);
-        [("before", 2 * part), ("leader killed", part), ("after", after)]
+        let middle = if self.cuts_power() { "power cut" } else { "leader killed" };
+        [("before", 2 * part), (middle, part), ("after", after)]
             .map(|(name, length)| (name.to_owned(), length))
             .to_vec()
     }
@@ -189,13 +201,14 @@ fn drive(
         println!("{}", scenario.about);
     }
     println!("{} requests per second for {:?}", plan.rate, plan.length);
+    let mut auditor = Auditor::new(&group.service)?;
     let mut running = Load::start(lab, load)?;
     let total = load.duration().as_secs_f64();
     let (steps, mut course) = (plan.steps(), Course::default());
     for step in &steps {
         let mut show = |tick: &Tick| screen.show(&live(tick, total));
         running.wait(Some(step.at), &mut show, interrupted)?;
-        let said = course.take(lab, step, interrupted)?;
+        let said = course.take(lab, &mut auditor, step, interrupted)?;
         screen.clear();
         println!("{said}");
     }
@@ -205,7 +218,7 @@ fn drive(
     let report = running.report()?;
     let warnings = report.warnings.clone();
     let catchups = course.catchups();
-    let verdict = evidence::check(&lab.view, &running.history, interrupted)?;
+    let verdict = auditor.check(&lab.view, read_history(&running.history)?, interrupted)?;
     let wire = lab.view.state.network.word();
     let mut outcome = Outcome::new(wire, report, &verdict, !steps.is_empty());
     if lab.view.state.faults.is_some() {
@@ -219,7 +232,14 @@ fn drive(
             Err(why) => (None, Some(format!("{why:#}"))),
         };
     }
-    println!("\n{}\n{}", outcome.table(), outcome.sentences(&verdict).trim_end());
+    let sentences = match (outcome.failover_ms, outcome.catchup_ms) {
+        (Some(gap), Some(back)) if plan.cuts_power() && plan.scenario.is_none() => format!(
+            "power cut: {gap:.0} ms, the longest gap between acknowledged writes\n\
+             catch-up: {back:.0} ms from their start until all nodes had a leader, and all that it had committed\n{verdict}"
+        ),
+        _ => outcome.sentences(&verdict),
+    };
+    println!("\n{}\n{}", outcome.table(), sentences.trim_end());
     for warning in warnings {
         println!("warning: {warning}");
     }
@@ -231,6 +251,7 @@ impl Course {
     fn take(
         &mut self,
         lab: &mut Lab,
+        auditor: &mut Auditor,
         step: &Step,
         interrupted: &dyn Fn() -> bool,
     ) -> anyhow::Result<String> {
@@ -244,9 +265,12 @@ impl Course {
             thread::sleep(Duration::from_millis(20));
         }
         let began = Instant::now();
-        let done = lab.act(&step.action)?;
+        let done = match step.action {
+            Action::PowerCut { node } => auditor.power_cut(&lab.view, node)?,
+            ref action => lab.act(action)?,
+        };
         match step.action {
-            Action::Kill { .. } => self.killed.extend(&done.nodes),
+            Action::Kill { .. } | Action::PowerCut { .. } => self.killed.extend(&done.nodes),
             Action::Restart { .. } => {
                 self.killed.retain(|node| !done.nodes.contains(node));
                 for &node in &done.nodes {

@@ -220,6 +220,7 @@ impl Directory {
         processes.retain(Identity::is_alive);
         let left = process::end_all(&processes, patience);
         ensure!(left.is_empty(), "cannot end the processes {left:?}");
+        crate::disks::remove(&self.path)?;
         for entry in fs::read_dir(&self.path)? {
             let name = entry?.file_name();
             let is_log = Path::new(&name).extension().is_some_and(|extension| extension == "log");

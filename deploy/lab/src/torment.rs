@@ -16,10 +16,10 @@
 //! 1. Equal seeds draw equal faults in equal order; whom a drawn `leader` is and how many faults fit in a period, the machine
 //!    decides.
 //! 2. A node that ended and that nobody killed ends the torment, and is reported; so does a history that does not hold.
-//! 3. Killed nodes are so few that those that take part are a majority.
+//! 3. Killed nodes are so few that those that take part are a majority, but for power cuts.
 //! 4. At the end everybody takes part and follows one leader.
 //! 5. Where memory is judged the two eldest are spared from shortly before the second half on, whoever leads, so that they live long enough
-//!    for that, and all looks follow on the same calm ([`memory`]).
+//!    for that, and all looks follow on the same calm ([`memory`]). With power cuts nobody does, and it is not judged.
 
 mod change;
 pub mod draw;
@@ -37,6 +37,7 @@ use history_checker::Verdict;
 
 use crate::action::{Action, Target};
 use crate::cluster::{self, Lab};
+use crate::disks::Disks;
 use crate::evidence::{Auditor, read_history, takes_part};
 use crate::ffi;
 use crate::load::{self, Load};
@@ -117,6 +118,11 @@ pub fn run(
     say: &mut dyn FnMut(&str),
     interrupted: &dyn Fn() -> bool,
 ) -> anyhow::Result<Summary> {
+    let cuts_power = plan.kinds.iter().any(|kind| draw::OF_DISKS.contains(kind));
+    ensure!(
+        !cuts_power || plan.cluster.disks != Disks::None,
+        "--kinds power-cut and blackout are for --durability disk"
+    );
     let mut lab = Lab::up(&plan.cluster, say)?;
     lab.wait_for_leader(ELECTION, interrupted)?;
     let auditor = Auditor::new(&lab.view.group().service)?;
@@ -146,7 +152,7 @@ pub fn run(
             verdict.map_err(|error| torment.summary.findings.iter().fold(error, found))?;
         number += 1;
         say(&torment.line(value, &verdict));
-        let rounds = plan.length >= JUDGED && number % VALUES.len() == 0;
+        let rounds = !cuts_power && plan.length >= JUDGED && number % VALUES.len() == 0;
         if rounds && whole && torment.summary.holds() {
             say(&torment.calm(number)?);
         }
@@ -315,6 +321,7 @@ impl Torment<'_> {
         let begun = match &fault.deed {
             Deed::Change(change) => self.change(*change)?,
             Deed::Fault(Action::Kill { node }) if fault.kind == Kind::Kill => self.kill(*node)?,
+            Deed::Fault(Action::PowerCut { node }) => self.cut_power(*node)?,
             Deed::Fault(action) => self.act(action)?,
         };
         if begun {
@@ -349,6 +356,14 @@ impl Torment<'_> {
         self.act(&Action::Kill { node: Target::Node(node) })
     }
 
+    fn cut_power(&mut self, drawn: Target) -> anyhow::Result<bool> {
+        // An election may be under way.
+        let Ok(nodes) = drawn.nodes(&self.lab.view) else { return Ok(false) };
+        let target = if drawn == Target::All { drawn } else { Target::Node(nodes[0]) };
+        self.killed.extend(self.auditor.power_cut(&self.lab.view, target)?.nodes);
+        Ok(true)
+    }
+
     /// Who has to go when this one is drawn: another one where that is a life by which memory is judged.
     fn victim(&self, drawn: Target) -> Option<u8> {
         let view = &self.lab.view;
@@ -362,23 +377,24 @@ impl Torment<'_> {
 
     fn undo(&mut self, fault: &Fault) -> anyhow::Result<()> {
         let view = &self.lab.view;
+        let ended = matches!(fault.kind, Kind::Kill | Kind::PowerCut | Kind::Blackout);
         let undone = match fault.kind {
             Kind::Pause | Kind::PauseLeader => {
                 ensure!(!view.paused().is_empty(), "a stopped node went on by itself");
                 Action::Resume { node: Target::Paused }
             }
-            Kind::Kill => Action::Restart { node: Target::Dead },
+            _ if ended => Action::Restart { node: Target::Dead },
             Kind::Switch => Action::Restart { node: Target::Switch },
             Kind::Aggregator => Action::Restart { node: Target::Aggregator },
             _ => Action::Heal { links: Vec::new() },
         };
-        if fault.kind == Kind::Kill && view.dead().iter().any(|node| !self.killed.contains(node)) {
+        if ended && view.dead().iter().any(|node| !self.killed.contains(node)) {
             // It is reported, not started again.
             self.look();
             return Ok(());
         }
         self.lab.act(&undone)?;
-        if fault.kind == Kind::Kill {
+        if ended {
             self.killed.clear();
         }
         Ok(())

@@ -3,6 +3,7 @@
 
 mod bench;
 mod bmv2;
+mod disks;
 mod documented;
 mod faults;
 mod output;

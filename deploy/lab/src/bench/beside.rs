@@ -1,5 +1,5 @@
 //! Other replicated systems, as their packages ship them, measured like our clusters: three members on loopback, data in memory where the
-//! machine has a file system for that.
+//! machine has a file system for that, or synced on its disk.
 
 mod client;
 mod etcd;
@@ -81,19 +81,21 @@ pub(super) struct Members {
     /// Where writes go.
     pub(super) leader: SocketAddrV4,
     pub(super) directory: PathBuf,
+    synced: bool,
     children: Vec<Child>,
 }
 
 impl Members {
     /// Starts three and waits until writes are replicated.
-    pub(super) fn start(system: System) -> anyhow::Result<Self> {
+    pub(super) fn start(system: System, synced: bool) -> anyhow::Result<Self> {
         let program = system.program()?;
         let memory = Path::new("/dev/shm");
         let parent = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
         let directory = parent.join(format!("hovercraft-{}-{}", system.word(), std::process::id()));
+        let directory = if synced { crate::disks::real_folder()? } else { directory };
         fs::create_dir_all(&directory)?;
         let nobody = SocketAddrV4::new([127, 0, 0, 1].into(), 0);
-        let mut members = Self { system, leader: nobody, directory, children: Vec::new() };
+        let mut members = Self { system, leader: nobody, directory, synced, children: Vec::new() };
         members.leader = match system {
             System::Redis => redis::start(&mut members, &program)?,
             System::Etcd => etcd::start(&mut members, &program)?,

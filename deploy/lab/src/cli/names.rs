@@ -132,3 +132,12 @@ impl WhereName {
         }
     }
 }
+
+/// Durabilities as typed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub enum DurabilityName {
+    /// Logs in memory.
+    Memory,
+    /// Logs on disk, synced.
+    Disk,
+}

@@ -70,7 +70,7 @@ impl Lab {
         self.directory.record(&self.view.state)
     }
 
-    /// Starts a node again, after killing it if it lives: a new life, which remembers nothing.
+    /// Starts a node again, after killing it if it lives: it remembers nothing but what its disk has.
     ///
     /// # Errors
     ///

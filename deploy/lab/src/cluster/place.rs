@@ -55,6 +55,7 @@ impl Lab {
             free.context("no host is free; take a node away with `hovercraft-lab remove-node`")?;
         let place =
             Place { node, data: state.network.data(host), admin: state.network.admin(host) };
+        self.view.wipe(node)?;
         let (moved, cluster) =
             (self.view.state.moved.insert(node, host), self.view.cluster.clone());
         let started = self.list(node, Some(place)).and_then(|()| self.start_node(node));

@@ -9,7 +9,9 @@ use super::Lab;
 use crate::state::State;
 
 /// Fields that the first release does not know, or has other defaults of, and the one that would keep its rules for good. In a lab all have their defaults.
-const LATER: [&str; 7] = [
+const LATER: [&str; 9] = [
+    "data_dir: None",
+    "snapshot_after: \"64MiB\"",
     "bound: 1024",
     "copies_within:",
     "stop_wait:",

@@ -2,10 +2,11 @@
 
 use hovercraft_config::{
     GroupSettings, LimitSettings, MemberSettings, MiddleboxSettings, Mode, Name, ResourceSettings,
-    Settings, TimingSettings,
+    Settings, Size, TimingSettings,
 };
 
 use super::{Plan, bmv2};
+use crate::disks::{DATA, Disks};
 use crate::network::Network;
 
 impl Plan {
@@ -25,7 +26,7 @@ impl Plan {
             (resources.in_system_max, limits.plain_ids_max) = (log / 2, log / 2);
         }
         let by_group = self.mode == Mode::Hovercraft && !self.unicast;
-        let group = GroupSettings {
+        let mut group = GroupSettings {
             mode: self.mode_word().into(),
             multicast: by_group.then(|| network.multicast().to_string()),
             fan_out: Name(if self.unicast { "unicast" } else { "auto" }.to_owned()),
@@ -48,6 +49,12 @@ impl Plan {
             timing: if self.bmv2 { bmv2::timing() } else { TimingSettings::default() },
             ..GroupSettings::default()
         };
+        if self.disks != Disks::None {
+            (group.durability, group.data_dir) = ("disk".into(), Some(format!("{DATA}/{{id}}")));
+            if self.small_log.is_some() {
+                group.snapshot_after = Size(2 << 20);
+            }
+        }
         let fabric = network.fabric(self.host_count());
         let key_file = fabric.is_none().then(|| "cluster.key".to_owned());
         Settings { name: self.name.clone(), key_file, groups: vec![group], fabric }

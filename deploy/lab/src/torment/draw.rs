@@ -52,9 +52,16 @@ pub enum Kind {
     Grow,
     /// A member of a cluster that has grown is removed, and ended.
     Shrink,
+    /// A node loses its power, and is started again; with --durability disk.
+    PowerCut,
+    /// All do at once.
+    Blackout,
 }
 
-/// All of them.
+/// Those for nodes with disks alone.
+pub const OF_DISKS: [Kind; 2] = [Kind::PowerCut, Kind::Blackout];
+
+/// All others.
 pub const ALL: [Kind; 19] = [
     Kind::Pause,
     Kind::PauseLeader,
@@ -182,6 +189,8 @@ impl Draw {
             Kind::Switch => Action::Kill { node: Target::Switch },
             Kind::Aggregator => Action::Kill { node: Target::Aggregator },
             Kind::Kill => Action::Kill { node: self.one() },
+            Kind::PowerCut => Action::PowerCut { node: self.one() },
+            Kind::Blackout => Action::PowerCut { node: Target::All },
             Kind::Transfer => {
                 return Deed::Change(Change::Transfer { named: self.random.random_bool(0.5) });
             }

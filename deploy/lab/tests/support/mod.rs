@@ -8,6 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hovercraft_config::Mode;
 use hovercraft_lab::cluster::Plan;
+use hovercraft_lab::disks::Disks;
 use hovercraft_lab::wire::{self, Wire};
 
 /// A node that writes its arguments to its log and waits to be ended.
@@ -41,6 +42,7 @@ impl Idle {
             wire: Some(Wire::Udp),
             faults: None,
             unicast: false,
+            disks: Disks::None,
             bmv2: false,
             node_program,
             other_program: None,
@@ -116,6 +118,7 @@ pub(crate) fn real(test: &str, wire: Wire) -> Option<Plan> {
         wire: Some(wire),
         faults: None,
         unicast: false,
+        disks: Disks::None,
         bmv2: false,
         node_program: program("hovercraft-node"),
         other_program: None,

@@ -1,4 +1,4 @@
-//! Redis or Valkey: a leader and two replicas, nothing written to disk.
+//! Redis or Valkey: a leader and two replicas, nothing written to disk, or each write synced.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddrV4, TcpStream};
@@ -20,8 +20,11 @@ pub(super) fn start(members: &mut Members, program: &Path) -> anyhow::Result<Soc
     for own in &addresses {
         let mut command = Command::new(program);
         command.args(["--bind", "127.0.0.1", "--port", &own.port().to_string()]);
-        command.args(["--save", "", "--appendonly", "no", "--daemonize", "no"]);
-        command.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(&members.directory);
+        command.args(["--save", "", "--daemonize", "no", "--appendfsync", "always"]);
+        command.args(["--appendonly", if members.synced { "yes" } else { "no" }]);
+        let folder = members.directory.join(own.port().to_string());
+        std::fs::create_dir(&folder)?;
+        command.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(folder);
         if *own != leader {
             command.args(["--replicaof", &format!("127.0.0.1 {}", leader.port())]);
         }

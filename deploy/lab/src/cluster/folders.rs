@@ -1,0 +1,63 @@
+//! A lab's nodes get their disks.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+
+use super::{DYING, Lab, Plan};
+use crate::disks::{self, CONTROL, DATA, Disks};
+
+const LOG: &str = "disks.log";
+
+impl Lab {
+    pub(super) fn start_disks(
+        &mut self,
+        plan: &Plan,
+        say: &mut dyn FnMut(&str),
+    ) -> anyhow::Result<()> {
+        if plan.disks == Disks::None {
+            return Ok(());
+        }
+        ensure!(
+            !self.view.state.network.is_one_process(),
+            "--durability disk: not on --wire inproc, where no node can be started again"
+        );
+        if plan.disks == Disks::Simulated {
+            match self.simulate_disks(plan) {
+                Ok(place) => {
+                    say(
+                        "the nodes' disks are simulated, in memory: a power cut tears what was not synced",
+                    );
+                    return Ok(symlink(place, self.directory.file(DATA))?);
+                }
+                Err(why) => say(&format!(
+                    "no simulated disks ({why:#}): a power cut kills nodes, and what was not synced stays"
+                )),
+            }
+        }
+        let folder = disks::real_folder()?;
+        // First: whoever clears up after us finds it by this.
+        symlink(&folder, self.directory.file(DATA))?;
+        disks::make(&folder)
+    }
+
+    fn simulate_disks(&mut self, plan: &Plan) -> anyhow::Result<PathBuf> {
+        let over = fs::canonicalize(self.directory.path())?;
+        let server =
+            self.spawn(Command::new(&plan.lab_program).arg(disks::SERVE).arg(&over), None, LOG)?;
+        let place =
+            PathBuf::from(format!("/proc/{}/root", server.pid)).join(over.strip_prefix("/")?);
+        let began = Instant::now();
+        while !place.join(CONTROL).exists() {
+            let said = || fs::read_to_string(self.directory.file(LOG)).unwrap_or_default();
+            ensure!(server.is_alive() && began.elapsed() < DYING, "{}", said().trim());
+            thread::sleep(Duration::from_millis(2));
+        }
+        Ok(place)
+    }
+}
