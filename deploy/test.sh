@@ -39,6 +39,32 @@ step() {
     printf -- '-- %s: %d s\n' "$name" "$((SECONDS - start))"
 }
 
+# beside FUNCTION: its steps take what time the others leave, for many tests wait more than they compute. `rejoin` shows them.
+beside() {
+    mkdir -p "$target"
+    beside_log=$(mktemp -p "$target")
+    # A group of its own, which ends with this script.
+    set -m
+    (
+        renice -n 19 -p "$BASHPID" >/dev/null
+        chrt --idle --pid 0 "$BASHPID" || printf 'running at the lowest ordinary priority\n'
+        "$1"
+    ) </dev/null >"$beside_log" 2>&1 &
+    beside_group=$!
+    set +m
+    trap 'kill -- "-$beside_group" 2>/dev/null; rm -f "$beside_log"' EXIT
+}
+
+rejoin() {
+    local status=0
+    tail -n +1 -f -s 0.2 --pid "$beside_group" "$beside_log"
+    wait "$beside_group" || status=$?
+    trap - EXIT
+    mapfile -t -O "${#times[@]}" times < <(awk -F ': ' '/^-- .*: [0-9]+ s$/ { printf "%5d s  beside the others: %s\n", $2, substr($1, 4) }' "$beside_log")
+    rm -f "$beside_log"
+    return "$status"
+}
+
 # Everything is linted, tested and run with every back end.
 features=(--features 'hovercraft-bench/dpdk,hovercraft-lab/dpdk,hovercraft-node/dpdk,lancet-rs/dpdk')
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
@@ -70,7 +96,7 @@ have_nextest() { command -v cargo-nextest >/dev/null; }
 
 # What is pure: no process is started, and nothing waits.
 quick_tests() {
-    local pure=(-p r2p2 -p raft-core -p hovercraft -p hovercraft-config -p history-checker -p kv -p synthetic)
+    local pure=(-p r2p2 -p raft-core -p hovercraft -p hovercraft-config -p hovercraft-storage -p history-checker -p kv -p synthetic)
     if have_nextest; then
         cargo nextest run --locked "${pure[@]}" --lib --test '*' --no-fail-fast -E 'not (binary(/instructions|no_alloc/) | test(/^simulation::/))'
     else
@@ -96,13 +122,7 @@ tests() {
     fi
 }
 
-tests_of_proofs() {
-    if have_nextest; then
-        cargo nextest run --locked --cargo-profile proof "${proofs[@]}" --no-fail-fast
-    else
-        cargo test --locked --profile proof "${proofs[@]}" --tests --no-fail-fast
-    fi
-}
+sim() { "$target/proof/hovercraft-sim" "$@"; }
 
 # What an operation costs in instructions must not grow unnoticed; --json of the same run gives a new reference.
 # instructions FOLDER REFERENCE [ARGUMENT...]
@@ -117,7 +137,7 @@ model() {
     local scope bug status
     for bug in "$@"; do
         scope=${bug#*:} status=0
-        cargo xtask model --states 2000000 --scope "$scope" --plant "${bug%:*}" >"$target/model-planted.txt" || status=$?
+        "$target/proof/hovercraft-model" --states 2000000 --scope "$scope" --plant "${bug%:*}" >"$target/model-planted.txt" || status=$?
         [ "$status" -eq 1 ] ||
             missing "the model ended with $status, bug ${bug%:*} planted: see $target/model-planted.txt"
     done
@@ -148,13 +168,13 @@ pipeline() {
         alone compilers the_programs_fit_tofino_1_and_2 p4c-barefoot bfas
 }
 
-# Real processes under load, faults and changes of the members. Its argument is the seed.
+# Real processes under load, faults and changes of the members. Its arguments are the seed and the durability.
 torment() {
     if [ "$(id -u)" -ne 0 ]; then
         printf 'NOT RUN: network namespaces need root\n'
         return
     fi
-    "$target/release/hovercraft-lab" --name "torment-$$" torment --minutes 10 --seed "$1" --wire udp --json "$target/torment.json"
+    "$target/release/hovercraft-lab" --name "torment-$$" torment --minutes 10 --seed "$1" --durability "$2" --wire udp --json "$target/torment-$2.json"
 }
 
 # The release before this one, built from the history; then both in one cluster (design HC14).
@@ -208,6 +228,21 @@ need_cargo_deny() {
     fi
 }
 
+# What computes and never looks at a clock.
+timeless() {
+    step 'dependencies, their checker' need_cargo_deny
+    step 'dependencies' dependencies
+    step 'simulator and model, built' cargo build --locked --profile proof "${proofs[@]}" --bins --tests
+    step 'tests of simulator and model' cargo test --locked --profile proof "${proofs[@]}" --no-fail-fast
+    step 'model, bugs planted' model R3:figure8 R4:change R8:change H8:reuse H3:switch-deposed H4:switch-five H5:switch-deposed \
+        HC9b-round:switch HC9c-order:switch-deposed HC9a-ticket:switch-deposed
+    if [ "$size" = ordinary ]; then
+        step 'overload' sim load --short
+        step 'simulator' sim run --seeds 200
+        step 'planted bugs' sim plant --seeds 3000 --known hovercraft/verify/sim/planted.json --one-of 4
+    fi
+}
+
 need_all
 need_dpdk
 # Tests hold bounds on instruction counts, and fail without it.
@@ -218,6 +253,15 @@ if ! command -v shellcheck >/dev/null && [ "$(id -u)" -eq 0 ] && command -v apt-
 fi
 times+=("$(printf '%5d s  packages' "$SECONDS")")
 
+if [ "$size" = long ]; then
+    seed=$((RANDOM * 32768 + RANDOM))
+    printf '\nseeds from %d\n' "$seed"
+    export FUZZ_RUNS=1000000 FUZZ_SEED=$seed HOVERCRAFT_TESTS=long
+    # For the page that nodes show.
+    command -v chromium >/dev/null || install chromium
+fi
+step 'sources' cargo fetch --quiet --locked --target host-tuple
+[ "$size" = quick ] || beside timeless
 step 'format' cargo fmt --all -- --check
 step 'tidy' deploy/tidy.sh
 step 'BPF programs' deploy/bpf.sh --check
@@ -227,34 +271,19 @@ step 'lint' cargo clippy --locked --workspace "${features[@]}" --all-targets -- 
 if [ "$size" = quick ]; then
     step 'unit tests and scripts' quick_tests
 else
-    if [ "$size" = long ]; then
-        seed=$((RANDOM * 32768 + RANDOM))
-        printf '\nseeds from %d\n' "$seed"
-        export FUZZ_RUNS=1000000 FUZZ_SEED=$seed HOVERCRAFT_TESTS=long
-        # For the page that nodes show.
-        command -v chromium >/dev/null || install chromium
-    fi
     step 'lint without DPDK' cargo clippy --locked -p dataplane -p hovercraft-bench -p hovercraft-lab -p hovercraft-node -p lancet-rs -- -D warnings
     step 'documentation' documentation
-    step 'dependencies, their checker' need_cargo_deny
-    step 'dependencies' dependencies
     step 'tests, built' build_tests
     step 'tests' tests
-    step 'tests of simulator and model' tests_of_proofs
-    step 'documentation tests' cargo test --locked --workspace "${features[@]}" --doc
+    step 'documentation tests' cargo test --locked "${others[@]}" --doc
     step 'switch in P4' pipeline
     step 'instructions' instructions debug reference-debug.json --batch 16
-    step 'model, bugs planted' model R3:figure8 R4:change R8:change H8:reuse H3:switch-deposed H4:switch-five H5:switch-deposed \
-        HC9b-round:switch HC9c-order:switch-deposed HC9a-ticket:switch-deposed
-fi
-
-if [ "$size" = ordinary ]; then
-    step 'overload' cargo xtask load --short
     step 'benchmark, small' env HOVERCRAFT_PROGRAMS="$target/debug" deploy/benchmark.sh --quick --steps operations,end-to-end \
         --output "$target/benchmark-quick.tar.gz"
-    step 'simulator' cargo xtask sim --seeds 200
-    step 'planted bugs' cargo xtask plant --seeds 3000 --known hovercraft/verify/sim/planted.json --one-of 4
-elif [ "$size" = long ]; then
+    step 'the rest of what ran beside' rejoin
+fi
+
+if [ "$size" = long ]; then
     step 'overload' cargo xtask load
     step 'programs, as users build them' cargo build --locked --release "${features[@]}" -p hovercraft-node -p lancet-rs \
         -p hovercraft-lab -p kvctl -p hovercraft-bench
@@ -262,7 +291,8 @@ elif [ "$size" = long ]; then
     step 'quickstart' deploy/quickstart.sh --seconds 10
     step 'instructions, release' instructions release reference.json
     step 'benchmark, small' deploy/benchmark.sh --quick --output "$target/benchmark-quick.tar.gz"
-    step 'torment' torment "$seed"
+    step 'torment' torment "$seed" memory
+    step 'torment with power cuts' torment "$seed" disk
     step 'firewall and NAT' firewall
     step 'packages' packages
     step 'rolling restarts' deploy/tests/rolling.sh 100 "$target/release"
