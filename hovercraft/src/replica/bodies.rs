@@ -8,7 +8,7 @@ use raft_core::ids::{LogIndex, Member, NodeSet, Seq};
 
 use super::addresses::newest_configuration;
 use super::nodes::{is_inline, key_of};
-use super::{Mode, Replica, is_leader};
+use super::{Mode, Replica};
 use crate::entry::{EntryKind, Request};
 use crate::recovery::LostBody;
 use crate::store::{BodyKey, Origin};
@@ -119,14 +119,15 @@ impl Replica {
 
     /// HC1d: this node has not got a body; whether it has applied it, every message says. Who is in another term says nothing: the
     /// append that named it may be void. Nor does a leader whose own log does not name it: nobody may end a node by an append
-    /// that the leader never sent.
+    /// that the leader never sent, or lost with its power before it was synced.
     fn send_no_body(&mut self, now: Instant, to: Member, question: &BodyQuestion, wanted: &Wanted) {
         self.counters.bodies_not_here += 1;
         let core = &self.core;
         let key = BodyKey { id: wanted.id, hash: wanted.hash };
         let named = || core.entry(question.index).and_then(key_of) == Some(key);
         let applied = question.index <= self.applied;
-        if core.term() != question.term || (is_leader(core) && !applied && !named()) {
+        let may_have_led = core.leader().is_none_or(|leader| leader == core.me().id);
+        if core.term() != question.term || (may_have_led && !applied && !named()) {
             return;
         }
         let mut packet = [0; PACKET_MAX];

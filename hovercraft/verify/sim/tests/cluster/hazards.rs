@@ -18,6 +18,7 @@ use raft_core::message::Append;
 
 use hovercraft_sim::client::Habits;
 use hovercraft_sim::cluster::{Cluster, GROUP, address};
+use hovercraft_sim::disk::{DiskFault, DiskKnobs};
 use hovercraft_sim::knobs::Knobs;
 
 use crate::calm;
@@ -211,6 +212,25 @@ fn hc1d_a_forged_append_stops_no_node() {
     cluster.run_until(cluster.now + Duration::from_secs(3)).unwrap();
     let status = cluster.status(victim);
     assert_eq!((status.term, status.lost_body), (term, None));
+}
+
+/// HC1c: a leader sends an append before its own disk has it. Back from a power cut it has the same life and term, and no such entry.
+#[test]
+fn hc1d_an_append_that_its_leader_lost_with_the_power_stops_no_node() {
+    let disk = Some(DiskKnobs { latency: Duration::from_micros(100), snapshot_after: 1 << 20 });
+    let knobs = Knobs { key: false, disk, ..Knobs::usual(8, 3, Mode::Hovercraft) };
+    let mut cluster = Cluster::new(knobs, Weather::CALM);
+    cluster.checks.close_their_eyes();
+    let leader = cluster.settle().unwrap();
+    cluster.run_until(cluster.now + Duration::from_millis(200)).unwrap();
+    let (victim, term) = (leader % 3 + 1, cluster.status(leader).term);
+    forge(&mut cluster, victim, leader, term, &[unknown(term)]);
+    cluster.run_until(cluster.now + Duration::from_secs(1)).unwrap();
+    assert_eq!(cluster.status(victim).missing_bodies, 1);
+    cluster.strike_disk(leader, DiskFault::Restarts);
+    cluster.run_until(cluster.now + Duration::from_secs(2)).unwrap();
+    let status = cluster.status(victim);
+    assert_eq!((status.lost_body, status.missing_bodies), (None, 0));
 }
 
 /// Without a key, and with nobody who would see that somebody forges.
