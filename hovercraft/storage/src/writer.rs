@@ -89,6 +89,12 @@ impl<F: Files> Writer<F> {
         self.batch.is_some()
     }
 
+    /// Bytes of records that wait for [`Self::flush`].
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.batch.map_or(0, |batch| self.records.len() - batch.written.unwrap_or(0))
+    }
+
     /// Adds to the batch.
     ///
     /// # Panics

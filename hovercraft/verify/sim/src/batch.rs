@@ -54,7 +54,16 @@ impl Totals {
 }
 
 /// Runs the seeds of `extent`; `progress` is told the totals about every five seconds.
-pub fn run_all(extent: &Extent, mut progress: impl FnMut(&Totals)) -> Totals {
+pub fn run_all(extent: &Extent, progress: impl FnMut(&Totals)) -> Totals {
+    run_those(extent, |_| true, progress)
+}
+
+/// As [`run_all`], of the seeds that are `wanted`.
+pub fn run_those(
+    extent: &Extent,
+    wanted: impl Fn(u64) -> bool + Sync,
+    mut progress: impl FnMut(&Totals),
+) -> Totals {
     let next = AtomicU64::new(extent.from);
     let stop = AtomicBool::new(false);
     let totals = Mutex::new(Totals::default());
@@ -66,6 +75,9 @@ pub fn run_all(extent: &Extent, mut progress: impl FnMut(&Totals)) -> Totals {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
                 if seed >= end || extent.time_max.is_some_and(|most| began.elapsed() >= most) {
                     return;
+                }
+                if !wanted(seed) {
+                    continue;
                 }
                 let outcome = run(seed);
                 let mut totals = totals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);

@@ -43,6 +43,8 @@ pub struct Disk {
     promises: Promises,
     /// Nothing ends before this.
     stalled_until: Duration,
+    /// See [`DiskFault::Tears`].
+    tears: bool,
     work: Option<Work>,
 }
 
@@ -75,6 +77,7 @@ impl Disk {
             identity: None,
             promises,
             stalled_until: Duration::ZERO,
+            tears: false,
             work: None,
         }
     }
@@ -157,6 +160,7 @@ impl Disk {
         }
         self.files.end_after(None);
         self.files.fail_sync(false);
+        self.tears = false;
         if self.random.chance(67) {
             self.files.cut_power();
         }

@@ -205,7 +205,7 @@ fn draw_middlebox(seed: u64, mode: Mode) -> Option<u32> {
 
 /// Drawn apart: in a third of all runs nodes keep their logs.
 fn draw_disk(seed: u64, mode: Mode) -> Option<DiskKnobs> {
-    let mut random = Random::new(seed ^ 0xD15C);
+    let mut random = Random::new(seed ^ 0xD169);
     let latency = Duration::from_micros(random.one_of(&[1, 100, 1_000, 8_000]));
     let snapshot_after = random.one_of(&[64 << 10, 256 << 10, 2 << 20]);
     let keeps = mode != Mode::Unreplicated && random.chance(34);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
-use hovercraft_sim::batch::{Extent, Totals, run_all};
+use hovercraft_sim::batch::{Extent, Totals, run_all, run_those};
 use hovercraft_sim::coverage::APPLIED_TWICE;
 use hovercraft_sim::knobs::Knobs;
 use hovercraft_sim::load::Span;
@@ -50,6 +50,9 @@ struct RunArguments {
     /// Threads [default: as many as there are cores]
     #[arg(long)]
     threads: Option<usize>,
+    /// Only those of them whose nodes have disks: a third
+    #[arg(long)]
+    disks: bool,
     /// Ends after as many failures
     #[arg(long, default_value_t = 1)]
     failures: usize,
@@ -145,7 +148,8 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         time_max: arguments.minutes.map(|minutes| Duration::from_secs(60 * minutes)),
     };
     let began = Instant::now();
-    let totals = run_all(&extent, |totals| {
+    let wanted = |seed| !arguments.disks || Knobs::draw(seed).0.disk.is_some();
+    let totals = run_those(&extent, wanted, |totals| {
         eprint!("\r{} seeds, {} failed ", totals.seeds, totals.failures.len());
     });
     eprintln!();

@@ -46,6 +46,12 @@ impl Stops {
         self.list.is_empty()
     }
 
+    /// Another process has taken the place of the one that was asked to end.
+    pub(crate) fn forget_asked(&mut self, node: u8) {
+        self.list
+            .retain(|stop| stop.node != node || !matches!(stop.next, Next::Waits | Next::Ends(_)));
+    }
+
     pub(crate) fn next_event(&self) -> Option<Duration> {
         let due = |stop: &Stop| match stop.next {
             Next::Asked(at) | Next::Ends(at) | Next::Begins(at) => Some(at),

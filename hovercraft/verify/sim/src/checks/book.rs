@@ -102,7 +102,7 @@ pub struct Book {
     pub mirrors: Vec<Mirror>,
     /// Every life that stood in a cluster.
     pub lives: Vec<Member>,
-    /// How far each of them applied.
+    /// How far each of them ever applied: that a power cut has set one back, a leader hears only later.
     pub applied: Vec<u64>,
     facts: Vec<Vec<Fact>>,
     /// By term.
@@ -316,7 +316,7 @@ impl Book {
         };
         (mirror.term, mirror.role) = (status.term, role);
         (mirror.commit, mirror.applied) = (status.commit, status.applied);
-        self.applied[mirror.number] = status.applied;
+        self.applied[mirror.number] = status.applied.max(self.applied[mirror.number]);
         self.note_leader(place, &news);
         for index in from..=news.last {
             self.note(now, place, index, replica);

@@ -2,6 +2,8 @@
 
 use core::time::Duration;
 
+use hovercraft_storage::BLOCK;
+
 use super::Disk;
 use crate::checks::{Found, Violation};
 use crate::cluster::Cluster;
@@ -21,6 +23,8 @@ pub enum DiskFault {
     SyncFails,
     /// Its node ends, and begins again at once.
     Restarts,
+    /// The same in its next write of more than a block, which chance hardly ever hits.
+    Tears,
     /// Its node ends, and begins again on an empty one.
     Wiped,
 }
@@ -37,7 +41,7 @@ impl Plan {
             let one = if random.chance(40) { Target::Leader } else { random.one_of(&all) };
             let mut plan =
                 |at: Duration, fault| self.faults.push(Planned { at: at.min(knobs.storm), fault });
-            match random.below(10) {
+            match random.below(12) {
                 0..=2 => plan(at, Fault::PowerCut(lasts)),
                 3 | 4 => {
                     for node in all.into_iter().filter(|_| random.chance(60)) {
@@ -48,6 +52,9 @@ impl Plan {
                 5 => plan(at, Fault::Disk(one, DiskFault::Stalls(2 * lasts))),
                 6 => plan(at, Fault::Disk(one, DiskFault::SyncFails)),
                 7 => plan(at, Fault::Disk(one, DiskFault::Wiped)),
+                8 | 9 => {
+                    all.into_iter().for_each(|node| plan(at, Fault::Disk(node, DiskFault::Tears)))
+                }
                 _ => plan(at, Fault::Disk(one, DiskFault::Restarts)),
             }
         }
@@ -69,8 +76,10 @@ impl Cluster {
             DiskFault::Full(full) => disk.files.set_full(full),
             DiskFault::Stalls(span) => disk.stalled_until = self.now + span,
             DiskFault::SyncFails => disk.files.fail_sync(true),
+            DiskFault::Tears => disk.tears = true,
             DiskFault::Wiped if !spared => {}
             DiskFault::Restarts | DiskFault::Wiped => {
+                self.stops.forget_asked(victim);
                 self.crash(victim);
                 self.nodes[place].disk.take_if(|_| matches!(fault, DiskFault::Wiped));
                 self.restart(victim);
@@ -82,10 +91,17 @@ impl Cluster {
     pub(crate) fn step_disk(&mut self, place: usize) -> Found {
         let (node, now) = (&mut self.nodes[place], self.now);
         let Some(disk) = &mut node.disk else { return Ok(()) };
+        let id = node.id.number();
+        if disk.tears
+            && disk.work.as_ref().is_some_and(|work| work.running.writer.waiting() > BLOCK)
+        {
+            self.checks.look(now, node)?;
+            self.strike_disk(id, DiskFault::Restarts);
+            return Ok(());
+        }
         match disk.step(now, node.clock.own(now), &mut node.replica) {
             Ok(told) => node.touched |= told,
             Err(_) => {
-                let id = node.id.number();
                 self.checks.look(now, node)?;
                 self.checks.coverage.note("syncs_failed");
                 self.strike_disk(id, DiskFault::Restarts);
@@ -119,6 +135,7 @@ impl Cluster {
             let Some(disk) = &mut node.disk else { continue };
             disk.files.set_full(false);
             disk.files.fail_sync(false);
+            disk.tears = false;
             disk.stalled_until = self.now;
             if !node.alive {
                 self.restart(id);
