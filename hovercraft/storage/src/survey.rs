@@ -130,10 +130,13 @@ impl Survey {
         self.numbers = self.count_files()?;
         let identity = self.identity.clone();
         let mut reader = Reader::new(files.clone(), &identity, &self.numbers);
+        let mut begun = None;
         while let Some((position, mut batch)) = reader.next_batch()? {
+            let number = position / identity.file_bytes;
             while !batch.is_empty() {
+                let first_of = (begun.replace(number) != Some(number)).then_some(number);
                 let record = Stored::read(&mut batch).ok_or("a record makes no sense");
-                let followed = record.and_then(|record| self.follow(position, &record));
+                let followed = record.and_then(|record| self.follow(first_of, &record));
                 followed.map_err(|what| self.damaged(position, what))?;
             }
         }
@@ -173,7 +176,8 @@ impl Survey {
         numbers.ok_or_else(|| Damage::new(Name::Log(0), 0, "all files of the log are missing"))
     }
 
-    fn follow(&mut self, position: u64, record: &Stored<'_>) -> Result<(), &'static str> {
+    /// `first_of`: the file whose reader meets this record first. Only a mark that stands there lets older files go.
+    fn follow(&mut self, first_of: Option<u64>, record: &Stored<'_>) -> Result<(), &'static str> {
         match *record {
             Stored::Mark { last, .. } => {
                 if self.marks.is_empty() {
@@ -181,10 +185,7 @@ impl Survey {
                 } else if last != self.standing.last {
                     return Err("the log before ends elsewhere");
                 }
-                let number = position / self.identity.file_bytes;
-                if self.marks.last().is_none_or(|mark| mark.0 < number) {
-                    self.marks.push((number, last.index));
-                }
+                self.marks.extend(first_of.map(|number| (number, last.index)));
             }
             _ if self.marks.is_empty() => return Err("the log has no beginning"),
             Stored::Behind(point) => self.begin_behind(point)?,
