@@ -167,6 +167,8 @@ fn a_second_signal_waits_for_nobody() {
     let (mut child, _lines) =
         running(&format!("--config {} --open 4 --timeout 50s", config.display()));
     server.faults().silent.store(true, Relaxed);
+    // Answers that are on their way would leave nothing to wait for.
+    thread::sleep(Duration::from_millis(200));
     signal(&child, "INT");
     // The first must have been taken: two that wait together count as one.
     thread::sleep(Duration::from_millis(300));

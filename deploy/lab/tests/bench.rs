@@ -29,8 +29,9 @@ fn check(row: &Value) {
     assert!(figure(row, "p50_us") <= figure(row, "p99_us"), "{row}");
     assert!(figure(row, "floor_p50_us") <= figure(row, "floor_p99_us"), "{row}");
     assert!(figure(row, "answered") > 100.0 && row["answered"] == row["sent"], "{row}");
-    // No cluster answers for less than an echo costs; and no core gives more than a second in a second.
-    assert!(figure(row, "cpu_us_per_op") > figure(row, "floor_cpu_us_per_op"), "{row}");
+    // No cluster answers for less than an echo costs, unless requests share datagrams; and no core gives more than a second in a second.
+    let shares = figure(row, "open") > 1.0;
+    assert!(shares || figure(row, "cpu_us_per_op") > figure(row, "floor_cpu_us_per_op"), "{row}");
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let busy = figure(row, "cpu_us_per_op") * figure(row, "rate") / 1e6;
     assert!(busy < 1.5 * f64::from(u32::try_from(cores).unwrap()), "{busy} cores busy: {row}");
