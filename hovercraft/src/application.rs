@@ -30,6 +30,7 @@ use crate::totals::Refusals;
 use crate::trace::{Phase, Trace};
 
 mod answers;
+mod batches;
 mod counters;
 mod finished;
 pub(crate) mod kept;

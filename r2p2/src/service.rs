@@ -56,6 +56,17 @@ pub struct RestoreError {
     pub offset: u64,
 }
 
+/// A committed request that a service is about to be asked for; see [`Service::begin_batch`].
+#[derive(Clone, Copy, Debug)]
+pub struct Upcoming<'a> {
+    /// Its own place and log time.
+    pub context: Context,
+    /// Its bytes.
+    pub request: &'a [u8],
+    /// It comes to [`Service::query`], not to [`Service::execute`].
+    pub is_read: bool,
+}
+
 /// A deterministic application behind request/response.
 pub trait Service {
     /// Executes a request that may change state, and writes its reply.
@@ -98,12 +109,28 @@ pub trait Service {
     fn undo_panicked(&mut self) -> bool {
         self.survives_panic()
     }
+
+    /// Whether [`Self::begin_batch`] is to be called. A constant: a service that says no pays nothing for batches.
+    #[inline(always)]
+    fn takes_batches(&self) -> bool {
+        false
+    }
+
+    /// For a service behind a socket, which wants one round trip for many requests: it may begin all of these now. [`Self::execute`] and
+    /// [`Self::query`] are then called for exactly these, in this order, to complete them, and nothing else is asked in between.
+    ///
+    /// Nodes cut batches differently, and requests also come outside of any: no result may depend on that. A panic in here ends the node.
+    fn begin_batch(&mut self, _batch: &mut dyn Iterator<Item = Upcoming<'_>>) {}
 }
 
 /// A detached reader of a service's state.
 pub trait Snapshot: Send {
     /// Fills `buffer` from the front; returns how many bytes, 0 only at the end.
     fn read(&mut self, buffer: &mut [u8]) -> usize;
+
+    /// Said before the first read when the bytes are only compared with other nodes', and never restored. A service whose equal states
+    /// do not give equal snapshots gives a digest of its state then.
+    fn only_compared(&mut self) {}
 }
 
 /// A state that is written piece by piece; read by way of [`Pieces`].
@@ -249,6 +276,7 @@ pub fn state_hash(service: &dyn Service) -> u64 {
 /// [`state_hash`] of the state that a snapshot holds: for a thread that is not the service's.
 #[must_use]
 pub fn snapshot_hash(snapshot: &mut dyn Snapshot) -> u64 {
+    snapshot.only_compared();
     let mut hasher = SipHasher13::new();
     let mut buffer = [0; 4_096];
     loop {

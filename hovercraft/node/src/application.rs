@@ -4,7 +4,8 @@
 //! - P1. A turn allocates, locks and logs nothing, but for what the service does, for questions of the operator, and for a kept reply that is
 //!   longer than all that had its place before; one entry in 61 gives that room back.
 //! - P2. Progress is reported after each command: the leader's view of this node's queue is as fresh as it can be (HC4).
-//! - P3. Answers leave after [`TURN_MAX`] and one execution at the latest.
+//! - P3. Answers leave after [`TURN_MAX`] and one execution, or one batch, at the latest.
+//! - P4. A batch is completed in the turn that began it: questions see the service where the log stands.
 
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -186,12 +187,27 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         }
     }
 
+    /// Shows the service what waits in the ring; returns how many commands this turn takes.
+    fn begin_batch(&mut self) -> usize {
+        let waiting = self.commands.slots().min(BURST);
+        let Ok(chunk) = self.commands.read_chunk(waiting) else { return 0 };
+        let (front, back) = chunk.as_slices();
+        let begun = self.application.begin_batch(front.iter().chain(back), self.at_index.wanted());
+        // What no batch takes has a turn of its own.
+        begun.max(waiting.min(1))
+    }
+
     /// Takes commands until none is left, or a turn's share is done; returns how many.
     fn execute(&mut self, begin: Instant) -> usize {
         // An execution may be long, and answers that come too late are held back by this time (HC3c): read it each time.
         let mut now = begin;
+        let batch = self.application.service().takes_batches().then(|| self.begin_batch());
         for done in 0..BURST {
-            if now > begin + TURN_MAX {
+            let is_over = match batch {
+                Some(commands) => done == commands, // P4
+                None => now > begin + TURN_MAX,
+            };
+            if is_over {
                 return done;
             }
             let Ok(command) = self.commands.pop() else { return done };

@@ -6,11 +6,14 @@
 //! nothing: whoever joins later and has not the same beginning gets a snapshot, and never replays this log over an empty service.
 
 use r2p2::service::{Service, Snapshot};
-use raft_core::ids::LogIndex;
+use raft_core::SnapshotPoint;
+use raft_core::entry::Configuration;
+use raft_core::ids::{LogIndex, Term};
 
 use super::reader::Reader;
 use super::{ApplicationPart, SnapshotError, SnapshotHead};
 use crate::application::kept::KeptReplies;
+use crate::wire::GroupConfig;
 
 /// The state with which a cluster begins, and where that stood in the one before.
 #[derive(Clone, Debug)]
@@ -47,6 +50,22 @@ impl Beginning {
         }
         let state = ApplicationPart::new(KeptReplies::default(), service);
         Ok(Self { hash: hash.max(1), head, state })
+    }
+
+    /// A service whose state comes from no cluster, but from a file in its own format, of which `hash` is taken. It stands at index 1.
+    #[must_use]
+    pub fn imported<S: Service + Send + 'static>(service: S, hash: u64, data: GroupConfig) -> Self {
+        let (voters, outgoing, learners) = Default::default();
+        let configuration =
+            Configuration { epoch: LogIndex::ZERO, voters, outgoing, learners, data };
+        let (index, term) = (LogIndex::from_wire(1), Term::from_wire(1));
+        let point = SnapshotPoint { known_in: term, index, term, configuration };
+        let head = SnapshotHead { cluster_id: 0, point, stamp_us: 0, panicked: None };
+        Self {
+            hash: hash.max(1),
+            head,
+            state: ApplicationPart::new(KeptReplies::default(), service),
+        }
     }
 
     /// Of the whole snapshot: what the members of a birth agree on.

@@ -154,6 +154,10 @@ impl Snapshot for Counted {
         self.bytes += len as u64;
         len
     }
+
+    fn only_compared(&mut self) {
+        self.snapshot.only_compared();
+    }
 }
 
 #[cfg(test)]

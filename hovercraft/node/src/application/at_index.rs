@@ -28,6 +28,11 @@ impl AtIndex {
         None
     }
 
+    /// The index behind which the service must not work ahead.
+    pub(super) fn wanted(&self) -> Option<LogIndex> {
+        self.0.as_ref().map(|(index, _)| *index)
+    }
+
     /// Who gets the state as it is before this command.
     #[inline]
     pub(super) fn before(&mut self, command: &Command) -> Option<Sender<State>> {
