@@ -13,6 +13,8 @@
 #![deny(unsafe_code)]
 
 pub mod backend;
+#[cfg(feature = "xdp")]
+pub mod bpf;
 pub mod capture;
 pub mod clock;
 pub mod coalesce;

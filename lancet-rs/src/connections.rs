@@ -6,11 +6,12 @@
 
 use core::net::SocketAddr;
 use core::time::Duration;
+use std::sync::Once;
 use std::thread;
 
 use dataplane::backend::{Instant, Queue};
 use hovercraft_client::{Client, Completion, ConnectError, Options, SubmitError};
-use hovercraft_config::Cluster;
+use hovercraft_config::{Cluster, FanOut, Group, Mode};
 use r2p2::drops::DropReason;
 use rustix::buffer::spare_capacity;
 use rustix::event::Timespec;
@@ -90,6 +91,15 @@ fn connect(
 ) -> Result<AnyClient, ConnectionsError> {
     let refused = |source| ConnectionsError::Connect { place, source };
     let socket = Client::socket(cluster, options).map_err(refused)?;
+    let wants_tc = |group: &Group| {
+        (group.fan_out, group.mode, group.multicast) == (FanOut::Tc, Mode::Hovercraft, None)
+    };
+    if !socket.copies_by_tc() && cluster.group(options.group).is_some_and(wants_tc) {
+        static SAID: Once = Once::new();
+        SAID.call_once(|| {
+            stdio::eprintln!("lancet: fan_out: tc takes Linux 6.6, CAP_NET_ADMIN, CAP_BPF, CAP_PERFMON, and at most 63 sessions: copies are sent one by one");
+        });
+    }
     epoll::add(watch, &socket, EventData::new_u64(place.into()), EventFlags::IN)?;
     let (address, stopped) = (socket.own(), || stop.asked().is_some());
     let client = Client::on_unless(Box::new(socket) as _, address, cluster, options, &stopped);

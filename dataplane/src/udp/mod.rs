@@ -31,6 +31,8 @@
 //! - U3. After [`Udp::open`] nothing is allocated, and nothing waits but [`Queue::wait`] and, for a millisecond at most,
 //!   a flush for which the kernel has no room.
 
+#[cfg(feature = "xdp")]
+mod copies;
 mod expect;
 #[allow(unsafe_code, reason = "the one door to libc; see its header")]
 mod ffi;
@@ -51,6 +53,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use socket2::Socket;
 
+#[cfg(feature = "xdp")]
+pub use copies::COPIES_TOTALS;
 pub use ffi::PACKET_MAX;
 pub use memberships::Memberships;
 pub use open::{BufferSizes, GROUPS_MAX, UdpConfig};

@@ -73,6 +73,12 @@ pub(super) fn takes_runs(socket: BorrowedFd<'_>, name: &str) -> bool {
 /// Drivers of links with programs at their other end.
 const RAW: [&str; 3] = ["veth", "bridge", "openvswitch"];
 
+/// Whether the interface is one of those, and no card.
+#[cfg(feature = "xdp")]
+pub(crate) fn is_virtual(name: &str) -> bool {
+    Socket::new(Domain::IPV4, Type::DGRAM, None).is_ok_and(|any| !takes_runs(any.as_fd(), name))
+}
+
 /// Bytes of the longest IP packet that goes from `own` to `to` whole: by the interface's and the route's MTU, and by what routers have said of
 /// late.
 ///

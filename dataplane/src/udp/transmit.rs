@@ -5,10 +5,13 @@
 //! - T2. A flush ends: each round sends, drops, takes a run apart, or spends one of [`RETRIES`].
 
 use core::net::{SocketAddr, SocketAddrV4};
+use core::ops::Range;
 use core::time::Duration;
 use std::io;
 use std::os::fd::BorrowedFd;
 
+#[cfg(feature = "xdp")]
+use super::copies::{Copies, DESTINATIONS_MAX};
 use super::ffi::{self, BURST, Buffer, Leaving, PACKET_MAX, Readiness};
 use super::runs::{Place, Runs};
 
@@ -28,6 +31,8 @@ pub(super) struct Outbox {
     pub(super) sent: u64,
     pub(super) dropped: u64,
     lost_interface: bool,
+    #[cfg(feature = "xdp")]
+    pub(super) copies: Option<Box<Copies>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +60,8 @@ impl Outbox {
             sent: 0,
             dropped: 0,
             lost_interface: false,
+            #[cfg(feature = "xdp")]
+            copies: None,
         }
     }
 
@@ -99,12 +106,49 @@ impl Outbox {
 
     /// Hands everything to the kernel, or counts it as dropped.
     pub(super) fn flush(&mut self, socket: BorrowedFd<'_>) {
+        #[cfg(feature = "xdp")]
+        if let Some(mut copies) = self.copies.take() {
+            self.send_equal(socket, &mut copies);
+            self.copies = Some(copies);
+        }
+        self.send(socket, 0..self.packets.len());
+        self.packets.clear();
+        self.payloads_used = 0;
+    }
+
+    /// Sends equal packets that follow each other as one, and in their order those between; leaves what is behind the last.
+    #[cfg(feature = "xdp")]
+    fn send_equal(&mut self, socket: BorrowedFd<'_>, copies: &mut Copies) {
+        let (mut done, mut at) = (0, 0);
+        while let Some(&first) = self.packets.get(at) {
+            let bytes = |one: &Packet| &self.payloads[one.payload][..one.len];
+            let is_equal =
+                |one: &&Packet| one.payload == first.payload || bytes(one) == bytes(&first);
+            let count =
+                self.packets[at..].iter().take(DESTINATIONS_MAX).take_while(is_equal).count();
+            if count > 1 {
+                self.send(socket, done..at);
+                done = at + count;
+                let bytes = &self.payloads[first.payload][..first.len];
+                let left = copies.send(socket, &self.packets[at..done], bytes);
+                self.sent += count as u64 - u64::from(left.count_ones());
+                for place in (at..done).filter(|place| left >> (place - at) & 1 != 0) {
+                    self.send(socket, place..place + 1);
+                }
+            }
+            at += count;
+        }
+        self.packets.drain(..done);
+    }
+
+    fn send(&mut self, socket: BorrowedFd<'_>, which: Range<usize>) {
+        let taken = &self.packets[which];
         let mut places = [Place::default(); BURST];
-        let mut rest = self.runs.arrange(&self.packets, &mut places);
+        let mut rest = self.runs.arrange(taken, &mut places);
         let mut retries = RETRIES;
         while !rest.is_empty() {
             let packets = rest.iter().map(|&Place { packet, joins }| {
-                let Packet { to, payload, len } = self.packets[usize::from(packet)];
+                let Packet { to, payload, len } = taken[usize::from(packet)];
                 Leaving { to, bytes: &self.payloads[payload][..len], joins }
             });
             match ffi::send_burst(socket, packets) {
@@ -126,7 +170,7 @@ impl Outbox {
                     let code = other.err().and_then(|error| error.raw_os_error());
                     let first = packets_of(rest, 1);
                     if first > 1 && takes_no_run(code) {
-                        self.runs.were_refused(self.packets[usize::from(rest[0].packet)].len);
+                        self.runs.were_refused(taken[usize::from(rest[0].packet)].len);
                         rest[..first].iter_mut().for_each(|place| place.joins = false);
                         continue;
                     }
@@ -137,8 +181,6 @@ impl Outbox {
                 }
             }
         }
-        self.packets.clear();
-        self.payloads_used = 0;
     }
 
     /// Whether the interface is gone through which groups were reached; says so once.

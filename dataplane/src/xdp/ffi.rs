@@ -347,7 +347,7 @@ const fn length_of<T>() -> libc::socklen_t {
 }
 
 /// The number of the interface of this name.
-pub(super) fn interface_number(name: &str) -> io::Result<u32> {
+pub(crate) fn interface_number(name: &str) -> io::Result<u32> {
     let name = CString::new(name)?;
     // SAFETY: ends with a zero, and lives until the return.
     match unsafe { libc::if_nametoindex(name.as_ptr()) } {

@@ -40,6 +40,7 @@ use std::os::fd::AsFd as _;
 
 use rtrb::{Consumer, Producer, RingBuffer};
 
+pub(crate) use ffi::interface_number;
 pub use open::{MTU_MAX, XdpConfig, XdpError};
 
 use self::ffi::{Done, Frame, Receiver, Sender};

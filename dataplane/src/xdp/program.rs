@@ -8,6 +8,8 @@ use aya::maps::{HashMap, MapError, XskMap};
 use aya::programs::{ProgramError, Xdp, XdpMode};
 use aya::{Ebpf, EbpfError, include_bytes_aligned};
 
+use crate::bpf::told;
+
 /// On one interface.
 #[derive(Debug)]
 pub(super) struct Program {
@@ -56,17 +58,4 @@ fn of_program(error: ProgramError) -> io::Error {
 
 fn of_map(error: MapError) -> io::Error {
     told(&error)
-}
-
-/// With its causes: the last one is the kernel's word, and says of what kind it is.
-fn told(error: &dyn core::error::Error) -> io::Error {
-    let (mut text, mut kind) = (error.to_string(), io::ErrorKind::Other);
-    for cause in core::iter::successors(error.source(), |cause| cause.source()) {
-        kind = cause.downcast_ref().map_or(kind, io::Error::kind);
-        let said = cause.to_string();
-        if !text.contains(&said) {
-            text = format!("{text}: {said}");
-        }
-    }
-    io::Error::new(kind, text)
 }

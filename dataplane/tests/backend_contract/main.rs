@@ -7,6 +7,8 @@
 
 #[cfg(feature = "dpdk")]
 mod ages;
+#[cfg(feature = "xdp")]
+mod copies;
 #[cfg(feature = "dpdk")]
 mod dpdk;
 #[cfg(feature = "dpdk")]

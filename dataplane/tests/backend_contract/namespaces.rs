@@ -76,8 +76,9 @@ fn run(arguments: &str) -> io::Result<()> {
 pub(crate) struct Bridged {
     clock: Clock,
     hosts: Vec<Namespace>,
-    /// Kept for its bridge.
-    _outer: Namespace,
+    /// Where the bridge is.
+    #[cfg_attr(not(feature = "xdp"), expect(dead_code, reason = "kept for its bridge"))]
+    pub(crate) outer: Namespace,
     next_host: usize,
     groups: u8,
 }
@@ -91,7 +92,7 @@ impl Bridged {
         outer.ip("link set bridge up")?;
         let hosts =
             (1..=hosts).map(|number| join_bridge(&outer, number)).collect::<io::Result<_>>()?;
-        Ok(Self { clock: Clock::start(), hosts, _outer: outer, next_host: 0, groups: 0 })
+        Ok(Self { clock: Clock::start(), hosts, outer, next_host: 0, groups: 0 })
     }
 
     pub(crate) fn host(&self, place: usize) -> &Namespace {

@@ -130,6 +130,12 @@ pub fn run(
         }
         let cells = measured.with_context(|| format!("{place}, {mode}"))?;
         lab.down()?;
+        for (open, rounds) in plan.open.iter().zip(&cells) {
+            say(&format!(
+                "{place}, {mode}, {open} open: the leader takes {:.2} us/op",
+                row::leader_us_per_op(rounds)
+            ));
+        }
         let cells = plan.open.iter().zip(cells);
         rows.extend(cells.map(|(&open, rounds)| Row::new(place, mode, open, &rounds)));
     }
@@ -229,16 +235,19 @@ impl Measured for Cluster<'_> {
         // Heads of 24 and 8 bytes belong to the sizes.
         let workload = format!("stss_0_{}_{}", plan.request - 24, plan.reply - 8);
         command.args(["--phases", &phases, "--workload", &workload]);
-        let nodes: Vec<Identity> = lab.view.state.nodes.iter().map(|&(_, node)| node).collect();
+        let (mut nodes, leader) = (lab.view.state.nodes.clone(), lab.view.latest_leader());
+        nodes.sort_by_key(|&(id, _)| Some(id) != leader);
+        let nodes: Vec<Identity> = nodes.iter().map(|&(_, node)| node).collect();
         let log = lab.view.path.join("lancet.log");
-        let Metered { report, servers, client } = meter::<LoadReport>(&mut command, &log, &nodes)?;
+        let Metered { report, servers, first: leader, client } =
+            meter::<LoadReport>(&mut command, &log, &nodes)?;
         let (sent, answered) = (report.operations, report.total.answered);
         let run = report.phases.get(1).context("no measured phase in the report")?;
         let (Some(p50_us), Some(p99_us)) = (run.p50_us, run.p99_us) else {
             bail!("no request was answered within {:?}", plan.length)
         };
         let (rate, retries) = (run.achieved_rps, report.total.retries);
-        Ok(Sample { rate, p50_us, p99_us, sent, answered, retries, servers, client })
+        Ok(Sample { rate, p50_us, p99_us, sent, answered, retries, servers, leader, client })
     }
 }
 
@@ -274,7 +283,7 @@ impl Measured for Peers<'_> {
         command.args([open, plan.request].map(|number| number.to_string()));
         command.args([WARM, plan.length].map(|length| length.as_millis().to_string()));
         let log = members.directory.join("load.log");
-        let Metered { report, servers, client } =
+        let Metered { report, servers, client, .. } =
             meter::<FloorReport>(&mut command, &log, &self.servers)?;
         Ok(sample(report, servers, client))
     }
@@ -299,13 +308,24 @@ fn floor(
     command.args([LOAD_ECHO, &to.to_string(), &open.to_string(), &request.to_string()]);
     command.args([WARM, plan.length].map(|length| length.as_millis().to_string()));
     let log = directory.join("floor.log");
-    let Metered { report, servers, client } = meter::<FloorReport>(&mut command, &log, &[echo])?;
+    let Metered { report, servers, client, .. } =
+        meter::<FloorReport>(&mut command, &log, &[echo])?;
     Ok(sample(report, servers, client))
 }
 
 fn sample(report: FloorReport, servers: Duration, client: Duration) -> Sample {
     let FloorReport { sent, answered, rate, p50_us, p99_us } = report;
-    Sample { rate, p50_us, p99_us, sent, answered, retries: 0, servers, client }
+    Sample {
+        rate,
+        p50_us,
+        p99_us,
+        sent,
+        answered,
+        retries: 0,
+        servers,
+        leader: Duration::ZERO,
+        client,
+    }
 }
 
 /// Writes the rows as a JSON array.

@@ -265,6 +265,9 @@ pub struct Cluster {
     /// A network without multicast: clients send each node a copy of their requests (`fan_out: unicast`).
     #[arg(long, conflicts_with_all = ["middlebox", "switch"])]
     pub unicast: bool,
+    /// Leave these to programs in the kernel, on kernel UDP unless another wire is named; the cluster has no key then.
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
+    pub in_kernel: Vec<crate::kernel::Part>,
     /// Put a middlebox before the nodes, which refuses ordered requests while so many are in the system.
     #[arg(long, value_name = "LIMIT", num_args = 0..=1, default_missing_value = "1000", value_parser = clap::value_parser!(u32).range(1..))]
     pub middlebox: Option<u32>,
@@ -383,6 +386,9 @@ pub struct Bench {
     /// Measure these, too, on loopback: they have to be installed. Writes of as many bytes as a request has.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub beside: Vec<bench::System>,
+    /// Leave these to programs in the kernel, in namespaces; the cluster has no key then.
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
+    pub in_kernel: Vec<crate::kernel::Part>,
     /// Write the rows as JSON, too.
     #[arg(long)]
     pub json: Option<PathBuf>,

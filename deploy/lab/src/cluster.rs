@@ -86,6 +86,8 @@ pub struct Plan {
     pub faults: Option<u64>,
     /// Whether there is no multicast: clients send each node a copy.
     pub unicast: bool,
+    /// What runs in the kernel; with any the cluster has no key.
+    pub in_kernel: Vec<crate::kernel::Part>,
     /// Where nodes keep their logs.
     pub disks: Disks,
     /// Whether BMv2 joins the nodes, and is their aggregator and middlebox.
@@ -190,6 +192,7 @@ impl Lab {
             say(&format!("took away {ended} processes of an earlier run that did not end well"));
         }
         let (network, reasons) = wire::choose(plan)?;
+        crate::kernel::check(&plan.in_kernel, network)?;
         reasons.iter().for_each(|reason| say(reason));
         let settings = plan.settings(network);
         let file = directory.file("cluster.ron");

@@ -31,6 +31,7 @@ pub mod faults;
 pub mod ffi;
 pub mod floor;
 pub mod inproc;
+pub mod kernel;
 pub mod load;
 pub mod network;
 pub mod process;

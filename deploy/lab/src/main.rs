@@ -154,9 +154,10 @@ fn plan(
         audit,
         small_log: options.small_tables.then_some(cluster::SMALL_LOG),
         loopback: options.loopback,
-        wire: options.wire.map(Wire::from),
+        wire: options.wire.map(Wire::from).or(options.in_kernel.first().map(|_| Wire::Udp)),
         faults: options.faults,
         unicast: options.unicast,
+        in_kernel: options.in_kernel.clone(),
         disks: match options.durability {
             DurabilityName::Memory => Disks::None,
             DurabilityName::Disk if audit || options.faults.is_some() => Disks::Simulated,
@@ -244,6 +245,7 @@ fn run(name: &str, options: &cli::Run) -> anyhow::Result<ExitCode> {
 fn headline(name: &str, options: &cli::Run) -> anyhow::Result<String> {
     let nodes = options.cluster.nodes.unwrap_or(run::NODES);
     let bench = cli::Bench {
+        in_kernel: Vec::new(),
         open: vec![1, 256],
         modes: vec![cli::ModeName::Raft, cli::ModeName::Hovercraft],
         places: vec![WhereName::Loopback],
@@ -345,6 +347,11 @@ fn measure(
                 durability: options.durability,
                 small_tables: false,
                 unicast: false,
+                in_kernel: if place == WhereName::Loopback {
+                    Vec::new()
+                } else {
+                    options.in_kernel.clone()
+                },
                 wire: match place {
                     WhereName::Namespaces => Some(WireName::Udp),
                     WhereName::Xdp => Some(WireName::Xdp),

@@ -6,6 +6,7 @@ mod bmv2;
 mod disks;
 mod documented;
 mod faults;
+mod kernel;
 mod output;
 mod quickstart;
 mod signals;

@@ -74,7 +74,7 @@ fn hc9_hc10_so_is_one_with_an_aggregator_and_a_middlebox() {
     survives(cluster, &[Kind::Aggregator, Kind::PauseLeader, Kind::FromNodes, Kind::Transfer]);
 }
 
-fn survives(mut cluster: Plan, kinds: &[Kind]) {
+pub(crate) fn survives(mut cluster: Plan, kinds: &[Kind]) {
     (cluster.faults, cluster.small_log, cluster.spare) = (Some(3), Some(torment::LOG), 1);
     let plan = torment::Plan {
         cluster,

@@ -28,13 +28,18 @@ pub(crate) fn open_socket(group: &Group, options: &Options) -> Result<Udp, Conne
         Some(from) => from,
         None => source_towards(to).map_err(|cause| ConnectError::NoRoute { to, cause })?,
     };
-    Ok(Udp::open(UdpConfig {
+    let mut socket = Udp::open(UdpConfig {
         receive_buffer: options.socket_buffer,
         send_buffer: options.socket_buffer,
         datagram_max: group.datagram_max(),
         clock: options.clock,
         ..UdpConfig::new(SocketAddr::new(from, 0))
-    })?)
+    })?;
+    if group.fan_out == FanOut::Tc && group.mode == Mode::Hovercraft && group.multicast.is_none() {
+        // Most clients may load no program: they send each copy, and `Udp::copies_by_tc` says so.
+        let _ = socket.copy_by_tc();
+    }
+    Ok(socket)
 }
 
 pub(crate) fn endpoint_config(group: &Group, options: &Options) -> ClientConfig {
@@ -50,7 +55,7 @@ pub(crate) fn endpoint_config(group: &Group, options: &Options) -> ClientConfig 
     ClientConfig {
         members_every: Some(MEMBERS_EVERY.max(retry_max)),
         group: everybody(group, mode),
-        or_copies: group.fan_out == FanOut::Auto && mode == Numbering::Session,
+        or_copies: matches!(group.fan_out, FanOut::Auto | FanOut::Tc) && mode == Numbering::Session,
         middleboxes: group.middleboxes().to_vec(),
         open_max: options.open_max,
         retry_after: options.retry_after,

@@ -150,6 +150,8 @@ pub enum FanOut {
     Unicast,
     /// By the group's address if there is one, and as copies where that is silent.
     Auto,
+    /// The same; copies, of appends too, are made by a program on the interface's way out.
+    Tc,
 }
 
 /// Who answers a request (HC4).

@@ -39,7 +39,7 @@ pub struct GroupSettings {
     /// Multicast address and port of the group, for mode `hovercraft`.
     pub multicast: Option<String>,
     /// How clients' requests come to all nodes in that mode: `multicast`; `unicast`, a copy for each; `auto`: by the group if there is one, and as
-    /// copies where that is silent.
+    /// copies where that is silent; `tc`: the same, and the kernel makes the copies, of appends too.
     pub fan_out: Name,
     /// Bytes of the longest IP packet that every path between nodes, clients and switches carries whole; longer ones are sent in pieces. The same for
     /// all of them.

@@ -43,8 +43,9 @@ pub(crate) const FAN_OUTS: Words<FanOut> = Words {
         ("multicast", FanOut::Multicast),
         ("unicast", FanOut::Unicast),
         ("auto", FanOut::Auto),
+        ("tc", FanOut::Tc),
     ],
-    choices: "multicast, unicast or auto",
+    choices: "multicast, unicast, auto or tc",
 };
 pub(crate) const ROUTINGS: Words<Routing> = Words {
     words: &[("jbsq", Routing::Jbsq), ("random", Routing::Random), ("rotation", Routing::Rotation)],

@@ -1,6 +1,6 @@
 //! The two halves of a node, put together and not yet on any thread.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use dataplane::backend::Queue;
 use hovercraft::application::Application;
@@ -95,8 +95,14 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         shared.part();
     }
     let (network_board, application_board) = (network.board(), application.board());
-    let boards =
-        Boards { network: network_board, application: application_board, traces, spans, disk };
+    let boards = Boards {
+        network: network_board,
+        application: application_board,
+        traces,
+        spans,
+        disk,
+        kernel: OnceLock::new(),
+    };
     let handle = Handle::new(ask_network, ask_application, shared, boards, plan);
     Ok(Halves { network, application, handle })
 }

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
 use crossbeam::channel::{self, Receiver, Sender};
@@ -17,6 +17,7 @@ use thiserror::Error;
 
 use crate::board::Board;
 use crate::disk::Meter;
+use crate::kernel::Kernel;
 use crate::link::{Asks, Shared};
 use crate::plan::Plan;
 use crate::questions::{ApplicationQuestion, AuditPage, HalfTotals, NetworkQuestion, View};
@@ -55,6 +56,8 @@ pub(crate) struct Boards {
     pub(crate) spans: Vec<SpansReader>,
     /// What the disk does; none in memory mode.
     pub(crate) disk: Option<Arc<Meter>>,
+    /// What programs in the kernel do; set before any thread runs.
+    pub(crate) kernel: OnceLock<Kernel>,
 }
 
 /// Why a question has no answer.
@@ -221,7 +224,9 @@ impl Handle {
     pub fn totals(&self) -> Result<Totals, AskError> {
         let network = self.ask_network(NetworkQuestion::Totals)?;
         let application = self.ask_application(ApplicationQuestion::Totals)?;
-        Ok(totals(&network, &application))
+        let mut totals = totals(&network, &application);
+        totals.backend.extend(self.boards().kernel.get().into_iter().flat_map(Kernel::numbers));
+        Ok(totals)
     }
 
     /// Role and place of the replica, and whether the network thread answers at all.

@@ -48,6 +48,7 @@ mod halves;
 mod handle;
 mod health;
 mod hex;
+mod kernel;
 mod keys;
 mod link;
 mod logs;

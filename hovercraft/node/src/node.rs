@@ -19,6 +19,7 @@ use crate::admin::Admin;
 use crate::ends::{Ends, Make};
 use crate::halves::{Halves, halves};
 use crate::handle::Handle;
+use crate::kernel::Kernel;
 use crate::plan::Plan;
 use crate::start_error::StartError;
 use crate::threads::{self, Started};
@@ -75,7 +76,9 @@ impl Node {
                     plan.group.node.threads = hovercraft_config::Threads::Split;
                 }
                 let wire = Wire::Dpdk(opened.description);
-                let mut node = Self::start_on(plan, service, opened.ends, &opened.cores, wire)?;
+                let kernel = Kernel::start(&plan.group, None);
+                let mut node =
+                    Self::start_on(plan, service, opened.ends, &opened.cores, wire, kernel)?;
                 node.capture = opened.capture;
                 node
             }
@@ -90,12 +93,14 @@ impl Node {
         plan: Plan,
         service: Make<S>,
     ) -> Result<Self, StartError> {
-        let network = Udp::open(plan.udp.clone())?;
+        let mut network = Udp::open(plan.udp.clone())?;
+        let kernel = Kernel::start(&plan.group, Some(&mut network));
         let memberships = network.memberships()?;
         let application = network.transmit_queue()?;
         let wire = Wire::Udp(network.buffers());
         let wakers = [network.waker(), application.waker()];
-        let mut node = Self::start_on_kernel(plan, service, (network, application), wakers, wire)?;
+        let mut node =
+            Self::start_on_kernel(plan, service, (network, application), wakers, wire, kernel)?;
         node.memberships = Some(memberships);
         Ok(node)
     }
@@ -107,12 +112,14 @@ impl Node {
         card: &str,
     ) -> Result<Self, StartError> {
         let mut network = Xdp::open(XdpConfig::new(card, plan.udp.clone()))?;
+        let kernel = Kernel::start(&plan.group, None);
         let memberships = network.memberships()?;
         let application = network.transmit_queue()?;
         let (wire, card) =
             (Wire::Udp(network.kernel().buffers()), network.description().to_owned());
         let wakers = [network.waker(), application.waker()];
-        let mut node = Self::start_on_kernel(plan, service, (network, application), wakers, wire)?;
+        let mut node =
+            Self::start_on_kernel(plan, service, (network, application), wakers, wire, kernel)?;
         (node.memberships, node.card) = (Some(memberships), Some(card));
         Ok(node)
     }
@@ -124,12 +131,13 @@ impl Node {
         (network, application): (Q, Q),
         wakers: [Waker; 2],
         wire: Wire,
+        kernel: Kernel,
     ) -> Result<Self, StartError> {
         let sleeps = matches!(plan.group.node.idle, Idle::Sleep | Idle::Auto);
         let [wake_network, wake_application] = wakers.map(|waker| sleeps.then_some(waker));
         let ends = Ends { network, application, wake_network, wake_application };
         let cores: Vec<_> = plan.group.node.cores.iter().copied().map(Some).collect();
-        Self::start_on(plan, service, ends, &cores, wire)
+        Self::start_on(plan, service, ends, &cores, wire, kernel)
     }
 
     /// On any back end, without an admin port.
@@ -139,8 +147,10 @@ impl Node {
         ends: Ends<Q>,
         cores: &[Option<usize>],
         wire: Wire,
+        kernel: Kernel,
     ) -> Result<Self, StartError> {
         let Halves { network, application, handle } = halves(plan, service, ends.coalescing())?;
+        handle.boards().kernel.get_or_init(|| kernel);
         let Group { node: NodeConfig { idle, .. }, limits, .. } = &handle.plan().group;
         let (policy, window) = (*idle, limits.plain_window);
         let shared = if matches!(wire, Wire::Udp(_)) { Idle::Auto } else { Idle::Yield };

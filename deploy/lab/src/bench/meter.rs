@@ -24,6 +24,8 @@ pub(super) struct Metered<R> {
     pub(super) report: R,
     /// CPU time of all servers together.
     pub(super) servers: Duration,
+    /// CPU time of the first of them.
+    pub(super) first: Duration,
     /// CPU time of the client.
     pub(super) client: Duration,
 }
@@ -42,10 +44,15 @@ pub(super) fn meter<R: DeserializeOwned>(
     command.stdout(Stdio::piped()).stderr(File::create(log)?);
     let program = command.get_program().display().to_string();
     let mut child = command.spawn().with_context(|| format!("cannot start {program}"))?;
-    let times = |client: u32| -> anyhow::Result<[Duration; 2]> {
+    let times = |client: u32| -> anyhow::Result<[Duration; 3]> {
         let servers = servers.iter().map(|server| ffi::cpu_time(server.pid));
-        let servers: Duration = servers.sum::<Result<_, _>>().context("a server has ended")?;
-        Ok([servers, ffi::cpu_time(client)?])
+        let servers: Vec<Duration> =
+            servers.collect::<Result<_, _>>().context("a server has ended")?;
+        Ok([
+            servers.iter().sum(),
+            servers.first().copied().unwrap_or_default(),
+            ffi::cpu_time(client)?,
+        ])
     };
     let out = child.stdout.take().context("the client has no output")?;
     let (mut before, mut result) = (None, None);
@@ -62,6 +69,6 @@ pub(super) fn meter<R: DeserializeOwned>(
     ensure!(status.success(), "{program} ended with {status}:\n{}", said());
     let (before, (after, report)) =
         before.zip(result).with_context(|| format!("{program} reported nothing"))?;
-    let [servers, client] = [0, 1].map(|at| after[at].saturating_sub(before[at]));
-    Ok(Metered { report, servers, client })
+    let [servers, first, client] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
+    Ok(Metered { report, servers, first, client })
 }

@@ -17,6 +17,8 @@ pub(super) struct Sample {
     pub(super) retries: u64,
     /// CPU time of all servers together.
     pub(super) servers: Duration,
+    /// Of that, the leader's, in a cluster of ours.
+    pub(super) leader: Duration,
     /// CPU time of the client.
     pub(super) client: Duration,
 }
@@ -117,6 +119,11 @@ impl Sample {
     }
 }
 
+/// Microseconds of the leader's CPU time for each answered request.
+pub(super) fn leader_us_per_op(rounds: &[Round]) -> f64 {
+    median(rounds.iter().map(|Round { cluster, .. }| cluster.per_op(cluster.leader)))
+}
+
 /// The middle one; of an even number the mean of the two in the middle.
 fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.collect();
@@ -207,6 +214,7 @@ mod tests {
             answered: 1_000,
             retries: 1,
             servers: Duration::from_millis(servers_ms),
+            leader: Duration::ZERO,
             client: Duration::from_millis(5),
         }
     }

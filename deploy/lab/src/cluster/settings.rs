@@ -55,8 +55,10 @@ impl Plan {
                 group.snapshot_after = Size(2 << 20);
             }
         }
+        crate::kernel::set(&self.in_kernel, &mut group);
         let fabric = network.fabric(self.host_count());
-        let key_file = fabric.is_none().then(|| "cluster.key".to_owned());
+        let key_file =
+            (fabric.is_none() && self.in_kernel.is_empty()).then(|| "cluster.key".to_owned());
         Settings { name: self.name.clone(), key_file, groups: vec![group], fabric }
     }
 }

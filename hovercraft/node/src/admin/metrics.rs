@@ -82,6 +82,12 @@ impl Collector for Snapshot {
         }
         histograms::encode(&self.handle, &mut encoder)?;
         self.handle.boards().disk.iter().try_for_each(|disk| disk.encode(&mut encoder))?;
+        self.handle
+            .boards()
+            .kernel
+            .get()
+            .iter()
+            .try_for_each(|kernel| kernel.encode(&mut encoder))?;
         self.others(&mut encoder)
     }
 }

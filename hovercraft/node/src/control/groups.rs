@@ -36,6 +36,9 @@ impl Groups {
         }
         self.looked = Some(now);
         self.join_again();
+        if let Some(kernel) = handle.boards().kernel.get() {
+            kernel.look();
+        }
         let was_narrow = core::mem::replace(&mut self.is_narrow, handle.is_narrow());
         if self.is_narrow && !was_narrow {
             warn!(

@@ -75,6 +75,7 @@ pub(super) fn table(rows: &[Row<'_>]) -> String {
                     status.unordered.to_string(),
                     queue.map_or_else(none, |queue| queue.depth.to_string()),
                 ]);
+                trouble.extend(in_kernel(status));
                 if status.leaving {
                     let after = status.leaves_after;
                     let after =
@@ -101,6 +102,19 @@ pub(super) fn table(rows: &[Row<'_>]) -> String {
         text.push('\n');
     }
     text
+}
+
+/// What a node was to leave to the kernel, and whether it does.
+fn in_kernel(status: &NodeStatus) -> impl Iterator<Item = String> {
+    [(1, "in the kernel"), (0, "not in the kernel, its log says why")].into_iter().filter_map(
+        |(value, words)| {
+            let numbers = status.counters.backend.iter().filter(|(_, number)| **number == value);
+            let parts: Vec<_> =
+                numbers.filter_map(|(name, _)| name.strip_prefix(crate::kernel::IN_USE)).collect();
+            (!parts.is_empty())
+                .then(|| format!("node {}: {words}: {}", status.id, parts.join(", ")))
+        },
+    )
 }
 
 fn none() -> String {

@@ -1,0 +1,185 @@
+//! BPF programs on the interface that has an address, and the memory that they share with this process (`datagram.h`).
+//!
+//! Invariants:
+//! - B1. Programs are attached by links: they are gone with the process, however that ends. Those of tc take Linux 6.6 (tcx).
+//! - B2. Shared memory is read and written without a system call or a lock.
+
+#[allow(unsafe_code, reason = "maps an array; see its header")]
+mod ffi;
+
+use core::net::{IpAddr, SocketAddr};
+use core::sync::atomic::AtomicU64;
+use core::time::Duration;
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use aya::Ebpf;
+pub use aya::include_bytes_aligned;
+use aya::maps::Map;
+use aya::programs::tc::TcAttachOptions;
+use aya::programs::{LinkOrder, ProgramError, SchedClassifier, TcAttachType, Xdp, XdpMode};
+use rustix::thread::{CapabilitySet, capabilities};
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::udp::interface_of;
+use crate::udp::path::is_virtual;
+use crate::xdp::interface_number;
+
+/// Where on an interface a function of a program runs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Hook {
+    /// In the card's driver, or else right behind it.
+    Xdp,
+    /// On the way in, behind other programs of tc and before the firewall.
+    Ingress,
+    /// On the way out, behind the firewall and before other programs of tc.
+    Egress,
+}
+
+/// A compiled program.
+#[derive(Debug)]
+pub struct Object {
+    /// By [`include_bytes_aligned`].
+    pub bytes: &'static [u8],
+    /// Its functions, in the order in which they are attached.
+    pub functions: &'static [(&'static str, Hook)],
+    /// Words of its map `shared`.
+    pub words: usize,
+}
+
+/// A program that runs.
+#[derive(Debug)]
+pub struct Program {
+    object: &'static Object,
+    address: IpAddr,
+    shared: ffi::Mapped,
+    attached: Mutex<Attached>,
+}
+
+#[derive(Debug)]
+struct Attached {
+    loaded: Ebpf,
+    /// The numbers of the interfaces, and how many of the functions each has.
+    interfaces: Vec<(u32, usize)>,
+}
+
+impl Program {
+    /// Loads it, and attaches it to the interface that has `address`. Shared memory is all zero.
+    ///
+    /// # Errors
+    ///
+    /// What the kernel refused, and what it takes.
+    ///
+    /// # Panics
+    ///
+    /// When the object's map has another size than is said.
+    pub fn attach(object: &'static Object, address: IpAddr) -> io::Result<Self> {
+        // Under a filter of system calls, as in the systemd units, to try would end the process.
+        if !capabilities(None)?.effective.contains(CapabilitySet::NET_ADMIN) {
+            let lacks = io::Error::from(io::ErrorKind::PermissionDenied);
+            return Err(io::Error::new(lacks.kind(), refused(&lacks)));
+        }
+        let mut loaded = Ebpf::load(object.bytes).map_err(|error| refused(&error))?;
+        for &(name, hook) in object.functions {
+            let function = loaded.program_mut(name).ok_or(io::ErrorKind::NotFound)?;
+            let done = match hook {
+                Hook::Xdp => function.try_into().and_then(Xdp::load),
+                Hook::Ingress | Hook::Egress => function.try_into().and_then(SchedClassifier::load),
+            };
+            done.map_err(|error| refused(&error))?;
+        }
+        let Some(Map::Array(array)) = loaded.map("shared") else {
+            return Err(io::ErrorKind::NotFound.into());
+        };
+        let size = array.info().map_err(|error| refused(&error))?.value_size();
+        assert_eq!(size as usize, object.words * 8, "C and Rust share one layout");
+        let shared = ffi::Mapped::new(array.fd().as_fd(), object.words)?;
+        let attached = Mutex::new(Attached { loaded, interfaces: Vec::new() });
+        let program = Self { object, address, shared, attached };
+        program.renew().map(|_| program)
+    }
+
+    /// What it shares with this process.
+    #[must_use]
+    #[inline]
+    pub fn shared(&self) -> &[AtomicU64] {
+        &self.shared
+    }
+
+    /// Follows its address to an interface that was made anew; the interface's name.
+    ///
+    /// # Errors
+    ///
+    /// When none has the address, or the kernel refuses.
+    pub fn renew(&self) -> io::Result<String> {
+        let none = || io::Error::other(format!("no interface has the address {}", self.address));
+        let interface = interface_of(self.address).ok_or_else(none)?;
+        let number = interface_number(&interface)?;
+        let Attached { loaded, interfaces } = &mut *self.attached();
+        let place = interfaces.iter().position(|one| one.0 == number).unwrap_or_else(|| {
+            interfaces.push((number, 0));
+            interfaces.len() - 1
+        });
+        while let Some(&(name, hook)) = self.object.functions.get(interfaces[place].1) {
+            let function = loaded.program_mut(name).ok_or(io::ErrorKind::NotFound)?;
+            link(function, hook, &interface).map_err(|error| refused(&error))?;
+            interfaces[place].1 += 1;
+        }
+        Ok(interface)
+    }
+
+    fn attached(&self) -> MutexGuard<'_, Attached> {
+        self.attached.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn link(function: &mut aya::programs::Program, hook: Hook, to: &str) -> Result<(), ProgramError> {
+    let (way, order) = match hook {
+        Hook::Ingress => (TcAttachType::Ingress, LinkOrder::last()),
+        Hook::Egress => (TcAttachType::Egress, LinkOrder::first()),
+        Hook::Xdp => {
+            let function: &mut Xdp = function.try_into()?;
+            // What a veth's driver sends back is lost unless its other end has a program, too.
+            if !is_virtual(to) && function.attach(to, XdpMode::Driver).is_ok() {
+                return Ok(());
+            }
+            return function.attach(to, XdpMode::Skb).map(drop);
+        }
+    };
+    let function: &mut SchedClassifier = function.try_into()?;
+    function.attach_with_options(to, way, TcAttachOptions::TcxOrder(order)).map(drop)
+}
+
+/// Address and port as programs have them; 0 for IPv6.
+#[must_use]
+#[inline]
+pub fn word_of(address: SocketAddr) -> u64 {
+    let SocketAddr::V4(address) = address else { return 0 };
+    u64::from(address.ip().to_bits()) << 16 | u64::from(address.port())
+}
+
+/// The time by the clock that programs read.
+#[must_use]
+pub fn now() -> Duration {
+    clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
+}
+
+fn refused(error: &dyn core::error::Error) -> io::Error {
+    let error = told(error);
+    let takes = "it takes Linux 6.6, and CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON";
+    io::Error::new(error.kind(), format!("{error}; {takes}"))
+}
+
+/// With its causes: the last one is the kernel's word, and says of what kind it is.
+pub(crate) fn told(error: &dyn core::error::Error) -> io::Error {
+    let (mut text, mut kind) = (error.to_string(), io::ErrorKind::Other);
+    for cause in core::iter::successors(error.source(), |cause| cause.source()) {
+        kind = cause.downcast_ref().map_or(kind, io::Error::kind);
+        let said = cause.to_string();
+        if !text.contains(&said) {
+            text = format!("{text}: {said}");
+        }
+    }
+    io::Error::new(kind, text)
+}

@@ -1,0 +1,169 @@
+//! One system call for many destinations: a program on the interface's way out makes the copies (`copies.bpf.c`).
+//!
+//! The datagram goes to its first destination as any other, with a mark. Before that the others are listed in shared memory, each with
+//! the Ethernet address of its next hop. The program tells that of every marked datagram, so routes and ARP stay the kernel's.
+//!
+//! Invariants:
+//! - C1. A copy is made for whom a datagram at least as long has left by this interface, whole and under its own addresses, within
+//!   [`FRESH`]. Who moved, is on this host, or is behind another interface, a NAT or a rule of the firewall gets datagrams of its own.
+//! - C2. Copies that the program has not taken on when the call returns are sent one by one: none is lost, and none made twice.
+
+use core::net::SocketAddr;
+use core::sync::atomic::Ordering::{AcqRel, Relaxed, Release};
+use core::time::Duration;
+use std::io::{self, IoSlice};
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+
+use socket2::{MsgHdr, SockAddr, SockRef};
+use zerocopy::{Immutable, IntoBytes};
+
+use super::Udp;
+use super::transmit::Packet;
+use crate::backend::Instant;
+use crate::bpf::{Hook, Object, Program, include_bytes_aligned, word_of};
+use crate::clock::Clock;
+
+/// Destinations of one call.
+pub(super) const DESTINATIONS_MAX: usize = 16;
+
+/// Below an election timeout.
+const FRESH: Duration = Duration::from_millis(100);
+
+/// Payload that every path carries whole.
+const SHORT: usize = 548;
+
+/// Marks are this and the 63 above it, in turn: a datagram that has waited for ARP does not pass for a later one.
+const MARKS: u32 = 0x40;
+
+// Words of `struct order`.
+const OWN: usize = 0;
+const TICKET: usize = 1;
+const NEXT_HOP: usize = 2;
+const MADE: usize = 3;
+const LOST: usize = 4;
+const COUNT: usize = 5;
+const TO: usize = 6;
+
+static OBJECT: Object = Object {
+    bytes: include_bytes_aligned!("copies.bpf.o"),
+    functions: &[("copies", Hook::Egress)],
+    words: TO + 2 * (DESTINATIONS_MAX - 1),
+};
+
+/// The program's totals, by name and place in [`Program::shared`].
+pub const COPIES_TOTALS: &[(&str, usize)] = &[("tc_copies", MADE), ("tc_copies_lost", LOST)];
+
+/// The control message `SO_MARK`.
+#[derive(Immutable, IntoBytes)]
+#[repr(C)]
+struct Mark {
+    len: usize,
+    level: i32,
+    kind: i32,
+    mark: u32,
+    padding: u32,
+}
+
+/// How a datagram was seen to leave (C1).
+#[derive(Clone, Copy, Debug, Default)]
+struct Way {
+    to: u64,
+    next_hop: u64,
+    longest: usize,
+    until: Instant,
+}
+
+#[derive(Debug)]
+pub(super) struct Copies {
+    program: Arc<Program>,
+    clock: Clock,
+    ways: [Way; 2 * DESTINATIONS_MAX],
+    mark: u32,
+}
+
+impl Udp {
+    /// From now on equal datagrams that are sent one after the other pass the kernel as one, and tc makes the copies.
+    ///
+    /// # Errors
+    ///
+    /// What the kernel refused, and what it takes; the queue goes on as before.
+    pub fn copy_by_tc(&mut self) -> io::Result<Arc<Program>> {
+        let program = Arc::new(Program::attach(&OBJECT, self.own.ip())?);
+        program.shared()[OWN].store(word_of(self.own), Relaxed);
+        let (clock, ways) = (self.clock, Default::default());
+        let copies = Copies { program: Arc::clone(&program), clock, ways, mark: 0 };
+        self.outbox.copies = Some(Box::new(copies));
+        Ok(program)
+    }
+
+    /// Whether [`Self::copy_by_tc`] has succeeded.
+    #[must_use]
+    pub fn copies_by_tc(&self) -> bool {
+        self.outbox.copies.is_some()
+    }
+}
+
+impl Copies {
+    /// Sends `bytes` where these packets go; those that are still to be sent, one bit each.
+    pub(super) fn send(&mut self, socket: BorrowedFd<'_>, packets: &[Packet], bytes: &[u8]) -> u32 {
+        let now = self.clock.now();
+        let (mut left, mut listed, mut first) = (0, 0_u32, None);
+        for (place, packet) in packets.iter().enumerate() {
+            let to = SocketAddr::V4(packet.to);
+            let word = word_of(to);
+            let is_it =
+                |way: &&Way| way.to == word && now < way.until && bytes.len() <= way.longest;
+            match self.ways.iter().find(is_it) {
+                // This host may be in the group.
+                _ if to.ip().is_multicast() => left |= 1 << place,
+                None => left |= u32::from(!self.send_marked(socket, now, to, bytes, 0).0) << place,
+                Some(_) if first.is_none() => first = Some((place, to)),
+                Some(way) => {
+                    let words = &self.program.shared()[TO + 2 * listed.count_ones() as usize..];
+                    words[0].store(word, Relaxed);
+                    words[1].store(way.next_hop, Relaxed);
+                    listed |= 1 << place;
+                }
+            }
+        }
+        let Some((place, to)) = first else { return left };
+        let (sent, copied) = self.send_marked(socket, now, to, bytes, listed.count_ones());
+        left | u32::from(!sent) << place | if copied { 0 } else { listed }
+    }
+
+    /// Whether the kernel has taken it, and whether the program has.
+    fn send_marked(
+        &mut self,
+        socket: BorrowedFd<'_>,
+        now: Instant,
+        to: SocketAddr,
+        bytes: &[u8],
+        copies: u32,
+    ) -> (bool, bool) {
+        self.mark = MARKS + (self.mark + 1) % MARKS;
+        let (shared, mark, word) = (self.program.shared(), self.mark, word_of(to));
+        shared[COUNT].store(copies.into(), Relaxed);
+        shared[TICKET].store(u64::from(mark) << 48 | word, Release);
+        let len = core::mem::offset_of!(Mark, padding);
+        let control = Mark { len, level: libc::SOL_SOCKET, kind: libc::SO_MARK, mark, padding: 0 };
+        let (name, parts) = (SockAddr::from(to), [IoSlice::new(bytes)]);
+        let message =
+            MsgHdr::new().with_addr(&name).with_buffers(&parts).with_control(control.as_bytes());
+        let sent = SockRef::from(&socket).sendmsg(&message, libc::MSG_DONTWAIT).is_ok();
+        let seen = shared[TICKET].swap(0, AcqRel) == 0;
+        // Its own place, or the one that is oldest.
+        let way = self.ways.iter_mut().min_by_key(|way| (way.to != word, way.until));
+        match way {
+            Some(way) if seen => {
+                let (next_hop, longest) = (shared[NEXT_HOP].load(Relaxed), bytes.len().max(SHORT));
+                if copies == 0 || next_hop != way.next_hop {
+                    *way = Way { to: word, next_hop, longest, until: now + FRESH };
+                }
+            }
+            Some(way) if way.to == word => *way = Way::default(),
+            _ => {}
+        }
+        (sent || seen, seen)
+    }
+}

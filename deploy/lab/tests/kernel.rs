@@ -1,0 +1,84 @@
+//! Real nodes with programs in the kernel: these do the work, and say so; under faults nothing is lost.
+
+use std::time::Duration;
+
+use crate::support::{alone, in_full, program, real};
+use crate::torment::survives;
+use hovercraft_lab::cluster::{Lab, Plan};
+use hovercraft_lab::kernel::Part;
+use hovercraft_lab::network::namespaces_possible;
+use hovercraft_lab::torment::draw::Kind;
+use hovercraft_lab::wire::Wire;
+
+const OF_NODES: &[Part] = &[Part::Tc];
+
+fn plan(test: &str, wire: Wire, parts: &[Part]) -> Option<Plan> {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let release: Vec<u32> = release.split('.').map_while(|one| one.parse().ok()).collect();
+    if namespaces_possible().is_err() || release < vec![6, 6] {
+        eprintln!("NOT RUN: {test}: programs in the kernel take root and Linux 6.6");
+        return None;
+    }
+    Some(Plan { in_kernel: parts.to_vec(), idle: "sleep".to_owned(), ..real(test, wire)? })
+}
+
+/// What a client's program says.
+fn run(lab: &Lab, name: &str, arguments: &str) -> String {
+    let mut command = lab.client_command(program(name).as_os_str()).unwrap();
+    command.arg("--config").arg(lab.view.path.join("cluster.ron")).args(arguments.split(' '));
+    let output = command.stdout(std::process::Stdio::piped()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn loaded(plan: Plan) -> Lab {
+    let plan = Plan { service: "synthetic".to_owned(), ..plan };
+    let mut lab = Lab::up(&plan, &mut |line| eprintln!("{line}")).unwrap();
+    lab.wait_for_leader(Duration::from_secs(20), &|| false).unwrap();
+    run(&lab, "lancet", "--open 2 --sessions 1 --phases run:700ms --workload stss_0_0_0");
+    lab
+}
+
+/// Of all nodes together.
+fn total(lab: &Lab, name: &str) -> u64 {
+    let of = |node| lab.view.status(node).unwrap().more["counters"]["backend"][name].as_u64();
+    lab.view.nodes().map(|node| of(node).unwrap()).sum()
+}
+
+#[test]
+fn the_kernel_does_what_is_left_to_it() {
+    let _alone = alone();
+    let Some(plan) = plan("kernel", Wire::Udp, OF_NODES) else { return };
+    let lab = loaded(Plan { nodes: 5, unicast: true, ..plan });
+    let status = run(&lab, "hovercraft-ctl", "status");
+    assert!(status.contains("node 5: in the kernel: tc\n"), "{status}");
+    assert!(total(&lab, "tc_copies") > 10);
+    lab.down().unwrap();
+}
+
+#[test]
+fn a_node_that_cannot_serves_and_says_so() {
+    let _alone = alone();
+    let Some(plan) = plan("fallback", Wire::Xdp, OF_NODES) else { return };
+    let lab = loaded(plan);
+    let status = run(&lab, "hovercraft-ctl", "status");
+    assert!(status.contains("node 1: not in the kernel, its log says why: "), "{status}");
+    let log = std::fs::read_to_string(lab.view.path.join("node-1.log")).unwrap();
+    assert!(log.contains("packets go past tc"), "{log}");
+    let metrics = lab.view.ask(1, "GET", "/metrics").unwrap().body;
+    assert!(String::from_utf8_lossy(&metrics).contains("hovercraft_in_kernel{part=\"tc\"} 0"));
+    lab.down().unwrap();
+}
+
+#[test]
+fn torments_of_3_5_and_7_nodes_are_survived() {
+    if !in_full() {
+        return eprintln!("NOT RUN: torments with programs in the kernel: HOVERCRAFT_TESTS=long");
+    }
+    let _alone = alone();
+    for nodes in [3, 5, 7] {
+        let Some(of_nodes) = plan("parts", Wire::Udp, OF_NODES) else { return };
+        let kinds = [Kind::PauseLeader, Kind::Partial, Kind::Kill, Kind::Transfer, Kind::Replace];
+        survives(Plan { nodes, ..of_nodes }, &kinds);
+    }
+}

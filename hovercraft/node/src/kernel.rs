@@ -1,0 +1,109 @@
+//! What a node leaves to programs in the kernel, and how an operator sees it.
+//!
+//! Invariants:
+//! - K1. What cluster.ron asks for and the machine lacks stops nothing: the node does it itself, and says so in log, status and metrics.
+
+use core::fmt;
+use core::sync::atomic::AtomicBool;
+use core::sync::atomic::Ordering::Relaxed;
+use std::io;
+use std::sync::Arc;
+
+use dataplane::bpf::Program;
+use dataplane::udp::{COPIES_TOTALS, Udp};
+use hovercraft_config::{FanOut, Group};
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+use tracing::{info, warn};
+
+use crate::admin::metrics::{count, describe};
+
+/// Before a part's name among the back end's totals of `/status`: 1 in use, 0 asked for and not in use.
+pub(crate) const IN_USE: &str = "in_kernel_";
+
+/// Names of totals, and their places in a program's shared memory.
+type Totals = &'static [(&'static str, usize)];
+
+/// The parts that were asked for.
+#[derive(Debug, Default)]
+pub(crate) struct Kernel {
+    parts: Vec<Part>,
+}
+
+#[derive(Debug)]
+struct Part {
+    name: &'static str,
+    totals: Totals,
+    program: Option<Arc<Program>>,
+    in_use: AtomicBool,
+}
+
+impl Kernel {
+    /// Beside the network thread's queue, if that is on kernel UDP.
+    pub(crate) fn start(group: &Group, queue: Option<&mut Udp>) -> Self {
+        let past = || io::Error::other("with --xdp and --dpdk packets go past tc");
+        let mut kernel = Self::default();
+        if group.fan_out == FanOut::Tc {
+            let program = queue.ok_or_else(past).and_then(Udp::copy_by_tc);
+            kernel.add("tc", COPIES_TOTALS, program.as_ref());
+        }
+        kernel.look();
+        kernel
+    }
+
+    pub(crate) fn add(
+        &mut self,
+        name: &'static str,
+        totals: Totals,
+        program: Result<&Arc<Program>, &io::Error>,
+    ) {
+        let program = program.inspect_err(|why| falls_back(name, why)).ok().cloned();
+        self.parts.push(Part { name, totals, program, in_use: AtomicBool::new(false) });
+    }
+
+    /// Follows an interface that was made anew, and says what changed.
+    pub(crate) fn look(&self) {
+        for Part { name, program, in_use, .. } in &self.parts {
+            let Some(renewed) = program.as_deref().map(Program::renew) else { continue };
+            match (in_use.swap(renewed.is_ok(), Relaxed), renewed) {
+                (false, Ok(interface)) => info!(interface, "in the kernel: {name}"),
+                (true, Err(why)) => falls_back(name, &why),
+                _ => {}
+            }
+        }
+    }
+
+    fn totals(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.parts.iter().flat_map(|Part { totals, program, .. }| {
+            let read = |at: usize| program.as_ref().map_or(0, |one| one.shared()[at].load(Relaxed));
+            totals.iter().map(move |&(name, at)| (name, read(at)))
+        })
+    }
+
+    /// For `/status`.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = (String, u64)> {
+        let used =
+            |part: &Part| (format!("{IN_USE}{}", part.name), part.in_use.load(Relaxed).into());
+        self.parts.iter().map(used).chain(self.totals().map(|(name, total)| (name.into(), total)))
+    }
+
+    /// For `/metrics`.
+    pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let text = "For each part that is to run in the kernel: 1 while it does, 0 while the process does its work";
+        let mut family = describe(encoder, "in_kernel", text, MetricType::Gauge)?;
+        for Part { name, in_use, .. } in &self.parts {
+            let in_use = u64::from(in_use.load(Relaxed));
+            family.encode_family(&[("part", *name)])?.encode_gauge(&in_use)?;
+        }
+        let text = "What programs in the kernel did";
+        let mut family = describe(encoder, "kernel_events", text, MetricType::Counter)?;
+        for (event, total) in self.totals() {
+            count(&mut family.encode_family(&[("event", event)])?, total)?;
+        }
+        Ok(())
+    }
+}
+
+fn falls_back(name: &str, why: &io::Error) {
+    warn!("not in the kernel: {name}; this process does that work itself: {why}");
+}
