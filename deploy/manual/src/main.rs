@@ -27,6 +27,7 @@ fn main() -> ExitCode {
 fn commands() -> Vec<Command> {
     let mut commands = hovercraft_node::commands();
     commands.push(lancet_rs::cli::Arguments::command());
+    commands.push(hovercraft_redis::arguments::Arguments::command());
     commands.push(kvctl::arguments::Arguments::command());
     commands
 }
@@ -63,8 +64,14 @@ mod tests {
     fn every_program_has_a_page_that_names_its_options_and_completions() {
         let directory = std::env::temp_dir().join(format!("manual-{}", std::process::id()));
         write(&directory).unwrap();
-        for program in ["hovercraft-node", "hovercraft-ctl", "hovercraft-switch", "lancet", "kvctl"]
-        {
+        for program in [
+            "hovercraft-node",
+            "hovercraft-ctl",
+            "hovercraft-switch",
+            "hovercraft-redis",
+            "lancet",
+            "kvctl",
+        ] {
             let read = |place: String| fs::read_to_string(directory.join(place)).unwrap();
             let page = read(format!("man1/{program}.1"));
             assert!(page.contains("HOVERCRAFT_CONFIG"), "{program}: {page}");

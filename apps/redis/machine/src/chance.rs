@@ -1,0 +1,242 @@
+//! Commands whose effect, or whose reply to a script that may write, would depend on chance or on the order inside a table (M1).
+//!
+//! Order is that of the bytes. Chance is drawn from the entry, and picks by rank in that order, each member as likely as any other.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use crate::commands::unsupported;
+use crate::ranked::Ranked;
+use crate::resp::{Value, integer};
+use crate::server::{Server, Type};
+use crate::{Bytes, Key, hooks, key};
+
+/// A set with more members stays sorted beside the server once it was drawn from.
+const SMALL: usize = 32;
+
+thread_local! {
+    static DICE: Cell<u64> = const { Cell::new(0) };
+    /// No part of the state: each is equal to its set, or not there.
+    static SORTED: RefCell<BTreeMap<Key, Ranked>> = const { RefCell::new(BTreeMap::new()) };
+    /// The members that the command in hand adds or removes.
+    static NAMED: RefCell<Option<Vec<Bytes>>> = const { RefCell::new(None) };
+}
+
+pub(crate) fn seed(seed: u64) {
+    DICE.set(seed);
+}
+
+/// A number below `bound`, by SplitMix64.
+pub(crate) fn below(bound: usize) -> usize {
+    DICE.set(DICE.get().wrapping_add(0x9e37_79b9_7f4a_7c15));
+    let mixed = (DICE.get() ^ (DICE.get() >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    usize::try_from((mixed ^ (mixed >> 31)) % bound.max(1) as u64).unwrap_or(0)
+}
+
+/// So many ranks below `len`.
+fn ranks(len: usize, count: usize, may_repeat: bool) -> Vec<usize> {
+    if may_repeat {
+        return (0..count).map(|_| below(len)).collect();
+    }
+    // The front of a shuffle, of which only what has moved is kept.
+    let mut moved = BTreeMap::new();
+    let draw = |place| {
+        let drawn = place + below(len - place);
+        let displaced = moved.get(&place).copied().unwrap_or(place);
+        moved.insert(drawn, displaced).unwrap_or(drawn)
+    };
+    (0..count.min(len)).map(draw).collect()
+}
+
+/// A command is about to be executed.
+pub(crate) fn before<'a>(name: &[u8], words: impl Iterator<Item = &'a [u8]>) {
+    if SORTED.with_borrow(BTreeMap::is_empty) {
+        return;
+    }
+    let shapes = [("sadd", 2), ("srem", 2), ("smove", 3)];
+    let shape = shapes.iter().find(|(one, _)| name.eq_ignore_ascii_case(one.as_bytes()));
+    NAMED.set(shape.map(|(_, first)| words.skip(*first).map(<[u8]>::to_vec).collect()));
+}
+
+/// It has changed a key.
+pub(crate) fn changed(key: &[u8], event: &[u8]) {
+    SORTED.with_borrow_mut(|sorted| {
+        let Some(set) = sorted.get_mut(key) else { return };
+        let is_followed = NAMED.with_borrow(|named| {
+            match (event, named) {
+                (b"sadd", Some(named)) => named.iter().for_each(|member| set.insert(member)),
+                (b"srem", Some(named)) => named.iter().for_each(|member| set.remove(member)),
+                (b"expire" | b"persist", _) => {}
+                _ => return false,
+            }
+            true
+        });
+        if !is_followed {
+            sorted.remove(key);
+        }
+    });
+}
+
+/// It has changed whole databases.
+pub(crate) fn forget_all() {
+    SORTED.take();
+}
+
+fn members(server: &Server, name: &[u8], count: usize, may_repeat: bool) -> Vec<Value> {
+    let key = key(server.db(), name);
+    let set = SORTED.with_borrow_mut(|sorted| sorted.remove(&key)).unwrap_or_else(|| {
+        Ranked::new(server.ask(&[b"smembers", name]).elements().iter().map(Value::bytes).collect())
+    });
+    let len = set.len();
+    let drawn = ranks(len, count, may_repeat).into_iter().filter_map(|rank| set.nth(rank));
+    let drawn = drawn.cloned().map(Value::String).collect();
+    if len > SMALL {
+        SORTED.with_borrow_mut(|sorted| sorted.insert(key, set));
+    }
+    drawn
+}
+
+/// `SPOP`.
+pub(crate) fn pop(server: &Server, words: &[&[u8]], resp3: bool) -> Value {
+    let count = match words {
+        [_, _] => Some(1),
+        [_, _, count] => integer(count).and_then(|count| usize::try_from(count).ok()),
+        _ => None,
+    };
+    let Some(count) = count.filter(|&count| count > 0 && server.look(words[1]).0 == Type::Set)
+    else {
+        // It pops nothing, and says why.
+        return server.value(words, resp3);
+    };
+    let mut drawn = members(server, words[1], count, false);
+    let removal: Vec<&[u8]> =
+        [b"srem", words[1]].into_iter().chain(drawn.iter().map(Value::bytes)).collect();
+    hooks::as_pop(|| server.ask(&removal));
+    match words.len() {
+        2 => drawn.pop().unwrap_or(Value::Null),
+        _ => Value::Many(if resp3 { b'~' } else { b'*' }, drawn),
+    }
+}
+
+/// Whether a `SORT` compares texts of other keys: it leaves equal ones in the order in which a set has them.
+pub(crate) fn may_tie(words: &[&[u8]]) -> bool {
+    let by = |pair: &[&[u8]]| pair[0].eq_ignore_ascii_case(b"by") && pair[1].contains(&b'*');
+    has_option(words, "alpha") && words.windows(2).skip(2).any(by)
+}
+
+pub(crate) fn has_option(words: &[&[u8]], option: &str) -> bool {
+    words.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+}
+
+/// What a command answers, the same on every node.
+pub(crate) fn steady(server: &Server, name: &str, words: &[&[u8]], resp3: bool) -> Value {
+    match name {
+        "spop" => pop(server, words, resp3),
+        "sort" | "sort_ro" if matches!(server.look(words[1]).0, Type::Set | Type::SortedSet) => {
+            Value::error(&unsupported(
+                "SORT of a set with BY and ALPHA, stored or in a script,",
+                "equal weights would stand in another order on each node",
+            ))
+        }
+        "sort" | "sort_ro" => server.value(words, resp3),
+        "smembers" | "sinter" | "sunion" | "sdiff" | "keys" | "hkeys" => {
+            sorted(server.value(words, resp3), 1)
+        }
+        "hgetall" => sorted(server.value(words, resp3), 2),
+        "hvals" => match sorted(server.ask(&[b"hgetall", words[1]]), 2) {
+            Value::Many(kind, pairs) => {
+                Value::Many(kind, pairs.into_iter().skip(1).step_by(2).collect())
+            }
+            error => error,
+        },
+        "randomkey" => {
+            let keys = sorted(server.ask(&[b"keys", b"*"]), 1);
+            keys.at(below(keys.elements().len())).clone()
+        }
+        "srandmember" | "hrandfield" | "zrandmember" => sample(server, name, words, resp3),
+        "scan" | "sscan" | "hscan" | "zscan" => scan(server, name, words),
+        _ => Value::error(&unsupported(
+            &format!("'{name}' in a script that may write"),
+            "each node would get another reply; use EVALSHA_RO or FCALL_RO",
+        )),
+    }
+}
+
+/// Groups of `width` elements in order, each once.
+fn sorted(value: Value, width: usize) -> Value {
+    let Value::Many(kind, values) = value else { return value };
+    let mut groups: Vec<&[Value]> = values.chunks(width).collect();
+    groups.sort_unstable();
+    groups.dedup();
+    Value::Many(kind, groups.concat())
+}
+
+/// The server's own reply says whether the words are right, and how many are drawn.
+fn sample(server: &Server, name: &str, words: &[&[u8]], resp3: bool) -> Value {
+    let (shape, with_values) = (server.ask(words), words.len() > 3);
+    let count = match &shape {
+        Value::String(_) => 1,
+        Value::Many(_, values) => values.len() / (1 + usize::from(with_values)),
+        Value::Null | Value::Line(..) => return shape,
+    };
+    let (key, may_repeat) = (words[1], words.get(2).is_some_and(|count| count.starts_with(b"-")));
+    let mut drawn: Vec<Value> = match name {
+        "srandmember" => members(server, key, count, may_repeat),
+        "hrandfield" => {
+            let all = sorted(server.ask(&[b"hkeys", key]), 1);
+            ranks(all.elements().len(), count, may_repeat)
+                .into_iter()
+                .map(|rank| all.at(rank).clone())
+                .collect()
+        }
+        _ => {
+            let len =
+                integer(server.ask(&[b"zcard", key]).bytes()).and_then(|len| len.try_into().ok());
+            let ranks = ranks(len.unwrap_or(0), count, may_repeat)
+                .into_iter()
+                .map(|rank| rank.to_string().into_bytes());
+            ranks.map(|rank| server.ask(&[b"zrange", key, &rank, &rank]).at(0).clone()).collect()
+        }
+    };
+    if with_values {
+        let get: &[u8] = if name == "hrandfield" { b"hget" } else { b"zscore" };
+        let pairs = drawn
+            .iter()
+            .map(|one| vec![one.clone(), server.value(&[get, key, one.bytes()], resp3)]);
+        drawn = if resp3 {
+            pairs.map(|pair| Value::Many(b'*', pair)).collect()
+        } else {
+            pairs.flatten().collect()
+        };
+    }
+    if words.len() == 2 { drawn.pop().unwrap_or(Value::Null) } else { Value::Many(b'*', drawn) }
+}
+
+/// Where a page ends depends on the size of a table: so there is one page, with everything, which a scan may always give.
+fn scan(server: &Server, name: &str, words: &[&[u8]]) -> Value {
+    let asked = server.ask(words);
+    if asked.is_error() {
+        return asked;
+    }
+    let (mut cursor, mut all) = (b"0".to_vec(), Vec::new());
+    loop {
+        let mut words = words.to_vec();
+        words[1 + usize::from(name != "scan")] = &cursor;
+        let page = server.ask(&words);
+        all.extend_from_slice(page.at(1).elements());
+        cursor = page.at(0).bytes().to_vec();
+        if cursor == b"0" || cursor.is_empty() {
+            break;
+        }
+    }
+    let is_bare = words.len().is_multiple_of(2);
+    let width = if matches!(name, "hscan" | "zscan") && !is_bare { 2 } else { 1 };
+    if name == "zscan" && width == 2 {
+        // How a scan prints a score depends on how the set is stored.
+        for pair in all.chunks_exact_mut(2) {
+            pair[1] = server.ask(&[b"zscore", words[1], pair[0].bytes()]);
+        }
+    }
+    Value::Many(b'*', vec![Value::String(cursor), sorted(Value::Many(b'*', all), width)])
+}

@@ -1,0 +1,225 @@
+//! The table of commands: what the server says of them (`COMMAND`), and where the log needs to know better.
+
+use std::collections::HashMap;
+
+use crate::codec::{Coded, coded};
+use crate::resp::{Value, integer};
+
+/// Longest name, with its subcommand.
+const NAME_MAX: usize = 48;
+
+/// The server calls none of these a write, but each changes something that all nodes have.
+const ALSO_WRITES: &str = "eval evalsha eval_ro fcall script|load script|flush pfcount pfdebug publish spublish subscribe psubscribe \
+    ssubscribe unsubscribe punsubscribe sunsubscribe watch unwatch discard config|set config|resetstat client|unblock";
+
+/// For administrators, and harmless.
+const ADMITTED: &str = "config|get config|set config|resetstat client|list client|kill client|unblock client|no-evict pfdebug pfselftest";
+
+/// The server calls their replies nondeterministic for the clock's sake, or for how a stream is stored: both are equal here.
+const STEADY: &str = "ttl pttl time xadd xtrim xclaim xautoclaim xpending xinfo|consumers";
+
+/// Commands, or all subcommands of one, that are refused, and why.
+const REFUSED: [(&str, &str); 8] = [
+    (
+        "save bgsave bgrewriteaof lastsave waitaof",
+        "the log keeps the data; `hovercraft-ctl snapshot save` makes a backup",
+    ),
+    (
+        "replicaof slaveof failover sync psync replconf shutdown",
+        "the nodes run and replicate the servers; see `hovercraft-ctl`",
+    ),
+    ("migrate", "every node would send the keys; use DUMP and RESTORE"),
+    ("acl", "there is one user; the door takes --password-file"),
+    (
+        "object|idletime object|freq monitor slowlog latency",
+        "each node sees only its share of the reads",
+    ),
+    (
+        "client|tracking client|caching client|trackinginfo client|getredir",
+        "reads leave no trace by which to invalidate a cache",
+    ),
+    ("script|debug", "it would stop every node"),
+    (
+        "hexpire hpexpire hexpireat hpexpireat hsetex hgetex xcfgset",
+        "only whole keys expire by the log",
+    ),
+];
+
+/// One command, or subcommand.
+#[derive(Clone, Debug)]
+pub struct Command {
+    /// In lower case: `get`, `config|get`.
+    pub name: String,
+    words_min: usize,
+    takes_more: bool,
+    has_subcommands: bool,
+    is_write: bool,
+    may_block: bool,
+    /// Its reply may differ between nodes with equal data.
+    pub(crate) is_unsteady: bool,
+    pub(crate) is_for_scripts: bool,
+    pub(crate) refusal: Option<String>,
+}
+coded!(Command: name, words_min, takes_more, has_subcommands, is_write, may_block, is_unsteady, is_for_scripts, refusal);
+
+impl Command {
+    fn of(said: &Value) -> Self {
+        let name = String::from_utf8_lossy(said.at(0).bytes()).to_lowercase();
+        let arity = integer(said.at(1).bytes()).unwrap_or(-1);
+        let has =
+            |flag: &str| said.at(2).elements().iter().any(|one| one.bytes() == flag.as_bytes());
+        let family = name.split('|').next().unwrap_or_default();
+        let among = |names: &str| names.split(' ').any(|one| one == name || one == family);
+        let by_chance =
+            said.at(7).elements().iter().any(|tip| tip.bytes().starts_with(b"nondeterministic"));
+        let why = match REFUSED.iter().find(|(names, _)| among(names)) {
+            Some((_, why)) => Some(*why),
+            None if has("admin") && !among(ADMITTED) => {
+                Some("it would act on one node's server, outside the log")
+            }
+            None if has("module") => {
+                Some("nothing says that a module's commands do the same on every node")
+            }
+            None => None,
+        };
+        Self {
+            words_min: usize::try_from(arity.unsigned_abs()).unwrap_or(usize::MAX),
+            takes_more: arity < 0,
+            has_subcommands: !said.at(9).elements().is_empty(),
+            is_write: has("write") || has("may_replicate") || among(ALSO_WRITES),
+            may_block: has("blocking") && !among("wait"),
+            is_unsteady: (by_chance && !among(STEADY)) || among("memory command"),
+            is_for_scripts: !has("noscript"),
+            refusal: why.map(|why| unsupported(&format!("'{name}'"), why)),
+            name,
+        }
+    }
+
+    /// Whether, with these words, it waits when there is nothing.
+    #[must_use]
+    pub fn blocks(&self, words: &[&[u8]]) -> bool {
+        self.may_block && (!self.name.starts_with("xread") || stream_options(words).0.is_some())
+    }
+
+    /// Whether, with these words, all nodes execute it.
+    #[must_use]
+    pub fn writes(&self, words: &[&[u8]]) -> bool {
+        self.is_write || self.blocks(words)
+    }
+
+    pub(crate) fn takes(&self, words: usize) -> bool {
+        words == self.words_min || (self.takes_more && words > self.words_min)
+    }
+}
+
+/// Whether a command is about the connection alone, and never comes to a server.
+#[must_use]
+pub fn is_of_door(name: &str) -> bool {
+    matches!(name, "multi" | "exec" | "hello" | "auth" | "quit" | "reset" | "wait")
+        || (name.starts_with("client|") && !matches!(name, "client|unblock" | "client|help"))
+}
+
+/// The error for what cannot be done rightly.
+#[must_use]
+pub fn unsupported(what: &str, why: &str) -> String {
+    format!("ERR {what} is not supported behind the replicated log: {why}")
+}
+
+/// Of `XREAD` and `XREADGROUP`: the time after `BLOCK`, and how many words stand before the keys.
+pub(crate) fn stream_options<'a>(words: &[&'a [u8]]) -> (Option<&'a [u8]>, usize) {
+    let (mut at, mut block) = (1, None);
+    while let Some(word) = words.get(at) {
+        let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+        if is("streams") {
+            return (block, at + 1);
+        }
+        if is("block") {
+            block = words.get(at + 1).copied();
+        }
+        at += if is("group") { 3 } else { 2 - usize::from(is("noack")) };
+    }
+    (None, words.len())
+}
+
+/// All commands by name.
+#[derive(Clone, Debug, Default)]
+pub struct Commands {
+    /// Of the server: `7.0.15`.
+    pub version: String,
+    by_name: HashMap<Vec<u8>, Command>,
+}
+
+impl Commands {
+    /// From the reply to `COMMAND`.
+    pub(crate) fn of(version: String, said: &Value) -> Self {
+        let all = said.elements().iter().flat_map(|one| one.at(9).elements().iter().chain([one]));
+        Self::new(version, all.map(Command::of).collect())
+    }
+
+    fn new(version: String, all: Vec<Command>) -> Self {
+        Self {
+            version,
+            by_name: all.into_iter().map(|one| (one.name.clone().into(), one)).collect(),
+        }
+    }
+
+    fn named(&self, parts: &[&[u8]]) -> Option<&Command> {
+        let (mut name, mut len) = ([0; NAME_MAX], 0);
+        for part in parts {
+            name.get_mut(len..len + part.len())?.copy_from_slice(part);
+            len += part.len();
+        }
+        name[..len].make_ascii_lowercase();
+        self.by_name.get(&name[..len])
+    }
+
+    /// The command that the first two words name.
+    pub(crate) fn find(&self, words: &[&[u8]]) -> Option<&Command> {
+        let first = *words.first().filter(|first| !first.contains(&b'|'))?;
+        let command = self.named(&[first])?;
+        match words.get(1) {
+            Some(second) if command.has_subcommands => self.named(&[first, b"|", second]),
+            _ => Some(command),
+        }
+    }
+
+    /// The command that these words are.
+    ///
+    /// # Errors
+    ///
+    /// What a client is told: it is unknown, has a wrong number of words, or is refused.
+    pub fn check(&self, words: &[&[u8]]) -> Result<&Command, String> {
+        let command = self.find(words).ok_or_else(|| self.unknown(words))?;
+        if !command.takes(words.len()) {
+            return Err(format!("ERR wrong number of arguments for '{}' command", command.name));
+        }
+        command.refusal.clone().map_or(Ok(command), Err)
+    }
+
+    fn unknown(&self, words: &[&[u8]]) -> String {
+        let mut shown =
+            words.iter().map(|word| String::from_utf8_lossy(&word[..word.len().min(128)]));
+        let first = shown.next().unwrap_or_default();
+        if words.len() > 1 && self.find(&words[..1]).is_some() {
+            let second = shown.next().unwrap_or_default();
+            return format!(
+                "ERR unknown subcommand '{second}'. Try {} HELP.",
+                first.to_uppercase()
+            );
+        }
+        let rest: String = shown.take(8).map(|word| format!("'{word}' ")).collect();
+        format!("ERR unknown command '{first}', with args beginning with: {rest}")
+    }
+}
+
+impl Coded for Commands {
+    fn put(&self, out: &mut Vec<u8>) {
+        let mut all: Vec<Command> = self.by_name.values().cloned().collect();
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        (self.version.clone(), all).put(out);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        Coded::take(bytes).map(|(version, all)| Self::new(version, all))
+    }
+}

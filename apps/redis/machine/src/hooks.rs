@@ -1,0 +1,202 @@
+//! What the server calls: the module's commands, the filter before each command, and news of keys.
+//!
+//! All but the first come while the machine is in the middle of a command. So they never touch it: they leave [`Events`] for later.
+
+use core::ops::Range;
+use std::cell::{Cell, RefCell};
+use std::sync::OnceLock;
+
+use crate::channels::{self, CHANNELS};
+use crate::codec::Coded;
+use crate::commands::{Command, Commands};
+use crate::machine::Machine;
+use crate::resp::{Value, integer};
+use crate::server::{Filter, Server};
+use crate::wire::{self, Place};
+use crate::{Bytes, Client, chance, key, preload};
+
+/// Stand-ins for commands of scripts, by what the server has to know to keep them from scripts that only read.
+const READ: &str = "hc.read";
+const WRITE: &str = "hc.write";
+const PUBLISH: &str = "hc.publish";
+
+/// The module's commands with their flags.
+pub(crate) const OWN: [(&str, &str); 7] = [
+    (wire::ENTRY, "write deny-script"),
+    (wire::CLOCK, "deny-script"),
+    (wire::BEGIN, "deny-script"),
+    (wire::FORK, "deny-script"),
+    (READ, "readonly"),
+    (WRITE, "write"),
+    (PUBLISH, "may-replicate"),
+];
+
+/// The class of the event that a key of an RDB file makes.
+pub(crate) const LOADED: i32 = 1 << 12;
+
+/// Whose commands the server is executing.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Caller {
+    Node,
+    Machine,
+    ReadingScript,
+    WritingScript,
+}
+
+/// Something that a command did.
+#[derive(Debug)]
+pub(crate) enum Event {
+    /// A key has changed; the ranges are of [`Events::bytes`].
+    Key {
+        key: Range<usize>,
+        name: Range<usize>,
+        class: i32,
+    },
+    /// A database was emptied, or all.
+    Flush(Option<u8>),
+    Swap(u8, u8),
+    Message(Vec<Client>, Bytes),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Events {
+    pub(crate) list: Vec<Event>,
+    pub(crate) bytes: Bytes,
+}
+
+static COMMANDS: OnceLock<Commands> = OnceLock::new();
+
+thread_local! {
+    static MACHINE: RefCell<Machine> = RefCell::default();
+    pub(crate) static EVENTS: RefCell<Events> = RefCell::default();
+    static CALLER: Cell<Caller> = const { Cell::new(Caller::Node) };
+    /// What the next stand-in stands for.
+    static DIVERTED: Cell<Option<&'static Command>> = const { Cell::new(None) };
+    static POPS: Cell<bool> = const { Cell::new(false) };
+}
+
+pub(crate) fn commands(server: &Server) -> &'static Commands {
+    COMMANDS.get_or_init(|| {
+        let info = server.ask(&[b"info", b"server"]);
+        let info = String::from_utf8_lossy(info.bytes());
+        let version = info.lines().find_map(|line| line.strip_prefix("redis_version:"));
+        Commands::of(version.unwrap_or_default().to_owned(), &server.ask(&[b"command"]))
+    })
+}
+
+pub(crate) fn called_by<T>(caller: Caller, work: impl FnOnce() -> T) -> T {
+    let before = CALLER.replace(caller);
+    let result = work();
+    CALLER.set(before);
+    result
+}
+
+/// Subscribers hear of this `SREM` as of the `SPOP` that it is.
+pub(crate) fn as_pop(removal: impl FnOnce() -> Value) {
+    POPS.set(true);
+    removal();
+    POPS.set(false);
+}
+
+pub(crate) fn tell(event: Event) {
+    if matches!(event, Event::Flush(_) | Event::Swap(..)) {
+        chance::forget_all();
+    }
+    EVENTS.with_borrow_mut(|events| events.list.push(event));
+}
+
+pub(crate) fn key_changed(server: &Server, class: i32, event: &[u8], name: &[u8]) {
+    if class == LOADED {
+        if let (_, Some(when)) = server.look(name) {
+            MACHINE.with_borrow_mut(|machine| machine.loaded(&key(server.db(), name), when));
+        }
+        return;
+    }
+    EVENTS.with_borrow_mut(|Events { list, bytes }| {
+        let key = bytes.len()..bytes.len() + 1 + name.len();
+        bytes.push(server.db());
+        bytes.extend_from_slice(name);
+        chance::changed(&bytes[key.clone()], event);
+        bytes.extend_from_slice(if POPS.get() && event == b"srem" { b"spop" } else { event });
+        list.push(Event::Key { name: key.end..bytes.len(), key, class });
+    });
+}
+
+/// Before any command, and before the server reads the clock for it.
+pub(crate) fn filter(filter: &mut Filter) {
+    let name = filter.word(0);
+    chance::before(name, filter.words());
+    match CALLER.get() {
+        Caller::Machine => {}
+        Caller::Node if name == wire::ENTRY.as_bytes() => {
+            if let Some(place) = Place::take(&mut filter.word(1)) {
+                preload::set_clock(MACHINE.with_borrow(|machine| machine.time_us(place.log_us)));
+            }
+        }
+        Caller::Node if name == wire::CLOCK.as_bytes() => {
+            preload::set_clock(integer(filter.word(1)).unwrap_or(0).unsigned_abs())
+        }
+        Caller::Node => {}
+        script => {
+            DIVERTED.set(diverted(filter, script == Caller::WritingScript));
+            match DIVERTED.get().map(|command| command.name.as_str()) {
+                None => {}
+                Some("spop" | "sort") => filter.rename(WRITE),
+                Some("publish" | "spublish") => filter.rename(PUBLISH),
+                Some(_) => filter.rename(READ),
+            }
+        }
+    }
+}
+
+/// The command of a script, unless the server is to have it as it is.
+fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
+    let command = COMMANDS.get()?.find(&[filter.word(0), filter.word(1)][..filter.len().min(2)])?;
+    let ties =
+        || command.name.starts_with("sort") && chance::may_tie(&filter.words().collect::<Vec<_>>());
+    let is_ours = command.refusal.is_some()
+        || channels::is_answered(&command.name)
+        || (may_write && (command.is_unsteady || ties()));
+    (is_ours && command.is_for_scripts && command.takes(filter.len())).then_some(command)
+}
+
+/// One of [`OWN`].
+pub(crate) fn command(server: &Server, words: &[&[u8]]) {
+    let is_of_node = CALLER.get() == Caller::Node;
+    called_by(Caller::Machine, || {
+        if !is_of_node {
+            return server.reply(&stand_in(server, words));
+        }
+        MACHINE.with_borrow_mut(|machine| {
+            let done = match (str::from_utf8(words[0]).unwrap_or_default(), &words[1..]) {
+                (wire::ENTRY, [place, request]) => match Place::take(&mut &**place) {
+                    Some(place) => {
+                        return server.reply_string(machine.entry(server, place, request));
+                    }
+                    None => Err("no place in the log".to_owned()),
+                },
+                (wire::CLOCK, _) => return server.reply(server.ask(&[b"time"]).at(1)),
+                (wire::BEGIN, _) => machine.begin(server),
+                (wire::FORK, [folder]) => {
+                    machine.fork(server, folder).map_err(|error| error.to_string())
+                }
+                _ => Err("not understood".to_owned()),
+            };
+            server
+                .reply(&done.map_or_else(|why| Value::error(&why), |()| Value::String(Vec::new())));
+        });
+    });
+}
+
+fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
+    let Some(command) = DIVERTED.take() else { return Value::error("ERR unknown command") };
+    let mut words = words.to_vec();
+    words[0] = command.name.as_bytes();
+    match &command.refusal {
+        Some(refusal) => Value::error(refusal),
+        None if channels::is_answered(&command.name) => {
+            CHANNELS.with_borrow(|channels| channels.answer(&command.name, &words))
+        }
+        None => chance::steady(server, &command.name, &words, server.speaks_resp3()),
+    }
+}

@@ -1,0 +1,242 @@
+//! The state machine around the server: takes an entry apart, and answers it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hasher};
+use std::mem;
+
+use crate::channels::CHANNELS;
+use crate::codec::{Coded, coded};
+use crate::hooks::{self, Events};
+use crate::server::Server;
+use crate::wire::{Ask, Head, Job, OVERHEAD, Piece, Place, Said, VERSION};
+use crate::{Bytes, Client, Key, chance};
+
+mod blocking;
+mod doors;
+mod effects;
+mod expiry;
+mod image;
+mod jobs;
+mod settings;
+mod watches;
+
+use blocking::Waiters;
+use doors::Doors;
+use expiry::Expiry;
+use watches::Watches;
+
+/// Room that a buffer keeps between two entries.
+const BUFFER: usize = 1 << 20;
+
+/// What is equal on all nodes, beside the server's data and the channels.
+#[derive(Debug, Default)]
+struct State {
+    doors: Doors,
+    waiters: Waiters,
+    watches: Watches,
+    /// The fronts of long commands.
+    parts: BTreeMap<Client, Bytes>,
+    /// The server's cache of them, which no RDB file has.
+    scripts: BTreeSet<Bytes>,
+    /// By `CONFIG SET`.
+    settings: BTreeMap<Bytes, Bytes>,
+}
+coded!(State: doors, waiters, watches, parts, scripts, settings);
+
+/// A write's reply (M3). Nodes may have it in other words.
+#[derive(Debug)]
+struct Kept {
+    /// Of a reply that is fetched in pieces.
+    hash: u64,
+    reply: Bytes,
+}
+coded!(Kept: hash, reply);
+
+/// The client whose job is in hand.
+#[derive(Clone, Copy, Debug, Default)]
+struct Turn {
+    client: Client,
+    db: u8,
+    resp3: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Machine {
+    state: State,
+    /// By door and number.
+    kept: BTreeMap<(u64, u64), Kept>,
+    /// Follows from the server's data.
+    expiry: Expiry,
+    /// Follows from the settings: classes of events that are published.
+    published: i32,
+    // The rest is of the entry in hand.
+    log_us: u64,
+    is_read: bool,
+    head: Head,
+    turn: Turn,
+    /// Messages for the client whose turn it is: they follow the reply that is being written.
+    own_messages: Bytes,
+    /// Keys that have changed, and that somebody waits for.
+    ready: Vec<Key>,
+    events: Events,
+    replies: Bytes,
+    out: Bytes,
+}
+
+impl Machine {
+    /// The server's clock at a log time.
+    pub(crate) fn time_us(&self, log_us: u64) -> u64 {
+        self.state.doors.time_us(log_us)
+    }
+
+    /// The RDB file has a key that expires.
+    pub(crate) fn loaded(&mut self, key: &[u8], when: u64) {
+        self.expiry.set(key, Some(when));
+    }
+
+    /// Executes an entry; its reply.
+    pub(crate) fn entry(&mut self, server: &Server, place: Place, mut request: &[u8]) -> &[u8] {
+        let mut out = mem::take(&mut self.out);
+        out.clear();
+        out.shrink_to(BUFFER);
+        (self.log_us, self.is_read) = (place.log_us, place.is_read);
+        let asked = request
+            .split_off_first()
+            .filter(|&&version| version == VERSION)
+            .and_then(|_| Coded::take(&mut request));
+        let done = asked.ok_or(Said::Refused).and_then(|(ask, head): (Ask, Head)| {
+            self.head = head;
+            chance::seed(head.door ^ place.index.rotate_left(32));
+            self.answer(server, ask, request, &mut out)
+        });
+        if let Err(said) = done {
+            out.clear();
+            said.put(&mut out);
+            if said == Said::Refused {
+                out.extend_from_slice(b"this is the service redis: it takes requests of hovercraft-redis, version 1, from 4096 doors at most");
+            }
+        }
+        self.out = out;
+        &self.out
+    }
+
+    fn answer(
+        &mut self,
+        server: &Server,
+        ask: Ask,
+        mut rest: &[u8],
+        out: &mut Bytes,
+    ) -> Result<(), Said> {
+        let head = self.head;
+        Said::Done.put(out);
+        match ask {
+            Ask::Commands => hooks::commands(server).put(out),
+            Ask::Fetch => self.repeat(&Coded::take(&mut rest).ok_or(Said::Refused)?, out)?,
+            Ask::Jobs if self.is_read => self.read(server, rest, out)?,
+            _ if self.is_read => return Err(Said::AsWrite),
+            Ask::Jobs => self.write(server, rest, out)?,
+            Ask::Goodbye => self.forget_door(head.door),
+            Ask::Hello => {
+                self.forget_door(u64::take(&mut rest).ok_or(Said::Refused)?);
+                self.forget_silent_doors();
+                self.state.doors.greet(&head, self.log_us)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, server: &Server, jobs: &[u8], out: &mut Bytes) -> Result<(), Said> {
+        self.state.doors.admit_read(&self.head, self.log_us)?;
+        let expires = self.expiry.is_due(self.time_us(self.log_us));
+        if expires || self.state.waiters.is_due(self.head.door, self.log_us) {
+            return Err(Said::AsWrite); // M2
+        }
+        self.jobs(server, jobs, out)?;
+        // Only what is kept can be fetched in pieces.
+        if out.len() > self.head.reply_max { Err(Said::AsWrite) } else { Ok(()) }
+    }
+
+    fn write(&mut self, server: &Server, jobs: &[u8], out: &mut Bytes) -> Result<(), Said> {
+        let Head { door, number, floor, reply_max, .. } = self.head;
+        // The server has read its clock already: a step that this entry makes counts from the next one.
+        let now_us = self.time_us(self.log_us);
+        self.state.doors.admit_write(&self.head, self.log_us)?;
+        self.kept.extract_if((door, 0)..(door, floor), |_, _| true).for_each(drop);
+        if self.kept.contains_key(&(door, number)) {
+            return self.repeat(&BTreeMap::new(), out);
+        }
+        self.forget_silent_doors();
+        while let Some(key) = self.expiry.take_due(now_us) {
+            server.look_up(&key);
+            self.follow_events(server);
+        }
+        self.attend_waiters(server);
+        self.jobs(server, jobs, out)?;
+        if out.len() <= reply_max {
+            self.kept.insert((door, number), Kept { hash: 0, reply: out.clone() });
+            return Ok(());
+        }
+        let mut hasher = DefaultHasher::new();
+        hasher.write(out);
+        self.kept.insert((door, number), Kept { hash: hasher.finish(), reply: mem::take(out) });
+        self.repeat(&BTreeMap::new(), out)
+    }
+
+    fn jobs(&mut self, server: &Server, mut jobs: &[u8], out: &mut Bytes) -> Result<(), Said> {
+        let mut words = Vec::new();
+        while !jobs.is_empty() {
+            let done =
+                self.job(server, Job::take(&mut jobs).ok_or(Said::Refused)?, &mut words, out);
+            self.turn = Turn::default();
+            self.own_messages.clear();
+            self.ready.clear();
+            done?;
+        }
+        self.state.doors.put_mail(&self.head, out);
+        Ok(())
+    }
+
+    /// Answers with what is kept; of a long reply with the piece behind what the door has.
+    fn repeat(&self, has: &BTreeMap<u64, usize>, out: &mut Bytes) -> Result<(), Said> {
+        let Head { door, number, reply_max, .. } = self.head;
+        let Kept { hash, reply } = self.kept.get(&(door, number)).ok_or(Said::Forgotten)?;
+        out.clear();
+        if reply.len() <= reply_max {
+            out.extend_from_slice(reply);
+            return Ok(());
+        }
+        let at = has.get(hash).copied().unwrap_or(0).min(reply.len());
+        let bytes = reply[at..reply.len().min(at + reply_max.saturating_sub(OVERHEAD))].to_vec();
+        (Said::Long, Piece { hash: *hash, len: reply.len(), at, bytes }).put(out);
+        Ok(())
+    }
+
+    fn forget_silent_doors(&mut self) {
+        for door in self.state.doors.silent(self.log_us) {
+            self.forget_door(door);
+        }
+    }
+
+    fn forget_door(&mut self, door: u64) {
+        let State { doors, waiters, watches, parts, .. } = &mut self.state;
+        doors.forget(door);
+        waiters.forget_door(door);
+        self.kept.retain(|(of, _), _| *of != door);
+        let clients: Vec<Client> = CHANNELS.with_borrow(|channels| {
+            let all = channels
+                .clients()
+                .chain(waiters.clients())
+                .chain(watches.clients())
+                .chain(parts.keys());
+            all.filter(|client| client.0 == door).copied().collect()
+        });
+        clients.into_iter().for_each(|client| self.forget_client(client));
+    }
+
+    fn forget_client(&mut self, client: Client) {
+        self.state.waiters.remove(client);
+        self.state.watches.end(client);
+        self.state.parts.remove(&client);
+        CHANNELS.with_borrow_mut(|channels| channels.forget(client));
+    }
+}

@@ -1,0 +1,268 @@
+//! Clients that wait for a key: `BLPOP`, `XREAD BLOCK` and their kin.
+//!
+//! The server never blocks. A command that finds nothing is kept here, and tried again when one of its keys has changed, the longest waiter
+//! first. Where that is another door's client, the door is called to come and pop (M4); the waiters behind it get their turn if it does not.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+use super::Machine;
+use crate::channels::leave;
+use crate::codec::coded;
+use crate::commands::stream_options;
+use crate::resp::{self, integer};
+use crate::server::{Server, Type};
+use crate::wire::{Mail, News};
+use crate::{Bytes, Client, Key, key};
+
+/// How long a door that was called keeps its place.
+const GRACE_US: u64 = 250_000;
+
+#[derive(Debug)]
+pub(super) struct Waiter {
+    name: String,
+    /// Its place in every queue.
+    ticket: u64,
+    /// In log time.
+    until_us: u64,
+    resp3: bool,
+    /// The command for each key alone.
+    tries: BTreeMap<Key, Vec<Bytes>>,
+}
+coded!(Waiter: name, ticket, until_us, resp3, tries);
+
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    all: BTreeMap<Client, Waiter>,
+    queues: BTreeMap<Key, BTreeSet<(u64, Client)>>,
+    tickets: u64,
+    /// By door: until when its clients wait.
+    ends: BTreeMap<u64, BTreeSet<(u64, u64)>>,
+    /// By door: until when it keeps its place, and for which keys it is called.
+    called: BTreeMap<u64, (u64, BTreeSet<Key>)>,
+    /// When a queue that waits for a door goes on without it.
+    held: BTreeSet<(u64, Key)>,
+}
+coded!(Waiters: all, queues, tickets, ends, called, held);
+
+impl Waiters {
+    fn add(&mut self, client: Client, waiter: Waiter) {
+        self.remove(client);
+        self.tickets += 1;
+        for key in waiter.tries.keys() {
+            self.queues.entry(key.clone()).or_default().insert((waiter.ticket, client));
+        }
+        self.ends.entry(client.0).or_default().insert((waiter.until_us, client.1));
+        self.all.insert(client, waiter);
+    }
+
+    pub(super) fn remove(&mut self, client: Client) -> Option<Waiter> {
+        let waiter = self.all.remove(&client)?;
+        waiter.tries.keys().for_each(|key| leave(&mut self.queues, key, &(waiter.ticket, client)));
+        leave(&mut self.ends, &client.0, &(waiter.until_us, client.1));
+        Some(waiter)
+    }
+
+    pub(super) fn forget_door(&mut self, door: u64) {
+        self.called.remove(&door);
+    }
+
+    pub(super) fn wait_for(&self, key: &[u8]) -> bool {
+        self.queues.contains_key(key)
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.queues.keys()
+    }
+
+    pub(super) fn clients(&self) -> impl ExactSizeIterator<Item = &Client> {
+        self.all.keys()
+    }
+
+    fn timed_out(&self, door: u64, log_us: u64) -> Option<Client> {
+        let &(until_us, client) = self.ends.get(&door)?.first()?;
+        (until_us <= log_us).then_some((door, client))
+    }
+
+    fn is_released(&self, log_us: u64) -> bool {
+        self.held.first().is_some_and(|(until_us, _)| *until_us <= log_us)
+    }
+
+    /// Whether a write of this door would have something to do here.
+    pub(super) fn is_due(&self, door: u64, log_us: u64) -> bool {
+        self.called.contains_key(&door)
+            || self.is_released(log_us)
+            || self.timed_out(door, log_us).is_some()
+    }
+
+    /// Calls a door; whether the queue waits for it.
+    fn call(&mut self, door: u64, key: &Key, log_us: u64) -> bool {
+        let (until_us, keys) =
+            self.called.entry(door).or_insert((log_us + GRACE_US, BTreeSet::new()));
+        keys.insert(key.clone());
+        if log_us < *until_us {
+            self.held.insert((*until_us, key.clone()));
+        }
+        log_us < *until_us
+    }
+}
+
+pub(super) fn is_null(reply: &[u8]) -> bool {
+    matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+}
+
+/// How long a command waits, and what it is for each key alone. The server has found its words right.
+fn split(
+    server: &Server,
+    name: &str,
+    words: &[&[u8]],
+) -> Option<(Duration, BTreeMap<Key, Vec<Bytes>>)> {
+    let seconds = |word: &[u8]| {
+        let seconds: f64 = str::from_utf8(word).ok()?.parse().ok()?;
+        Some(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX))
+    };
+    let alone = |name: &[u8], parts: &[&[&[u8]]]| {
+        (key(server.db(), name), parts.concat().into_iter().map(<[u8]>::to_vec).collect())
+    };
+    let (&last, front) = words.split_last()?;
+    Some(match name {
+        "blpop" | "brpop" | "bzpopmin" | "bzpopmax" => (
+            seconds(last)?,
+            front[1..].iter().map(|key| alone(key, &[&[words[0], key, b"0"]])).collect(),
+        ),
+        "blmove" | "brpoplpush" => (seconds(last)?, [alone(words[1], &[front, &[b"0"]])].into()),
+        "blmpop" | "bzmpop" => {
+            let (keys, options) =
+                words[3..].split_at_checked(integer(words[2])?.try_into().ok()?)?;
+            (
+                seconds(words[1])?,
+                keys.iter()
+                    .map(|key| alone(key, &[&[words[0], b"0", b"1", key], options]))
+                    .collect(),
+            )
+        }
+        "xread" | "xreadgroup" => {
+            let (block, at) = stream_options(words);
+            let (keys, ids) = words[at..].split_at((words.len() - at) / 2);
+            let tries = keys.iter().zip(ids).rev().map(|(&key, &id)| {
+                let stream =
+                    matches!(id, b"$" | b"+").then(|| server.ask(&[b"xinfo", b"stream", key]));
+                let id =
+                    stream.as_ref().map_or(id, |stream| stream.field("last-generated-id").bytes());
+                alone(key, &[&words[..at], &[key, if id.is_empty() { b"0-0" } else { id }]])
+            });
+            (Duration::from_millis(integer(block?)?.try_into().ok()?), tries.collect())
+        }
+        _ => return None,
+    })
+}
+
+impl Machine {
+    /// The client whose turn it is waits with a command that has found nothing; false when it is not known how.
+    pub(super) fn block(&mut self, server: &Server, name: &str, words: &[&[u8]]) -> bool {
+        server.select(self.turn.db);
+        let Some((time, tries)) = split(server, name, words) else { return false };
+        let time_us = u64::try_from(time.as_micros()).ok().filter(|_| !time.is_zero());
+        let until_us = self.log_us.saturating_add(time_us.unwrap_or(u64::MAX));
+        let waiters = &mut self.state.waiters;
+        waiters.add(
+            self.turn.client,
+            Waiter {
+                name: name.to_owned(),
+                ticket: waiters.tickets,
+                until_us,
+                resp3: self.turn.resp3,
+                tries,
+            },
+        );
+        true
+    }
+
+    /// Ends a client's wait with this reply, or as its time-out does; whether it waited.
+    pub(super) fn unblock(&mut self, client: Client, reply: Option<Bytes>) -> bool {
+        let Some(waiter) = self.state.waiters.remove(client) else { return false };
+        let mut bytes = reply.unwrap_or_default();
+        if bytes.is_empty() {
+            resp::put_null(&mut bytes, b'*', waiter.resp3);
+        }
+        self.state.doors.send(client.0, Mail { news: News::Reply, clients: vec![client.1], bytes });
+        true
+    }
+
+    /// At the beginning of a write: what its door was called for, and what is over.
+    pub(super) fn attend_waiters(&mut self, server: &Server) {
+        let (waiters, door) = (&mut self.state.waiters, self.head.door);
+        if let Some((until_us, keys)) = waiters.called.remove(&door) {
+            for key in keys {
+                waiters.held.remove(&(until_us, key.clone()));
+                self.ready.push(key);
+            }
+        }
+        while waiters.is_released(self.log_us) {
+            self.ready.extend(waiters.held.pop_first().map(|(_, key)| key));
+        }
+        self.serve_waiters(server);
+        while let Some(client) = self.state.waiters.timed_out(door, self.log_us) {
+            // Nobody is told that there is nothing while an element waits for another door.
+            let keys: Vec<Key> = self.state.waiters.all[&client].tries.keys().cloned().collect();
+            keys.iter().for_each(|key| self.retry(server, client, key));
+            self.unblock(client, None);
+            self.serve_waiters(server);
+        }
+    }
+
+    /// After each command outside a transaction, and after each transaction.
+    pub(super) fn serve_waiters(&mut self, server: &Server) {
+        while !self.ready.is_empty() {
+            mem::take(&mut self.ready).iter().for_each(|key| self.serve(server, key));
+        }
+    }
+
+    fn serve(&mut self, server: &Server, key: &Key) {
+        let (mut next, found) = (0, server.look_up(key).0);
+        while let Some(&(ticket, client)) = self
+            .state
+            .waiters
+            .queues
+            .get(key)
+            .and_then(|queue| queue.range((next, (0, 0))..).next())
+        {
+            next = ticket + 1;
+            let wanted = wanted(&self.state.waiters.all[&client].name);
+            // Who reads a stream takes nothing away.
+            if wanted == Type::Stream || (wanted == found && client.0 == self.head.door) {
+                self.retry(server, client, key);
+                if server.look_up(key).0 != found {
+                    return;
+                }
+            } else if wanted == found && self.state.waiters.call(client.0, key, self.log_us) {
+                return;
+            }
+        }
+    }
+
+    fn retry(&mut self, server: &Server, client: Client, key: &Key) {
+        let Some(waiter) = self.state.waiters.all.get(&client) else { return };
+        let mut reply = Vec::new();
+        if server.look_up(key).0 == wanted(&waiter.name) {
+            let words: Vec<&[u8]> = waiter.tries[key].iter().map(Vec::as_slice).collect();
+            server.call(&words, waiter.resp3, &mut reply);
+        } else if waiter.name == "xreadgroup" {
+            resp::put_error(&mut reply, "UNBLOCKED the stream key no longer exists");
+        }
+        if !reply.is_empty() && !is_null(&reply) {
+            self.unblock(client, Some(reply));
+        }
+        self.follow_events(server);
+    }
+}
+
+/// The type of key that a command waits for.
+fn wanted(name: &str) -> Type {
+    match name.as_bytes() {
+        [b'x', ..] => Type::Stream,
+        [_, b'z', ..] => Type::SortedSet,
+        _ => Type::List,
+    }
+}

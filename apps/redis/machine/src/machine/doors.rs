@@ -1,0 +1,210 @@
+//! The doors that are known, their mail, and the calendar.
+//!
+//! Log time counts from the cluster's birth, and stands while all nodes are down; `EXPIREAT` and ids of streams need a date. So each request
+//! has its door's clock, and the date of the birth is moved forward as far as all doors that are heard agree. One door with a wrong clock
+//! beside others expires nothing. Commands wait for such a step, so that none gets a time to live which the step then cuts short.
+
+use std::collections::BTreeMap;
+
+use crate::Bytes;
+use crate::codec::{Coded, coded};
+use crate::wire::{Head, Mail, Said};
+
+const DOORS_MAX: usize = 4_096;
+/// Writes of a door whose replies are kept.
+const WINDOW: u64 = 1 << 16;
+/// A door writes each second. After so long a silence it has no say in the calendar, and after so long it is forgotten.
+const HEARD_US: u64 = 3_000_000;
+const SILENT_US: u64 = 30_000_000;
+/// A clock that is ahead by less is not followed; by less than the second, nobody waits.
+const EXACT_US: u64 = 1_000;
+const SKEW_US: u64 = 250_000;
+/// In the year 2255.
+const DATE_MAX_US: u64 = 1 << 53;
+/// Mail of one door above which its subscribers are dropped.
+const MAIL_MAX: usize = 64 << 20;
+
+#[derive(Debug, Default)]
+struct Door {
+    heard_us: u64,
+    /// When the cluster was born, by its clock.
+    birth_us: u64,
+    /// Since when that is later than the calendar says.
+    ahead_since_us: Option<u64>,
+    floor: u64,
+    /// The highest number of a write.
+    highest: u64,
+    clients: u64,
+    mail: BTreeMap<u64, Mail>,
+    mail_bytes: usize,
+    next_mail: u64,
+}
+coded!(Door: heard_us, birth_us, ahead_since_us, floor, highest, clients, mail, mail_bytes, next_mail);
+
+impl Door {
+    /// A cluster that was restored from a backup knows less than the door.
+    fn is_as(&self, head: &Head) -> bool {
+        head.floor <= self.highest + 1 && head.mail <= self.next_mail
+    }
+
+    fn is_outvoted(&self, log_us: u64) -> bool {
+        self.ahead_since_us.is_some_and(|since| log_us > since + HEARD_US)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Doors {
+    doors: BTreeMap<u64, Door>,
+    /// The date of log time zero.
+    birth_us: u64,
+    /// When silent doors are looked for next.
+    look_us: u64,
+}
+coded!(Doors: doors, birth_us, look_us);
+
+fn birth_us(head: &Head, log_us: u64) -> u64 {
+    head.wall_us.min(DATE_MAX_US).saturating_sub(log_us)
+}
+
+impl Doors {
+    pub(super) fn time_us(&self, log_us: u64) -> u64 {
+        self.birth_us + log_us
+    }
+
+    pub(super) fn greet(&mut self, head: &Head, log_us: u64) -> Result<(), Said> {
+        if self.doors.len() >= DOORS_MAX {
+            return Err(Said::Refused);
+        }
+        let door = self.doors.entry(head.door).or_default();
+        (door.heard_us, door.birth_us) = (log_us, birth_us(head, log_us));
+        self.set_calendar(log_us);
+        Ok(())
+    }
+
+    fn set_calendar(&mut self, log_us: u64) {
+        let heard = self.doors.values().filter(|door| door.heard_us + HEARD_US > log_us);
+        self.birth_us = self.birth_us.max(heard.map(|door| door.birth_us).min().unwrap_or(0));
+    }
+
+    pub(super) fn admit_read(&self, head: &Head, log_us: u64) -> Result<(), Said> {
+        let door =
+            self.doors.get(&head.door).filter(|door| door.is_as(head)).ok_or(Said::Forgotten)?;
+        let is_ahead = birth_us(head, log_us) > self.birth_us + SKEW_US;
+        if is_ahead && !door.is_outvoted(log_us) { Err(Said::AsWrite) } else { Ok(()) }
+    }
+
+    pub(super) fn admit_write(&mut self, head: &Head, log_us: u64) -> Result<(), Said> {
+        let door = self
+            .doors
+            .get_mut(&head.door)
+            .filter(|door| door.is_as(head))
+            .ok_or(Said::Forgotten)?;
+        door.floor = door.floor.max(head.floor);
+        if !(door.floor..door.floor + WINDOW).contains(&head.number) {
+            return Err(Said::Refused); // M3: a copy that nobody waits for.
+        }
+        (door.heard_us, door.birth_us, door.clients) =
+            (log_us, birth_us(head, log_us), head.clients);
+        door.highest = door.highest.max(head.number);
+        for (_, read) in door.mail.extract_if(..head.mail, |_, _| true) {
+            door.mail_bytes -= read.bytes.len();
+        }
+        let ahead_us = door.birth_us.saturating_sub(self.birth_us);
+        door.ahead_since_us = (ahead_us > SKEW_US).then(|| door.ahead_since_us.unwrap_or(log_us));
+        let (waits, before) = (ahead_us > SKEW_US && !door.is_outvoted(log_us), self.birth_us);
+        if ahead_us > EXACT_US {
+            self.set_calendar(log_us);
+        }
+        if waits || self.birth_us > before + EXACT_US { Err(Said::Later) } else { Ok(()) }
+    }
+
+    pub(super) fn silent(&mut self, log_us: u64) -> Vec<u64> {
+        if log_us < self.look_us {
+            return Vec::new();
+        }
+        self.look_us = log_us + 1_000_000;
+        self.doors
+            .iter()
+            .filter(|(_, door)| door.heard_us + SILENT_US < log_us)
+            .map(|(name, _)| *name)
+            .collect()
+    }
+
+    pub(super) fn forget(&mut self, door: u64) {
+        self.doors.remove(&door);
+    }
+
+    /// Of all doors, as they last said.
+    pub(super) fn clients(&self, asker: &Head) -> u64 {
+        let others = self.doors.iter().filter(|(name, _)| **name != asker.door);
+        others.fold(asker.clients, |sum, (_, door)| sum.saturating_add(door.clients))
+    }
+
+    pub(super) fn is_full(&self, door: u64) -> bool {
+        self.doors.get(&door).is_some_and(|door| door.mail_bytes > MAIL_MAX)
+    }
+
+    pub(super) fn send(&mut self, door: u64, mail: Mail) {
+        let Some(door) = self.doors.get_mut(&door) else { return };
+        door.mail_bytes += mail.bytes.len();
+        door.mail.insert(door.next_mail, mail);
+        door.next_mail += 1;
+    }
+
+    pub(super) fn next_mail(&self, door: u64) -> u64 {
+        self.doors.get(&door).map_or(0, |door| door.next_mail)
+    }
+
+    /// Appends all mail that the door has not said it has.
+    pub(super) fn put_mail(&self, head: &Head, out: &mut Bytes) {
+        for (number, mail) in
+            self.doors.get(&head.door).into_iter().flat_map(|door| door.mail.range(head.mail..))
+        {
+            number.put(out);
+            mail.put(out);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000;
+
+    fn two() -> Doors {
+        let mut doors = Doors::default();
+        for door in [1, 2] {
+            doors.greet(&Head { door, wall_us: 100 * SECOND, ..Head::default() }, 0).unwrap();
+        }
+        doors
+    }
+
+    fn write(doors: &mut Doors, door: u64, wall: u64, log: u64) -> Result<u64, Said> {
+        doors
+            .admit_write(&Head { door, wall_us: wall * SECOND, ..Head::default() }, log * SECOND)?;
+        Ok(doors.time_us(log * SECOND) / SECOND)
+    }
+
+    #[test]
+    fn after_an_outage_no_command_runs_before_the_calendar_has_caught_up() {
+        let mut doors = two();
+        assert_eq!(write(&mut doors, 1, 900, 1), Err(Said::Later));
+        assert_eq!(write(&mut doors, 2, 900, 1), Err(Said::Later));
+        assert_eq!(write(&mut doors, 1, 900, 1), Ok(900));
+        // The other door has not come back.
+        let mut doors = two();
+        assert_eq!(write(&mut doors, 1, 900, 1), Err(Said::Later));
+        assert_eq!(write(&mut doors, 1, 904, 5), Err(Said::Later));
+        assert_eq!(write(&mut doors, 1, 904, 5), Ok(904));
+    }
+
+    #[test]
+    fn one_wrong_clock_beside_another_moves_nothing() {
+        let mut doors = two();
+        assert_eq!(write(&mut doors, 1, 900, 1), Err(Said::Later));
+        assert_eq!(write(&mut doors, 2, 104, 4), Ok(104));
+        assert_eq!(write(&mut doors, 1, 904, 5), Ok(105));
+        assert_eq!(write(&mut doors, 1, 7, 6), Ok(106));
+    }
+}

@@ -1,0 +1,133 @@
+//! Snapshots and digests, made by a copy of the process while the server goes on; and the beginning from a snapshot.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+
+use super::Machine;
+use crate::channels::CHANNELS;
+use crate::codec::{Coded, put_bytes};
+use crate::hooks::{self, EVENTS};
+use crate::resp::{OK, Value};
+use crate::server::Server;
+use crate::wire::{DIGEST, MAGIC, RDB_FILE, SOCKET, STATE_FILE};
+use crate::{Bytes, DATABASES, chance, preload};
+
+fn must(server: &Server, words: &[&[u8]]) -> Result<Value, String> {
+    let reply = server.ask(words);
+    if reply.is_error() {
+        Err(format!("{}: {}", words[0].escape_ascii(), reply.bytes().escape_ascii()))
+    } else {
+        Ok(reply)
+    }
+}
+
+impl Machine {
+    /// The server has read its RDB file, if there is one.
+    pub(crate) fn begin(&mut self, server: &Server) -> Result<(), String> {
+        must(server, &[b"debug", b"set-active-expire", b"0"])?;
+        hooks::commands(server);
+        EVENTS.take();
+        let bytes = match fs::read(STATE_FILE) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            read => read.map_err(|error| error.to_string())?,
+        };
+        let channels;
+        (self.state, (channels, self.kept)) =
+            Coded::take(&mut &bytes[..]).ok_or("the snapshot's state is not understood")?;
+        CHANNELS.set(channels);
+        for script in &self.state.scripts {
+            must(server, &[b"script", b"load", script])?;
+        }
+        for (name, value) in self.state.settings.clone() {
+            let mut reply = Vec::new();
+            self.configure(server, &[&name, &value], &mut reply);
+            if reply != OK {
+                return Err(reply.escape_ascii().to_string());
+            }
+        }
+        Ok(())
+    }
+
+    /// See [`crate::wire::FORK`]. The copy removes the folder.
+    pub(crate) fn fork(&self, server: &Server, folder: &[u8]) -> io::Result<()> {
+        let folder = Path::new(OsStr::from_bytes(folder));
+        std::env::set_current_dir(folder)?;
+        let socket = UnixStream::connect(SOCKET)?;
+        preload::in_copy(socket.as_fd(), || {
+            let (mut node, mut wanted) = (&socket, [0]);
+            let made =
+                node.read_exact(&mut wanted).map_err(|error| error.to_string()).and_then(|()| {
+                    match wanted {
+                        [DIGEST] => Ok((self.digest(server)?, None)),
+                        _ => self.save(server).map_err(|why| {
+                            format!(
+                                "no RDB file was written in {}: is there room? ({why})",
+                                folder.display()
+                            )
+                        }),
+                    }
+                });
+            let _ = fs::remove_dir_all(folder);
+            let failed = made.is_err();
+            let (front, file) = made.unwrap_or_else(|why| (why.into(), None));
+            // A node that has gone wants nothing, and one that gets too little knows by the length.
+            let _ = send(node, failed, &front, file);
+        })
+    }
+
+    fn equal_state(&self) -> Bytes {
+        let mut bytes = Vec::new();
+        self.state.put(&mut bytes);
+        CHANNELS.with_borrow(|channels| channels.put(&mut bytes));
+        bytes
+    }
+
+    fn save(&self, server: &Server) -> Result<(Bytes, Option<File>), String> {
+        must(server, &[b"save"])?;
+        let file = File::open(RDB_FILE).map_err(|error| error.to_string())?;
+        let mut state = self.equal_state();
+        self.kept.put(&mut state);
+        Ok(([&MAGIC[..], &(state.len() as u64).to_be_bytes(), &state].concat(), Some(file)))
+    }
+
+    /// The server's own digest, and what that leaves out: times of expiry, functions, readers of streams.
+    fn digest(&self, server: &Server) -> Result<Bytes, String> {
+        let mut out = self.equal_state();
+        must(server, &[b"debug", b"digest"])?.put(&mut out, false);
+        for (when, key) in self.expiry.iter() {
+            when.put(&mut out);
+            put_bytes(&mut out, key);
+        }
+        let libraries = must(server, &[b"function", b"list", b"withcode"])?;
+        let mut codes: Vec<&[u8]> =
+            libraries.elements().iter().map(|one| one.field("library_code").bytes()).collect();
+        codes.sort_unstable();
+        codes.into_iter().for_each(|code| put_bytes(&mut out, code));
+        for db in 0..DATABASES {
+            server.select(db);
+            let streams = chance::steady(
+                server,
+                "scan",
+                &[b"scan", b"0", b"type", b"stream", b"count", b"1000"],
+                false,
+            );
+            for stream in streams.at(1).elements() {
+                server.ask(&[b"xinfo", b"groups", stream.bytes()]).put(&mut out, false);
+            }
+        }
+        Ok(out)
+    }
+}
+
+fn send(mut node: &UnixStream, failed: bool, front: &[u8], file: Option<File>) -> io::Result<()> {
+    let len = front.len() as u64
+        + file.as_ref().map(File::metadata).transpose()?.map_or(0, |file| file.len());
+    node.write_all(&[&[u8::from(failed)][..], &len.to_be_bytes()].concat())?;
+    node.write_all(front)?;
+    file.map_or(Ok(0), |mut file| io::copy(&mut file, &mut node)).map(drop)
+}

@@ -1,0 +1,258 @@
+//! A client's commands: most go to the server as they are.
+
+use std::mem;
+
+use super::blocking::is_null;
+use super::{BUFFER, Machine, Turn};
+use crate::channels::{self, CHANNELS};
+use crate::commands::{Command, unsupported};
+use crate::hooks::{self, Caller};
+use crate::resp::{self, OK, integer};
+use crate::server::{Server, Type};
+use crate::wire::{COMMAND_MAX, Finished, Job, Said, Task};
+use crate::{Bytes, chance, key};
+
+/// Members that one command may draw with repetition: a few bytes must not ask every node for all of its memory.
+const DRAWN_MAX: i64 = 1 << 24;
+
+impl Machine {
+    pub(super) fn job<'a>(
+        &mut self,
+        server: &Server,
+        job: Job<'a>,
+        words: &mut Vec<&'a [u8]>,
+        out: &mut Bytes,
+    ) -> Result<(), Said> {
+        let client = (self.head.door, job.client);
+        self.turn = Turn { client, db: job.db, resp3: job.resp3 };
+        if self.is_read && (job.task != Task::Run || self.state.parts.contains_key(&client)) {
+            return Err(Said::AsWrite);
+        }
+        if job.task == Task::Reset {
+            self.forget_client(client);
+        }
+        let (mail, mut replies) =
+            (self.state.doors.next_mail(client.0), mem::take(&mut self.replies));
+        let is_blocked = match (self.state.parts.remove(&client), job.task) {
+            (None, Task::Run | Task::Reset) => {
+                self.steps(server, job.steps, words, &mut replies)?
+            }
+            (front, task) => {
+                let mut steps = front.unwrap_or_default();
+                steps.extend_from_slice(job.steps);
+                if task != Task::Part {
+                    self.steps(server, &steps, &mut Vec::new(), &mut replies)?
+                } else if steps.len() <= 2 * COMMAND_MAX {
+                    self.state.parts.insert(client, steps);
+                    false
+                } else {
+                    return Err(Said::Refused);
+                }
+            }
+        };
+        let is_subscribed = CHANNELS.with_borrow(|channels| channels.has(client));
+        Finished { db: self.turn.db, is_subscribed, is_blocked, mail, replies: &replies }.put(out);
+        replies.clear();
+        replies.shrink_to(BUFFER);
+        self.replies = replies;
+        Ok(())
+    }
+
+    /// Whether the last one has blocked.
+    fn steps<'a>(
+        &mut self,
+        server: &Server,
+        mut steps: &'a [u8],
+        words: &mut Vec<&'a [u8]>,
+        out: &mut Bytes,
+    ) -> Result<bool, Said> {
+        let mut is_blocked = false;
+        while let Some(kind) = steps.first() {
+            match kind {
+                b'*' => {
+                    resp::words(&mut steps, words).ok_or(Said::Refused)?;
+                    let at = out.len();
+                    let blocks =
+                        self.command(server, words, out)?.filter(|command| command.blocks(words));
+                    if let Some(command) = blocks.filter(|_| is_null(&out[at..])) {
+                        out.truncate(at);
+                        is_blocked = steps.is_empty() && self.block(server, &command.name, words);
+                        if !is_blocked {
+                            resp::put_error(
+                                out,
+                                &unsupported(
+                                    "waiting with this command",
+                                    "its keys or its time-out are not understood",
+                                ),
+                            );
+                        }
+                    }
+                }
+                b'#' => self.transaction(server, &mut steps, words, out)?,
+                _ => {
+                    out.extend_from_slice(resp::line(&mut steps).ok_or(Said::Refused)?);
+                    out.extend_from_slice(b"\r\n");
+                }
+            }
+            self.serve_waiters(server);
+            out.append(&mut self.own_messages);
+        }
+        Ok(is_blocked)
+    }
+
+    fn transaction<'a>(
+        &mut self,
+        server: &Server,
+        steps: &mut &'a [u8],
+        words: &mut Vec<&'a [u8]>,
+        out: &mut Bytes,
+    ) -> Result<(), Said> {
+        let count = resp::length(steps, b'#').ok_or(Said::Refused)?;
+        if self.is_read && self.state.watches.has(self.turn.client) {
+            return Err(Said::AsWrite);
+        }
+        let is_spoilt = self.state.watches.end(self.turn.client);
+        if is_spoilt {
+            resp::put_null(out, b'*', self.turn.resp3)
+        } else {
+            resp::put_number(out, b'*', count)
+        }
+        for _ in 0..count {
+            resp::words(steps, words).ok_or(Said::Refused)?;
+            if !is_spoilt {
+                self.command(server, words, out)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers one; which it was, if it was executed. No door is trusted to have checked it.
+    fn command(
+        &mut self,
+        server: &Server,
+        words: &[&[u8]],
+        out: &mut Bytes,
+    ) -> Result<Option<&'static Command>, Said> {
+        let checked = hooks::commands(server).check(words);
+        let Ok(command) = checked.inspect_err(|error| resp::put_error(out, error)) else {
+            return Ok(None);
+        };
+        if self.is_read && command.writes(words) {
+            return Err(Said::AsWrite); // M2
+        }
+        server.select(self.turn.db);
+        self.execute(server, &command.name, words, out);
+        self.follow_events(server);
+        Ok(Some(command))
+    }
+
+    fn execute(&mut self, server: &Server, name: &str, words: &[&[u8]], out: &mut Bytes) {
+        let (Turn { client, db, resp3 }, at) = (self.turn, out.len());
+        let is_endless = || {
+            words.get(2).and_then(|count| integer(count)).is_some_and(|count| count < -DRAWN_MAX)
+        };
+        match name {
+            "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro" => {
+                self.script(server, name, words, out)
+            }
+            "select" | "script|load" | "script|flush" => {
+                server.call(words, resp3, out);
+                match name {
+                    _ if out.get(at) == Some(&b'-') => {}
+                    "select" => {
+                        self.turn.db =
+                            integer(words[1]).and_then(|db| db.try_into().ok()).unwrap_or(db)
+                    }
+                    "script|load" => self.state.scripts.extend([words[2].to_vec()]),
+                    _ => self.state.scripts.clear(),
+                }
+            }
+            "spop" => chance::pop(server, words, resp3).put(out, resp3),
+            "sort" if chance::has_option(words, "store") && chance::may_tie(words) => {
+                chance::steady(server, name, words, resp3).put(out, resp3)
+            }
+            "srandmember" | "hrandfield" | "zrandmember" if is_endless() => {
+                resp::put_error(
+                    out,
+                    &format!("ERR value is out of range, at most {DRAWN_MAX} are drawn"),
+                );
+            }
+            "watch" => {
+                for name in &words[1..] {
+                    self.state.watches.add(
+                        client,
+                        key(db, name),
+                        server.look(name).0 != Type::Missing,
+                    );
+                }
+                out.extend_from_slice(OK);
+            }
+            "unwatch" | "discard" => {
+                self.state.watches.end(client);
+                // A door discards a transaction by itself, and says so by itself.
+                out.extend_from_slice(if name == "unwatch" { OK } else { b"" });
+            }
+            "subscribe" | "psubscribe" | "ssubscribe" | "unsubscribe" | "punsubscribe"
+            | "sunsubscribe" => {
+                CHANNELS.with_borrow_mut(|channels| {
+                    channels.change(name, &words[1..], client, resp3, out)
+                });
+            }
+            "client|unblock" => self.unblock_other(&words[2..], out),
+            "config|set" => self.configure(server, &words[2..], out),
+            "info" => self.info(server, words, out),
+            _ if channels::is_answered(name) => {
+                CHANNELS.with_borrow(|channels| channels.answer(name, words)).put(out, resp3)
+            }
+            _ if crate::commands::is_of_door(name) => {
+                resp::put_error(out, "ERR this command is for the door to answer")
+            }
+            _ => server.call(words, resp3, out),
+        }
+    }
+
+    fn script(&mut self, server: &Server, name: &str, words: &[&[u8]], out: &mut Bytes) {
+        let scripts = &mut self.state.scripts;
+        // One that is loaded stays, where later servers would drop one of `EVAL` by how lately this node has used it.
+        if matches!(name, "eval" | "eval_ro")
+            && !scripts.contains(words[1])
+            && !server.ask(&[b"script", b"load", words[1]]).is_error()
+        {
+            scripts.insert(words[1].to_vec());
+        }
+        let caller =
+            if name.ends_with("_ro") { Caller::ReadingScript } else { Caller::WritingScript };
+        if caller == Caller::WritingScript {
+            // Lua's generator goes on from script to script, also in those that only one node has run.
+            let (seed, at) = (chance::below(1 << 31).to_string(), out.len());
+            server.call(&[b"eval", b"math.randomseed(ARGV[1])", b"0", seed.as_bytes()], false, out);
+            out.truncate(at);
+        }
+        hooks::called_by(caller, || server.call(words, self.turn.resp3, out));
+    }
+
+    /// `CLIENT UNBLOCK`, among the clients of one door.
+    fn unblock_other(&mut self, words: &[&[u8]], out: &mut Bytes) {
+        let reply = match &words[1..] {
+            [] => None,
+            [how] if how.eq_ignore_ascii_case(b"timeout") => None,
+            [how] if how.eq_ignore_ascii_case(b"error") => {
+                Some(b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n".to_vec())
+            }
+            _ => {
+                return resp::put_error(
+                    out,
+                    "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR",
+                );
+            }
+        };
+        match integer(words[0]) {
+            Some(id) => resp::put_number(
+                out,
+                b':',
+                u8::from(self.unblock((self.head.door, id.cast_unsigned()), reply)),
+            ),
+            None => resp::put_error(out, "ERR value is not an integer or out of range"),
+        }
+    }
+}

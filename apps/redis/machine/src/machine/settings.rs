@@ -1,0 +1,107 @@
+//! `CONFIG SET`, of what may be set alike on all nodes; and `INFO`, with what the server cannot know.
+
+use super::Machine;
+use crate::Bytes;
+use crate::channels::CHANNELS;
+use crate::commands::unsupported;
+use crate::resp::{self, OK};
+use crate::server::Server;
+
+const EVENTS: &[u8] = b"notify-keyspace-events";
+
+/// Its letters, each at the place of its class's bit.
+const LETTERS: &[u8] = b"KEg$lshzxet  dn";
+pub(super) const BY_KEY: i32 = 1;
+pub(super) const BY_EVENT: i32 = 2;
+/// What the letter `A` stands for.
+const ALL: i32 = 0x7fc;
+
+/// Settings that say only how values are stored and freed, by the fronts of their names.
+const OF_STORAGE: [&str; 8] = [
+    "hash-max-",
+    "set-max-",
+    "zset-max-",
+    "list-max-",
+    "list-compress-",
+    "stream-node-max-",
+    "hll-sparse-",
+    "lazyfree-",
+];
+
+/// Why a setting cannot be changed so.
+fn objection(name: &[u8], value: &[u8]) -> Option<&'static str> {
+    if name == EVENTS {
+        let is_known = value.iter().all(|letter| *letter == b'A' || LETTERS.contains(letter));
+        (!is_known).then_some("the classes are AKEg$lshzxetdn; a miss is seen by one node only")
+    } else if name.starts_with(b"maxmemory") {
+        Some(
+            "nodes differ in the memory they use, and would evict other keys; give keys a time to live",
+        )
+    } else {
+        let is_harmless = OF_STORAGE.iter().any(|front| name.starts_with(front.as_bytes()));
+        (!is_harmless)
+            .then_some("only notify-keyspace-events and the encodings of values can be set")
+    }
+}
+
+impl Machine {
+    pub(super) fn configure(&mut self, server: &Server, pairs: &[&[u8]], out: &mut Bytes) {
+        let mut changes = Vec::new();
+        for pair in pairs.chunks_exact(2) {
+            // One name for each setting, so that their order does not matter at a restore.
+            let name =
+                String::from_utf8_lossy(pair[0]).to_lowercase().replace("ziplist", "listpack");
+            // What is so already, and the same on every node.
+            let is_so = matches!(
+                (name.as_str(), pair[1]),
+                ("maxmemory", b"0")
+                    | ("maxmemory-policy", b"noeviction")
+                    | ("appendonly", b"no")
+                    | ("save", b"")
+            );
+            if let Some(why) = objection(name.as_bytes(), pair[1]).filter(|_| !is_so) {
+                return resp::put_error(out, &unsupported(&format!("CONFIG SET {name}"), why));
+            }
+            changes.push((name.into_bytes(), pair[1].to_vec()));
+        }
+        let at = out.len();
+        server.call(&[&[&b"config"[..], b"set"], pairs].concat(), false, out);
+        if &out[at..] == OK {
+            self.state.settings.extend(changes);
+            let bit = |letter| {
+                LETTERS.iter().position(|one| one == letter).map_or(ALL, |place| 1 << place)
+            };
+            self.published = self
+                .state
+                .settings
+                .get(EVENTS)
+                .into_iter()
+                .flatten()
+                .fold(0, |all, letter| all | bit(letter));
+        }
+    }
+
+    pub(super) fn info(&self, server: &Server, words: &[&[u8]], out: &mut Bytes) {
+        let [channels, patterns, shards] = CHANNELS.with_borrow(|channels| channels.counts());
+        let mut text = String::new();
+        for line in String::from_utf8_lossy(server.ask(words).bytes()).split_inclusive('\n') {
+            let name = line.split(':').next().unwrap_or_default();
+            let number = match name {
+                "connected_clients" => self.state.doors.clients(&self.head),
+                "blocked_clients" => self.state.waiters.clients().len() as u64,
+                "number_of_cached_scripts" => self.state.scripts.len() as u64,
+                "pubsub_channels" => channels as u64,
+                "pubsub_patterns" => patterns as u64,
+                "pubsubshard_channels" => shards as u64,
+                "uptime_in_seconds" => self.log_us / 1_000_000,
+                "uptime_in_days" => self.log_us / 86_400_000_000,
+                _ => {
+                    text.push_str(line);
+                    continue;
+                }
+            };
+            text.push_str(&format!("{name}:{number}\r\n"));
+        }
+        resp::put_text(out, &text, self.turn.resp3);
+    }
+}

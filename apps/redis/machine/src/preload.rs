@@ -1,0 +1,9 @@
+//! The server's process: what the shared library exports, and what it asks of the system.
+
+#[allow(unsafe_code, reason = "the one door to libc; see its header")]
+mod ffi;
+
+pub(crate) use ffi::{end_with, in_copy, set_clock};
+pub use ffi::{fopen, fopen64, gettimeofday};
+
+pub use crate::server::on_load;

@@ -1,0 +1,119 @@
+//! Functions of libc: those that stand in for its own in the server, and those that are called. For 64-bit Linux.
+//!
+//! They have libc's names in the shared library alone: a program that links this crate keeps its clock.
+
+use core::ffi::{CStr, c_char, c_int, c_ulong, c_void};
+use core::sync::atomic::{AtomicU64, Ordering};
+use core::{mem, ptr};
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::{fs, io};
+
+type Open = unsafe extern "C" fn(*const c_char, *const c_char) -> *mut c_void;
+
+unsafe extern "C" {
+    fn dlsym(library: isize, name: *const c_char) -> *mut c_void;
+    fn prctl(option: c_int, ...) -> c_int;
+    fn sigprocmask(how: c_int, set: *const [u64; 16], before: *mut c_void) -> c_int;
+    fn fork() -> c_int;
+    fn waitpid(process: c_int, status: *mut c_int, options: c_int) -> c_int;
+    fn close(file: c_int) -> c_int;
+    safe fn nice(by: c_int) -> c_int;
+    safe fn _exit(status: c_int) -> !;
+}
+
+const RTLD_NEXT: isize = -1;
+const PR_SET_PDEATHSIG: c_int = 1;
+const SIGKILL: c_ulong = 9;
+const SIG_SETMASK: c_int = 2;
+const WNOHANG: c_int = 1;
+
+/// Microseconds since 1970. It begins so early that no key of an RDB file has expired.
+static CLOCK: AtomicU64 = AtomicU64::new(1_000_000);
+
+pub(crate) fn set_clock(time_us: u64) {
+    CLOCK.store(time_us, Ordering::Relaxed);
+}
+
+/// The time of the last entry.
+///
+/// # Safety
+///
+/// Each pointer is null, or to a `timeval` and a `timezone`.
+#[cfg_attr(preloaded, unsafe(no_mangle))]
+pub unsafe extern "C" fn gettimeofday(time: *mut [u64; 2], zone: *mut [c_int; 2]) -> c_int {
+    let now = CLOCK.load(Ordering::Relaxed);
+    // SAFETY: by the contract.
+    unsafe {
+        if !time.is_null() {
+            time.write([now / 1_000_000, now % 1_000_000]);
+        }
+        if !zone.is_null() {
+            zone.write([0; 2]);
+        }
+    }
+    0
+}
+
+/// Gives all servers one seed for their tables: only then is a cursor of `SCAN` from one node good on the next.
+///
+/// # Safety
+///
+/// As libc's.
+#[cfg_attr(preloaded, unsafe(no_mangle))]
+pub unsafe extern "C" fn fopen(path: *const c_char, mode: *const c_char) -> *mut c_void {
+    // SAFETY: the path is a text; the next function of this name is libc's, of this type.
+    unsafe {
+        let is_seed = !path.is_null() && CStr::from_ptr(path) == c"/dev/urandom";
+        let open = mem::transmute::<*mut c_void, Option<Open>>(dlsym(RTLD_NEXT, c"fopen".as_ptr()));
+        open.map_or(ptr::null_mut(), |open| {
+            open(if is_seed { c"/dev/zero".as_ptr() } else { path }, mode)
+        })
+    }
+}
+
+/// The same.
+///
+/// # Safety
+///
+/// As libc's.
+#[cfg_attr(preloaded, unsafe(no_mangle))]
+pub unsafe extern "C" fn fopen64(path: *const c_char, mode: *const c_char) -> *mut c_void {
+    // SAFETY: the same contract.
+    unsafe { fopen(path, mode) }
+}
+
+/// The server is to end with the node, and to hear the signals that the node has blocked. Whether the node is still its parent.
+pub(crate) fn end_with(node: Option<i64>) -> bool {
+    // SAFETY: numbers, and an empty set of libc's size.
+    unsafe {
+        prctl(PR_SET_PDEATHSIG, SIGKILL);
+        sigprocmask(SIG_SETMASK, &[0; 16], ptr::null_mut());
+    }
+    node == Some(std::os::unix::process::parent_id().into())
+}
+
+/// Does `work` in a copy of the process, which has no open file but `kept`. The server's own way allows one copy at a time, and a node
+/// may need three. Those that have ended are reaped at the next one.
+pub(crate) fn in_copy(kept: BorrowedFd<'_>, work: impl FnOnce()) -> io::Result<()> {
+    // SAFETY: the server has no children of its own, and is written to be forked between commands.
+    match unsafe {
+        while waitpid(-1, ptr::null_mut(), WNOHANG) > 0 {}
+        fork()
+    } {
+        -1 => return Err(io::Error::last_os_error()),
+        0 => {}
+        _ => return Ok(()),
+    }
+    let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let open: Vec<c_int> =
+        open.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
+    for file in open.into_iter().filter(|&file| file != kept.as_raw_fd()) {
+        // SAFETY: this copy never returns to those who own them. The node learns of the server's end by theirs.
+        unsafe { close(file) };
+    }
+    // What the server logs must not land in a file that gets the number of its output.
+    let _standard = [0; 3].map(|_| fs::File::options().write(true).open("/dev/null"));
+    nice(10);
+    work();
+    _exit(0)
+}

@@ -1,0 +1,170 @@
+//! RESP as far as it is needed here: commands are taken apart without a copy, and the few replies that are looked into.
+
+use core::fmt::Display;
+use std::io::Write;
+
+/// A number as Redis reads one: no sign but a minus, no leading zero.
+#[must_use]
+pub fn integer(text: &[u8]) -> Option<i64> {
+    match text {
+        b"0" => Some(0),
+        [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] => str::from_utf8(text).ok()?.parse().ok(),
+        _ => None,
+    }
+}
+
+/// Takes a line from the front, without its end.
+pub fn line<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let end = bytes.iter().position(|&byte| byte == b'\r')?;
+    let line = &bytes[..end];
+    *bytes = bytes.get(end + 2..)?;
+    Some(line)
+}
+
+/// Takes a line of `kind` with a length from the front.
+pub fn length(bytes: &mut &[u8], kind: u8) -> Option<usize> {
+    usize::try_from(integer(line(bytes)?.strip_prefix(&[kind])?)?).ok()
+}
+
+fn string<'a>(bytes: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
+    let (string, rest) = bytes.split_at_checked(len)?;
+    *bytes = rest.get(2..)?;
+    Some(string)
+}
+
+/// Takes a command of at least one word from the front.
+pub fn words<'a>(bytes: &mut &'a [u8], words: &mut Vec<&'a [u8]>) -> Option<()> {
+    words.clear();
+    for _ in 0..length(bytes, b'*')? {
+        let len = length(bytes, b'$')?;
+        words.push(string(bytes, len)?);
+    }
+    (!words.is_empty()).then_some(())
+}
+
+/// Writes a line of `kind` with a number.
+pub fn put_number(out: &mut Vec<u8>, kind: u8, number: impl Display) {
+    out.push(kind);
+    // A vector takes everything.
+    let _ = write!(out, "{number}\r\n");
+}
+
+/// Writes a bulk string.
+pub fn put_string(out: &mut Vec<u8>, string: &[u8]) {
+    put_number(out, b'$', string.len());
+    out.extend_from_slice(string);
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Writes an array of strings, such as a command.
+pub fn put_strings(out: &mut Vec<u8>, strings: &[impl AsRef<[u8]>]) {
+    put_number(out, b'*', strings.len());
+    strings.iter().for_each(|string| put_string(out, string.as_ref()));
+}
+
+/// Writes text for people: verbatim in RESP3.
+pub fn put_text(out: &mut Vec<u8>, text: &str, resp3: bool) {
+    if !resp3 {
+        return put_string(out, text.as_bytes());
+    }
+    put_number(out, b'=', text.len() + 4);
+    let _ = write!(out, "txt:{text}\r\n");
+}
+
+/// Writes an error; its first word is its code.
+pub fn put_error(out: &mut Vec<u8>, text: &str) {
+    let _ = write!(out, "-{}\r\n", text.replace(['\r', '\n'], " "));
+}
+
+/// Writes the absence of a string (`kind` is `$`) or of an array (`*`).
+pub fn put_null(out: &mut Vec<u8>, kind: u8, resp3: bool) {
+    if resp3 { out.extend_from_slice(b"_\r\n") } else { put_number(out, kind, -1) }
+}
+
+/// The reply that says no more.
+pub const OK: &[u8] = b"+OK\r\n";
+
+/// A reply of a server.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Value {
+    /// Nothing.
+    Null,
+    /// A bulk string.
+    String(Vec<u8>),
+    /// Status, error, integer or double: its kind and its text.
+    Line(u8, Vec<u8>),
+    /// Array, set, push or map: its kind and its elements, a map's keys and values in turn.
+    Many(u8, Vec<Value>),
+}
+
+impl Value {
+    /// Takes one from the front; `None` while it is not whole. For replies of a server that is trusted.
+    pub fn take(bytes: &mut &[u8]) -> Option<Self> {
+        let (&kind, text) = line(bytes)?.split_first()?;
+        let len = || usize::try_from(integer(text)?).ok();
+        Some(match kind {
+            b'_' => Self::Null,
+            b'$' | b'*' if text == b"-1" => Self::Null,
+            b'$' | b'=' => Self::String(string(bytes, len()?)?.to_vec()),
+            b'*' | b'~' | b'>' | b'%' => {
+                let count = len()? * if kind == b'%' { 2 } else { 1 };
+                Self::Many(kind, (0..count).map(|_| Self::take(bytes)).collect::<Option<_>>()?)
+            }
+            _ => Self::Line(kind, text.to_vec()),
+        })
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>, resp3: bool) {
+        match self {
+            Self::Null => put_null(out, b'$', resp3),
+            Self::String(string) => put_string(out, string),
+            Self::Line(kind, text) => out.extend([&[*kind], &text[..], b"\r\n"].concat()),
+            Self::Many(kind, values) => {
+                put_number(out, *kind, values.len() / if *kind == b'%' { 2 } else { 1 });
+                values.iter().for_each(|value| value.put(out, resp3));
+            }
+        }
+    }
+
+    pub(crate) fn error(text: &str) -> Self {
+        Self::Line(b'-', text.replace(['\r', '\n', '\0'], " ").into())
+    }
+
+    pub(crate) fn number(number: usize) -> Self {
+        Self::Line(b':', number.to_string().into())
+    }
+
+    /// Whether it is an error.
+    #[must_use]
+    pub fn is_error(&self) -> bool {
+        matches!(self, Self::Line(b'-', _))
+    }
+
+    /// Of a string or a line; else empty.
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        match self {
+            Self::String(bytes) | Self::Line(_, bytes) => bytes,
+            Self::Null | Self::Many(..) => &[],
+        }
+    }
+
+    /// Its elements, if it has any.
+    #[must_use]
+    pub fn elements(&self) -> &[Self] {
+        if let Self::Many(_, values) = self { values } else { &[] }
+    }
+
+    /// The element at a place; else nothing.
+    #[must_use]
+    pub fn at(&self, place: usize) -> &Self {
+        self.elements().get(place).unwrap_or(&Self::Null)
+    }
+
+    /// The value behind a name, in a map or an array that stands for one.
+    #[must_use]
+    pub fn field(&self, name: &str) -> &Self {
+        let pair = self.elements().chunks_exact(2).find(|pair| pair[0].bytes() == name.as_bytes());
+        pair.map_or(&Self::Null, |pair| &pair[1])
+    }
+}

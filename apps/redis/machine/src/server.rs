@@ -1,0 +1,40 @@
+//! The server that this library is loaded into, by its interface for modules.
+
+use crate::resp::Value;
+
+#[allow(unsafe_code, reason = "the one door to the server; see its header")]
+mod ffi;
+
+pub use ffi::on_load;
+pub(crate) use ffi::{Filter, Server};
+
+/// Of a key.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Type {
+    Missing,
+    List,
+    Set,
+    SortedSet,
+    Stream,
+    Other,
+}
+
+impl Server {
+    /// Executes a command whose reply is looked into.
+    pub(crate) fn value(&self, words: &[&[u8]], resp3: bool) -> Value {
+        let mut reply = Vec::new();
+        self.call(words, resp3, &mut reply);
+        Value::take(&mut &reply[..]).unwrap_or(Value::Null)
+    }
+
+    /// The same in RESP2.
+    pub(crate) fn ask(&self, words: &[&[u8]]) -> Value {
+        self.value(words, false)
+    }
+
+    /// [`Self::look`] at a key in its own database, which stays selected.
+    pub(crate) fn look_up(&self, key: &[u8]) -> (Type, Option<u64>) {
+        self.select(key[0]);
+        self.look(&key[1..])
+    }
+}

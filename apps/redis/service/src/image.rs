@@ -1,0 +1,104 @@
+//! Snapshots: read from a copy of the server's process, and unpacked into a folder for a new server.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+
+use r2p2::service::Snapshot;
+use redis_machine::wire::{DIGEST, FORK, MAGIC, RDB_FILE, SAVE, STATE_FILE};
+use tracing::error;
+
+use crate::folder::Folder;
+use crate::server::Server;
+
+/// Whether a file that begins so is an RDB file.
+#[must_use]
+pub fn is_rdb(front: &[u8]) -> bool {
+    front.starts_with(b"REDIS") || front.starts_with(b"VALKEY")
+}
+
+/// The state at the moment of a `fork`. The copy begins its work at the first read.
+pub(crate) struct Image {
+    copy: io::Result<(UnixStream, Folder)>,
+    wanted: u8,
+    /// Bytes still to come, once that is known.
+    left: Option<u64>,
+}
+
+impl Image {
+    pub(crate) fn of(server: &mut Server) -> Self {
+        let copy = Folder::new().and_then(|folder| {
+            let listener = UnixListener::bind(folder.socket())?;
+            server.ask(FORK, folder.path.as_os_str().as_bytes())?;
+            Ok((listener.accept()?.0, folder))
+        });
+        Self { copy, wanted: SAVE, left: None }
+    }
+
+    fn next(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let (copy, _) = self.copy.as_mut().map_err(|error| io::Error::other(error.to_string()))?;
+        let left = match self.left {
+            Some(left) => left,
+            None => {
+                copy.write_all(&[self.wanted])?;
+                let mut head = [0; 9];
+                copy.read_exact(&mut head)?;
+                let [0, len @ ..] = head else {
+                    return Err(io::Error::other(io::read_to_string(copy)?));
+                };
+                u64::from_be_bytes(len)
+            }
+        };
+        let len = buffer.len().min(left.try_into().unwrap_or(usize::MAX));
+        copy.read_exact(&mut buffer[..len])?;
+        self.left = Some(left - len as u64);
+        Ok(len)
+    }
+}
+
+impl Snapshot for Image {
+    /// Panics when the copy fails: a reader has no other way to say so (R3).
+    fn read(&mut self, buffer: &mut [u8]) -> usize {
+        self.next(buffer).unwrap_or_else(|error| {
+            error!("redis-server gave no snapshot, for which it needs memory and room in TMPDIR: {error}");
+            panic!("redis-server gave no snapshot: {error}")
+        })
+    }
+
+    fn only_compared(&mut self) {
+        self.wanted = DIGEST;
+    }
+}
+
+struct Counted<'a>(&'a mut dyn Snapshot, &'a mut u64);
+
+impl Read for Counted<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.0.read(buffer);
+        *self.1 += len as u64;
+        Ok(len)
+    }
+}
+
+/// A folder with the files of a snapshot or a bare RDB file; `None` when it is neither. `offset` counts what was read.
+pub(crate) fn unpack(snapshot: &mut dyn Snapshot, offset: &mut u64) -> io::Result<Option<Folder>> {
+    let mut source = BufReader::with_capacity(256 << 10, Counted(snapshot, offset));
+    let eight = |source: &mut dyn Read| {
+        let mut bytes = [0; 8];
+        source.read_exact(&mut bytes).map_or([0; 8], |()| bytes)
+    };
+    let (folder, mut front) = (Folder::new()?, eight(&mut source));
+    if front == MAGIC {
+        let len = u64::from_be_bytes(eight(&mut source));
+        io::copy(&mut source.by_ref().take(len), &mut File::create(folder.path.join(STATE_FILE))?)?;
+        front = eight(&mut source);
+    }
+    if !is_rdb(&front) {
+        return Ok(None);
+    }
+    let mut file = File::create(folder.path.join(RDB_FILE))?;
+    file.write_all(&front)?;
+    io::copy(&mut source, &mut file)?;
+    Ok(Some(folder))
+}

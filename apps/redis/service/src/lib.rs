@@ -1,0 +1,138 @@
+//! The service `redis`: a `redis-server` as the distribution ships it, started and minded by its node. See docs/redis.md.
+//!
+//! Entries go to the server a batch at a time, each with its own log time; `redis-machine` executes them there.
+//!
+//! Invariants:
+//! - R1. A node whose server has ended says why, and ends. It answers nothing: the other nodes have executed the request.
+//! - R2. A server is reached by its node alone: its only socket loses its name once the node is connected. It ends with the node.
+//! - R3. A snapshot that is not whole never ends as if it were.
+#![forbid(unsafe_code)]
+
+use std::cell::RefCell;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use r2p2::service::{
+    ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
+};
+use redis_machine::wire::Said;
+use thiserror::Error;
+use tracing::error;
+
+mod folder;
+mod image;
+mod process;
+mod server;
+
+use folder::Folder;
+pub use image::is_rdb;
+use server::Server;
+
+/// Why there is no server.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum ServerError {
+    /// No program.
+    #[error(
+        "redis-server is not installed: neither it nor valkey-server is on PATH; on Debian, `apt install redis-server`"
+    )]
+    NotInstalled,
+    /// The program, and its version.
+    #[error("{} is too old: it is version {}, and 7.0 or later is needed", .0.display(), .1)]
+    TooOld(PathBuf, String),
+    /// The program, and what happened to it.
+    #[error("{} {}", .0.display(), .1)]
+    Failed(PathBuf, String),
+    /// No place for its files.
+    #[error("redis-server needs a folder with room for an RDB file in {}: {}; TMPDIR names another place", std::env::temp_dir().display(), .0)]
+    Folder(io::Error),
+}
+
+/// A node's server.
+#[derive(Debug)]
+pub struct Redis {
+    program: PathBuf,
+    server: RefCell<Server>,
+}
+
+impl Redis {
+    /// Starts the `redis-server` on PATH, else the `valkey-server`, without data. Should it end by itself later, this process ends (R1).
+    ///
+    /// # Errors
+    ///
+    /// [`ServerError`]
+    pub fn start() -> Result<Self, ServerError> {
+        Self::start_program(&process::find().ok_or(ServerError::NotInstalled)?)
+    }
+
+    /// The same with this program.
+    ///
+    /// # Errors
+    ///
+    /// [`ServerError`]
+    pub fn start_program(program: &Path) -> Result<Self, ServerError> {
+        process::check_version(program)?;
+        Folder::remove_abandoned();
+        let server = Server::start(program, Folder::new().map_err(ServerError::Folder)?)?;
+        Ok(Self { program: program.to_owned(), server: RefCell::new(server) })
+    }
+
+    /// For a node, which cannot do without: [`Self::start`], or the end of this process with the cause in its log.
+    #[must_use]
+    pub fn start_or_end() -> Self {
+        Self::start().unwrap_or_else(|error| end(&error))
+    }
+
+    fn complete(&self, entry: Upcoming<'_>, reply: &mut Reply<'_>) -> Outcome {
+        let mut server = self.server.borrow_mut();
+        let bytes = server.complete(entry);
+        reply.write(bytes);
+        if bytes.first() == Some(&(Said::Refused as u8)) { Outcome::Failed } else { Outcome::Done }
+    }
+}
+
+/// R1.
+fn end(error: &ServerError) -> ! {
+    error!("{error}. The node stops");
+    std::process::exit(1)
+}
+
+impl Service for Redis {
+    fn execute(&mut self, context: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        self.complete(Upcoming { context: *context, request, is_read: false }, reply)
+    }
+
+    fn query(
+        &self,
+        context: &Context,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<Outcome, ChangesState> {
+        Ok(self.complete(Upcoming { context: *context, request, is_read: true }, reply))
+    }
+
+    fn takes_batches(&self) -> bool {
+        true
+    }
+
+    fn begin_batch(&mut self, batch: &mut dyn Iterator<Item = Upcoming<'_>>) {
+        self.server.get_mut().begin(batch);
+    }
+
+    fn snapshot(&self) -> Box<dyn Snapshot> {
+        Box::new(image::Image::of(&mut self.server.borrow_mut()))
+    }
+
+    /// Takes a snapshot of this service, or a bare RDB file.
+    fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        let mut offset = 0;
+        let started = match image::unpack(snapshot, &mut offset) {
+            Ok(None) => return Err(RestoreError { offset }),
+            Ok(Some(folder)) => Server::start(&self.program, folder),
+            Err(error) => Err(ServerError::Folder(error)),
+        };
+        let server = started.inspect_err(|error| error!("a snapshot was not loaded: {error}"));
+        *self.server.get_mut() = server.map_err(|_| RestoreError { offset })?;
+        Ok(())
+    }
+}

@@ -1,0 +1,207 @@
+//! A server's process: found, started, listened to, and its end put into words.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, PipeReader, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::{self, Path, PathBuf};
+use std::process::{Child, Command, ExitStatus};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{env, thread};
+
+use redis_machine::wire::SOCKET;
+use rustix::fs::{MemfdFlags, memfd_create};
+use tracing::{debug, info};
+
+use crate::{ServerError, end};
+
+const MACHINE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/machine.so"));
+
+/// The server gets the library as its standard input: in memory, so that no folder has to allow programs.
+const LIBRARY: &str = "/proc/self/fd/0";
+
+const SETTINGS: [(&str, &str); 9] = [
+    ("--port", "0"),
+    ("--unixsocket", SOCKET),
+    ("--save", ""),
+    ("--loglevel", "warning"),
+    // It works for a millisecond by the clock, which stands between entries.
+    ("--activerehashing", "no"),
+    // No node may answer BUSY where another one answers.
+    ("--busy-reply-threshold", "0"),
+    // A damaged value for RESTORE would end all servers.
+    ("--sanitize-dump-payload", "clients"),
+    // Durations are zero by this clock.
+    ("--latency-tracking", "no"),
+    ("--crash-memcheck-enabled", "no"),
+];
+
+/// Lines of its log that are kept for the message of its end.
+const LAST_WORDS: usize = 3;
+
+pub(crate) fn find() -> Option<PathBuf> {
+    let folders = env::var_os("PATH")?;
+    let runs = |file: &PathBuf| {
+        file.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+    };
+    let named = |name| env::split_paths(&folders).map(|folder| folder.join(name)).find(runs);
+    path::absolute(["redis-server", "valkey-server"].into_iter().find_map(named)?).ok()
+}
+
+pub(crate) fn check_version(program: &Path) -> Result<(), ServerError> {
+    let failed = |why| ServerError::Failed(program.to_owned(), why);
+    let output = Command::new(program)
+        .arg("--version")
+        .output()
+        .map_err(|error| failed(format!("cannot be started: {error}")))?;
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let version =
+        said.split_whitespace().find_map(|word| word.strip_prefix("v=")).unwrap_or_default();
+    match version.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
+        Some(7..) => Ok(()),
+        Some(_) => Err(ServerError::TooOld(program.to_owned(), version.to_owned())),
+        None => {
+            Err(failed(format!("does not say its version ({}): {}", output.status, said.trim())))
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Life {
+    child: Child,
+    /// The node cannot do without it.
+    is_needed: bool,
+}
+
+fn lock(life: &Mutex<Life>) -> MutexGuard<'_, Life> {
+    life.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Ends when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Process {
+    program: PathBuf,
+    life: Arc<Mutex<Life>>,
+    ended: Receiver<ServerError>,
+}
+
+type Order = (Command, Sender<io::Result<Child>>);
+
+/// A process has priority and cores of the thread that started it, and is ended with that thread. So all are started by one thread that
+/// stays, made when the node starts, and not by those that build snapshots in the background.
+static PARENT: LazyLock<Sender<Order>> = LazyLock::new(|| {
+    let (orders, ordered) = mpsc::channel::<Order>();
+    let body =
+        move || ordered.into_iter().for_each(|(mut command, to)| drop(to.send(command.spawn())));
+    // Without it orders fail.
+    let _ = thread::Builder::new().name("hc-redis-parent".to_owned()).spawn(body);
+    orders
+});
+
+impl Process {
+    pub(crate) fn start(program: &Path, folder: &Path) -> io::Result<Self> {
+        let mut library =
+            File::from(memfd_create("hovercraft-redis-machine", MemfdFlags::CLOEXEC)?);
+        library.write_all(MACHINE)?;
+        let (log, output) = io::pipe()?;
+        let mut command = Command::new(program);
+        command.args(SETTINGS.iter().flat_map(|(name, value)| [name, value]));
+        command.args(["--loadmodule", LIBRARY, &std::process::id().to_string()]);
+        // No locale, by which texts would be sorted; and no Ctrl-C, after which the node still needs it.
+        command
+            .env_clear()
+            .envs(env::vars_os().filter(|(name, _)| name == "PATH" || name == "LD_LIBRARY_PATH"));
+        command.env("LD_PRELOAD", LIBRARY).current_dir(folder).process_group(0);
+        command.stdin(library).stdout(output.try_clone()?).stderr(output);
+        let (to, started) = mpsc::channel();
+        let _ = PARENT.send((command, to));
+        let child = started.recv().map_err(io::Error::other)??;
+        let (life, (to, ended)) =
+            (Arc::new(Mutex::new(Life { child, is_needed: false })), mpsc::channel());
+        let program = program.to_owned();
+        let process = Self { program: program.clone(), life: Arc::clone(&life), ended };
+        thread::Builder::new().name("hc-redis-log".to_owned()).spawn(move || {
+            let last_words = listen(log);
+            let mut life = lock(&life);
+            let error = ServerError::Failed(program, describe(life.child.wait().ok(), &last_words));
+            if life.is_needed {
+                end(&error);
+            }
+            let _ = to.send(error);
+        })?;
+        Ok(process)
+    }
+
+    /// From now on its end is the node's (R1).
+    pub(crate) fn rely(&self) -> Result<(), ServerError> {
+        let mut life = lock(&self.life);
+        life.is_needed = true;
+        info!(program = %self.program.display(), pid = life.child.id(), "the server runs");
+        self.lives_for(Duration::ZERO)
+    }
+
+    /// Waits so long, unless it ends.
+    pub(crate) fn lives_for(&self, time: Duration) -> Result<(), ServerError> {
+        self.ended.recv_timeout(time).map_or(Ok(()), Err)
+    }
+
+    /// Why a talk with it failed: mostly by its end, which is known a moment later.
+    pub(crate) fn blame(&self, error: &io::Error) -> ServerError {
+        let patience = if error.kind() == io::ErrorKind::Other { 0 } else { 5 };
+        let ended = self.lives_for(Duration::from_secs(patience)).err();
+        ended.unwrap_or_else(|| {
+            ServerError::Failed(self.program.clone(), format!("does not work as it must: {error}"))
+        })
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let mut life = lock(&self.life);
+        life.is_needed = false;
+        let _ = life.child.kill();
+        let _ = life.child.wait();
+    }
+}
+
+/// Reads the log to its end; the last lines, or those with which the report of a crash begins.
+fn listen(log: PipeReader) -> String {
+    let (mut last, mut to_keep) = (VecDeque::new(), usize::MAX);
+    for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {
+        let line = String::from_utf8_lossy(&line);
+        let line = line.split_once(" # ").map_or(&*line, |(_, text)| text).trim();
+        debug!("the server says: {line}");
+        if line.contains("BUG REPORT START") {
+            to_keep = LAST_WORDS;
+        } else if to_keep > 0 && !line.is_empty() && !line.starts_with("WARNING") {
+            to_keep -= 1;
+            last.push_back(line.to_owned());
+            last.drain(..last.len().saturating_sub(LAST_WORDS));
+        }
+    }
+    Vec::from(last).join(" | ")
+}
+
+fn describe(status: Option<ExitStatus>, last_words: &str) -> String {
+    let lower = last_words.to_lowercase();
+    let how = match status {
+        _ if lower.contains("out of memory") || lower.contains("memory allocation of") => {
+            "is out of memory".to_owned()
+        }
+        Some(status) if status.signal() == Some(9) => {
+            return "was ended by signal 9 (SIGKILL): by somebody, or by the kernel when out of memory (see `dmesg`)".to_owned();
+        }
+        Some(status) if status.signal().is_some() => {
+            format!("was ended by {status}").replace(':', "")
+        }
+        Some(status) if status.success() => {
+            "was ended by a signal to shut down (SIGTERM or SIGINT)".to_owned()
+        }
+        Some(status) => format!("has ended with {status}"),
+        None => "has ended".to_owned(),
+    };
+    format!("{how}; its last words: {last_words}")
+}

@@ -1,0 +1,129 @@
+//! The one connection to a server.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use r2p2::service::Upcoming;
+use redis_machine::codec::Coded;
+use redis_machine::resp;
+use redis_machine::wire::{BEGIN, CLOCK, ENTRY, Place};
+
+use crate::folder::Folder;
+use crate::process::Process;
+use crate::{ServerError, end};
+
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+
+/// Until it listens; reading an RDB file comes after that, and takes what it takes.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(crate) struct Server {
+    process: Process,
+    socket: BufReader<UnixStream>,
+    /// Entries that were sent, and whose replies are not read.
+    begun: usize,
+    /// What is being sent, or was read last.
+    bytes: Vec<u8>,
+    place: Vec<u8>,
+}
+
+impl Server {
+    /// With what the folder holds.
+    pub(crate) fn start(program: &Path, folder: Folder) -> Result<Self, ServerError> {
+        let process = Process::start(program, &folder.path);
+        let process = process.map_err(|error| {
+            ServerError::Failed(program.to_owned(), format!("cannot be started: {error}"))
+        })?;
+        let began = Instant::now();
+        let socket = loop {
+            match UnixStream::connect(folder.socket()) {
+                Ok(socket) => break BufReader::with_capacity(64 << 10, socket),
+                Err(error) if began.elapsed() > PATIENCE => return Err(process.blame(&error)),
+                Err(_) => process.lives_for(LOOK_EVERY)?,
+            }
+        };
+        let mut server = Self { process, socket, begun: 0, bytes: Vec::new(), place: Vec::new() };
+        server.prepare().map_err(|error| server.process.blame(&error))?;
+        drop(folder); // R2
+        server.process.rely()?;
+        Ok(server)
+    }
+
+    fn prepare(&mut self) -> io::Result<()> {
+        while let Err(error) = self.ask(BEGIN, b"") {
+            if !error.to_string().starts_with("-LOADING") {
+                return Err(error);
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+        // In one write, as entries come: a server may read its clock only once for all of them, or guess at it in between.
+        let times = ["100001", "100002", "100002", "300000", "300007"];
+        self.bytes.clear();
+        times
+            .iter()
+            .for_each(|time| resp::put_strings(&mut self.bytes, &[CLOCK, &format!("1{time}")]));
+        self.socket.get_ref().write_all(&self.bytes)?;
+        for time in times {
+            self.receive()?;
+            if self.bytes != time.as_bytes() {
+                return Err(io::Error::other(
+                    "it does not take its time from the log; docs/redis.md names the servers that do",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// A command outside of any batch.
+    pub(crate) fn ask(&mut self, command: &str, argument: &[u8]) -> io::Result<()> {
+        assert_eq!(self.begun, 0, "a batch is completed before anything else is asked");
+        self.bytes.clear();
+        resp::put_strings(&mut self.bytes, &[command.as_bytes(), argument]);
+        self.socket.get_ref().write_all(&self.bytes)?;
+        self.receive()
+    }
+
+    /// Reads a string.
+    fn receive(&mut self) -> io::Result<()> {
+        self.bytes.clear();
+        if self.socket.read_until(b'\n', &mut self.bytes)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let len = resp::length(&mut &self.bytes[..], b'$');
+        let len =
+            len.ok_or_else(|| io::Error::other(String::from_utf8_lossy(&self.bytes).trim()))?;
+        self.bytes.resize(len + 2, 0);
+        self.socket.read_exact(&mut self.bytes)?;
+        self.bytes.truncate(len);
+        Ok(())
+    }
+
+    /// Sends entries. The server reads on while its replies wait.
+    pub(crate) fn begin<'a>(&mut self, entries: impl Iterator<Item = Upcoming<'a>>) {
+        self.bytes.clear();
+        for Upcoming { context, request, is_read } in entries {
+            self.place.clear();
+            Place { log_us: context.log_time_us, index: context.index, is_read }
+                .put(&mut self.place);
+            resp::put_strings(&mut self.bytes, &[ENTRY.as_bytes(), &self.place, request]);
+            self.begun += 1;
+        }
+        self.socket
+            .get_ref()
+            .write_all(&self.bytes)
+            .unwrap_or_else(|error| end(&self.process.blame(&error)));
+    }
+
+    /// The reply to the next entry of the batch, which this is; or to this one alone.
+    pub(crate) fn complete(&mut self, entry: Upcoming<'_>) -> &[u8] {
+        if self.begun == 0 {
+            self.begin([entry].into_iter());
+        }
+        self.begun -= 1;
+        self.receive().unwrap_or_else(|error| end(&self.process.blame(&error)));
+        &self.bytes
+    }
+}

@@ -1,0 +1,335 @@
+//! One client, without its socket: bytes come in, jobs go out, and what came of them is turned into bytes.
+
+use std::mem;
+
+use redis_machine::commands::{Command, Commands, is_of_door, unsupported};
+use redis_machine::resp;
+use redis_machine::wire::{COMMAND_MAX, Finished, Job, News, Task};
+
+use crate::input::{Input, ROOM};
+
+mod local;
+
+/// A job takes no further command above so many bytes.
+const JOB_BYTES: usize = 32 << 10;
+
+/// No job is begun while so many bytes wait to be sent.
+pub(crate) const OUTPUT_FULL: usize = 4 << 20;
+
+/// Longest command before the password is said.
+const STRANGERS_MAX: usize = 16 << 10;
+
+/// A script counts for so many commands, by the time that it is expected to take.
+const SCRIPT_WEIGHT: usize = 16;
+
+/// What all conversations of a door go by.
+#[derive(Debug)]
+pub(crate) struct House {
+    pub(crate) commands: Commands,
+    pub(crate) password: Option<Vec<u8>>,
+    /// Members of the cluster.
+    pub(crate) nodes: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) enum Phase {
+    /// It takes commands.
+    #[default]
+    Idle,
+    /// It has a job that is not sent.
+    Ready,
+    /// Its job is under way (D1).
+    Sent,
+    /// Its last reply comes by mail.
+    Blocked,
+}
+
+/// Commands, as [`Task::Run`] has them.
+#[derive(Debug, Default)]
+struct Steps {
+    bytes: Vec<u8>,
+    count: usize,
+    weight: usize,
+    writes: bool,
+    /// What follows depends on their outcome.
+    ends_job: bool,
+}
+
+impl Steps {
+    fn add(&mut self, command: &Command, words: &[&[u8]], frame: &[u8]) {
+        let name = &command.name;
+        self.bytes.extend_from_slice(frame);
+        self.count += 1;
+        self.weight +=
+            if name.starts_with("eval") || name.starts_with("fcall") { SCRIPT_WEIGHT } else { 1 };
+        self.writes |= command.writes(words);
+        self.ends_job |= command.blocks(words) || name.ends_with("subscribe");
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Conversation {
+    pub(crate) id: u64,
+    pub(crate) phase: Phase,
+    pub(crate) output: Vec<u8>,
+    /// No further command is taken.
+    pub(crate) is_over: bool,
+    /// A command about the door's other clients, for the door to answer.
+    pub(crate) question: Option<Vec<String>>,
+    pub(crate) resp3: bool,
+    pub(crate) is_subscribed: bool,
+    db: u8,
+    name: String,
+    library: [String; 2],
+    has_password: bool,
+    watches: bool,
+    /// Since `MULTI`; and whether a command was refused since.
+    transaction: Option<(Steps, bool)>,
+    job: Steps,
+    /// The job begins with [`Task::Reset`].
+    resets: bool,
+    /// Bytes of the job that have gone as parts.
+    sent: usize,
+    /// Mail that came while a job was under way, by number.
+    held: Vec<(u64, News, Vec<u8>)>,
+}
+
+impl Conversation {
+    pub(crate) fn new(id: u64) -> Self {
+        Self { id, ..Self::default() }
+    }
+
+    fn is_stranger(&self, house: &House) -> bool {
+        house.password.is_some() && !self.has_password
+    }
+
+    /// Takes commands, up to a job. Whether it has stopped for want of more bytes.
+    pub(crate) fn advance(&mut self, input: &mut Input, house: &House) -> bool {
+        let (mut words, mut starves) = (Vec::new(), false);
+        while !(self.is_over || self.job.ends_job || self.question.is_some())
+            && self.job.bytes.len() < JOB_BYTES
+            && self.output.len() < OUTPUT_FULL
+        {
+            let rest = &input.bytes[input.at..];
+            match input
+                .scanner
+                .next(rest, if self.is_stranger(house) { STRANGERS_MAX } else { COMMAND_MAX })
+            {
+                Ok(Some(frame)) => {
+                    let is_taken = match &frame.typed {
+                        Some(typed) => self.take(typed, &mut Vec::new(), house),
+                        None => self.take(&rest[..frame.len], &mut words, house),
+                    };
+                    if !is_taken {
+                        break;
+                    }
+                    input.at += frame.len;
+                }
+                Ok(None) => {
+                    starves = true;
+                    break;
+                }
+                Err(why) => {
+                    self.refuse(&format!("ERR Protocol error: {why}"));
+                    self.is_over = true;
+                }
+            }
+        }
+        input.tidy();
+        if !self.job.bytes.is_empty() {
+            self.phase = Phase::Ready;
+        }
+        starves
+    }
+
+    /// Where a reply of one line goes: behind those that the cluster has yet to give.
+    fn lines(&mut self) -> &mut Vec<u8> {
+        if self.job.bytes.is_empty() { &mut self.output } else { &mut self.job.bytes }
+    }
+
+    fn refuse(&mut self, error: &str) {
+        resp::put_error(self.lines(), error);
+        if let Some((_, is_refused)) = &mut self.transaction {
+            *is_refused = true;
+        }
+    }
+
+    /// False when the command has to wait for the job before it.
+    fn take<'a>(&mut self, frame: &'a [u8], words: &mut Vec<&'a [u8]>, house: &House) -> bool {
+        if resp::words(&mut &*frame, words).is_none() {
+            return true;
+        }
+        let command = match house.commands.check(words) {
+            Ok(command) => command,
+            Err(error) => {
+                // A web page that makes a browser send commands here.
+                self.is_over = words[0].eq_ignore_ascii_case(b"post")
+                    || words[0].eq_ignore_ascii_case(b"host:");
+                if words[0].eq_ignore_ascii_case(b"exec") {
+                    self.discard(
+                        format!("-EXECABORT Transaction discarded because of: {}\r\n", &error[4..])
+                            .as_bytes(),
+                    );
+                } else {
+                    self.refuse(&error);
+                }
+                return true;
+            }
+        };
+        let (name, only_listens) = (command.name.as_str(), self.is_subscribed && !self.resp3);
+        let leaves = matches!(name, "quit" | "reset");
+        if self.is_stranger(house) && !leaves && !matches!(name, "auth" | "hello") {
+            self.refuse("NOAUTH Authentication required.");
+        } else if only_listens && !leaves && name != "ping" && !name.ends_with("subscribe") {
+            self.refuse(&format!(
+                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+            ));
+        } else if matches!(name, "multi" | "exec" | "discard")
+            || (self.transaction.is_some() && !leaves)
+        {
+            self.transact(command, words, frame);
+        } else if is_of_door(name) || (only_listens && name == "ping") {
+            if name != "wait" && !self.job.bytes.is_empty() {
+                return false;
+            }
+            if let Err(error) = self.answer(name, &words[1..], house) {
+                self.refuse(&error);
+            }
+        } else {
+            self.watches = name == "watch" || (self.watches && name != "unwatch");
+            self.job.add(command, words, frame);
+        }
+        true
+    }
+
+    fn transact(&mut self, command: &Command, words: &[&[u8]], frame: &[u8]) {
+        match (command.name.as_str(), &mut self.transaction) {
+            ("multi", None) => {
+                self.transaction = Some(Default::default());
+                self.lines().extend_from_slice(resp::OK);
+            }
+            (name, None) => self.refuse(&format!("ERR {} without MULTI", name.to_uppercase())),
+            ("multi", _) => resp::put_error(self.lines(), "ERR MULTI calls can not be nested"),
+            ("watch", _) => resp::put_error(self.lines(), "ERR WATCH inside MULTI is not allowed"),
+            ("discard", _) => self.discard(resp::OK),
+            ("exec", Some((_, true))) => {
+                self.discard(b"-EXECABORT Transaction discarded because of previous errors.\r\n")
+            }
+            ("exec", Some((queued, false))) => {
+                resp::put_number(&mut self.job.bytes, b'#', queued.count);
+                self.job.bytes.extend_from_slice(&queued.bytes);
+                self.job.weight += queued.weight;
+                self.job.writes |= mem::take(&mut self.watches) || queued.writes;
+                self.job.ends_job |= queued.ends_job;
+                self.transaction = None;
+            }
+            (name, _) if is_of_door(name) => self.refuse(&unsupported(
+                &format!("'{name}' inside MULTI"),
+                "the door answers it, not the nodes",
+            )),
+            (_, Some((queued, _))) if queued.bytes.len() + frame.len() > COMMAND_MAX => {
+                self.refuse(&format!("ERR a transaction has {COMMAND_MAX} bytes at most"));
+            }
+            (_, Some((queued, _))) => {
+                queued.add(command, words, frame);
+                self.lines().extend_from_slice(b"+QUEUED\r\n");
+            }
+        }
+    }
+
+    fn discard(&mut self, reply: &[u8]) {
+        self.transaction = None;
+        if mem::take(&mut self.watches) {
+            resp::put_strings(&mut self.job.bytes, &["discard"]);
+            self.job.writes = true;
+        }
+        self.lines().extend_from_slice(reply);
+    }
+
+    /// Whether all nodes execute its job, in requests that take `max` bytes of it.
+    pub(crate) fn writes(&self, max: usize) -> bool {
+        self.job.writes || self.resets || self.job.bytes.len() > max
+    }
+
+    /// Bytes of its job that are not sent, and its weight.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        (self.job.bytes.len() - self.sent, self.job.weight)
+    }
+
+    /// Its job, or the next `max` bytes of it.
+    pub(crate) fn send(&mut self, max: usize) -> Job<'_> {
+        let rest = &self.job.bytes[self.sent..];
+        let whole = if mem::take(&mut self.resets) { Task::Reset } else { Task::Run };
+        let (task, steps) =
+            if rest.len() > max { (Task::Part, &rest[..max]) } else { (whole, rest) };
+        (self.phase, self.sent) = (Phase::Sent, self.sent + steps.len());
+        Job { client: self.id, task, db: self.db, resp3: self.resp3, steps }
+    }
+
+    pub(crate) fn finished(&mut self, finished: &Finished<'_>) {
+        (self.db, self.is_subscribed) = (finished.db, finished.is_subscribed);
+        if self.sent < self.job.bytes.len() {
+            self.phase = Phase::Ready;
+        } else {
+            self.drop_job();
+            self.phase = if finished.is_blocked { Phase::Blocked } else { Phase::Idle };
+        }
+        let held = mem::take(&mut self.held);
+        let (before, after) =
+            held.split_at(held.partition_point(|(number, ..)| *number < finished.mail));
+        before.iter().for_each(|(number, news, bytes)| self.mail(*number, *news, bytes));
+        self.output.extend_from_slice(finished.replies);
+        after.iter().for_each(|(number, news, bytes)| self.mail(*number, *news, bytes));
+    }
+
+    fn drop_job(&mut self) {
+        let mut bytes = mem::take(&mut self.job.bytes);
+        bytes.clear();
+        bytes.shrink_to(ROOM);
+        (self.job, self.sent) = (Steps { bytes, ..Steps::default() }, 0);
+    }
+
+    pub(crate) fn mail(&mut self, number: u64, news: News, bytes: &[u8]) {
+        match news {
+            _ if self.phase == Phase::Sent => {
+                return self.held.push((number, news, bytes.to_vec()));
+            }
+            News::Message => self.output.push(if self.resp3 { b'>' } else { b'*' }),
+            News::Reply if self.phase == Phase::Blocked => self.phase = Phase::Idle,
+            News::Reply => {}
+            News::Overflow => self.is_over = true,
+        }
+        self.output.extend_from_slice(bytes);
+    }
+
+    /// Whether mail may come for it.
+    pub(crate) fn listens(&self) -> bool {
+        self.is_subscribed || self.phase == Phase::Blocked
+    }
+
+    /// Whether the cluster may hold something of it, or its next job may count on that.
+    pub(crate) fn is_known(&self) -> bool {
+        self.listens() || self.watches || matches!(self.phase, Phase::Ready | Phase::Sent)
+    }
+
+    /// Takes no more commands, and has the cluster drop what it holds. Not while it has a job.
+    pub(crate) fn leave(&mut self) {
+        self.is_over = true;
+        if self.is_known() {
+            (self.phase, self.resets, self.watches) = (Phase::Ready, true, false);
+        }
+    }
+
+    /// The cluster will not answer for it any more (D3).
+    pub(crate) fn abandon(&mut self, why: &str) {
+        let outcome = match self.phase {
+            Phase::Sent | Phase::Blocked => {
+                "commands without a reply may or may not have been executed"
+            }
+            Phase::Ready => "commands without a reply were not executed",
+            Phase::Idle => "subscriptions and watches are lost",
+        };
+        resp::put_error(&mut self.output, &format!("CLUSTERDOWN {why}; {outcome}"));
+        *self = Self { output: mem::take(&mut self.output), is_over: true, ..Self::new(self.id) };
+    }
+}

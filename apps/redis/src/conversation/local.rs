@@ -1,0 +1,171 @@
+//! Commands about the connection itself, which the door answers.
+
+use redis_machine::commands::unsupported;
+use redis_machine::resp::{self, OK, integer};
+
+use super::{Conversation, House, Phase};
+
+const SYNTAX: &str = "ERR syntax error";
+
+fn is(word: &[u8], wanted: &str) -> bool {
+    word.eq_ignore_ascii_case(wanted.as_bytes())
+}
+
+fn label(word: &[u8]) -> Result<String, &'static str> {
+    let fits = word.iter().all(u8::is_ascii_graphic);
+    fits.then(|| String::from_utf8_lossy(word).into_owned())
+        .ok_or("ERR Client names cannot contain spaces, newlines or special characters.")
+}
+
+impl Conversation {
+    /// `words` follow the command's first one. No reply is outstanding, unless it is `WAIT`.
+    pub(super) fn answer(
+        &mut self,
+        name: &str,
+        words: &[&[u8]],
+        house: &House,
+    ) -> Result<(), String> {
+        match (name, words) {
+            ("hello", _) => self.hello(words, house)?,
+            ("ping", [] | [_]) => resp::put_strings(
+                &mut self.output,
+                &[b"pong", words.first().copied().unwrap_or_default()],
+            ),
+            ("wait", [_, time]) if time.starts_with(b"-") => Err("ERR timeout is negative")?,
+            ("wait", _) if words.iter().any(|word| integer(word).is_none()) => {
+                Err("ERR value is not an integer or out of range")?
+            }
+            // What was answered is with a majority: so many beside one.
+            ("wait", _) => resp::put_number(self.lines(), b':', house.nodes / 2),
+            ("reset", _) => {
+                let resets = self.is_known();
+                *self = Self {
+                    output: core::mem::take(&mut self.output),
+                    resets,
+                    ..Self::new(self.id)
+                };
+                self.job.ends_job = resets;
+                if resets { &mut self.job.bytes } else { &mut self.output }
+                    .extend_from_slice(b"+RESET\r\n");
+            }
+            ("client|id", _) => resp::put_number(&mut self.output, b':', self.id),
+            ("client|getname", _) if self.name.is_empty() => {
+                resp::put_null(&mut self.output, b'$', self.resp3)
+            }
+            ("client|getname", _) => resp::put_string(&mut self.output, self.name.as_bytes()),
+            ("client|info" | "client|list" | "client|kill", _) => {
+                self.question = Some(
+                    words.iter().map(|word| String::from_utf8_lossy(word).to_lowercase()).collect(),
+                );
+            }
+            _ => {
+                self.set(name, words, house)?;
+                self.output.extend_from_slice(OK);
+            }
+        }
+        Ok(())
+    }
+
+    /// Those that answer OK.
+    fn set(&mut self, name: &str, words: &[&[u8]], house: &House) -> Result<(), String> {
+        match (name, words) {
+            ("quit", _) => self.is_over = true,
+            ("auth", [_]) if house.password.is_none() => {
+                Err(
+                    "ERR AUTH <password> called without any password configured for the default user: the door has no --password-file",
+                )?;
+            }
+            ("auth", [password]) => self.admit(b"default", password, house)?,
+            ("auth", [user, password]) => self.admit(user, password, house)?,
+            ("client|setname", [_, name]) => self.name = label(name)?,
+            ("client|setinfo", [_, what, name]) if is(what, "lib-name") => {
+                self.library[0] = label(name)?
+            }
+            ("client|setinfo", [_, what, version]) if is(what, "lib-ver") => {
+                self.library[1] = label(version)?
+            }
+            // Neither clients nor keys are ever evicted.
+            ("client|no-evict" | "client|no-touch", [_, how])
+                if is(how, "on") || is(how, "off") => {}
+            ("client|reply", [_, how]) if is(how, "on") => {}
+            ("auth" | "ping" | "client|setinfo" | "client|no-evict" | "client|no-touch", _) => {
+                Err(SYNTAX)?
+            }
+            _ => Err(unsupported(&format!("'{name}'"), "the door has no such mode"))?,
+        }
+        Ok(())
+    }
+
+    fn admit(&mut self, user: &[u8], said: &[u8], house: &House) -> Result<(), &'static str> {
+        // In a time that does not tell how much of it is right.
+        let is_said = |password: &Vec<u8>| {
+            let pairs = said.iter().zip(password.iter().cycle());
+            pairs.fold(said.len() ^ password.len(), |all, (one, other)| {
+                all | usize::from(one ^ other)
+            }) == 0
+        };
+        if user != b"default" || !house.password.as_ref().is_none_or(is_said) {
+            return Err("WRONGPASS invalid username-password pair or user is disabled.");
+        }
+        self.has_password = true;
+        Ok(())
+    }
+
+    fn hello(&mut self, mut words: &[&[u8]], house: &House) -> Result<(), String> {
+        let resp3 = match words.split_off_first().map(|version| integer(version)) {
+            None => self.resp3,
+            Some(Some(version @ (2 | 3))) => version == 3,
+            Some(Some(_)) => Err("NOPROTO unsupported protocol version")?,
+            Some(None) => Err("ERR Protocol version is not an integer or out of range")?,
+        };
+        let mut name = self.name.clone();
+        loop {
+            match words {
+                [] => break,
+                [option, user, password, rest @ ..] if is(option, "auth") => {
+                    self.admit(user, password, house)?;
+                    words = rest;
+                }
+                [option, said, rest @ ..] if is(option, "setname") => {
+                    (name, words) = (label(said)?, rest)
+                }
+                [option, ..] => {
+                    Err(format!("ERR Syntax error in HELLO option '{}'", option.escape_ascii()))?
+                }
+            }
+        }
+        if self.is_stranger(house) {
+            Err("NOAUTH HELLO needs AUTH before it, or its option AUTH <user> <password>")?;
+        }
+        (self.resp3, self.name) = (resp3, name);
+        let out = &mut self.output;
+        let say = |out: &mut Vec<u8>, words: &[&str]| {
+            words.iter().for_each(|word| resp::put_string(out, word.as_bytes()))
+        };
+        out.extend_from_slice(if resp3 { b"%7\r\n" } else { b"*14\r\n" });
+        say(out, &["server", "redis", "version", &house.commands.version, "proto"]);
+        resp::put_number(out, b':', 2 + u8::from(resp3));
+        say(out, &["id"]);
+        resp::put_number(out, b':', self.id);
+        say(out, &["mode", "standalone", "role", "master", "modules"]);
+        resp::put_number(out, b'*', 0);
+        Ok(())
+    }
+
+    /// Its part of a line of `CLIENT LIST`.
+    pub(crate) fn describe(&self) -> String {
+        let flags = [
+            (self.is_subscribed, 'P'),
+            (self.transaction.is_some(), 'x'),
+            (self.phase == Phase::Blocked, 'b'),
+        ];
+        let flags: String =
+            flags.iter().filter(|(is_set, _)| *is_set).map(|(_, letter)| letter).collect();
+        let Self { name, db, library: [library, version], .. } = self;
+        let (flags, resp) = (if flags.is_empty() { "N" } else { &flags }, 2 + u8::from(self.resp3));
+        let multi = self.transaction.as_ref().map_or(-1, |(queued, _)| queued.count.cast_signed());
+        format!(
+            "name={name} flags={flags} db={db} multi={multi} user=default resp={resp} lib-name={library} lib-ver={version}"
+        )
+    }
+}

@@ -1,0 +1,277 @@
+//! The door's side of the cluster: requests under way, each asked again until its whole reply is here (D2).
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context, ensure};
+use hovercraft_client::{CallError, Client, Kind, Options};
+use hovercraft_config::Cluster;
+use r2p2::refusal::Reason;
+use redis_machine::codec::Coded;
+use redis_machine::commands::Commands;
+use redis_machine::wire::{Ask, Head, OVERHEAD, Piece, Said};
+
+use crate::Settings;
+
+/// Between two tries of what the cluster has put off or refused.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Writes that may overtake one whose reply is missing.
+const WINDOW: u64 = 1_024;
+
+/// The table of commands has to fit.
+const REPLY_MIN: usize = 64 << 10;
+
+/// A request under way.
+#[derive(Debug)]
+struct Flight {
+    ask: Ask,
+    /// Of a write; 0 for a read.
+    number: u64,
+    cargo: Cargo,
+    /// Since when nothing has come of it.
+    since: Instant,
+    /// When it is to be sent; `None` while the client has it.
+    due: Option<Instant>,
+    tries: u32,
+    /// What has come of a long reply, by hash.
+    pieces: BTreeMap<u64, Vec<u8>>,
+}
+
+/// Jobs, and whose they are.
+#[derive(Debug, Default)]
+pub(crate) struct Cargo {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) clients: Vec<u64>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub(crate) client: Client,
+    /// What the next request says; `number` is that of the last write.
+    pub(crate) head: Head,
+    /// Bytes of steps that fit a request.
+    pub(crate) steps_max: usize,
+    /// Whether the cluster knows the door by its name.
+    pub(crate) is_known: bool,
+    /// The last name that it knew.
+    before: u64,
+    timeout: Duration,
+    flights: BTreeMap<u64, Flight>,
+    tags: u64,
+    /// Why a request last failed, since one was answered.
+    trouble: Option<CallError>,
+    spare: Vec<Cargo>,
+    request: Vec<u8>,
+}
+
+impl Link {
+    pub(crate) fn open(cluster: &Cluster, settings: &Settings) -> anyhow::Result<(Self, Commands)> {
+        let options = Options { connect_timeout: settings.timeout, ..settings.options };
+        let limits = cluster.group(options.group).context("no such group")?.limits;
+        let (request_max, reply_max) = (limits.request_max as usize, limits.reply_max as usize);
+        ensure!(
+            request_max >= 1 << 10 && reply_max >= REPLY_MIN,
+            "redis needs limits.request_max of 1KiB and limits.reply_max of 64KiB at least"
+        );
+        let mut client = Client::connect(cluster, &options)?;
+        let (head, mut request) = (
+            Head { door: rand::random(), reply_max: reply_max.min(1 << 20), ..Head::default() },
+            Vec::new(),
+        );
+        head.ask(Ask::Commands, &mut request);
+        const STRANGE: &str =
+            "the nodes do not list their commands: do they run the service redis, of this release?";
+        let answer = client.call(Kind::Read, &request).context(STRANGE)?;
+        let said =
+            <(Said, Commands)>::take(&mut &answer.body[..]).filter(|(said, _)| *said == Said::Done);
+        let (_, commands) = said.context(STRANGE)?;
+        let mut link = Self {
+            client,
+            head,
+            steps_max: request_max.min(256 << 10) - OVERHEAD,
+            is_known: false,
+            before: 0,
+            timeout: settings.timeout,
+            flights: BTreeMap::new(),
+            tags: 0,
+            trouble: None,
+            spare: Vec::new(),
+            request,
+        };
+        link.begin_anew(Instant::now());
+        Ok((link, commands))
+    }
+
+    /// Gives up all that is under way, and takes another name; once that is known, nothing is executed for the old one.
+    pub(crate) fn begin_anew(&mut self, now: Instant) {
+        if core::mem::take(&mut self.is_known) {
+            self.before = self.head.door;
+            self.head =
+                Head { door: rand::random(), reply_max: self.head.reply_max, ..Head::default() };
+        }
+        self.flights.clear();
+        let mut cargo = self.cargo();
+        self.before.put(&mut cargo.bytes);
+        self.start(Ask::Hello, false, cargo, now);
+    }
+
+    /// An empty one.
+    pub(crate) fn cargo(&mut self) -> Cargo {
+        self.spare.pop().unwrap_or_default()
+    }
+
+    fn floor(&self) -> u64 {
+        let writes = self.flights.values().map(|flight| flight.number).filter(|&number| number > 0);
+        writes.min().unwrap_or(self.head.number + 1)
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.is_known && self.head.number < self.floor() + WINDOW
+    }
+
+    /// Writes, or reads, under way.
+    pub(crate) fn open_of(&self, writes: bool) -> usize {
+        self.flights.values().filter(|flight| (flight.number > 0) == writes).count()
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.flights.is_empty()
+    }
+
+    pub(crate) fn start(&mut self, ask: Ask, writes: bool, cargo: Cargo, now: Instant) {
+        self.head.number += u64::from(writes);
+        self.tags += 1;
+        let number = if writes { self.head.number } else { 0 };
+        self.flights.insert(
+            self.tags,
+            Flight {
+                ask,
+                number,
+                cargo,
+                since: now,
+                due: Some(now),
+                tries: 0,
+                pieces: BTreeMap::new(),
+            },
+        );
+    }
+
+    /// Sends what is due.
+    pub(crate) fn flush(&mut self, now: Instant) {
+        self.head.floor = self.floor();
+        for (&tag, flight) in
+            self.flights.iter_mut().filter(|(_, flight)| flight.due.is_some_and(|due| due <= now))
+        {
+            let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+            self.request.clear();
+            Head {
+                number: flight.number,
+                wall_us: wall.as_micros().try_into().unwrap_or(0),
+                ..self.head
+            }
+            .ask(flight.ask, &mut self.request);
+            self.request.extend_from_slice(&flight.cargo.bytes);
+            let reads = flight.ask == Ask::Fetch || (flight.ask == Ask::Jobs && flight.number == 0);
+            let submitted = self.client.submit(
+                if reads { Kind::Read } else { Kind::Write },
+                &self.request,
+                tag,
+            );
+            flight.due = submitted.is_err().then(|| now + PAUSE);
+        }
+        self.client.flush();
+    }
+
+    /// When there is something to do though no packet comes.
+    pub(crate) fn deadline(&self, now: Instant) -> Option<Instant> {
+        let own =
+            self.flights.values().map(|flight| flight.due.unwrap_or(flight.since + self.timeout));
+        own.chain(
+            self.client
+                .deadline()
+                .map(|at| now + at.saturating_sub(self.client.now()).min(self.timeout)),
+        )
+        .min()
+    }
+
+    /// Hands each whole reply to `landed`, with the clients of its jobs and the number of the next mail. An error says why the door has
+    /// to [`Self::begin_anew`].
+    pub(crate) fn receive(
+        &mut self,
+        now: Instant,
+        mut landed: impl FnMut(&[u64], &[u8], &mut u64) -> Option<()>,
+    ) -> Result<(), String> {
+        const STRANGE: &str = "a reply of the cluster is not understood";
+        self.client.turn();
+        while let Some(completion) = self.client.next_completion() {
+            let Some(flight) = self.flights.get_mut(&completion.tag) else { continue };
+            flight.due = Some(now + PAUSE * flight.tries.min(1));
+            flight.tries += 1;
+            let answer = match completion.result {
+                Ok(answer) => answer,
+                Err(error @ CallError::Refused(Reason::TooLarge | Reason::ReplyTooLong)) => {
+                    return Err(format!(
+                        "{error}: has the door's cluster.ron the cluster's limits?"
+                    ));
+                }
+                Err(error) => {
+                    self.trouble = Some(error);
+                    continue;
+                }
+            };
+            let (mut reply, whole) = (&answer.body[..], &mut Vec::new());
+            match Said::take(&mut reply).ok_or(STRANGE)? {
+                Said::Done => {}
+                Said::Long => {
+                    let Some(all) = flight.add(Piece::take(&mut reply).ok_or(STRANGE)?, now) else { continue };
+                    *whole = all;
+                    reply = whole.get(1..).ok_or(STRANGE)?;
+                }
+                Said::AsWrite if flight.number == 0 => {
+                    self.head.number += 1;
+                    (flight.number, flight.tries) = (self.head.number, 0);
+                    continue;
+                }
+                Said::AsWrite | Said::Later => continue,
+                Said::Forgotten => return Err("the cluster has forgotten this door: it was cut off for long, or the cluster began anew".to_owned()),
+                Said::Refused if flight.ask == Ask::Hello && now < flight.since + self.timeout / 2 => continue,
+                Said::Refused => return Err(String::from_utf8_lossy(reply).into_owned()),
+            }
+            landed(&flight.cargo.clients, reply, &mut self.head.mail).ok_or(STRANGE)?;
+            (self.is_known, self.trouble) = (true, None);
+            flight.cargo.bytes.clear();
+            flight.cargo.clients.clear();
+            self.spare.extend(self.flights.remove(&completion.tag).map(|flight| flight.cargo));
+        }
+        if self.flights.values().all(|flight| now < flight.since + self.timeout) {
+            return Ok(());
+        }
+        Err(match self.trouble {
+            Some(refusal @ CallError::Refused(_)) => refusal.to_string(),
+            _ => format!(
+                "the cluster has not answered for {:?}: is a majority of it running?",
+                self.timeout
+            ),
+        })
+    }
+}
+
+impl Flight {
+    /// The whole reply, if this was its last piece; else the next one is asked for.
+    fn add(&mut self, piece: Piece, now: Instant) -> Option<Vec<u8>> {
+        let bytes = self.pieces.entry(piece.hash).or_default();
+        if bytes.len() == piece.at {
+            bytes.extend(piece.bytes);
+        }
+        if bytes.len() >= piece.len {
+            return Some(core::mem::take(bytes));
+        }
+        let has: BTreeMap<u64, usize> =
+            self.pieces.iter().map(|(hash, bytes)| (*hash, bytes.len())).collect();
+        self.cargo.bytes.clear();
+        has.put(&mut self.cargo.bytes);
+        (self.ask, self.since, self.due, self.tries) = (Ask::Fetch, now, Some(now), 0);
+        None
+    }
+}

@@ -1,0 +1,89 @@
+//! The program: see the crate's documentation.
+#![forbid(unsafe_code)]
+
+use std::fs;
+use std::net::TcpListener;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use anyhow::{Context, ensure};
+use clap::Parser;
+use hovercraft_config::{Cluster, cluster_file};
+use hovercraft_redis::arguments::Arguments;
+use hovercraft_redis::{Door, Settings};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use stdio::eprintln;
+
+const FAILED: u8 = 1;
+const WRONG: u8 = 2;
+
+fn main() -> ExitCode {
+    stdio::run(Arguments::try_parse(), WRONG, |arguments| {
+        let read = read(&arguments).map_err(|error| (error, WRONG));
+        let served = read.and_then(|(cluster, settings)| {
+            serve(&arguments.listen, &cluster, settings).map_err(|error| (error, FAILED))
+        });
+        let Err((error, status)) = served else { return ExitCode::SUCCESS };
+        eprintln!("hovercraft-redis: {error:#}");
+        ExitCode::from(status)
+    })
+}
+
+fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {
+    let cluster = Cluster::load(&cluster_file(arguments.config.as_deref())?)?;
+    let name = arguments.group.as_ref();
+    let group = cluster
+        .groups
+        .iter()
+        .position(|group| group.service == "redis" && name.is_none_or(|name| group.name == *name));
+    let group = group.with_context(|| {
+        let known: Vec<String> = cluster
+            .groups
+            .iter()
+            .map(|group| format!("{} (service: {})", group.name, group.service))
+            .collect();
+        let name = name.map(|name| format!(" {name}")).unwrap_or_default();
+        format!(
+            "{}: no group{name} with `service: redis`; it has {}",
+            cluster.file.display(),
+            known.join(", ")
+        )
+    })?;
+    let mut settings =
+        Settings { timeout: arguments.timeout, poll: arguments.poll, ..Settings::default() };
+    settings.options.group = group;
+    if let Some(file) = &arguments.password_file {
+        let text = fs::read_to_string(file)
+            .with_context(|| format!("--password-file {}", file.display()))?;
+        let password = text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default();
+        ensure!(
+            !password.is_empty(),
+            "--password-file {}: its first line is empty",
+            file.display()
+        );
+        settings.password = Some(password.into());
+    }
+    Ok((cluster, settings))
+}
+
+fn serve(listen: &str, cluster: &Cluster, settings: Settings) -> anyhow::Result<()> {
+    // First of all: who connects now waits, and is not refused.
+    let listener = TcpListener::bind(listen).with_context(|| {
+        format!("cannot listen at {listen}; --listen takes a free ADDRESS:PORT")
+    })?;
+    let address = listener.local_addr()?;
+    let is_open = !address.ip().is_loopback() && settings.password.is_none();
+    let door = Door::open(listener, cluster, settings)?;
+    let stop = Arc::new(AtomicBool::new(false));
+    for signal in [SIGTERM, SIGINT] {
+        signal_hook::flag::register(signal, Arc::clone(&stop))?;
+    }
+    eprintln!("hovercraft-redis: listening at {address}");
+    if is_open {
+        eprintln!(
+            "hovercraft-redis: warning: whoever reaches that address can read and write; see --password-file"
+        );
+    }
+    Ok(door.run(&stop)?)
+}

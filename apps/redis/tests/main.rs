@@ -1,0 +1,8 @@
+//! Real servers behind the service, and real sockets before the door. Whole clusters are in `deploy/lab/tests/redis.rs`.
+#![cfg(test)]
+
+mod commands;
+mod door;
+mod replicas;
+mod servers;
+mod support;

@@ -1,0 +1,122 @@
+//! Doors before one server, and a client that speaks in lines.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use hovercraft_client::test_server::TestServer;
+use hovercraft_config::Mode;
+use hovercraft_redis::{Door, Settings};
+use redis_machine::resp::{self, Value};
+use redis_service::Redis;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(crate) fn server() -> TestServer {
+    TestServer::start(Mode::Raft, Box::new(Redis::start().unwrap()), 4_096)
+}
+
+pub(crate) struct Running(SocketAddr, Arc<AtomicBool>, Option<JoinHandle<()>>);
+
+impl Running {
+    pub(crate) fn before(server: &TestServer) -> Self {
+        Self::with(server, Settings { timeout: PATIENCE, ..Settings::default() })
+    }
+
+    pub(crate) fn with(server: &TestServer, settings: Settings) -> Self {
+        let (listener, stop) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
+        let (address, stopped) = (listener.local_addr().unwrap(), Arc::clone(&stop));
+        let door = Door::open(listener, &server.cluster(&[]), settings).unwrap();
+        Self(address, stop, Some(thread::spawn(move || door.run(&stopped).unwrap())))
+    }
+
+    pub(crate) fn client(&self) -> Client<TcpStream> {
+        let socket = TcpStream::connect(self.0).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_nodelay(true).unwrap();
+        Client(socket, Vec::new())
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.1.store(true, Ordering::Relaxed);
+        let ended = self.2.take().unwrap().join();
+        assert!(ended.is_ok() || thread::panicking());
+    }
+}
+
+/// Commands between `; `, of words between spaces; `~` is a space within a word.
+pub(crate) fn encoded(commands: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for command in commands.split("; ") {
+        resp::put_strings(
+            &mut bytes,
+            &command.split(' ').map(|word| word.replace('~', " ")).collect::<Vec<_>>(),
+        );
+    }
+    bytes
+}
+
+pub(crate) fn shown(value: &Value) -> String {
+    match value {
+        Value::Null => "nil".to_owned(),
+        Value::String(bytes) => String::from_utf8_lossy(bytes).into(),
+        Value::Line(kind, text) => {
+            format!("{}{}", char::from(*kind), String::from_utf8_lossy(text))
+        }
+        Value::Many(kind, values) => format!(
+            "{}[{}]",
+            char::from(*kind),
+            values.iter().map(shown).collect::<Vec<_>>().join(" ")
+        ),
+    }
+}
+
+pub(crate) struct Client<S>(pub(crate) S, pub(crate) Vec<u8>);
+
+impl<S: Read + Write> Client<S> {
+    pub(crate) fn send(&mut self, commands: &str) {
+        self.0.write_all(&encoded(commands)).unwrap();
+    }
+
+    /// The next reply, or `closed`.
+    pub(crate) fn reply(&mut self) -> String {
+        loop {
+            let mut rest = &self.1[..];
+            if let Some(value) = Value::take(&mut rest) {
+                self.1 = rest.to_vec();
+                return shown(&value);
+            }
+            let mut buffer = [0; 1 << 16];
+            match self.0.read(&mut buffer).unwrap() {
+                0 => return "closed".to_owned(),
+                len => self.1.extend_from_slice(&buffer[..len]),
+            }
+        }
+    }
+
+    /// A pipeline, and its replies.
+    pub(crate) fn ask(&mut self, commands: &str) -> String {
+        self.send(commands);
+        commands.split("; ").map(|_| self.reply()).collect::<Vec<_>>().join("; ")
+    }
+
+    pub(crate) fn until(&mut self, command: &str, part: &str) {
+        eventually(|| self.ask(command).contains(part).then_some(()));
+    }
+}
+
+pub(crate) fn eventually<T>(mut look: impl FnMut() -> Option<T>) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(began.elapsed() < PATIENCE);
+        thread::sleep(Duration::from_millis(2));
+    }
+}
