@@ -16,6 +16,7 @@
 //!   and no plain id is used again while it is alive.
 //! - C6. Requests and events together never exceed `open_max`; nothing is allocated when warm.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -25,12 +26,13 @@ use core::time::Duration;
 use crate::Instant;
 use crate::buffer::{Body, Pool};
 use crate::drops::DropCounters;
-use crate::fragment::{EXTENDED_PAYLOAD, Form, Head, PLAIN_PAYLOAD, low_16};
-use crate::header::{Header, MessageKind, Policy};
+use crate::fragment::{EXTENDED_PAYLOAD, Form, Head, low_16};
+use crate::header::{Header, MessageKind, PACKETS_MAX, Policy};
 use crate::pacing::LongSends;
 use crate::random::Random;
 use crate::reassembly::Reassembly;
 use crate::refusal::Reason;
+use crate::signed::{KeyId, MAC_LEN};
 use crate::table::Place;
 
 mod answers;
@@ -41,6 +43,7 @@ mod link;
 mod middleboxes;
 mod numbers;
 mod requests;
+mod signing;
 mod strangers;
 mod transmit;
 
@@ -59,8 +62,7 @@ use requests::{Open, Requests};
 use strangers::Strangers;
 
 /// A request up to this length takes one packet in every form.
-const SHORT_MAX: usize =
-    if EXTENDED_PAYLOAD < PLAIN_PAYLOAD { EXTENDED_PAYLOAD } else { PLAIN_PAYLOAD };
+const SHORT_MAX: usize = EXTENDED_PAYLOAD - MAC_LEN;
 
 /// Events about sessions that may wait beside those about requests.
 const SESSION_EVENTS: usize = 16;
@@ -96,6 +98,11 @@ pub struct Client {
     asked: Vec<u8>,
     drops: DropCounters,
     counters: ClientCounters,
+    /// Under which it speaks.
+    key: Option<KeyId>,
+    signing: Option<Box<signing::Signing>>,
+    /// The body of an opening under a key: what the cluster said last.
+    challenge: [u8; 8],
 }
 
 impl Client {
@@ -133,6 +140,9 @@ impl Client {
             asked: vec![0; EXTENDED_PAYLOAD],
             drops: DropCounters::default(),
             counters: ClientCounters::default(),
+            key: None,
+            signing: None,
+            challenge: [0; 8],
             random,
             config,
         })
@@ -235,10 +245,10 @@ impl Client {
     /// The longest request that this client can send, in bytes.
     #[must_use]
     pub fn body_max(&self) -> usize {
-        let (policy, flags) = (Policy::Replicated, crate::extension::Flags::NONE);
+        let policy = Policy::Replicated;
         match self.config.mode {
             Mode::Plain => Form::PlainRequest { request_id: 0, policy }.body_max(),
-            _ => Form::Request { session: 0, number: 0, above_floor: 0, policy, flags }.body_max(),
+            _ => usize::from(PACKETS_MAX) * (EXTENDED_PAYLOAD - self.trailer()),
         }
     }
 
@@ -294,7 +304,7 @@ impl Client {
         }
         let (give_up_at, tries) = (open.give_up_at, open.tries);
         let to = self.destination(open.policy, open.tries).0;
-        let sending = open.is_long(&form) && self.long.is_sending(&form, to);
+        let sending = open.is_long(&form, self.trailer()) && self.long.is_sending(&form, to);
         let heard = open.heard_at.map(|at| at + patience).filter(|&until| until > now);
         if let Some(until) = heard {
             self.requests.wait_until(place, until);
@@ -403,7 +413,7 @@ impl Client {
     fn stop_sending_long(&mut self, place: Place) {
         let form = self.form(place);
         let open = self.requests.get(place);
-        if open.is_long(&form) {
+        if open.is_long(&form, self.trailer()) {
             let to = self.destination(open.policy, open.tries).0;
             self.long.forget(&form, to);
         }

@@ -140,7 +140,12 @@ impl Form {
     /// Packets that a body of `len` bytes takes; `None` above [`PACKETS_MAX`].
     #[must_use]
     pub fn packets(&self, len: usize) -> Option<u16> {
-        let max = self.payload_max();
+        self.packets_before(0, len)
+    }
+
+    /// The same where each packet leaves room for `trailer` bytes.
+    pub(crate) fn packets_before(&self, trailer: usize, len: usize) -> Option<u16> {
+        let max = self.payload_max() - trailer;
         let packets = if len <= max {
             1
         } else {
@@ -152,8 +157,25 @@ impl Form {
     /// Packet `index` of a message of `len` bytes; `None` when it has no such packet, or too many.
     #[must_use]
     pub fn fragment(&self, index: u16, len: usize) -> Option<Fragment> {
-        let packets = self.packets(len).filter(|&packets| index < packets)?;
-        Some(self.cut(index, packets, len))
+        self.fragment_before(0, index, len)
+    }
+
+    /// The same where each packet leaves room for `trailer` bytes.
+    pub(crate) fn fragment_before(
+        &self,
+        trailer: usize,
+        index: u16,
+        len: usize,
+    ) -> Option<Fragment> {
+        let packets = self.packets_before(trailer, len).filter(|&packets| index < packets)?;
+        Some(self.cut(trailer, index, packets, len))
+    }
+
+    /// The head of a message that is one packet.
+    #[inline]
+    #[must_use]
+    pub fn single(&self) -> Head {
+        self.head(0, 1)
     }
 
     /// Every packet of a message of `len` bytes; `None` when they would be more than [`PACKETS_MAX`].
@@ -163,8 +185,8 @@ impl Form {
         Some(Fragments { form: *self, len, packets, next: 0 })
     }
 
-    fn cut(&self, index: u16, packets: u16, len: usize) -> Fragment {
-        let max = self.payload_max();
+    fn cut(&self, trailer: usize, index: u16, packets: u16, len: usize) -> Fragment {
+        let max = self.payload_max() - trailer;
         let small = if packets > 1 { self.small_first() } else { 0 };
         let start_of = |index: usize| match (index, small) {
             (index, 0) => index * max,
@@ -228,7 +250,7 @@ impl Iterator for Fragments {
             return None;
         }
         self.next += 1;
-        Some(self.form.cut(self.next - 1, self.packets, self.len))
+        Some(self.form.cut(0, self.next - 1, self.packets, self.len))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

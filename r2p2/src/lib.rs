@@ -63,6 +63,7 @@ pub mod refusal;
 pub mod request_id;
 pub mod server;
 pub mod service;
+pub mod signed;
 mod table;
 pub mod usual;
 

@@ -19,6 +19,7 @@ use crate::buffer::Body;
 use crate::fragment::{Form, Head};
 use crate::reassembly::partial::PacketSet;
 use crate::request_id::ClientAddress;
+use crate::signed::{MAC_LEN, trailer_to};
 use crate::table::{Key, Mix, Place, Table};
 
 /// Messages with packets to send.
@@ -67,6 +68,8 @@ pub struct LongSends {
     bytes: usize,
     burst_left: u16,
     burst_at: Instant,
+    /// Room for a MAC in every packet, whoever gets it.
+    trailer: usize,
 }
 
 /// A message to one client under its request's id; requests have no client here.
@@ -146,6 +149,7 @@ impl LongSends {
             bytes: 0,
             burst_left: settings.burst,
             burst_at: Instant::ZERO,
+            trailer: 0,
         }
     }
 
@@ -163,7 +167,8 @@ impl LongSends {
         body: Body,
         first: u16,
     ) -> Result<(), Full> {
-        let packets = form.packets(body.len()).ok_or(Full)?;
+        let packets =
+            form.packets_before(self.trailer.max(trailer_to(to)), body.len()).ok_or(Full)?;
         let key = SendKey::new(&form, to);
         if let Some(old) = self.table.find(&key) {
             let answers = matches!(form, Form::PlainResponse { .. });
@@ -207,7 +212,11 @@ impl LongSends {
             self.table.move_to_end(place, ACTIVE);
         }
         let send = self.table.value(place);
-        let fragment = send.form.fragment(index, send.body.len())?;
+        let fragment = send.form.fragment_before(
+            self.trailer.max(trailer_to(send.to)),
+            index,
+            send.body.len(),
+        )?;
         Some(Paced { to: send.to, head: fragment.head, payload: &send.body[fragment.range] })
     }
 
@@ -230,7 +239,10 @@ impl LongSends {
             return true;
         }
         let idle = send.left.is_empty();
-        let packets = send.form.packets(send.body.len()).unwrap_or(0);
+        let packets = send
+            .form
+            .packets_before(self.trailer.max(trailer_to(from)), send.body.len())
+            .unwrap_or(0);
         // HC13: an honest list names no packet twice.
         for index in wanted.ranges(packets).flatten().take(packets.into()) {
             send.left.insert(index);
@@ -275,6 +287,11 @@ impl LongSends {
     /// Changes how long messages are kept: those whose last packet leaves from now on.
     pub fn set_keep_for(&mut self, keep_for: Duration) {
         self.settings.keep_for = keep_for;
+    }
+
+    /// Every packet will be signed.
+    pub(crate) fn set_signed(&mut self) {
+        self.trailer = MAC_LEN;
     }
 
     /// Messages held.

@@ -35,6 +35,7 @@ use crate::header::{MessageKind, Place as PacketPlace};
 use crate::packet::Packet;
 use crate::request_id::RequestId;
 use crate::service::Outcome;
+use crate::signed::MAC_LEN;
 use crate::table::{Place, Table};
 
 mod message;
@@ -68,6 +69,8 @@ pub struct Reassembly {
     bytes: usize,
     finished: Vec<Option<(MessageKey, Instant)>>,
     drops: DropCounters,
+    /// Every packet was signed, whoever sent it.
+    pub(crate) signed: bool,
 }
 
 /// Lists of partial messages, each in the order of their ends.
@@ -96,6 +99,7 @@ impl Reassembly {
             bytes: 0,
             finished: vec![None; FINISHED],
             drops: DropCounters::default(),
+            signed: false,
         }
     }
 
@@ -228,6 +232,11 @@ impl Reassembly {
         self.settings.extended_ttl = extended_ttl;
     }
 
+    /// Bytes of a full packet of this message.
+    fn payload_max(&self, key: &MessageKey) -> usize {
+        key.payload_max() - if self.signed || key.from.key().is_some() { MAC_LEN } else { 0 }
+    }
+
     fn take<T>(
         &mut self,
         arrived: Arrived,
@@ -294,7 +303,7 @@ impl Reassembly {
         let (place, len) = (packet.header.place, packet.payload.len());
         // The published sender ends a message that fills its packets with an empty one, if the application's last piece is empty.
         let may_be_less = place.is_last() || (key.plain && place.index() == 0);
-        if len > key.payload_max() || (len < key.payload_max() && !may_be_less) {
+        if len > self.payload_max(key) || (len < self.payload_max(key) && !may_be_less) {
             return Err(DropReason::Payload);
         }
         let mut held = self.table.find(key);
@@ -343,7 +352,7 @@ impl Reassembly {
         if self.is_finished(arrived.now, key) {
             return Err(DropReason::Duplicate);
         }
-        let (most, least) = Partial::sizes(packet, packets, key.payload_max());
+        let (most, least) = Partial::sizes(packet, packets, self.payload_max(key));
         if least > self.settings.body_max {
             return Err(DropReason::TooLong);
         }
@@ -352,7 +361,7 @@ impl Reassembly {
         let now_held = if waits { packet.payload.len() } else { most };
         let buffer = self.room(arrived.now, now_held, pool)?;
         let times = (arrived.now, arrived.not_before);
-        let partial = Partial::new(packet, (packets, most), key.payload_max(), buffer, times);
+        let partial = Partial::new(packet, (packets, most), self.payload_max(key), buffer, times);
         self.bytes += now_held;
         let list = if key.plain { PLAIN } else { WAITING };
         self.table.insert(*key, partial, list).ok_or(DropReason::TableFull)

@@ -13,6 +13,7 @@ use crate::opening::OpeningReply;
 use crate::packet::Packet;
 use crate::reassembly::{Arrived, Progress, Response};
 use crate::refusal::{PLAIN_DROP, Reason, Refusal};
+use crate::signed::KeyId;
 use crate::table::Place;
 
 use super::Client;
@@ -23,6 +24,15 @@ impl Client {
     /// Takes a datagram that came from `from`. Whatever it holds is harmless (HC13).
     pub fn receive(&mut self, now: Instant, from: SocketAddr, datagram: &[u8]) {
         self.set_now(now);
+        if self.key.is_some() {
+            self.receive_signed(from, datagram)
+        } else {
+            self.take(from, datagram)
+        }
+    }
+
+    /// A packet that is believed.
+    pub(super) fn take(&mut self, from: SocketAddr, datagram: &[u8]) {
         let taken = match Packet::parse(datagram) {
             Ok(packet) => match packet.header.kind {
                 MessageKind::Response => self.on_response(from, &packet),
@@ -69,7 +79,8 @@ impl Client {
         if extension.session == 0 || reply.window == 0 {
             return Err(DropReason::Number);
         }
-        let cluster = extension.session ^ extension.executed;
+        let cluster =
+            extension.session ^ extension.executed ^ self.key.map_or(0, KeyId::session_mask);
         if !self.may_open(from, cluster) {
             if let Link::Opening(opening) = &mut self.link {
                 opening.passed_over = true;
@@ -125,6 +136,9 @@ impl Client {
         let Some(extension) = packet.extension else {
             return self.on_plain_ack(from, packet);
         };
+        if extension.flags.opens && self.key.is_some() {
+            return self.on_challenge(from, extension.number, packet.payload);
+        }
         if !extension.flags.wanted {
             return Err(DropReason::Unexpected);
         }

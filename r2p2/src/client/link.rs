@@ -34,6 +34,8 @@ pub(super) struct Opening {
     pub(super) due: Instant,
     /// Who answered was not known to be a member.
     pub(super) passed_over: bool,
+    /// A node has asked for it again, with a challenge.
+    pub(super) challenged: bool,
 }
 
 /// An open session.
@@ -58,6 +60,7 @@ impl Opening {
             sent_at: now,
             due: now,
             passed_over: false,
+            challenged: false,
         }
     }
 

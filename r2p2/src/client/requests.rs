@@ -105,8 +105,8 @@ impl Open {
     }
 
     /// Whether it takes more packets than one.
-    pub(super) fn is_long(&self, form: &Form) -> bool {
-        self.body.len() > form.payload_max()
+    pub(super) fn is_long(&self, form: &Form, trailer: usize) -> bool {
+        self.body.len() > form.payload_max() - trailer
     }
 }
 

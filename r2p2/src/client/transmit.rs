@@ -36,7 +36,7 @@ impl Transmit<'_> {
 
 /// Where the tail of the packet is whose head stands in [`Client::head`].
 enum Tail {
-    Nothing,
+    Opening,
     Question,
     Asked(usize),
     Request(Place, usize),
@@ -45,20 +45,26 @@ enum Tail {
 impl Client {
     /// The next packet to send; called until there is none, after every other call.
     pub fn poll_transmit(&mut self) -> Option<Transmit<'_>> {
-        if let Some((to, tail)) = self.next_short() {
+        let (to, tail) = if let Some((to, tail)) = self.next_short() {
             let tail = match tail {
-                Tail::Nothing => &[][..],
+                Tail::Opening if self.key.is_some() => &self.challenge[..],
+                Tail::Opening => &[],
                 Tail::Question => &QUESTION_PAYLOAD,
                 Tail::Asked(len) => &self.asked[..len],
                 Tail::Request(place, len) => &self.requests.get(place).body[..len],
             };
-            let copies = copies(&self.config.servers, to);
-            return Some(Transmit { to, copies, head: &self.head, tail });
+            (to, tail)
+        } else {
+            let paced = self.long.poll(self.now)?;
+            self.head = paced.head;
+            (paced.to, paced.payload)
+        };
+        let packet =
+            Transmit { to, copies: copies(&self.config.servers, to), head: &self.head, tail };
+        match &mut self.signing {
+            None => Some(packet),
+            Some(signing) => signing.sign(&packet),
         }
-        let paced = self.long.poll(self.now)?;
-        self.head = paced.head;
-        let copies = copies(&self.config.servers, paced.to);
-        Some(Transmit { to: paced.to, copies, head: &self.head, tail: paced.payload })
     }
 
     /// How the request at `place` travels now.
@@ -85,7 +91,7 @@ impl Client {
     fn next_short(&mut self) -> Option<(SocketAddr, Tail)> {
         self.return_to_first_way();
         if let Some(to) = self.send_opening() {
-            return Some((to, Tail::Nothing));
+            return Some((to, Tail::Opening));
         }
         if let Some(to) = self.send_question() {
             return Some((to, Tail::Question));
@@ -151,7 +157,7 @@ impl Client {
         let open = self.requests.get(place);
         let (to, server) = self.destination(open.policy, open.tries);
         let form = self.form_to(place, to);
-        let (long, len, tries) = (open.is_long(&form), open.body.len(), open.tries);
+        let (long, len, tries) = (open.is_long(&form, self.trailer()), open.body.len(), open.tries);
         let repeat_within = self.config.plain_window.saturating_sub(self.config.packet_life);
         let (now, plain) = (self.now, self.config.mode == Mode::Plain);
         let pause = self.pause(tries + 1);
@@ -173,6 +179,10 @@ impl Client {
             // No room: the time-out tries again.
             let _full = self.long.push(now, to, form, body, 0);
             return None;
+        }
+        if !long {
+            self.head = form.single();
+            return Some((to, len));
         }
         let fragment = form.fragment(0, len)?;
         self.head = fragment.head;

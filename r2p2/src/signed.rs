@@ -1,0 +1,240 @@
+//! Packets under a client's key (wire.md 9): the key's id in the extension, and a MAC of the whole packet behind it.
+//!
+//! A packet is signed as it leaves and checked as it comes. In between a client is known by its address *and* its key: the id stands in
+//! the part of a [`ClientAddress`] that IPv4 leaves free, and so goes wherever the address goes, into the log and on to the replier.
+//!
+//! Invariants:
+//! - S1. The MAC covers the UDP payload and no address, for switches and NATs rewrite those.
+//! - S2. Each direction has a key of its own: no packet is good when it is sent back.
+//! - S3. No packet comes from an address with a key: it is of IPv6's multicast addresses.
+
+use core::fmt;
+use core::net::SocketAddr;
+use core::num::NonZeroU16;
+
+use siphasher::sip128::SipHasher24;
+
+use crate::extension::{EXTENDED_LEN, Extension, Flags};
+use crate::fragment::{EXTENDED_RESPONSE_PAYLOAD, Head, low_16};
+use crate::header::{DATAGRAM_MAX, Header, MessageKind, PACKETS_MAX, Policy};
+use crate::request_id::ClientAddress;
+
+/// Bytes that a signed packet has more, and so has less room for its payload.
+pub const MAC_LEN: usize = 16;
+
+/// Bytes of the longest reply in signed packets.
+pub const REPLY_MAX: usize = PACKETS_MAX as usize * (EXTENDED_RESPONSE_PAYLOAD - MAC_LEN);
+
+/// Room for a packet that is signed or checked.
+pub type Buffer = [u8; DATAGRAM_MAX];
+
+/// The last two bytes of the extension.
+const ID: core::ops::Range<usize> = EXTENDED_LEN - 2..EXTENDED_LEN;
+
+/// First byte of an address with a key (S3).
+const KEYED: u8 = 0xFF;
+
+/// Names a key among those of a cluster; made from it by a hash.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct KeyId(NonZeroU16);
+
+/// Who sends a packet.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Sender {
+    /// A holder of the key.
+    Client,
+    /// A node, to one.
+    Server,
+}
+
+/// A secret that a client shares with all nodes; `Debug` shows its id alone.
+#[derive(Clone, Eq, PartialEq)]
+pub struct ClientKey {
+    secret: [u8; 16],
+    id: KeyId,
+    /// By [`Sender`] (S2).
+    keys: [[u8; 16]; 2],
+}
+
+impl KeyId {
+    /// The key under which a packet claims to be.
+    #[must_use]
+    pub fn of_packet(datagram: &[u8]) -> Option<Self> {
+        let head = datagram.first_chunk::<EXTENDED_LEN>()?;
+        let extended = usize::from(head[1]) >= EXTENDED_LEN;
+        Self::from_wire([head[ID.start], head[ID.start + 1]]).filter(|_| extended)
+    }
+
+    /// What the numbers of its sessions are XORed with: those of another key are as foreign as those of another cluster.
+    #[must_use]
+    pub fn session_mask(self) -> u64 {
+        u64::from(self.0.get()) << 48
+    }
+
+    fn from_wire(bytes: [u8; 2]) -> Option<Self> {
+        NonZeroU16::new(u16::from_be_bytes(bytes)).map(Self)
+    }
+}
+
+impl ClientKey {
+    /// The key of this secret.
+    #[must_use]
+    pub fn new(secret: [u8; 16]) -> Self {
+        let [high, low, ..] = mac(&secret, b"id");
+        let id = KeyId::from_wire([high, low]).unwrap_or(KeyId(NonZeroU16::MIN));
+        Self { secret, id, keys: [mac(&secret, b"client"), mac(&secret, b"server")] }
+    }
+
+    /// What it was made of.
+    #[must_use]
+    pub fn secret(&self) -> &[u8; 16] {
+        &self.secret
+    }
+
+    /// Its name in packets.
+    #[must_use]
+    pub fn id(&self) -> KeyId {
+        self.id
+    }
+
+    /// The packet of these two parts, signed; `None` if it has no extension, or leaves no room.
+    pub fn sign<'a>(
+        &self,
+        by: Sender,
+        [head, tail]: [&[u8]; 2],
+        out: &'a mut Buffer,
+    ) -> Option<&'a [u8]> {
+        let len = head.len() + tail.len();
+        let out = out.get_mut(..len + MAC_LEN)?;
+        let (packet, trailer) = out.split_at_mut(len);
+        packet[..head.len()].copy_from_slice(head);
+        packet[head.len()..].copy_from_slice(tail);
+        packet.get_mut(ID)?.copy_from_slice(&self.id.0.get().to_be_bytes());
+        KeyId::of_packet(packet)?;
+        trailer.copy_from_slice(&mac(&self.keys[by as usize], packet));
+        Some(out)
+    }
+
+    /// The packet as it was before it was signed; `None` if it was not, under this key and by this side.
+    pub fn check<'a>(&self, by: Sender, datagram: &[u8], out: &'a mut Buffer) -> Option<&'a [u8]> {
+        let (packet, trailer) = datagram.split_last_chunk::<MAC_LEN>()?;
+        let named = KeyId::of_packet(packet) == Some(self.id) && datagram.len() <= DATAGRAM_MAX;
+        if !named {
+            return None;
+        }
+        // As long wherever they differ.
+        let good = mac(&self.keys[by as usize], packet);
+        if core::hint::black_box(u128::from_le_bytes(good) ^ u128::from_le_bytes(*trailer)) != 0 {
+            return None;
+        }
+        let out = &mut out[..packet.len()];
+        out.copy_from_slice(packet);
+        out[ID].fill(0);
+        Some(out)
+    }
+}
+
+impl ClientAddress {
+    /// This client on IPv4, having shown `key`.
+    #[must_use]
+    pub fn with_key(mut self, key: KeyId) -> Self {
+        let [high, low] = key.0.get().to_be_bytes();
+        self.ip[..4].copy_from_slice(&[KEYED, 0, high, low]);
+        self
+    }
+
+    /// The key that it has shown.
+    #[inline]
+    #[must_use]
+    pub fn key(&self) -> Option<KeyId> {
+        match self.ip {
+            [KEYED, _, high, low, ..] => KeyId::from_wire([high, low]),
+            _ => None,
+        }
+    }
+
+    /// Where it is on the network.
+    #[must_use]
+    pub fn without_key(mut self) -> Self {
+        if self.key().is_some() {
+            self.ip[..4].fill(0);
+        }
+        self
+    }
+
+    /// [`KeyId::session_mask`] of its key; 0 without one.
+    #[inline]
+    #[must_use]
+    pub fn session_mask(&self) -> u64 {
+        self.key().map_or(0, KeyId::session_mask)
+    }
+}
+
+/// Bytes that each packet to this client leaves free for a MAC.
+#[inline]
+#[must_use]
+pub fn trailer_to(client: SocketAddr) -> usize {
+    if client.is_ipv6() && ClientAddress::from(client).key().is_some() { MAC_LEN } else { 0 }
+}
+
+/// Head of a *challenge*: the opening with this nonce is to come again, with the eight bytes behind this head as its body.
+#[must_use]
+pub fn challenge(nonce: u64) -> Head {
+    let header = Header::single(MessageKind::Ack, Policy::Fixed, low_16(nonce));
+    let flags = Flags { opens: true, ..Flags::NONE };
+    Head::new(
+        &header,
+        Some(&Extension { number: nonce, packets: 1, flags, ..Extension::default() }),
+    )
+}
+
+/// SipHash-2-4-128.
+fn mac(key: &[u8; 16], bytes: &[u8]) -> [u8; MAC_LEN] {
+    SipHasher24::new_with_key(key).hash(bytes).as_u128().to_le_bytes()
+}
+
+impl fmt::Display for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:04x}", self.0)
+    }
+}
+
+impl fmt::Debug for ClientKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ClientKey({})", self.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_mac_is_siphash_as_published() {
+        let key = core::array::from_fn(|at| u8::try_from(at).unwrap());
+        assert_eq!(u128::from_be_bytes(mac(&key, &[])), 0xa381_7f04_ba25_a8e6_6df6_7214_c755_0293);
+    }
+
+    #[test]
+    fn only_the_very_packet_of_that_key_and_side_is_good() {
+        let (key, head, out) = (ClientKey::new([1; 16]), challenge(7), &mut [0; DATAGRAM_MAX]);
+        let signed = key.sign(Sender::Server, [&head, b"body"], out).unwrap().to_vec();
+        assert_eq!(key.check(Sender::Server, &signed, out).unwrap(), [&head[..], b"body"].concat());
+        assert_eq!(key.check(Sender::Client, &signed, out), None, "S2");
+        assert_eq!(ClientKey::new([2; 16]).check(Sender::Server, &signed, out), None);
+        for bit in 0..8 * signed.len() {
+            let mut damaged = signed.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(key.check(Sender::Server, &damaged, out), None, "bit {bit}");
+            assert_eq!(key.check(Sender::Server, &signed[..bit / 8], out), None);
+        }
+    }
+
+    #[test]
+    fn an_address_keeps_its_key_as_a_socket_address() {
+        let (id, at) = (ClientKey::new([1; 16]).id(), SocketAddr::from(([255, 0, 0, 1], 9)));
+        let keyed = ClientAddress::from(ClientAddress::from(at).with_key(id).socket());
+        assert_eq!((keyed.key(), keyed.without_key().socket()), (Some(id), at));
+        assert_eq!(ClientAddress::from(at).key(), None);
+    }
+}
