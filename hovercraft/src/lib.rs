@@ -4,6 +4,7 @@
 //! one way, completions the other. Everything else here is a part of them.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod aggregator;
 pub mod application;
 mod assembly;

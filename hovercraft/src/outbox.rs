@@ -8,8 +8,10 @@ use core::ops::Range;
 use std::collections::VecDeque;
 
 use planted::Plant;
+use r2p2::signed::trailer_to;
 use raft_core::ids::{NodeSet, Seq};
 
+use crate::access::Signer;
 use crate::command::Command;
 
 /// One effect.
@@ -50,6 +52,8 @@ pub struct Outbox {
     bytes_max: usize,
     items: VecDeque<Item>,
     commands: VecDeque<Command>,
+    /// For packets to clients with keys.
+    pub(crate) signer: Signer,
     /// Packets dropped because the arena was full. Total.
     pub dropped: u64,
     /// Bytes of packets copied in. Total.
@@ -65,6 +69,7 @@ impl Outbox {
             bytes_max: bytes,
             items: VecDeque::with_capacity(items),
             commands: VecDeque::with_capacity(items),
+            signer: Signer::default(),
             dropped: 0,
             copied: 0,
         }
@@ -79,6 +84,9 @@ impl Outbox {
 
     /// Queues a packet for a client.
     pub fn to_client(&mut self, to: SocketAddr, parts: &[&[u8]]) {
+        if trailer_to(to) > 0 {
+            return self.signed_to_client(to, parts);
+        }
         if let Some(packet) = self.keep(parts) {
             self.items.push_back(Item::ToClient { to, packet });
         }
@@ -136,6 +144,21 @@ impl Outbox {
             self.bytes.extend_from_slice(part);
         }
         Some(from..from + len)
+    }
+
+    #[cold]
+    fn signed_to_client(&mut self, to: SocketAddr, parts: &[&[u8]]) {
+        let mut signer = core::mem::take(&mut self.signer);
+        let parts = match *parts {
+            [packet] => Some([packet, &[]]),
+            [head, payload] => Some([head, payload]),
+            _ => None,
+        };
+        match parts.and_then(|parts| signer.sign(to, parts)) {
+            Some((to, parts)) => self.to_client(to, &parts),
+            None => self.dropped += 1,
+        }
+        self.signer = signer;
     }
 }
 

@@ -19,17 +19,19 @@
 
 use core::hash::Hasher;
 use core::time::Duration;
+use std::sync::Arc;
 
 use planted::Plant;
 use r2p2::refusal::Reason;
-use r2p2::request_id::RequestId;
 use raft_core::ids::LogIndex;
 
+use crate::access::CLUSTER;
 use crate::copies::Reach;
 use crate::entry::{EntryKind, Request};
 use crate::limits::Limits;
 use crate::log_time::micros;
 
+mod decision;
 mod free_slots;
 pub mod image;
 mod index;
@@ -41,82 +43,12 @@ mod slots;
 #[cfg(test)]
 mod tests;
 
+pub use decision::{Asked, Decision, Kept, Known};
 pub use slots::Slot;
 
 use plain::{PlainId, PlainKey, PlainWindow};
 use sessions::Sessions;
 use slots::Slots;
-
-/// What becomes of an entry, on every node alike.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Decision {
-    /// A write: execute it, keep its reply in the slot.
-    Execute {
-        /// Where the reply goes.
-        slot: Slot,
-    },
-    /// A read: its replier executes it; no reply is kept (HC5).
-    ExecuteRead,
-    /// A session was opened; the answer (window and expiry) is kept in the slot.
-    Opened {
-        /// Its number.
-        session: u64,
-        /// Where the answer goes.
-        slot: Slot,
-    },
-    /// A session was closed.
-    Closed,
-    /// It was done before: answer from the slot, do not execute.
-    Repetition(Kept),
-    /// Not executed; the client is told why.
-    Refused(Reason),
-    /// Below the floor, where the client does not ask about it any more, or a copy that the network made of a published request. Not
-    /// executed, not answered.
-    Dropped,
-}
-
-/// A write that was applied, and where its reply is.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct Kept {
-    /// The reply's place.
-    pub slot: Slot,
-    /// Log index of the entry that was executed.
-    pub index: LogIndex,
-    /// The session, when the entry opened one.
-    pub opened: Option<u64>,
-}
-
-/// What tells whether a request is a repetition: of an entry, or of a message not ordered yet.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct Asked {
-    /// Who asks for what.
-    pub id: RequestId,
-    /// What is to be done.
-    pub kind: EntryKind,
-    /// Of the body.
-    pub hash: u64,
-    /// `id.number` minus the client's floor, or what an entry has in its place (HC7c).
-    pub above_floor: u16,
-    /// Whether it is plain R2P2.
-    pub plain: bool,
-}
-
-/// What the table knows of a request (HC7c, d). Entries not applied may change it: a session not yet open, a floor not yet raised.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Known {
-    /// Nothing: it may be ordered.
-    New,
-    /// It was applied.
-    Applied(Kept),
-    /// The network made it, of a request that was applied.
-    Copy,
-    /// The client does not ask about it any more.
-    BelowFloor,
-    /// Its session is not open, as far as was applied.
-    UnknownSession,
-    /// Its number is above the window, as far as was applied.
-    AboveWindow,
-}
 
 /// The replicated table of sessions, numbers and plain ids.
 #[derive(Clone, Debug)]
@@ -126,6 +58,8 @@ pub struct Table {
     plain: PlainWindow,
     sessions: Sessions,
     slots: Slots,
+    /// Who may do what, sealed (HC16); none until an entry has said so.
+    pub(crate) access: Option<Arc<[u8]>>,
 }
 
 /// Until when nothing expires, under which limits.
@@ -164,6 +98,7 @@ impl Table {
             plain: PlainWindow::new(limits.plain_ids_max, seed),
             sessions: Sessions::new(limits.sessions_max, seed),
             slots: Slots::default(),
+            access: None,
         }
     }
 
@@ -183,7 +118,10 @@ impl Table {
         self.expire(request.stamp_us, limits);
         let asked = Asked::from(request);
         match (request.kind, request.id.session) {
-            (EntryKind::Open, _) => self.open(index, &asked, limits, cluster_id),
+            (EntryKind::Open, _) if request.client == CLUSTER => Decision::Dropped,
+            (EntryKind::Open, _) => {
+                self.open(index, &asked, limits, cluster_id ^ request.client.session_mask())
+            }
             (EntryKind::Write, 0) => self.write_plain(index, &asked, limits),
             (EntryKind::Read, 0) if planted::is(Plant::Hc5Table) => {
                 self.write_plain(index, &asked, limits)
@@ -288,6 +226,7 @@ impl Table {
             plain: self.plain.freeze(),
             sessions: self.sessions.freeze(),
             slots: self.slots.freeze(),
+            access: self.access.clone(),
         })
     }
 

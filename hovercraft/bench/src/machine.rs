@@ -4,6 +4,7 @@
 use core::net::SocketAddr;
 use std::collections::VecDeque;
 
+use hovercraft::access::Signer;
 use hovercraft::application::Application;
 use hovercraft::command::Command;
 use hovercraft::outbox::Output;
@@ -54,6 +55,7 @@ pub(crate) struct Machine {
     pub replica: Replica,
     pub application: Application<Synthetic>,
     commands: VecDeque<Command>,
+    pub signer: Signer,
 }
 
 impl Inbox {
@@ -89,7 +91,12 @@ impl Inbox {
 
 impl Machine {
     pub(crate) fn new(replica: Replica, application: Application<Synthetic>) -> Self {
-        let mut machine = Self { replica, application, commands: VecDeque::with_capacity(1 << 12) };
+        let mut machine = Self {
+            replica,
+            application,
+            signer: Signer::default(),
+            commands: VecDeque::with_capacity(1 << 12),
+        };
         machine.count_spans();
         machine
     }
@@ -133,8 +140,11 @@ impl Machine {
             return;
         }
         let heard = self.replica.heard_us();
-        let mut transmit =
-            |to: SocketAddr, head: &[u8], payload: &[u8]| wire.answer(to, head, payload);
+        let mut transmit = |to: SocketAddr, head: &[u8], payload: &[u8]| {
+            if let Some((to, [head, payload])) = self.signer.sign(to, [head, payload]) {
+                wire.answer(to, head, payload);
+            }
+        };
         while let Some(command) = self.commands.pop_front() {
             self.application.handle(now, heard, command, &mut transmit);
             self.application.handled(now);

@@ -63,6 +63,9 @@ struct Options {
     /// Messages between nodes carry no MAC, as on a trusted network.
     #[arg(long)]
     no_key: bool,
+    /// The client has a key: requests and answers carry MACs
+    #[arg(long, conflicts_with = "no_key")]
+    client_key: bool,
     /// Operations of a round.
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     ops: u64,
@@ -160,6 +163,7 @@ impl Options {
                                 batch,
                                 replier,
                                 key,
+                                client_key: self.client_key,
                                 wire,
                             });
                         }

@@ -33,7 +33,7 @@ use measure::callgrind::DPDK;
 use crate::world::Wire;
 
 /// First match counts; paths in the workspace.
-const FILES: [(&str, &str); 74] = [
+const FILES: &[(&str, &str)] = &[
     ("hovercraft/src/lib.rs", "receive"),
     // Code without a line, as the look whether something is to be dropped, counts for the root of the crate that made it.
     ("hovercraft/node/src/lib.rs", "apply"),
@@ -42,6 +42,9 @@ const FILES: [(&str, &str); 74] = [
     ("hovercraft/stdio/", "receive"),
     ("hovercraft/src/outbox.rs", "send"),
     ("hovercraft/src/replica/client.rs", "receive"),
+    ("hovercraft/src/access.rs", "parse"),
+    ("hovercraft/src/replica/gate.rs", "receive"),
+    ("hovercraft/src/replica/repetitions.rs", "receive"),
     ("hovercraft/src/replica/mod.rs", "receive"),
     ("hovercraft/src/replica/usual.rs", "receive"),
     ("hovercraft/src/replica/nodes.rs", "acknowledge"),
@@ -168,7 +171,7 @@ mod tests {
     #[test]
     fn every_file_of_the_hot_path_has_a_stage_and_every_stage_a_file() {
         let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-        for (prefix, stage) in FILES {
+        for &(prefix, stage) in FILES {
             assert!(of(Wire::Inproc).any(|known| known == stage), "{stage}");
             if prefix == DPDK {
                 continue;

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::ValueEnum;
+use hovercraft::access::{AccessList, ClientKey, KeyGrant, Right};
 use hovercraft::application::{Application, ApplicationSettings};
 use hovercraft::replica::{Replica, Role, Settings};
 use hovercraft::wire::ClusterKeys;
@@ -41,6 +42,9 @@ pub(crate) struct Shape {
     pub replier: Replier,
     /// Messages between nodes carry a MAC (HC13).
     pub key: bool,
+    /// Whether the client has one too.
+    #[serde(default)]
+    pub client_key: bool,
     /// What packets go through.
     #[serde(default)]
     pub wire: Wire,
@@ -107,7 +111,7 @@ impl Shape {
 
     /// The command line that asks for this row.
     pub(crate) fn arguments(&self) -> Vec<String> {
-        let Self { mode, nodes, request, reply, batch, replier, key, wire } = self;
+        let Self { mode, nodes, request, reply, batch, replier, key, client_key, wire } = self;
         let named = [
             ("--mode", word(*mode)),
             ("--nodes", nodes.to_string()),
@@ -118,7 +122,8 @@ impl Shape {
             ("--wire", word(*wire)),
         ];
         let named = named.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
-        named.chain((!key).then(|| "--no-key".to_owned())).collect()
+        let flags = [(!key).then_some("--no-key"), client_key.then_some("--client-key")];
+        named.chain(flags.into_iter().flatten().map(str::to_owned)).collect()
     }
 }
 
@@ -364,7 +369,21 @@ fn machine(cluster: &Cluster, shape: Shape, id: u8, now: Instant) -> Result<Mach
     ensure!(settings.me.number() == id, "node {id} is not itself");
     let application = ApplicationSettings { seed: u64::from(id), ..*plan.application() };
     let service = Synthetic::new(Pace::NONE);
-    Ok(Machine::new(Replica::new(settings, now), Application::new(service, application)))
+    let mut machine =
+        Machine::new(Replica::new(settings, now), Application::new(service, application));
+    if let Some(key) = client_key(shape) {
+        let list = AccessList::new(
+            vec![KeyGrant { name: "bench".into(), key, may: Right::Write }],
+            Vec::new(),
+        )?;
+        machine.replica.set_first_access(list.clone());
+        machine.signer.follow(&list.into());
+    }
+    Ok(machine)
+}
+
+fn client_key(shape: Shape) -> Option<ClientKey> {
+    shape.client_key.then(|| ClientKey::new([8; 16]))
 }
 
 fn client(shape: Shape, now: Instant) -> Result<Client> {
@@ -374,7 +393,11 @@ fn client(shape: Shape, now: Instant) -> Result<Client> {
         open_max: BATCHES_OPEN * shape.batch,
         ..ClientConfig::new(ClientMode::Session, servers)
     };
-    Ok(Client::new(config, 3, now)?)
+    let mut client = Client::new(config, 3, now)?;
+    if let Some(key) = client_key(shape) {
+        client.set_key(key);
+    }
+    Ok(client)
 }
 
 fn body(shape: Shape) -> Vec<u8> {

@@ -86,7 +86,7 @@ impl From<&AuditEntry> for AuditRecord {
             log_time_us,
             session: request.id.session,
             number: request.id.number,
-            client: request.client.socket(),
+            client: request.client.without_key().socket(),
             kind: match request.kind {
                 EntryKind::Write => AuditKind::Write,
                 EntryKind::Read => AuditKind::Read,

@@ -6,6 +6,7 @@ use r2p2::answer::{self, AnswerForm};
 use r2p2::opening::OpeningReply;
 use r2p2::refusal::{Reason, Refusal};
 use r2p2::service::{Outcome, Service};
+use r2p2::signed;
 use raft_core::ids::{LogIndex, NodeId};
 
 use super::{Application, Ended, KeptResult, Transmit, Until};
@@ -129,14 +130,15 @@ impl<S: Service + 'static> Application<S> {
             Ended::Reply(outcome) => outcome,
             Ended::Refused(reason) => return self.send_refusal(to, reason, transmit),
         };
+        if self.reply.len() > signed::REPLY_MAX && to.client.key().is_some() {
+            return self.send_refusal(to, Reason::ReplyTooLong, transmit);
+        }
         self.counters.answers += 1;
         self.trace.record(Phase::Answered, LogIndex::from_wire(executed), &to.id());
         let form = AnswerForm::new(&to.id(), to.plain).response_of(executed, outcome);
         let address = to.client.socket();
-        if form.packets(self.reply.len()) == Some(1)
-            && let Some(fragment) = form.fragment(0, self.reply.len())
-        {
-            return transmit(address, &fragment.head, &self.reply);
+        if self.reply.len() <= form.payload_max() - signed::trailer_to(address) {
+            return transmit(address, &form.single(), &self.reply);
         }
         let body = self.pool.copy(&self.reply);
         self.counters.reply_bytes_copied += self.reply.len() as u64;

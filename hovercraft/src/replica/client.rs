@@ -1,33 +1,24 @@
-//! What clients send: admission, reassembly, repetitions, queries (design HC6d, HC7d, HC8, HC10).
+//! What clients send: admission, reassembly, queries (design HC6d, HC10).
 
 use core::net::SocketAddr;
 
-use planted::Plant;
 use r2p2::Instant;
 use r2p2::answer::{self, AnswerForm};
 use r2p2::buffer::Pool;
 use r2p2::drops::DropReason;
 use r2p2::extension::Extension;
-use r2p2::header::{MessageKind, Place, Policy};
+use r2p2::header::{MessageKind, Place};
 use r2p2::packet::Packet;
 use r2p2::reassembly::{Arrived, Progress, Request as Incoming};
 use r2p2::refusal::{Reason, Refusal};
 use r2p2::request_id::{ClientAddress, RequestId};
-use raft_core::entry::Payload;
 use raft_core::ids::{LogIndex, NodeId};
 
-use super::nodes::key_of;
 use super::{Life, Mode, Replica};
 use crate::command::{AnswerTo, Command, WANTED_MAX};
-use crate::copies::Reach;
-use crate::entry::EntryKind;
-use crate::log_time::micros;
 use crate::spans::Span;
-use crate::store::{BodyKey, Origin};
 use crate::strangers::{self, Verdict};
-use crate::table::{Asked, Kept, Known};
 use crate::trace::Phase;
-use crate::wire::body_hash;
 
 /// A packet from outside, as the back end brought it.
 #[derive(Clone, Copy, Debug)]
@@ -40,30 +31,6 @@ pub struct Arrival<'a> {
     pub not_before: Instant,
     /// UDP payload.
     pub bytes: &'a [u8],
-}
-
-/// What the tables say of a request before it is ordered.
-pub(super) enum Judged {
-    /// Nothing that speaks against it.
-    Orderable,
-    /// It was applied.
-    Applied(Kept),
-    /// The network made it of one that was applied: nobody waits for an answer.
-    Copy,
-    /// Its client does not ask about it any more.
-    Forgotten,
-    /// There is no room for its id (HC7c).
-    Full,
-}
-
-/// What a request is to an entry of the log with its id and body.
-enum Named {
-    /// The client asks for it again.
-    Repetition,
-    /// The network made it of what was ordered.
-    Copy,
-    /// Another request.
-    Another,
 }
 
 impl Replica {
@@ -79,6 +46,10 @@ impl Replica {
         };
         if arrival.group {
             self.deaf_leader.multicast_watch.hear();
+        }
+        let signed = ClientAddress::from(arrival.from).key().is_some();
+        if signed && !self.is_safe_to_repeat(now, arrival, &packet) {
+            return;
         }
         match packet.header.kind {
             MessageKind::Request if packet.asks_members() => {
@@ -164,12 +135,16 @@ impl Replica {
             core.leader_commit().map_or(core.last_index(), |word| word.max(core.last_index()));
         let Extension { session, number, flags, .. } = *extension;
         let asked = strangers::Asked { session, group: arrival.group, repeats: flags.repeats };
-        let verdict = strangers::judge(asked, self.cluster_id, heard);
+        let verdict = strangers::judge(
+            asked,
+            self.cluster_id ^ ClientAddress::from(arrival.from).session_mask(),
+            heard,
+        );
         if verdict == Verdict::Take {
             return true;
         }
         self.counters.strangers += 1;
-        self.noticed.stranger = Some(arrival.from);
+        self.noticed.stranger = Some(ClientAddress::from(arrival.from).without_key().socket());
         if verdict == Verdict::Refuse && (!arrival.group || self.leads()) {
             let form = AnswerForm::Extended { session, number };
             self.refuse(form, arrival.from, Reason::UnknownSession);
@@ -201,7 +176,7 @@ impl Replica {
         if !self.asks_clients() {
             return;
         }
-        let mut payload = [0; 4 * r2p2::ack::PAIRS_MAX];
+        let mut payload = [0; 4 * r2p2::ack::PAIRS_MAX - r2p2::signed::MAC_LEN];
         while let Some(ask) = self.reassembly.poll_wanted(now, &mut payload) {
             let head = answer::wanted(ask.session, ask.number);
             self.outbox.to_client(ask.to.socket(), &[&head, &payload[..ask.len]]);
@@ -244,174 +219,6 @@ impl Replica {
             self.admit(now, request, asker, group);
         } else {
             self.query(request, asker, group);
-        }
-    }
-
-    /// A request for the log.
-    fn admit(&mut self, now: Instant, request: Incoming, asker: AnswerTo, group: bool) {
-        let Some(kind) = kind_of(&request) else {
-            self.counters.bad_packets += 1;
-            return self.pool.give_back(request.body);
-        };
-        let hash = body_hash(&self.keys.hash_key, &request.body);
-        let key = BodyKey { id: request.id, hash };
-        let origin = Origin {
-            client: request.client,
-            plain: request.plain,
-            kind,
-            above_floor: request.above_floor,
-            age_from: request.age_from,
-            age_log_us: self.heard.passed_by(request.age_from),
-        };
-        // What nobody else has got a follower passes on, unless it can answer it itself; repetitions too.
-        let passes_on = self.has_alone(group) && !self.leads();
-        let found = if passes_on { None } else { self.store.find(&key) };
-        if let Some(at) = found {
-            let index = self.store.logged_at(at);
-            // What was cut off may have been ordered twice: another entry may stand there now.
-            let is_of_it = |&index: &LogIndex| {
-                let entry = self.core.entry(index);
-                index > self.handed && entry.and_then(key_of) == Some(key)
-            };
-            let index = index.filter(is_of_it);
-            match index.map(|index| (index, self.compare(now, &key, &origin, index))) {
-                Some((index, Named::Repetition)) => {
-                    self.pool.give_back(request.body);
-                    if planted::is(Plant::Hc7dEarly) && self.leads() {
-                        return self.refuse_asker(&asker, Reason::UnknownSession);
-                    }
-                    return self.note(index, asker);
-                }
-                Some((_, Named::Copy)) => return self.pool.give_back(request.body),
-                Some((_, Named::Another)) | None => {}
-            }
-            if self.store.is_waiting(at) {
-                self.store.client_copy(at, origin, false);
-                self.pool.give_back(request.body);
-                return;
-            }
-        }
-        if kind != EntryKind::Read && self.answers_repetition(now, &key, &origin, asker, group) {
-            self.pool.give_back(request.body);
-            return;
-        }
-        if passes_on {
-            return self.forward(now, request, &key, asker);
-        }
-        if let Some(at) = found {
-            self.store.client_copy(at, origin, true);
-            self.pool.give_back(request.body);
-            return;
-        }
-        let wanted = self.recovery.is_wanted(&key);
-        if wanted {
-            self.recovery.forget(&key, &mut self.pool);
-        }
-        if self.store.insert(key, origin, request.body, true, &mut self.pool).is_ok() && wanted {
-            self.unpark_due = true;
-        }
-    }
-
-    /// HC7c: what a request is to the entry at `index`, which names its id and body. Without a session, an id that is older than the
-    /// window is another process's, which was told nothing of what went before the entry.
-    fn compare(&self, now: Instant, key: &BodyKey, origin: &Origin, index: LogIndex) -> Named {
-        let entry = self.core.entry(index);
-        let Some(Payload::Command(request)) = entry.map(|entry| entry.payload) else {
-            return Named::Repetition;
-        };
-        let (asked, now_us) = (self.asked(now, key, origin), self.log_time_us(now));
-        if asked.is_copied_only(&self.limits) {
-            let reach = Reach::from_wire(asked.above_floor);
-            let copied = reach.covers(request.stamp_us, now_us);
-            return if copied { Named::Copy } else { Named::Another };
-        }
-        let age_us = now_us.saturating_sub(request.stamp_us);
-        let repeated = key.id.session != 0 || age_us < micros(self.limits.plain_window);
-        if repeated { Named::Repetition } else { Named::Another }
-    }
-
-    /// What the tables are asked of a request: what its entry would say, were it ordered now.
-    pub(super) fn asked(&self, now: Instant, key: &BodyKey, origin: &Origin) -> Asked {
-        let Origin { kind, above_floor, plain, .. } = *origin;
-        let asked = Asked { id: key.id, kind, hash: key.hash, above_floor, plain };
-        if !asked.is_copied_only(&self.limits) {
-            return asked;
-        }
-        let last = self.store.find(key).and_then(|at| self.store.logged_at(at));
-        let last = last.or_else(|| self.table.last_use(&asked));
-        let led_from = self.core.first_of_term();
-        let own = last.is_none_or(|last| led_from.is_some_and(|first| first <= last));
-        let age = origin.age(now, self.heard.passed_us());
-        let reach = Reach::of(&self.limits, age, own);
-        Asked { above_floor: reach.to_wire(), ..asked }
-    }
-
-    /// HC7d: the entry is in the log and not yet handed over: the leader answers this asker, too, at its place.
-    fn note(&mut self, index: LogIndex, asker: AnswerTo) {
-        let leads = self.leads();
-        if let Some(meta) = self.meta.get_mut(index).filter(|_| leads) {
-            meta.asked_again = Some(Box::new(asker));
-            self.counters.repetitions_noted += 1;
-        }
-    }
-
-    /// HC7c, d: whether the request is known to the tables, answered or not; only saves work, the decision falls at apply.
-    fn answers_repetition(
-        &mut self,
-        now: Instant,
-        key: &BodyKey,
-        origin: &Origin,
-        asker: AnswerTo,
-        group: bool,
-    ) -> bool {
-        let alone = self.has_alone(group);
-        match self.judge(now, key, origin) {
-            Judged::Orderable => return false,
-            // Where nobody else has got it the leader tells, who alone knows the time.
-            Judged::Copy => return self.leads() || !alone,
-            Judged::Applied(kept) => {
-                let own_session = key.id.session != 0 && !group;
-                if !self.leads() && !own_session {
-                    return !alone;
-                }
-                self.answer_from_kept(kept, asker);
-            }
-            Judged::Forgotten => {}
-            Judged::Full => {
-                self.counters.refused_plain_full += 1;
-                self.refuse_asker(&asker, self.reason_of_full(now, origin));
-            }
-        }
-        true
-    }
-
-    /// What the tables say of a request at the stamp that it would get now (HC7c). Reads never enter them (HC5).
-    pub(super) fn judge(&self, now: Instant, key: &BodyKey, origin: &Origin) -> Judged {
-        if origin.kind == EntryKind::Read {
-            return Judged::Orderable;
-        }
-        let stamp_us = self.log_time_us(now);
-        match self.table.lookup(&self.asked(now, key, origin), stamp_us, &self.limits) {
-            Known::Applied(_) if planted::is(Plant::R32) || planted::is(Plant::Hc7aFirst) => {
-                Judged::Orderable
-            }
-            Known::Applied(kept) => Judged::Applied(kept),
-            Known::Copy if planted::is(Plant::Hc7aFirst) => Judged::Orderable,
-            Known::Copy => Judged::Copy,
-            Known::BelowFloor => Judged::Forgotten,
-            // Its opening may be in the log and not applied here: decided when applied.
-            Known::New | Known::UnknownSession | Known::AboveWindow => {
-                let full = key.id.session == 0 && self.leads() && self.is_full(stamp_us, origin);
-                if full { Judged::Full } else { Judged::Orderable }
-            }
-        }
-    }
-
-    /// HC7d: while the application half has room; else the client asks again.
-    pub(super) fn answer_from_kept(&mut self, kept: Kept, asker: AnswerTo) {
-        if self.outstanding < self.settings.commands_max {
-            self.counters.repetitions_answered += 1;
-            self.command(Command::Kept { slot: kept.slot, index: kept.index, to: asker });
         }
     }
 
@@ -467,18 +274,6 @@ impl Replica {
 
 /// Kept bodies that go at once when buffers run short.
 const EVICTED_AT_ONCE: usize = 64;
-
-/// None for flags that contradict each other or the session: no entry can say it, and nobody would take such an append (HC13).
-fn kind_of(request: &Incoming) -> Option<EntryKind> {
-    let in_session = request.id.session != 0;
-    match (request.flags.opens, request.flags.closes) {
-        (false, false) if request.policy == Policy::ReplicatedRead => Some(EntryKind::Read),
-        (false, false) => Some(EntryKind::Write),
-        (true, false) if !in_session && !request.plain => Some(EntryKind::Open),
-        (false, true) if in_session => Some(EntryKind::Close),
-        _ => None,
-    }
-}
 
 fn id_of(form: &AnswerForm, client: ClientAddress) -> RequestId {
     match *form {

@@ -10,6 +10,7 @@ use raft_core::ids::{LogIndex, Term};
 
 use super::planted_bugs;
 use super::{Core, Life, Replica, is_leader};
+use crate::access::CLUSTER;
 use crate::audit::{AuditEntry, Decided};
 use crate::command::{AnswerTo, Command, Completion, Execute, Tell, Told};
 use crate::entry::Request;
@@ -100,6 +101,10 @@ impl Replica {
         let (keep, read) = match decision {
             Decision::Execute { slot } => (Some(slot), false),
             Decision::ExecuteRead if answer.is_some() || asked_again.is_some() => (None, true),
+            Decision::Dropped if request.client == CLUSTER => {
+                self.table.access = body.map(|body| self.store.body(body)[..].into());
+                return self.follow_access();
+            }
             Decision::ExecuteRead | Decision::Dropped => return,
             decision => {
                 let what = self.tell_of(decision);

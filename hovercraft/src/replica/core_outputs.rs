@@ -205,6 +205,7 @@ impl Replica {
         self.repliers.reset();
         self.roster.reset();
         self.leavers.reset();
+        self.find_newest_access();
         self.parked.clear();
         self.report_applied(self.me(), self.applied);
         self.wants_configuration = self.core.configuration().epoch == LogIndex::ZERO;

@@ -127,6 +127,7 @@ impl Replica {
             Some(key) => {
                 self.keys.hash_key = key;
                 self.keys.sealed_under = None;
+                self.follow_access();
             }
             None => self.lack(wrapped.under),
         }

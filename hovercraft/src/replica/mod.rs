@@ -11,7 +11,8 @@
 //!
 //! | file | rules |
 //! |---|---|
-//! | `client.rs` | HC6d reassembly, HC7c and d repetitions seen early, HC10 admission |
+//! | `client.rs` | HC6d reassembly, HC10 admission |
+//! | `repetitions.rs` | HC7c and d repetitions seen early |
 //! | `contacts.rs` | HC13 clients told who the members are |
 //! | `ordering.rs` | HC4 repliers and bounds, HC6a entries, HC7e log time |
 //! | `nodes.rs` | HC1a bodies before acknowledgement, HC13 strange packets |
@@ -19,6 +20,7 @@
 //! | `forwarding.rs` | mode `raft`: what clients sent to a follower |
 //! | `commit.rs` | HC3a repliers, HC5 reads, HC7a to c what is decided when applied |
 //! | `core_outputs.rs` | HC1a bodies pinned, HC8 bodies returned |
+//! | `gate.rs` | HC16 clients' keys |
 //! | `keys.rs` | HC6b the hash key under another cluster key, HC13 two cluster keys |
 //! | `membership.rs` | HC11a, b fresh lives, learners, joint configurations |
 //! | `leave.rs` | HC11e a node that is to end, and who lets it go |
@@ -76,6 +78,7 @@ mod counters;
 mod deaf_leader;
 mod disk;
 mod forwarding;
+mod gate;
 mod inspect;
 mod keys;
 mod lag;
@@ -88,6 +91,7 @@ mod ordering;
 mod planted_bugs;
 mod protocol_state;
 mod releases;
+mod repetitions;
 mod settings;
 mod snapshots;
 mod standing;
@@ -104,6 +108,8 @@ pub use client::Arrival;
 pub use counters::Counters;
 use deaf_leader::DeafLeader;
 use disk::Disk;
+pub use gate::AccessError;
+use gate::Gate;
 use keys::Keys;
 pub use keys::KeysStatus;
 use lag::Still;
@@ -157,6 +163,7 @@ pub struct Replica {
     settings: Settings,
     encoder: Encoder,
     keys: Keys,
+    gate: Gate,
     birth: Birth,
     life: Life,
     /// Whether usual requests take it (`usual.rs`).
@@ -245,6 +252,7 @@ impl Replica {
         Self {
             encoder: Encoder::new(settings.keys.as_ref().map(ClusterKeys::first_mac)),
             keys: Keys::new(&settings),
+            gate: Gate::default(),
             birth: standing::unborn(&settings, now),
             life: if settings.mode == Mode::Unreplicated {
                 Life::Unreplicated
@@ -318,8 +326,10 @@ impl Replica {
         let kind = arrival.bytes.get(2).map_or(0, |byte| byte >> 4);
         if (5..=7).contains(&kind) && self.settings.mode != Mode::Unreplicated {
             self.receive_node(now, arrival);
-        } else if !self.receive_usual(now, arrival) {
-            self.receive_client(now, arrival);
+        } else if self.gate.closed {
+            self.receive_at_gate(now, arrival);
+        } else {
+            self.receive_admitted(now, arrival);
         }
     }
 

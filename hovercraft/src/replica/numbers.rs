@@ -116,7 +116,7 @@ impl Replica {
         let core = *self.core.counters();
         let own = self.counters.iter().chain(self.refusals.iter());
         let parts = own.chain(self.recovery.counters.iter()).chain(self.store.counters.iter());
-        parts.chain([
+        parts.chain(self.gate.counters.iter()).chain([
             ("acks_sent", core.acks_sent),
             ("rejects_sent", core.rejects_sent),
             ("rejects_received", core.rejects_received),

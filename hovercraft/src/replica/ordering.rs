@@ -6,7 +6,7 @@ use raft_core::entry::Payload;
 use raft_core::ids::{LogIndex, Member, NodeSet};
 use raft_core::raft::ProposeError;
 
-use super::client::Judged;
+use super::repetitions::Judged;
 use super::{Core, Life, Mode, Replica, is_leader};
 use crate::command::AnswerTo;
 use crate::copies::Reach;
@@ -27,7 +27,7 @@ impl Replica {
             return;
         }
         // HC7a: nor is anything ordered before this leader's log has a configuration.
-        if !self.are_limits_in_force(&self.core) {
+        if !self.are_limits_in_force(&self.core) || !self.is_access_in_force(now) {
             return;
         }
         let expiry = self.limits.unordered_expiry;
@@ -45,7 +45,10 @@ impl Replica {
             if !self.store.is_orderable(at) || is_old || !self.is_admitted(now, at) {
                 continue;
             }
-            if !self.append_entry(now, at, eligible, stamp_us) {
+            let is_judged = self.gate.closed || origin.client.key().is_some();
+            let kind = if is_judged { self.permitted(now, at) } else { Some(origin.kind) };
+            let Some(kind) = kind else { continue };
+            if !self.append_entry(now, at, kind, eligible, stamp_us) {
                 break;
             }
         }
@@ -106,6 +109,7 @@ impl Replica {
         &mut self,
         now: Instant,
         at: BodyRef,
+        kind: EntryKind,
         eligible: NodeSet,
         stamp_us: u64,
     ) -> bool {
@@ -128,7 +132,7 @@ impl Replica {
             id: key.id,
             client: origin.client,
             plain: origin.plain,
-            kind: origin.kind,
+            kind,
             hash: key.hash,
             len: u32::try_from(len).unwrap_or(u32::MAX),
             above_floor,

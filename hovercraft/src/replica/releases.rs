@@ -94,7 +94,7 @@ impl Replica {
     ///
     /// [`NotNewer`].
     pub fn take_newer_rules(&mut self, now: Instant) -> Result<bool, NotNewer> {
-        let core = &mut self.core;
+        let core = &self.core;
         if !is_leader(core) {
             return Err(NotNewer::NotLeader);
         }
@@ -106,22 +106,29 @@ impl Replica {
         if newest.epoch > core.commit() || newest.is_joint() || core.is_transferring() {
             return Err(NotNewer::Busy);
         }
-        let needed = configuration::protocol_of(&limits);
-        for &member in newest.voters.iter().chain(&newest.learners) {
-            match self.senders.protocols.of(member) {
-                _ if member == core.me() => {}
-                Some(said) if said >= needed => {}
-                Some(_) => return Err(NotNewer::Earlier(member.id)),
-                None => return Err(NotNewer::Unheard(member.id)),
-            }
-        }
+        self.all_understand(configuration::protocol_of(&limits))?;
         let data = GroupConfig { limits, ..newest.data.clone() };
         let next = Configuration { data, ..newest.clone() };
+        let core = &mut self.core;
         core.propose_configuration(now, next).map_err(|_| NotNewer::Busy)?;
         self.counters.configurations_proposed += 1;
         core.end_burst(now);
         self.drain_core(now, now);
         Ok(true)
+    }
+
+    /// Y2.
+    pub(super) fn all_understand(&self, needed: u16) -> Result<(), NotNewer> {
+        let newest = self.core.configuration();
+        for &member in newest.voters.iter().chain(&newest.outgoing).chain(&newest.learners) {
+            match self.senders.protocols.of(member) {
+                _ if member == self.core.me() => {}
+                Some(said) if said >= needed => {}
+                Some(_) => return Err(NotNewer::Earlier(member.id)),
+                None => return Err(NotNewer::Unheard(member.id)),
+            }
+        }
+        Ok(())
     }
 
     /// Y2, for a cluster that is born.
@@ -134,6 +141,7 @@ impl Replica {
     /// Y3.
     pub(super) fn understands_rules(&self, life: Member) -> bool {
         let needed = configuration::protocol_of(&self.core.configuration().data.limits);
+        let needed = if self.has_lists() { needed.max(super::gate::LISTS) } else { needed };
         self.senders.protocols.of(life).is_none_or(|said| said >= needed)
     }
 

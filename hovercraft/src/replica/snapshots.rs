@@ -387,6 +387,7 @@ impl Replica {
     pub(super) fn take_over(&mut self, now: Instant, built: Built) {
         let Built { network: NetworkPart { head, table }, application } = built;
         let replaced = core::mem::replace(&mut self.table, table);
+        self.follow_access();
         self.snapshots.unwanted.push(Unwanted { _table: Some(replaced), _state: None });
         self.go_on_behind(now, &head, application);
     }

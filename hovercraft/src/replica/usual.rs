@@ -27,25 +27,36 @@ impl Replica {
         self.short_way = false;
     }
 
+    /// A packet of a client that is let in.
+    pub(super) fn receive_admitted(&mut self, now: Instant, arrival: &Arrival<'_>) {
+        if !self.receive_usual(now, arrival) {
+            self.receive_client(now, arrival);
+        }
+    }
+
     /// False for what is not usual.
     #[inline]
-    pub(super) fn receive_usual(&mut self, now: Instant, arrival: &Arrival<'_>) -> bool {
+    fn receive_usual(&mut self, now: Instant, arrival: &Arrival<'_>) -> bool {
         let Some(request) = UsualRequest::parse(arrival.bytes) else { return false };
         let UsualRequest { session, number, above_floor, reads, copies, body, .. } = request;
         let group = arrival.group || copies;
         let leads = self.leads();
+        let client = ClientAddress::from(arrival.from);
         let is_free = self.short_way
             && self.life == Life::Member
             && self.reassembly.is_empty()
             && self.recovery.len() == 0
-            && strangers::is_ours(session, self.cluster_id, self.core.last_index())
+            && strangers::is_ours(
+                session ^ client.session_mask(),
+                self.cluster_id,
+                self.core.last_index(),
+            )
             && body.len()
                 <= self.limits.request_max.min(self.settings.group.limits.request_max) as usize;
         // Refused, or passed on to the leader.
         if !is_free || (leads && self.is_overloaded()) || (!leads && self.has_alone(group)) {
             return false;
         }
-        let client = ClientAddress::from(arrival.from);
         let id = RequestId::new(client, session, number);
         let key = BodyKey { id, hash: body_hash(&self.keys.hash_key, body) };
         if self.store.find(&key).is_some()

@@ -8,6 +8,7 @@
 //! count of sessions, longest silent first, for each: number · floor · stamp · count of kept numbers,
 //!     lowest first, for each: distance from the floor * 2^32 + slot
 //! count of slots, for each the log index of its entry, 0 = free
+//! only where the log has said who may do what: count of bytes, and that sealed list, filled up with zeros
 //! ```
 
 use r2p2::request_id::ClientAddress;
@@ -18,6 +19,7 @@ use super::plain::{PlainId, PlainKey, PlainWindow};
 use super::sessions::Sessions;
 use super::slots::{Slot, Slots};
 use super::{Quiet, Table};
+use crate::access::SEALED_MAX;
 use crate::limits::Limits;
 
 const MAGIC: u64 = u64::from_be_bytes(*b"HCTABLE1");
@@ -51,7 +53,7 @@ impl Table {
         let (ids, sessions) = (u64::from(limits.plain_ids_max), u64::from(limits.sessions_max));
         let numbers = sessions * u64::from(limits.session_window);
         // Magic, log time and three counts; each id and number has a slot besides.
-        8 * (5 + 9 * ids + 4 * sessions + 2 * numbers)
+        8 * (5 + 9 * ids + 4 * sessions + 2 * numbers) + to_u64(SEALED_MAX) + 16
     }
 
     /// The table of an image. `limits` and `seed` as in [`Self::new`].
@@ -91,6 +93,12 @@ pub(super) fn walk(table: &Table, time: impl Fn(u64) -> u64, put: &mut impl FnMu
     }
     put(to_u64(table.slots.len()));
     table.slots.indexes().for_each(|index| put(index.to_wire()));
+    if let Some(sealed) = &table.access {
+        put(to_u64(sealed.len()));
+        for bytes in sealed.chunks(8) {
+            put(u64::from_be_bytes(core::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0))));
+        }
+    }
 }
 
 struct Reader<'a> {
@@ -109,8 +117,17 @@ impl Reader<'_> {
         let plain = self.plain(log_time_us, limits, seed)?;
         let sessions = self.sessions(log_time_us, limits, seed)?;
         let slots = self.slots()?;
-        let complete = self.offset == self.bytes.len();
-        complete.then_some(Table { log_time_us, quiet: Quiet::default(), plain, sessions, slots })
+        let access =
+            if self.offset == self.bytes.len() { None } else { Some(self.access()?.into()) };
+        Some(Table { log_time_us, quiet: Quiet::default(), plain, sessions, slots, access })
+    }
+
+    /// All that is left.
+    fn access(&mut self) -> Option<&[u8]> {
+        let len =
+            usize::try_from(self.word()?).ok().filter(|len| (1..=SEALED_MAX).contains(len))?;
+        let (sealed, filling) = self.bytes[self.offset..].split_at_checked(len)?;
+        (*filling == [0; 8][..len.next_multiple_of(8) - len]).then_some(sealed)
     }
 
     fn plain(&mut self, log_time_us: u64, limits: &Limits, seed: u64) -> Option<PlainWindow> {

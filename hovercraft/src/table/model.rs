@@ -7,6 +7,8 @@ use std::hash::DefaultHasher;
 use r2p2::request_id::ClientAddress;
 use raft_core::ids::NodeId;
 
+use r2p2::request_id::RequestId;
+
 use super::*;
 
 const CLUSTER: u64 = 0xABCD;

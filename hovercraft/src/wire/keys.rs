@@ -12,6 +12,7 @@
 use core::fmt;
 use core::hash::Hasher;
 
+use r2p2::signed::ClientKey;
 use siphasher::sip::SipHasher24;
 use siphasher::sip128::{Hash128, Hasher128, SipHasher24 as SipHasher24Wide};
 
@@ -137,11 +138,30 @@ impl MacKey {
     }
 }
 
+/// A client's key file is as the cluster's, and its secret is what would be the key of MACs there.
+impl From<MacKey> for ClientKey {
+    fn from(key: MacKey) -> Self {
+        Self::new(key.0)
+    }
+}
+
+/// For a client's commands at the admin port.
+impl From<&ClientKey> for MacKey {
+    fn from(key: &ClientKey) -> Self {
+        Self(*key.secret())
+    }
+}
+
 impl BodyHashKey {
     /// The key of a cluster that is born with `cluster_key`; all zero in a cluster without one, so that anybody can make it.
     #[must_use]
     pub fn at_birth(cluster_key: &[u8; CLUSTER_KEY_LEN], cluster_id: u64) -> Self {
         Self(derive(cluster_key, b"body hash", cluster_id))
+    }
+
+    /// The key under which clients' keys stand in the log: like this one it stays when the cluster key changes.
+    pub(crate) fn for_sealing(&self) -> MacKey {
+        MacKey(wide_hash(&self.0, [b"hovercraft access"]))
     }
 
     /// As it travels in configurations.

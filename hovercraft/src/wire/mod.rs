@@ -113,8 +113,8 @@ pub use snapshot::{NoSnapshot, SnapshotChunk, SnapshotRequest};
 pub const VERSION: u8 = 1;
 
 /// What this release understands (design HC14): 1 is the first one, which says 0; 2 adds messages 24 and 25, and configurations that tell
-/// how late copies of a packet come.
-pub const PROTOCOL: u16 = 2;
+/// how late copies of a packet come; 3 adds entries that say who may do what.
+pub const PROTOCOL: u16 = 3;
 
 /// Longest UDP payload, in bytes.
 pub const PACKET_MAX: usize = 1_472;

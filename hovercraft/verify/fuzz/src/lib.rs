@@ -10,6 +10,7 @@
 //! |---|---|
 //! | [`mod@replica`] | one node of a group: arbitrary well-formed messages, packets of clients, bytes and time |
 //! | [`mod@cluster`] | a group: which packet arrives when, and which never |
+//! | [`mod@closed`] | a group whose clients have keys: packets of strangers, and of a reader |
 //! | [`mod@consensus`] | the consensus core: any messages and proposals |
 //! | [`mod@wire`] | messages between nodes, configurations, MACs |
 //! | [`mod@r2p2`] | R2P2's headers and payloads, reassembly, client and server endpoint |
@@ -23,6 +24,7 @@
 //! - F2. A body says whether its bytes got past the first check, so that a run which tries nothing is noticed.
 #![forbid(unsafe_code)]
 
+pub mod closed;
 pub mod cluster;
 pub mod consensus;
 mod draw;
@@ -80,6 +82,15 @@ pub const TARGETS: &[Target] = &[
         seeds: no_seeds,
         len_max: 4_096,
         runs: 2_000,
+        useful: 100,
+    },
+    Target {
+        name: "closed",
+        what: "a group whose clients have keys",
+        body: closed::closed,
+        seeds: no_seeds,
+        len_max: 2_048,
+        runs: 500,
         useful: 100,
     },
     Target {

@@ -15,10 +15,13 @@ impl Cluster {
                 continue;
             }
             let now = node.clock.own(self.now);
+            node.signer.follow(node.replica.access());
             let heard = node.replica.heard_us();
             let (endpoint, network, cluster_now) = (node.endpoint, &mut self.network, self.now);
             let mut transmit = |to: SocketAddr, head: &[u8], payload: &[u8]| {
-                network.send(cluster_now, endpoint, to, &[head, payload].concat());
+                if let Some((to, parts)) = node.signer.sign(to, [head, payload]) {
+                    network.send(cluster_now, endpoint, to, &parts.concat());
+                }
             };
             node.application.tick(now, heard, &mut transmit);
             if node.application_due.is_some_and(|due| due <= self.now) {
@@ -42,7 +45,9 @@ impl Cluster {
             let served = Served::before(&command);
             let mut transmit = |to: SocketAddr, head: &[u8], payload: &[u8]| {
                 answered = Some(to);
-                self.network.send(cluster_now, endpoint, to, &[head, payload].concat());
+                if let Some((to, parts)) = node.signer.sign(to, [head, payload]) {
+                    self.network.send(cluster_now, endpoint, to, &parts.concat());
+                }
             };
             node.application.handle(now, heard, command, &mut transmit);
             node.courier.fetch_taken(&mut node.application);

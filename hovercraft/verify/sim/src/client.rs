@@ -10,6 +10,7 @@ use kv::Request;
 use r2p2::client::{Client, ClientConfig, ClientCounters, Event, Mode};
 use r2p2::header::Policy;
 use r2p2::refusal::Reason;
+use r2p2::signed::ClientKey;
 
 use crate::random::{Random, micros};
 
@@ -68,6 +69,7 @@ pub struct SimClient {
     own: SocketAddr,
     config: ClientConfig,
     client: Client,
+    key: Option<ClientKey>,
     /// What it does.
     pub habits: Habits,
     random: Random,
@@ -132,6 +134,7 @@ impl SimClient {
             endpoint,
             own,
             client: Client::new(config.clone(), seed, now)?,
+            key: None,
             config,
             habits,
             next_at: now + random.time_below(Duration::from_millis(5)),
@@ -148,6 +151,12 @@ impl SimClient {
             burst: 0,
             paused_until: Duration::ZERO,
         })
+    }
+
+    /// All its processes speak under this key.
+    pub(crate) fn set_key(&mut self, key: ClientKey) {
+        self.client.set_key(key.clone());
+        self.key = Some(key);
     }
 
     /// Whether nothing that it asked is open.
@@ -254,6 +263,9 @@ impl SimClient {
             self.seed = self.random.draw();
         }
         self.client = Client::new(self.config.clone(), self.seed, now)?;
+        if let Some(key) = self.key.clone() {
+            self.client.set_key(key);
+        }
         let forgotten = now + 2 * (self.config.plain_window + self.config.packet_life);
         self.next_at = if self.habits.mode == Mode::Session { now } else { forgotten };
         self.lives.push(self.next_at);

@@ -177,7 +177,11 @@ impl Cluster {
         let habits = Habits { give_up_after, ..habits };
         let (seed, at) = (self.knobs.seed, (endpoint, own));
         let client = SimClient::new(name, seed, at, config, habits, self.now);
-        self.clients.push(client.expect("habits that make a client"));
+        let mut client = client.expect("habits that make a client");
+        if self.knobs.closed && habits.mode == ClientMode::Session {
+            client.set_key(crate::access::key_of(host - 1));
+        }
+        self.clients.push(client);
     }
 
     /// Runs until `end`; then the time is `end`.

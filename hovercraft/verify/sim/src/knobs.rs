@@ -34,6 +34,8 @@ pub struct Knobs {
     pub bound: u32,
     /// Its nodes keep their logs on disks; none: in memory.
     pub disk: Option<DiskKnobs>,
+    /// Its clients have keys; it needs one itself then.
+    pub closed: bool,
     /// Whether messages between nodes carry MACs.
     pub key: bool,
     /// The replicated limits.
@@ -94,6 +96,7 @@ impl Knobs {
             replier: ReplierPolicy::Jbsq,
             bound: 128,
             disk: None,
+            closed: false,
             key: true,
             limits: Limits::default(),
             room: Room {
@@ -169,6 +172,7 @@ impl Knobs {
             },
             bound: random.one_of(&[1, 4, 16, 128, 1_024]),
             disk: draw_disk(seed, mode),
+            closed: false,
             key: random.chance(50),
             room: draw_room(&mut random),
             application_delays: draw_some(&mut random, count, |random| {
@@ -183,6 +187,10 @@ impl Knobs {
             storm: Duration::from_millis(400 + random.below(2_000)),
             black_box: random.chance(10),
         };
+        // The first hundred seeds, by which most planted bugs are known, are open.
+        let closed =
+            knobs.key && mode != Mode::Unreplicated && seed >= 100 && seed.is_multiple_of(4);
+        let knobs = Self { closed, ..knobs };
         let plan = Plan::draw(&mut random, &knobs, plain).with_stops(&knobs).with_disks(&knobs);
         (knobs, plan)
     }

@@ -15,6 +15,7 @@
     reason = "each says which invariant of the simulator it holds by: a broken one ends the run as a finding"
 )]
 
+pub mod access;
 mod applications;
 pub mod batch;
 pub mod beside;

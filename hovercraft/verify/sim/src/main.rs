@@ -53,6 +53,9 @@ struct RunArguments {
     /// Only those of them whose nodes have disks: a third
     #[arg(long)]
     disks: bool,
+    /// Only those of them whose clients have keys: an eighth
+    #[arg(long)]
+    closed: bool,
     /// Ends after as many failures
     #[arg(long, default_value_t = 1)]
     failures: usize,
@@ -148,7 +151,10 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         time_max: arguments.minutes.map(|minutes| Duration::from_secs(60 * minutes)),
     };
     let began = Instant::now();
-    let wanted = |seed| !arguments.disks || Knobs::draw(seed).0.disk.is_some();
+    let wanted = |seed| {
+        let (knobs, _) = Knobs::draw(seed);
+        (!arguments.disks || knobs.disk.is_some()) && (!arguments.closed || knobs.closed)
+    };
     let totals = run_those(&extent, wanted, |totals| {
         eprint!("\r{} seeds, {} failed ", totals.seeds, totals.failures.len());
     });

@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::collections::VecDeque;
 
 use dataplane::sim::EndpointId;
+use hovercraft::access::Signer;
 use hovercraft::application::{Application, ApplicationSettings};
 use hovercraft::audit::AuditEntry;
 use hovercraft::command::Command;
@@ -40,6 +41,7 @@ pub struct Node {
     pub replica: Beside,
     /// The application half.
     pub application: Application<Kv>,
+    pub(crate) signer: Signer,
     pub(crate) commands: VecDeque<Command>,
     /// Its snapshots.
     pub(crate) courier: Courier,
@@ -102,6 +104,9 @@ impl Node {
         let own = clock.own(now);
         let mut replica = Beside::new(settings, own, knobs.seed.is_multiple_of(4));
         let mut application = Application::new(Kv::default(), application_settings(knobs));
+        if knobs.closed {
+            replica.both(|replica| replica.set_first_access(crate::access::first_list()));
+        }
         if knobs.middlebox.is_some() {
             replica.set_middleboxes(&[switch::address()], switch::RESYNC);
             application.set_middleboxes(vec![switch::address()]);
@@ -111,6 +116,7 @@ impl Node {
             endpoint,
             replica,
             application,
+            signer: Signer::default(),
             commands: VecDeque::new(),
             courier: Courier::default(),
             disk,

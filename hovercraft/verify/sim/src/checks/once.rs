@@ -61,7 +61,7 @@ fn in_session(
     let Some(request) = entry.request else { return Ok(()) };
     let (index, stamp, session) = (entry.index.to_wire(), entry.log_time_us, request.id.session);
     if request.kind == EntryKind::Open && entry.decided == Decided::Executed {
-        touched.insert(index ^ cluster_id, stamp);
+        touched.insert(index ^ cluster_id ^ request.client.session_mask(), stamp);
     }
     if session == 0 {
         return Ok(());
