@@ -105,6 +105,7 @@ build() {
         oldest=$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)
     fi
     CARGO_TARGET_DIR=$target cargo build --locked --release -p hovercraft-node -p lancet-rs -p kvctl -p manual -p hovercraft-c
+    deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-c >"$target/copyright"
     unset CC "$linker"
 }
 
@@ -137,7 +138,7 @@ stage() {
     put 644 deploy/package/sysusers.conf "$root/usr/lib/sysusers.d/hovercraft.conf"
     put 644 deploy/package/sysctl.conf "$root/usr/lib/sysctl.d/10-hovercraft.conf"
     put 644 deploy/package/cluster.ron.example "$root/etc/hovercraft/cluster.ron.example"
-    for page in CHANGELOG.md LICENSE-MIT LICENSE-APACHE docs/installing.md docs/configuration.md docs/operating.md; do
+    for page in CHANGELOG.md LICENSE-MIT LICENSE-APACHE docs/installing.md docs/configuration.md docs/operating.md docs/security.md "$target/copyright"; do
         put 644 "$page" "$root/usr/share/doc/hovercraft/$(basename "$page")"
     done
 }
@@ -146,6 +147,7 @@ stage() {
 pack() {
     local root=$1 name
     name=$(sed -n 's/^Package: //p' <<<"$2")
+    put 644 "$target/copyright" "$root/usr/share/doc/$name/copyright"
     mkdir -p "$root/DEBIAN"
     {
         printf '%s\n' "$2"

@@ -297,6 +297,7 @@ if [ "$size" = long ]; then
     step 'packages' packages
     step 'rolling restarts' deploy/tests/rolling.sh 100 "$target/release"
     step 'containers' deploy/tests/containers.sh "$target/release"
+    step 'manifests' deploy/tests/manifests.sh
     step 'alerts' deploy/tests/alerts.sh "$target/release"
     step 'the release before, built' build_earlier
     step 'two releases in one cluster' two_releases "$seed"

@@ -22,5 +22,6 @@ trap 'rm -rf "$source"' EXIT
 cp -r hovercraft/client/python/. "$source"
 cp "$target/release/libhovercraft_c.so" "$source/hovercraft/"
 strip --strip-unneeded "$source/hovercraft/libhovercraft_c.so"
+deploy/notices.sh hovercraft-c >"$source/LICENSE"
 python3 -m pip wheel --quiet --no-deps --wheel-dir "$output" "$source"
 ls -l "$output"/hovercraft-*.whl

@@ -1,5 +1,8 @@
 # HovercRaft's programs on Debian: deploy/image.sh builds them and this.
 FROM debian:12-slim
+ARG PACKAGES
+RUN [ -z "$PACKAGES" ] || { apt-get update && apt-get install --yes --no-install-recommends $PACKAGES && rm -r /var/lib/apt/lists/*; }
+COPY copyright /usr/share/doc/hovercraft/copyright
 COPY bin/ /usr/bin/
 COPY rates.sh /usr/bin/hovercraft-rates
 # Data, admin; what a node needs beyond them stands in its file.

@@ -1,0 +1,21 @@
+# Data addresses are on the cards' network, and stay with the member. Admin addresses are on that of the pods.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: hovercraft
+data:
+  cluster.ron: |
+    (
+        key_file: "/etc/hovercraft-key/cluster.key",
+        groups: [(
+            service: kv,
+            multicast: "239.10.1.1:8000",
+            dpdk: (prefix: 24),
+            idle: spin,
+            members: [
+                (id: 1, data: "10.56.0.1:8000", admin: "hovercraft-0.hovercraft:9000"),
+                (id: 2, data: "10.56.0.2:8000", admin: "hovercraft-1.hovercraft:9000"),
+                (id: 3, data: "10.56.0.3:8000", admin: "hovercraft-2.hovercraft:9000"),
+            ],
+        )],
+    )

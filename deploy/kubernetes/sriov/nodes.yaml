@@ -1,0 +1,31 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: hovercraft
+spec:
+  template:
+    metadata:
+      annotations:
+        k8s.v1.cni.cncf.io/networks: hovercraft
+    spec:
+      # Other users get neither capabilities nor /dev/vfio.
+      securityContext: { runAsNonRoot: false, runAsUser: 0 }
+      containers:
+        - name: node
+          image: hovercraft-dpdk
+          command:
+            - /bin/sh
+            - -c
+            - >-
+              exec hovercraft-node --dpdk -l "$(grep Cpus_allowed_list /proc/self/status | cut -f2)" -a "$PCIDEVICE_EXAMPLE_COM_VFIO" --in-memory --no-telemetry
+              -- --config /etc/hovercraft/cluster.ron --id $((${HOSTNAME##*-} + 1))
+          # Whole cores, and requests as the limits: the kubelet's static CPU policy gives them to this pod alone.
+          resources:
+            requests: { cpu: "3", memory: 2Gi, hugepages-2Mi: 1Gi, example.com/vfio: "1" }
+            limits: { cpu: "3", memory: 2Gi, hugepages-2Mi: 1Gi, example.com/vfio: "1" }
+          securityContext:
+            capabilities: { add: [IPC_LOCK] }
+          volumeMounts:
+            - { name: run, mountPath: /var/run/dpdk }
+      volumes:
+        - { name: run, emptyDir: {} }

@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Holds both manifests for Kubernetes against its schemas.
+set -euo pipefail
+
+here=$(dirname "$(readlink -f "$0")")
+# shellcheck source=deploy/packages.sh
+. "$here/../packages.sh"
+cd "$here/../.."
+tools=${CARGO_TARGET_DIR:-target}/tools/kubernetes
+
+command -v kubectl >/dev/null || install kubernetes-client
+if [ ! -x "$tools/bin/kubernetes-validate" ]; then
+    python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
+    python3 -m venv "$tools"
+    "$tools/bin/pip" install --quiet kubernetes-validate
+fi
+kubectl kustomize deploy/kubernetes >"$tools/sriov.yaml"
+grep -q hugepages-2Mi "$tools/sriov.yaml" || missing 'the variant has lost its patch'
+# Of Multus's own kind it says that it has no schema.
+"$tools/bin/kubernetes-validate" --strict deploy/kubernetes/hovercraft.yaml "$tools/sriov.yaml"
