@@ -18,7 +18,7 @@ use r2p2::service::Outcome;
 
 use crate::error::{CallError, ConnectError, SubmitError};
 use crate::options::Options;
-use crate::setup::{endpoint_config, group, open_socket};
+use crate::setup::{endpoint_config, group, open_socket, own_key};
 
 /// Longest wait in one go, so that a clock that was wrong about a deadline costs little.
 const WAIT_MAX: Duration = Duration::from_millis(100);
@@ -152,7 +152,10 @@ impl<Q: Queue> Client<Q> {
         let (everybody, shares) = (config.group, config.mode != Numbering::Plain);
         let untagged = options.plain && group.mode == Mode::Unreplicated;
         let seed = options.seed.unwrap_or_else(rand::random);
-        let endpoint = Endpoint::new(config, seed, queue.now())?;
+        let mut endpoint = Endpoint::new(config, seed, queue.now())?;
+        if opens && let Some(key) = own_key(cluster, group)? {
+            endpoint.set_key(key);
+        }
         let request_max = usize::try_from(group.limits.request_max).unwrap_or(usize::MAX);
         let request_max = request_max.min(endpoint.body_max());
         let timeout = options.request_timeout;

@@ -21,7 +21,7 @@ pub enum ConnectError {
         /// How many there are.
         groups: usize,
     },
-    /// No address of this machine leads to the cluster.
+    /// No address of this machine leads to the cluster; or, with [`io::ErrorKind::PermissionDenied`], the key for it cannot be read.
     #[error("no way to {to}: {cause}")]
     NoRoute {
         /// The first member.
@@ -37,7 +37,7 @@ pub enum ConnectError {
     Backend(#[from] BackendError),
     /// Nobody opened a session in time.
     #[error(
-        "nobody opened a session within {0:?}: is a majority of the cluster running, does the file name one of its members, and do packets reach it from here?"
+        "nobody opened a session within {0:?}: is a majority of the cluster running, does the file name one of its members, and do packets reach it from here? Where clients have keys, does it know this one (`hovercraft-ctl clients list`)?"
     )]
     NoAnswer(Duration),
     /// The cluster is there, and opened no session in time.
@@ -137,7 +137,9 @@ pub fn reason_text(reason: Reason) -> &'static str {
             "the session is unknown: expired, or of another life of the cluster"
         }
         Reason::AboveWindow => "the request's number lies above its session's window",
-        Reason::ChangesState => "tagged as a read, but it would change state",
+        Reason::ChangesState => {
+            "tagged as a read, but it would change state; or this client may only read"
+        }
         Reason::TooLarge => "the request is longer than the cluster takes",
         Reason::NoLeader => "the node that was asked knows no leader",
         Reason::NotKept => "it was done, but its reply is not kept",

@@ -2,10 +2,12 @@
 
 use core::net::SocketAddr;
 use core::time::Duration;
+use std::io;
 
 use dataplane::udp::{Udp, UdpConfig, source_towards};
 use hovercraft_config::{Cluster, FanOut, Group, Mode};
 use r2p2::client::{ClientConfig, EVERY_SERVER, Mode as Numbering};
+use r2p2::signed::ClientKey;
 
 use crate::error::ConnectError;
 use crate::options::Options;
@@ -21,9 +23,21 @@ pub(crate) fn group<'a>(
     cluster.group(place).ok_or(ConnectError::NoGroup { place, groups })
 }
 
+fn first_member(group: &Group) -> SocketAddr {
+    let first = group.members.first().map(|member| member.data);
+    first.or(group.multicast).unwrap_or(SocketAddr::from(([0; 4], 0)))
+}
+
+pub(crate) fn own_key(cluster: &Cluster, group: &Group) -> Result<Option<ClientKey>, ConnectError> {
+    let file = cluster.load_own_key().map_err(|error| ConnectError::NoRoute {
+        to: first_member(group),
+        cause: io::Error::new(io::ErrorKind::PermissionDenied, error),
+    })?;
+    Ok(file.map(|file| file.keys().first_mac().into()))
+}
+
 pub(crate) fn open_socket(group: &Group, options: &Options) -> Result<Udp, ConnectError> {
-    let members = group.members.iter().map(|member| member.data);
-    let to = members.clone().next().or(group.multicast).unwrap_or(SocketAddr::from(([0; 4], 0)));
+    let to = first_member(group);
     let from = match options.from {
         Some(from) => from,
         None => source_towards(to).map_err(|cause| ConnectError::NoRoute { to, cause })?,

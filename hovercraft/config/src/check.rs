@@ -87,8 +87,8 @@ pub(crate) fn cluster(
         checked.push(group);
     }
     let fabric = check.fabric(fabric.as_ref(), key_file.as_deref(), &checked)?;
-    let (file, groups) = (file.to_owned(), checked);
-    Ok(Cluster { file, name, key_file, groups, fabric, names: Vec::new(), warnings })
+    let (file, groups, names, clients) = (file.to_owned(), checked, Vec::new(), None);
+    Ok(Cluster { file, name, key_file, clients, own_key: None, groups, fabric, names, warnings })
 }
 
 /// What must differ across the file, with the field where it stands first.

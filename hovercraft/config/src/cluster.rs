@@ -11,9 +11,12 @@ use hovercraft::wire::ClusterKeys;
 use raft_core::ids::NodeId;
 use ron::error::SpannedError;
 
+use crate::bounds::Check;
 use crate::check;
+use crate::clients::Clients;
 use crate::error::{ConfigError, Problem, Warning};
 use crate::fabric::Fabric;
+use crate::file::File;
 use crate::key::KeyFile;
 use crate::names::{self, Named};
 use crate::position::{self, Position, Positions};
@@ -31,6 +34,10 @@ pub struct Cluster {
     pub name: String,
     /// The key file as the file has it; see [`Cluster::load_keys`].
     pub key_file: Option<String>,
+    /// Who may do what; none: everybody who reaches the ports.
+    pub clients: Option<Clients>,
+    /// For a program to set: name or file of the key that its clients speak under; see [`Cluster::load_own_key`].
+    pub own_key: Option<String>,
     /// At least one group.
     pub groups: Vec<Group>,
     /// Who is where at a programmable switch.
@@ -285,11 +292,15 @@ impl Cluster {
         let text = &*text::straight(text);
         let read = |text: &str, ask: bool| {
             let positions = Positions::of(text);
-            let mut settings = ron_options()
-                .from_str::<Settings>(text)
+            let (mut settings, clients) = ron_options()
+                .from_str::<File>(text)
+                .map(File::split)
                 .map_err(|error| unreadable(path, text, &positions, error))?;
             let found = names::look_up_all(path, &positions, &mut settings, ask)?;
             let mut cluster = check::cluster(path, &positions, settings)?;
+            let check = Check { file: path, positions: &positions };
+            cluster.clients =
+                clients.map(|clients| check.clients(clients, &cluster)).transpose()?;
             cluster.names = found.names;
             cluster.warnings.extend(found.warnings);
             Ok(cluster)
@@ -337,7 +348,7 @@ impl Cluster {
             Ok((keys, open)) => {
                 Ok(Some((keys, open.map(|mode| Warning::KeyReadable { path, mode }))))
             }
-            Err(error) => Err(self.key_error(Problem::Key { path, error })),
+            Err(error) => Err(self.error_of("key_file", Problem::Key { path, error })),
         }
     }
 
@@ -352,20 +363,22 @@ impl Cluster {
     ) -> Result<Option<(KeyFile, Option<Warning>)>, ConfigError> {
         let Some((keys, warning)) = self.load_keys()? else { return Ok(None) };
         match (keys.follows(now), self.key_path()) {
-            (Err(error), Some(path)) => Err(self.key_error(Problem::KeyStep { path, error })),
+            (Err(error), Some(path)) => {
+                Err(self.error_of("key_file", Problem::KeyStep { path, error }))
+            }
             _ => Ok(Some((keys, warning))),
         }
     }
 
-    fn key_error(&self, problem: Problem) -> ConfigError {
-        let (file, field) = (self.file.clone(), "key_file".to_owned());
+    pub(crate) fn error_of(&self, field: &str, problem: Problem) -> ConfigError {
+        let (file, field) = (self.file.clone(), field.to_owned());
         ConfigError { file, position: None, field, problem: Box::new(problem), more: Vec::new() }
     }
 
     /// The effective configuration: a cluster.ron with every default filled in, which reads back as this cluster.
     #[must_use]
     pub fn to_ron(&self) -> String {
-        Settings::from(self).to_ron()
+        File::new(Settings::from(self), self.clients.as_ref().map(|it| it.written.clone())).to_ron()
     }
 }
 

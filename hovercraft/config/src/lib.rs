@@ -19,10 +19,12 @@
 pub mod advice;
 mod bounds;
 mod check;
+mod clients;
 mod cluster;
 mod error;
 mod fabric;
 mod fan_out;
+mod file;
 mod key;
 mod mistakes;
 mod names;
@@ -37,6 +39,7 @@ pub mod text;
 mod words;
 mod written;
 
+pub use clients::{Clients, KEY_VARIABLE};
 pub use cluster::{
     Cluster, Dpdk, Durability, FanOut, Group, Idle, Member, Middlebox, Mode, NodeConfig,
     ReplierPolicy, Resources, Threads, Timing,

@@ -12,9 +12,10 @@ use ron::value::RawValue;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::fabric::FabricSettings;
+use crate::file::File;
 use crate::quantity::{Size, Span};
 
-/// A whole cluster.ron.
+/// A cluster.ron but for its `clients`, which [`Cluster::to_ron`](crate::Cluster::to_ron) writes too.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
@@ -318,12 +319,7 @@ impl Settings {
     /// Never: all fields are numbers, texts and lists, which RON can write.
     #[must_use]
     pub fn to_ron(&self) -> String {
-        let pretty = ron::ser::PrettyConfig::new().indentor("  ");
-        #[expect(clippy::expect_used, reason = "RON writes numbers, texts and lists without fail")]
-        let mut text =
-            ron_options().to_string_pretty(self, pretty).expect("settings are plain data");
-        text.push('\n');
-        text
+        File::new(self.clone(), None).to_ron()
     }
 }
 

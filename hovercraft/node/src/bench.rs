@@ -9,6 +9,7 @@ use r2p2::service::Service;
 use raft_core::ids::LogIndex;
 use rtrb::{Consumer, Producer, RingBuffer};
 
+use crate::access::Signing;
 use crate::application::ApplicationHalf;
 use crate::ends::Ends;
 use crate::halves::Halves;
@@ -23,7 +24,7 @@ pub struct NetworkTurns<Q>(Network<Q>);
 
 /// The application half.
 #[derive(Debug)]
-pub struct ApplicationTurns<S, Q>(ApplicationHalf<S, Q>);
+pub struct ApplicationTurns<S, Q>(ApplicationHalf<S, Signing<Q>>);
 
 /// Both, over these queues.
 ///

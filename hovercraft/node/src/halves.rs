@@ -10,6 +10,7 @@ use hovercraft::trace::Trace;
 use r2p2::service::Service;
 use rtrb::RingBuffer;
 
+use crate::access::Signing;
 use crate::application::ApplicationHalf;
 use crate::disk::{Disk, DiskPort};
 use crate::ends::{Ends, Make};
@@ -23,7 +24,7 @@ use crate::{snapshot_io, snapshots};
 /// Both halves, ready to run, and the handle to ask them.
 pub(crate) struct Halves<S, Q> {
     pub(crate) network: Network<Q>,
-    pub(crate) application: ApplicationHalf<S, Q>,
+    pub(crate) application: ApplicationHalf<S, Signing<Q>>,
     pub(crate) handle: Handle,
 }
 
@@ -80,7 +81,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         meter
     });
     let mut application = ApplicationHalf::new(
-        ends.application,
+        Signing::new(ends.application, network.access()),
         application,
         consumer,
         Arc::clone(&shared),
@@ -94,13 +95,13 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     if !inline {
         shared.part();
     }
-    let (network_board, application_board) = (network.board(), application.board());
     let boards = Boards {
-        network: network_board,
-        application: application_board,
+        network: network.board(),
+        application: application.board(),
         traces,
         spans,
         disk,
+        access: network.access(),
         kernel: OnceLock::new(),
     };
     let handle = Handle::new(ask_network, ask_application, shared, boards, plan);
@@ -119,6 +120,9 @@ fn beginning<S: Service + Send + 'static, Q: Queue>(
         plan.restore.as_ref().map(|file| snapshots::origin(file, plan, make())).transpose()?;
     let now = || ends.network.now();
     let mut replica = Replica::new(plan.replica.clone(), now());
+    if !plan.access.is_open() {
+        replica.set_first_access(plan.access.clone());
+    }
     if let Some(origin) = origin
         && disk.as_ref().map_or(Ok(true), |disk| disk.awaits_birth(origin.hash()))?
     {

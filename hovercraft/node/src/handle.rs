@@ -15,6 +15,7 @@ use r2p2::service::snapshot_hash;
 use raft_core::ids::{LogIndex, NodeId};
 use thiserror::Error;
 
+use crate::access::InForce;
 use crate::board::Board;
 use crate::disk::Meter;
 use crate::kernel::Kernel;
@@ -56,6 +57,8 @@ pub(crate) struct Boards {
     pub(crate) spans: Vec<SpansReader>,
     /// What the disk does; none in memory mode.
     pub(crate) disk: Option<Arc<Meter>>,
+    /// Who may do what.
+    pub(crate) access: Arc<InForce>,
     /// What programs in the kernel do; set before any thread runs.
     pub(crate) kernel: OnceLock<Kernel>,
 }
@@ -91,6 +94,7 @@ impl Handle {
         plan: Plan,
     ) -> Self {
         let started = Instant::now();
+        plan.replica.keys.iter().for_each(crate::ctl::look_under);
         let keys = Mutex::new(plan.replica.keys.clone());
         let saving = Mutex::new(());
         Self(Arc::new(Inner { network, application, shared, boards, plan, keys, saving, started }))

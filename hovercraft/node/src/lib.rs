@@ -27,6 +27,7 @@
 //! - The other two never touch the first two's values: they ask, and get an answer at the end of a turn ([`Handle`]).
 #![deny(unsafe_code)]
 
+mod access;
 pub mod admin;
 mod application;
 #[doc(hidden)]

@@ -20,6 +20,7 @@ use hovercraft::replica::{AddressesVersion, Arrival, Replica};
 use raft_core::ids::{LogIndex, NodeId, NodeSet};
 use rtrb::Producer;
 
+use crate::access::{InForce, Publishing};
 use crate::board::{Board, Publisher, queue_totals};
 use crate::disk::DiskPort;
 use crate::link::{Mailbox, Shared, Turn};
@@ -50,6 +51,7 @@ pub(crate) struct Network<Q> {
     snapshot_io: SnapshotPort,
     disk: Option<DiskPort>,
     publisher: Publisher,
+    access: Publishing,
     /// [`Replica::traffic`] after the last turn.
     traffic: (LogIndex, u32),
 }
@@ -85,6 +87,8 @@ impl<Q: Queue> Network<Q> {
         let peers = (0..NODES).flat_map(|_| PEER);
         let publisher = Publisher::new(Board::new(&queue, names.chain(peers)));
         let taken = 0;
+        let mut access = Publishing::default();
+        access.follow(&replica);
         Self {
             queue,
             replica,
@@ -99,6 +103,7 @@ impl<Q: Queue> Network<Q> {
             snapshot_io,
             disk: None,
             publisher,
+            access,
             traffic: (LogIndex::ZERO, 0),
         }
     }
@@ -106,6 +111,11 @@ impl<Q: Queue> Network<Q> {
     /// What this half publishes.
     pub(crate) fn board(&self) -> Arc<Board> {
         self.publisher.board()
+    }
+
+    /// Who may do what.
+    pub(crate) fn access(&self) -> Arc<InForce> {
+        Arc::clone(&self.access.in_force)
     }
 
     /// Whether the application half has another thread, which may sleep.
@@ -149,6 +159,7 @@ impl<Q: Queue> Network<Q> {
         }
         // Before the commands: whoever takes one of them from the ring sees it (HC3c).
         self.shared.hear(self.replica.heard_us());
+        self.access.follow(&self.replica);
         self.follow_addresses();
         work += self.perform();
         self.queue.flush();
@@ -279,6 +290,9 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         }
         NetworkQuestion::Upgrade(to) => {
             let _ = to.try_send(replica.take_newer_rules(now));
+        }
+        NetworkQuestion::Access(list, to) => {
+            let _ = to.try_send(replica.change_access(now, &list));
         }
         NetworkQuestion::Leave(to) => {
             replica.wants_leave(now);

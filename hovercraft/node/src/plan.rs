@@ -7,6 +7,7 @@ use core::net::IpAddr;
 use std::path::PathBuf;
 
 use dataplane::udp::{UdpConfig, interface_of};
+use hovercraft::access::AccessList;
 use hovercraft::application::ApplicationSettings;
 use hovercraft::replica;
 use hovercraft::wire::configuration::NAME_MAX;
@@ -30,6 +31,8 @@ pub struct Plan {
     pub(crate) replica: replica::Settings,
     pub(crate) application: ApplicationSettings,
     pub(crate) udp: UdpConfig,
+    /// Who may do what, until the log says so.
+    pub(crate) access: AccessList,
     pub(crate) dpdk: Option<DpdkOptions>,
     /// The card on which it is on AF_XDP beside kernel UDP.
     pub(crate) card: Option<String>,
@@ -135,6 +138,7 @@ impl Plan {
             replica: settings::replica(&cluster, &group, member, keys, raft),
             application: settings::application(&group),
             udp: settings::udp(&group, member),
+            access: cluster.load_access()?.0,
             dpdk: None,
             card: None,
             restore: None,
@@ -199,6 +203,7 @@ pub(crate) fn check(cluster: &Cluster) -> Result<Vec<Warning>, PlanError> {
     }
     let mut warnings = cluster.warnings.clone();
     warnings.extend(cluster.load_keys()?.and_then(|(_, warning)| warning));
+    warnings.extend(cluster.load_access()?.1);
     Ok(warnings)
 }
 

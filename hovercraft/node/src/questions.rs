@@ -5,9 +5,10 @@ use core::time::Duration;
 
 use crossbeam::channel::Sender;
 use dataplane::backend::Queue;
+use hovercraft::access::AccessList;
 use hovercraft::audit::AuditEntry;
 use hovercraft::members::{ChangeError, MemberChange, MemberState};
-use hovercraft::replica::{Counters, Leaving, NotNewer, Rules, Status};
+use hovercraft::replica::{AccessError, Counters, Leaving, NotNewer, Rules, Status};
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::{ClusterKeys, MemberAddress, NoSnapshot};
 use r2p2::service::Snapshot;
@@ -32,6 +33,8 @@ pub(crate) enum NetworkQuestion {
     HandOver(Option<NodeId>, Sender<bool>),
     /// The rules of this release are to decide; whether that changed anything.
     Upgrade(Sender<Result<bool, NotNewer>>),
+    /// These clients from now on; whether that is in force.
+    Access(AccessList, Sender<Result<bool, AccessError>>),
     /// The node is to end; whether it may.
     Leave(Sender<Leaving>),
     /// Other cluster keys from now on.

@@ -35,6 +35,7 @@ use r2p2::service::Service;
 use thiserror::Error;
 use tracing::{Span, info_span};
 
+use crate::access::Signing;
 use crate::admin::Admin;
 use crate::application::ApplicationHalf;
 use crate::control::Watch;
@@ -81,7 +82,7 @@ trait Turns {
 
 struct Both<S> {
     network: Network<Coalescing<AnyQueue>>,
-    application: ApplicationHalf<S, Coalescing<AnyQueue>>,
+    application: ApplicationHalf<S, Signing<Coalescing<AnyQueue>>>,
 }
 
 impl<S: Service + Send + 'static> Turns for Both<S> {

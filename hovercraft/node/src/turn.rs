@@ -13,6 +13,7 @@ use dataplane::backend::{Instant, Queue};
 use hovercraft_config::Idle;
 use r2p2::service::Service;
 
+use crate::access::Signing;
 use crate::application::ApplicationHalf;
 use crate::link::Turn;
 use crate::network::Network;
@@ -85,7 +86,7 @@ pub(crate) fn run_network<Q: Queue>(network: &mut Network<Q>, mut idling: Idling
 
 /// `threads: split`, the application's thread.
 pub(crate) fn run_application<S: Service + Send + 'static, Q: Queue>(
-    mut application: ApplicationHalf<S, Q>,
+    mut application: ApplicationHalf<S, Signing<Q>>,
     mut idling: Idling,
 ) {
     loop {
@@ -183,7 +184,7 @@ impl<Q: Queue> Relief<Q> {
 /// `threads: inline`: ends when either half is told to, or goes on with the application half alone once it is relieved of the other.
 pub(crate) fn run_inline<S: Service + Send + 'static, Q: Queue>(
     network: Network<Q>,
-    mut application: ApplicationHalf<S, Q>,
+    mut application: ApplicationHalf<S, Signing<Q>>,
     mut idling: Idling,
     relief: &Relief<Q>,
 ) {

@@ -4,6 +4,7 @@
 mod aggregator;
 mod any_datagrams;
 mod backups;
+mod clients;
 mod cluster;
 mod compare;
 mod contacts;

@@ -69,7 +69,7 @@ fn fields_unknown_missing_and_doubled_are_named() {
     replaced(
         "groups: [(",
         "groupz: [(",
-        "4:3: groupz: is no field here; known are name, key_file, groups, fabric",
+        "4:3: groupz: is no field here; known are name, key_file, groups, fabric, clients",
     );
     added(
         "timing: (beat: 7)",

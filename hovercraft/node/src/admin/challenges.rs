@@ -9,7 +9,7 @@ use std::time::Instant;
 pub const CHALLENGE_LIFE: Duration = Duration::from_secs(10);
 
 /// Challenges that are good at a time; one more ends the oldest.
-const CHALLENGES_MAX: usize = 32;
+const CHALLENGES_MAX: usize = 1_024;
 
 /// Those that were given and not used.
 #[derive(Debug, Default)]

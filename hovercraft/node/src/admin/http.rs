@@ -16,7 +16,7 @@ pub(crate) trait Respond: Send + Sync + 'static {
 }
 
 /// The longest head of a request, in bytes.
-pub(super) const HEAD_MAX: usize = 8 << 10;
+pub(super) const HEAD_MAX: usize = 16 << 10;
 
 /// How long a request may take to arrive, and each piece of an answer to be taken.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
@@ -210,7 +210,7 @@ fn read_head(stream: &mut TcpStream, head: &mut Vec<u8>) -> io::Result<Result<()
             return Ok(Ok(()));
         }
         if head.len() > HEAD_MAX {
-            return Ok(Err(Answer::text(Status::HeadTooLarge, "the head is longer than 8 KiB")));
+            return Ok(Err(Answer::text(Status::HeadTooLarge, "the head is longer than 16 KiB")));
         }
     }
 }
@@ -233,6 +233,9 @@ pub(super) fn write_head(
     write!(out, "HTTP/1.1 {}\r\nContent-Type: {}\r\n", status.line(), content.name())?;
     for (name, value) in headers {
         write!(out, "{name}: {value}\r\n")?;
+    }
+    if status == Status::Unauthorized {
+        out.write_all(b"WWW-Authenticate: Basic realm=\"hovercraft\"\r\n")?;
     }
     out.write_all(b"Connection: close\r\n\r\n")
 }

@@ -97,6 +97,8 @@ pub(super) const COUNTERS: &[Family] = &[
     family("packets_refused", "Packets without effect, by what was wrong with them", &[
         net("bad_packets", &[("reason", "malformed")]),
         net("bad_mac", &[("reason", "mac")]),
+        net("clients_without_key", &[("reason", "no_client_key")]),
+        net("clients_wrong_key", &[("reason", "client_key")]),
         net("other_version", &[("reason", "version")]),
         net("other_mode", &[("reason", "mode")]),
         net("other_cluster", &[("reason", "cluster")]),

@@ -19,6 +19,8 @@
 //! | `POST /upgrade` | the rules of this release decide from now on: [`crate::report::Upgraded`], from the leader, under a MAC as above; 409: a member runs an earlier one |
 //! | `POST /reload` | reads the key file again: [`crate::report::KeysReloaded`], or 409 with what is wrong; under a MAC as above |
 //! | `POST /snapshot[?after-panic]` | the state as bytes (`hovercraft::snapshot`), under a MAC as above; 503: not now, or not here; with the word also what a panic of the service has left |
+//! | `GET /clients` | who is let in: `who`, `key` (its id), `may`; none: everybody |
+//! | `POST /clients/apply?list=HEX` | these from now on, sealed under the key of the MAC (`hovercraft::access`); 503: ask again, or the leader; 409: no |
 //! | `GET /members` | [`crate::report::Members`] |
 //! | `POST /members/W?id=N`, W one of `add`, `promote`, `replace`, `remove`; `add` and `replace` with `&data=A&admin=A` | [`crate::report::ChangeReport`], from the leader, under a MAC as above; 503: ask again later, or the leader; 409: no |
 //!
@@ -29,10 +31,11 @@
 //! - A1. Nothing here runs on a node's own threads: they are asked through mailboxes and answer once per turn. Health and
 //!   metrics do not even ask: they read what the threads publish, and so speak of a stuck one, too.
 //! - A2. Connections, the bytes of a request and the time for it are bounded; no bytes make it panic.
-//! - A3. What only looks is open to whoever reaches the port. What changes something needs, when the cluster has a key,
-//!   a MAC over a challenge that is used once (HC13).
+//! - A3. What changes something needs, when the cluster has a key, a MAC over a challenge that is used once (HC13): under that key, or
+//!   a client's that may operate. What only looks is open until clients have keys; then it needs any key, or its password (HC16e).
 
 mod challenges;
+pub(crate) mod clients;
 mod hashes;
 mod histograms;
 pub(crate) mod http;
@@ -42,6 +45,7 @@ pub(crate) mod metrics;
 mod names;
 mod noticed;
 mod overview;
+pub(crate) mod rights;
 pub(crate) mod routes;
 mod snapshot;
 #[cfg(test)]

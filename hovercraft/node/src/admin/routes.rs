@@ -6,7 +6,6 @@ use std::time::Instant;
 use evidence::audit::AuditRecord;
 use evidence::lines::Line as _;
 use evidence::state::{NodeState, Scan};
-use hovercraft::wire::MacKey;
 use r2p2::request_id::RequestId;
 use raft_core::ids::{LogIndex, NodeId};
 use serde::Serialize;
@@ -16,7 +15,7 @@ use super::hashes::Hashing;
 use super::http::{Answer, Content, Request, Respond, Status, write, write_head};
 use super::noticed::Notices;
 use super::overview::{self, Overview};
-use super::{command_mac, members, metrics};
+use super::{members, metrics};
 use crate::handle::{AskError, Handle};
 use crate::health::{Check, report};
 use crate::keys::ReloadError;
@@ -49,14 +48,25 @@ impl Respond for Routes {
                     | "/hash"
                     | "/noticed"
                     | "/upgrade"
+                    | "/clients"
+                    | "/clients/apply"
             );
         let change = request.path.strip_prefix("/members/");
         let known = known
             || request.path == "/members"
             || change.is_some_and(|what| members::WHAT.contains(&what));
-        let commands = matches!(request.path, "/transfer" | "/reload" | "/snapshot" | "/upgrade");
+        let commands = matches!(
+            request.path,
+            "/transfer" | "/reload" | "/snapshot" | "/upgrade" | "/clients/apply"
+        );
         let commands = commands || change.is_some();
         let method = if commands { "POST" } else { "GET" };
+        if known
+            && !commands
+            && let Err(refused) = self.may_look(request)
+        {
+            return write(out, &refused);
+        }
         let answer = match request.path {
             _ if !known => Answer::text(Status::NotFound, "no such path; see the manual"),
             _ if request.method != method => Answer::text(
@@ -87,6 +97,8 @@ impl Respond for Routes {
             "/reload" => self.reload(request).unwrap_or_else(|refused| refused),
             "/members" => self.handle.members().map_or_else(unavailable, |members| json(&members)),
             "/upgrade" => self.upgrade(request).unwrap_or_else(|refused| refused),
+            "/clients" => self.clients(),
+            "/clients/apply" => self.apply(request).unwrap_or_else(|refused| refused),
             "/transfer" => self.transfer(request).unwrap_or_else(|refused| refused),
             _ => self.change(request).unwrap_or_else(|refused| refused),
         };
@@ -178,33 +190,6 @@ impl Routes {
             Answer::text(status, &error.to_string())
         })?;
         Ok(json(&reloaded))
-    }
-
-    /// Invariant A3. Either key will do: tools may have the next one before the node sends under it.
-    pub(super) fn authorize(&self, request: &Request<'_>) -> Result<(), Answer> {
-        let Some(keys) = self.handle.keys_in_force() else { return Ok(()) };
-        let refused = |text| Err(Answer::text(Status::Unauthorized, text));
-        let given = |name| {
-            let bytes = request.header(name).and_then(hex::bytes);
-            bytes.and_then(|bytes| <[u8; 16]>::try_from(bytes).ok())
-        };
-        let (Some(challenge), Some(mac)) = (given("hovercraft-challenge"), given("hovercraft-mac"))
-        else {
-            return refused("this needs the cluster key: hovercraft-ctl has it from cluster.ron");
-        };
-        let is_good = |key: &MacKey| {
-            let good = command_mac(key, &challenge, request.target);
-            // As long whatever differs.
-            let differs = good.iter().zip(mac).fold(0, |all, (a, b)| all | (a ^ b));
-            core::hint::black_box(differs) == 0
-        };
-        if !is_good(&keys.first_mac()) && !keys.second_mac().is_some_and(|key| is_good(&key)) {
-            return refused("the MAC is wrong: another cluster key?");
-        }
-        if !self.challenges.take(Instant::now(), &challenge) {
-            return refused("the challenge was used, or is too old; ask for another");
-        }
-        Ok(())
     }
 
     fn audit_from(&self, request: &Request<'_>) -> Result<LogIndex, Answer> {

@@ -13,13 +13,15 @@ use crate::report::Totals;
 const EVERY: Duration = Duration::from_secs(10);
 
 /// Totals of the replica.
-const OF_REPLICA: [&str; 30] = [
+const OF_REPLICA: [&str; 32] = [
     "aggregator_lost",
     "audit_lost",
     "bad_mac",
     "bad_packets",
     "bodies_not_here",
     "bodies_wrong_hash",
+    "clients_without_key",
+    "clients_wrong_key",
     "forwards_dropped",
     "forwards_too_late",
     "handed_over_deaf",

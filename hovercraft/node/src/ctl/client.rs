@@ -41,20 +41,11 @@ pub enum AdminError {
     Panicked,
 }
 
-/// Asks for a path.
-///
-/// # Errors
-///
-/// [`AdminError`]: no answer within `timeout`, a strange one, or another status than 200.
-pub fn get(address: SocketAddr, path: &str, timeout: Duration) -> Result<Vec<u8>, AdminError> {
-    exchange(address, "GET", path, &[], timeout)
-}
-
 /// Tells the node to do something.
 ///
 /// # Errors
 ///
-/// As [`get`].
+/// As [`super::get`].
 pub fn post(
     address: SocketAddr,
     path: &str,
@@ -105,7 +96,7 @@ pub(super) fn post_into(
     }
 }
 
-fn exchange(
+pub(super) fn exchange(
     address: SocketAddr,
     method: &str,
     path: &str,
@@ -205,7 +196,7 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let begin = Instant::now();
-        let answer = get(address, "/status", Duration::from_millis(50));
+        let answer = exchange(address, "GET", "/status", &[], Duration::from_millis(50));
         assert!(matches!(answer, Err(AdminError::Silent(_))), "{answer:?}");
         assert!(begin.elapsed() < Duration::from_secs(5));
     }

@@ -1,20 +1,54 @@
-//! A command to a node: something that changes it, under a MAC when the cluster has a key (HC13).
+//! A command to a node: something that changes it, under a MAC when the cluster has a key (HC13); a look at one, where that asks for a key.
 
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::io::Write;
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use hovercraft::wire::{ClusterKeys, MacKey};
 
-use super::client::post_into;
-use super::{AdminError, get, post};
+use super::client::{exchange, post_into};
+use super::{AdminError, post};
 use crate::admin::command_mac;
 use crate::hex;
 use crate::report::Challenge;
 
 /// The answer's status when a MAC is wrong.
 const UNAUTHORIZED: u16 = 401;
+
+/// The keys of this process, the newest first.
+static KEYS: Mutex<Vec<ClusterKeys>> = Mutex::new(Vec::new());
+
+/// From now on [`get`] proves these keys to a node that asks for one. The keys themselves never leave.
+pub fn look_under(keys: &ClusterKeys) {
+    let mut known = KEYS.lock().unwrap_or_else(PoisonError::into_inner);
+    known.retain(|other| other != keys);
+    known.insert(0, keys.clone());
+    known.truncate(8);
+}
+
+/// Asks for a path.
+///
+/// # Errors
+///
+/// [`AdminError`]: no answer within `timeout`, a strange one, or another status than 200.
+pub fn get(address: SocketAddr, path: &str, timeout: Duration) -> Result<Vec<u8>, AdminError> {
+    let ask = |headers: &[(&str, &str)]| exchange(address, "GET", path, headers, timeout);
+    let mut answer = ask(&[]);
+    let mut known = KEYS.lock().unwrap_or_else(PoisonError::into_inner).clone().into_iter();
+    while is_unauthorized(&answer)
+        && let Some(keys) = known.next()
+    {
+        answer = authorized(address, timeout, Some(&keys), path, ask);
+    }
+    answer
+}
+
+/// Whether another key might do.
+pub(super) fn is_unauthorized<T>(answer: &Result<T, AdminError>) -> bool {
+    matches!(answer, Err(AdminError::Refused { status: UNAUTHORIZED, .. }))
+}
 
 /// Gives the command `path`; the answer's body. Under the first key, and when the node does not know that one under the second:
 /// while keys change, its file may be a step behind this one or before it.
@@ -62,7 +96,7 @@ fn under<T>(
     path: &str,
     tell: &mut impl FnMut(&[(&str, &str)]) -> Result<T, AdminError>,
 ) -> Result<T, AdminError> {
-    let answer = get(address, "/challenge", timeout)?;
+    let answer = exchange(address, "GET", "/challenge", &[], timeout)?;
     let strange = || AdminError::Strange("a challenge of another version");
     let challenge: Challenge = serde_json::from_slice(&answer).map_err(|_| strange())?;
     let bytes = hex::bytes(&challenge.challenge).and_then(|bytes| bytes.try_into().ok());

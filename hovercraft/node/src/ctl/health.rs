@@ -137,7 +137,10 @@ pub(super) fn look(cli: &Context<'_>, seen: &Survey) -> Health {
         healthy: cluster.is_empty() && members.iter().all(|member| member.well),
         leader: seen.leader().map(|(_, said)| said.node),
         cluster,
-        notes: news::notes(&members),
+        notes: news::notes(&members)
+            .into_iter()
+            .chain(super::clients::difference(cli, seen))
+            .collect(),
         members,
     }
 }

@@ -14,6 +14,7 @@
 
 mod bundle;
 mod client;
+mod clients;
 mod command;
 pub(crate) mod compare;
 mod drain;
@@ -40,11 +41,12 @@ use std::thread;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use hovercraft::wire::ClusterKeys;
-use hovercraft_config::{Cluster, Group, Member, Span, cluster_file};
+use hovercraft_config::{Cluster, Group, KEY_VARIABLE, Member, Span, cluster_file};
 use serde_json::{Value, json};
 use stdio::eprintln;
 
-pub use self::client::{AdminError, get, post};
+pub use self::client::{AdminError, post};
+pub use self::command::{get, look_under};
 pub(crate) use self::compare::names;
 pub(crate) use self::keys::{KeyedNode, without_our_key};
 pub(crate) use self::status::ask as ask_status;
@@ -107,6 +109,9 @@ enum Command {
     /// Who takes part, and changes of that
     #[command(subcommand)]
     Members(members::MembersCommand),
+    /// Who may read, write and operate
+    #[command(subcommand)]
+    Clients(clients::ClientsCommand),
     /// Backups of the state
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -223,6 +228,7 @@ fn program(args: Args) -> ExitCode {
         Ok(keys) => keys,
         Err(error) => return wrong(&error),
     };
+    keys.iter().for_each(look_under);
     let Args { timeout, json, .. } = args;
     let cli = Context { group, file: &cluster.file, timeout, keys, json };
     ExitCode::from(run(&cli, &args.command))
@@ -235,6 +241,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Health { json } => health::run(cli, *json),
         Command::Compare(args) => compare::run(cli, args),
         Command::Members(command) => members::run(cli, command),
+        Command::Clients(command) => clients::run(cli, command),
         Command::Snapshot(command) => snapshot::run(cli, command),
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
@@ -249,10 +256,15 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
     }
 }
 
-/// What commands are authenticated under.
+/// What commands are authenticated under: a client's key where one is named, or where the cluster key cannot be read.
 fn keys_of(cluster: &Cluster) -> Result<Option<ClusterKeys>, String> {
-    let loaded = cluster.load_keys().map_err(|error| error.to_string())?;
-    Ok(loaded.map(|(file, _)| file.keys()))
+    let named = std::env::var_os(KEY_VARIABLE).is_some_and(|name| !name.is_empty());
+    let file = match cluster.load_keys() {
+        _ if named => cluster.load_own_key(),
+        Ok(loaded) => Ok(loaded.map(|(file, _)| file)),
+        Err(error) => cluster.load_own_key().and_then(|own| own.ok_or(error).map(Some)),
+    };
+    Ok(file.map_err(|error| error.to_string())?.map(|file| file.keys()))
 }
 
 fn wrong(text: &str) -> ExitCode {
@@ -288,7 +300,8 @@ fn ask_each<I: Sync, T: Send>(
 }
 
 /// Columns that hold words; numbers stand to the right.
-const WORDS: [&str; 7] = ["role", "address", "standing", "leads", "answers", "data", "admin"];
+const WORDS: [&str; 9] =
+    ["who", "may", "role", "address", "standing", "leads", "answers", "data", "admin"];
 
 /// Lines with columns in line; the first one has the headings.
 fn aligned(lines: &[Vec<String>]) -> String {

@@ -1,0 +1,272 @@
+//! `clients`: who may do what (design HC16), and which of these keys a program speaks under.
+
+use core::net::Ipv4Addr;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use hovercraft::access::{ADDRESSES_MAX, AccessList, AddressGrant, KEYS_MAX, KeyGrant, Right};
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::Check;
+use crate::cluster::{Cluster, Mode};
+use crate::error::{ConfigError, Problem, Warning};
+use crate::key::KeyFile;
+use crate::settings::Name;
+use crate::words::Words;
+
+/// The variable that says which key a program speaks under: a name in cluster.ron, or a file.
+pub const KEY_VARIABLE: &str = "HOVERCRAFT_KEY";
+
+const RIGHTS: Words<Right> = Words {
+    words: &[("read", Right::Read), ("write", Right::Write), ("operate", Right::Operate)],
+    choices: "read, write or operate",
+};
+
+const WITHOUT_KEY: Words<Right> = Words {
+    words: &[("read", Right::Read), ("write", Right::Write)],
+    choices: "read or write: to operate takes a key",
+};
+
+/// [`Clients`] as written.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct ClientsSettings {
+    /// Keys, each in a file of its own.
+    keys: Vec<ClientKeySettings>,
+    /// Who is let in without one.
+    addresses: Vec<ClientAddressSettings>,
+}
+
+/// One key as written.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+struct ClientKeySettings {
+    /// What people call it.
+    name: String,
+    /// `read`, `write` or `operate`.
+    may: Name,
+    /// File with its 64 hex digits, relative to this file.
+    file: String,
+}
+
+/// One address or network as written.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+struct ClientAddressSettings {
+    /// As `10.0.0.7` or `10.0.0.0/24`.
+    from: String,
+    /// `read` or `write`.
+    may: Name,
+}
+
+/// Who is let in; [`Cluster::load_access`] has it with the keys themselves.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Clients {
+    pub(crate) written: ClientsSettings,
+    /// Of the keys, in their order.
+    rights: Vec<Right>,
+    addresses: Vec<AddressGrant>,
+}
+
+impl Check<'_> {
+    pub(crate) fn clients(
+        &self,
+        written: ClientsSettings,
+        cluster: &Cluster,
+    ) -> Result<Clients, ConfigError> {
+        let refused =
+            |field: &str, found, remedy| self.error(field, Problem::NotServed { found, remedy });
+        if cluster.key_file.is_none() {
+            let remedy = "`clients` needs it: nodes pass requests on to each other, and without it anybody could";
+            return Err(self.error("key_file", Problem::Missing { remedy }));
+        }
+        if cluster.groups.iter().any(|group| group.mode == Mode::Unreplicated) {
+            let remedy = "keys stand in the log; one member in mode raft has one";
+            return Err(refused("clients", "mode unreplicated".to_owned(), remedy));
+        }
+        if written == ClientsSettings::default() {
+            let remedy = "name a key or an address, or leave `clients` out to let everybody in";
+            return Err(self.error("clients.keys", Problem::Missing { remedy }));
+        }
+        let lists = [
+            ("clients.keys", written.keys.len(), KEYS_MAX),
+            ("clients.addresses", written.addresses.len(), ADDRESSES_MAX),
+        ];
+        for (field, count, most) in lists {
+            let _: u64 =
+                self.count(field, count as u64, 0..=most as u64, ["", "let clients share them"])?;
+        }
+        let (mut rights, mut names) = (Vec::new(), Vec::new());
+        for (place, key) in written.keys.iter().enumerate() {
+            let [name, may] = ["name", "may"].map(|field| format!("clients.keys[{place}].{field}"));
+            self.label(&name, &key.name)?;
+            self.differs(&name, key.name.clone(), &mut names, "give each key a name of its own")?;
+            rights.push(self.choice(&may, &key.may, &RIGHTS)?);
+        }
+        let (mut addresses, mut networks) = (Vec::new(), Vec::new());
+        for (place, one) in written.addresses.iter().enumerate() {
+            let [from, may] =
+                ["from", "may"].map(|field| format!("clients.addresses[{place}].{field}"));
+            let remedy = "write an IPv4 address as \"10.0.0.7\", or a network by its first address as \"10.0.0.0/24\"";
+            let (network, prefix) = network(&one.from)
+                .ok_or_else(|| refused(&from, format!("{:?}", one.from), remedy))?;
+            self.differs(&from, format!("{network}/{prefix}"), &mut networks, "take one out")?;
+            addresses.push(AddressGrant {
+                network,
+                prefix,
+                may: self.choice(&may, &one.may, &WITHOUT_KEY)?,
+            });
+        }
+        Ok(Clients { written, rights, addresses })
+    }
+}
+
+/// Not `10.0.0.7/24`, of which nobody knows whether it means one machine or all.
+fn network(text: &str) -> Option<(Ipv4Addr, u8)> {
+    let (ip, prefix) = text.split_once('/').unwrap_or((text, "32"));
+    let (ip, prefix): (Ipv4Addr, u8) = (ip.trim().parse().ok()?, prefix.trim().parse().ok()?);
+    (ip.to_bits().trailing_zeros() >= 32_u32.checked_sub(prefix.into())?).then_some((ip, prefix))
+}
+
+impl Cluster {
+    /// Who is let in, by this file and those of all its keys, with a warning for each that others may read.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] naming a key.
+    pub fn load_access(&self) -> Result<(AccessList, Vec<Warning>), ConfigError> {
+        let Some(clients) = &self.clients else { return Ok(Default::default()) };
+        // An operator may have no cluster key.
+        let of_nodes = self.load_keys().ok().flatten().map(|(file, _)| file);
+        let (mut keys, mut warnings) = (Vec::new(), Vec::new());
+        for (place, (key, &may)) in clients.written.keys.iter().zip(&clients.rights).enumerate() {
+            let (field, path) = (format!("clients.keys[{place}].file"), self.beside(&key.file));
+            let (file, open) = self.read_key(&field, &path)?;
+            let is_it = |nodes: &KeyFile| {
+                nodes.first == file.first || nodes.second.as_ref() == Some(&file.first)
+            };
+            if of_nodes.as_ref().is_some_and(is_it) {
+                let remedy = "it has the cluster key, with which a client could do anything; make another with `openssl rand -hex 32`";
+                return Err(self.refused(&field, path.display().to_string(), remedy));
+            }
+            warnings.extend(open.map(|mode| Warning::KeyReadable { path, mode }));
+            keys.push(KeyGrant {
+                name: key.name.clone(),
+                key: file.keys().first_mac().into(),
+                may,
+            });
+        }
+        let list = AccessList::new(keys, clients.addresses.clone()).map_err(|error| {
+            self.refused(
+                "clients.keys",
+                format!("a list whose {error}"),
+                "make one of them anew with `openssl rand -hex 32`",
+            )
+        })?;
+        Ok((list, warnings))
+    }
+
+    /// The key that this program speaks under: [`Self::own_key`], else what `HOVERCRAFT_KEY` names, else of the keys whose files can be read
+    /// here the first with the highest right. `None` where one may do without.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`]: the key cannot be read, or none can and no address is let in.
+    pub fn load_own_key(&self) -> Result<Option<KeyFile>, ConfigError> {
+        let named = self.own_key.clone().map(OsString::from).or_else(|| env::var_os(KEY_VARIABLE));
+        let mut keys = self.clients.iter().flat_map(|all| all.written.keys.iter().zip(&all.rights));
+        let (field, path) = match (named.filter(|name| !name.is_empty()), &self.clients) {
+            (Some(name), _) => {
+                let path =
+                    keys.find(|(key, _)| name == *key.name).map(|(key, _)| self.beside(&key.file));
+                // What it says is not repeated: it may be the key itself.
+                let remedy =
+                    "it takes the name of one of clients.keys, or the path of a key's file";
+                let path = path.or_else(|| Some(PathBuf::from(name)).filter(|path| path.exists()));
+                (
+                    KEY_VARIABLE,
+                    path.ok_or_else(|| {
+                        self.refused(KEY_VARIABLE, "what it says".to_owned(), remedy)
+                    })?,
+                )
+            }
+            (None, None) => return Ok(None),
+            (None, Some(clients)) => {
+                let here = keys.map(|(key, may)| (self.beside(&key.file), may));
+                match here
+                    .filter(|(path, _)| fs::File::open(path).is_ok())
+                    .rev()
+                    .max_by_key(|(_, may)| **may)
+                {
+                    Some((path, _)) => ("clients.keys", path),
+                    None if !clients.addresses.is_empty() => return Ok(None),
+                    None => {
+                        let remedy = "none of these files can be read here; put one where it is named, or name it in HOVERCRAFT_KEY";
+                        return Err(self.refused(
+                            "clients.keys",
+                            "a client without a key".to_owned(),
+                            remedy,
+                        ));
+                    }
+                }
+            }
+        };
+        Ok(Some(self.read_key(field, &path)?.0))
+    }
+
+    fn beside(&self, file: &str) -> PathBuf {
+        self.file.parent().unwrap_or(Path::new("")).join(file)
+    }
+
+    fn read_key(&self, field: &str, path: &Path) -> Result<(KeyFile, Option<u32>), ConfigError> {
+        let problem = |error| self.error_of(field, Problem::Key { path: path.to_owned(), error });
+        let (file, open) = KeyFile::load(path).map_err(problem)?;
+        if file.second.is_some() {
+            let remedy = "it has two keys; a client's next key gets a name and a file of its own";
+            return Err(self.refused(field, path.display().to_string(), remedy));
+        }
+        Ok((file, open))
+    }
+
+    fn refused(&self, field: &str, found: String, remedy: &'static str) -> ConfigError {
+        self.error_of(field, Problem::NotServed { found, remedy })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(fields: &str) -> Result<Cluster, String> {
+        let group = r#"(mode: raft, members: [(id: 1, data: "10.0.0.1:1", admin: "10.0.0.1:2")])"#;
+        let text = format!("({fields}, groups: [{group}])");
+        Cluster::from_str_at(Path::new("c.ron"), &text).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn what_is_printed_reads_back() {
+        let clients = r#"(keys: [(name: "a", may: Write, file: "a.key")], addresses: [(from: "0.0.0.0/0", may: "read")])"#;
+        let cluster = read(&format!("key_file: \"k\", clients: {clients}")).unwrap();
+        assert_eq!(Cluster::from_str_at(&cluster.file, &cluster.to_ron()).unwrap(), cluster);
+        let missing = cluster.load_access().unwrap_err().to_string();
+        assert!(missing.contains("clients.keys[0].file: a.key: cannot be read"), "{missing}");
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (clients, said) in [
+            ("()", "leave `clients` out"),
+            (r#"(keys: [(name: "a", may: all, file: "a")])"#, "choose read, write or operate"),
+            (r#"(addresses: [(from: "10.0.0.7/24", may: read)])"#, "by its first address"),
+            (r#"(addresses: [(from: "10.0.0.0/33", may: read)])"#, "by its first address"),
+            (r#"(addresses: [(from: "10.0.0.7", may: operate)])"#, "to operate takes a key"),
+        ] {
+            let error = read(&format!("key_file: \"k\", clients: {clients}")).unwrap_err();
+            assert!(error.contains(said), "{error}");
+        }
+        assert!(
+            read("clients: ()").unwrap_err().contains("key_file: is missing; `clients` needs it")
+        );
+    }
+}

@@ -1,0 +1,112 @@
+//! The list of who may do what, from the network half to those who go by it: the application half's queue, and the admin port.
+
+use core::net::SocketAddr;
+use core::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use dataplane::backend::{Arrival, BackendCounters, Instant, Queue};
+use hovercraft::access::{AccessList, Signer};
+use hovercraft::replica::Replica;
+
+/// What a replica goes by.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Access {
+    pub(crate) list: Arc<AccessList>,
+    pub(crate) asks_for_keys: bool,
+}
+
+/// The halves lock it only when it has changed.
+#[derive(Debug, Default)]
+pub(crate) struct InForce {
+    changes: AtomicU64,
+    access: Mutex<Access>,
+}
+
+impl InForce {
+    pub(crate) fn get(&self) -> Access {
+        self.access.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// The network half's end.
+#[derive(Debug, Default)]
+pub(crate) struct Publishing {
+    pub(crate) in_force: Arc<InForce>,
+    said: Arc<AccessList>,
+}
+
+impl Publishing {
+    /// Before commands are handed over, so that their answers find their keys.
+    #[inline]
+    pub(crate) fn follow(&mut self, replica: &Replica) {
+        if !Arc::ptr_eq(&self.said, replica.access()) {
+            self.said = Arc::clone(replica.access());
+            let access =
+                Access { list: Arc::clone(&self.said), asks_for_keys: replica.asks_for_keys() };
+            *self.in_force.access.lock().unwrap_or_else(PoisonError::into_inner) = access;
+            self.in_force.changes.fetch_add(1, Ordering::Release);
+        }
+    }
+}
+
+/// A queue that signs what goes to clients with keys.
+#[derive(Debug)]
+pub(crate) struct Signing<Q> {
+    queue: Q,
+    in_force: Arc<InForce>,
+    seen: u64,
+    signer: Signer,
+}
+
+impl<Q: Queue> Signing<Q> {
+    pub(crate) fn new(queue: Q, in_force: Arc<InForce>) -> Self {
+        Self { queue, in_force, seen: 0, signer: Signer::default() }
+    }
+
+    #[inline(never)]
+    fn send_signed(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
+        let changes = self.in_force.changes.load(Ordering::Acquire);
+        if core::mem::replace(&mut self.seen, changes) != changes {
+            self.signer.follow(&self.in_force.get().list);
+        }
+        self.signer
+            .sign(to, [head, tail])
+            .is_some_and(|(to, [head, tail])| self.queue.send(to, head, tail))
+    }
+}
+
+impl<Q: Queue> Queue for Signing<Q> {
+    fn now(&self) -> Instant {
+        self.queue.now()
+    }
+
+    fn receive(&mut self, take: &mut dyn FnMut(Arrival<'_>)) -> usize {
+        self.queue.receive(take)
+    }
+
+    #[inline]
+    fn send(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
+        if to.is_ipv4() {
+            self.queue.send(to, head, tail)
+        } else {
+            self.send_signed(to, head, tail)
+        }
+    }
+
+    fn flush(&mut self) {
+        self.queue.flush();
+    }
+
+    fn wait(&mut self, for_at_most: Duration) {
+        self.queue.wait(for_at_most);
+    }
+
+    fn counters(&self) -> BackendCounters {
+        self.queue.counters()
+    }
+
+    fn details(&self, tell: &mut dyn FnMut(&'static str, u64)) {
+        self.queue.details(tell);
+    }
+}

@@ -1,0 +1,102 @@
+//! Who may look, and who may command (invariant A3).
+
+use std::time::Instant;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hovercraft::access::Right;
+use hovercraft::wire::MacKey;
+
+use super::command_mac;
+use super::http::{Answer, Request, Status};
+use super::routes::Routes;
+use crate::hex;
+
+/// Open to all: probes and scrapers have no key, and who has one needs a challenge.
+const OPEN: [&str; 4] = ["/livez", "/readyz", "/metrics", "/challenge"];
+
+/// What tells of the service's state: not for a password, which travels as it is.
+const OF_STATE: [&str; 3] = ["/state", "/audit", "/hash"];
+
+const PASSWORD_TEXT: &[u8] = b"hovercraft admin password";
+
+/// With which a browser looks. It tells nothing of its key.
+pub(crate) fn password(key: &MacKey) -> String {
+    hex::digits(&key.mac(PASSWORD_TEXT))
+}
+
+impl Routes {
+    /// For what changes nothing.
+    pub(super) fn may_look(&self, request: &Request<'_>) -> Result<(), Answer> {
+        if OPEN.contains(&request.path) || !self.handle.boards().access.get().asks_for_keys {
+            return Ok(());
+        }
+        if request.header("hovercraft-mac").is_some() || OF_STATE.contains(&request.path) {
+            return self.key_of(request, Right::Read).map(drop);
+        }
+        let is_good =
+            |given| self.keys().iter().any(|(key, _)| key.is_mac_of(PASSWORD_TEXT, &given));
+        if password_of(request).is_some_and(is_good) {
+            return Ok(());
+        }
+        let text = "this needs a key; a browser or curl gives any name, and what `hovercraft-ctl clients password` prints";
+        Err(Answer::text(Status::Unauthorized, text))
+    }
+
+    /// For commands.
+    pub(super) fn authorize(&self, request: &Request<'_>) -> Result<(), Answer> {
+        if self.handle.keys_in_force().is_none() {
+            return Ok(());
+        }
+        self.key_of(request, Right::Operate).map(drop)
+    }
+
+    /// The key under which the request has its MAC.
+    pub(super) fn key_of(&self, request: &Request<'_>, needed: Right) -> Result<MacKey, Answer> {
+        let refused = |text: &str| Err(Answer::text(Status::Unauthorized, text));
+        let given = |name| request.header(name).and_then(sixteen);
+        let (Some(challenge), Some(mac)) = (given("hovercraft-challenge"), given("hovercraft-mac"))
+        else {
+            return refused("this needs the cluster key: hovercraft-ctl has it from cluster.ron");
+        };
+        let is_good = |(key, _): &(MacKey, Right)| {
+            let good = command_mac(key, &challenge, request.target);
+            // As long whatever differs.
+            let differs = good.iter().zip(mac).fold(0, |all, (a, b)| all | (a ^ b));
+            core::hint::black_box(differs) == 0
+        };
+        let Some((key, may)) = self.keys().into_iter().find(is_good) else {
+            let clients = self.handle.boards().access.get().asks_for_keys;
+            let or = if clients { " Or a client's that this node does not know" } else { "" };
+            return refused(&format!("the MAC is wrong: another cluster key?{or}"));
+        };
+        if !self.challenges.take(Instant::now(), &challenge) {
+            return refused("the challenge was used, or is too old; ask for another");
+        }
+        if may < needed {
+            return refused(&format!("this key may {may}, and this takes one that may {needed}"));
+        }
+        Ok(key)
+    }
+
+    /// Either cluster key will do: tools may have the next one before the node sends under it.
+    fn keys(&self) -> Vec<(MacKey, Right)> {
+        let cluster = self.handle.keys_in_force().into_iter();
+        let cluster =
+            cluster.flat_map(|keys| [Some(keys.first_mac()), keys.second_mac()]).flatten();
+        let list = self.handle.boards().access.get().list;
+        let clients = list.keys().iter().map(|one| (MacKey::from(&one.key), one.may));
+        cluster.map(|key| (key, Right::Operate)).chain(clients).collect()
+    }
+}
+
+/// Of HTTP's basic scheme.
+fn password_of(request: &Request<'_>) -> Option<[u8; 16]> {
+    let (scheme, both) = request.header("authorization")?.split_once(' ')?;
+    let both = String::from_utf8(STANDARD.decode(both.trim()).ok()?).ok()?;
+    sixteen(both.split_once(':')?.1.trim()).filter(|_| scheme.eq_ignore_ascii_case("basic"))
+}
+
+fn sixteen(digits: &str) -> Option<[u8; 16]> {
+    hex::bytes(digits)?.try_into().ok()
+}

@@ -1,0 +1,164 @@
+//! `hovercraft-ctl clients`: who may do what (design HC16).
+
+use core::net::SocketAddr;
+use core::time::Duration;
+use std::thread;
+use std::time::Instant;
+
+use clap::Subcommand;
+use hovercraft::access::AccessList;
+use hovercraft::wire::ClusterKeys;
+use hovercraft_config::Cluster;
+use serde_json::json;
+use stdio::eprintln;
+
+use super::command::{command, is_unauthorized};
+use super::survey::{Survey, survey};
+use super::{AdminError, Context, LATE, NO_LEADER, Patience, REFUSED, WRONG, aligned, get, say};
+use crate::admin::clients::{Grant, grants};
+use crate::admin::rights::password;
+use crate::hex;
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum ClientsCommand {
+    /// The keys and addresses that are let in
+    List,
+    /// Those of cluster.ron from now on, and no others
+    Apply {
+        /// Go on though the file has no `clients`, and let everybody in
+        #[arg(long)]
+        open: bool,
+        #[command(flatten)]
+        patience: Patience,
+    },
+    /// With which a browser, or curl, looks at a node's admin address
+    Password,
+}
+
+/// Exit code and reason.
+type Failure = (u8, String);
+
+/// Returns the exit code.
+pub(super) fn run(cli: &Context<'_>, what: &ClientsCommand) -> u8 {
+    let keys = || {
+        cli.keys
+            .as_ref()
+            .ok_or_else(|| (WRONG, format!("{} names no key_file", cli.file.display())))
+    };
+    let done = match *what {
+        ClientsCommand::List => list(cli),
+        ClientsCommand::Apply { open, patience } => {
+            keys().and_then(|keys| apply(cli, keys, open, patience.or(Duration::from_secs(30))))
+        }
+        ClientsCommand::Password => keys().map(|keys| {
+            let password = password(&keys.first_mac());
+            if cli.json { format!("{}\n", json!({"password": password})) } else { password + "\n" }
+        }),
+    };
+    match done {
+        Ok(text) => {
+            say(&text);
+            0
+        }
+        Err((code, why)) => {
+            eprintln!("{why}");
+            code
+        }
+    }
+}
+
+/// For `health`: where the file says otherwise than the cluster, as far as both can be read here.
+pub(super) fn difference(cli: &Context<'_>, seen: &Survey) -> Option<String> {
+    let differs = in_force(cli, seen.leader()?.0).ok()? != grants(&of_file(cli).ok()?);
+    differs.then(|| format!("the cluster lets other clients in than {} names; a cluster that is born anew goes by the file", cli.file.display()))
+}
+
+fn of_file(cli: &Context<'_>) -> Result<AccessList, Failure> {
+    let loaded = Cluster::load(cli.file).and_then(|cluster| cluster.load_access());
+    loaded.map(|(list, _)| list).map_err(|error| (WRONG, error.to_string()))
+}
+
+fn in_force(cli: &Context<'_>, at: SocketAddr) -> Result<Vec<Grant>, AdminError> {
+    serde_json::from_slice(&get(at, "/clients", cli.timeout)?)
+        .map_err(|_| AdminError::Strange("clients of another version"))
+}
+
+fn leader(cli: &Context<'_>) -> Result<SocketAddr, Failure> {
+    let seen = survey(cli.group, cli.timeout);
+    if let Some((at, _)) = seen.leader() {
+        return Ok(at);
+    }
+    match seen.answers.into_iter().find(|(_, answer)| is_unauthorized(answer)) {
+        Some((_, Err(why))) => Err(refused(why)),
+        _ => {
+            Err((NO_LEADER, "no member says that it leads; see `hovercraft-ctl status`".to_owned()))
+        }
+    }
+}
+
+fn refused(why: AdminError) -> Failure {
+    match why {
+        AdminError::Refused { status: 404, .. } => {
+            (REFUSED, "the leader runs an earlier release, which lets everybody in".to_owned())
+        }
+        why => (REFUSED, why.to_string()),
+    }
+}
+
+fn list(cli: &Context<'_>) -> Result<String, Failure> {
+    Ok(table(cli, in_force(cli, leader(cli)?).map_err(refused)?))
+}
+
+fn apply(
+    cli: &Context<'_>,
+    keys: &ClusterKeys,
+    open: bool,
+    patience: Duration,
+) -> Result<String, Failure> {
+    let list = of_file(cli)?;
+    if list.is_open() != open {
+        let why = if open {
+            "has `clients`; take that out first"
+        } else {
+            "has no `clients`; say --open to let everybody in"
+        };
+        return Err((WRONG, format!("{} {why}", cli.file.display())));
+    }
+    let (begin, mut at) = (Instant::now(), leader(cli)?);
+    loop {
+        let under = |key: &[u8; 32]| {
+            let key = ClusterKeys::new(*key, None);
+            let sealed = hex::digits(&list.seal(&key.first_mac(), rand::random()));
+            command(at, cli.timeout, Some(&key), &format!("/clients/apply?list={sealed}"))
+        };
+        let answer = under(keys.first());
+        match keys.second().filter(|_| is_unauthorized(&answer)).map_or(answer, under) {
+            Ok(_) => return Ok(table(cli, grants(&list))),
+            Err(AdminError::Refused { status: 503, .. } | AdminError::Silent(_)) => {}
+            Err(why) => return Err(refused(why)),
+        }
+        if begin.elapsed() > patience {
+            return Err((
+                LATE,
+                "not in force in time; see `hovercraft-ctl health`, and apply it again".to_owned(),
+            ));
+        }
+        thread::sleep(Duration::from_millis(100));
+        at = leader(cli).unwrap_or(at);
+    }
+}
+
+fn table(cli: &Context<'_>, all: Vec<Grant>) -> String {
+    if cli.json {
+        return format!("{}\n", json!(all));
+    }
+    if all.is_empty() {
+        return "no list is in force\n".to_owned();
+    }
+    let mut lines = vec![["who", "key", "may"].map(str::to_owned).to_vec()];
+    lines.extend(
+        all.into_iter()
+            .map(|one| vec![one.who, one.key.unwrap_or_else(|| "-".to_owned()), one.may]),
+    );
+    aligned(&lines)
+}
