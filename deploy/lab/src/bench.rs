@@ -19,6 +19,7 @@
 mod beside;
 mod disk;
 mod meter;
+pub mod redis;
 mod row;
 
 use std::fs;

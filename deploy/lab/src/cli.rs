@@ -1,7 +1,7 @@
 //! The command line.
 
 mod names;
-mod parse;
+pub(crate) mod parse;
 
 use std::ffi::OsString;
 use std::net::SocketAddrV4;
@@ -172,6 +172,11 @@ pub enum Command {
     Torment(Torment),
     /// Measure clusters end to end, each beside an echo of packets of the same sizes.
     Bench(Bench),
+    /// Measures the service redis beside Redis alone and Redis with WAIT 1, then YCSB-E; on loopback.
+    BenchRedis(bench::redis::Arguments),
+    /// The clients of a run or a torment of the service redis.
+    #[command(name = crate::redis::load::LOAD, hide = true)]
+    LoadRedis(crate::redis::load::Arguments),
     /// Echo datagrams; used by `bench`.
     #[command(name = "echo-datagrams", hide = true)]
     Echo {
@@ -239,7 +244,7 @@ pub struct Cluster {
     /// Nodes [default: 3, or the scenario's].
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(VOTERS_MAX)))]
     pub nodes: Option<u8>,
-    /// Service of the nodes.
+    /// Service of the nodes: kv, synthetic, redis, or that of --node-program.
     #[arg(long, default_value = "kv")]
     pub service: String,
     /// Where nodes keep their logs. Disks are simulated ones, whose power can be cut, for `run`, `torment` and with --faults; else folders in

@@ -433,9 +433,16 @@ impl View {
         let name = if name == "default" { String::new() } else { format!(" --name {name}") };
         let us = std::env::current_exe().unwrap_or_else(|_| "hovercraft-lab".into());
         let us = us.display();
+        let client = match self.group().service.as_str() {
+            "redis" => format!(
+                "hovercraft-redis --config cluster.ron &\n{:14}{us} exec{name} -- redis-cli set k v",
+                ""
+            ),
+            _ => "kvctl --config cluster.ron put k v".to_owned(),
+        };
         format!(
             "the cluster is up on {}\n\
-             talk to it:   {us} exec{name} -- kvctl --config cluster.ron put k v\n\
+             talk to it:   {us} exec{name} -- {client}\n\
              look at it:   {us} status{name}\n\
              kill a node:  {us} kill{name} --node leader\n\
              take it down: {us} down{name}",

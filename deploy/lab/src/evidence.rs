@@ -21,6 +21,7 @@ use crate::action::{Done, Target};
 use crate::admin::Status;
 use crate::cluster::View;
 use crate::process::Identity;
+use crate::redis;
 
 /// How long nodes may take to apply what is committed.
 const SETTLING: Duration = Duration::from_secs(10);
@@ -32,8 +33,8 @@ const FORGOTTEN_US: u64 = 120_000_000;
 /// Evidence that is gathered while a cluster runs, and checked in parts: memory is that of one part, and the service's.
 pub struct Auditor {
     known: KnownService,
-    /// It has executed everything up to `checked`, which no audit is asked for again.
-    service: Box<dyn Service>,
+    /// It has executed everything up to `checked`, which no audit is asked for again. None for Redis, which is checked as a black box.
+    service: Option<Box<dyn Service>>,
     checked: u64,
     audits: Audits,
     /// Up to which index the audit of each life of a node was read.
@@ -108,6 +109,9 @@ impl Auditor {
                 self.read_audit(view, node)?;
             }
         }
+        let Some(service) = self.service.as_deref_mut() else {
+            return Ok(redis::check::check(&history, &states));
+        };
         history.append(&mut self.unknown);
         let reply_max = usize::try_from(group.limits.reply_max)?;
         let (known, begin) = (self.known, self.checked);
@@ -115,7 +119,6 @@ impl Auditor {
         let more_state = !view.state.has_our_nodes();
         let options = Options { known, reply_max, log, begin, more_state, ..Options::default() };
         let audits = core::mem::take(&mut self.audits);
-        let service = self.service.as_mut();
         let verdict = history_checker::check(&history, &audits, service, &states, &options);
         let applied = states.iter().map(|state| state.applied).max().unwrap_or(0);
         self.checked = applied.max(audits.last());
@@ -131,6 +134,9 @@ impl Auditor {
     }
 
     fn read_audit(&mut self, view: &View, node: u8) -> anyhow::Result<()> {
+        if self.service.is_none() {
+            return Ok(());
+        }
         let life = (node, view.process(node)?);
         let from = self.read.get(&life).copied().unwrap_or(0).max(self.checked) + 1;
         let last = add_audit(&mut self.audits, view, node, from)?;
@@ -141,10 +147,11 @@ impl Auditor {
 }
 
 /// The service that the replay executes on: as the nodes', from empty, and in no hurry.
-fn reference(service: &str) -> anyhow::Result<(KnownService, Box<dyn Service>)> {
+fn reference(service: &str) -> anyhow::Result<(KnownService, Option<Box<dyn Service>>)> {
     Ok(match service {
-        "kv" => (KnownService::Kv, Box::new(Kv::new(Capacity::default()))),
-        "synthetic" => (KnownService::Other, Box::new(Synthetic::new(Pace::NONE))),
+        "kv" => (KnownService::Kv, Some(Box::new(Kv::new(Capacity::default())))),
+        "synthetic" => (KnownService::Other, Some(Box::new(Synthetic::new(Pace::NONE)))),
+        redis::SERVICE => (KnownService::Other, None),
         other => bail!("the history of the service {other} cannot be replayed here"),
     })
 }

@@ -35,6 +35,7 @@ pub mod kernel;
 pub mod load;
 pub mod network;
 pub mod process;
+pub mod redis;
 pub mod report;
 pub mod run;
 pub mod scenario;

@@ -19,6 +19,7 @@ use crate::cluster::Lab;
 use crate::ffi;
 use crate::inproc::LOG;
 use crate::process::Identity;
+use crate::redis;
 
 /// How often the waiting looks up.
 const TURN: Duration = Duration::from_millis(20);
@@ -172,14 +173,23 @@ impl Load {
     pub fn start(lab: &mut Lab, plan: &Plan) -> anyhow::Result<Self> {
         let file = |name: &str| lab.view.path.join(name);
         let (report, history) = (file("lancet.json"), file("history.jsonl"));
-        let words = plan.words([&file("cluster.ron"), &history, &report])?;
+        let mut words = plan.words([&file("cluster.ron"), &history, &report])?;
         let network = lab.view.state.network;
+        let mut program = plan.program.clone();
+        if lab.view.group().service == redis::SERVICE {
+            ensure!(
+                !network.is_one_process(),
+                "--service redis: no door reaches nodes on --wire inproc"
+            );
+            program.set_file_name("hovercraft-lab");
+            words.insert(0, redis::load::LOAD.to_owned());
+        }
         let (child, out, log) = if network.is_one_process() {
             let log = file(LOG);
             (None, lab.start_load_inside(inside(words, network.client()))?, log)
         } else {
             let log = file("lancet.log");
-            let (child, out) = beside(lab, &plan.program, &words, &log)?;
+            let (child, out) = beside(lab, &program, &words, &log)?;
             (Some(child), out, log)
         };
         Ok(Self { child, events: read_events(out), began: None, log, report, history })

@@ -19,7 +19,7 @@ use hovercraft_lab::state::NODE_PROGRAM;
 use hovercraft_lab::torment;
 use hovercraft_lab::torment::draw::{ALL, OF_DISKS};
 use hovercraft_lab::wire::{self, Wire};
-use hovercraft_lab::{bench, ffi, floor, inproc, network, run, status};
+use hovercraft_lab::{bench, ffi, floor, inproc, network, redis, run, status};
 #[cfg(feature = "dpdk")]
 use hovercraft_node::Services;
 use stdio::{eprintln, print, println};
@@ -89,6 +89,8 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Run(options) => return run(&name, &options),
         Command::Torment(options) => return torment(&name, &options),
         Command::Bench(options) => bench(&name, &options)?,
+        Command::BenchRedis(options) => bench_redis(&name, &options)?,
+        Command::LoadRedis(options) => redis::load::run(&options)?,
         Command::Echo { own, reply } => floor::echo(own, reply)?,
         Command::LoadEcho { to, open, request, warm, length } => {
             let [warm, length] = [warm, length].map(Duration::from_millis);
@@ -271,7 +273,11 @@ fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     ffi::catch_signals()?;
     let mut cluster = options.cluster.clone();
     cluster.faults = cluster.faults.or(Some(options.seed));
-    ensure!(cluster.service == "kv", "--service {}: a torment is of kv", cluster.service);
+    ensure!(
+        ["kv", redis::SERVICE].contains(&cluster.service.as_str()),
+        "--service {}: a torment is of kv or redis",
+        cluster.service
+    );
     ensure!(cluster.mode != cli::ModeName::Unreplicated, "one server has nobody to take over");
     let (spare, small_log) = (cluster::SPARE, Some(torment::LOG));
     // With disks one fault in four is a power cut.
@@ -421,4 +427,15 @@ fn exec(view: &View, command: &[OsString]) -> anyhow::Result<ExitCode> {
     let status = status.with_context(|| format!("cannot run {}", program.to_string_lossy()))?;
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
+}
+
+fn bench_redis(name: &str, options: &bench::redis::Arguments) -> anyhow::Result<()> {
+    ffi::catch_signals()?;
+    let cluster = cli::Cluster {
+        service: redis::SERVICE.to_owned(),
+        loopback: true,
+        ..options.cluster.clone()
+    };
+    print!("{}", bench::redis::run(options, &plan(name, &cluster, false, true)?)?);
+    Ok(())
 }

@@ -124,11 +124,11 @@ impl Plan {
 
     fn workload(&self) -> anyhow::Result<String> {
         Ok(match self.cluster.service.as_str() {
-            "kv" => "kv".to_owned(),
+            same @ ("kv" | "redis") => same.to_owned(),
             // 10 us of service time, as the paper's first measurements; half of them reads.
             "synthetic" => "stssr_10_64_64_0.5".to_owned(),
             other => bail!(
-                "--service {other}: no load is known for it; choose kv or synthetic, or drive it by hand after `hovercraft-lab up`"
+                "--service {other}: no load is known for it; choose kv, synthetic or redis, or drive it by hand after `hovercraft-lab up`"
             ),
         })
     }

@@ -88,16 +88,26 @@ pub(super) struct Members {
 impl Members {
     /// Starts three and waits until writes are replicated.
     pub(super) fn start(system: System, synced: bool) -> anyhow::Result<Self> {
+        Self::with_replicas(system, synced, 2)
+    }
+
+    /// Starts one Redis without replicas.
+    pub(super) fn redis_alone(synced: bool) -> anyhow::Result<Self> {
+        Self::with_replicas(System::Redis, synced, 0)
+    }
+
+    fn with_replicas(system: System, synced: bool, replicas: usize) -> anyhow::Result<Self> {
         let program = system.program()?;
         let memory = Path::new("/dev/shm");
         let parent = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
-        let directory = parent.join(format!("hovercraft-{}-{}", system.word(), std::process::id()));
+        let directory =
+            parent.join(format!("hovercraft-{}-{}-{replicas}", system.word(), std::process::id()));
         let directory = if synced { crate::disks::real_folder()? } else { directory };
         fs::create_dir_all(&directory)?;
         let nobody = SocketAddrV4::new([127, 0, 0, 1].into(), 0);
         let mut members = Self { system, leader: nobody, directory, synced, children: Vec::new() };
         members.leader = match system {
-            System::Redis => redis::start(&mut members, &program)?,
+            System::Redis => redis::start(&mut members, &program, replicas)?,
             System::Etcd => etcd::start(&mut members, &program)?,
         };
         Ok(members)

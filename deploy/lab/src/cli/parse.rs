@@ -1,7 +1,7 @@
 //! Values of options that are neither plain numbers nor one of a few words.
 
 /// A length of a round: long enough to count, short enough for rounds to alternate.
-pub(super) fn seconds(text: &str) -> Result<f64, String> {
+pub(crate) fn seconds(text: &str) -> Result<f64, String> {
     let seconds: f64 = text.parse().map_err(|_| "no number".to_owned())?;
     if (0.1..=60.0).contains(&seconds) { Ok(seconds) } else { Err("must be 0.1 to 60".to_owned()) }
 }

@@ -14,8 +14,12 @@ use super::{Members, free};
 /// A write that replicas acknowledge slower than this meets some that are not ready yet.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
-pub(super) fn start(members: &mut Members, program: &Path) -> anyhow::Result<SocketAddrV4> {
-    let addresses = free(3)?;
+pub(super) fn start(
+    members: &mut Members,
+    program: &Path,
+    replicas: usize,
+) -> anyhow::Result<SocketAddrV4> {
+    let addresses = free(1 + replicas)?;
     let leader = addresses[0];
     for own in &addresses {
         let mut command = Command::new(program);
@@ -30,16 +34,16 @@ pub(super) fn start(members: &mut Members, program: &Path) -> anyhow::Result<Soc
         }
         members.spawn(&mut command, &format!("{}.log", own.port()))?;
     }
-    members.until(|| Ok(follow(leader)?.then_some(leader)))
+    members.until(|| Ok(follow(leader, replicas)?.then_some(leader)))
 }
 
 /// Whether both replicas acknowledge three writes at once.
-fn follow(leader: SocketAddrV4) -> anyhow::Result<bool> {
+fn follow(leader: SocketAddrV4, replicas: usize) -> anyhow::Result<bool> {
     let began = Instant::now();
     let mut stream = TcpStream::connect(leader)?;
     stream.set_read_timeout(Some(Duration::from_secs(3)))?;
     for _ in 0..3 {
-        stream.write_all(b"SET ready 1\r\nWAIT 2 1000\r\n")?;
+        stream.write_all(format!("SET ready 1\r\nWAIT {replicas} 1000\r\n").as_bytes())?;
         let (mut said, mut piece) = (Vec::new(), [0; 64]);
         while said.iter().filter(|&&byte| byte == b'\n').count() < 2 {
             match stream.read(&mut piece)? {
@@ -47,7 +51,7 @@ fn follow(leader: SocketAddrV4) -> anyhow::Result<bool> {
                 count => said.extend_from_slice(&piece[..count]),
             }
         }
-        if said != b"+OK\r\n:2\r\n" {
+        if said != format!("+OK\r\n:{replicas}\r\n").as_bytes() {
             return Ok(false);
         }
     }
