@@ -54,7 +54,8 @@ pub unsafe extern "C" fn gettimeofday(time: *mut [u64; 2], zone: *mut [c_int; 2]
     0
 }
 
-/// Gives all servers one seed for their tables: only then is a cursor of `SCAN` from one node good on the next.
+/// Gives all servers one seed for their tables: only then is a cursor of `SCAN` from one node good on the next. And keeps them from
+/// finding the processor's counter, by which later ones guess the time between two readings of the clock.
 ///
 /// # Safety
 ///
@@ -63,11 +64,13 @@ pub unsafe extern "C" fn gettimeofday(time: *mut [u64; 2], zone: *mut [c_int; 2]
 pub unsafe extern "C" fn fopen(path: *const c_char, mode: *const c_char) -> *mut c_void {
     // SAFETY: the path is a text; the next function of this name is libc's, of this type.
     unsafe {
-        let is_seed = !path.is_null() && CStr::from_ptr(path) == c"/dev/urandom";
+        let path = match (!path.is_null()).then(|| CStr::from_ptr(path).to_bytes()) {
+            Some(b"/dev/urandom") => c"/dev/zero".as_ptr(),
+            Some(b"/proc/cpuinfo") => c"/dev/null".as_ptr(),
+            _ => path,
+        };
         let open = mem::transmute::<*mut c_void, Option<Open>>(dlsym(RTLD_NEXT, c"fopen".as_ptr()));
-        open.map_or(ptr::null_mut(), |open| {
-            open(if is_seed { c"/dev/zero".as_ptr() } else { path }, mode)
-        })
+        open.map_or(ptr::null_mut(), |open| open(path, mode))
     }
 }
 
