@@ -168,6 +168,13 @@ impl Aggregator {
         }
     }
 
+    /// Its cluster has said something then, which did not come here.
+    pub(crate) fn hear(&mut self, at: Instant) {
+        if let Some(round) = &mut self.round {
+            round.heard = round.heard.max(at);
+        }
+    }
+
     /// What a packet says, if it may say anything here (HC13).
     pub(crate) fn read<'a>(&mut self, bytes: &'a [u8]) -> Option<SwitchMessage<'a>> {
         self.counters.packets += 1;

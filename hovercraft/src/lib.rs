@@ -12,6 +12,7 @@ pub mod audit;
 pub mod birth;
 pub mod command;
 mod copies;
+pub mod deputy;
 pub mod disk;
 pub mod entry;
 mod forwards;

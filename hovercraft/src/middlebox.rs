@@ -136,6 +136,16 @@ impl Middlebox {
         self.in_system
     }
 
+    /// The same, and since when it counts.
+    #[must_use]
+    pub fn count(&self) -> (u32, Instant) {
+        (self.in_system, self.since)
+    }
+
+    pub(crate) fn set_count(&mut self, count: (u32, Instant)) {
+        (self.in_system, self.since) = count;
+    }
+
     /// A client's packet, or feedback.
     pub(crate) fn receive(
         &mut self,

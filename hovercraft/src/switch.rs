@@ -58,6 +58,14 @@ impl Switch {
         }
     }
 
+    /// What a program in front of it knows: when the cluster was last heard, and the middlebox's [`count`](Middlebox::count).
+    pub fn catch_up(&mut self, heard: Instant, count: (u32, Instant)) {
+        self.aggregator.hear(heard);
+        if let Some(middlebox) = &mut self.middlebox {
+            middlebox.set_count(count);
+        }
+    }
+
     /// Time passed. Harmless when early.
     pub fn tick(&mut self, now: Instant, send: &mut impl FnMut(Sent<'_>)) {
         if let Some(middlebox) = &mut self.middlebox {

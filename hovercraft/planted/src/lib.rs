@@ -123,6 +123,14 @@ plants! {
     Hc15Cut "HC15-cut" "HC15b" "a torn write is cut off without a sync",
     Hc15Found "HC15-found" "HC15b" "what a killed process has left is taken for synced",
     Hc15Again "HC15-again" "HC15c" "a sync that failed is tried again",
+    E1 "E1" "HC17b" "the kernel's last index moves for an append that goes on to the socket",
+    E2 "E2" "HC17a" "the kernel keeps its mandate while the replica goes on, to another term or without a body",
+    E3 "E3" "HC17d" "acknowledgements that complete no majority are dropped",
+    E4 "E4" "HC17b" "the kernel acknowledges though its ring is full",
+    E5 "E5" "HC17b" "the kernel acknowledges an append whatever stands before it",
+    E6 "E6" "HC17c" "the kernel acknowledges for a node that has died",
+    E7 "E7" "HC17a" "the ring is drained only when a packet comes to the socket",
+    Hc17Late "HC17-late" "HC17a" "the kernel answers though its mandate was recalled since it looked",
 }
 
 impl Plant {
@@ -135,7 +143,10 @@ impl Plant {
     /// Takes an order of events that chance hardly ever brings: for the model, which tries them all.
     #[must_use]
     pub const fn is_for_model(self) -> bool {
-        matches!(self, Self::H3 | Self::H4 | Self::H5 | Self::Hc9bRound | Self::Hc9cOrder)
+        matches!(
+            self,
+            Self::H3 | Self::H4 | Self::H5 | Self::Hc9bRound | Self::Hc9cOrder | Self::E7
+        )
     }
 }
 

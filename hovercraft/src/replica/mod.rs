@@ -22,6 +22,7 @@
 //! | `core_outputs.rs` | HC1a bodies pinned, HC8 bodies returned |
 //! | `gate.rs` | HC16 clients' keys |
 //! | `keys.rs` | HC6b the hash key under another cluster key, HC13 two cluster keys |
+//! | `mandate.rs` | HC17 what is left to the kernel between two turns |
 //! | `membership.rs` | HC11a, b fresh lives, learners, joint configurations |
 //! | `leave.rs` | HC11e a node that is to end, and who lets it go |
 //! | `lag.rs` | HC1d bodies let go, HC4 applied indexes told, HC12 a log full of what is not applied |
@@ -83,6 +84,7 @@ mod inspect;
 mod keys;
 mod lag;
 mod leave;
+mod mandate;
 mod membership;
 mod multicast_watch;
 mod nodes;

@@ -174,7 +174,7 @@ impl Drop for Running {
 }
 
 /// A datagram from its frame, whose addresses and checksums must be right.
-fn read(frame: &[u8]) -> Result<Datagram> {
+pub(crate) fn read(frame: &[u8]) -> Result<Datagram> {
     let headers = PacketHeaders::from_ethernet_slice(frame)?;
     let (Some(NetHeaders::Ipv4(ip, _)), Some(TransportHeader::Udp(udp)), Some(link)) = (
         &headers.net,
@@ -199,7 +199,7 @@ fn read(frame: &[u8]) -> Result<Datagram> {
     })
 }
 
-fn mac_of(address: Ipv4Addr) -> MacAddress {
+pub(crate) fn mac_of(address: Ipv4Addr) -> MacAddress {
     if address.is_multicast() {
         return MacAddress::of_group(address);
     }
@@ -207,14 +207,14 @@ fn mac_of(address: Ipv4Addr) -> MacAddress {
     MacAddress([2, 1, a, b, c, d])
 }
 
-fn v4(address: SocketAddr) -> Result<SocketAddrV4> {
+pub(crate) fn v4(address: SocketAddr) -> Result<SocketAddrV4> {
     match address {
         SocketAddr::V4(address) => Ok(address),
         SocketAddr::V6(_) => Err(Refused("the program knows IPv4 only").into()),
     }
 }
 
-fn ip(line: &str) -> Result<()> {
+pub(crate) fn ip(line: &str) -> Result<()> {
     let done = Command::new("ip").args(line.split(' ')).output().context("ip")?;
     ensure!(done.status.success(), "ip {line}: {}", String::from_utf8_lossy(&done.stderr));
     Ok(())

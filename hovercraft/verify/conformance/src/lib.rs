@@ -16,6 +16,7 @@
 #![deny(unsafe_code)]
 
 pub mod bmv2;
+pub mod cable;
 mod ffi;
 pub mod random;
 pub mod run;
@@ -23,5 +24,6 @@ mod scene;
 pub mod scenes;
 pub mod vector;
 mod words;
+pub mod xdp;
 
 pub use words::words;

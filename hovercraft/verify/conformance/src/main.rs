@@ -10,10 +10,12 @@ use clap::{Parser, Subcommand};
 use p4_control::program::compile_file;
 use stdio::{eprintln, println};
 use switch_conformance::bmv2::Bmv2;
+use switch_conformance::cable::Cable;
 use switch_conformance::random::differ;
 use switch_conformance::run::{Implementation, Refused, Software, check};
 use switch_conformance::scenes;
 use switch_conformance::vector::Vector;
+use switch_conformance::xdp::Xdp;
 
 /// Vectors of the switch: packets in, packets out.
 ///
@@ -27,20 +29,26 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Play vectors to the software switch, or to the P4 program on BMv2
+    /// Play vectors to the software switch, to the P4 program on BMv2, or to the switch in XDP
     Run {
         /// To this program on `simple_switch`, as root: hovercraft_v1model.p4, or what p4c-bm2-ss made of it
         #[arg(long, value_name = "FILE")]
         bmv2: Option<PathBuf>,
+        /// To the switch in XDP, as root, in a network namespace of its own
+        #[arg(long, conflicts_with = "bmv2")]
+        xdp: bool,
         /// Files, or directories of them
         #[arg(required = true)]
         paths: Vec<PathBuf>,
     },
-    /// Give the software switch and the P4 program on BMv2 the same random packets, and compare what leaves
+    /// Give the software switch and another one the same random packets, and compare what leaves
     Differ {
         /// The program, as for `run`
-        #[arg(long, value_name = "FILE")]
-        bmv2: PathBuf,
+        #[arg(long, value_name = "FILE", required_unless_present = "xdp")]
+        bmv2: Option<PathBuf>,
+        /// The switch in XDP, as for `run`
+        #[arg(long, conflicts_with = "bmv2")]
+        xdp: bool,
         /// How many
         #[arg(long, default_value_t = 100_000)]
         packets: u64,
@@ -66,15 +74,15 @@ fn main() -> ExitCode {
 
 fn program(arguments: Arguments) -> ExitCode {
     let done = match arguments.command {
-        Command::Run { bmv2: None, paths } => run(&paths, &mut Software::default()),
-        Command::Run { bmv2: Some(program), paths } => {
+        Command::Run { xdp: true, paths, .. } => with_xdp(|switch| run(&paths, switch)),
+        Command::Run { bmv2: None, paths, .. } => run(&paths, &mut Software::default()),
+        Command::Run { bmv2: Some(program), paths, .. } => {
             with_bmv2(&program, |switch| run(&paths, switch))
         }
-        Command::Differ { bmv2, packets, seed } => with_bmv2(&bmv2, |switch| {
-            let tally = differ(seed, packets, &mut Software::default(), switch)?;
-            println!("{packets} packets, {} left, no difference: {:?}", tally.left, tally.packets);
-            Ok(true)
-        }),
+        Command::Differ { bmv2: Some(program), packets, seed, .. } => {
+            with_bmv2(&program, |switch| compare(seed, packets, switch))
+        }
+        Command::Differ { packets, seed, .. } => with_xdp(|switch| compare(seed, packets, switch)),
         Command::Constants { file } => {
             let written = fs::write(&file, p4_control::constants::text());
             written.map(|()| true).with_context(|| file.display().to_string())
@@ -146,4 +154,15 @@ fn write(directory: &Path) -> Result<()> {
         fs::write(directory.join(name).with_extension("txt"), text)?;
     }
     Ok(())
+}
+
+fn with_xdp(act: impl FnOnce(&mut Xdp) -> Result<bool>) -> Result<bool> {
+    let mut switch = Xdp::new(Cable::new()?)?;
+    act(&mut switch).inspect(|_| println!("{} packets never came to the process", switch.taken()))
+}
+
+fn compare(seed: u64, packets: u64, with: &mut impl Implementation) -> Result<bool> {
+    let tally = differ(seed, packets, &mut Software::default(), with)?;
+    println!("{packets} packets, {} left, no difference: {:?}", tally.left, tally.packets);
+    Ok(true)
 }

@@ -205,7 +205,7 @@ impl Implementation for Software {
     }
 }
 
-fn keep(left: &mut Vec<Datagram>, own: SocketAddr, sent: Sent<'_>) {
+pub(crate) fn keep(left: &mut Vec<Datagram>, own: SocketAddr, sent: Sent<'_>) {
     let from = sent.from.unwrap_or(own);
     left.extend(sent.to.iter().map(|&to| Datagram { from, to, bytes: sent.bytes.to_vec() }));
 }

@@ -1,0 +1,111 @@
+//! A replica's deputy in the kernel (`deputy.bpf.c`; [`hovercraft::deputy`] says what it does).
+//!
+//! One word, the gate, says who has mandate and ring. Neither side ever waits for the other.
+//!
+//! ```text
+//!   0 ──lend──► OPEN + n ──program looks──► OPEN + BUSY + n ──keeps──► OPEN + n + 1
+//!   ▲              │ recall                       │ recall
+//!   └──────────────┴────── packet passes ─────── BUSY
+//! ```
+//!
+//! Invariants:
+//! - G1. The program keeps a packet by one compare-and-swap, which fails after a recall; only then it answers.
+//! - G2. A mandate is written only while the gate is 0, and read only under `BUSY`, which one core has at a time.
+
+use core::net::SocketAddr;
+use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::io;
+use std::sync::Arc;
+
+use dataplane::bpf::{self, Hook, Object, Program, include_bytes_aligned, word_of};
+use hovercraft::deputy::{LEASE, Mandate, RING};
+use hovercraft::entry::ENTRY_LEN;
+use hovercraft::wire::{ENTRIES_MAX, HEAD_LEN};
+use zerocopy::IntoBytes;
+
+use crate::nanoseconds;
+
+const OPEN: u64 = 0x100;
+const BUSY: u64 = 0x200;
+
+// Words of `struct post`.
+const OWN: usize = 0;
+const GATE: usize = 1;
+const UNTIL: usize = 2;
+const MANDATE: usize = 6;
+const KEPT: usize = MANDATE + Mandate::WORDS;
+/// Words of a packet in the ring; its sender and its length stand before it.
+const PACKET: usize = (HEAD_LEN + ENTRIES_MAX * ENTRY_LEN) / 8;
+
+/// Totals of a leader's deputy, by name and place in [`Program::shared`].
+pub const QUORUM_TOTALS: &[(&str, usize)] = &[("acks_kept", 3), ("quorums", 4)];
+/// Those of a follower's.
+pub const FAST_ACK_TOTALS: &[(&str, usize)] = &[("fast_acks", 5)];
+
+static OBJECT: Object = Object {
+    bytes: include_bytes_aligned!("deputy.bpf.o"),
+    functions: &[("deputy", Hook::Ingress)],
+    words: KEPT + RING * (2 + PACKET),
+};
+
+/// The process' side of the gate.
+#[derive(Debug)]
+pub struct Gate {
+    program: Arc<Program>,
+    packet: [u64; PACKET],
+}
+
+impl Gate {
+    /// For what comes to this address; closed.
+    ///
+    /// # Errors
+    ///
+    /// What the kernel refused.
+    pub fn attach(own: SocketAddr) -> io::Result<Self> {
+        let program = Arc::new(Program::attach(&OBJECT, own.ip())?);
+        program.shared()[OWN].store(word_of(own), Relaxed);
+        Ok(Self { program, packet: [0; PACKET] })
+    }
+
+    /// For its totals.
+    #[must_use]
+    pub fn program(&self) -> &Arc<Program> {
+        &self.program
+    }
+
+    /// Opens it for [`LEASE`], unless the program still looks at the mandate before (G2).
+    pub fn lend(&mut self, mandate: &Mandate) {
+        let shared = self.program.shared();
+        if shared[GATE].load(Acquire) != 0 {
+            return;
+        }
+        for (place, &word) in shared[MANDATE..].iter().zip(mandate.words()) {
+            place.store(word, Relaxed);
+        }
+        shared[UNTIL].store(nanoseconds(bpf::now() + LEASE), Relaxed);
+        shared[GATE].store(OPEN, Release);
+    }
+
+    /// Closes it, and gives what was kept to `take`, oldest first; how many.
+    pub fn recall(&mut self, mut take: impl FnMut(SocketAddr, &[u8])) -> usize {
+        let shared = self.program.shared();
+        let [.., count] = shared[GATE].fetch_and(BUSY, AcqRel).to_be_bytes();
+        for kept in shared[KEPT..].chunks(2 + PACKET).take(count.into()) {
+            let [_, _, a, b, c, d, high, low] = kept[0].load(Relaxed).to_be_bytes();
+            let words = usize::try_from(kept[1].load(Relaxed) / 8).map_or(0, |len| len.min(PACKET));
+            for (word, place) in self.packet[..words].iter_mut().zip(&kept[2..]) {
+                *word = place.load(Relaxed);
+            }
+            let from = SocketAddr::from(([a, b, c, d], u16::from_be_bytes([high, low])));
+            take(from, self.packet[..words].as_bytes());
+        }
+        count.into()
+    }
+}
+
+/// Whoever reads totals may keep the program for longer than the replica lives.
+impl Drop for Gate {
+    fn drop(&mut self) {
+        self.recall(|_, _| {});
+    }
+}
