@@ -81,7 +81,10 @@ pub fn begin(scope: &Scope) -> Beginning {
         }
         assert!(stage.flying.is_empty(), "nobody has anything to say to requests that wait");
     }
-    let Stage { nodes, late, .. } = stage;
+    let Stage { mut nodes, late, .. } = stage;
+    if let Some(ring_max) = scope.kernel_ring() {
+        nodes.iter_mut().for_each(|node| node.give_kernel(ring_max));
+    }
     Beginning { nodes, late }
 }
 

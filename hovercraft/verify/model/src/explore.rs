@@ -8,7 +8,9 @@ use hovercraft::replica::Role;
 
 use crate::beginning;
 use crate::checks::Violation;
-use crate::machine::{ASK, ASK_SWITCH, Event, Machine, NodeIndex, QUORUM, SILENCE, TIMER};
+use crate::machine::{
+    ANSWER, ASK, ASK_SWITCH, EXPIRY, Event, Machine, NodeIndex, QUORUM, SILENCE, TIMER, TURN,
+};
 use crate::node::{Node, SWITCH};
 use crate::packets::PacketId;
 use crate::scope::Scope;
@@ -241,7 +243,7 @@ impl Explorer {
             }
         }
         for slot in 0..self.scope.shape.nodes {
-            for event in [TIMER, QUORUM, ASK, ASK_SWITCH, SILENCE] {
+            for event in [TIMER, QUORUM, ASK, ASK_SWITCH, SILENCE, ANSWER, TURN, EXPIRY] {
                 if !self.is_due(state.node(usize::from(slot)), event) {
                     continue;
                 }
@@ -268,6 +270,10 @@ impl Explorer {
                 (stands && view.term < self.begins.0 + self.scope.terms)
                     || (view.leads() && view.round < self.round_max(view.term))
             }
+            ANSWER => {
+                self.machine.node(node).kernel.as_ref().is_some_and(|one| one.deputy.is_looking())
+            }
+            TURN | EXPIRY => stands && self.machine.node(node).kernel.is_some(),
             QUORUM => view.leads() && self.scope.terms > 0,
             ASK_SWITCH | SILENCE => view.leads() && self.scope.shape.switch,
             _ => stands && view.misses,

@@ -16,6 +16,7 @@
 pub mod beginning;
 pub mod checks;
 pub mod explore;
+mod kernel;
 pub mod machine;
 pub mod node;
 pub mod packets;

@@ -30,6 +30,12 @@ pub const ASK: Event = u32::MAX - 2;
 pub const ASK_SWITCH: Event = u32::MAX - 3;
 /// A leader's switch was silent for too long.
 pub const SILENCE: Event = u32::MAX - 4;
+/// Its kernel answers.
+pub const ANSWER: Event = u32::MAX - 5;
+/// It takes a turn.
+pub const TURN: Event = u32::MAX - 6;
+/// Its bodies expire.
+pub const EXPIRY: Event = u32::MAX - 7;
 
 /// What came of an event.
 #[derive(Clone, Debug)]
@@ -235,6 +241,9 @@ pub fn name(event: Event) -> Option<&'static str> {
     match event {
         TIMER => Some("its timer is due"),
         QUORUM => Some("it has waited for answers long enough"),
+        ANSWER => Some("its kernel goes on with the packet that it has looked at"),
+        TURN => Some("it takes a turn"),
+        EXPIRY => Some("the bodies that wait expire"),
         ASK => Some("it asks for a body"),
         ASK_SWITCH => Some("it asks the switch again"),
         SILENCE => Some("its switch was silent, or left alone, for long enough"),
@@ -248,6 +257,9 @@ pub fn input(packets: &Packets, event: Event) -> Input<'_> {
     match event {
         TIMER => Input::Timer,
         QUORUM => Input::Quorum,
+        ANSWER => Input::Answer,
+        TURN => Input::Turn,
+        EXPIRY => Input::Expiry,
         ASK => Input::Ask,
         ASK_SWITCH => Input::AskSwitch,
         SILENCE => Input::Silence,

@@ -21,6 +21,7 @@ use hovercraft::wire::{GroupConfig, MemberAddress, WrappedHashKey};
 use r2p2::Instant;
 use raft_core::ids::{Incarnation, NodeId};
 
+use crate::kernel::Kernel;
 use crate::service::Recorder;
 use crate::switch;
 
@@ -49,6 +50,7 @@ pub struct Node {
     mode: Mode,
     /// Whether its appends go by a switch.
     switched: bool,
+    pub(crate) kernel: Option<Kernel>,
 }
 
 /// What happens to a node.
@@ -66,6 +68,12 @@ pub enum Input<'a> {
     AskSwitch,
     /// A leader's switch was silent for too long; or it was left alone for long enough.
     Silence,
+    /// Its kernel goes on with the packet that it has looked at.
+    Answer,
+    /// It takes a turn though nothing came.
+    Turn,
+    /// The bodies that wait expire.
+    Expiry,
 }
 
 /// A packet as it arrives.
@@ -110,6 +118,7 @@ impl Node {
             now,
             mode: shape.mode,
             switched: shape.switch,
+            kernel: None,
         }
     }
 
@@ -131,6 +140,9 @@ impl Node {
         catch_unwind(AssertUnwindSafe(|| {
             // One packet comes after the other.
             self.now += Duration::from_micros(1);
+            if let Some(sent) = self.step_kernel(input) {
+                return sent;
+            }
             let due = self.replica.core().map_or(self.now, Core::deadline).max(self.now);
             match input {
                 Input::Packet(packet) if packet.asks_for_vote => {
@@ -144,6 +156,8 @@ impl Node {
                     }
                 }
                 Input::Packet(packet) => self.receive(self.now, packet),
+                Input::Answer | Input::Turn => {}
+                Input::Expiry => self.replica.expire_unordered(),
                 Input::Timer => self.tick(due),
                 Input::Ask => self.tick(self.now + ASK_AFTER),
                 Input::Quorum => self.tick(due + 2 * TIMEOUT_MAX),
@@ -157,7 +171,9 @@ impl Node {
                 // Who refused an append is served directly for a time that does not pass here.
                 self.now = self.began;
             }
-            self.finish(self.began)
+            let sent = self.finish(self.began);
+            self.lend();
+            sent
         }))
         .map_err(|panic| {
             let text = panic.downcast_ref::<String>().cloned();

@@ -205,6 +205,29 @@ pub const ALL: &[Scope] = &[
         requests: &[A],
         ..LED
     },
+    Scope {
+        name: "kernel",
+        what: "followers' kernels acknowledge: two requests, bodies that expire",
+        shape: ONE,
+        waiting: true,
+        ..LED
+    },
+    Scope {
+        name: "kernel-full",
+        what: "the same with a ring that one append fills",
+        shape: ONE,
+        waiting: true,
+        ..LED
+    },
+    Scope {
+        name: "kernel-change",
+        what: "followers' kernels acknowledge: one request, a change of leader, a node that loses its memory",
+        requests: &[A],
+        waiting: true,
+        terms: 1,
+        restart: true,
+        ..LED
+    },
 ];
 
 /// Address of the client.
@@ -218,6 +241,11 @@ impl Scope {
     #[must_use]
     pub fn find(name: &str) -> Option<Self> {
         ALL.iter().find(|scope| scope.name == name).copied()
+    }
+
+    /// Packets in the ring of each node's deputy, where nodes have one (HC17).
+    pub(crate) fn kernel_ring(&self) -> Option<usize> {
+        self.name.strip_prefix("kernel").map(|rest| if rest == "-full" { 1 } else { 2 })
     }
 
     /// The packet of a request.

@@ -56,7 +56,8 @@ impl View {
     /// Of this node.
     #[must_use]
     pub fn of(id: u8, node: &Node) -> Self {
-        let replica = &node.replica;
+        let with_ring = node.kernel.as_ref().and_then(|kernel| kernel.with_ring.as_deref());
+        let replica = with_ring.unwrap_or(&node.replica);
         let status = replica.status();
         let core = replica.core();
         let log = core.map_or_else(Vec::new, log_of);
@@ -111,6 +112,7 @@ pub fn fingerprint(node: &Node) -> u128 {
     let mut hasher = SipHasher13::new();
     node.replica.protocol_state().hash(&mut hasher);
     node.application.service().executed.hash(&mut hasher);
+    node.kernel.iter().for_each(|kernel| kernel.deputy.hash(&mut hasher));
     hasher.finish128().as_u128()
 }
 

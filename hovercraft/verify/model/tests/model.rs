@@ -74,6 +74,13 @@ fn planted_bugs_are_found_and_seen_again() {
         (Plant::Hc9cOrder, "switch-deposed", &[], "HC9c"),
         (Plant::Hc9bRound, "switch", &[], "HC9b"),
         (Plant::H2, "switch-deposed", &[], "HC1a"),
+        // By way of a follower's kernel.
+        (Plant::E1, "kernel", &[], "the node's own"),
+        (Plant::E2, "kernel-change", &[], "the node's own"),
+        (Plant::E4, "kernel-full", &[], "HC1a"),
+        (Plant::E5, "kernel", &[], "the node's own"),
+        (Plant::E7, "kernel", &[], "the node's own"),
+        (Plant::Hc17Late, "kernel-change", &[], "the node's own"),
         // By what comes of them, too.
         (Plant::H1, "switch-deposed", &[], "state machine safety"),
         (Plant::H2, "switch-deposed", &["HC1a"], "HC2 "),

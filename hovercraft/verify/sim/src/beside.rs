@@ -21,6 +21,8 @@ pub struct Beside {
     replica: Replica,
     long_way: Option<Box<Replica>>,
     bursts: u32,
+    /// Whatever tells the replica anything recalls its deputy first (HC17a).
+    pub(crate) kernel: Option<Box<crate::kernel::Kernel>>,
 }
 
 impl Beside {
@@ -32,11 +34,31 @@ impl Beside {
             other.take_no_short_way();
             other
         });
-        Self { replica: Replica::new(settings, now), long_way, bursts: 0 }
+        Self { replica: Replica::new(settings, now), long_way, bursts: 0, kernel: None }
     }
 
     /// Does the same to both.
-    pub fn both<T>(&mut self, mut act: impl FnMut(&mut Replica) -> T) -> T {
+    pub fn both<T>(&mut self, act: impl FnMut(&mut Replica) -> T) -> T {
+        self.recall();
+        self.each(act)
+    }
+
+    /// A turn begins.
+    pub(crate) fn recall(&mut self) {
+        let Some(mut kernel) = self.kernel.take() else { return };
+        kernel.recall(|now, kept| self.each(|replica| replica.receive_kept(now, kept)));
+        self.kernel = Some(kernel);
+    }
+
+    /// A turn has ended.
+    pub(crate) fn lend(&mut self, now: Duration) {
+        if let Some(kernel) = &mut self.kernel {
+            kernel.lend(now, &self.replica);
+        }
+    }
+
+    /// What is no input, and so no turn.
+    fn each<T>(&mut self, mut act: impl FnMut(&mut Replica) -> T) -> T {
         if let Some(other) = &mut self.long_way {
             let _ = act(other);
         }
@@ -89,7 +111,7 @@ impl Beside {
 
     /// As [`Replica::take_unwanted`], for all there is.
     pub fn drop_unwanted(&mut self) {
-        self.both(|replica| while replica.take_unwanted().is_some() {});
+        self.each(|replica| while replica.take_unwanted().is_some() {});
     }
 
     /// As [`Replica::snapshot_block`].
@@ -99,7 +121,7 @@ impl Beside {
 
     /// As [`Replica::take_snapshot_part`].
     pub fn take_snapshot_part(&mut self) -> Option<Part> {
-        self.both(Replica::take_snapshot_part)
+        self.each(Replica::take_snapshot_part)
     }
 
     /// As [`Replica::install`]; `build` makes the same each time.
@@ -133,6 +155,7 @@ impl Deref for Beside {
 
 impl DerefMut for Beside {
     fn deref_mut(&mut self) -> &mut Replica {
+        self.recall();
         self.long_way = None;
         &mut self.replica
     }

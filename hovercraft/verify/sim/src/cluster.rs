@@ -401,6 +401,8 @@ impl Cluster {
             }
             if let Some(switch) = self.switch.as_mut().filter(|one| one.endpoint == delivery.to) {
                 switch.receive(self.now, &arrival, &mut self.network);
+            } else if self.kernel_takes(place, arrival.from, arrival.bytes) {
+                // Its node is not woken.
             } else if let Some(node) = self.nodes.get_mut(place) {
                 if let Some(recorded) = &mut self.recorded {
                     recorded.push(Recorded::new(place, &arrival));

@@ -28,6 +28,7 @@ pub mod coverage;
 pub mod disk;
 pub mod faults;
 pub mod history;
+pub mod kernel;
 pub mod knobs;
 pub mod load;
 pub mod node;

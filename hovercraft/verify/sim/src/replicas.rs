@@ -27,9 +27,13 @@ impl Cluster {
                 node.replica.tick(now);
             }
             if due || core::mem::take(&mut node.touched) {
+                node.replica.recall();
+                self.kernel_answers(place);
+                let node = &mut self.nodes[place];
                 node.replica.end_burst(now);
                 self.checks.look(self.now, node)?;
                 self.drain(place)?;
+                self.nodes[place].replica.lend(now);
             }
         }
         Ok(())

@@ -231,6 +231,15 @@ impl Book {
         facts.iter().find(|fact| fact.term == term)
     }
 
+    /// A life holds an entry that is not in its log yet.
+    pub(super) fn holds(&mut self, life: Member, index: u64, term: u64) {
+        let number = self.lives.iter().position(|known| *known == life);
+        let mut facts = self.facts.get_mut(place_of(index)).into_iter().flatten();
+        if let Some((number, fact)) = number.zip(facts.find(|fact| fact.term == term)) {
+            fact.holders |= 1 << number;
+        }
+    }
+
     /// Whether a life ever held an entry.
     #[must_use]
     pub fn held(&self, life: Member, index: u64, term: u64) -> bool {

@@ -345,6 +345,13 @@ impl Checks {
         self.properties.iter_mut().try_for_each(|property| property.serves(&seen))
     }
 
+    /// A life's kernel has kept an append.
+    pub(crate) fn holds_in_ring(&mut self, life: Member, append: &raft_core::message::Append) {
+        for index in append.previous_index.next().to_wire()..=append.last_index().to_wire() {
+            self.book.holds(life, index, append.term.to_wire());
+        }
+    }
+
     /// A client has submitted a body.
     pub fn submitted(&mut self, now: Duration, body: &[u8]) {
         self.book.submitted(now, body);
