@@ -14,10 +14,19 @@ pub enum Part {
     None,
     /// Copies for the members (`fan_out: tc`).
     Tc,
+    /// A leader's wait for the quorum (`kernel_quorum`).
+    Quorum,
+    /// A follower's acknowledgement (`fast_ack`).
+    #[value(name = "fast_ack", alias = "fast-ack")]
+    FastAck,
+    /// Aggregator and middlebox, in XDP.
+    Switch,
 }
 
 /// Writes the parts into a group.
 pub(crate) fn set(parts: &[Part], group: &mut GroupSettings) {
+    group.kernel_quorum = parts.contains(&Part::Quorum);
+    group.fast_ack = parts.contains(&Part::FastAck);
     if parts.contains(&Part::Tc) {
         group.fan_out = "tc".into();
     }

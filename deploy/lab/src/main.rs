@@ -173,6 +173,12 @@ fn plan(
         ends_with_us,
     };
     let network = wire::choose(&plan)?.0;
+
+    ensure!(
+        !plan.in_kernel.contains(&hovercraft_lab::kernel::Part::Switch)
+            || (plan.has_aggregator() && !network.is_aggregated_at_switch()),
+        "--in-kernel switch takes --mode hovercraft++ or --middlebox, and neither --wire vhost nor --switch bmv2"
+    );
     let polls = network.is_dpdk();
     let nodes = usize::from(nodes);
     // On kernel UDP what a file without a word gets. A thread that polls a device wants a core; a core that several share is better given away

@@ -78,6 +78,9 @@ pub struct State {
     /// Program of every second life of a node, in a cluster of two releases.
     #[serde(default)]
     pub other_program: Option<PathBuf>,
+    /// Whether aggregators run in XDP.
+    #[serde(default)]
+    pub switch_in_kernel: bool,
     /// Program of the switch.
     #[serde(default)]
     pub switch_program: PathBuf,
@@ -101,6 +104,7 @@ impl State {
             small_tables: plan.small_log.is_some(),
             node_program: plan.node_program.clone(),
             other_program: plan.other_program.clone(),
+            switch_in_kernel: plan.in_kernel.contains(&crate::kernel::Part::Switch),
             switch_program: plan.switch_program.clone(),
         }
     }

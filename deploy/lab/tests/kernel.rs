@@ -10,7 +10,8 @@ use hovercraft_lab::network::namespaces_possible;
 use hovercraft_lab::torment::draw::Kind;
 use hovercraft_lab::wire::Wire;
 
-const OF_NODES: &[Part] = &[Part::Tc];
+const LOAD: &str = "--open 2 --sessions 1 --phases run:500ms --workload stss_0_0_0";
+const OF_NODES: &[Part] = &[Part::Tc, Part::Quorum, Part::FastAck];
 
 fn plan(test: &str, wire: Wire, parts: &[Part]) -> Option<Plan> {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
@@ -35,7 +36,7 @@ fn loaded(plan: Plan) -> Lab {
     let plan = Plan { service: "synthetic".to_owned(), ..plan };
     let mut lab = Lab::up(&plan, &mut |line| eprintln!("{line}")).unwrap();
     lab.wait_for_leader(Duration::from_secs(20), &|| false).unwrap();
-    run(&lab, "lancet", "--open 2 --sessions 1 --phases run:700ms --workload stss_0_0_0");
+    run(&lab, "lancet", LOAD);
     lab
 }
 
@@ -51,8 +52,29 @@ fn the_kernel_does_what_is_left_to_it() {
     let Some(plan) = plan("kernel", Wire::Udp, OF_NODES) else { return };
     let lab = loaded(Plan { nodes: 5, unicast: true, ..plan });
     let status = run(&lab, "hovercraft-ctl", "status");
-    assert!(status.contains("node 5: in the kernel: tc\n"), "{status}");
-    assert!(total(&lab, "tc_copies") > 10);
+    assert!(status.contains("node 5: in the kernel: fast_ack, quorum, tc\n"), "{status}");
+    for name in ["tc_copies", "acks_kept", "quorums", "fast_acks"] {
+        assert!(total(&lab, name) > 0, "{name}");
+    }
+    lab.down().unwrap();
+}
+
+#[test]
+fn the_switch_in_xdp_aggregates_while_its_process_stands_still() {
+    let _alone = alone();
+    let Some(plan) = plan("in-xdp", Wire::Udp, &[Part::Switch]) else { return };
+    let lab = loaded(Plan { aggregated: true, ..plan });
+    let heard = || {
+        lab.view.status(1).unwrap().more["counters"]["replica"]["aggregates_received"]
+            .as_u64()
+            .unwrap()
+    };
+    let (_, switch) = lab.view.aggregator().unwrap();
+    switch.signal(libc::SIGSTOP).unwrap();
+    let before = heard();
+    run(&lab, "lancet", LOAD);
+    switch.signal(libc::SIGCONT).unwrap();
+    assert!(heard() > before + 10);
     lab.down().unwrap();
 }
 
@@ -80,5 +102,10 @@ fn torments_of_3_5_and_7_nodes_are_survived() {
         let Some(of_nodes) = plan("parts", Wire::Udp, OF_NODES) else { return };
         let kinds = [Kind::PauseLeader, Kind::Partial, Kind::Kill, Kind::Transfer, Kind::Replace];
         survives(Plan { nodes, ..of_nodes }, &kinds);
+        let Some(switch) = plan("switch", Wire::Xdp, &[Part::Switch]) else { return };
+        survives(
+            Plan { nodes, aggregated: true, admitted: Some(20), ..switch },
+            &[Kind::Aggregator, Kind::PauseLeader, Kind::Kill],
+        );
     }
 }

@@ -77,6 +77,7 @@ pub(crate) fn cluster(
     let mut checked = Vec::with_capacity(groups.len());
     for (place, group) in groups.into_iter().enumerate() {
         let group = check.group(&format!("groups[{place}]"), group, &mut taken)?;
+        check.kernel(place, &group, key_file.is_some())?;
         let members = group.members.len();
         if group.mode != Mode::Unreplicated && members.is_multiple_of(2) {
             warnings.push(Warning::EvenMembers { group: group.name.clone(), members });
@@ -154,6 +155,8 @@ impl Check<'_> {
             cores,
             dpdk,
             audit: settings.audit,
+            kernel_quorum: settings.kernel_quorum,
+            fast_ack: settings.fast_ack,
             trace_events,
             stop_wait,
             storage,

@@ -115,6 +115,10 @@ pub struct NodeConfig {
     pub dpdk: Dpdk,
     /// Whether to keep what the check of histories asks for (design 8).
     pub audit: bool,
+    /// Whether a leader's kernel keeps acknowledgements until they make a majority (design HC17).
+    pub kernel_quorum: bool,
+    /// Whether a follower's kernel acknowledges appends (design HC17).
+    pub fast_ack: bool,
     /// Trace events that each thread keeps (design 5); 0 = none.
     pub trace_events: usize,
     /// How long a node that was asked to end waits until the others can do without it.

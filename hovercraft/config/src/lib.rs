@@ -25,6 +25,7 @@ mod error;
 mod fabric;
 mod fan_out;
 mod file;
+mod kernel;
 mod key;
 mod mistakes;
 mod names;

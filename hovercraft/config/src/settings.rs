@@ -81,6 +81,10 @@ pub struct GroupSettings {
     pub dpdk: DpdkSettings,
     /// Whether nodes keep what the check of histories asks for (design 8).
     pub audit: bool,
+    /// Whether a leader's kernel keeps acknowledgements until they make a majority (design HC17).
+    pub kernel_quorum: bool,
+    /// Whether a follower's kernel acknowledges appends (design HC17).
+    pub fast_ack: bool,
     /// What nodes keep of the last steps of requests.
     pub trace: TraceSettings,
     /// How long a node that was asked to end waits until the others can do without it (design HC11e); zero: not at all.
@@ -221,6 +225,8 @@ impl Default for GroupSettings {
             cores: None,
             dpdk: DpdkSettings::default(),
             audit: false,
+            kernel_quorum: false,
+            fast_ack: false,
             trace: TraceSettings::default(),
             stop_wait: Span(Duration::from_secs(8)),
         }

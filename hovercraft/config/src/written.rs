@@ -34,6 +34,8 @@ impl From<&Group> for GroupSettings {
             cores,
             dpdk,
             audit,
+            kernel_quorum,
+            fast_ack,
             trace_events,
             stop_wait,
             storage,
@@ -70,6 +72,8 @@ impl From<&Group> for GroupSettings {
             cores: (!cores.is_empty()).then(|| cores.iter().map(|&core| core as u64).collect()),
             dpdk: DpdkSettings::from(dpdk),
             audit: *audit,
+            kernel_quorum: *kernel_quorum,
+            fast_ack: *fast_ack,
             trace: TraceSettings { events: *trace_events as u64 },
             stop_wait: Span(*stop_wait),
         }

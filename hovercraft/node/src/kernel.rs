@@ -1,4 +1,4 @@
-//! What a node leaves to programs in the kernel, and how an operator sees it.
+//! What a node or a switch leaves to programs in the kernel, and how an operator sees it.
 //!
 //! Invariants:
 //! - K1. What cluster.ron asks for and the machine lacks stops nothing: the node does it itself, and says so in log, status and metrics.
@@ -11,12 +11,15 @@ use std::sync::Arc;
 
 use dataplane::bpf::Program;
 use dataplane::udp::{COPIES_TOTALS, Udp};
+use hovercraft::deputy::Duties;
 use hovercraft_config::{FanOut, Group};
+use hovercraft_kernel::deputy::{FAST_ACK_TOTALS, Gate, QUORUM_TOTALS};
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use tracing::{info, warn};
 
 use crate::admin::metrics::{count, describe};
+use crate::deputy::Deputy;
 
 /// Before a part's name among the back end's totals of `/status`: 1 in use, 0 asked for and not in use.
 pub(crate) const IN_USE: &str = "in_kernel_";
@@ -28,6 +31,8 @@ type Totals = &'static [(&'static str, usize)];
 #[derive(Debug, Default)]
 pub(crate) struct Kernel {
     parts: Vec<Part>,
+    /// For the network half to take.
+    pub(crate) deputy: Option<Box<Deputy>>,
 }
 
 #[derive(Debug)]
@@ -43,6 +48,17 @@ impl Kernel {
     pub(crate) fn start(group: &Group, queue: Option<&mut Udp>) -> Self {
         let past = || io::Error::other("with --xdp and --dpdk packets go past tc");
         let mut kernel = Self::default();
+        let duties = Duties { quorum: group.node.kernel_quorum, fast_ack: group.node.fast_ack };
+        if duties != Duties::default() {
+            let gate = queue.as_ref().ok_or_else(past).and_then(|queue| Gate::attach(queue.own()));
+            if duties.quorum {
+                kernel.add("quorum", QUORUM_TOTALS, gate.as_ref().map(Gate::program));
+            }
+            if duties.fast_ack {
+                kernel.add("fast_ack", FAST_ACK_TOTALS, gate.as_ref().map(Gate::program));
+            }
+            kernel.deputy = gate.ok().map(|gate| Deputy::new(gate, duties));
+        }
         if group.fan_out == FanOut::Tc {
             let program = queue.ok_or_else(past).and_then(Udp::copy_by_tc);
             kernel.add("tc", COPIES_TOTALS, program.as_ref());
@@ -104,6 +120,6 @@ impl Kernel {
     }
 }
 
-fn falls_back(name: &str, why: &io::Error) {
+pub(crate) fn falls_back(name: &str, why: &io::Error) {
     warn!("not in the kernel: {name}; this process does that work itself: {why}");
 }

@@ -38,6 +38,7 @@ mod commands;
 mod control;
 
 pub mod ctl;
+mod deputy;
 mod disk;
 mod doctor;
 #[cfg(feature = "dpdk")]

@@ -22,6 +22,7 @@ use rtrb::Producer;
 
 use crate::access::{InForce, Publishing};
 use crate::board::{Board, Publisher, queue_totals};
+use crate::deputy::Deputy;
 use crate::disk::DiskPort;
 use crate::link::{Mailbox, Shared, Turn};
 use crate::questions::{AUDIT_PAGE, AuditPage, HalfTotals, MembersView, NetworkQuestion, View};
@@ -50,6 +51,7 @@ pub(crate) struct Network<Q> {
     taken: u64,
     snapshot_io: SnapshotPort,
     disk: Option<DiskPort>,
+    deputy: Option<Box<Deputy>>,
     publisher: Publisher,
     access: Publishing,
     /// [`Replica::traffic`] after the last turn.
@@ -102,6 +104,7 @@ impl<Q: Queue> Network<Q> {
             taken,
             snapshot_io,
             disk: None,
+            deputy: None,
             publisher,
             access,
             traffic: (LogIndex::ZERO, 0),
@@ -128,14 +131,20 @@ impl<Q: Queue> Network<Q> {
         self.disk = Some(disk);
     }
 
+    /// Who stands in for the replica between turns.
+    pub(crate) fn set_deputy(&mut self, deputy: Option<Box<Deputy>>) {
+        self.deputy = deputy;
+    }
+
     /// Does what is to be done now.
     pub(crate) fn turn(&mut self) -> Turn {
         let now = self.queue.now();
         let replica = &mut self.replica;
+        let mut work = self.deputy.as_mut().map_or(0, |deputy| deputy.recall(now, replica));
         if replica.expects_copies() {
             self.queue.stamp_arrivals();
         }
-        let mut work = self.queue.receive(&mut |arrival| {
+        work += self.queue.receive(&mut |arrival| {
             let group = matches!(arrival.to, ArrivedAt::Group(_));
             let (from, not_before, bytes) = (arrival.from, arrival.not_before, arrival.bytes);
             replica.receive(now, &Arrival { from, group, not_before, bytes });
@@ -162,6 +171,10 @@ impl<Q: Queue> Network<Q> {
         self.access.follow(&self.replica);
         self.follow_addresses();
         work += self.perform();
+        // Before the packets, whose answers may come at once. The replica gets no more input in this turn (HC17a).
+        if let Some(deputy) = self.deputy.as_mut().filter(|_| !stop) {
+            deputy.lend(now, &self.replica);
+        }
         self.queue.flush();
         // After the packets: the writer may take this core, and the others' disks have the longer way.
         if let Some(disk) = &mut self.disk {

@@ -147,9 +147,10 @@ impl Node {
         ends: Ends<Q>,
         cores: &[Option<usize>],
         wire: Wire,
-        kernel: Kernel,
+        mut kernel: Kernel,
     ) -> Result<Self, StartError> {
-        let Halves { network, application, handle } = halves(plan, service, ends.coalescing())?;
+        let Halves { mut network, application, handle } = halves(plan, service, ends.coalescing())?;
+        network.set_deputy(kernel.deputy.take());
         handle.boards().kernel.get_or_init(|| kernel);
         let Group { node: NodeConfig { idle, .. }, limits, .. } = &handle.plan().group;
         let (policy, window) = (*idle, limits.plain_window);
@@ -182,7 +183,6 @@ impl Node {
         } else {
             let wanted = [wanted("hc-network", 0), wanted("hc-application", 1)];
             let idling = wanted.map(|wanted| Idling::new(wanted.idle, window));
-            let mut network = network;
             let body = move || turn::run_network(&mut network, idling[0]);
             node.threads.push(threads::spawn(wanted[0], started.clone(), body)?);
             let body = move || turn::run_application(application, idling[1]);

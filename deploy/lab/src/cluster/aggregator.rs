@@ -89,10 +89,11 @@ impl Lab {
         let network = namespaces.map(Namespaces::clients).transpose()?;
         let mut command = Command::new(&self.view.state.switch_program);
         // A card has the program of one.
-        let is_alone = self.view.group().switches.len() == 1;
+        let in_kernel = self.view.state.switch_in_kernel;
+        let is_alone = self.view.group().switches.len() == 1 && !in_kernel;
         let back_end = if self.view.state.network.is_xdp() && is_alone { "--xdp" } else { "--udp" };
         command.args([back_end, "--", "--config"]).arg(self.directory.file("cluster.ron"));
-        command.args(["--number", &number.to_string()]);
+        command.args(["--number", &number.to_string()]).args(in_kernel.then_some("--in-kernel"));
         let log = format!("aggregator-{number}.log");
         let started = self.spawn(&mut command, network, &log)?;
         self.view.state.aggregators.retain(|(other, _)| *other != number);

@@ -9,7 +9,7 @@ use super::Lab;
 use crate::state::State;
 
 /// Fields that the first release does not know, or has other defaults of, and the one that would keep its rules for good. In a lab all have their defaults.
-const LATER: [&str; 9] = [
+const LATER: &[&str] = &[
     "data_dir: None",
     "snapshot_after: \"64MiB\"",
     "bound: 1024",
@@ -19,6 +19,8 @@ const LATER: [&str; 9] = [
     "threads: auto",
     "fan_out: auto",
     "mtu: 1500",
+    "kernel_quorum: false",
+    "fast_ack: false",
 ];
 
 impl State {

@@ -86,6 +86,8 @@ fn group(place: u8) -> impl Strategy<Value = GroupSettings> {
                 name: format!("g{place}"),
                 mode: ["raft", "hovercraft"][mode].into(),
                 fan_out: "unicast".into(),
+                kernel_quorum: false,
+                fast_ack: false,
                 multicast: (mode == 1).then(|| format!("239.255.71.{place}:8000")),
                 mtu: 576 + u64::from(place),
                 service: Name(service),

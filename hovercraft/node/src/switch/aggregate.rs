@@ -49,6 +49,9 @@ pub(crate) struct AggregateArgs {
     /// Answer GET /metrics and /livez here
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) admin: Option<SocketAddr>,
+    /// Aggregate and admit in XDP, on the card that has the switch's address; not under a cluster key
+    #[arg(long)]
+    pub(crate) in_kernel: bool,
     /// What to log: a level, or targets with levels
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub(crate) log: String,
@@ -95,6 +98,9 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
     let clock = Clock::start();
     let file = cluster_file(args.config.as_deref()).map_err(GroupsError::from)?;
     let mut groups = Groups::load(&file, args.number, clock)?;
+    if args.in_kernel {
+        groups.put_in_kernel(args.card.is_some())?;
+    }
     let listener = args.admin.map(|address| {
         TcpListener::bind(address).map_err(|cause| AggregateError::Admin(address, cause))
     });
@@ -129,7 +135,7 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
         match signals.wait(WAIT) {
             Some(Signal::End) => break,
             Some(Signal::Reload) => groups.reload_keys(),
-            None => {}
+            None => groups.look(),
         }
     }
     stop.store(true, Ordering::Release);
@@ -142,7 +148,7 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
 }
 
 /// The longest datagram that reaches every member whole: what is passed on has headers already, and no kernel makes fragments of it.
-fn passed_whole(group: &Group, own: SocketAddr) -> usize {
+pub(super) fn passed_whole(group: &Group, own: SocketAddr) -> usize {
     let targets = group.members.iter().map(|member| member.data).chain(group.multicast);
     let on_the_way = targets.filter_map(|to| path_mtu(own.ip(), to).ok()).min();
     on_the_way.map_or(usize::MAX, |mtu| mtu.saturating_sub(HEADERS)).min(group.datagram_max())

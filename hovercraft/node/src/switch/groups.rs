@@ -18,6 +18,7 @@ use hovercraft::middlebox::Sent;
 use hovercraft::switch::Switch;
 use hovercraft::wire::ClusterKeys;
 use hovercraft_config::{Cluster, ConfigError, Group};
+use hovercraft_kernel::switch::{Card, Front, TOTALS};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -25,11 +26,13 @@ use serde_json::json;
 use thiserror::Error;
 use tracing::{info, warn};
 
+use super::aggregate::passed_whole;
 use crate::admin::http::{Answer, Request, Respond, Status, write};
 use crate::admin::metrics::{count, describe, one, text_of};
 use crate::admin::routes::{self, health};
 use crate::board::{Board, Publisher};
 use crate::health::Check;
+use crate::kernel::{Kernel, falls_back};
 
 /// How long a thread may take for a turn.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
@@ -43,6 +46,11 @@ pub(super) enum GroupsError {
     /// The file, or its keys.
     #[error(transparent)]
     Config(#[from] ConfigError),
+    /// HC13.
+    #[error(
+        "--in-kernel: the kernel cannot check a MAC (HC13); leave it out, or, on a network that you trust, take key_file out"
+    )]
+    KeyInKernel,
     /// Nothing to do.
     #[error(
         "{file}: no group has a switch number {number}: mode \"hovercraft++\" and a middlebox have them, as switches: [\"ADDRESS:PORT\"]",
@@ -64,6 +72,10 @@ pub(super) struct Groups {
     keys: Option<ClusterKeys>,
     clock: Clock,
     ends: Vec<End>,
+    /// The switch in XDP, and when it was last looked after.
+    card: Option<Card>,
+    kernel: Arc<Kernel>,
+    looked: Duration,
 }
 
 /// What the process has of a group whose switch a thread has.
@@ -77,6 +89,7 @@ struct End {
 #[derive(Debug)]
 pub(super) struct Seat {
     core: Switch,
+    front: Option<Front>,
     publisher: Publisher,
     keys: Receiver<ClusterKeys>,
 }
@@ -86,11 +99,45 @@ impl Groups {
     pub(super) fn load(file: &Path, number: u8, clock: Clock) -> Result<Self, GroupsError> {
         let cluster = Cluster::load(file)?;
         let keys = cluster.load_keys()?.map(|(file, _)| file.keys());
-        let groups = Self { cluster, number, keys, clock, ends: Vec::new() };
+        let groups = Self {
+            cluster,
+            number,
+            keys,
+            clock,
+            ends: Vec::new(),
+            card: None,
+            kernel: Arc::default(),
+            looked: Duration::ZERO,
+        };
         if groups.iter().next().is_none() {
             return Err(GroupsError::NoneHere { file: file.to_owned(), number });
         }
         Ok(groups)
+    }
+
+    /// Seats that are made from now on have the switch in XDP in front of them, where the machine can.
+    pub(super) fn put_in_kernel(&mut self, has_rings: bool) -> Result<(), GroupsError> {
+        if self.keys.is_some() {
+            return Err(GroupsError::KeyInKernel);
+        }
+        let own = self.iter().next().filter(|_| !has_rings);
+        let own =
+            own.ok_or_else(|| io::Error::other("a card has one XDP program, and --xdp takes it"));
+        let card = own.and_then(|(_, own)| Card::attach(own.ip()));
+        let mut kernel = Kernel::default();
+        kernel.add("switch", TOTALS, card.as_ref().map(Card::program));
+        kernel.look();
+        self.kernel = Arc::new(kernel);
+        self.card = card.ok().inspect(|card| card.set_time(self.clock.now()));
+        Ok(())
+    }
+
+    /// Looks after the program in the kernel, once a second.
+    pub(super) fn look(&mut self) {
+        if self.clock.now() >= self.looked + Duration::from_secs(1) {
+            self.looked = self.clock.now();
+            self.kernel.look();
+        }
     }
 
     /// Each with the address of this switch.
@@ -106,7 +153,11 @@ impl Groups {
     pub(super) fn seat(&mut self, own: SocketAddr, queue: Option<&impl Queue>) -> Option<Seat> {
         let (group, _) = self.iter().find(|&(_, address)| address == own)?;
         let core = Switch::new(self.keys.as_ref(), group.admission());
-        let names = core.totals().map(|(name, _)| name);
+        let front = self.card.as_ref().and_then(|card| {
+            let front = card.front(own, group.admission().as_ref(), passed_whole(group, own));
+            front.inspect_err(|why| falls_back(&format!("switch of {}", group.name), why)).ok()
+        });
+        let names = totals(&core, None).map(|(name, _)| name);
         let board = match queue {
             Some(queue) => Board::new(queue, names),
             None => Board::with(Vec::new(), names, self.clock.now()),
@@ -118,7 +169,7 @@ impl Groups {
         let (name, publisher) = (group.name.clone(), Publisher::new(Arc::clone(&board)));
         let report = GroupReport { name, address: own, aggregates, limit, board };
         self.ends.push(End { report, keys: give });
-        Some(Seat { core, publisher, keys: take })
+        Some(Seat { core, front, publisher, keys: take })
     }
 
     /// Reads the key file again, as a node does (HC13).
@@ -142,8 +193,14 @@ impl Groups {
     /// What the threads publish.
     pub(super) fn reports(&self) -> GroupReports {
         let groups = self.ends.iter().map(|end| end.report.clone()).collect();
-        GroupReports { clock: self.clock, groups }
+        GroupReports { clock: self.clock, groups, kernel: Arc::clone(&self.kernel) }
     }
+}
+
+/// Of process and program together.
+fn totals(core: &Switch, front: Option<&Front>) -> impl Iterator<Item = (&'static str, u64)> {
+    let both = move |(name, total)| (name, total + front.map_or(0, |front| front.total(name)));
+    core.totals().map(both).chain([("out_of_reach", front.map_or(0, Front::out_of_reach))])
 }
 
 impl Seat {
@@ -156,7 +213,10 @@ impl Seat {
         bytes: &[u8],
         send: &mut impl FnMut(Sent<'_>),
     ) {
-        self.core.receive(now, from, bytes, send);
+        match &mut self.front {
+            Some(front) => front.receive(&mut self.core, now, from, bytes, send),
+            None => self.core.receive(now, from, bytes, send),
+        }
     }
 
     /// All that came is read: what is due leaves, and new keys are taken.
@@ -176,12 +236,15 @@ impl Seat {
         busy: bool,
         backend: impl FnOnce(&mut dyn FnMut(&'static str, u64)),
     ) {
-        self.publisher.turn(now, busy, backend, || self.core.totals().map(|(_, total)| total));
+        self.publisher.turn(now, busy, backend, || {
+            totals(&self.core, self.front.as_ref()).map(|(_, total)| total)
+        });
     }
 
     /// Before a sleep, which takes no longer than until the next thing is due.
     pub(super) fn before_sleep(&mut self, now: Duration) -> Option<Duration> {
-        self.publisher.before_sleep(|| self.core.totals().map(|(_, total)| total));
+        self.publisher
+            .before_sleep(|| totals(&self.core, self.front.as_ref()).map(|(_, total)| total));
         self.core.deadline().map(|at| at.saturating_sub(now))
     }
 }
@@ -191,6 +254,7 @@ impl Seat {
 pub(super) struct GroupReports {
     clock: Clock,
     groups: Vec<GroupReport>,
+    kernel: Arc<Kernel>,
 }
 
 #[derive(Clone, Debug)]
@@ -236,7 +300,10 @@ impl GroupReports {
                             "limit": limit, "counters": counters })
                 });
                 let groups: Vec<_> = groups.collect();
-                routes::json(&json!({ "version": env!("CARGO_PKG_VERSION"), "groups": groups }))
+                let kernel: BTreeMap<_, _> = self.kernel.numbers().collect();
+                routes::json(
+                    &json!({ "version": env!("CARGO_PKG_VERSION"), "groups": groups, "kernel": kernel }),
+                )
             }
             (_, "/readyz" | "/status") => Answer::text(Status::MethodNotAllowed, "ask with GET"),
             _ => return None,
@@ -280,6 +347,7 @@ impl Collector for GroupReports {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), core::fmt::Error> {
         let encoder = &mut encoder;
         one(encoder, "build_info", "The program", &[("version", env!("CARGO_PKG_VERSION"))])?;
+        self.kernel.encode(encoder)?;
         self.encode_totals(encoder)
     }
 }

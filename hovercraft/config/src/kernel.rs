@@ -1,0 +1,80 @@
+//! What a group may leave to the kernel (design HC17c).
+
+use crate::bounds::Check;
+use crate::cluster::{Durability, Group, Mode};
+use crate::error::{ConfigError, Problem};
+
+impl Check<'_> {
+    pub(crate) fn kernel(
+        &self,
+        place: usize,
+        group: &Group,
+        has_key: bool,
+    ) -> Result<(), ConfigError> {
+        let (quorum, fast_ack) = (group.node.kernel_quorum, group.node.fast_ack);
+        let either = if quorum { "kernel_quorum" } else { "fast_ack" };
+        let (field, with, remedy) = if !quorum && !fast_ack {
+            return Ok(());
+        } else if has_key {
+            (
+                either,
+                "under a cluster key",
+                "the kernel cannot check a MAC (HC13); take it out, or, on a network that you trust, key_file",
+            )
+        } else if group.aggregated || group.mode == Mode::Unreplicated {
+            (
+                either,
+                "in this mode",
+                "no acknowledgements go to a leader; take it out, or take mode hovercraft",
+            )
+        } else if fast_ack && group.durability == Durability::Disk {
+            (
+                "fast_ack",
+                "with durability: disk",
+                "the kernel would acknowledge what is not synced (HC1c); take it out",
+            )
+        } else if fast_ack && group.mode == Mode::Raft {
+            (
+                "fast_ack",
+                "in mode raft",
+                "a follower has no body before its append; take it out, or take mode hovercraft",
+            )
+        } else {
+            return Ok(());
+        };
+        let found = format!("true {with}");
+        Err(self.error(&format!("groups[{place}].{field}"), Problem::NotServed { found, remedy }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Cluster;
+
+    #[test]
+    fn hc17c_what_the_kernel_cannot_do_safely_is_refused_with_the_reason() {
+        let read = |key: &str, fields: &str| {
+            let members = r#"members: [(id: 1, data: "10.0.0.1:8000", admin: "10.0.0.1:9000")]"#;
+            let text = format!("({key} groups: [({fields}, {members})])");
+            Cluster::from_str_at("cluster.ron".as_ref(), &text).map_err(|error| error.to_string())
+        };
+        let key = r#"key_file: "key","#;
+        for (key, fields, why) in [
+            (
+                key,
+                "kernel_quorum: true",
+                "kernel_quorum = true under a cluster key is not served: the kernel cannot check a MAC",
+            ),
+            (key, "fast_ack: true", "groups[0].fast_ack = true under a cluster key"),
+            ("", r#"fast_ack: true, durability: disk, data_dir: "d""#, "not synced"),
+            ("", "fast_ack: true, mode: raft", "no body before its append"),
+            ("", "kernel_quorum: true, mode: unreplicated", "no acknowledgements"),
+        ] {
+            let said = read(key, fields).unwrap_err();
+            assert!(said.contains(why), "{said}");
+        }
+        read(key, "fan_out: tc").unwrap();
+        read("", r#"kernel_quorum: true, mode: raft, durability: disk, data_dir: "d""#).unwrap();
+        assert!(read("", "fast_ack: true").unwrap().groups[0].node.fast_ack);
+    }
+}
