@@ -145,7 +145,13 @@ impl Plant {
     pub const fn is_for_model(self) -> bool {
         matches!(
             self,
-            Self::H3 | Self::H4 | Self::H5 | Self::Hc9bRound | Self::Hc9cOrder | Self::E7
+            Self::H3
+                | Self::H4
+                | Self::H5
+                | Self::Hc9bRound
+                | Self::Hc9cOrder
+                | Self::E1
+                | Self::E7
         )
     }
 }

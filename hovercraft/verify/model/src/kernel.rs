@@ -27,8 +27,11 @@ impl Node {
     /// What the kernel sends, when the input is for it alone; else the replica's turn begins.
     pub(crate) fn step_kernel(&mut self, input: Input<'_>) -> Option<Sent> {
         let (kernel, mut sent) = (self.kernel.as_mut()?, Sent::default());
+        let before = kernel.deputy.clone();
         match input {
             Input::Packet(packet) if kernel.deputy.look(packet.from, &packet.bytes) => {}
+            // Passing has left a trace, and the socket may drop the packet. Without a trace that is any loss.
+            Input::Packet(_) if kernel.deputy != before => {}
             // What passes after all may come again at any time, as may a turn.
             Input::Answer => {
                 if let Verdict::Acknowledged { ack, .. } = kernel.deputy.answer() {

@@ -53,6 +53,9 @@ struct RunArguments {
     /// Only those of them whose nodes have disks: a third
     #[arg(long)]
     disks: bool,
+    /// Only seeds whose nodes have deputies in the kernel
+    #[arg(long)]
+    kernel: bool,
     /// Only those of them whose clients have keys: an eighth
     #[arg(long)]
     closed: bool,
@@ -153,7 +156,9 @@ fn run(arguments: &RunArguments) -> Result<bool> {
     let began = Instant::now();
     let wanted = |seed| {
         let (knobs, _) = Knobs::draw(seed);
-        (!arguments.disks || knobs.disk.is_some()) && (!arguments.closed || knobs.closed)
+        (!arguments.disks || knobs.disk.is_some())
+            && (!arguments.closed || knobs.closed)
+            && (!arguments.kernel || hovercraft_sim::kernel::is_in(seed))
     };
     let totals = run_those(&extent, wanted, |totals| {
         eprint!("\r{} seeds, {} failed ", totals.seeds, totals.failures.len());

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use planted::Plant;
 use serde::{Deserialize, Serialize};
 
-use crate::batch::{Extent, run_all};
+use crate::batch::{Extent, run_all, run_those};
 use crate::coverage::APPLIED_TWICE;
 
 /// The seeds by which an earlier run, whose table is in this file, found each bug. What a seed means changes with every new knob: it is
@@ -84,6 +84,9 @@ pub fn look_for(
     let known = known.map(|from| run_all(&Extent { from, seeds: 1, ..extent }, |_| {}));
     let totals = match known.filter(|totals| !totals.failures.is_empty()) {
         Some(totals) => totals,
+        None if plant.rules().starts_with("HC17") => {
+            run_those(&extent, crate::kernel::is_in, |_| {})
+        }
         None => run_all(&extent, |_| {}),
     };
     set(None);
