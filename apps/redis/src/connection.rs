@@ -190,7 +190,8 @@ pub(crate) fn answer(all: &mut Connections, asker: u64, question: &[String]) -> 
     let list: String = taken.iter().map(|id| all[id].describe()).collect();
     let Some(own) = all.get_mut(&asker) else { return Vec::new() };
     let is_wrong = filters.iter().any(|filter| own.is(filter, asker).is_none());
-    let out = &mut own.conversation.output;
+    let out =
+        if own.conversation.is_muted { &mut Vec::new() } else { &mut own.conversation.output };
     match words[..] {
         _ if is_wrong => resp::put_error(out, "ERR syntax error"),
         ["kill", _] if taken.is_empty() => resp::put_error(out, "ERR No such client"),

@@ -44,6 +44,15 @@ pub(crate) enum Phase {
     Blocked,
 }
 
+/// `CLIENT REPLY`.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum Replies {
+    #[default]
+    On,
+    Off,
+    Skip,
+}
+
 /// Commands, as [`Task::Run`] has them.
 #[derive(Debug, Default)]
 struct Steps {
@@ -83,6 +92,9 @@ pub(crate) struct Conversation {
     library: [String; 2],
     has_password: bool,
     watches: bool,
+    replies: Replies,
+    /// The replies of the last job are not wanted.
+    pub(crate) is_muted: bool,
     /// Since `MULTI`; and whether a command was refused since.
     transaction: Option<(Steps, bool)>,
     job: Steps,
@@ -159,6 +171,30 @@ impl Conversation {
         if resp::words(&mut &*frame, words).is_none() {
             return true;
         }
+        // Subscriptions are confirmed in any case.
+        let subscribes =
+            || words[0].to_ascii_lowercase().ends_with(b"subscribe") && self.transaction.is_none();
+        let (before, mutes) = (self.replies, self.replies != Replies::On && !subscribes());
+        if mutes != self.is_muted && !self.job.bytes.is_empty() {
+            return false;
+        }
+        self.is_muted = mutes;
+        if before == Replies::Skip {
+            self.replies = Replies::On;
+        }
+        let at = self.output.len();
+        if !self.sort(frame, words, house) {
+            self.replies = before;
+            return false;
+        }
+        if self.is_muted {
+            self.output.truncate(at);
+        }
+        true
+    }
+
+    /// Answers a command, queues it, or adds it to the job; false as [`Self::take`].
+    fn sort(&mut self, frame: &[u8], words: &[&[u8]], house: &House) -> bool {
         let command = match house.commands.check(words) {
             Ok(command) => command,
             Err(error) => {
@@ -278,7 +314,9 @@ impl Conversation {
         let (before, after) =
             held.split_at(held.partition_point(|(number, ..)| *number < finished.mail));
         before.iter().for_each(|(number, news, bytes)| self.mail(*number, *news, bytes));
-        self.output.extend_from_slice(finished.replies);
+        if !self.is_muted {
+            self.output.extend_from_slice(finished.replies);
+        }
         after.iter().for_each(|(number, news, bytes)| self.mail(*number, *news, bytes));
     }
 
@@ -299,7 +337,9 @@ impl Conversation {
             News::Reply => {}
             News::Overflow => self.is_over = true,
         }
-        self.output.extend_from_slice(bytes);
+        if news == News::Message || !self.is_muted {
+            self.output.extend_from_slice(bytes);
+        }
     }
 
     /// Whether mail may come for it.

@@ -126,6 +126,10 @@ fn typed_lines_slow_senders_and_wrong_bytes() {
             "*1\r\n$999999999\r\n",
             &["-ERR Protocol error: invalid bulk length: a command has 134217728 bytes"],
         ),
+        (
+            "client reply skip\nincr n\nincr n\nclient reply off\nincr n\nclient reply on\nget n\n",
+            &[":2", "+OK", "3"],
+        ),
         ("*1\r\nx\r\n", &["-ERR Protocol error: expected '$', got 'x'"]),
         (
             "bgsave\nclient setname me\nclient getname\nquit\n",

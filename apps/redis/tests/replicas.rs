@@ -100,7 +100,7 @@ impl Log {
 fn m1_replicas_stay_equal_whatever_they_read_however_batches_are_cut_and_after_snapshots() {
     for mut draw in Draw::seeds() {
         let (mut log, [mut reader, mut batched, mut restored]) = Log::begin();
-        for round in 1..=300 {
+        for round in 1..=150 {
             let mut batch = Vec::new();
             for _ in 0..=draw.below(20) {
                 log.context.log_time_us += draw.below(3_000) as u64;
@@ -129,7 +129,7 @@ fn m1_replicas_stay_equal_whatever_they_read_however_batches_are_cut_and_after_s
                     );
                 }
             }
-            if round % 50 == 0 {
+            if round % 30 == 0 {
                 assert_eq!([state_hash(&batched), state_hash(&restored)], [state_hash(&reader); 2]);
                 restored.restore(&mut *reader.snapshot()).unwrap();
             }

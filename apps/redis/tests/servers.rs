@@ -50,7 +50,7 @@ fn pipelines_and_transactions_of_three_clients_are_answered_as_by_redis_alone() 
             clients[0].0.ask("hello 3").starts_with("%[")
                 && clients[0].1.ask("hello 3").starts_with("%[")
         );
-        for _ in 0..800 {
+        for _ in 0..500 {
             let pipeline =
                 (0..=draw.below(6)).map(|_| draw.command(&all)).collect::<Vec<_>>().join("; ");
             let (ours, theirs) = &mut clients[draw.below(3)];

@@ -3,7 +3,7 @@
 use redis_machine::commands::unsupported;
 use redis_machine::resp::{self, OK, integer};
 
-use super::{Conversation, House, Phase};
+use super::{Conversation, House, Phase, Replies};
 
 const SYNTAX: &str = "ERR syntax error";
 
@@ -87,7 +87,15 @@ impl Conversation {
             // Neither clients nor keys are ever evicted.
             ("client|no-evict" | "client|no-touch", [_, how])
                 if is(how, "on") || is(how, "off") => {}
-            ("client|reply", [_, how]) if is(how, "on") => {}
+            ("client|reply", [_, how]) => {
+                self.replies = match self.replies {
+                    _ if is(how, "on") => Replies::On,
+                    Replies::On if is(how, "skip") => Replies::Skip,
+                    _ if is(how, "off") || is(how, "skip") => Replies::Off,
+                    _ => Err(SYNTAX)?,
+                };
+                self.is_muted = self.replies != Replies::On;
+            }
             ("auth" | "ping" | "client|setinfo" | "client|no-evict" | "client|no-touch", _) => {
                 Err(SYNTAX)?
             }
