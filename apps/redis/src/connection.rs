@@ -1,10 +1,12 @@
 //! A client's socket, and the commands that are about other clients' sockets.
 
 use std::collections::HashMap;
+use std::hash::BuildHasherDefault;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use redis_machine::commands::Fnv;
 use redis_machine::resp;
 use rustix::event::epoll::EventFlags;
 use socket2::{SockRef, TcpKeepalive};
@@ -18,7 +20,7 @@ const INPUT_AHEAD: usize = 1 << 20;
 const INPUT_MAX: usize = 1 << 30;
 const MESSAGES_MAX: usize = 32 << 20;
 
-pub(crate) type Connections = HashMap<u64, Connection>;
+pub(crate) type Connections = HashMap<u64, Connection, BuildHasherDefault<Fnv>>;
 
 #[derive(Debug)]
 pub(crate) struct Connection {

@@ -30,10 +30,10 @@ const BEAT: Duration = Duration::from_secs(1);
 /// Mail after which a write lets the nodes drop it.
 const MAIL_READ: usize = 1 << 20;
 
-/// While writes are under way, or reads on each node, jobs gather: until a request is full, or for so long.
+/// While a few requests of their kind are under way, jobs gather: until a request is full, or for so long.
 const GATHER: Duration = Duration::from_millis(1);
 const OPEN_FREELY: usize = 2;
-const OPEN_MAX: usize = 32;
+const WRITES_MAX: usize = 32;
 /// A request is full at so many bytes; one of reads also at this weight, so that they spread over the nodes.
 const REQUEST_BYTES: usize = 32 << 10;
 const READ_WEIGHT: usize = 256;
@@ -132,7 +132,7 @@ impl Door {
             epoll,
             link,
             poll: settings.poll,
-            connections: Connections::new(),
+            connections: Connections::default(),
             ids: LISTENER,
             stirred: Vec::new(),
             queues: [(); 2].map(|()| Queue {
@@ -294,7 +294,9 @@ impl Door {
 
     fn due(&self, writes: bool, now: Instant) -> Option<Instant> {
         let (queue, open) = (&self.queues[usize::from(writes)], self.link.open_of(writes));
-        if !self.link.has_room() || open >= OPEN_MAX {
+        // A read that waits long at a node is asked for again, and executed again: they wait here instead.
+        let open_max = if writes { WRITES_MAX } else { OPEN_FREELY * (self.house.nodes + 1) };
+        if !self.link.has_room() || open >= open_max {
             None
         } else if !queue.clients.is_empty() {
             let is_full = queue.bytes >= REQUEST_BYTES || (!writes && queue.weight >= READ_WEIGHT);

@@ -67,13 +67,15 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn open(cluster: &Cluster, settings: &Settings) -> anyhow::Result<(Self, Commands)> {
-        let options = Options { connect_timeout: settings.timeout, ..settings.options };
-        let limits = cluster.group(options.group).context("no such group")?.limits;
+        let limits = cluster.group(settings.options.group).context("no such group")?.limits;
         let (request_max, reply_max) = (limits.request_max as usize, limits.reply_max as usize);
         ensure!(
             request_max >= 1 << 10 && reply_max >= REPLY_MIN,
             "redis needs limits.request_max of 1KiB and limits.reply_max of 64KiB at least"
         );
+        let request_timeout = settings.timeout.min(limits.session_expiry / 2);
+        let options =
+            Options { connect_timeout: settings.timeout, request_timeout, ..settings.options };
         let mut client = Client::connect(cluster, &options)?;
         let (head, mut request) = (
             Head { door: rand::random(), reply_max: reply_max.min(1 << 20), ..Head::default() },
@@ -166,7 +168,7 @@ impl Link {
             let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
             self.request.clear();
             Head {
-                number: flight.number,
+                number: if flight.number == 0 { tag } else { flight.number },
                 wall_us: wall.as_micros().try_into().unwrap_or(0),
                 ..self.head
             }

@@ -201,6 +201,15 @@ fn m4_the_longest_waiter_is_served_unless_its_door_has_died() {
 }
 
 #[test]
+fn a_slow_read_that_comes_again_is_executed_once() {
+    let (mut log, [mut redis]) = Log::begin();
+    let script = log.write(&mut redis, 0, "script load for~i=1,2e7~do~end");
+    let entry = log.entry(0, &encoded(&format!("evalsha_ro {script} 0")), true);
+    assert_eq!(apply(&mut redis, &entry, true), apply(&mut redis, &entry, true));
+    assert!(log.write(&mut redis, 0, "info commandstats").contains("evalsha_ro:calls=1,"));
+}
+
+#[test]
 fn a_scan_that_goes_from_node_to_node_misses_nothing() {
     let (mut log, mut nodes) = Log::begin::<2>();
     log.write(&mut nodes[0], 0, "eval for~i=1,3000~do~redis.call('set',i,i)~end~for~i=501,3000~do~redis.call('del',i)~end 0");

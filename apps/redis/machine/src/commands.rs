@@ -1,6 +1,7 @@
 //! The table of commands: what the server says of them (`COMMAND`), and where the log needs to know better.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 
 use crate::codec::{Coded, coded};
 use crate::resp::{Value, integer};
@@ -141,12 +142,31 @@ pub(crate) fn stream_options<'a>(words: &[&'a [u8]]) -> (Option<&'a [u8]>, usize
     (None, words.len())
 }
 
+/// A quick hash, for a table whose keys no client chooses.
+#[derive(Debug, Default)]
+pub struct Fnv(u64);
+
+impl Hasher for Fnv {
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|&byte| self.write_u64(byte.into()));
+    }
+    fn write_usize(&mut self, number: usize) {
+        self.write_u64(number as u64);
+    }
+    fn write_u64(&mut self, number: u64) {
+        self.0 = (self.0 ^ number).wrapping_mul(0x0100_0000_01b3);
+    }
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 /// All commands by name.
 #[derive(Clone, Debug, Default)]
 pub struct Commands {
     /// Of the server: `7.0.15`.
     pub version: String,
-    by_name: HashMap<Vec<u8>, Command>,
+    by_name: HashMap<Vec<u8>, Command, BuildHasherDefault<Fnv>>,
 }
 
 impl Commands {

@@ -1,8 +1,9 @@
 //! The state machine around the server: takes an entry apart, and answers it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hasher};
 use std::mem;
+use std::time::{Duration, Instant};
 
 use crate::channels::CHANNELS;
 use crate::codec::{Coded, coded};
@@ -27,6 +28,10 @@ use watches::Watches;
 
 /// Room that a buffer keeps between two entries.
 const BUFFER: usize = 1 << 20;
+
+/// A read that takes so long is asked for again meanwhile, perhaps many times: the last few are not executed again.
+const SLOW: Duration = Duration::from_millis(10);
+const SLOW_KEPT: usize = 32;
 
 /// What is equal on all nodes, beside the server's data and the channels.
 #[derive(Debug, Default)]
@@ -69,6 +74,8 @@ pub(crate) struct Machine {
     expiry: Expiry,
     /// Follows from the settings: classes of events that are published.
     published: i32,
+    /// Requests and replies; this node's own.
+    slow_reads: VecDeque<(Bytes, Bytes)>,
     // The rest is of the entry in hand.
     log_us: u64,
     is_read: bool,
@@ -95,7 +102,22 @@ impl Machine {
     }
 
     /// Executes an entry; its reply.
-    pub(crate) fn entry(&mut self, server: &Server, place: Place, mut request: &[u8]) -> &[u8] {
+    pub(crate) fn entry(&mut self, server: &Server, place: Place, request: &[u8]) -> &[u8] {
+        if let Some(at) =
+            self.slow_reads.iter().position(|(read, _)| place.is_read && read == request)
+        {
+            return &self.slow_reads[at].1;
+        }
+        let began = place.is_read.then(Instant::now);
+        self.apply(server, place, request);
+        if began.is_some_and(|began| began.elapsed() > SLOW) {
+            self.slow_reads.truncate(SLOW_KEPT - 1);
+            self.slow_reads.push_front((request.to_vec(), self.out.clone()));
+        }
+        &self.out
+    }
+
+    fn apply(&mut self, server: &Server, place: Place, mut request: &[u8]) {
         let mut out = mem::take(&mut self.out);
         out.clear();
         out.shrink_to(BUFFER);
@@ -117,7 +139,6 @@ impl Machine {
             }
         }
         self.out = out;
-        &self.out
     }
 
     fn answer(

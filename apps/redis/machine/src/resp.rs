@@ -5,15 +5,23 @@ use std::io::Write;
 
 /// A number as Redis reads one: no sign but a minus, no leading zero.
 #[must_use]
+#[inline]
 pub fn integer(text: &[u8]) -> Option<i64> {
-    match text {
-        b"0" => Some(0),
-        [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..] => str::from_utf8(text).ok()?.parse().ok(),
-        _ => None,
-    }
+    let digits = match text {
+        b"0" => return Some(0),
+        [b'1'..=b'9', ..] => text,
+        [b'-', b'1'..=b'9', ..] => &text[1..],
+        _ => return None,
+    };
+    let add = |sum: i64, digit: &u8| {
+        sum.checked_mul(10)?.checked_sub(char::from(*digit).to_digit(10)?.into())
+    };
+    let negative = digits.iter().try_fold(0, add)?;
+    if text[0] == b'-' { Some(negative) } else { negative.checked_neg() }
 }
 
 /// Takes a line from the front, without its end.
+#[inline]
 pub fn line<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let end = bytes.iter().position(|&byte| byte == b'\r')?;
     let line = &bytes[..end];
@@ -22,8 +30,19 @@ pub fn line<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// Takes a line of `kind` with a length from the front.
+#[inline]
 pub fn length(bytes: &mut &[u8], kind: u8) -> Option<usize> {
-    usize::try_from(integer(line(bytes)?.strip_prefix(&[kind])?)?).ok()
+    let (len, rest) = match *bytes {
+        [first, ..] if *first != kind => return None,
+        // Nearly all.
+        [_, ones @ b'0'..=b'9', b'\r', _, rest @ ..] => (ones - b'0', rest),
+        [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', _, rest @ ..] => {
+            (10 * (tens - b'0') + (ones - b'0'), rest)
+        }
+        _ => return usize::try_from(integer(line(bytes)?.get(1..)?)?).ok(),
+    };
+    *bytes = rest;
+    Some(len.into())
 }
 
 fn string<'a>(bytes: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {

@@ -127,7 +127,7 @@ coded!(Place: log_us, index, is_read);
 pub struct Head {
     /// Its name, a random number.
     pub door: u64,
-    /// Of this write, from 1; the same when it is repeated.
+    /// Of this write, from 1; the same when it is repeated. Reads have numbers of their own.
     pub number: u64,
     /// It has the replies to all writes below this.
     pub floor: u64,

@@ -10,6 +10,9 @@ use crate::server::{Server, Type};
 use crate::wire::{Mail, News};
 use crate::{Client, DATABASES, key};
 
+/// The classes of events within lists, sets, hashes, sorted sets and streams.
+const OF_ELEMENTS: i32 = 0x4f0;
+
 impl Machine {
     /// After each command that may have changed something.
     pub(super) fn follow_events(&mut self, server: &Server) {
@@ -63,12 +66,14 @@ impl Machine {
         // A script may have moved a key's database after it changed the key.
         let is_swapped = list.iter().any(|event| matches!(event, Event::Swap(..)));
         for event in list {
-            let Event::Key { key: changed, name, .. } = event else { continue };
+            let Event::Key { key: changed, name, class } = event else { continue };
             let changed = &bytes[changed.clone()];
-            let may_begin = matches!(
-                &bytes[name.clone()],
-                b"expire" | b"rename_to" | b"move_to" | b"copy_to" | b"restore"
-            );
+            // These give no key a time to live without another event that says so.
+            let may_begin = class & OF_ELEMENTS == 0
+                && !matches!(
+                    &bytes[name.clone()],
+                    b"set" | b"new" | b"overwritten" | b"del" | b"expired"
+                );
             if is_swapped {
                 for key in (0..DATABASES).map(|db| key(db, &changed[1..])) {
                     self.expiry.set(&key, server.look_up(&key).1);
@@ -106,7 +111,9 @@ impl Machine {
             let (door, others) = (group[0].0, group.iter().filter(|&&client| client != own));
             let clients = others.clone().map(|client| client.1).collect();
             let mail = if self.state.doors.is_full(door) {
-                others.for_each(|&client| self.forget_client(client));
+                others.for_each(|&client| {
+                    CHANNELS.with_borrow_mut(|channels| channels.forget(client))
+                });
                 Mail { news: News::Overflow, clients, bytes: Vec::new() }
             } else {
                 Mail { news: News::Message, clients, bytes: message.to_vec() }

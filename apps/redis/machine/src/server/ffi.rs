@@ -27,8 +27,8 @@ const SWAP: u64 = 11;
 #[repr(C)]
 struct Databases(u64, i32, i32);
 
-/// Classes of events of keys: from generic ones to those of streams, then loaded keys, modules' and new ones.
-const CLASSES: c_int = 0x7fc | hooks::LOADED | 0x6000;
+/// Classes of events of keys: all, also of types that later servers have, but for misses of reads.
+const CLASSES: c_int = !(1 << 11);
 const READ_UNTOUCHED: c_int = 1 | 1 << 16;
 const RESP3: c_int = 1 << 22;
 
