@@ -23,15 +23,15 @@ esac
 cd "$here/.."
 programs=${HOVERCRAFT_PROGRAMS-}
 if [ -z "$programs" ]; then
-    cargo build --locked --release --features "$features" -p hovercraft-node -p lancet-rs -p kvctl
+    cargo build --locked --release --features "$features" -p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis
     programs=$(realpath -m "${CARGO_TARGET_DIR:-target}")/release
 fi
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 cp deploy/containers/Dockerfile deploy/containers/rates.sh "$context"
-deploy/notices.sh hovercraft-node lancet-rs kvctl >"$context/copyright"
+deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis >"$context/copyright"
 mkdir "$context/bin"
-for program in hovercraft-node hovercraft-ctl hovercraft-switch lancet kvctl; do
+for program in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis lancet kvctl; do
     strip -o "$context/bin/$program" "$programs/$program"
 done
 docker build --quiet --build-arg "PACKAGES=$packages" --tag "${1:-$name}" "$context"

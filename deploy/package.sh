@@ -104,12 +104,12 @@ build() {
         printf 'package.sh: the C library of Debian 11 cannot be had here: these packages need a glibc as new as this machine has\n' >&2
         oldest=$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)
     fi
-    CARGO_TARGET_DIR=$target cargo build --locked --release -p hovercraft-node -p lancet-rs -p kvctl -p manual -p hovercraft-c
-    deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-c >"$target/copyright"
+    CARGO_TARGET_DIR=$target cargo build --locked --release -p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis -p manual -p hovercraft-c
+    deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis hovercraft-c >"$target/copyright"
     unset CC "$linker"
 }
 
-programs=(hovercraft-node hovercraft-ctl hovercraft-switch lancet kvctl)
+programs=(hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis lancet kvctl)
 
 # put MODE FROM TO: a file of the packages. (`install` is for packages of Debian here.)
 put() { command install -D -m "$1" "$2" "$3"; }
@@ -132,13 +132,13 @@ stage() {
         put 644 "$page" "$root/usr/share/man/man1/$(basename "$page")"
     done
     gzip -9n "$root"/usr/share/man/man1/*.1
-    for program in node switch; do
-        put 644 "deploy/package/hovercraft-$program@.service" "$root/usr/lib/systemd/system/hovercraft-$program@.service"
+    for program in node@ switch@ redis; do
+        put 644 "deploy/package/hovercraft-$program.service" "$root/usr/lib/systemd/system/hovercraft-$program.service"
     done
     put 644 deploy/package/sysusers.conf "$root/usr/lib/sysusers.d/hovercraft.conf"
     put 644 deploy/package/sysctl.conf "$root/usr/lib/sysctl.d/10-hovercraft.conf"
     put 644 deploy/package/cluster.ron.example "$root/etc/hovercraft/cluster.ron.example"
-    for page in CHANGELOG.md LICENSE-MIT LICENSE-APACHE docs/installing.md docs/configuration.md docs/operating.md docs/security.md "$target/copyright"; do
+    for page in CHANGELOG.md LICENSE-MIT LICENSE-APACHE docs/installing.md docs/configuration.md docs/operating.md docs/redis.md docs/security.md "$target/copyright"; do
         put 644 "$page" "$root/usr/share/doc/hovercraft/$(basename "$page")"
     done
 }
@@ -173,6 +173,7 @@ echo /etc/hovercraft/cluster.ron.example >"$root/DEBIAN/conffiles"
 mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
 pack "$root" "Package: hovercraft
 Depends: libc6 (>= $needed), libgcc-s1, systemd | systemd-standalone-sysusers
+Suggests: redis-server (>= 5:7.0) | valkey-server
 Description: fault-tolerant request/response services, without changing them
  Raft inside the R2P2 protocol (HovercRaft): clients send each request to all
  nodes, the leader orders them, and any node answers. Nodes, switches, the

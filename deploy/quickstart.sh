@@ -2,7 +2,7 @@
 # Builds everything, starts a cluster on this machine, drives it with load, kills its leader in the middle, and prints
 # what clients saw and whether the recorded history holds. Takes everything down again, and says how fast a cluster is here.
 #
-#   deploy/quickstart.sh [--mode raft|hovercraft|hovercraft++|unreplicated] [--nodes 3|5|7] [--service kv|synthetic]
+#   deploy/quickstart.sh [--mode raft|hovercraft|hovercraft++|unreplicated] [--nodes 3|5|7] [--service kv|synthetic|redis]
 #                        [--middlebox [LIMIT]] [--switch bmv2] [--wire udp|xdp|af_packet|vhost|inproc] [--rate REQUESTS_PER_SECOND] [--seconds N] [--no-restart]
 #                        [--durability disk] [--keep] [--json FILE]
 #
@@ -43,7 +43,7 @@ need_all
     fi
     quiet=()
     [ -t 2 ] || quiet=(--quiet)
-    cargo build "${quiet[@]}" --release --locked "${features[@]}" -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl
+    cargo build "${quiet[@]}" --release --locked "${features[@]}" -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl -p hovercraft-redis
 )
 target=${CARGO_TARGET_DIR:-$here/../target}
 exec "$target/release/hovercraft-lab" run --headline "$@"

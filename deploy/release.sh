@@ -63,7 +63,7 @@ build() {
     RUSTC_WRAPPER=$target/rustc.sh HOVERCRAFT_PROFILE=$flag CARGO_TARGET_DIR=$folder \
         cargo build --locked --release --target "$host" "${features[@]}" "${packages[@]}"
 }
-programs=(hovercraft-node lancet-rs hovercraft-lab kvctl hovercraft-bench)
+programs=(hovercraft-node lancet-rs hovercraft-lab kvctl hovercraft-redis hovercraft-bench)
 
 printf '== 1 of 3: programs that count\n'
 rm -rf "$target/counts" "$target/counting" "$target/building"

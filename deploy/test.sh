@@ -168,13 +168,14 @@ pipeline() {
         alone compilers the_programs_fit_tofino_1_and_2 p4c-barefoot bfas
 }
 
-# Real processes under load, faults and changes of the members. Its arguments are the seed and the durability.
+# Real processes under load, faults and changes of the members. Its arguments are the seed, the durability, and a service other than kv.
 torment() {
     if [ "$(id -u)" -ne 0 ]; then
         printf 'NOT RUN: network namespaces need root\n'
         return
     fi
-    "$target/release/hovercraft-lab" --name "torment-$$" torment --minutes 10 --seed "$1" --durability "$2" --wire udp --json "$target/torment-$2.json"
+    "$target/release/hovercraft-lab" --name "torment-$$" torment --minutes 10 --seed "$1" --durability "$2" --service "${3:-kv}" --wire udp \
+        --json "$target/torment-$2${3:+-$3}.json"
 }
 
 # The release before this one, built from the history; then both in one cluster (design HC14).
@@ -248,6 +249,7 @@ need_dpdk
 # Tests hold bounds on instruction counts, and fail without it.
 command -v valgrind >/dev/null || install valgrind
 command -v jq >/dev/null || install jq
+command -v redis-server >/dev/null || install redis-server
 if ! command -v shellcheck >/dev/null && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
     install shellcheck
 fi
@@ -286,13 +288,14 @@ fi
 if [ "$size" = long ]; then
     step 'overload' cargo xtask load
     step 'programs, as users build them' cargo build --locked --release "${features[@]}" -p hovercraft-node -p lancet-rs \
-        -p hovercraft-lab -p kvctl -p hovercraft-bench
+        -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-bench
     step 'tests of these programs' env HOVERCRAFT_PROGRAMS="$target/release" cargo test --locked -p hovercraft-lab "${features[@]}" --tests
     step 'quickstart' deploy/quickstart.sh --seconds 10
     step 'instructions, release' instructions release reference.json
     step 'benchmark, small' deploy/benchmark.sh --quick --output "$target/benchmark-quick.tar.gz"
     step 'torment' torment "$seed" memory
     step 'torment with power cuts' torment "$seed" disk
+    step 'torment of Redis' torment "$seed" disk redis
     step 'firewall and NAT' firewall
     step 'packages' packages
     step 'rolling restarts' deploy/tests/rolling.sh 100 "$target/release"

@@ -51,7 +51,7 @@ install_package() { inside dpkg -i /hovercraft.deb >"$work/dpkg.log" 2>&1 || fai
 install_package
 inside systemd-analyze verify hovercraft-node@1.service hovercraft-switch@1.service 2>"$work/units" || true
 ! grep hovercraft "$work/units" || fail 'systemd finds fault with the units'
-for page in hovercraft-node hovercraft-ctl hovercraft-switch lancet kvctl; do
+for page in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis lancet kvctl; do
     inside "$page" --version >/dev/null || fail "$page does not run"
     [ -s "$root/usr/share/man/man1/$page.1.gz" ] || fail "$page has no manual"
 done
