@@ -44,6 +44,7 @@ pub struct Short {
 
 impl AnswerForm {
     /// The form for request `id`, which came as plain R2P2 or with the extension.
+    #[inline]
     #[must_use]
     pub fn new(id: &RequestId, plain: bool) -> Self {
         if plain {
@@ -61,6 +62,7 @@ impl AnswerForm {
     }
 
     /// The same, with what the service says of the request; plain R2P2 does not say that either.
+    #[inline]
     #[must_use]
     pub fn response_of(self, executed: u64, outcome: Outcome) -> Form {
         match self {

@@ -18,6 +18,11 @@ use core::time::Duration;
 
 use crate::Instant;
 
+mod body;
+
+use body::Held;
+pub use body::{Body, BodyMut};
+
 /// Sizes of buffers, in bytes; a body takes the smallest that holds it.
 const CLASSES: [usize; 14] = [
     64, 256, 1_536, 4_096, 8_192, 16_384, 32_768, 65_536, 131_072, 262_144, 524_288, 1_048_576,
@@ -46,23 +51,6 @@ pub const SHORT_MAX: usize = 30;
 /// The longest body that a pool can hold, in bytes.
 pub const BODY_MAX: usize = CLASSES[CLASSES.len() - 1];
 
-/// The bytes of a message, shared and immutable.
-#[derive(Clone, Debug, Default)]
-pub struct Body(Held);
-
-/// A buffer being filled; becomes a [`Body`].
-#[derive(Debug)]
-pub struct BodyMut(Held);
-
-/// Where the bytes are. Half a line of the cache: bodies are moved.
-#[derive(Clone, Debug)]
-enum Held {
-    Here { len: u8, bytes: [u8; SHORT_MAX] },
-    Block { len: u32, block: Arc<Vec<u8>> },
-}
-
-const _: () = assert!(size_of::<Body>() <= 32 && SHORT_MAX <= u8::MAX as usize);
-
 /// Recycled buffers of one thread, bounded in bytes.
 #[derive(Debug)]
 pub struct Pool {
@@ -82,132 +70,6 @@ pub struct Pool {
     late: VecDeque<Arc<Vec<u8>>>,
     used: usize,
     budget: usize,
-}
-
-impl Body {
-    /// A body outside any pool, for tests and cold paths.
-    #[must_use]
-    pub fn copy_from(bytes: &[u8]) -> Self {
-        if let Some(held) = Held::short(bytes) {
-            return Self(held);
-        }
-        let mut block = bytes.to_vec();
-        if CLASSES.contains(&block.len()) {
-            block.push(0); // No pool is to take it for one of its own.
-        }
-        Self(Held::block(Arc::new(block), bytes.len()))
-    }
-
-    /// The bytes.
-    #[inline]
-    #[must_use]
-    pub fn as_slice(&self) -> &[u8] {
-        self.0.as_slice()
-    }
-}
-
-impl core::ops::Deref for Body {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        self.as_slice()
-    }
-}
-
-impl PartialEq for Body {
-    fn eq(&self, other: &Self) -> bool {
-        self.as_slice() == other.as_slice()
-    }
-}
-
-impl Eq for Body {}
-
-impl BodyMut {
-    /// The bytes; what they hold at first is not defined.
-    #[must_use]
-    pub fn as_mut_slice(&mut self) -> &mut [u8] {
-        match &mut self.0 {
-            Held::Here { len, bytes } => &mut bytes[..usize::from(*len)],
-            Held::Block { len, block } => match Arc::get_mut(block) {
-                Some(block) => &mut block[..*len as usize],
-                None => &mut [],
-            },
-        }
-    }
-
-    /// The bytes so far.
-    #[must_use]
-    pub fn as_slice(&self) -> &[u8] {
-        self.0.as_slice()
-    }
-
-    /// Keeps the first `len` bytes; harmless when there are no more.
-    pub fn truncate(&mut self, len: usize) {
-        match &mut self.0 {
-            Held::Here { len: held, .. } => {
-                *held = u8::try_from(len).map_or(*held, |len| len.min(*held))
-            }
-            Held::Block { len: held, .. } => {
-                *held = u32::try_from(len).map_or(*held, |len| len.min(*held))
-            }
-        }
-    }
-
-    /// No more will be written.
-    #[must_use]
-    pub fn freeze(self) -> Body {
-        Body(self.0)
-    }
-}
-
-impl Held {
-    /// `None` when they are too many.
-    #[inline]
-    fn short(bytes: &[u8]) -> Option<Self> {
-        let mut held = Self::room(bytes.len())?;
-        if let Self::Here { bytes: room, .. } = &mut held {
-            room[..bytes.len()].copy_from_slice(bytes);
-        }
-        Some(held)
-    }
-
-    /// Room for so few bytes.
-    #[inline]
-    fn room(len: usize) -> Option<Self> {
-        let len = u8::try_from(len).ok().filter(|&len| usize::from(len) <= SHORT_MAX)?;
-        Some(Self::Here { len, bytes: [0; SHORT_MAX] })
-    }
-
-    fn block(block: Arc<Vec<u8>>, len: usize) -> Self {
-        // No message comes near.
-        Self::Block { len: u32::try_from(len).unwrap_or(u32::MAX), block }
-    }
-
-    #[inline]
-    fn as_slice(&self) -> &[u8] {
-        match self {
-            Self::Here { len, bytes } => &bytes[..usize::from(*len)],
-            Self::Block { len, block } => &block[..*len as usize],
-        }
-    }
-}
-
-impl Default for Held {
-    fn default() -> Self {
-        Self::Here { len: 0, bytes: [0; SHORT_MAX] }
-    }
-}
-
-impl Clone for BodyMut {
-    /// A deep copy, outside the pool: what makes a cloned replica independent.
-    fn clone(&self) -> Self {
-        Self(match &self.0 {
-            Held::Here { .. } => self.0.clone(),
-            Held::Block { len, block } => {
-                Held::Block { len: *len, block: Arc::new(Vec::clone(block)) }
-            }
-        })
-    }
 }
 
 impl Clone for Pool {
@@ -265,12 +127,40 @@ impl Pool {
     }
 
     /// A body with a copy of `bytes`; `None` as [`Self::take`].
+    #[inline(always)]
     #[must_use]
-    #[inline]
     pub fn copy(&mut self, bytes: &[u8]) -> Option<Body> {
         if let Some(held) = Held::short(bytes) {
             return Some(Body(held));
         }
+        self.copy_long(bytes)
+    }
+
+    /// [`Self::copy`] in place of an empty body; false when there is no room.
+    #[inline(always)]
+    pub fn copy_into(&mut self, empty: &mut Body, bytes: &[u8]) -> bool {
+        if let Held::Here { len, bytes: room } = &mut empty.0
+            && let Some(room) = room.get_mut(..bytes.len())
+        {
+            room.copy_from_slice(bytes);
+            *len = u8::try_from(bytes.len()).unwrap_or(0);
+            return true;
+        }
+        self.copy_long(bytes).map(|body| *empty = body).is_some()
+    }
+
+    /// A copy that nobody gives back: its buffer is used again once it is gone.
+    #[inline(always)]
+    pub(crate) fn lend(&mut self, bytes: &[u8]) -> Option<Body> {
+        let body = self.copy(bytes)?;
+        if let Held::Block { block, .. } = &body.0 {
+            self.take_home(Arc::clone(block));
+        }
+        Some(body)
+    }
+
+    #[inline(never)]
+    fn copy_long(&mut self, bytes: &[u8]) -> Option<Body> {
         let mut body = self.take(bytes.len())?;
         body.as_mut_slice().copy_from_slice(bytes);
         Some(body.freeze())
@@ -284,6 +174,7 @@ impl Pool {
         }
     }
 
+    #[inline(never)]
     fn take_home(&mut self, block: Arc<Vec<u8>>) {
         if Arc::strong_count(&block) == 1 {
             self.put(block);

@@ -46,6 +46,7 @@ mod requests;
 mod signing;
 mod strangers;
 mod transmit;
+mod usual;
 
 pub use config::{
     ClientConfig, ClientCounters, ConfigError, EVERY_SERVER, Event, Mode, OPEN_MAX, SubmitError,
@@ -90,6 +91,8 @@ pub struct Client {
     /// When a server last answered what was sent to one.
     heard_at: Instant,
     closing: bool,
+    /// Whether what is usual takes it (`usual.rs`).
+    short_way: bool,
     /// Why a session was refused last, until one is opened.
     opening_refusal: Option<Reason>,
     /// Head of the packet being sent.
@@ -135,6 +138,7 @@ impl Client {
             way: Way::new(now),
             heard_at: Instant::ZERO,
             closing: false,
+            short_way: true,
             opening_refusal: None,
             head: Head::new(&Header::single(MessageKind::Request, Policy::Fixed, 0), None),
             asked: vec![0; EXTENDED_PAYLOAD],
@@ -212,12 +216,20 @@ impl Client {
             _ => None,
         };
         let question = self.contacts.due().filter(|_| !matches!(self.link, Link::Closed));
-        let parts = [self.requests.deadline(), self.long.deadline(), opening, question];
-        let answers = [self.reassembly.deadline(), self.reassembly.ask_deadline()];
-        parts.into_iter().chain(answers).flatten().min()
+        let first = |one: Option<Instant>, other: Option<Instant>| {
+            one.zip(other).map(|(one, other)| one.min(other)).or(one).or(other)
+        };
+        let own = first(self.requests.deadline(), first(opening, question));
+        if self.long.is_empty() && self.reassembly.is_empty() {
+            return own;
+        }
+        [self.long.deadline(), self.reassembly.deadline(), self.reassembly.ask_deadline()]
+            .into_iter()
+            .fold(own, first)
     }
 
     /// What happened next, oldest first.
+    #[inline]
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
@@ -277,6 +289,7 @@ impl Client {
     }
 
     /// The next request's number. Plain ids that are alive are passed over (C5).
+    #[inline(always)]
     fn next_number(&mut self) -> Option<u64> {
         loop {
             let window = self.link.window();
@@ -353,6 +366,7 @@ impl Client {
     }
 
     /// `from` answered a request: it is asked from now on, if the request had gone to one server.
+    #[inline(always)]
     fn heard_from(&mut self, from: SocketAddr, place: Place) {
         let open = self.requests.get(place);
         if open.sent_to.is_none() {
@@ -405,11 +419,12 @@ impl Client {
     /// Sends no more packets of a long request.
     #[inline]
     fn stop_sending(&mut self, place: Place) {
-        if self.requests.get(place).body.len() > SHORT_MAX {
+        if self.requests.get(place).body.size() as usize > SHORT_MAX {
             self.stop_sending_long(place);
         }
     }
 
+    #[inline(never)]
     fn stop_sending_long(&mut self, place: Place) {
         let form = self.form(place);
         let open = self.requests.get(place);

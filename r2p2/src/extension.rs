@@ -123,6 +123,7 @@ impl Extension {
         })
     }
 
+    #[inline]
     pub(crate) fn to_raw(self) -> RawExtension {
         RawExtension {
             session: U64::new(self.session),
@@ -165,6 +166,7 @@ impl Flags {
     }
 
     /// As the byte of a packet.
+    #[inline]
     #[must_use]
     pub fn to_wire(self) -> u8 {
         let bit = |set, bit| if set { bit } else { 0 };

@@ -104,6 +104,7 @@ pub struct Fragments {
 
 impl Head {
     /// The bytes of `header` and `extension`.
+    #[inline(always)]
     #[must_use]
     pub fn new(header: &Header, extension: Option<&Extension>) -> Self {
         let mut bytes = [0; HEAD_MAX];
@@ -172,7 +173,7 @@ impl Form {
     }
 
     /// The head of a message that is one packet.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn single(&self) -> Head {
         self.head(0, 1)
@@ -198,6 +199,7 @@ impl Form {
         Fragment { head: self.head(index, packets), range: start..end }
     }
 
+    #[inline(always)]
     fn head(&self, index: u16, packets: u16) -> Head {
         let place = Place::of(index, packets);
         match *self {

@@ -165,6 +165,7 @@ impl Header {
     }
 
     /// The eight bytes, in front of an extension that makes the header `header_size` bytes long.
+    #[inline]
     pub(crate) fn to_raw(self, header_size: u8) -> RawHeader {
         let (flags, order) = self.place.to_wire();
         RawHeader {

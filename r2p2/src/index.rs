@@ -49,7 +49,7 @@ impl Index {
     }
 
     /// The slot of this hash that `is_it`.
-    #[inline]
+    #[inline(always)]
     pub fn find(&self, hash: u32, is_it: impl Fn(u32) -> bool) -> Option<u32> {
         let mut link = self.heads[self.bucket(hash)];
         while link != 0 {
@@ -64,17 +64,17 @@ impl Index {
     }
 
     /// `slot`, which is not in, can be found by `hash` from now on.
-    #[inline]
+    #[inline(always)]
     pub fn insert(&mut self, hash: u32, slot: u32) {
         self.len += 1;
-        if 2 * self.len > self.used && (self.used as usize) < self.heads.len() {
+        if self.len > self.used / 2 && (self.used as usize) < self.heads.len() {
             self.split();
         }
         self.put(hash, slot);
     }
 
     /// `slot`, which is in, cannot be found any more.
-    #[inline]
+    #[inline(always)]
     pub fn remove(&mut self, slot: u32) {
         let Link { hash, next } = self.links[slot as usize];
         let bucket = self.bucket(hash);
@@ -89,15 +89,15 @@ impl Index {
         }
         self.len -= 1;
         // Far from where `insert` splits: a table that stays as it is does neither.
-        if self.used > FEWEST && 8 * self.len < self.used {
+        if self.used > FEWEST && 8 * u64::from(self.len) < self.used.into() {
             self.join();
         }
     }
 
     #[inline]
     fn bucket(&self, hash: u32) -> usize {
-        let bucket = hash & (2 * self.low - 1);
-        (if bucket < self.used { bucket } else { bucket - self.low }) as usize
+        let bucket = hash & (self.low << 1).wrapping_sub(1);
+        (if bucket < self.used { bucket } else { bucket ^ self.low }) as usize
     }
 
     #[inline]
@@ -108,6 +108,7 @@ impl Index {
     }
 
     /// One bucket more: it gets its part of the one that had its hashes.
+    #[cold]
     fn split(&mut self) {
         let from = self.used - self.low;
         let chain = core::mem::take(&mut self.heads[from as usize]);
@@ -119,6 +120,7 @@ impl Index {
     }
 
     /// One bucket less: what is in the last goes where it was before.
+    #[cold]
     fn join(&mut self) {
         if self.used == self.low {
             self.low /= 2;

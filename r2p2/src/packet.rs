@@ -98,6 +98,7 @@ impl<'a> Packet<'a> {
 /// # Panics
 ///
 /// When an extension is given for a kind of message that has none.
+#[inline(always)]
 pub fn emit_head(
     header: &Header,
     extension: Option<&Extension>,

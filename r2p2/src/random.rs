@@ -34,6 +34,12 @@ impl Random {
     /// Between three and five quarters of `around`, so that many clients do not act as one.
     pub(crate) fn jitter(&mut self, around: Duration) -> Duration {
         let parts = u32::try_from(self.next() % 513).unwrap_or(0);
+        // Durations are slow to divide.
+        if around.as_secs() == 0 {
+            return Duration::from_nanos(
+                u64::from(around.subsec_nanos()) * u64::from(768 + parts) / 1_024,
+            );
+        }
         around * (768 + parts) / 1_024
     }
 }

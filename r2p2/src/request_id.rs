@@ -1,6 +1,6 @@
 //! Who asked, and which of its requests it is.
 
-use core::net::{IpAddr, Ipv6Addr, SocketAddr};
+use core::net::{IpAddr, SocketAddr};
 use planted::Plant;
 
 /// A client's address in the form that entries carry: 16 bytes (IPv4 mapped) and a port.
@@ -28,9 +28,15 @@ pub struct RequestId {
 
 impl ClientAddress {
     /// As a socket address, IPv4 where it is one.
+    #[inline]
     #[must_use]
     pub fn socket(self) -> SocketAddr {
-        SocketAddr::new(Ipv6Addr::from(self.ip).to_canonical(), self.port)
+        match self.ip.split_last_chunk::<4>() {
+            Some((before, &ip)) if *before == [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xFF, 0xFF] => {
+                SocketAddr::from((ip, self.port))
+            }
+            _ => SocketAddr::from((self.ip, self.port)),
+        }
     }
 }
 

@@ -18,6 +18,13 @@ const NONE: u32 = u32::MAX;
 pub(crate) trait Key: Copy + Eq {
     /// Folds all that makes the key into `mix`.
     fn mix(&self, mix: &mut Mix);
+
+    /// Where it stands, in a table with this seed.
+    fn hash(&self, seed: u64) -> u32 {
+        let mut mix = Mix(seed);
+        self.mix(&mut mix);
+        mix.finish()
+    }
 }
 
 /// A hash under a seed.
@@ -110,6 +117,7 @@ impl<K: Key, V> Table<K, V> {
     }
 
     /// Where `key` is.
+    #[inline]
     pub(crate) fn find(&self, key: &K) -> Option<Place> {
         if self.len == 0 {
             return None;
@@ -124,6 +132,7 @@ impl<K: Key, V> Table<K, V> {
     /// # Panics
     ///
     /// When the key is there already (T1).
+    #[inline]
     pub(crate) fn insert(&mut self, key: K, value: V, list: usize) -> Option<Place> {
         assert!(self.find(&key).is_none(), "T1: one entry per key");
         if self.free == NONE {
@@ -141,6 +150,7 @@ impl<K: Key, V> Table<K, V> {
     }
 
     /// Takes an entry out.
+    #[inline]
     pub(crate) fn remove(&mut self, place: Place) -> (K, V) {
         self.unlink(place);
         self.index.remove(place.0);
@@ -206,11 +216,10 @@ impl<K: Key, V> Table<K, V> {
 
     /// The hash of a key under this table's seed.
     pub(crate) fn hash(&self, key: &K) -> u32 {
-        let mut mix = Mix(self.seed);
-        key.mix(&mut mix);
-        mix.finish()
+        key.hash(self.seed)
     }
 
+    #[inline]
     fn link(&mut self, place: Place, list: usize) {
         let tail = self.lists[list].tail;
         let slot = self.slot_mut(place);
@@ -224,6 +233,7 @@ impl<K: Key, V> Table<K, V> {
         self.lists[list].tail = place.0;
     }
 
+    #[inline]
     fn unlink(&mut self, place: Place) {
         let Slot { list, prev, next, .. } = *self.slot(place);
         let list = list as usize;

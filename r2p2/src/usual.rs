@@ -4,8 +4,9 @@
 //! three words, and nothing of any other packet (invariant U1, tested in `tests/round_trips.rs`).
 
 use crate::extension::EXTENDED_LEN;
-use crate::fragment::EXTENDED_PAYLOAD;
+use crate::fragment::{EXTENDED_PAYLOAD, EXTENDED_RESPONSE_PAYLOAD};
 use crate::header::MAGIC;
+use crate::service::Outcome;
 
 /// A whole request in a session.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -61,6 +62,39 @@ impl<'a> UsualRequest<'a> {
             reads: head[2] & 1 != 0,
             repeats: head[29] & REPEATS != 0,
             copies: head[29] & COPIES != 0,
+            body,
+        })
+    }
+}
+
+/// An answer that is one packet.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct UsualAnswer<'a> {
+    pub(crate) session: u64,
+    pub(crate) number: u64,
+    pub(crate) executed: u64,
+    pub(crate) outcome: Outcome,
+    pub(crate) body: &'a [u8],
+}
+
+impl<'a> UsualAnswer<'a> {
+    /// `None` for anything else, right or wrong.
+    #[inline]
+    pub(crate) fn parse(datagram: &'a [u8]) -> Option<Self> {
+        const FAILED: u64 = 1 << 32;
+        let (head, rest) = datagram.split_first_chunk::<EXTENDED_LEN>()?;
+        let (executed, body) = rest.split_first_chunk()?;
+        let [first, session, number, last] = words(head);
+        let usual =
+            u64::from_be_bytes([MAGIC, 40, 0x11, 0xC0, 0, 0, 0, 1]) | (number & 0xFFFF) << 16;
+        let outcome = if last & FAILED == 0 { Outcome::Done } else { Outcome::Failed };
+        let is_usual =
+            first == usual && last & !FAILED == LAST[0] && body.len() <= EXTENDED_RESPONSE_PAYLOAD;
+        is_usual.then_some(Self {
+            session,
+            number,
+            executed: u64::from_be_bytes(*executed),
+            outcome,
             body,
         })
     }

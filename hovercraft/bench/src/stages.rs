@@ -92,7 +92,7 @@ const FILES: &[(&str, &str)] = &[
     ("r2p2/src/pacing.rs", "reply"),
     ("r2p2/src/opening.rs", "reply"),
     ("r2p2/src/fragment.rs", "reply"),
-    ("r2p2/src/buffer.rs", "store"),
+    ("r2p2/src/buffer", "store"),
     ("r2p2/src/reassembly", "store"),
     ("r2p2/src/table.rs", "store"),
     ("r2p2/src/index.rs", "store"),

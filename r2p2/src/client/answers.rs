@@ -22,6 +22,7 @@ use super::link::{Link, Session};
 
 impl Client {
     /// Takes a datagram that came from `from`. Whatever it holds is harmless (HC13).
+    #[inline]
     pub fn receive(&mut self, now: Instant, from: SocketAddr, datagram: &[u8]) {
         self.set_now(now);
         if self.key.is_some() {
@@ -33,6 +34,13 @@ impl Client {
 
     /// A packet that is believed.
     pub(super) fn take(&mut self, from: SocketAddr, datagram: &[u8]) {
+        if self.receive_usual(from, datagram).is_none() {
+            self.take_any(from, datagram);
+        }
+    }
+
+    #[inline(never)]
+    fn take_any(&mut self, from: SocketAddr, datagram: &[u8]) {
         let taken = match Packet::parse(datagram) {
             Ok(packet) => match packet.header.kind {
                 MessageKind::Response => self.on_response(from, &packet),

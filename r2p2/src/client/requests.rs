@@ -75,6 +75,11 @@ impl Key for Number {
     fn mix(&self, mix: &mut Mix) {
         mix.word(self.0);
     }
+
+    /// They are our own, and follow each other.
+    fn hash(&self, _: u64) -> u32 {
+        crate::fragment::low_16(self.0).into()
+    }
 }
 
 impl Open {
@@ -120,6 +125,7 @@ impl Requests {
         self.table.len()
     }
 
+    #[inline(always)]
     pub(super) fn find(&self, number: u64) -> Option<Place> {
         self.table.find(&Number(number))
     }
@@ -133,10 +139,12 @@ impl Requests {
     }
 
     /// Adds a request to be sent. False when there are too many.
+    #[inline(always)]
     pub(super) fn add(&mut self, open: Open) -> bool {
         self.table.insert(Number(open.number), open, FRESH).is_some()
     }
 
+    #[inline(always)]
     pub(super) fn remove(&mut self, place: Place) -> Open {
         self.table.remove(place).1
     }
@@ -216,7 +224,7 @@ impl Requests {
 }
 
 fn ticks(at: Instant) -> u64 {
-    u64::try_from(at.as_millis()).unwrap_or(u64::MAX)
+    at.as_secs().saturating_mul(1_000).saturating_add(at.subsec_millis().into())
 }
 
 fn bucket(tick: u64) -> usize {

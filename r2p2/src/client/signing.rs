@@ -19,6 +19,7 @@ pub(super) struct Signing {
 
 impl Signing {
     /// What leaves in place of `unsigned`.
+    #[inline(never)]
     pub(super) fn sign<'a>(&'a mut self, unsigned: &Transmit<'a>) -> Option<Transmit<'a>> {
         let head =
             self.key.sign(Sender::Client, [unsigned.head, unsigned.tail], &mut self.packet)?;
@@ -48,6 +49,7 @@ impl Client {
     }
 
     /// A switch has no key: its plain refusal is taken too, and only ever makes a request wait.
+    #[inline(never)]
     pub(super) fn receive_signed(&mut self, from: SocketAddr, datagram: &[u8]) {
         let Some(mut signing) = self.signing.take() else { return };
         let is_hint = |packet: Packet<'_>| {

@@ -90,26 +90,31 @@ impl Client {
 
     fn next_short(&mut self) -> Option<(SocketAddr, Tail)> {
         self.return_to_first_way();
-        if let Some(to) = self.send_opening() {
+        if matches!(self.link, Link::Opening(_))
+            && let Some(to) = self.send_opening()
+        {
             return Some((to, Tail::Opening));
         }
         if let Some(to) = self.send_question() {
             return Some((to, Tail::Question));
         }
-        if let Some((to, len)) = self.send_asks() {
+        if !self.reassembly.is_empty()
+            && let Some((to, len)) = self.send_asks()
+        {
             return Some((to, Tail::Asked(len)));
         }
         let (window, ready) = (self.link.window(), self.link.session().is_some());
         while let Some(place) =
             self.requests.to_send(|open| ready && self.numbers.is_within(open.number, window))
         {
-            if let Some((to, len)) = self.send_request(place) {
+            if let Some((to, len)) = self.send_usual(place).or_else(|| self.send_request(place)) {
                 return Some((to, Tail::Request(place, len)));
             }
         }
         None
     }
 
+    #[inline(never)]
     fn send_opening(&mut self) -> Option<SocketAddr> {
         let Link::Opening(opening) = &self.link else { return None };
         if opening.due > self.now {
@@ -139,6 +144,7 @@ impl Client {
         Some(to)
     }
 
+    #[inline(never)]
     fn send_asks(&mut self) -> Option<(SocketAddr, usize)> {
         while let Some(ask) = self.reassembly.poll_wanted(self.now, &mut self.asked) {
             let current = self.link.session() == Some(ask.session);
@@ -153,6 +159,7 @@ impl Client {
     }
 
     /// Sends a request's first packet, all of them with the extension; gives its head and bytes if it goes at once.
+    #[inline(never)]
     fn send_request(&mut self, place: Place) -> Option<(SocketAddr, usize)> {
         let open = self.requests.get(place);
         let (to, server) = self.destination(open.policy, open.tries);
@@ -190,6 +197,7 @@ impl Client {
     }
 
     /// Where a request goes that was sent so often, and which of the servers that is.
+    #[inline(always)]
     pub(super) fn destination(&self, policy: Policy, tries: u32) -> (SocketAddr, Option<usize>) {
         if let Some(middlebox) = self.middlebox(policy) {
             return (middlebox, None);

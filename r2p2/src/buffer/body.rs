@@ -1,0 +1,174 @@
+//! The bytes of a message: a few where they are needed, more in a block of a pool.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::{CLASSES, SHORT_MAX};
+
+/// The bytes of a message, shared and immutable.
+#[derive(Clone, Debug, Default)]
+pub struct Body(pub(super) Held);
+
+/// A buffer being filled; becomes a [`Body`].
+#[derive(Debug)]
+pub struct BodyMut(pub(super) Held);
+
+/// Where the bytes are. Half a line of the cache: bodies are moved.
+#[derive(Clone, Debug)]
+pub(super) enum Held {
+    Here { len: u8, bytes: [u8; SHORT_MAX] },
+    Block { len: u32, block: Arc<Vec<u8>> },
+}
+
+const _: () = assert!(size_of::<Body>() <= 32 && SHORT_MAX <= u8::MAX as usize);
+
+impl Body {
+    /// A body outside any pool, for tests and cold paths.
+    #[must_use]
+    pub fn copy_from(bytes: &[u8]) -> Self {
+        if let Some(held) = Held::short(bytes) {
+            return Self(held);
+        }
+        let mut block = bytes.to_vec();
+        if CLASSES.contains(&block.len()) {
+            block.push(0); // No pool is to take it for one of its own.
+        }
+        Self(Held::block(Arc::new(block), bytes.len()))
+    }
+
+    /// The bytes.
+    #[inline]
+    #[must_use]
+    pub fn as_slice(&self) -> &[u8] {
+        self.0.as_slice()
+    }
+
+    /// No bytes.
+    pub const EMPTY: Self = Self(Held::Here { len: 0, bytes: [0; SHORT_MAX] });
+
+    /// Becomes a clone of `other`, where it stands.
+    #[inline(always)]
+    pub fn share(&mut self, other: &Self) {
+        match (&mut self.0, &other.0) {
+            (Held::Here { len, bytes }, Held::Here { len: more, bytes: from }) => {
+                *len = *more;
+                *bytes = *from;
+            }
+            (own, other) => *own = other.clone(),
+        }
+    }
+
+    /// Bytes of it, without a look at them.
+    #[inline]
+    #[must_use]
+    pub fn size(&self) -> u32 {
+        match self.0 {
+            Held::Here { len, .. } => len.into(),
+            Held::Block { len, .. } => len,
+        }
+    }
+}
+
+impl core::ops::Deref for Body {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        self.as_slice()
+    }
+}
+
+impl PartialEq for Body {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_slice() == other.as_slice()
+    }
+}
+
+impl Eq for Body {}
+
+impl BodyMut {
+    /// The bytes; what they hold at first is not defined.
+    #[must_use]
+    pub fn as_mut_slice(&mut self) -> &mut [u8] {
+        match &mut self.0 {
+            Held::Here { len, bytes } => &mut bytes[..usize::from(*len)],
+            Held::Block { len, block } => match Arc::get_mut(block) {
+                Some(block) => &mut block[..*len as usize],
+                None => &mut [],
+            },
+        }
+    }
+
+    /// The bytes so far.
+    #[must_use]
+    pub fn as_slice(&self) -> &[u8] {
+        self.0.as_slice()
+    }
+
+    /// Keeps the first `len` bytes; harmless when there are no more.
+    pub fn truncate(&mut self, len: usize) {
+        match &mut self.0 {
+            Held::Here { len: held, .. } => {
+                *held = u8::try_from(len).map_or(*held, |len| len.min(*held))
+            }
+            Held::Block { len: held, .. } => {
+                *held = u32::try_from(len).map_or(*held, |len| len.min(*held))
+            }
+        }
+    }
+
+    /// No more will be written.
+    #[must_use]
+    pub fn freeze(self) -> Body {
+        Body(self.0)
+    }
+}
+
+impl Held {
+    /// `None` when they are too many.
+    #[inline]
+    pub(super) fn short(bytes: &[u8]) -> Option<Self> {
+        let mut held = Self::room(bytes.len())?;
+        if let Self::Here { bytes: room, .. } = &mut held {
+            room[..bytes.len()].copy_from_slice(bytes);
+        }
+        Some(held)
+    }
+
+    /// Room for so few bytes.
+    #[inline]
+    pub(super) fn room(len: usize) -> Option<Self> {
+        let len = u8::try_from(len).ok().filter(|&len| usize::from(len) <= SHORT_MAX)?;
+        Some(Self::Here { len, bytes: [0; SHORT_MAX] })
+    }
+
+    pub(super) fn block(block: Arc<Vec<u8>>, len: usize) -> Self {
+        // No message comes near.
+        Self::Block { len: u32::try_from(len).unwrap_or(u32::MAX), block }
+    }
+
+    #[inline]
+    fn as_slice(&self) -> &[u8] {
+        match self {
+            Self::Here { len, bytes } => &bytes[..usize::from(*len)],
+            Self::Block { len, block } => &block[..*len as usize],
+        }
+    }
+}
+
+impl Default for Held {
+    fn default() -> Self {
+        Self::Here { len: 0, bytes: [0; SHORT_MAX] }
+    }
+}
+
+impl Clone for BodyMut {
+    /// A deep copy, outside the pool: what makes a cloned replica independent.
+    fn clone(&self) -> Self {
+        Self(match &self.0 {
+            Held::Here { .. } => self.0.clone(),
+            Held::Block { len, block } => {
+                Held::Block { len: *len, block: Arc::new(Vec::clone(block)) }
+            }
+        })
+    }
+}

@@ -1,0 +1,153 @@
+//! The usual request and its answer: one packet each, in an open session, and nothing else to be sent or put together.
+//!
+//! Invariants:
+//! - U1. What is not usual has changed nothing, and goes by `transmit.rs` or `answers.rs`.
+//! - U2. A client that takes no short way sends the same packets, and has the same events.
+
+use core::net::SocketAddr;
+
+use super::link::Link;
+use super::{Client, EVERY_SERVER, Event, SHORT_MAX};
+use crate::extension::Flags;
+use crate::fragment::Form;
+use crate::table::Place;
+use crate::usual::UsualAnswer;
+
+impl Client {
+    /// The first try of a short request: where it goes. Its head is written.
+    #[inline(always)]
+    pub(super) fn send_usual(&mut self, place: Place) -> Option<(SocketAddr, usize)> {
+        let (Link::Open(link), open) = (&self.link, self.requests.get(place)) else { return None };
+        let (number, policy, len) = (open.number, open.policy, open.body.size() as usize);
+        if !self.short_way || open.tries > 0 || open.closes || len > SHORT_MAX {
+            return None;
+        }
+        let (to, server) = self.destination(policy, 0);
+        let flags = Flags { copies: to == EVERY_SERVER, ..Flags::NONE };
+        let above_floor = self.numbers.above_floor(number);
+        self.head =
+            Form::Request { session: link.session, number, above_floor, policy, flags }.single();
+        self.counters.sent += 1;
+        let open = self.requests.get_mut(place);
+        (open.tries, open.sent_at, open.sent_to) = (1, self.now, server);
+        self.requests.wait_until(place, self.now + self.random.jitter(self.config.retry_after));
+        Some((to, len))
+    }
+
+    /// `None` for what is not usual.
+    #[inline(always)]
+    pub(super) fn receive_usual(&mut self, from: SocketAddr, datagram: &[u8]) -> Option<()> {
+        let UsualAnswer { session, number, executed, outcome, body } =
+            UsualAnswer::parse(datagram)?;
+        let Link::Open(link) = &mut self.link else { return None };
+        let is_free = self.short_way && !self.closing && self.reassembly.is_empty();
+        if !is_free
+            || session != link.session
+            || executed == 0
+            || body.len() > self.config.reassembly.body_max
+        {
+            return None;
+        }
+        let place = self.requests.find(number)?;
+        let body = self.pool.lend(body)?;
+        link.used_at = self.now;
+        self.heard_from(from, place);
+        self.prove(from);
+        self.stop_sending(place);
+        let open = self.requests.remove(place);
+        self.numbers.end(number);
+        self.pool.give_back(open.body);
+        self.counters.answered += 1;
+        self.events.push_back(Event::Answered {
+            tag: open.tag,
+            number,
+            executed,
+            outcome,
+            body,
+            from,
+        });
+        self.way_leads_somewhere();
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+    use alloc::vec::Vec;
+    use core::time::Duration;
+
+    use super::*;
+    use crate::answer::{AnswerForm, opened};
+    use crate::client::{ClientConfig, Mode};
+    use crate::header::Policy;
+    use crate::opening::OpeningReply;
+    use crate::packet::Packet;
+    use crate::random::Random;
+    use crate::service::Outcome;
+
+    /// What a server makes of a packet.
+    fn answers(request: &[u8], below: &mut impl FnMut(usize) -> usize) -> Vec<Vec<u8>> {
+        let asked = Packet::parse(request).unwrap().extension.unwrap();
+        if asked.flags.opens {
+            return vec![
+                opened(9, asked.number, 3, OpeningReply { window: 64, expiry_ms: 9_000 }).to_vec(),
+            ];
+        }
+        let to = AnswerForm::Extended { session: asked.session, number: asked.number };
+        let form = to.response_of(below(9) as u64, [Outcome::Done, Outcome::Failed][below(2)]);
+        let body = vec![1; if below(200) == 0 { 2_000 } else { below(60) }];
+        form.fragments(body.len())
+            .unwrap()
+            .map(|one| [&one.head, &body[one.range]].concat())
+            .collect()
+    }
+
+    /// Answers come late, twice, never, damaged, and from anybody.
+    #[test]
+    fn u2_the_long_way_does_the_same() {
+        for seed in 0..20 {
+            let mut random = Random::new(seed);
+            let below = &mut |bound: usize| usize::try_from(random.next()).unwrap() % bound;
+            let servers = [1, 2].map(|host| SocketAddr::from(([10, 0, 0, host], 1)));
+            let group = [None, Some(EVERY_SERVER), Some(([239, 0, 0, 1], 1).into())][below(3)];
+            let config = ClientConfig {
+                group,
+                or_copies: true,
+                ..ClientConfig::new(Mode::Session, servers.to_vec())
+            };
+            let short = Client::new(config, seed, Duration::ZERO).unwrap();
+            let (mut both, mut flying) =
+                ([Client { short_way: false, ..short.clone() }, short], vec![vec![0; 40]]);
+            for now in (0..2_000).map(Duration::from_millis) {
+                let body = (below(3) == 0).then(|| vec![2; below(1_500)]);
+                let (from, mut came) = (
+                    servers[below(2)],
+                    flying[flying.len() - 1 - below(flying.len().min(3))].clone(),
+                );
+                came[below(40)] ^= u8::from(below(5) == 0) << below(8);
+                let [long, short] = both.each_mut().map(|client| {
+                    let taken =
+                        body.as_ref().map(|body| client.submit(now, Policy::Replicated, body, 0));
+                    client.receive(now, from, &came);
+                    client.tick(now);
+                    let next = || {
+                        client.poll_transmit().map(|one| (one.to, [one.head, one.tail].concat()))
+                    };
+                    let sent: Vec<_> = core::iter::from_fn(next).collect();
+                    (
+                        sent,
+                        taken,
+                        client.poll_event(),
+                        client.deadline(),
+                        client.counters,
+                        client.drops(),
+                    )
+                });
+                assert_eq!(long, short, "seed {seed}");
+                flying.extend(long.0.iter().flat_map(|(_, request)| answers(request, below)));
+            }
+            assert!(both[0].counters.answered > 100, "seed {seed}");
+        }
+    }
+}
