@@ -142,7 +142,7 @@ impl<S: Service + 'static> Application<S> {
         self.commands += 1;
         self.heard_us = heard_us;
         match command {
-            Command::Execute(execute) => self.execute(now, &execute, transmit),
+            Command::Execute(ref execute) => self.execute(now, execute, transmit),
             Command::Tell(tell) => self.tell(now, &tell, transmit),
             Command::Also(to) => {
                 if self.is_young(now, &to) {
@@ -251,8 +251,10 @@ impl<S: Service + 'static> Application<S> {
         self.log_time_us = execute.stamp_us;
         let ended = self.run(execute);
         let phase = if execute.read { Phase::Queried } else { Phase::Executed };
-        let id = execute.answer.map(|to| to.id()).unwrap_or_default();
-        self.trace.record(phase, execute.index, &id);
+        if self.trace.is_on() {
+            let id = execute.answer.map(|to| to.id()).unwrap_or_default();
+            self.trace.record(phase, execute.index, &id);
+        }
         if let Some(slot) = execute.keep {
             self.keep(slot, execute, ended);
         }

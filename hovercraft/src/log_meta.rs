@@ -100,6 +100,7 @@ impl LogMeta {
     }
 
     /// Adds the entry after the last.
+    #[inline(always)]
     pub(crate) fn push(&mut self, meta: EntryMeta) {
         self.entries.push_back(meta);
     }
@@ -148,6 +149,37 @@ impl LogMeta {
             (meta.adds, also, stamp(&meta.stamp))
         };
         core::iter::once(base).chain(self.entries.iter().map(state)).collect()
+    }
+
+    /// Those from `index` on, as far as they stand in one piece.
+    #[inline]
+    pub(crate) fn run_from(&self, index: LogIndex) -> &[EntryMeta] {
+        let ((older, newer), place) =
+            (self.entries.as_slices(), self.place(index).unwrap_or(usize::MAX));
+        match place.checked_sub(older.len()) {
+            None => &older[place..],
+            Some(place) => newer.get(place..).unwrap_or_default(),
+        }
+    }
+
+    /// As [`Self::pop_applied`] until it has no more; `each` gets their bodies.
+    #[inline(always)]
+    pub(crate) fn drain_applied(
+        &mut self,
+        up_to: LogIndex,
+        mut each: impl FnMut(BodyRef, LogIndex),
+    ) {
+        let count = self.place(up_to.next()).unwrap_or(0).min(self.entries.len());
+        let Some(last) = count.checked_sub(1) else { return };
+        self.base = self.entries[last].stamp;
+        let mut index = self.first;
+        for _ in 0..count {
+            if let Some(body) = self.entries.pop_front().and_then(|meta| meta.body) {
+                each(body, index);
+            }
+            index = index.next();
+        }
+        self.first = index;
     }
 
     fn place(&self, index: LogIndex) -> Option<usize> {

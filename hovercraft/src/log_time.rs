@@ -48,6 +48,9 @@ pub(crate) struct Heard {
     passed_us: u64,
     samples: Vec<(Instant, u64)>,
     next: usize,
+    /// The last of them, and when another is due.
+    newest: (Instant, u64),
+    due: Instant,
 }
 
 impl LastStamp {
@@ -85,6 +88,8 @@ impl Default for Heard {
             passed_us: 0,
             samples: Vec::with_capacity(SAMPLES),
             next: 0,
+            newest: (Instant::ZERO, 0),
+            due: Instant::ZERO,
         }
     }
 }
@@ -140,11 +145,10 @@ impl Heard {
     /// Remembers what has passed by `now`, for [`Self::passed_by`], so that the samples reach back to twice `expiry`. Called once
     /// per burst.
     pub(crate) fn sample(&mut self, now: Instant, expiry: Duration) {
-        let every = SAMPLE_EVERY.max(expiry / 256);
-        let newest = (self.next + SAMPLES - 1) % SAMPLES;
-        if self.samples.get(newest).is_some_and(|&(at, _)| now < at + every) {
+        if now < self.due {
             return;
         }
+        (self.newest, self.due) = ((now, self.passed_us), now + SAMPLE_EVERY.max(expiry / 256));
         if self.samples.len() < SAMPLES {
             self.samples.push((now, self.passed_us));
         } else {
@@ -155,8 +159,14 @@ impl Heard {
 
     /// How much had passed by `moment`, or less: ages counted from it are never too small. What is older than the samples, and so
     /// than the expiry, gets zero.
+    #[inline]
     #[must_use]
     pub(crate) fn passed_by(&self, moment: Instant) -> u64 {
+        if self.newest.0 <= moment { self.newest.1 } else { self.passed_earlier(moment) }
+    }
+
+    #[inline(never)]
+    fn passed_earlier(&self, moment: Instant) -> u64 {
         let len = self.samples.len();
         let newest_first =
             (1..=len).map(|back| self.samples[(self.next + SAMPLES - back) % SAMPLES]);

@@ -8,11 +8,12 @@ use core::ops::Range;
 use std::collections::VecDeque;
 
 use planted::Plant;
+use r2p2::buffer::Body;
 use r2p2::signed::trailer_to;
-use raft_core::ids::{NodeSet, Seq};
+use raft_core::ids::{LogIndex, NodeSet, Seq};
 
 use crate::access::Signer;
-use crate::command::Command;
+use crate::command::{Command, Execute};
 
 /// One effect.
 #[derive(Clone, Debug)]
@@ -101,7 +102,7 @@ impl Outbox {
     }
 
     /// Queues a command.
-    #[inline]
+    #[inline(always)]
     pub fn command(&mut self, command: Command) {
         match &command {
             Command::Execute(read) if planted::is(Plant::H13) && read.read => {
@@ -130,6 +131,34 @@ impl Outbox {
             }
             Item::ToClient { to, packet } => Output::ToClient { to, packet: &self.bytes[packet] },
         })
+    }
+
+    /// A write for the application half, to be filled in where it stands: what is made elsewhere, field by field, is slow to move at once.
+    #[inline(always)]
+    pub(crate) fn write(&mut self) -> &mut Execute {
+        const EMPTY: Execute = Execute {
+            index: LogIndex::ZERO,
+            replicated: true,
+            stamp_us: 0,
+            read: false,
+            body: Body::EMPTY,
+            keep: None,
+            reply_keep_max: 0,
+            reply_max: 0,
+            answer: None,
+        };
+        match self.commands.push_back_mut(const { Command::Execute(EMPTY) }) {
+            Command::Execute(execute) => execute,
+            _ => unreachable!("it was just put there"),
+        }
+    }
+
+    /// Puts all commands behind those of `to`.
+    #[inline]
+    pub(crate) fn take_commands(&mut self, to: &mut VecDeque<Command>) {
+        if !self.commands.is_empty() {
+            to.append(&mut self.commands);
+        }
     }
 
     fn keep(&mut self, parts: &[&[u8]]) -> Option<Range<usize>> {

@@ -14,16 +14,16 @@ pub(crate) struct Pages<T, const N: usize> {
 }
 
 #[derive(Clone, Debug)]
-enum Page<T> {
-    Own(Vec<T>),
-    /// As it was when it was shared: never written to.
-    Shared(Arc<Vec<T>>),
+struct Page<T> {
+    /// Empty while they are shared: the check of a place's bounds is the look at that, too.
+    own: Vec<T>,
+    shared: Option<Arc<Vec<T>>>,
 }
 
 impl<T: Clone, const N: usize> Pages<T, N> {
     /// With memory for `capacity` elements, which the system gives when they are first written.
     pub(crate) fn with_capacity(capacity: usize) -> Self {
-        let page = |at: usize| Page::Own(Vec::with_capacity((capacity - at).min(N)));
+        let page = |at: usize| Page::new(Vec::with_capacity((capacity - at).min(N)));
         Self { pages: (0..capacity).step_by(N).map(page).collect(), len: 0 }
     }
 
@@ -32,20 +32,26 @@ impl<T: Clone, const N: usize> Pages<T, N> {
     }
 
     /// The element at `place`, below the length.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn get(&self, place: usize) -> &T {
-        &self.pages[place / N].elements()[place % N]
+        let page = &self.pages[place / N];
+        page.own.get(place % N).unwrap_or_else(|| &page.elements()[place % N])
     }
 
     /// The same, to write to.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn at(&mut self, place: usize) -> &mut T {
-        &mut self.pages[place / N].own(N)[place % N]
+        let page = &mut self.pages[place / N];
+        if place % N < page.own.len() {
+            &mut page.own[place % N]
+        } else {
+            &mut page.own(N)[place % N]
+        }
     }
 
     pub(crate) fn push(&mut self, element: T) {
         if self.len / N == self.pages.len() {
-            self.pages.push(Page::Own(Vec::with_capacity(N)));
+            self.pages.push(Page::new(Vec::with_capacity(N)));
         }
         self.pages[self.len / N].own(N).push(element);
         self.len += 1;
@@ -58,51 +64,36 @@ impl<T: Clone, const N: usize> Pages<T, N> {
     /// All of it as it is now, for another thread.
     pub(crate) fn share(&mut self) -> Self {
         let used = self.len.div_ceil(N);
-        let pages = self.pages[..used].iter_mut().map(|page| Page::Shared(page.share()));
+        let pages = self.pages[..used].iter_mut().map(Page::share);
         Self { pages: pages.collect(), len: self.len }
     }
 }
 
 impl<T: Clone> Page<T> {
-    #[inline]
+    fn new(own: Vec<T>) -> Self {
+        Self { own, shared: None }
+    }
+
     fn elements(&self) -> &Vec<T> {
-        match self {
-            Self::Own(elements) => elements,
-            Self::Shared(elements) => elements,
-        }
+        self.shared.as_deref().unwrap_or(&self.own)
     }
 
-    #[inline]
-    fn own(&mut self, len_max: usize) -> &mut Vec<T> {
-        if matches!(self, Self::Shared(_)) {
-            self.take_back(len_max);
-        }
-        match self {
-            Self::Own(elements) => elements,
-            Self::Shared(_) => unreachable!("taken back"),
-        }
-    }
-
-    /// Without a copy when the snapshot is gone.
+    /// Takes them back, or a copy while somebody still reads them.
     #[cold]
-    fn take_back(&mut self, len_max: usize) {
-        if let Self::Shared(shared) = core::mem::replace(self, Self::Own(Vec::new())) {
-            let copy = |shared: Arc<Vec<T>>| {
+    fn own(&mut self, len_max: usize) -> &mut Vec<T> {
+        if let Some(shared) = self.shared.take() {
+            self.own = Arc::try_unwrap(shared).unwrap_or_else(|shared| {
                 let mut own = Vec::with_capacity(len_max);
                 own.extend_from_slice(&shared);
                 own
-            };
-            *self = Self::Own(Arc::try_unwrap(shared).unwrap_or_else(copy));
+            });
         }
+        &mut self.own
     }
 
-    fn share(&mut self) -> Arc<Vec<T>> {
-        let shared = match self {
-            Self::Own(elements) => Arc::new(core::mem::take(elements)),
-            Self::Shared(elements) => Arc::clone(elements),
-        };
-        *self = Self::Shared(Arc::clone(&shared));
-        shared
+    fn share(&mut self) -> Self {
+        self.shared.get_or_insert_with(|| Arc::new(core::mem::take(&mut self.own)));
+        self.clone()
     }
 }
 

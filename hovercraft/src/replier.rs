@@ -49,6 +49,8 @@ pub struct Repliers {
     /// What `writes` was, or would have been, with each node's queue empty.
     emptied_at: [u64; NODES],
     applied: [Option<LogIndex>; NODES],
+    /// The highest of these.
+    furthest: LogIndex,
     /// Whose reports these are: another life of a number begins from nothing.
     lives: [Incarnation; NODES],
     /// The last entries of which a report told, when all of them were writes: the next node's report is often of the same.
@@ -72,6 +74,7 @@ impl Repliers {
             writes: 0,
             emptied_at: [0; NODES],
             applied: [None; NODES],
+            furthest: LogIndex::ZERO,
             lives: [Incarnation::ZERO; NODES],
             only_writes: (LogIndex::ZERO, LogIndex::ZERO),
             rotation: 0,
@@ -93,6 +96,7 @@ impl Repliers {
         self.generation += 1;
         self.shortest = None;
         self.applied = [None; NODES];
+        self.furthest = LogIndex::ZERO;
         self.only_writes = (LogIndex::ZERO, LogIndex::ZERO);
         if planted::is(Plant::H11) {
             self.applied = [Some(LogIndex::ZERO); NODES];
@@ -156,6 +160,7 @@ impl Repliers {
         let at = node.place();
         if self.lives[at] != incarnation {
             (self.lives[at], self.applied[at]) = (incarnation, None);
+            self.furthest = self.applied.iter().flatten().max().copied().unwrap_or(LogIndex::ZERO);
         }
         let before = self.applied[at];
         self.generation += u64::from(before.is_none());
@@ -163,6 +168,7 @@ impl Repliers {
             return;
         }
         self.applied[at] = Some(applied);
+        self.furthest = self.furthest.max(applied);
         self.shortest = None;
         let queue = match before {
             _ if applied < base => last.since(applied),
@@ -186,7 +192,7 @@ impl Repliers {
     }
 
     /// The node to answer the next entry, of `eligible` ones, or `None` when none has room (R2).
-    #[inline]
+    #[inline(always)]
     pub fn choose(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
         let shortest = self.shortest.filter(|(of, _)| *of == eligible);
         if let Some((_, shortest)) = shortest
@@ -199,6 +205,11 @@ impl Repliers {
                 return Some(chosen);
             }
         }
+        self.choose_and_note(eligible, leader)
+    }
+
+    #[inline(never)]
+    fn choose_and_note(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
         let chosen = self.choose_anew(eligible, leader)?;
         if self.slack == 0 && self.policy != ReplierPolicy::Random && !planted::is(Plant::H10) {
             let least = self.queue(chosen);
@@ -285,7 +296,7 @@ impl Repliers {
     /// The highest applied index that anybody reported in this term.
     #[must_use]
     pub fn furthest(&self) -> LogIndex {
-        self.applied.iter().flatten().max().copied().unwrap_or(LogIndex::ZERO)
+        self.furthest
     }
 
     /// The same, if it was this life that said so.

@@ -31,6 +31,7 @@ use crate::totals::totals;
 mod kept;
 mod origin;
 mod protocol_state;
+mod usual;
 
 pub use origin::{BodyKey, Origin};
 pub(crate) use protocol_state::BodyState;
@@ -158,8 +159,8 @@ impl Store {
     }
 
     /// Where this body stands, in any state.
+    #[inline(always)]
     #[must_use]
-    #[inline]
     pub fn find(&self, key: &BodyKey) -> Option<BodyRef> {
         let is_it = |at: u32| {
             let slot = &self.slots[at as usize];
@@ -169,6 +170,7 @@ impl Store {
     }
 
     /// The body that an entry of this name binds (HC6c).
+    #[inline(never)]
     #[must_use]
     pub fn find_to_bind(&self, key: &BodyKey) -> Option<BodyRef> {
         if planted::is(Plant::H8) {
@@ -192,7 +194,7 @@ impl Store {
         from_client: bool,
         pool: &mut Pool,
     ) -> Result<BodyRef, StoreFull> {
-        if from_client && !self.has_room(body.len()) {
+        if from_client && !self.has_room(body.size() as usize) {
             self.counters.unordered_full += 1;
             pool.give_back(body);
             return Err(StoreFull);
@@ -205,11 +207,18 @@ impl Store {
             pool.give_back(body);
             return Err(StoreFull);
         };
+        self.slots[at as usize].body = body;
+        self.occupy(at, key, origin, from_client);
+        Ok(BodyRef(at))
+    }
+
+    /// A free slot that has its body begins to wait.
+    #[inline(always)]
+    fn occupy(&mut self, at: u32, key: BodyKey, origin: Origin, from_client: bool) {
         debug_assert!(self.find(&key).is_none(), "S2: a body stands here once");
         self.index.insert(key.bucket(), at);
         let slot = &mut self.slots[at as usize];
         slot.key = key;
-        slot.body = body;
         slot.origin = origin;
         slot.pins = 0;
         slot.from_client = from_client;
@@ -218,7 +227,6 @@ impl Store {
         slot.used = true;
         slot.burst = if from_client { self.burst } else { 0 };
         self.enqueue(at);
-        Ok(BodyRef(at))
     }
 
     /// What came until now is fresh no more.
@@ -258,6 +266,7 @@ impl Store {
     }
 
     /// Who asked again waits, if there is room; true when it does.
+    #[cold]
     fn wait_again(&mut self, at: u32) -> bool {
         let again = self.slots[at as usize].again.take();
         let Some(origin) = again.filter(|_| self.has_room(0)) else { return false };
@@ -267,6 +276,7 @@ impl Store {
     }
 
     /// The entry at `index` of the log now names this body (S1, S2).
+    #[inline(always)]
     pub fn pin(&mut self, at: BodyRef, index: LogIndex) {
         if self.slots[at.0 as usize].waiting {
             self.unlink(at.0);
@@ -296,13 +306,14 @@ impl Store {
     }
 
     /// The entry at `index` that named this body is applied: kept from now on, until released.
+    #[inline(always)]
     pub fn applied(&mut self, at: BodyRef, index: LogIndex) {
         let slot = &mut self.slots[at.0 as usize];
         assert!(slot.pins > 0, "S1: every entry of the log pins its body");
         slot.pins -= 1;
         if slot.pins == 0 {
             slot.kept_at = index;
-            if !self.wait_again(at.0) {
+            if slot.again.is_none() || !self.wait_again(at.0) {
                 self.keep(index, at.0);
             }
         }
@@ -395,6 +406,7 @@ impl Store {
         (self.oldest != NONE).then(|| self.slots[self.oldest as usize].origin.age_from + expiry)
     }
 
+    #[inline(always)]
     fn enqueue(&mut self, at: u32) {
         self.link(at, self.youngest, NONE);
     }
@@ -404,11 +416,12 @@ impl Store {
     }
 
     /// Waiting from now on, between these two.
+    #[inline(always)]
     fn link(&mut self, at: u32, older: u32, younger: u32) {
         let slot = &mut self.slots[at as usize];
         (slot.waiting, slot.older, slot.younger) = (true, older, younger);
         self.waiting += 1;
-        self.waiting_bytes += slot.body.len();
+        self.waiting_bytes += slot.body.size() as usize;
         match older {
             NONE => self.oldest = at,
             older => self.slots[older as usize].younger = at,
@@ -419,12 +432,13 @@ impl Store {
         }
     }
 
+    #[inline(always)]
     fn unlink(&mut self, at: u32) {
         let slot = &mut self.slots[at as usize];
         let (older, younger) = (slot.older, slot.younger);
         slot.waiting = false;
         self.waiting -= 1;
-        self.waiting_bytes -= slot.body.len();
+        self.waiting_bytes -= slot.body.size() as usize;
         if older == NONE {
             self.oldest = younger;
         } else {
@@ -437,6 +451,7 @@ impl Store {
         }
     }
 
+    #[inline(always)]
     fn let_go(&mut self, at: u32, pool: &mut Pool) {
         let slot = &mut self.slots[at as usize];
         assert!(slot.pins == 0, "S1: a logged body is never let go");

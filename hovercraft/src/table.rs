@@ -152,7 +152,7 @@ impl Table {
 
     /// Whether nothing is known of a write with this number that would keep it from being ordered, at whatever stamp: it is neither applied
     /// nor given up by its client.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn is_new(&self, session: u64, number: u64) -> bool {
         self.sessions
@@ -248,11 +248,32 @@ impl Table {
     #[inline]
     fn expire(&mut self, stamp_us: u64, limits: &Limits) {
         self.log_time_us = self.log_time_us.max(stamp_us);
-        let Quiet { until_us, plain_window, session_expiry } = self.quiet;
-        let same = plain_window == limits.plain_window && session_expiry == limits.session_expiry;
-        if self.log_time_us > until_us || !same {
+        if self.log_time_us > self.quiet.until_us || !self.goes_by(limits) {
             self.expire_now(limits);
         }
+    }
+
+    /// [`Self::decide`] for a session's write that is to be executed. `None` for any other: what it did then, `decide` would do first.
+    #[inline(always)]
+    pub(crate) fn decide_usual(
+        &mut self,
+        index: LogIndex,
+        request: &Request,
+        limits: &Limits,
+    ) -> Option<Slot> {
+        if request.stamp_us > self.log_time_us {
+            self.expire(request.stamp_us, limits);
+        }
+        let session = self.sessions.touched(request.id.session, self.log_time_us)?;
+        session.raise_floor(request.floor(), &mut self.slots);
+        session.keep_new(request.id.number, limits.session_window, || self.slots.take(index))
+    }
+
+    /// Whether [`Self::decide_usual`] may be asked: the last entry was decided by these limits.
+    #[inline]
+    pub(crate) fn goes_by(&self, limits: &Limits) -> bool {
+        self.quiet.plain_window == limits.plain_window
+            && self.quiet.session_expiry == limits.session_expiry
     }
 
     #[inline(never)]

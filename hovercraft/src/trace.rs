@@ -170,12 +170,33 @@ impl Trace {
     }
 
     /// Keeps one event.
+    #[inline(always)]
     pub(crate) fn record(&mut self, phase: Phase, index: LogIndex, id: &RequestId) {
         self.record_more(phase, index, id, NodeId::default(), 0);
     }
 
     /// Keeps one event, with a node and a number that belong to it.
+    #[inline(always)]
     pub(crate) fn record_more(
+        &mut self,
+        phase: Phase,
+        index: LogIndex,
+        id: &RequestId,
+        replier: NodeId,
+        detail: u16,
+    ) {
+        if self.is_on() {
+            self.write(phase, index, id, replier, detail);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.slots.is_some()
+    }
+
+    #[inline(never)]
+    fn write(
         &mut self,
         phase: Phase,
         index: LogIndex,

@@ -46,7 +46,7 @@ impl<E: Copy> Log<E> {
     }
 
     /// Adds `entry`; there must be room.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, entry: Entry<E>) -> LogIndex {
         assert!(entry.term >= self.last_term, "L3: {} after {}", entry.term, self.last_term);
         let index = self.last.next();

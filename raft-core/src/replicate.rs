@@ -35,6 +35,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.outputs.push(Output::BecameLeader { term, first });
     }
 
+    #[inline(always)]
     pub(crate) fn append_command(&mut self, command: E) -> Result<LogIndex, ProposeError> {
         if self.election.role != Role::Leader {
             return Err(ProposeError::NotLeader);

@@ -145,7 +145,7 @@ impl Machine {
                 wire.answer(to, head, payload);
             }
         };
-        while let Some(command) = self.commands.pop_front() {
+        for command in self.commands.drain(..) {
             self.application.handle(now, heard, command, &mut transmit);
             self.application.handled(now);
         }
@@ -155,6 +155,7 @@ impl Machine {
     }
 
     fn perform(&mut self, wire: &mut impl Wire) {
+        self.replica.take_commands(&mut self.commands);
         while let Some(output) = self.replica.poll_output() {
             match output {
                 Output::ToNodes { nodes, packet, needs: _ } => wire.to_nodes(nodes, packet),

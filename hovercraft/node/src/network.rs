@@ -10,6 +10,7 @@
 
 use core::net::SocketAddr;
 use core::time::Duration;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use dataplane::backend::{ArrivedAt, Instant, Queue};
@@ -38,6 +39,8 @@ pub(crate) struct Network<Q> {
     queue: Q,
     replica: Replica,
     commands: Producer<Command>,
+    /// Those of a turn, on their way into the ring.
+    handed: VecDeque<Command>,
     shared: Arc<Shared>,
     mailbox: Mailbox<NetworkQuestion>,
     /// Ends the application thread's sleep; none when it does not sleep.
@@ -94,6 +97,7 @@ impl<Q: Queue> Network<Q> {
         Self {
             queue,
             replica,
+            handed: VecDeque::with_capacity(commands.buffer().capacity()),
             commands,
             shared,
             mailbox,
@@ -217,7 +221,8 @@ impl<Q: Queue> Network<Q> {
 
     /// Does what the replica wants, in order; returns how much that was.
     fn perform(&mut self) -> usize {
-        let (mut done, mut commands) = (0, 0);
+        self.replica.take_commands(&mut self.handed);
+        let mut done = self.handed.len();
         while let Some(output) = self.replica.poll_output() {
             done += 1;
             match output {
@@ -228,14 +233,16 @@ impl<Q: Queue> Network<Q> {
                 Output::ToClient { to, packet } => {
                     self.queue.send(to, packet, &[]);
                 }
-                Output::Command(command) => {
-                    commands += 1;
-                    let pushed = self.commands.push(command);
-                    assert!(pushed.is_ok(), "L2: the ring has room for commands_max commands");
-                }
+                Output::Command(command) => self.handed.push_back(command),
             }
         }
-        if let Some(waker) = self.wake_application.as_ref().filter(|_| commands > 0 && self.apart) {
+        if self.handed.is_empty() {
+            return done;
+        }
+        let room = self.commands.write_chunk_uninit(self.handed.len());
+        let filled = room.map(|room| room.fill_from_iter(self.handed.drain(..)));
+        assert!(filled.is_ok(), "L2: the ring has room for commands_max commands");
+        if let Some(waker) = self.wake_application.as_ref().filter(|_| self.apart) {
             waker.wake();
         }
         done

@@ -343,7 +343,7 @@ impl Replica {
         let Some(to) = self.aggregator() else { return };
         let append = self.core.append_after(self.aggregation.sent, 0, true);
         let Some(ticket) = self.aggregation.ticket(append.last_index()) else { return };
-        let len = self.write_append(now, Way::Switch(ticket), &append);
+        let len = self.write_append(now, Way::Switch(ticket), false, &append);
         self.outbox.to_client(to, &[&self.packet[..len]]);
     }
 

@@ -34,6 +34,7 @@ pub struct Arrival<'a> {
 }
 
 impl Replica {
+    #[inline(never)]
     pub(super) fn receive_client(&mut self, now: Instant, arrival: &Arrival<'_>) {
         let packet = match Packet::parse(arrival.bytes) {
             Ok(packet) => packet,

@@ -3,6 +3,8 @@
 //! The tables decide here, in the order of the log; the application half executes what was decided. Both see the same order, so
 //! the decision belongs to the replicated state though it is taken on the network thread.
 
+use std::collections::VecDeque;
+
 use planted::Plant;
 use r2p2::Instant;
 use raft_core::entry::Payload;
@@ -23,7 +25,18 @@ use crate::trace::Phase;
 impl Replica {
     /// Hands committed entries over, as long as the ring to the application half has room: for an entry, and for whoever
     /// asked for it again.
+    #[inline(always)]
     pub(super) fn hand_over(&mut self) {
+        if self.handed < self.core.commit() {
+            self.hand_over_usual();
+            if self.handed < self.core.commit() {
+                self.hand_over_any();
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn hand_over_any(&mut self) {
         // After a service ended, nothing is applied any more: nothing more is decided either.
         while !self.stopped && self.outstanding + 1 < self.settings.commands_max {
             let core = &self.core;
@@ -176,11 +189,20 @@ impl Replica {
         self.outbox.command(command);
     }
 
+    /// Puts all commands behind those of `to`, in one piece: [`Self::poll_output`] then has packets alone.
+    #[inline]
+    pub fn take_commands(&mut self, to: &mut VecDeque<Command>) {
+        self.outbox.take_commands(to);
+    }
+
     /// The application half took commands and applied entries.
     pub fn completed(&mut self, now: Instant, completion: Completion) {
         self.trace.at(now);
         self.outstanding = self.outstanding.saturating_sub(completion.commands);
         self.stopped |= completion.stopped;
+        if self.pending.back().is_some_and(|&last| last <= completion.applied) {
+            self.pending.clear();
+        }
         while self.pending.front().is_some_and(|&index| index <= completion.applied) {
             self.pending.pop_front();
         }
@@ -196,16 +218,7 @@ impl Replica {
         if index <= self.applied {
             return;
         }
-        // Behind a snapshot this is not the entry after the last one applied.
-        let before = self.meta.first().prev();
-        let mut at = before;
-        while let Some(meta) = self.meta.pop_applied(index) {
-            at = at.next();
-            if let Some(body) = meta.body {
-                self.store.applied(body, at);
-            }
-        }
-        debug_assert!(at == before || at == index, "HC1d: each body is kept under its own index");
+        self.meta.drain_applied(index, |body, at| self.store.applied(body, at));
         self.applied = index;
         if planted::is(Plant::Hc1dEvicted) {
             self.store.release(index, &mut self.pool);
@@ -221,17 +234,24 @@ impl Replica {
 
     /// Keeps the dump that a history check wants.
     fn record(&mut self, index: LogIndex, request: Option<&Request>, decided: Decided) {
-        let max = self.settings.audit_max as usize;
-        if max > 0 {
-            if self.audit.len() >= max {
-                self.audit.pop_front();
-                self.counters.audit_lost += 1;
-            }
-            let log_time_us = self.table.log_time_us();
-            let request = request.copied();
-            self.audit.push_back(AuditEntry { index, log_time_us, request, decided });
+        if self.settings.audit_max > 0 {
+            let entry = AuditEntry {
+                index,
+                log_time_us: self.table.log_time_us(),
+                request: request.copied(),
+                decided,
+            };
+            self.counters.audit_lost += keep_audit(&mut self.audit, self.settings.audit_max, entry);
         }
     }
+}
+
+/// How many older ones went for it.
+#[inline(never)]
+pub(super) fn keep_audit(audit: &mut VecDeque<AuditEntry>, max: u32, entry: AuditEntry) -> u64 {
+    let lost = audit.len() >= max as usize && audit.pop_front().is_some();
+    audit.push_back(entry);
+    lost.into()
 }
 
 fn decided(decision: &Decision) -> Decided {

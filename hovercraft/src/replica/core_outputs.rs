@@ -121,7 +121,12 @@ impl Replica {
         if let Route::Switch(_, ticket) = route {
             head.way = Way::Switch(ticket);
         }
-        let len = self.encoder.raft(&mut self.packet, &head, message);
+        // An election needs nothing that was heard before.
+        let is_fast = |to| self.senders.protocols.are_fast(NodeSet::only(to));
+        let fast =
+            matches!((route, message), (Route::Node(to), Message::Ack { .. }) if is_fast(to));
+        let encoder = if fast { &self.keys.fast } else { &self.encoder };
+        let len = encoder.raft(&mut self.packet, &head, message);
         let packet = &self.packet[..len];
         match route {
             Route::Node(to) => self.outbox.to_nodes(NodeSet::only(to), packet, needs),
@@ -134,7 +139,7 @@ impl Replica {
     pub(super) fn route_append(&mut self, now: Instant, to: NodeSet, append: Append, needs: Seq) {
         let ways = self.ways_of(now, to, &append);
         if let Some((switch, ticket)) = ways.switch {
-            let len = self.write_append(now, Way::Switch(ticket), &append);
+            let len = self.write_append(now, Way::Switch(ticket), false, &append);
             self.outbox.to_client(switch, &[&self.packet[..len]]);
             self.counters.appends_aggregated += 1;
         }
@@ -145,19 +150,27 @@ impl Replica {
     }
 
     /// Gives every entry that is new in the log its meta, and pins its body (HC1a, S1).
+    #[inline(always)]
     fn sync_meta(&mut self, now: Instant, arrived: Instant) {
+        if self.meta.last() < self.core.last_index() {
+            self.bind_appended(now, arrived);
+        }
+    }
+
+    #[inline(never)]
+    fn bind_appended(&mut self, now: Instant, arrived: Instant) {
         let Self { core, meta, store, unapplied, trace, found, .. } = self;
         let mut found = found.iter();
         let phase = if is_leader(core) { Phase::Ordered } else { Phase::Appended };
         let mut configured = false;
-        while meta.last() < core.last_index() {
-            let index = meta.last().next();
-            let entry = core.entry(index).expect("the log has every entry up to its last");
+        let mut index = meta.last();
+        let (older, newer) = core.entries(index.next(), core.last_index());
+        for entry in older.iter().chain(newer) {
+            index = index.next();
             if let Payload::Command(request) = &entry.payload {
-                let key = nodes::key_of(entry).expect("a command names a body");
                 let body = found.find(|(at, _)| *at >= index).filter(|(at, _)| *at == index);
-                let body = body.map(|(_, body)| *body).filter(|body| store.key(*body) == key);
-                let body = body.or_else(|| store.find_to_bind(&key));
+                let body = body.map(|(_, body)| *body).filter(|body| store.is_of(*body, request));
+                let body = body.or_else(|| store.find_to_bind(&nodes::key_of(entry)?));
                 let body = body.expect("HC1a: no entry without its body");
                 trace.record_more(phase, index, &request.id, request.replier, 0);
                 store.pin(body, index);
@@ -174,6 +187,7 @@ impl Replica {
     }
 
     /// The entry at `index`, which this leader has just appended, is this request, with this body.
+    #[inline(always)]
     pub(super) fn bind_own(
         &mut self,
         index: LogIndex,
@@ -213,7 +227,7 @@ impl Replica {
     }
 
     pub(super) fn send_append(&mut self, now: Instant, to: NodeSet, append: Append, needs: Seq) {
-        let len = self.write_append(now, Way::Direct, &append);
+        let len = self.write_append(now, Way::Direct, self.senders.protocols.are_fast(to), &append);
         self.outbox.to_nodes(to, &self.packet[..len], needs);
         if append.count > 0 {
             self.counters.appends_sent += u64::from(to.len());
@@ -223,18 +237,25 @@ impl Replica {
     }
 
     /// Its length in the packet that is being written.
-    pub(super) fn write_append(&mut self, now: Instant, way: Way, append: &Append) -> usize {
+    pub(super) fn write_append(
+        &mut self,
+        now: Instant,
+        way: Way,
+        fast: bool,
+        append: &Append,
+    ) -> usize {
         let head = Head { way, ..self.head(now) };
         let core = &self.core;
-        let mut writer = self.encoder.append(&mut self.packet, &head, append);
-        let places = 0..usize::from(append.count);
-        let indexes = places.map(|place| append.previous_index.plus(1 + place as u64));
-        let mut configures = false;
-        for index in indexes.clone() {
-            let entry = core.entry(index).expect("an append's entries are in the log");
-            configures = entry.payload == Payload::Configuration;
-            writer.entry(entry);
+        let encoder = if fast { &self.keys.fast } else { &self.encoder };
+        let mut writer = encoder.append(&mut self.packet, &head, append);
+        let (older, newer) = core.entries(append.previous_index.next(), append.last_index());
+        for run in [older, newer] {
+            run.iter().for_each(|entry| writer.entry(entry));
         }
+        let configures = newer
+            .last()
+            .or(older.last())
+            .is_some_and(|last| matches!(last.payload, Payload::Configuration));
         if configures {
             let configuration = core.configuration_at(append.last_index());
             self.configuration_bytes.clear();
@@ -244,14 +265,14 @@ impl Replica {
             writer.configuration(&self.configuration_bytes);
         }
         if self.settings.mode == Mode::Raft {
-            for (place, index) in indexes.enumerate() {
-                let entry = core.entry(index).expect("an append's entries are in the log");
+            for (place, entry) in older.iter().chain(newer).enumerate() {
                 if !matches!(entry.payload, Payload::Command(request) if request.inline) {
                     continue;
                 }
-                let key = nodes::key_of(entry).expect("a command names a body");
+                let meta = self.meta.get(append.previous_index.plus(1 + place as u64));
+                let applied = || self.store.find(&nodes::key_of(entry)?);
                 // A body that was let go is recovered by whoever needs it.
-                if let Some(body) = self.store.find(&key) {
+                if let Some(body) = meta.and_then(|meta| meta.body).or_else(applied) {
                     writer.body(place, self.store.body(body));
                 }
             }
@@ -269,6 +290,7 @@ impl Replica {
 
 /// The next entry of the log is this request, with this body, which is pinned. Its age counts from when it surely had not arrived (HC3c),
 /// log time from when it was here (HC7e): a node that stood still would else be ahead by that.
+#[inline(always)]
 fn bind(
     meta: &mut LogMeta,
     unapplied: &mut Unapplied,

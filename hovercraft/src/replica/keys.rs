@@ -18,8 +18,8 @@ use raft_core::message::Message;
 use super::standing::hash_key_at_birth;
 use super::{Replica, Settings, is_leader};
 use crate::wire::{
-    self, BodyHashKey, ClusterKeys, GroupConfig, Head, KeyCheck, MacKey, NodeMessage, WireError,
-    WrappedHashKey,
+    self, BodyHashKey, ClusterKeys, Encoder, GroupConfig, Head, KeyCheck, MacKey, NodeMessage,
+    WireError, WrappedHashKey,
 };
 
 /// A node's cluster keys by their check values.
@@ -40,6 +40,8 @@ pub struct KeysStatus {
 pub(super) struct Keys {
     /// The other key under which packets are accepted.
     second_mac: Option<MacKey>,
+    /// Writes for those who understand the faster MAC.
+    pub(super) fast: Encoder,
     /// When this leader tries to wrap the hash key anew; never = nothing to do (K3).
     pub(super) rewrap_at: Instant,
     /// What the hash key is wrapped under, when this node cannot unwrap it.
@@ -52,6 +54,7 @@ impl Keys {
     pub(super) fn new(settings: &Settings) -> Self {
         Self {
             second_mac: settings.keys.as_ref().and_then(ClusterKeys::second_mac),
+            fast: Encoder::fast(settings.keys.as_ref().map(ClusterKeys::first_mac)),
             rewrap_at: Instant::MAX,
             sealed_under: None,
             hash_key: hash_key_at_birth(settings, 0),
@@ -71,6 +74,7 @@ impl Replica {
     pub fn set_keys(&mut self, now: Instant, keys: ClusterKeys) {
         assert!(self.settings.keys.is_some(), "a cluster is born with a key or without");
         self.encoder.set_key(keys.first_mac());
+        self.keys.fast = Encoder::fast(Some(keys.first_mac()));
         self.keys.second_mac = keys.second_mac();
         self.settings.keys = Some(keys);
         self.keys.sealed_under = None;

@@ -319,6 +319,7 @@ impl Replica {
     }
 
     /// A packet came.
+    #[inline]
     pub fn receive(&mut self, now: Instant, arrival: &Arrival<'_>) {
         self.trace.at(now);
         self.counters.packets += 1;
@@ -421,8 +422,10 @@ impl Replica {
         or(self.aggregator_deadline());
         or(self.admission_deadline());
         or(self.copies_end);
-        or(self.reassembly.ask_deadline().filter(|_| self.asks_clients()));
-        or(self.reassembly.deadline());
+        if !self.reassembly.is_empty() {
+            or(self.reassembly.ask_deadline().filter(|_| self.asks_clients()));
+            or(self.reassembly.deadline());
+        }
         or(self.store.expires_at(self.limits.unordered_expiry));
         first
     }

@@ -16,6 +16,7 @@ use crate::store::BodyKey;
 use crate::wire::{self, Bodies, GroupConfig, Head, NodeMessage, WireError, body_hash};
 
 impl Replica {
+    #[inline(never)]
     pub(super) fn receive_node(&mut self, now: Instant, arrival: &Arrival<'_>) {
         let bytes = arrival.bytes;
         match wire::parse(bytes, self.encoder.key()) {
@@ -65,9 +66,11 @@ impl Replica {
                 };
                 let mut scratch = core::mem::take(&mut self.scratch);
                 scratch.clear();
-                scratch.extend(entries.iter());
+                entries.append_to(&mut scratch);
                 self.mark_inline(&mut scratch);
-                self.take_inline(now, &scratch, &bodies);
+                if !bodies.is_empty() {
+                    self.take_inline(now, &scratch, &bodies);
+                }
                 let arrived = ParkedAppend {
                     from: head.sender,
                     append,
@@ -242,14 +245,20 @@ impl Replica {
         let Self { core, store, found, .. } = self;
         found.clear();
         let (mut index, mut agrees) = (previous, true);
+        // Requests mostly came here in the order in which they came to the leader.
+        let mut next = store.next_waiting(None);
         let missing = entries.iter().position(|entry| {
             index = index.next();
             // Behind the first entry that differs the log will be cut, whatever a forged append says of later ones.
             agrees = index <= core.commit() || (agrees && core.term_at(index) == Some(entry.term));
-            let Some(key) = key_of(entry).filter(|_| !agrees) else { return false };
-            let body = store.find_to_bind(&key);
-            found.extend(body.map(|body| (index, body)));
-            body.is_none()
+            let (Payload::Command(request), false) = (&entry.payload, agrees) else { return false };
+            let expected = next.filter(|&at| store.is_of(at, request));
+            let Some(body) = expected.or_else(|| store.find_to_bind(&key_of(entry)?)) else {
+                return true;
+            };
+            next = store.waiting_behind(body);
+            found.push((index, body));
+            false
         });
         missing.unwrap_or(entries.len())
     }
@@ -315,7 +324,7 @@ impl Replica {
         let core = &mut self.core;
         core.append(now, from, append, entries, configuration);
         for entry in entries {
-            if let Payload::Command(request) = entry.payload {
+            if let Payload::Command(request) = &entry.payload {
                 self.heard.hear(request.stamp_us);
             }
         }

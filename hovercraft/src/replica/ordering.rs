@@ -33,11 +33,12 @@ impl Replica {
         let expiry = self.limits.unordered_expiry;
         self.store.expire(now, self.heard.passed_us(), expiry, &mut self.pool);
         let eligible = self.eligible();
-        let mut next = self.store.next_waiting(None);
         self.report_own();
         self.repliers.set_slack(self.aggregation.slack);
         // Entries that are appended at one moment have one stamp.
         let stamp_us = self.log_time_us(now);
+        self.order_usual(now, eligible, stamp_us);
+        let mut next = self.store.next_waiting(None);
         while let Some(at) = next {
             next = self.store.next_waiting(Some(at));
             let origin = self.store.origin(at);
@@ -72,6 +73,7 @@ impl Replica {
 
     /// HC7c: judged again, at the stamp that it would get now: other requests came between, and time passed while it waited. What
     /// has no place in the log waits no more.
+    #[inline(never)]
     fn is_admitted(&mut self, now: Instant, at: BodyRef) -> bool {
         let (key, origin) = (self.store.key(at), self.store.origin(at));
         // Judged in this burst, and its session's fullness is no matter of others.
@@ -105,6 +107,7 @@ impl Replica {
     }
 
     /// False when the log or every replier's queue is full.
+    #[inline(never)]
     fn append_entry(
         &mut self,
         now: Instant,
@@ -219,13 +222,13 @@ impl Replica {
 
 /// What the entry at `index` costs its nodes.
 pub(super) fn work_at(core: &Core, index: LogIndex) -> Work {
-    match core.entry(index).map(|entry| entry.payload) {
-        Some(Payload::Command(request)) => work_of(&request),
+    match core.entry(index).map(|entry| &entry.payload) {
+        Some(Payload::Command(request)) => work_of(request),
         _ => Work::Nothing,
     }
 }
 
-fn work_of(request: &Request) -> Work {
+pub(super) fn work_of(request: &Request) -> Work {
     match request.kind {
         EntryKind::Read => Work::Read(request.replier),
         EntryKind::Write | EntryKind::Open | EntryKind::Close => Work::Write,

@@ -67,3 +67,9 @@ pub(super) fn in_order(voters: &[Member]) -> impl Iterator<Item = &Member> {
     let (first, rest) = voters.split_at(usize::from(planted::is(Plant::H25)) % voters.len().max(1));
     rest.iter().chain(first)
 }
+
+/// Whether a bug is planted in what only the long way to the application half looks at.
+#[inline]
+pub(super) fn is_on_long_way() -> bool {
+    [Plant::Hc6aFloor, Plant::Hc7aOwn, Plant::H12].into_iter().any(planted::is)
+}

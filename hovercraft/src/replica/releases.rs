@@ -1,7 +1,7 @@
 //! Releases beside each other: what the others understand, and from when on newer rules decide (design HC14).
 //!
 //! Invariants:
-//! - Y1. What a member does not understand is not sent to it; who was not heard yet is taken to understand everything but rules.
+//! - Y1. What a member does not understand is not sent to it; who was not heard yet is taken to understand everything but rules and MACs.
 //! - Y2. Rules that decide at apply come with a configuration, and only once each of its members, learners too, said that it
 //!   understands them. A first configuration has those that nobody who was heard lacks.
 //! - Y3. No life that does not understand the rules in force is taken in: it could not go on from this log.
@@ -17,9 +17,16 @@ use crate::wire::{GroupConfig, Head, PROTOCOL, configuration};
 
 const NODES: usize = NodeId::MAX_NODES as usize;
 
+/// The protocol with which the faster MAC came.
+const FAST: u16 = 3;
+
 /// What each node understands, as its messages say.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Protocols([Option<(Incarnation, u16)>; NODES]);
+pub(super) struct Protocols {
+    said: [Option<(Incarnation, u16)>; NODES],
+    /// Who has said last that it understands the faster MAC.
+    fast: NodeSet,
+}
 
 /// Why the cluster goes on by the rules that it has.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
@@ -54,23 +61,34 @@ impl Protocols {
         // The first release says nothing.
         let [.., high, low] = head.state_hash.to_be_bytes();
         let said = u16::from_be_bytes([high, low]).max(1);
-        self.0[head.sender.id.place()] = Some((head.sender.incarnation, said));
+        self.said[head.sender.id.place()] = Some((head.sender.incarnation, said));
+        if said >= FAST {
+            self.fast.insert(head.sender.id);
+        } else {
+            self.fast.remove(head.sender.id);
+        }
+    }
+
+    /// Whether all of these were heard to understand the faster MAC.
+    #[inline]
+    pub(super) fn are_fast(&self, nodes: NodeSet) -> bool {
+        self.fast.and(nodes) == nodes
     }
 
     fn of(&self, member: Member) -> Option<u16> {
-        let heard = self.0[member.id.place()].filter(|(life, _)| *life == member.incarnation);
+        let heard = self.said[member.id.place()].filter(|(life, _)| *life == member.incarnation);
         heard.map(|(_, protocol)| protocol)
     }
 
     /// Of the lives heard last.
     fn least(&self) -> u16 {
-        self.0.iter().flatten().map(|(_, protocol)| *protocol).min().unwrap_or(PROTOCOL)
+        self.said.iter().flatten().map(|(_, protocol)| *protocol).min().unwrap_or(PROTOCOL)
     }
 
     /// Y1: who of `nodes` is not known to lack what came with `protocol`.
     pub(super) fn that_understand(&self, protocol: u16, mut nodes: NodeSet) -> NodeSet {
         for id in NodeId::all() {
-            if self.0[id.place()].is_some_and(|(_, said)| said < protocol) {
+            if self.said[id.place()].is_some_and(|(_, said)| said < protocol) {
                 nodes.remove(id);
             }
         }

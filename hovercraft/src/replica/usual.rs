@@ -2,9 +2,10 @@
 //!
 //! It ends where any other does, waiting in the store, with the same counters and the same trace, by fewer steps: `client.rs` makes of a
 //! packet a message, of that a request, and asks the tables at a stamp. Here one look at each table shows that none of this matters.
+//! It is ordered and handed over by the run: what is the same for a burst is looked at once.
 //!
 //! Invariants:
-//! - U1. Whoever is not usual has changed nothing: `client.rs` takes it as if it had just come.
+//! - U1. Whoever is not usual has changed nothing that the long way would not: that takes it as if it had just come.
 //! - U2. A replica that takes every request by `client.rs` ([`Replica::take_no_short_way`]) sends the same packets and has the same
 //!   protocol state after every burst; the simulator holds both beside each other.
 
@@ -12,12 +13,23 @@ use planted::Plant;
 use r2p2::Instant;
 use r2p2::request_id::{ClientAddress, RequestId};
 use r2p2::usual::UsualRequest;
-use raft_core::ids::LogIndex;
+use raft_core::entry::Payload;
+use raft_core::ids::{LogIndex, NodeSet};
 
-use super::{Arrival, Life, Replica};
-use crate::entry::EntryKind;
+use super::commit::keep_audit;
+use super::nodes::is_inline;
+use super::ordering::work_of;
+use super::{Arrival, Life, Mode, Replica, planted_bugs};
+use crate::audit::{AuditEntry, Decided};
+use crate::command::AnswerTo;
+use crate::entry::{EntryKind, Request};
+use crate::log_meta::EntryMeta;
+use crate::log_time::{LastStamp, micros};
+use crate::replier::ReplierPolicy;
+use crate::spans::Span;
 use crate::store::{BodyKey, Origin};
 use crate::strangers;
+use crate::table::Table;
 use crate::trace::Phase;
 use crate::wire::body_hash;
 
@@ -28,6 +40,7 @@ impl Replica {
     }
 
     /// A packet of a client that is let in.
+    #[inline(never)]
     pub(super) fn receive_admitted(&mut self, now: Instant, arrival: &Arrival<'_>) {
         if !self.receive_usual(now, arrival) {
             self.receive_client(now, arrival);
@@ -65,18 +78,6 @@ impl Replica {
         {
             return false;
         }
-        let Some(bytes) = self.pool.copy(body) else { return false };
-        if arrival.group {
-            self.deaf_leader.multicast_watch.hear();
-        }
-        self.counters.request_packets += 1;
-        self.deaf_leader.multicast_watch.came(arrival.group, copies);
-        if group {
-            self.deaf_leader.group_heard = if leads { now } else { arrival.not_before.min(now) };
-        }
-        self.trace.record(Phase::Received, LogIndex::ZERO, &id);
-        self.trace.record(Phase::Complete, LogIndex::ZERO, &id);
-        self.counters.body_bytes_copied += body.len() as u64;
         let origin = Origin {
             client,
             plain: false,
@@ -85,8 +86,138 @@ impl Replica {
             age_from: arrival.not_before,
             age_log_us: self.heard.passed_by(arrival.not_before),
         };
-        // What has no room is counted there.
-        let _ = self.store.insert(key, origin, bytes, true, &mut self.pool);
+        if !self.store.insert_copy(key, origin, body, &mut self.pool) {
+            return false;
+        }
+        if arrival.group {
+            self.deaf_leader.multicast_watch.hear();
+        }
+        self.counters.request_packets += 1;
+        self.deaf_leader.multicast_watch.came(arrival.group, copies);
+        if group {
+            self.deaf_leader.group_heard = if leads { now } else { arrival.not_before.min(now) };
+        }
+        if self.trace.is_on() {
+            let id = RequestId::new(client, session, number);
+            self.trace.record(Phase::Received, LogIndex::ZERO, &id);
+            self.trace.record(Phase::Complete, LogIndex::ZERO, &id);
+        }
+        self.counters.body_bytes_copied += body.len() as u64;
         true
+    }
+
+    /// The leader appends the sessions' requests of this burst, as long as nothing else waits before them; `ordering.rs` goes on from there.
+    #[inline(never)]
+    pub(super) fn order_usual(&mut self, now: Instant, eligible: NodeSet, stamp_us: u64) {
+        let (room, reserve) = self.core.room();
+        // Who draws a replier in vain has changed something (U1).
+        let draws = self.settings.replier_policy() == ReplierPolicy::Random;
+        if !self.short_way || draws || self.gate.closed || self.core.is_transferring() {
+            return;
+        }
+        let (me, expiry, passed_us) =
+            (self.settings.me, self.limits.unordered_expiry, self.heard.passed_us());
+        let young = (now.saturating_sub(expiry), passed_us.checked_sub(micros(expiry)));
+        let stamp = LastStamp { stamp_us, appended_at: now, term: self.core.term() };
+        let inlines = self.settings.mode == Mode::Raft;
+        assert!(
+            self.meta.last() == self.core.last_index(),
+            "HC1a: every entry before has its body"
+        );
+        for _ in reserve..room {
+            let Some((at, key, origin, body)) = self.store.oldest_fresh() else { return };
+            let is_young = origin.age_from > young.0 && Some(origin.age_log_us) > young.1;
+            if key.id.session == 0 || !is_young || origin.plain || origin.client.key().is_some() {
+                return;
+            }
+            let Some(replier) = self.repliers.choose(eligible, me) else { return };
+            let Origin { client, kind, above_floor, .. } = *origin;
+            let (id, hash, len) = (key.id, key.hash, body.size());
+            let inline = inlines && is_inline(len);
+            let request = Request {
+                id,
+                client,
+                plain: false,
+                kind,
+                hash,
+                len,
+                above_floor,
+                stamp_us,
+                replier,
+                inline,
+            };
+            let index = self.core.propose(now, request).expect("a leader with room, that stays");
+            self.repliers.appended(work_of(&request));
+            self.trace.record_more(Phase::Ordered, index, &key.id, replier, 0);
+            self.spans.took(Span::Ordered, origin.age_from, self.trace.now_ns());
+            self.store.pin(at, index);
+            self.meta.push(EntryMeta {
+                arrived: now,
+                stamp,
+                body: Some(at),
+                ..EntryMeta::default()
+            });
+            self.counters.ordered += 1;
+        }
+    }
+
+    /// Committed writes of sessions go to the application half, up to the first entry that is anything else; `commit.rs` goes on from there.
+    #[inline(never)]
+    pub(super) fn hand_over_usual(&mut self) {
+        let Self { core, meta, table, store, limits, .. } = self;
+        let (members, mut index) = (core.configuration(), self.handed);
+        let is_settled =
+            members.epoch <= index && !members.is_joint() && members.learners.is_empty();
+        let is_free = self.short_way
+            && !self.stopped
+            && index >= self.found_to
+            && !planted_bugs::is_on_long_way();
+        if !is_free || !is_settled || !table.goes_by(limits) {
+            return;
+        }
+        let me = core.is_voter().then_some(self.settings.me);
+        let room = self.settings.commands_max.saturating_sub(self.outstanding + 1);
+        let (entries, _) = core.entries(index.next(), core.commit().min(index.plus(room.into())));
+        for (entry, meta) in entries.iter().zip(meta.run_from(index.next())) {
+            let (Payload::Command(request), Some(body)) = (&entry.payload, meta.body) else {
+                break;
+            };
+            if request.kind != EntryKind::Write
+                || request.id.session == 0
+                || meta.asked_again.is_some()
+            {
+                break;
+            }
+            let Some(slot) = table.decide_usual(index.next(), request, limits) else { break };
+            index = index.next();
+            self.spans.took(Span::Committed, meta.arrived, self.trace.now_ns());
+            self.trace.record_more(Phase::HandedOver, index, &request.id, request.replier, 0);
+            if self.settings.audit_max > 0 {
+                let entry = AuditEntry {
+                    index,
+                    log_time_us: table.log_time_us(),
+                    request: Some(*request),
+                    decided: Decided::Executed,
+                };
+                self.counters.audit_lost +=
+                    keep_audit(&mut self.audit, self.settings.audit_max, entry);
+            }
+            let keeps = Table::keeps_reply(slot, limits);
+            self.counters.replies_without_room += u64::from(!keeps);
+            self.pending.push_back(index);
+            self.outstanding += 1;
+            let write = self.outbox.write();
+            (write.index, write.stamp_us, write.keep) = (index, request.stamp_us, Some(slot));
+            write.reply_keep_max = if keeps { limits.reply_keep_max } else { 0 };
+            write.reply_max = limits.reply_max;
+            write.body.share(store.body(body));
+            if me == Some(request.replier) {
+                let (client, RequestId { session, number, .. }) =
+                    (store.sender(body).unwrap_or(request.client), request.id);
+                write.answer =
+                    Some(AnswerTo { client, plain: false, session, number, asked: meta.arrived });
+            }
+        }
+        self.handed = index;
     }
 }

@@ -18,6 +18,7 @@ impl Store {
     }
 
     /// Lets the longest kept body go, to make room; false when none is kept.
+    #[inline(never)]
     pub fn evict_kept(&mut self, pool: &mut Pool) -> bool {
         while let Some((index, at)) = self.kept.pop_front() {
             if self.let_go_if_kept(index, at, pool) {
@@ -29,15 +30,22 @@ impl Store {
     }
 
     /// A body that was named again and again, by repeated reads, stands in the list as often: those places go when it is full.
+    #[inline(always)]
     pub(super) fn keep(&mut self, index: LogIndex, at: u32) {
         if self.kept.len() >= 2 * self.slots.len() {
-            let slots = &self.slots;
-            self.kept.retain(|&(index, at)| slots[at as usize].is_kept_at(index));
+            self.sift_kept();
         }
         self.kept.push_back((index, at));
     }
 
+    #[cold]
+    fn sift_kept(&mut self) {
+        let slots = &self.slots;
+        self.kept.retain(|&(index, at)| slots[at as usize].is_kept_at(index));
+    }
+
     /// The slot may have been used again since it was kept under `index`: then it stays.
+    #[inline(always)]
     fn let_go_if_kept(&mut self, index: LogIndex, at: u32, pool: &mut Pool) -> bool {
         let kept = self.slots[at as usize].is_kept_at(index);
         if kept {

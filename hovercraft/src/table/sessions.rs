@@ -31,6 +31,8 @@ pub(super) struct Sessions {
     index: Index,
     oldest: Option<u32>,
     newest: Option<u32>,
+    /// The number of that one, if there is one.
+    newest_number: u64,
     seed: u64,
 }
 
@@ -61,6 +63,7 @@ impl Session {
     }
 
     /// Lets go of the numbers below `floor`; a lower floor than before changes nothing (T2).
+    #[inline(always)]
     pub(super) fn raise_floor(&mut self, floor: u64, slots: &mut Slots) {
         if floor <= self.floor {
             if planted::is(Plant::Hc7bFloor) {
@@ -73,6 +76,7 @@ impl Session {
     }
 
     /// Gives back the slots of the `count` lowest numbers from the floor on.
+    #[inline(never)]
     fn release(&mut self, count: u64, slots: &mut Slots) {
         for above in 0..count.min(to_u64(self.ring.len())) {
             if self.kept == 0 {
@@ -105,6 +109,25 @@ impl Session {
         self.kept += 1;
     }
 
+    /// Keeps a slot for a number that has none, within ring and window; else nothing.
+    #[inline(always)]
+    pub(super) fn keep_new(
+        &mut self,
+        number: u64,
+        window: u32,
+        take: impl FnOnce() -> Slot,
+    ) -> Option<Slot> {
+        if number.checked_sub(self.floor)? >= to_u64(self.ring.len()).min(window.into()) {
+            return None;
+        }
+        let place = self.place(number);
+        let kept = self.ring.get_mut(place).filter(|kept| **kept == 0)?;
+        let slot = take();
+        *kept = slot.to_u32() + 1;
+        self.kept += 1;
+        Some(slot)
+    }
+
     /// Numbers with a slot, lowest first, each as its distance from the floor.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, Slot)> + '_ {
         let above = (0..self.ring.len()).map(to_u64);
@@ -134,6 +157,7 @@ impl Sessions {
             index: Index::new(capacity),
             oldest: None,
             newest: None,
+            newest_number: 0,
             seed,
         }
     }
@@ -197,6 +221,7 @@ impl Sessions {
     }
 
     /// An entry of this session is applied: where it is, when it is open.
+    #[inline(never)]
     pub(super) fn touch(&mut self, number: u64, now_us: u64) -> Option<u32> {
         let place = self.place_of(number)?;
         if self.newest != Some(place) {
@@ -205,6 +230,16 @@ impl Sessions {
         }
         self.at(place).touched_us = now_us;
         Some(place)
+    }
+
+    /// [`Self::touch`], and the session itself.
+    #[inline(always)]
+    pub(super) fn touched(&mut self, number: u64, now_us: u64) -> Option<&mut Session> {
+        let newest = self.newest.filter(|_| self.newest_number == number);
+        let place = newest.or_else(|| self.touch(number, now_us))?;
+        let session = self.at(place);
+        session.touched_us = now_us;
+        Some(session)
     }
 
     /// The session, when it is open at `now_us`.
@@ -228,11 +263,12 @@ impl Sessions {
     }
 
     /// The session, when it is open as far as was applied.
-    #[inline]
+    #[inline(always)]
     pub(super) fn held(&self, number: u64) -> Option<&Session> {
         self.place_of(number).map(|place| self.get(place))
     }
 
+    #[inline(always)]
     pub(super) fn at(&mut self, place: u32) -> &mut Session {
         self.all.at(to_place(place.into()))
     }
@@ -249,23 +285,24 @@ impl Sessions {
 
     /// The sessions as they are now, to be read in order: none is found there.
     pub(super) fn freeze(&mut self) -> Self {
-        let Self { oldest, newest, seed, .. } = *self;
+        let Self { oldest, newest, newest_number, seed, .. } = *self;
         // How many are open is told by those that are free.
         let (all, free) = (self.all.share(), self.free.clone());
-        Self { all, free, index: Index::new(0), oldest, newest, seed }
+        Self { all, free, index: Index::new(0), oldest, newest, newest_number, seed }
     }
 
-    #[inline]
+    #[inline(always)]
     fn place_of(&self, number: u64) -> Option<u32> {
         // Who speaks has mostly spoken last.
         if let Some(newest) = self.newest
-            && self.get(newest).number == number
+            && self.newest_number == number
         {
             return Some(newest);
         }
         self.look_up(number)
     }
 
+    #[inline(never)]
     fn look_up(&self, number: u64) -> Option<u32> {
         let is_it = |place: u32| self.get(place).number == number;
         self.index.find(hash_words(self.seed, [number]), is_it)
@@ -288,6 +325,7 @@ impl Sessions {
         let session = self.at(place);
         session.older = newest;
         session.newer = None;
+        self.newest_number = session.number;
         match newest {
             Some(newest) => self.at(newest).newer = Some(place),
             None => self.oldest = Some(place),
@@ -302,7 +340,10 @@ impl Sessions {
         }
         match newer {
             Some(newer) => self.at(newer).older = older,
-            None => self.newest = older,
+            None => {
+                self.newest = older;
+                self.newest_number = older.map_or(0, |older| self.get(older).number);
+            }
         }
     }
 }

@@ -39,12 +39,18 @@ impl Slot {
 
 impl Slots {
     /// A slot for the entry at `index`.
+    #[inline(always)]
     pub(super) fn take(&mut self, index: LogIndex) -> Slot {
-        assert_ne!(index, LogIndex::ZERO, "an entry has an index");
+        assert!(index != LogIndex::ZERO, "an entry has an index");
         if let Some(slot) = self.free.take() {
             *self.indexes.at(slot.place()) = index;
             return slot;
         }
+        self.add(index)
+    }
+
+    #[cold]
+    fn add(&mut self, index: LogIndex) -> Slot {
         let number = u32::try_from(self.indexes.len());
         let slot = Slot(number.unwrap_or_else(|_| panic!("limits allow fewer than 2^32 slots")));
         self.indexes.push(index);
@@ -53,9 +59,10 @@ impl Slots {
         slot
     }
 
+    #[inline(always)]
     pub(super) fn give_back(&mut self, slot: Slot) {
         let index = core::mem::replace(self.indexes.at(slot.place()), LogIndex::ZERO);
-        assert_ne!(index, LogIndex::ZERO, "T4: {slot:?} was free");
+        assert!(index != LogIndex::ZERO, "T4: the slot was free");
         self.free.put(slot);
     }
 

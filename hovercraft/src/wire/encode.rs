@@ -11,8 +11,8 @@ use super::layout::{
     TRANSFER, write_life,
 };
 use super::{
-    BodyQuestion, Chunk, Forward, HEAD_LEN, Head, MAC_LEN, MacKey, NodeMessage, PACKET_MAX, Packet,
-    ReportHead, RequestsWait, Ticket, VERSION, Wanted, Way, entries,
+    BodyQuestion, Chunk, FAST_VERSION, Forward, HEAD_LEN, Head, MAC_LEN, MacKey, NodeMessage,
+    PACKET_MAX, Packet, ReportHead, RequestsWait, Ticket, VERSION, Wanted, Way, entries,
 };
 use crate::entry::Request;
 
@@ -22,6 +22,8 @@ pub struct Encoder {
     key: Option<MacKey>,
     /// Its node keeps its log on disk.
     disk: bool,
+    /// Whether it writes [`FAST_VERSION`].
+    fast: bool,
 }
 
 /// An append being written: [`Self::entry`] for each, then [`Self::configuration`], then [`Self::body`], then
@@ -43,13 +45,20 @@ pub(super) struct Writer<'a> {
     packet: &'a mut Packet,
     len: usize,
     key: Option<&'a MacKey>,
+    version: u8,
 }
 
 impl Encoder {
     /// With `key` every message gets a MAC.
     #[must_use]
     pub fn new(key: Option<MacKey>) -> Self {
-        Self { key, disk: false }
+        Self { key, disk: false, fast: false }
+    }
+
+    /// One that writes [`FAST_VERSION`], if there is a key.
+    #[must_use]
+    pub fn fast(key: Option<MacKey>) -> Self {
+        Self { fast: key.is_some(), ..Self::new(key) }
     }
 
     /// Every message gets a MAC by this key from now on.
@@ -324,7 +333,8 @@ impl Encoder {
     }
 
     pub(super) fn begin<'a>(&'a self, packet: &'a mut Packet) -> Writer<'a> {
-        Writer { packet, len: HEAD_LEN, key: self.key.as_ref() }
+        let version = if self.fast { FAST_VERSION } else { VERSION };
+        Writer { packet, version, len: HEAD_LEN, key: self.key.as_ref() }
     }
 }
 
@@ -334,6 +344,7 @@ impl AppendWriter<'_> {
     /// # Panics
     ///
     /// When there are more than the append's count says, or than fit.
+    #[inline]
     pub fn entry(&mut self, entry: &Entry<Request>) {
         assert!(self.missing > 0, "more entries than the append counts");
         self.missing -= 1;
@@ -395,6 +406,7 @@ impl Writer<'_> {
         PACKET_MAX - mac - self.len
     }
 
+    #[inline]
     pub(super) fn put(&mut self, bytes: &[u8]) {
         assert!(bytes.len() <= self.room(), "{} bytes in {} left", bytes.len(), self.room());
         self.packet[self.len..self.len + bytes.len()].copy_from_slice(bytes);
@@ -423,11 +435,11 @@ impl Writer<'_> {
 
     /// Head and MAC.
     fn seal(mut self, kind: Kind, raw: RawHead) -> usize {
-        let raw = RawHead { r2p2: kind.r2p2(), version: VERSION, kind: kind as u8, ..raw };
+        let raw = RawHead { r2p2: kind.r2p2(), version: self.version, kind: kind as u8, ..raw };
         debug_assert_eq!(kind.check(&raw), Ok(()), "a receiver would refuse this {kind:?}");
         self.packet[..HEAD_LEN].copy_from_slice(raw.as_bytes());
         if let Some(key) = self.key {
-            let mac = key.mac(&self.packet[..self.len]);
+            let mac = key.of_version(self.version, &self.packet[..self.len]);
             self.put_mac(mac);
         }
         self.len

@@ -70,6 +70,14 @@ impl<'a> Entries<'a> {
     }
 }
 
+impl Entries<'_> {
+    /// Behind what `out` has. As many as are known before go straight to their places.
+    pub(crate) fn append_to(&self, out: &mut Vec<Entry<Request>>) {
+        let checked = |entry| read(entry).unwrap_or_else(|| unreachable!("entries were checked"));
+        out.extend(self.bytes.as_chunks::<ENTRY_LEN>().0.iter().map(checked));
+    }
+}
+
 impl<'a> Bodies<'a> {
     /// Checks that `bytes` are exactly the bodies that `present` names.
     pub(super) fn check(
@@ -116,7 +124,7 @@ impl<'a> Bodies<'a> {
 }
 
 /// An entry from its bytes, as the log's storage has them too; `None` when they are none.
-#[inline]
+#[inline(always)]
 #[must_use]
 pub fn read(bytes: &[u8; ENTRY_LEN]) -> Option<Entry<Request>> {
     let raw = RawEntry::read_from_bytes(bytes).ok()?;
@@ -172,6 +180,7 @@ pub fn read(bytes: &[u8; ENTRY_LEN]) -> Option<Entry<Request>> {
 /// # Panics
 ///
 /// When the body's length is above [`BODY_LEN_MAX`]: no request of that length is ever ordered.
+#[inline(always)]
 #[must_use]
 pub fn write(entry: &Entry<Request>) -> [u8; ENTRY_LEN] {
     let mut raw = RawEntry { term: U64::new(entry.term.to_wire()), ..RawEntry::default() };

@@ -11,15 +11,17 @@
 
 use core::fmt;
 use core::hash::Hasher;
+use std::sync::Arc;
 
 use r2p2::signed::ClientKey;
 use siphasher::sip::SipHasher24;
 use siphasher::sip128::{Hash128, Hasher128, SipHasher24 as SipHasher24Wide};
 
-use super::MAC_LEN;
+use super::fast_mac::FastMac;
+use super::{FAST_VERSION, MAC_LEN};
 
 /// Bytes of the operator's key.
-pub const CLUSTER_KEY_LEN: usize = 32;
+const CLUSTER_KEY_LEN: usize = 32;
 
 /// The cluster keys of one node; not shown by `Debug`.
 #[derive(Clone, Eq, PartialEq)]
@@ -42,8 +44,8 @@ pub struct WrappedHashKey {
 }
 
 /// Key of the MACs between the nodes of one cluster.
-#[derive(Clone, Eq, PartialEq)]
-pub struct MacKey([u8; 16]);
+#[derive(Clone)]
+pub struct MacKey([u8; 16], Arc<FastMac>);
 
 /// Key of the hashes that name bodies.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -121,7 +123,17 @@ impl MacKey {
     /// From the operator's key.
     #[must_use]
     pub fn derive(cluster_key: &[u8; CLUSTER_KEY_LEN]) -> Self {
-        Self(derive(cluster_key, b"mac", 0))
+        Self::new(derive(cluster_key, b"mac", 0))
+    }
+
+    fn new(key: [u8; 16]) -> Self {
+        Self(key, Arc::new(FastMac::new(wide_hash(&key, [b"hovercraft fast"]))))
+    }
+
+    /// The MAC of a message of this version.
+    #[inline]
+    pub(super) fn of_version(&self, version: u8, bytes: &[u8]) -> [u8; MAC_LEN] {
+        if version == FAST_VERSION { self.1.mac(bytes) } else { self.mac(bytes) }
     }
 
     /// The MAC of `bytes`.
@@ -133,10 +145,23 @@ impl MacKey {
     /// Whether `mac` is that of `bytes`; takes the same time wherever they differ.
     #[must_use]
     pub fn is_mac_of(&self, bytes: &[u8], mac: &[u8; MAC_LEN]) -> bool {
-        let difference = self.mac(bytes).iter().zip(mac).fold(0, |all, (a, b)| all | (a ^ b));
-        core::hint::black_box(difference) == 0
+        are_equal(&self.mac(bytes), mac)
     }
 }
+
+/// Takes the same time wherever they differ.
+#[inline]
+pub(super) fn are_equal(one: &[u8; MAC_LEN], other: &[u8; MAC_LEN]) -> bool {
+    core::hint::black_box(u128::from_le_bytes(*one) ^ u128::from_le_bytes(*other)) == 0
+}
+
+impl PartialEq for MacKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+impl Eq for MacKey {}
 
 /// A client's key file is as the cluster's, and its secret is what would be the key of MACs there.
 impl From<MacKey> for ClientKey {
@@ -148,7 +173,7 @@ impl From<MacKey> for ClientKey {
 /// For a client's commands at the admin port.
 impl From<&ClientKey> for MacKey {
     fn from(key: &ClientKey) -> Self {
-        Self(*key.secret())
+        Self::new(*key.secret())
     }
 }
 
@@ -161,7 +186,7 @@ impl BodyHashKey {
 
     /// The key under which clients' keys stand in the log: like this one it stays when the cluster key changes.
     pub(crate) fn for_sealing(&self) -> MacKey {
-        MacKey(wide_hash(&self.0, [b"hovercraft access"]))
+        MacKey::new(wide_hash(&self.0, [b"hovercraft access"]))
     }
 
     /// As it travels in configurations.
@@ -248,7 +273,7 @@ mod tests {
     /// First and second vector of the reference implementation's `vectors_sip128`.
     #[test]
     fn the_macs_of_the_reference_vectors() {
-        let key = MacKey(core::array::from_fn(|at| u8::try_from(at).unwrap()));
+        let key = MacKey::new(core::array::from_fn(|at| u8::try_from(at).unwrap()));
         let empty = [
             0xa3, 0x81, 0x7f, 0x04, 0xba, 0x25, 0xa8, 0xe6, 0x6d, 0xf6, 0x72, 0x14, 0xc7, 0x55,
             0x02, 0x93,
@@ -302,7 +327,7 @@ mod tests {
     #[test]
     fn keys_are_not_printed() {
         assert_eq!(format!("{:?}", BodyHashKey([1; 16])), "BodyHashKey(secret)");
-        assert_eq!(format!("{:?}", MacKey([1; 16])), "MacKey(secret)");
+        assert_eq!(format!("{:?}", MacKey::new([1; 16])), "MacKey(secret)");
         assert_eq!(format!("{:?}", ClusterKeys::NONE), "ClusterKeys(secret)");
         let check = KeyCheck::of(&[1; 32]);
         assert_eq!(check.to_string(), format!("{:08x}", check.to_wire()));

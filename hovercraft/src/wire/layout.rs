@@ -229,6 +229,7 @@ impl Kind {
     }
 
     /// Whether `raw` uses only the flags and fields that this kind has, with numbers in range (W2).
+    #[inline(always)]
     pub(super) fn check(self, raw: &RawHead) -> Result<(), WireError> {
         let (_, flags, fields) = self.shape();
         if raw.flags.get() & !flags != 0 {

@@ -84,7 +84,8 @@ pub mod body;
 pub mod configuration;
 mod encode;
 pub mod entries;
-pub mod keys;
+pub mod fast_mac;
+mod keys;
 mod layout;
 mod leave;
 mod parse;
@@ -112,8 +113,11 @@ pub use snapshot::{NoSnapshot, SnapshotChunk, SnapshotRequest};
 /// Version of this layout.
 pub const VERSION: u8 = 1;
 
+/// The same layout under a faster MAC; for those who have said that they understand it.
+pub const FAST_VERSION: u8 = 2;
+
 /// What this release understands (design HC14): 1 is the first one, which says 0; 2 adds messages 24 and 25, and configurations that tell
-/// how late copies of a packet come; 3 adds entries that say who may do what.
+/// how late copies of a packet come; 3 adds entries that say who may do what, and [`FAST_VERSION`].
 pub const PROTOCOL: u16 = 3;
 
 /// Longest UDP payload, in bytes.

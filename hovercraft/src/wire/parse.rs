@@ -4,15 +4,16 @@ use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Round, Term};
 use raft_core::message::{Append, Message};
 use zerocopy::FromBytes;
 
+use super::keys::are_equal;
 use super::layout::{
     ANSWER, BODIES, CONFIGURATION, DISK, GRANTED, Kind, LAST, LIFE_LEN, MEMORY, PLAIN, PRE, RAFT,
     RawHead, TRANSFER, read_life,
 };
 use super::{
-    Aggregate, AppliedList, Bodies, BodyQuestion, Chunk, Configure, Configured, Entries, Field,
-    Forward, HEAD_LEN, Head, InSystem, Leave, Lives, MAC_LEN, MacKey, NoSnapshot, NodeMessage,
-    OrderNumber, PACKET_MAX, Report, ReportHead, RequestsWait, SLOTS_MAX, SlotList, SnapshotChunk,
-    SnapshotRequest, Ticket, VERSION, Wanted, WantedList, Way, WireError,
+    Aggregate, AppliedList, Bodies, BodyQuestion, Chunk, Configure, Configured, Entries,
+    FAST_VERSION, Field, Forward, HEAD_LEN, Head, InSystem, Leave, Lives, MAC_LEN, MacKey,
+    NoSnapshot, NodeMessage, OrderNumber, PACKET_MAX, Report, ReportHead, RequestsWait, SLOTS_MAX,
+    SlotList, SnapshotChunk, SnapshotRequest, Ticket, VERSION, Wanted, WantedList, Way, WireError,
 };
 use crate::entry::ENTRY_LEN;
 
@@ -37,7 +38,12 @@ pub(super) fn read<'a>(
     raw: &RawHead,
     tail: &'a [u8],
 ) -> Result<(Head, NodeMessage<'a>), WireError> {
-    kind.check(raw)?;
+    // Where the kind is a constant, so is what it leaves unused.
+    match kind {
+        Kind::Append => Kind::Append.check(raw)?,
+        Kind::Ack => Kind::Ack.check(raw)?,
+        other => other.check(raw)?,
+    }
     let head = read_head(raw)?;
     Ok((head, read_message(kind, raw, tail)?))
 }
@@ -59,21 +65,30 @@ pub(super) fn open<'a>(
     if (magic, header_len, flags, rest) != (0xCC, 8, 0xC0, [0, 0, 0, 1]) || !ours {
         return Err(WireError::Header);
     }
-    if raw.version != VERSION {
+    if raw.version != VERSION && (raw.version != FAST_VERSION || key.is_none()) {
         return Err(WireError::Version(raw.version));
     }
-    let tail = &authentic(packet, key)?[HEAD_LEN..];
+    let tail = &authentic(packet, raw.version, key)?[HEAD_LEN..];
     let kind = Kind::from_wire(raw.kind).filter(|kind| kind.r2p2() == raw.r2p2);
     Ok((kind.ok_or(WireError::Kind(raw.kind))?, raw, tail))
 }
 
 /// What the MAC vouches for; everything, when there is no key.
-fn authentic<'a>(packet: &'a [u8], key: Option<&MacKey>) -> Result<&'a [u8], WireError> {
+#[inline(always)]
+fn authentic<'a>(
+    packet: &'a [u8],
+    version: u8,
+    key: Option<&MacKey>,
+) -> Result<&'a [u8], WireError> {
     let Some(key) = key else { return Ok(packet) };
     let Some((said, mac)) = packet.split_last_chunk::<MAC_LEN>() else {
         return Err(WireError::Mac);
     };
-    if said.len() >= HEAD_LEN && key.is_mac_of(said, mac) { Ok(said) } else { Err(WireError::Mac) }
+    if said.len() >= HEAD_LEN && are_equal(&key.of_version(version, said), mac) {
+        Ok(said)
+    } else {
+        Err(WireError::Mac)
+    }
 }
 
 /// By the switch there is no round, but a ticket in its place.

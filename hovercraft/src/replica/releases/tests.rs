@@ -6,8 +6,11 @@ use r2p2::fragment::Form;
 use r2p2::header::Policy;
 use r2p2::packet::Packet;
 use r2p2::refusal::{Reason, Refusal};
+use raft_core::ids::Seq;
+use raft_core::message::Append;
 
 use super::*;
+use crate::access::{AccessList, AddressGrant, Right};
 use crate::outbox::Output;
 use crate::replica::Arrival;
 use crate::replica::protocol_state::tests::settings;
@@ -131,4 +134,34 @@ fn a_client_that_speaks_a_later_version_is_told() {
     let refusal = Refusal::parse(packet.payload).unwrap();
     assert_eq!((to, refusal.reason), (at(), Reason::Failed));
     assert_eq!(packet.extension.unwrap().number, 77);
+}
+
+#[test]
+fn hc14_the_faster_mac_and_lists_of_clients_wait_for_who_lacks_them() {
+    let (mut replica, now) = born_beside(Some(0));
+    add(&mut replica, now, 20);
+    replica.settings.keys = Some(wire::ClusterKeys::NONE);
+    replica.set_keys(now, wire::ClusterKeys::NONE);
+    let grant = AddressGrant { network: [10, 0, 0, 0].into(), prefix: 8, may: Right::Read };
+    let list = AccessList::new(Vec::new(), vec![grant]).unwrap();
+    assert_eq!(replica.change_access(now, &list), Err(NotNewer::Earlier(member(20).id).into()));
+    for (protocol, version) in [(2, 1), (PROTOCOL, 2), (0, 1), (PROTOCOL, 2)] {
+        while replica.poll_output().is_some() {}
+        replica.senders.protocols.hear(&Head {
+            sender: member(20),
+            state_hash: protocol.into(),
+            ..Head::default()
+        });
+        replica.send_append(now, NodeSet::only(member(20).id), Append::default(), Seq::ZERO);
+        let Some(Output::ToNodes { packet, .. }) = replica.poll_output() else {
+            panic!("no append")
+        };
+        let (mut packet, key) = (packet.to_vec(), replica.encoder.key());
+        assert_eq!((packet[8], wire::parse(&packet, key).is_ok()), (version, true));
+        packet[8] = 3 - version;
+        assert_eq!(wire::parse(&packet, key).unwrap_err(), wire::WireError::Mac);
+    }
+    assert_eq!(replica.change_access(now, &list), Ok(false));
+    replica.senders.protocols.hear(&Head { sender: member(21), state_hash: 2, ..Head::default() });
+    assert!(!replica.understands_rules(member(21)), "Y3");
 }

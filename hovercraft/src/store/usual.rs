@@ -1,0 +1,49 @@
+//! A body's record, written and read where it stands.
+
+use r2p2::buffer::{Body, Pool};
+
+use super::{BodyKey, BodyRef, NONE, Origin, Store};
+use crate::entry::Request;
+
+impl Store {
+    /// [`Self::insert`] of a client's bytes. False, with nothing changed, where anything is full.
+    #[inline(always)]
+    pub(crate) fn insert_copy(
+        &mut self,
+        key: BodyKey,
+        origin: Origin,
+        bytes: &[u8],
+        pool: &mut Pool,
+    ) -> bool {
+        let Some(&at) = self.free.last().filter(|_| self.has_room(bytes.len())) else {
+            return false;
+        };
+        if !pool.copy_into(&mut self.slots[at as usize].body, bytes) {
+            return false;
+        }
+        self.free.pop();
+        self.occupy(at, key, origin, true);
+        true
+    }
+
+    /// Whether this is the body that an entry names.
+    #[inline(always)]
+    pub(crate) fn is_of(&self, at: BodyRef, request: &Request) -> bool {
+        let key = &self.slots[at.0 as usize].key;
+        key.hash == request.hash && key.id == request.id
+    }
+
+    /// What came next, if both still wait.
+    #[inline(always)]
+    pub(crate) fn waiting_behind(&self, at: BodyRef) -> Option<BodyRef> {
+        let slot = &self.slots[at.0 as usize];
+        (slot.waiting && slot.younger != NONE).then_some(BodyRef(slot.younger))
+    }
+
+    /// The oldest that waits, if its client sent it in this burst.
+    #[inline(always)]
+    pub(crate) fn oldest_fresh(&self) -> Option<(BodyRef, &BodyKey, &Origin, &Body)> {
+        let slot = self.slots.get(self.oldest as usize).filter(|slot| slot.burst == self.burst)?;
+        Some((BodyRef(self.oldest), &slot.key, &slot.origin, &slot.body))
+    }
+}
