@@ -44,6 +44,7 @@ const STATES: &[(&str, Option<&str>)] = &[
     ("aggregates_received", Some("aggregates_received")),
     ("kernel_kept_acks", None),
     ("kernel_acknowledged", None),
+    ("kernel_aimed_at", None),
     ("kernel_ring_full", None),
     ("kernel_recalled_in_its_look", None),
     ("middlebox_admitted", None),

@@ -8,6 +8,7 @@ use hovercraft::replica::{Arrival, Replica};
 use hovercraft::wire::{NodeMessage, parse};
 use planted::Plant;
 
+use crate::checks::Found;
 use crate::cluster::Cluster;
 use crate::random::Random;
 
@@ -69,6 +70,29 @@ impl Kernel {
 }
 
 impl Cluster {
+    /// Before a node's crash: runs for up to 20 ms, until its kernel has kept a packet, or else an append is on its way to it.
+    pub(crate) fn aim_at_kernel(&mut self, node: u8) -> Found {
+        let place = usize::from(node - 1);
+        let Some(kernel) = &mut self.nodes[place].replica.kernel else { return Ok(()) };
+        let behind_it = kernel.random.chance(50);
+        for _ in 0..2_000 {
+            let own = self.status(node);
+            let is_time = if behind_it {
+                self.nodes[place].replica.kernel.as_ref().is_some_and(|kernel| kernel.kept > 0)
+            } else {
+                own.unordered > 0
+                    && own.parked == 0
+                    && self.leader().is_some_and(|leader| self.status(leader).last > own.last)
+            };
+            if is_time {
+                self.checks.coverage.note("kernel_aimed_at");
+                break;
+            }
+            self.run_until(self.now + Duration::from_micros(10))?;
+        }
+        Ok(())
+    }
+
     /// A packet has come to a node's machine: true when its socket does not get it, or not yet.
     pub(crate) fn kernel_takes(&mut self, place: usize, from: SocketAddr, bytes: &[u8]) -> bool {
         let node = self.nodes.get_mut(place).filter(|node| node.alive || planted::is(Plant::E6));

@@ -125,6 +125,9 @@ impl Run {
         let began = self.cluster.now;
         for planned in &plan.faults {
             self.cluster.run_until(began + planned.at)?;
+            if let Fault::Crash(Target::Node(node)) = planned.fault {
+                self.cluster.aim_at_kernel(node)?;
+            }
             self.strike(planned.fault);
         }
         self.cluster.run_until(began + self.cluster.knobs.storm)?;
