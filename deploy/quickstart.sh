@@ -4,7 +4,7 @@
 #
 #   deploy/quickstart.sh [--mode raft|hovercraft|hovercraft++|unreplicated] [--nodes 3|5|7] [--service kv|synthetic|redis]
 #                        [--middlebox [LIMIT]] [--switch bmv2] [--wire udp|xdp|af_packet|vhost|inproc] [--rate REQUESTS_PER_SECOND] [--seconds N] [--no-restart]
-#                        [--durability disk] [--keep] [--json FILE]
+#                        [--durability disk] [--in-kernel tc,quorum,fast_ack] [--keep] [--json FILE]
 #
 # With --durability disk all nodes lose their power in the middle, and are started again.
 #

@@ -36,6 +36,8 @@ pub struct Knobs {
     pub disk: Option<DiskKnobs>,
     /// Its clients have keys; it needs one itself then.
     pub closed: bool,
+    /// Its nodes have deputies in the kernel.
+    pub kernel: bool,
     /// Whether messages between nodes carry MACs.
     pub key: bool,
     /// The replicated limits.
@@ -97,6 +99,7 @@ impl Knobs {
             bound: 128,
             disk: None,
             closed: false,
+            kernel: false,
             key: true,
             limits: Limits::default(),
             room: Room {
@@ -173,6 +176,7 @@ impl Knobs {
             bound: random.one_of(&[1, 4, 16, 128, 1_024]),
             disk: draw_disk(seed, mode),
             closed: false,
+            kernel: crate::kernel::is_in(seed),
             key: random.chance(50),
             room: draw_room(&mut random),
             application_delays: draw_some(&mut random, count, |random| {
@@ -187,7 +191,7 @@ impl Knobs {
             storm: Duration::from_millis(400 + random.below(2_000)),
             black_box: random.chance(10),
         };
-        if crate::kernel::is_in(seed) {
+        if knobs.kernel {
             (knobs.key, knobs.switch) = (false, false);
         }
         // The first hundred seeds, by which most planted bugs are known, are open.

@@ -158,7 +158,7 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         let (knobs, _) = Knobs::draw(seed);
         (!arguments.disks || knobs.disk.is_some())
             && (!arguments.closed || knobs.closed)
-            && (!arguments.kernel || hovercraft_sim::kernel::is_in(seed))
+            && (!arguments.kernel || knobs.kernel)
     };
     let totals = run_those(&extent, wanted, |totals| {
         eprint!("\r{} seeds, {} failed ", totals.seeds, totals.failures.len());

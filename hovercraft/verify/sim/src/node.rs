@@ -19,7 +19,7 @@ use crate::clock::Clock;
 use crate::cluster::address;
 use crate::courier::Courier;
 use crate::disk::Disk;
-use crate::kernel::{self, Kernel};
+use crate::kernel::Kernel;
 use crate::knobs::Knobs;
 use crate::switch;
 
@@ -104,8 +104,8 @@ impl Node {
         }
         let own = clock.own(now);
         let mut replica = Beside::new(settings, own, knobs.seed.is_multiple_of(4));
-        replica.kernel = kernel::is_in(knobs.seed)
-            .then(|| Kernel::new(knobs.seed ^ u64::from(id.number()) << 48));
+        replica.kernel =
+            knobs.kernel.then(|| Kernel::new(knobs.seed ^ u64::from(id.number()) << 48));
         let mut application = Application::new(Kv::default(), application_settings(knobs));
         if knobs.closed {
             replica.both(|replica| replica.set_first_access(crate::access::first_list()));
