@@ -31,6 +31,9 @@ pub struct Arguments {
     /// Longest time between two questions for what other doors have published or pushed, while a client waits for that.
     #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = span)]
     pub poll: Duration,
+    /// Serves nobody: takes Redis's own file out of what `hovercraft-ctl snapshot save` wrote.
+    #[arg(long, num_args = 2, value_names = ["SNAPSHOT", "DUMP"], exclusive = true, action = clap::ArgAction::Set)]
+    pub extract_rdb: Vec<PathBuf>,
 }
 
 fn span(text: &str) -> Result<Duration, String> {

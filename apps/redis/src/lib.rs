@@ -14,5 +14,6 @@ mod conversation;
 mod door;
 mod input;
 mod link;
+pub mod rdb;
 
 pub use door::{Door, Settings};

@@ -20,14 +20,19 @@ const WRONG: u8 = 2;
 
 fn main() -> ExitCode {
     stdio::run(Arguments::try_parse(), WRONG, |arguments| {
-        let read = read(&arguments).map_err(|error| (error, WRONG));
-        let served = read.and_then(|(cluster, settings)| {
-            serve(&arguments.listen, &cluster, settings).map_err(|error| (error, FAILED))
-        });
-        let Err((error, status)) = served else { return ExitCode::SUCCESS };
+        let Err((error, status)) = follow(&arguments) else { return ExitCode::SUCCESS };
         eprintln!("hovercraft-redis: {error:#}");
         ExitCode::from(status)
     })
+}
+
+/// An error comes with its exit status.
+fn follow(arguments: &Arguments) -> Result<(), (anyhow::Error, u8)> {
+    if let [snapshot, dump] = &arguments.extract_rdb[..] {
+        return hovercraft_redis::rdb::extract(snapshot, dump).map_err(|error| (error, FAILED));
+    }
+    let (cluster, settings) = read(arguments).map_err(|error| (error, WRONG))?;
+    serve(&arguments.listen, &cluster, settings).map_err(|error| (error, FAILED))
 }
 
 fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {

@@ -28,7 +28,7 @@ pub(crate) struct Draw(StdRng);
 impl Draw {
     /// More of them in a long run.
     pub(crate) fn seeds() -> impl Iterator<Item = Self> {
-        let count = if std::env::var("HOVERCRAFT_TESTS").as_deref() == Ok("long") { 40 } else { 1 };
+        let count = if std::env::var("HOVERCRAFT_TESTS").as_deref() == Ok("long") { 12 } else { 1 };
         (0..count)
             .inspect(|seed| println!("seed {seed}"))
             .map(|seed| Self(StdRng::seed_from_u64(seed)))

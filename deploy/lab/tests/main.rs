@@ -9,6 +9,7 @@ mod faults;
 mod kernel;
 mod output;
 mod quickstart;
+mod redis;
 mod signals;
 mod support;
 mod torment;

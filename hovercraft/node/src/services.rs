@@ -9,6 +9,7 @@ use dataplane::udp::BufferSizes;
 use hovercraft_config::{Cluster, Group, Resources, cluster_file};
 use kv::Kv;
 use r2p2::service::Service;
+use redis_service::Redis;
 use stdio::eprintln;
 use synthetic::{Pace, Synthetic};
 use tracing::{error, info, warn};
@@ -75,10 +76,12 @@ impl Services {
         self
     }
 
-    /// And those that come with HovercRaft: `kv` and `synthetic`.
+    /// And those that come with HovercRaft: `kv`, `synthetic` and `redis`.
     #[must_use]
     pub fn with_ours(self) -> Self {
-        self.with("kv", |_| Kv::default()).with("synthetic", |_| Synthetic::new(Pace::measure()))
+        self.with("kv", |_| Kv::default())
+            .with("synthetic", |_| Synthetic::new(Pace::measure()))
+            .with("redis", |_| Redis::start_or_end())
     }
 
     /// Makes a node of the plan's service, whose turns are the caller's to take. Packets are received and sent by its

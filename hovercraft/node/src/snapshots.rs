@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 use std::fs::File;
-use std::io::{self, BufReader, Read as _};
+use std::io::{self, BufRead, BufReader, Read as _, Seek};
 use std::path::Path;
 use std::sync::{MutexGuard, TryLockError};
 
@@ -11,7 +11,7 @@ use crossbeam::channel::{self, RecvTimeoutError};
 use hovercraft::snapshot::{Beginning, Taken};
 use hovercraft::wire::NoSnapshot;
 use hovercraft_config::Mode;
-use r2p2::service::{Service, Snapshot};
+use r2p2::service::{Service, Snapshot, snapshot_hash};
 use thiserror::Error;
 use tracing::{info, warn};
 
@@ -129,6 +129,9 @@ pub(crate) fn origin<S: Service + Send + 'static>(
         return Err(refused("mode unreplicated has no birth: leave it out".to_owned()));
     }
     let mut bytes = FileBytes::open(file).map_err(|error| refused(error.to_string()))?;
+    if bytes.file.fill_buf().is_ok_and(redis_service::is_rdb) {
+        return imported(file, bytes, plan, service).map_err(refused);
+    }
     let origin = Beginning::read(service, &mut bytes);
     if let Some(error) = bytes.error {
         return Err(refused(error.to_string()));
@@ -148,4 +151,31 @@ pub(crate) fn origin<S: Service + Send + 'static>(
         warn!(%index, "this snapshot is what a panic of the service has left: half of what the request at this index does may be in it");
     }
     Ok(origin)
+}
+
+/// The same of Redis's own file.
+fn imported<S: Service + Send + 'static>(
+    file: &Path,
+    mut bytes: FileBytes,
+    plan: &Plan,
+    mut service: S,
+) -> Result<Beginning, String> {
+    if plan.group.service != "redis" {
+        return Err(format!("an RDB file is for `service: redis`, not {}", plan.group.service));
+    }
+    let hash = snapshot_hash(&mut bytes);
+    bytes.file.rewind().map_err(|error| error.to_string())?;
+    let restored = service.restore(&mut bytes);
+    if let Some(error) = bytes.error {
+        return Err(error.to_string());
+    }
+    restored.map_err(
+        |_| "the server does not load this RDB file; `redis-check-rdb` says what it holds",
+    )?;
+    info!(
+        file = %file.display(),
+        origin = format_args!("{hash:016x}"),
+        "a cluster that is born with this node begins with this RDB file; in one that lives already it is of no use"
+    );
+    Ok(Beginning::imported(service, hash, plan.replica.group.clone()))
 }
