@@ -75,7 +75,7 @@ impl Drop for Door {
     }
 }
 
-/// The `redis-server` of a node.
+/// The `redis-server` of a node: its youngest, for one that a snapshot has replaced may not have ended yet.
 ///
 /// # Errors
 ///
@@ -85,9 +85,10 @@ pub fn server_of(node: Identity) -> anyhow::Result<Identity> {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         status.contains(&format!("\nPPid:\t{}\n", node.pid))
     };
-    let mut all = std::fs::read_dir("/proc")?
+    let all = std::fs::read_dir("/proc")?
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    Ok(Identity::of(all.find(is_child).context("a node has no server")?)?)
+    let servers = all.filter(is_child).filter_map(|pid| Identity::of(pid).ok());
+    servers.max_by_key(|server| server.start).context("a node has no server")
 }
 
 /// A client that waits for its replies.

@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 
 use crate::support::{self, alone, program};
 
-const PROGRAMS: [&str; 8] = [
+const PROGRAMS: [&str; 9] = [
+    "hovercraft-redis",
     "hovercraft-bench",
     "hovercraft-ctl",
     "hovercraft-lab",
