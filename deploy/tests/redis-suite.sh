@@ -36,6 +36,7 @@ until port=$(grep -soP 'listening at .*:\K[0-9]+' door.log); do
 done
 
 failed=0
+compare() { "$programs/hovercraft-ctl" --config "$config" compare >compared; }
 count() { grep -ac "^\[$1" log || true; }
 printf '%-34s %7s %10s %9s\n' file passed explained 'left out'
 for file in "${files[@]}"; do
@@ -44,12 +45,13 @@ for file in "${files[@]}"; do
         continue
     fi
     if ! TERM=dumb timeout 30m tclsh tests/test_helper.tcl --host 127.0.0.1 --port "$port" --single "$file" --durable --ignore-digest \
-        --skipfile explained --tags '-needs:debug -needs:repl -needs:save -needs:config-maxmemory' >log 2>&1; then
+        --baseport $((11000 + $$ % 8000)) --skipfile explained --tags '-needs:debug -needs:repl -needs:save -needs:config-maxmemory' >log 2>&1; then
         failed=1
         printf 'FAILED: %s\n' "$file"
         grep -a -A1 '^\[err\|^\[exception' log || tail log
     fi
     printf '%-34s %7d %10d %9d\n' "$file" "$(count ok)" "$(count skip)" "$(count ignore)"
-    "$programs/hovercraft-ctl" --config "$config" compare >compared || { cat compared && exit 1; }
+    # A log that has just stopped growing does not come to the index that the first try names.
+    compare || { ! grep -q DIFFERENT compared && compare; } || { cat compared && exit 1; }
 done
 exit "$failed"

@@ -25,6 +25,7 @@ use crate::random::Random;
 use crate::switch;
 
 mod clients;
+pub mod redis;
 mod results;
 mod server;
 pub mod studies;

@@ -11,7 +11,7 @@ use hovercraft_sim::batch::{Extent, Totals, run_all, run_those};
 use hovercraft_sim::coverage::APPLIED_TWICE;
 use hovercraft_sim::knobs::Knobs;
 use hovercraft_sim::load::Span;
-use hovercraft_sim::load::studies;
+use hovercraft_sim::load::{redis, studies};
 use hovercraft_sim::plants::{Planted, known_seeds, look_for};
 use hovercraft_sim::report::{self, Report};
 use hovercraft_sim::run::Outcome;
@@ -112,6 +112,9 @@ struct LoadArguments {
     /// Shows the parts of each run
     #[arg(long)]
     parts: bool,
+    /// Only computes the rates of Redis, from what `hovercraft-lab bench-redis --json` wrote
+    #[arg(long, value_name = "FILE", exclusive = true)]
+    redis: Option<PathBuf>,
     /// Writes the tables, too
     #[arg(long)]
     json: Option<PathBuf>,
@@ -273,6 +276,11 @@ fn is_clean_without(table: &[Planted]) -> bool {
 }
 
 fn load(arguments: &LoadArguments) -> Result<bool> {
+    if let Some(path) = &arguments.redis {
+        let json = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
+        println!("{}", redis::table(&json).with_context(|| path.display().to_string())?);
+        return Ok(true);
+    }
     let lossy = Duration::from_secs(if arguments.short { 15 } else { 60 });
     let all = studies::all(arguments.seed, lossy);
     for study in &all {
@@ -286,6 +294,10 @@ fn load(arguments: &LoadArguments) -> Result<bool> {
         }
         println!("{}: {}\n", study.bound, if study.holds { "holds" } else { "DOES NOT HOLD" });
     }
+    println!(
+        "{}(of the run in docs/redis.md; --redis takes another)",
+        redis::table(redis::MEASURED)?
+    );
     if let Some(path) = &arguments.json {
         let text = serde_json::to_string_pretty(&all).context("the tables as JSON")?;
         std::fs::write(path, text).with_context(|| path.display().to_string())?;
