@@ -187,7 +187,7 @@ impl Cluster {
                 (
                     KEY_VARIABLE,
                     path.ok_or_else(|| {
-                        self.refused(KEY_VARIABLE, "what it says".to_owned(), remedy)
+                        self.refused(KEY_VARIABLE, "(not shown)".to_owned(), remedy)
                     })?,
                 )
             }

@@ -139,6 +139,11 @@ fn a_living_cluster_is_closed_and_a_key_stays_gone_whatever_files_say() {
     let _nodes = start(&files, &[1, 2, 3]);
     assert_eq!(increment_once(&mut operator, b"n"), 3);
     assert!(!is_let_in(&files, Some("write")));
+    let why = wait_for("refusal by all", || {
+        Some(under(&files, "write", "members list")).filter(|said| said.0 == Some(1))
+    })
+    .2;
+    assert!(why.contains("this node does not know"), "{why}");
     assert!(said(&ctl(&files.config, &["health"])).1.contains("lets other clients in than"));
 
     std::fs::write(&files.config, files.cluster.to_ron()).unwrap();

@@ -88,12 +88,15 @@ fn leader(cli: &Context<'_>) -> Result<SocketAddr, Failure> {
     if let Some((at, _)) = seen.leader() {
         return Ok(at);
     }
-    match seen.answers.into_iter().find(|(_, answer)| is_unauthorized(answer)) {
-        Some((_, Err(why))) => Err(refused(why)),
-        _ => {
-            Err((NO_LEADER, "no member says that it leads; see `hovercraft-ctl status`".to_owned()))
-        }
-    }
+    let nobody =
+        || (NO_LEADER, "no member says that it leads; see `hovercraft-ctl status`".to_owned());
+    Err(refusal(seen).map_or_else(nobody, refused))
+}
+
+/// Why nobody answered, if that is for our key.
+pub(super) fn refusal(seen: Survey) -> Option<AdminError> {
+    let is_answered = seen.is_answered();
+    seen.answers.into_iter().find(|(_, answer)| !is_answered && is_unauthorized(answer))?.1.err()
 }
 
 fn refused(why: AdminError) -> Failure {

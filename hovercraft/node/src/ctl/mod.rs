@@ -230,6 +230,12 @@ fn program(args: Args) -> ExitCode {
     };
     keys.iter().for_each(look_under);
     let Args { timeout, json, .. } = args;
+    // A key that was taken away is not to look like a cluster that is down.
+    let of_client = keys != cluster.load_keys().ok().flatten().map(|(file, _)| file.keys());
+    if of_client && let Some(why) = clients::refusal(survey(group, timeout)) {
+        eprintln!("{why}");
+        return ExitCode::from(REFUSED);
+    }
     let cli = Context { group, file: &cluster.file, timeout, keys, json };
     ExitCode::from(run(&cli, &args.command))
 }
