@@ -5,6 +5,7 @@
 //! asked again, for a later one.
 
 use core::time::Duration;
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::thread;
@@ -130,6 +131,8 @@ pub(crate) fn compare(
             .map_err(|_| AdminError::Strange("a status of another version"))
     };
     let committed = || status().map(|status| status.commit);
+    // While a member is replaced two of its lives have one address.
+    let members = &Vec::from_iter(BTreeSet::from_iter(members.iter().copied()));
     // Who is not there is not waited for as long as hashing may take.
     let silent = ask_each(members, |&(_, admin)| match get(admin, "/livez", timeout) {
         Err(AdminError::Silent(error)) => Ok(Some(error.kind())),
