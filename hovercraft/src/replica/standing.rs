@@ -192,7 +192,10 @@ impl Replica {
                 }
                 Output::Born { cluster_id, members } => {
                     self.counters.births += 1;
-                    let birth = birth_list(members.to_vec(), self.settings.group.clone());
+                    // HC14: who is not born yet has to read it in a report.
+                    let data =
+                        GroupConfig { limits: self.first_limits(), ..self.settings.group.clone() };
+                    let birth = birth_list(members.to_vec(), data);
                     self.begin(now, cluster_id, birth, Start::default());
                     self.write_membership();
                     self.begin_behind_origin(now);

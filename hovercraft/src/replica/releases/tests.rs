@@ -54,6 +54,8 @@ fn born_beside(protocol: Option<u16>) -> (Replica, Instant) {
     for _ in 0..200 {
         now += Duration::from_millis(1);
         replica.tick(now);
+        let is_readable = |rules: Rules| protocol != Some(0) || rules.in_force == 1;
+        assert!(replica.rules().is_none_or(is_readable), "from the birth list on");
         replica.end_burst(now);
         while replica.poll_output().is_some() {}
     }
