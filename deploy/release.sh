@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the programs twice: once to see what they spend their time on, then laid out for that. A sixth fewer instructions; no check less.
+# Builds the programs twice: once to see what they spend their time on, then laid out for that. Fewer instructions; no check less.
 #
 #   deploy/release.sh [--features FEATURES]      for example hovercraft-node/dpdk,lancet-rs/dpdk
 #
