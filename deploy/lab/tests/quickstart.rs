@@ -123,7 +123,7 @@ const SYNTHETIC: &str = "--mode hovercraft --nodes 3 --service synthetic";
 fn clusters() -> Vec<(&'static str, String)> {
     let mut clusters = every_cluster();
     if !support::in_full() {
-        let mut wires = vec!["vhost", "inproc"];
+        let mut wires = vec!["udp", "vhost", "inproc"];
         clusters.retain(|(wire, _)| {
             let new = !wires.contains(wire);
             wires.push(*wire);
