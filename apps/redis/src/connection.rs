@@ -96,8 +96,9 @@ impl Connection {
 
     /// Sends what there is, and takes what commands it can.
     pub(crate) fn work(&mut self, house: &House) {
-        if self.conversation.is_subscribed
-            && self.conversation.output.len() - self.written > MESSAGES_MAX
+        let talk = &self.conversation;
+        if (talk.is_subscribed && talk.output.len() - self.written > MESSAGES_MAX)
+            || (talk.is_stranger(house) && self.input.waiting() > INPUT_AHEAD)
         {
             self.cut();
         }

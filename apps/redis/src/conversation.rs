@@ -111,7 +111,7 @@ impl Conversation {
         Self { id, ..Self::default() }
     }
 
-    fn is_stranger(&self, house: &House) -> bool {
+    pub(crate) fn is_stranger(&self, house: &House) -> bool {
         house.password.is_some() && !self.has_password
     }
 

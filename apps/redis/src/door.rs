@@ -95,6 +95,8 @@ pub struct Door {
     listeners: BTreeSet<u64>,
     mail_at: Instant,
     mail_read: usize,
+    /// The cluster has mail below this number.
+    mail_known: u64,
     /// The system has refused a connection; it is tried again in each turn.
     is_crowded: bool,
     is_cut_off: bool,
@@ -144,6 +146,7 @@ impl Door {
             listeners: BTreeSet::new(),
             mail_at: now,
             mail_read: 0,
+            mail_known: 0,
             is_crowded: false,
             is_cut_off: false,
         })
@@ -288,6 +291,13 @@ impl Door {
                 self.send(writes, now);
             }
         }
+        if self.mail_known > self.link.head.mail
+            && self.link.has_room()
+            && !self.link.asks_for_mail()
+        {
+            let cargo = self.link.cargo();
+            self.link.start(Ask::Jobs, false, cargo, now);
+        }
         self.link.flush(now);
         next
     }
@@ -337,11 +347,13 @@ impl Door {
     }
 
     fn receive(&mut self, now: Instant) {
-        let Self { link, connections, stirred, mail_at, mail_read, .. } = self;
+        let Self { link, connections, stirred, mail_at, mail_read, mail_known, .. } = self;
         let received = link.receive(now, |clients, mut jobs, next_mail| {
             // The mail stands behind the jobs, and some of it is older than they are.
             let mut rest = jobs;
-            clients.iter().try_for_each(|_| Finished::take(&mut rest).map(drop))?;
+            for _ in clients {
+                *mail_known = Finished::take(&mut rest)?.mail.max(*mail_known);
+            }
             while !rest.is_empty() {
                 let (number, mail): (u64, Mail) = Coded::take(&mut rest)?;
                 if number == *next_mail {
@@ -385,6 +397,7 @@ impl Door {
             queue.clients.clear();
             (queue.bytes, queue.weight) = (0, 0);
         }
+        self.mail_known = 0;
         self.link.begin_anew(now);
     }
 }

@@ -137,6 +137,10 @@ impl Link {
         self.flights.values().filter(|flight| (flight.number > 0) == writes).count()
     }
 
+    pub(crate) fn asks_for_mail(&self) -> bool {
+        self.flights.values().any(|flight| flight.cargo.clients.is_empty())
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.flights.is_empty()
     }
@@ -233,6 +237,8 @@ impl Link {
                 Said::AsWrite if flight.number == 0 => {
                     self.head.number += 1;
                     (flight.number, flight.tries) = (self.head.number, 0);
+                    // Behind the writes of this turn: they may say that the client is gone for whom this one would pop.
+                    flight.due = Some(now + Duration::from_nanos(1));
                     continue;
                 }
                 Said::AsWrite | Said::Later => continue,

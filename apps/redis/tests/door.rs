@@ -66,6 +66,26 @@ fn messages_come_in_order_between_subscribe_and_unsubscribe() {
 }
 
 #[test]
+fn a_long_message_is_fetched_by_a_door_that_is_never_idle() {
+    let server = server();
+    let door = Running::before(&server);
+    let [mut listener, mut sender, mut busy] = [(); 3].map(|()| door.client());
+    listener.ask("subscribe c");
+    let message = "m".repeat(100_000);
+    std::thread::scope(|scope| {
+        let heard = scope.spawn(|| listener.reply());
+        sender.send(&format!("publish c {message}"));
+        while !heard.is_finished() {
+            for client in [&mut busy, &mut sender] {
+                client.send("incr n");
+                client.reply();
+            }
+        }
+        assert!(heard.join().unwrap() == format!("*[message c {message}]"));
+    });
+}
+
+#[test]
 fn d2_writes_are_executed_once_and_in_order_though_packets_and_sessions_are_lost() {
     let (server, mut settings) = (server(), Settings::default());
     settings.options.retry_after = Duration::from_millis(2);
@@ -159,5 +179,7 @@ fn a_password_is_asked_for() {
         codes,
         ["-NOAUTH", "-NOAUTH", "-WRONGPASS", "-WRONGPASS", "+OK", "nil", "+RESET", "-NOAUTH"]
     );
+    let (mut stranger, pings) = (door.client(), "ping\r\n".repeat(100_000));
+    assert!((0..100).any(|_| stranger.0.write_all(pings.as_bytes()).is_err()), "60 MB were taken");
     assert!(door.client().ask("hello 3 auth default secret; ping").ends_with("+PONG"));
 }

@@ -49,7 +49,7 @@ impl Log {
         }
     }
 
-    /// Even clients are of one door, odd ones of the other.
+    /// Even clients are of one door, odd ones of the other. One without steps is gone.
     fn entry(&mut self, client: usize, steps: &[u8], is_read: bool) -> Entry {
         let (head, mut request) = (&mut self.heads[client % 2], Vec::new());
         head.number += u64::from(!is_read);
@@ -57,7 +57,7 @@ impl Log {
         head.ask(Ask::Jobs, &mut request);
         Job {
             client: client as u64,
-            task: Task::Run,
+            task: if steps.is_empty() { Task::Reset } else { Task::Run },
             db: u8::from(client == 5),
             resp3: client == 3,
             steps,
@@ -201,12 +201,115 @@ fn m4_the_longest_waiter_is_served_unless_its_door_has_died() {
 }
 
 #[test]
+fn m4_nothing_is_taken_for_a_client_or_a_door_that_is_gone() {
+    let (mut log, [mut redis]) = Log::begin();
+    log.write(&mut redis, 1, "blpop q 0");
+    log.write(&mut redis, 0, "rpush q a; xgroup create s g $ mkstream");
+    apply(&mut redis, &log.entry(1, b"", false), false);
+    assert_eq!(log.write(&mut redis, 0, "llen q"), ":1");
+    for client in [3, 2] {
+        log.write(
+            &mut redis,
+            client,
+            &format!("xreadgroup group g {client} noack block 0 streams s >"),
+        );
+    }
+    log.write(&mut redis, 4, "xread block 0 streams s $");
+    assert_eq!(log.write(&mut redis, 0, "xadd s 1 f v"), "1-0; [4]: *[*[s *[*[1-0 *[f v]]]]]");
+    log.context.log_time_us = 250_000;
+    assert_eq!(log.write(&mut redis, 0, "ping"), "+PONG; [2]: *[*[s *[*[1-0 *[f v]]]]]");
+}
+
+#[test]
+fn much_mail_does_not_come_with_the_replies_of_others() {
+    let (mut log, [mut redis]) = Log::begin();
+    log.write(&mut redis, 2, "blpop q 0");
+    assert_eq!(log.write(&mut redis, 0, &format!("rpush q {}", "x".repeat(50_000))), ":1");
+    assert_eq!(log.say(&mut redis, 4, "ping", true), "+PONG");
+    assert!(log.say(&mut redis, 2, "ping", true).len() > 50_000);
+}
+
+#[test]
+fn m1_no_reply_tells_how_a_node_has_stored_a_value() {
+    let (mut log, [mut redis]) = Log::begin();
+    log.write(
+        &mut redis,
+        0,
+        "zadd z 1 a; sort_ro z alpha; sadd s \0a \0b; sadd t b a; hset h b 1 a 2",
+    );
+    let said = log.write(
+        &mut redis,
+        0,
+        "zadd z nx -0.0 -0; zincrby z -0 c; zscore z -0; hkeys h; hvals h",
+    );
+    assert_eq!(said, ":1; 0; 0; *[a b]; *[2 1]");
+    let mut call = |words| {
+        log.write(&mut redis, 0, &format!("eval return~redis.call(unpack(ARGV)) 0 {words}"))
+    };
+    assert_eq!(call("sort t alpha"), "*[a b]");
+    for words in ["sort s alpha", "lolwut", "srandmember s -99999999"] {
+        assert!(call(words).starts_with("-ERR"), "{words}");
+    }
+}
+
+#[test]
 fn a_slow_read_that_comes_again_is_executed_once() {
     let (mut log, [mut redis]) = Log::begin();
     let script = log.write(&mut redis, 0, "script load for~i=1,2e7~do~end");
     let entry = log.entry(0, &encoded(&format!("evalsha_ro {script} 0")), true);
     assert_eq!(apply(&mut redis, &entry, true), apply(&mut redis, &entry, true));
     assert!(log.write(&mut redis, 0, "info commandstats").contains("evalsha_ro:calls=1,"));
+}
+
+#[test]
+fn m1_an_endless_script_is_stopped_at_the_same_step_on_every_node() {
+    let (mut log, [mut one, mut other]) = Log::begin();
+    let set =
+        "config get lua-time-limit; config set LUA-TIME-LIMIT 3; config get busy-reply-threshold";
+    assert_eq!(
+        log.write(&mut one, 0, set),
+        "*[lua-time-limit 5000]; +OK; *[busy-reply-threshold 3]"
+    );
+    assert!(log.write(&mut one, 0, "config set lua-time-limit 3s").contains("milliseconds"));
+    other.restore(&mut *one.snapshot()).unwrap();
+    let counts = "while~true~do~redis.call('incr','n')~end";
+    let endless = [
+        counts.to_owned(),
+        "while~true~do~end".to_owned(),
+        format!("while~true~do~pcall(function()~{counts}~end)~end"),
+        format!("while~true~do~coroutine.resume(coroutine.create(function()~{counts}~end))~end"),
+    ];
+    for (script, how) in endless.iter().zip(["sync", "async"].iter().cycle()) {
+        let library = format!("#!lua~name=l\nredis.register_function('f',function()~{script}~end)");
+        let commands = format!(
+            "script flush {how}; function flush {how}; function load {library}; eval {script} 0; fcall f 0; get n; eval return~7 0"
+        );
+        let entry = log.entry(0, &encoded(&commands), false);
+        let [said, too] =
+            [&mut one, &mut other].map(|redis| log.read(0, &apply(redis, &entry, false)));
+        assert_eq!(said, too);
+        assert!(said.matches("Script stopped").count() == 2 && said.ends_with("; :7"), "{said}");
+        // What one node alone has run counts for nothing later.
+        let hash = said.split("script: ").nth(1).unwrap().split(',').next().unwrap();
+        let read = log.say(&mut one, 0, &format!("evalsha_ro {hash} 0"), true);
+        assert!(read.contains("Script stopped") || read.contains("read-only"), "{read}");
+    }
+    assert_eq!(state_hash(&one), state_hash(&other));
+    assert_eq!(
+        log.write(&mut one, 0, "config set lua-time-limit 0; eval for~i=1,1e6~do~end 0"),
+        "+OK; nil"
+    );
+}
+
+#[test]
+fn m1_whether_a_library_loads_in_time_goes_by_its_steps() {
+    let (mut log, [mut redis]) = Log::begin();
+    let mut load = |steps| {
+        let code = format!("for~i=1,{steps}~do~end~redis.register_function('f',function()~end)");
+        log.write(&mut redis, 0, &format!("function load replace #!lua~name=l\n{code}"))
+    };
+    assert_eq!(load(49_000_000), "l");
+    assert!(load(51_000_000).contains("timeout"));
 }
 
 #[test]

@@ -14,6 +14,9 @@ use crate::{Bytes, Key, hooks, key};
 /// A set with more members stays sorted beside the server once it was drawn from.
 const SMALL: usize = 32;
 
+/// Members that one command may draw with repetition: a few bytes must not ask every node for all of its memory.
+const DRAWN_MAX: i64 = 1 << 20;
+
 thread_local! {
     static DICE: Cell<u64> = const { Cell::new(0) };
     /// No part of the state: each is equal to its set, or not there.
@@ -129,16 +132,32 @@ pub(crate) fn has_option(words: &[&[u8]], option: &str) -> bool {
     words.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
 }
 
+pub(crate) fn draws_too_many(name: &str, count: Option<&[u8]>) -> bool {
+    matches!(name, "srandmember" | "hrandfield" | "zrandmember")
+        && count.and_then(integer).is_some_and(|count| count < -DRAWN_MAX)
+}
+
+/// Whether a `SORT` with `ALPHA` may take members of a set for equal. Unless it stores, it compares up to the first zero.
+fn has_ties(server: &Server, words: &[&[u8]]) -> bool {
+    let all: &[&[u8]] = match server.look(words[1]).0 {
+        Type::Set => &[b"smembers", words[1]],
+        Type::SortedSet => &[b"zrange", words[1], b"0", b"-1"],
+        _ => return false,
+    };
+    may_tie(words) || server.ask(all).elements().iter().any(|member| member.bytes().contains(&0))
+}
+
 /// What a command answers, the same on every node.
 pub(crate) fn steady(server: &Server, name: &str, words: &[&[u8]], resp3: bool) -> Value {
     match name {
         "spop" => pop(server, words, resp3),
-        "sort" | "sort_ro" if matches!(server.look(words[1]).0, Type::Set | Type::SortedSet) => {
-            Value::error(&unsupported(
-                "SORT of a set with BY and ALPHA, stored or in a script,",
-                "equal weights would stand in another order on each node",
-            ))
+        _ if draws_too_many(name, words.get(2).copied()) => {
+            Value::error(&format!("ERR value is out of range, at most {DRAWN_MAX} are drawn"))
         }
+        "sort" | "sort_ro" if has_ties(server, words) => Value::error(&unsupported(
+            "SORT of a set with ALPHA, by other keys or of members with a zero byte, stored or in a script,",
+            "equal weights would stand in another order on each node",
+        )),
         "sort" | "sort_ro" => server.value(words, resp3),
         "smembers" | "sinter" | "sunion" | "sdiff" | "keys" | "hkeys" => {
             sorted(server.value(words, resp3), 1)

@@ -89,7 +89,7 @@ impl Command {
             has_subcommands: !said.at(9).elements().is_empty(),
             is_write: has("write") || has("may_replicate") || among(ALSO_WRITES),
             may_block: has("blocking") && !among("wait"),
-            is_unsteady: (by_chance && !among(STEADY)) || among("memory command"),
+            is_unsteady: (by_chance && !among(STEADY)) || among("memory command lolwut"),
             is_for_scripts: !has("noscript"),
             refusal: why.map(|why| unsupported(&format!("'{name}'"), why)),
             name,

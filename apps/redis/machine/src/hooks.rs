@@ -13,7 +13,7 @@ use crate::machine::Machine;
 use crate::resp::{Value, integer};
 use crate::server::{Filter, Server};
 use crate::wire::{self, Place};
-use crate::{Bytes, Client, chance, key, preload};
+use crate::{Bytes, Client, budget, chance, key, preload};
 
 /// Stand-ins for commands of scripts, by what the server has to know to keep them from scripts that only read.
 const READ: &str = "hc.read";
@@ -124,9 +124,11 @@ pub(crate) fn key_changed(server: &Server, class: i32, event: &[u8], name: &[u8]
 
 /// Before any command, and before the server reads the clock for it.
 pub(crate) fn filter(filter: &mut Filter) {
+    drop_signs_of_zero(filter);
     let name = filter.word(0);
     chance::before(name, filter.words());
     match CALLER.get() {
+        Caller::Machine if name == b"echo" => budget::take_coroutine(filter.word(1)),
         Caller::Machine => {}
         Caller::Node if name == wire::ENTRY.as_bytes() => {
             if let Some(place) = Place::take(&mut filter.word(1)) {
@@ -136,15 +138,36 @@ pub(crate) fn filter(filter: &mut Filter) {
         Caller::Node if name == wire::CLOCK.as_bytes() => {
             preload::set_clock(integer(filter.word(1)).unwrap_or(0).unsigned_abs())
         }
+        // Reads have moved this node's clock alone: nothing is to expire in its copy.
+        Caller::Node if name == wire::FORK.as_bytes() => preload::set_clock(preload::EARLY_US),
         Caller::Node => {}
         script => {
+            budget::spend(budget::COMMAND);
             DIVERTED.set(diverted(filter, script == Caller::WritingScript));
             match DIVERTED.get().map(|command| command.name.as_str()) {
                 None => {}
-                Some("spop" | "sort") => filter.rename(WRITE),
-                Some("publish" | "spublish") => filter.rename(PUBLISH),
-                Some(_) => filter.rename(READ),
+                Some("spop" | "sort") => filter.replace(0, WRITE),
+                Some("publish" | "spublish") => filter.replace(0, PUBLISH),
+                Some(_) => filter.replace(0, READ),
             }
+        }
+    }
+}
+
+/// A sorted set keeps the sign of a score -0 in one of its two encodings, and which it has differs between nodes (M1).
+fn drop_signs_of_zero(filter: &mut Filter) {
+    let name = filter.word(0);
+    if !name.eq_ignore_ascii_case(b"zadd") && !name.eq_ignore_ascii_case(b"zincrby") {
+        return;
+    }
+    // Pairs of a score and a member end the command, and no option is a number.
+    for place in (2..filter.len() - 1).rev().step_by(2) {
+        let word = filter.word(place);
+        if word.starts_with(b"-0")
+            && word[1..].iter().all(|letter| b"0.eE+".contains(letter))
+            && str::from_utf8(word).is_ok_and(|word| word.parse::<f64>().is_ok())
+        {
+            filter.replace(place, "0");
         }
     }
 }
@@ -152,10 +175,13 @@ pub(crate) fn filter(filter: &mut Filter) {
 /// The command of a script, unless the server is to have it as it is.
 fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
     let command = COMMANDS.get()?.find(&[filter.word(0), filter.word(1)][..filter.len().min(2)])?;
-    let ties =
-        || command.name.starts_with("sort") && chance::may_tie(&filter.words().collect::<Vec<_>>());
+    let ties = || {
+        command.name.starts_with("sort")
+            && chance::has_option(&filter.words().collect::<Vec<_>>(), "alpha")
+    };
     let is_ours = command.refusal.is_some()
         || channels::is_answered(&command.name)
+        || chance::draws_too_many(&command.name, Some(filter.word(2)))
         || (may_write && (command.is_unsteady || ties()));
     (is_ours && command.is_for_scripts && command.takes(filter.len())).then_some(command)
 }
@@ -197,6 +223,16 @@ fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
         None if channels::is_answered(&command.name) => {
             CHANNELS.with_borrow(|channels| channels.answer(&command.name, &words))
         }
-        None => chance::steady(server, &command.name, &words, server.speaks_resp3()),
+        None => {
+            let reply = chance::steady(server, &command.name, &words, server.speaks_resp3());
+            let elements = match command.name.as_str() {
+                "keys" | "scan" | "randomkey" => {
+                    integer(server.ask(&[b"dbsize"]).bytes()).unwrap_or(0).unsigned_abs()
+                }
+                _ => (reply.elements().len() + reply.at(1).elements().len()) as u64,
+            };
+            budget::spend(elements * budget::ELEMENT);
+            reply
+        }
     }
 }

@@ -12,6 +12,7 @@
 #![deny(unsafe_code)]
 #![allow(unexpected_cfgs, reason = "`preloaded` is set for the shared library alone")]
 
+mod budget;
 mod chance;
 mod channels;
 pub mod codec;

@@ -9,7 +9,7 @@ use crate::channels::CHANNELS;
 use crate::codec::{Coded, coded};
 use crate::hooks::{self, Events};
 use crate::server::Server;
-use crate::wire::{Ask, Head, Job, OVERHEAD, Piece, Place, Said, VERSION};
+use crate::wire::{Ask, Head, Job, OVERHEAD, Piece, Place, Said, Task, VERSION};
 use crate::{Bytes, Client, Key, chance};
 
 mod blocking;
@@ -191,6 +191,12 @@ impl Machine {
             server.look_up(&key);
             self.follow_events(server);
         }
+        if self.state.waiters.is_due(door, self.log_us) {
+            // M4: nothing is popped for whom this very entry says to be gone.
+            for job in Job::all(jobs).filter(|job| job.task == Task::Reset) {
+                self.state.waiters.remove((door, job.client));
+            }
+        }
         self.attend_waiters(server);
         self.jobs(server, jobs, out)?;
         if out.len() <= reply_max {
@@ -203,8 +209,8 @@ impl Machine {
         self.repeat(&BTreeMap::new(), out)
     }
 
-    fn jobs(&mut self, server: &Server, mut jobs: &[u8], out: &mut Bytes) -> Result<(), Said> {
-        let mut words = Vec::new();
+    fn jobs(&mut self, server: &Server, all: &[u8], out: &mut Bytes) -> Result<(), Said> {
+        let (mut jobs, mut words) = (all, Vec::new());
         while !jobs.is_empty() {
             let done =
                 self.job(server, Job::take(&mut jobs).ok_or(Said::Refused)?, &mut words, out);
@@ -213,7 +219,7 @@ impl Machine {
             self.ready.clear();
             done?;
         }
-        self.state.doors.put_mail(&self.head, out);
+        self.state.doors.put_mail(&self.head, Job::all(all).map(|job| job.client), out);
         Ok(())
     }
 

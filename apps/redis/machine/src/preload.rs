@@ -3,7 +3,7 @@
 #[allow(unsafe_code, reason = "the one door to libc; see its header")]
 mod ffi;
 
-pub(crate) use ffi::{end_with, in_copy, set_clock};
+pub(crate) use ffi::{EARLY_US, end_with, in_copy, set_clock};
 pub use ffi::{fopen, fopen64, gettimeofday};
 
 pub use crate::server::on_load;

@@ -70,7 +70,7 @@ tags! {
 tags! {
     /// What it is answered.
     Said {
-        /// After jobs: a [`Finished`] for each, then pairs of a number and a [`Mail`].
+        /// After jobs: a [`Finished`] for each, then pairs of a number and a [`Mail`]. Much mail may be left for a request without jobs.
         Done,
         /// A [`Piece`] of a reply that is too long for one.
         Long,
@@ -181,6 +181,11 @@ impl<'a> Job<'a> {
         let (client, (task, resp3)) = Coded::take(bytes)?;
         let db = *bytes.split_off_first().filter(|&&db| db < crate::DATABASES)?;
         Some(Self { client, task, db, resp3, steps: take_bytes(bytes)? })
+    }
+
+    /// Those of a request, up to what is not understood.
+    pub(crate) fn all(mut bytes: &'a [u8]) -> impl Iterator<Item = Self> {
+        core::iter::from_fn(move || Self::take(&mut bytes))
     }
 }
 

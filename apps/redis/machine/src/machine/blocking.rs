@@ -32,6 +32,13 @@ pub(super) struct Waiter {
 }
 coded!(Waiter: name, ticket, until_us, resp3, tries);
 
+impl Waiter {
+    fn group(&self, key: &Key) -> Option<&Bytes> {
+        let words = self.tries.get(key).filter(|_| self.name == "xreadgroup")?;
+        words.iter().skip_while(|word| !word.eq_ignore_ascii_case(b"group")).nth(1)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     all: BTreeMap<Client, Waiter>,
@@ -221,6 +228,8 @@ impl Machine {
 
     fn serve(&mut self, server: &Server, key: &Key) {
         let (mut next, found) = (0, server.look_up(key).0);
+        // Of a stream: the groups that wait for a door.
+        let mut held = BTreeSet::new();
         while let Some(&(ticket, client)) = self
             .state
             .waiters
@@ -229,8 +238,20 @@ impl Machine {
             .and_then(|queue| queue.range((next, (0, 0))..).next())
         {
             next = ticket + 1;
-            let wanted = wanted(&self.state.waiters.all[&client].name);
-            // Who reads a stream takes nothing away.
+            let waiter = &self.state.waiters.all[&client];
+            let wanted = wanted(&waiter.name);
+            // Only a group's readers take something away from a stream.
+            if let Some(group) = waiter.group(key).cloned() {
+                if held.contains(&group) {
+                    continue;
+                }
+                if client.0 != self.head.door && has_news(server, key, &group) {
+                    held.extend(
+                        self.state.waiters.call(client.0, key, self.log_us).then_some(group),
+                    );
+                    continue;
+                }
+            }
             if wanted == Type::Stream || (wanted == found && client.0 == self.head.door) {
                 self.retry(server, client, key);
                 if server.look_up(key).0 != found {
@@ -256,6 +277,16 @@ impl Machine {
         }
         self.follow_events(server);
     }
+}
+
+/// Whether a stream has an entry that this group has not been given.
+fn has_news(server: &Server, key: &Key, group: &[u8]) -> bool {
+    server.select(key[0]);
+    let groups = server.ask(&[b"xinfo", b"groups", &key[1..]]);
+    groups.elements().iter().find(|one| one.field("name").bytes() == group).is_some_and(|group| {
+        let behind = [b"(", group.field("last-delivered-id").bytes()].concat();
+        !server.ask(&[b"xrange", &key[1..], &behind, b"+", b"count", b"1"]).elements().is_empty()
+    })
 }
 
 /// The type of key that a command waits for.

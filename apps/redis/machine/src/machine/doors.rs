@@ -4,7 +4,7 @@
 //! has its door's clock, and the date of the birth is moved forward as far as all doors that are heard agree. One door with a wrong clock
 //! beside others expires nothing. Commands wait for such a step, so that none gets a time to live which the step then cuts short.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Bytes;
 use crate::codec::{Coded, coded};
@@ -23,6 +23,8 @@ const SKEW_US: u64 = 250_000;
 const DATE_MAX_US: u64 = 1 << 53;
 /// Mail of one door above which its subscribers are dropped.
 const MAIL_MAX: usize = 64 << 20;
+/// So much mail goes with any reply.
+const MAIL_BESIDE: usize = 32 << 10;
 
 #[derive(Debug, Default)]
 struct Door {
@@ -155,11 +157,24 @@ impl Doors {
         self.doors.get(&door).map_or(0, |door| door.next_mail)
     }
 
-    /// Appends all mail that the door has not said it has.
-    pub(super) fn put_mail(&self, head: &Head, out: &mut Bytes) {
-        for (number, mail) in
-            self.doors.get(&head.door).into_iter().flat_map(|door| door.mail.range(head.mail..))
-        {
+    /// Appends all mail that the door has not said it has; much of it only when that is all it asks for, or one of `clients` has some, which
+    /// stands before its replies. Else every request under way would bring a copy.
+    pub(super) fn put_mail(
+        &self,
+        head: &Head,
+        clients: impl Iterator<Item = u64>,
+        out: &mut Bytes,
+    ) {
+        let Some(door) = self.doors.get(&head.door) else { return };
+        let unread = || door.mail.range(head.mail..);
+        if unread().map(|(_, mail)| mail.bytes.len()).sum::<usize>() > MAIL_BESIDE {
+            let clients: BTreeSet<u64> = clients.collect();
+            let mut receivers = unread().flat_map(|(_, mail)| &mail.clients);
+            if !clients.is_empty() && !receivers.any(|one| clients.contains(one)) {
+                return;
+            }
+        }
+        for (number, mail) in unread() {
             number.put(out);
             mail.put(out);
         }

@@ -117,7 +117,12 @@ impl Machine {
                 false,
             );
             for stream in streams.at(1).elements() {
-                server.ask(&[b"xinfo", b"groups", stream.bytes()]).put(&mut out, false);
+                let groups = server.ask(&[b"xinfo", b"groups", stream.bytes()]);
+                groups.put(&mut out, false);
+                for group in groups.elements() {
+                    let name = group.field("name").bytes();
+                    server.ask(&[b"xpending", stream.bytes(), name]).put(&mut out, false);
+                }
             }
         }
         Ok(out)

@@ -4,6 +4,7 @@ use std::mem;
 
 use super::blocking::is_null;
 use super::{BUFFER, Machine, Turn};
+use crate::budget::{self, Engine};
 use crate::channels::{self, CHANNELS};
 use crate::commands::{Command, unsupported};
 use crate::hooks::{self, Caller};
@@ -11,9 +12,6 @@ use crate::resp::{self, OK, integer};
 use crate::server::{Server, Type};
 use crate::wire::{COMMAND_MAX, Finished, Job, Said, Task};
 use crate::{Bytes, chance, key};
-
-/// Members that one command may draw with repetition: a few bytes must not ask every node for all of its memory.
-const DRAWN_MAX: i64 = 1 << 24;
 
 impl Machine {
     pub(super) fn job<'a>(
@@ -94,6 +92,9 @@ impl Machine {
                     out.extend_from_slice(b"\r\n");
                 }
             }
+            if self.is_read && out.len() > self.head.reply_max {
+                return Err(Said::AsWrite);
+            }
             self.serve_waiters(server);
             out.append(&mut self.own_messages);
         }
@@ -148,9 +149,6 @@ impl Machine {
 
     fn execute(&mut self, server: &Server, name: &str, words: &[&[u8]], out: &mut Bytes) {
         let (Turn { client, db, resp3 }, at) = (self.turn, out.len());
-        let is_endless = || {
-            words.get(2).and_then(|count| integer(count)).is_some_and(|count| count < -DRAWN_MAX)
-        };
         match name {
             "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro" => {
                 self.script(server, name, words, out)
@@ -164,19 +162,25 @@ impl Machine {
                             integer(words[1]).and_then(|db| db.try_into().ok()).unwrap_or(db)
                     }
                     "script|load" => self.state.scripts.extend([words[2].to_vec()]),
-                    _ => self.state.scripts.clear(),
+                    _ => {
+                        self.state.scripts.clear();
+                        budget::forget_interpreters();
+                    }
                 }
+            }
+            "function|load" | "function|restore" | "function|flush" => {
+                budget::on_counted_clock(|| server.call(words, resp3, out));
+                budget::forget_interpreters();
             }
             "spop" => chance::pop(server, words, resp3).put(out, resp3),
             "sort" if chance::has_option(words, "store") && chance::may_tie(words) => {
                 chance::steady(server, name, words, resp3).put(out, resp3)
             }
-            "srandmember" | "hrandfield" | "zrandmember" if is_endless() => {
-                resp::put_error(
-                    out,
-                    &format!("ERR value is out of range, at most {DRAWN_MAX} are drawn"),
-                );
+            _ if chance::draws_too_many(name, words.get(2).copied()) => {
+                chance::steady(server, name, words, resp3).put(out, resp3)
             }
+            // Clients pair these up, and each may come from another node.
+            "hkeys" | "hvals" => chance::steady(server, name, words, resp3).put(out, resp3),
             "watch" => {
                 for name in &words[1..] {
                     self.state.watches.add(
@@ -200,6 +204,7 @@ impl Machine {
             }
             "client|unblock" => self.unblock_other(&words[2..], out),
             "config|set" => self.configure(server, &words[2..], out),
+            "config|get" => self.show_settings(server, words, out),
             "info" => self.info(server, words, out),
             _ if channels::is_answered(name) => {
                 CHANNELS.with_borrow(|channels| channels.answer(name, words)).put(out, resp3)
@@ -212,6 +217,12 @@ impl Machine {
     }
 
     fn script(&mut self, server: &Server, name: &str, words: &[&[u8]], out: &mut Bytes) {
+        let engine = if name.starts_with("fcall") { Engine::Functions } else { Engine::Scripts };
+        let limit_ms = self.script_limit_ms();
+        if limit_ms > 0 && !budget::prepare(server, engine) {
+            let why = "this build of the server does not let its steps be counted; CONFIG SET busy-reply-threshold 0 lifts the limit";
+            return resp::put_error(out, &unsupported("a script", why));
+        }
         let scripts = &mut self.state.scripts;
         // One that is loaded stays, where later servers would drop one of `EVAL` by how lately this node has used it.
         if matches!(name, "eval" | "eval_ro")
@@ -228,7 +239,9 @@ impl Machine {
             server.call(&[b"eval", b"math.randomseed(ARGV[1])", b"0", seed.as_bytes()], false, out);
             out.truncate(at);
         }
-        hooks::called_by(caller, || server.call(words, self.turn.resp3, out));
+        budget::within(engine, limit_ms, || {
+            hooks::called_by(caller, || server.call(words, self.turn.resp3, out))
+        });
     }
 
     /// `CLIENT UNBLOCK`, among the clients of one door.

@@ -1,11 +1,11 @@
 //! `CONFIG SET`, of what may be set alike on all nodes; and `INFO`, with what the server cannot know.
 
 use super::Machine;
-use crate::Bytes;
 use crate::channels::CHANNELS;
 use crate::commands::unsupported;
-use crate::resp::{self, OK};
+use crate::resp::{self, OK, Value, integer};
 use crate::server::Server;
+use crate::{Bytes, budget};
 
 const EVENTS: &[u8] = b"notify-keyspace-events";
 
@@ -33,6 +33,8 @@ fn objection(name: &[u8], value: &[u8]) -> Option<&'static str> {
     if name == EVENTS {
         let is_known = value.iter().all(|letter| *letter == b'A' || LETTERS.contains(letter));
         (!is_known).then_some("the classes are AKEg$lshzxetdn; a miss is seen by one node only")
+    } else if name == budget::SETTING.as_bytes() {
+        integer(value).is_none_or(i64::is_negative).then_some("it takes a number of milliseconds")
     } else if name.starts_with(b"maxmemory") {
         Some(
             "nodes differ in the memory they use, and would evict other keys; give keys a time to live",
@@ -40,17 +42,19 @@ fn objection(name: &[u8], value: &[u8]) -> Option<&'static str> {
     } else {
         let is_harmless = OF_STORAGE.iter().any(|front| name.starts_with(front.as_bytes()));
         (!is_harmless)
-            .then_some("only notify-keyspace-events and the encodings of values can be set")
+            .then_some("only notify-keyspace-events, busy-reply-threshold and the encodings of values can be set")
     }
 }
 
 impl Machine {
     pub(super) fn configure(&mut self, server: &Server, pairs: &[&[u8]], out: &mut Bytes) {
-        let mut changes = Vec::new();
-        for pair in pairs.chunks_exact(2) {
+        let (mut changes, mut pairs) = (Vec::new(), pairs.to_vec());
+        for pair in pairs.chunks_exact_mut(2) {
             // One name for each setting, so that their order does not matter at a restore.
-            let name =
-                String::from_utf8_lossy(pair[0]).to_lowercase().replace("ziplist", "listpack");
+            let name = String::from_utf8_lossy(pair[0])
+                .to_lowercase()
+                .replace("ziplist", "listpack")
+                .replace(budget::OLDER_NAME, budget::SETTING);
             // What is so already, and the same on every node.
             let is_so = matches!(
                 (name.as_str(), pair[1]),
@@ -62,10 +66,14 @@ impl Machine {
             if let Some(why) = objection(name.as_bytes(), pair[1]).filter(|_| !is_so) {
                 return resp::put_error(out, &unsupported(&format!("CONFIG SET {name}"), why));
             }
-            changes.push((name.into_bytes(), pair[1].to_vec()));
+            changes.push((name.as_bytes().to_vec(), pair[1].to_vec()));
+            if name == budget::SETTING {
+                // The server's own limit goes by its clock, and stays off.
+                pair[1] = b"0";
+            }
         }
         let at = out.len();
-        server.call(&[&[&b"config"[..], b"set"], pairs].concat(), false, out);
+        server.call(&[&[&b"config"[..], b"set"], &pairs[..]].concat(), false, out);
         if &out[at..] == OK {
             self.state.settings.extend(changes);
             let bit = |letter| {
@@ -79,6 +87,27 @@ impl Machine {
                 .flatten()
                 .fold(0, |all, letter| all | bit(letter));
         }
+    }
+
+    pub(super) fn script_limit_ms(&self) -> u64 {
+        let set = self.state.settings.get(budget::SETTING.as_bytes());
+        set.and_then(|value| integer(value)).map_or(budget::DEFAULT_MS, i64::unsigned_abs)
+    }
+
+    /// `CONFIG GET`.
+    pub(super) fn show_settings(&self, server: &Server, words: &[&[u8]], out: &mut Bytes) {
+        let mut reply = server.value(words, self.turn.resp3);
+        if let Value::Many(_, pairs) = &mut reply {
+            for pair in pairs.chunks_exact_mut(2) {
+                if [budget::SETTING, budget::OLDER_NAME]
+                    .map(str::as_bytes)
+                    .contains(&pair[0].bytes())
+                {
+                    pair[1] = Value::String(self.script_limit_ms().to_string().into());
+                }
+            }
+        }
+        reply.put(out, self.turn.resp3);
     }
 
     pub(super) fn info(&self, server: &Server, words: &[&[u8]], out: &mut Bytes) {

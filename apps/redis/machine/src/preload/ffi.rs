@@ -27,8 +27,11 @@ const SIGKILL: c_ulong = 9;
 const SIG_SETMASK: c_int = 2;
 const WNOHANG: c_int = 1;
 
-/// Microseconds since 1970. It begins so early that no key of an RDB file has expired.
-static CLOCK: AtomicU64 = AtomicU64::new(1_000_000);
+/// So early that no key has expired.
+pub(crate) const EARLY_US: u64 = 1_000_000;
+
+/// Microseconds since 1970.
+static CLOCK: AtomicU64 = AtomicU64::new(EARLY_US);
 
 pub(crate) fn set_clock(time_us: u64) {
     CLOCK.store(time_us, Ordering::Relaxed);

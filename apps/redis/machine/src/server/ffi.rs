@@ -239,9 +239,11 @@ impl Filter {
         (0..self.len()).map(|place| self.word(place))
     }
 
-    pub(crate) fn rename(&mut self, name: &str) {
-        // SAFETY: the server takes the string over.
-        unsafe { (api().filter_replace)(self.0, 0, string(name.as_bytes())) };
+    pub(crate) fn replace(&mut self, place: usize, word: &str) {
+        // SAFETY: the server checks the place, and takes the string over.
+        unsafe {
+            (api().filter_replace)(self.0, place.try_into().unwrap_or(-1), string(word.as_bytes()))
+        };
     }
 }
 

@@ -1,0 +1,71 @@
+//! A script that does not end is stopped, on every node at the same instruction (M1): its steps are counted, and no time is.
+//!
+//! The server has no interface for that, but it exports Lua's. Its interpreters are met through a script of ours, which shows the address
+//! of a coroutine, gets a function of this library back through it, and calls that.
+
+use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
+
+use crate::server::Server;
+
+#[allow(unsafe_code, reason = "the one door to Lua; see its header")]
+mod ffi;
+
+pub(crate) use ffi::{forget_interpreters, on_counted_clock, take_coroutine};
+
+/// The setting, its older name, and Redis's default.
+pub(crate) const SETTING: &str = "busy-reply-threshold";
+pub(crate) const OLDER_NAME: &str = "lua-time-limit";
+pub(crate) const DEFAULT_MS: u64 = 5_000;
+
+/// Instructions of Lua that a millisecond of the setting stands for, and that a command counts as, and a key or member that is sorted for it.
+const STEPS_PER_MS: u64 = 100_000;
+pub(crate) const COMMAND: u64 = 100;
+pub(crate) const ELEMENT: u64 = 20;
+
+/// Scripts and functions have an interpreter each.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Engine {
+    Scripts,
+    Functions,
+}
+
+thread_local! {
+    static LEFT: Cell<u64> = const { Cell::new(u64::MAX) };
+}
+
+/// Whether anything is left then.
+pub(crate) fn spend(steps: u64) -> bool {
+    LEFT.set(LEFT.get().saturating_sub(steps));
+    LEFT.get() > 0
+}
+
+/// Runs a script within `limit_ms`; 0 is no limit.
+pub(crate) fn within(engine: Engine, limit_ms: u64, script: impl FnOnce()) {
+    if limit_ms == 0 {
+        return script();
+    }
+    LEFT.set(limit_ms.saturating_mul(STEPS_PER_MS));
+    ffi::counted(engine, script);
+    LEFT.set(u64::MAX);
+}
+
+/// Before a script. It leaves the data as they are, so a read may do it. Whether the steps can be counted.
+pub(crate) fn prepare(server: &Server, engine: Engine) -> bool {
+    const SHOW: &str = "local c = coroutine.create(function() end) redis.call('echo', tostring(c)) \
+        select(2, coroutine.resume(c))()";
+    ffi::meet(engine, || match engine {
+        Engine::Scripts => !server.ask(&[b"eval", SHOW.as_bytes(), b"0"]).is_error(),
+        Engine::Functions => {
+            // A name that no client has taken.
+            let name = format!("hovercraft_{:x}", RandomState::new().hash_one(0));
+            let library = format!(
+                "#!lua name={name}\nredis.register_function('{name}', function() {SHOW} end)"
+            );
+            server.ask(&[b"function", b"load", library.as_bytes()]);
+            let called = server.ask(&[b"fcall", name.as_bytes(), b"0"]);
+            server.ask(&[b"function", b"delete", name.as_bytes()]);
+            !called.is_error()
+        }
+    })
+}

@@ -1,0 +1,185 @@
+//! What is used of Lua 5.1's interface, and the server's monotonic clock; both are found among the symbols that the server exports.
+//!
+//! An interpreter's address is kept until a command that may replace it: [`forget_interpreters`] follows each of those.
+
+use core::ffi::{CStr, c_char, c_int, c_void};
+use core::sync::atomic::{AtomicPtr, Ordering};
+use core::{mem, ptr};
+use std::cell::Cell;
+use std::sync::{LazyLock, OnceLock};
+
+use super::Engine;
+
+/// A `lua_State`.
+type State = *mut c_void;
+type Hook = unsafe extern "C" fn(State, *mut c_void);
+type SetHook = unsafe extern "C" fn(State, Option<Hook>, c_int, c_int) -> c_int;
+type GetCount = unsafe extern "C" fn(State) -> c_int;
+type Allocate = unsafe extern "C" fn(*mut c_void, *mut c_void, usize, usize) -> *mut c_void;
+type GetAllocator = unsafe extern "C" fn(State, *mut *mut c_void) -> Allocate;
+type SetAllocator = unsafe extern "C" fn(State, Allocate, *mut c_void);
+type SetTop = unsafe extern "C" fn(State, c_int);
+type PushFunction = unsafe extern "C" fn(State, unsafe extern "C" fn(State) -> c_int, c_int);
+type Raise = unsafe extern "C" fn(State, *const c_char, ...) -> c_int;
+type Clock = extern "C" fn() -> u64;
+
+unsafe extern "C" {
+    fn dlsym(library: isize, name: *const c_char) -> *mut c_void;
+}
+
+const BY_COUNT: c_int = 1 << 3;
+
+/// Instructions between two calls of the hook.
+const STRIDE: u16 = 1_000;
+
+const STOPPED: &CStr = c"Script stopped: it has used up the steps that busy-reply-threshold allows. What it has written stays";
+
+struct Lua {
+    set_hook: SetHook,
+    hook_count: GetCount,
+    allocator: GetAllocator,
+    set_allocator: SetAllocator,
+    set_top: SetTop,
+    push_function: PushFunction,
+    raise: Raise,
+}
+
+fn symbol(name: &CStr) -> Option<*mut c_void> {
+    // SAFETY: a text, looked up in the program and its libraries.
+    Some(unsafe { dlsym(0, name.as_ptr()) }).filter(|found| !found.is_null())
+}
+
+static LUA: LazyLock<Option<Lua>> = LazyLock::new(|| {
+    // SAFETY: these are the types of the functions of those names.
+    unsafe {
+        Some(Lua {
+            set_hook: mem::transmute::<*mut c_void, SetHook>(symbol(c"lua_sethook")?),
+            hook_count: mem::transmute::<*mut c_void, GetCount>(symbol(c"lua_gethookcount")?),
+            allocator: mem::transmute::<*mut c_void, GetAllocator>(symbol(c"lua_getallocf")?),
+            set_allocator: mem::transmute::<*mut c_void, SetAllocator>(symbol(c"lua_setallocf")?),
+            set_top: mem::transmute::<*mut c_void, SetTop>(symbol(c"lua_settop")?),
+            push_function: mem::transmute::<*mut c_void, PushFunction>(symbol(
+                c"lua_pushcclosure",
+            )?),
+            raise: mem::transmute::<*mut c_void, Raise>(symbol(c"luaL_error")?),
+        })
+    }
+});
+
+thread_local! {
+    static KNOWN: Cell<[Option<State>; 2]> = const { Cell::new([None; 2]) };
+    static MEETS: Cell<bool> = const { Cell::new(false) };
+    static CALLER: Cell<Option<State>> = const { Cell::new(None) };
+    /// The interpreter that is counted, with its own allocator.
+    static COUNTED: Cell<Option<(&'static Lua, State, Allocate)>> = const { Cell::new(None) };
+    static COUNTED_US: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
+pub(crate) fn forget_interpreters() {
+    KNOWN.take();
+}
+
+/// Whether the interpreter is known, after `show` if it was not: that runs our script, and says whether it came to its end.
+pub(super) fn meet(engine: Engine, show: impl FnOnce() -> bool) -> bool {
+    let mut known = KNOWN.get();
+    if known[engine as usize].is_none() {
+        MEETS.set(true);
+        let is_shown = show();
+        MEETS.set(false);
+        known[engine as usize] = CALLER.take().filter(|_| is_shown);
+        KNOWN.set(known);
+    }
+    known[engine as usize].is_some()
+}
+
+/// The argument of an `ECHO`. Only that of our own script counts.
+pub(crate) fn take_coroutine(shown: &[u8]) {
+    if MEETS.take()
+        && let Some(lua) = &*LUA
+        && let Some(Ok(digits)) = shown.strip_prefix(b"thread: 0x").map(str::from_utf8)
+        && let Ok(address) = usize::from_str_radix(digits, 16)
+    {
+        let coroutine = ptr::with_exposed_provenance_mut(address);
+        // SAFETY: our script holds this coroutine, which has not begun; its function is replaced.
+        unsafe {
+            (lua.set_top)(coroutine, 0);
+            (lua.push_function)(coroutine, note_caller, 0);
+        }
+    }
+}
+
+/// Returns itself: the coroutine calls it, and then the interpreter's main thread.
+unsafe extern "C" fn note_caller(state: State) -> c_int {
+    let Some(lua) = &*LUA else { return 0 };
+    CALLER.set(Some(state));
+    // SAFETY: Lua calls this with room on its stack.
+    unsafe { (lua.push_function)(state, note_caller, 0) };
+    1
+}
+
+/// Counts from zero while `script` runs. Coroutines inherit it.
+pub(super) fn counted(engine: Engine, script: impl FnOnce()) {
+    let (Some(lua), Some(state)) = (&*LUA, KNOWN.get()[engine as usize]) else { return script() };
+    let mut context = ptr::null_mut();
+    // SAFETY: an interpreter that lives, by the header, for no script replaces it; its memory goes on coming from its own allocator.
+    unsafe {
+        let own = (lua.allocator)(state, &raw mut context);
+        COUNTED.set(Some((lua, state, own)));
+        (lua.set_allocator)(state, allocate, context);
+        (lua.set_hook)(state, Some(on_stride), BY_COUNT, STRIDE.into());
+        script();
+        (lua.set_hook)(state, None, 0, 0);
+        (lua.set_allocator)(state, own, context);
+    }
+}
+
+/// Valkey puts in a hook of its own, with a longer stride, and then allocates the script's arguments: before the first instruction, ours is back.
+unsafe extern "C" fn allocate(
+    context: *mut c_void,
+    block: *mut c_void,
+    had: usize,
+    wants: usize,
+) -> *mut c_void {
+    let Some((lua, state, own)) = COUNTED.get() else { return ptr::null_mut() };
+    // SAFETY: only called within `counted`; a hook may be set at any time.
+    unsafe {
+        if (lua.hook_count)(state) > STRIDE.into() {
+            (lua.set_hook)(state, Some(on_stride), BY_COUNT, STRIDE.into());
+        }
+        own(context, block, had, wants)
+    }
+}
+
+unsafe extern "C" fn on_stride(state: State, _: *mut c_void) {
+    if let (Some(lua), false) = (&*LUA, super::spend(STRIDE.into())) {
+        // SAFETY: a hook may raise an error; the jump leaves this frame alone, which has nothing to drop. The text has no `%`.
+        unsafe {
+            // At every instruction from now on: no `pcall` lets the script go on.
+            (lua.set_hook)(state, Some(on_stride), BY_COUNT, 1);
+            (lua.raise)(state, STOPPED.as_ptr());
+        }
+    }
+}
+
+static OWN_CLOCK: OnceLock<Clock> = OnceLock::new();
+
+extern "C" fn clock() -> u64 {
+    COUNTED_US.set(COUNTED_US.get().map(|now| now + 1_000));
+    COUNTED_US.get().or_else(|| OWN_CLOCK.get().map(|own| own())).unwrap_or(0)
+}
+
+/// Each look at the monotonic clock takes a millisecond meanwhile. The server gives a library half a second to load, and looks after
+/// every 100,000 instructions: so a node that stands still loads what the others load.
+pub(crate) fn on_counted_clock(load: impl FnOnce()) {
+    let Some(variable) = symbol(c"getMonotonicUs") else { return load() };
+    // SAFETY: a variable of the server that it writes once, at its start.
+    let variable = unsafe { AtomicPtr::<c_void>::from_ptr(variable.cast()) };
+    let own = variable.load(Ordering::Relaxed);
+    // SAFETY: it points to a function of this type.
+    let now = OWN_CLOCK.get_or_init(|| unsafe { mem::transmute::<*mut c_void, Clock>(own) })();
+    COUNTED_US.set(Some(now));
+    variable.store(clock as *mut c_void, Ordering::Release);
+    load();
+    variable.store(own, Ordering::Release);
+    COUNTED_US.set(None);
+}
