@@ -37,7 +37,11 @@ stop() {
 ask() { "$programs/kvctl" --config cluster.ron --timeout 60 "$@"; }
 # write MIB: about so much log.
 write() { "$programs/lancet" --config cluster.ron --workload kv --reads 0 --value 1000 --rate 20000 --duration "$(($1 * 50))ms" >load.log 2>&1; }
-has_snapshot() { compgen -G 'data/[0-9]*.snap*' >/dev/null || ! write 4; }
+has_snapshot() {
+    # What is written meanwhile would stand behind it.
+    [ ! -e data/snapshot.new ] || return 1
+    compgen -G 'data/[0-9]*.snap*' >/dev/null || ! write 4
+}
 # from disk|cache: where the files are next.
 from() {
     local file

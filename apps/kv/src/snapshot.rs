@@ -14,11 +14,13 @@
 
 use r2p2::service::{NextPiece, RestoreError, Snapshot, SnapshotReader};
 
-use crate::bytes::Bytes;
 use crate::fields::{key_len, value_len};
 use crate::store::{Capacity, Kv};
 use crate::tree::{Drain, Tree};
-use crate::{KEY_MAX, VALUE_MAX};
+
+mod pairs;
+
+use pairs::Pairs;
 
 const MAGIC: [u8; 4] = *b"HCKV";
 const VERSION: u16 = 1;
@@ -69,36 +71,10 @@ pub(crate) fn restore(snapshot: &mut dyn Snapshot, most: Capacity) -> Result<Kv,
     let fits = capacity.keys <= most.keys && capacity.bytes <= most.bytes;
     reader.check(fits && count <= capacity.keys)?;
     let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let mut bytes = 0;
-    let mut last: Option<Bytes> = None;
-    let mut place = [0; KEY_MAX];
-    let map = Tree::from_ascending(count, || {
-        let len = read_len(&mut reader, 2, KEY_MAX)?;
-        let key = &mut place[..len];
-        reader.fill(key)?;
-        let len = read_len(&mut reader, 4, VALUE_MAX)?;
-        let mut value = Bytes::zeroes(len, len);
-        reader.fill(value.bytes_mut().unwrap_or_default())?;
-        bytes += u64::try_from(key.len() + len).unwrap_or(u64::MAX);
-        let ascends = last.as_ref().is_none_or(|last| **last < *key);
-        reader.check(ascends && bytes <= capacity.bytes)?;
-        let key = Bytes::new(key);
-        last = Some(key.clone());
-        Ok((key, value))
+    let (map, room) = std::thread::scope(|scope| {
+        let mut pairs = Pairs::new(&mut reader, count, capacity.bytes);
+        Tree::from_ascending(count, || pairs.next(scope)).map(|map| (map, pairs.room))
     })?;
     reader.end()?;
-    Ok(Kv::from_parts(map, bytes, capacity))
-}
-
-/// A length of `width` bytes.
-fn read_len(
-    reader: &mut SnapshotReader<'_>,
-    width: usize,
-    max: usize,
-) -> Result<usize, RestoreError> {
-    let mut len = [0; 8];
-    reader.fill(&mut len[8 - width..])?;
-    let len = usize::try_from(u64::from_be_bytes(len)).unwrap_or(usize::MAX);
-    reader.check(len <= max)?;
-    Ok(len)
+    Ok(Kv::from_parts(map, capacity.bytes - room, capacity))
 }

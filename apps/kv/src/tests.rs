@@ -296,6 +296,21 @@ fn a_snapshot_keeps_what_the_store_was() {
 }
 
 #[test]
+fn a_store_that_two_threads_restore_is_the_same_or_refused() {
+    let (mut kv, mut other) = (Kv::default(), Kv::default());
+    for key in 0..9_000_u16 {
+        call(
+            &mut kv,
+            &put(&key.to_be_bytes(), &key.to_be_bytes().repeat(usize::from(key % 1_500))),
+        );
+    }
+    let bytes = snapshot_bytes(&kv);
+    assert!(other.restore(&mut SnapshotBytes::new(bytes[..bytes.len() - 1].to_vec())).is_err());
+    other.restore(&mut *kv.snapshot()).unwrap();
+    assert!(snapshot_bytes(&other) == bytes);
+}
+
+#[test]
 fn snapshots_cut_short_or_changed_are_refused() {
     let mut kv = Kv::new(Capacity { keys: 2, bytes: 8 });
     call(&mut kv, &put(b"a", b"xyz"));
