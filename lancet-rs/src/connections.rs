@@ -178,14 +178,25 @@ impl Connections {
     ///
     /// When the request is too long: the plan was checked.
     pub fn submit(&mut self, kind: Kind, body: &[u8], tag: u64) -> Option<usize> {
+        self.submit_at(self.clients[0].now(), kind, body, tag)
+    }
+
+    /// The same at a time that was read already.
+    pub(crate) fn submit_at(
+        &mut self,
+        now: Instant,
+        kind: Kind,
+        body: &[u8],
+        tag: u64,
+    ) -> Option<usize> {
         let kind = match kind {
             Kind::Write => hovercraft_client::Kind::Write,
             Kind::Read => hovercraft_client::Kind::Read,
         };
         for _ in 0..self.clients.len() {
             let place = self.next;
-            self.next = (place + 1) % self.clients.len();
-            match self.clients[place].submit(kind, body, tag) {
+            self.next = if place + 1 < self.clients.len() { place + 1 } else { 0 };
+            match self.clients[place].submit_at(now, kind, body, tag) {
                 Ok(_) => {
                     if self.unflushed.last() != Some(&place) {
                         self.unflushed.push(place);

@@ -35,6 +35,9 @@ use crate::workload::{Check, Kind, Requests};
 /// Requests sent between two looks at what has come.
 const BURST: usize = 64;
 
+/// The clock is read once for a burst, and again behind a body that is longer than this.
+const QUICK_MAX: usize = 256;
+
 /// How long after the schedule's end what is due is still sent (S4).
 const OVERDUE: Duration = Duration::from_millis(100);
 
@@ -184,8 +187,12 @@ impl Sender<'_> {
 
     /// Sends what is due, a burst at most (S1).
     fn send_due(&mut self) {
-        for _ in 0..BURST {
-            let now = self.elapsed();
+        let (mut moment, mut now) = (Instant::ZERO, 0);
+        for place in 0..BURST {
+            if place == 0 || self.body.len() > QUICK_MAX {
+                moment = self.load.connections.client(0).now();
+                now = nanoseconds(moment.saturating_sub(self.start));
+            }
             let Some(due) = self.turns.due(now, self.pending.len()) else { return };
             let drawn = match self.drawn {
                 Some(drawn) => drawn,
@@ -193,7 +200,7 @@ impl Sender<'_> {
             };
             let Drawn { scheduled, phase, kind, check } = drawn;
             let tag = self.pending.next_tag();
-            if self.load.connections.submit(kind, &self.body, tag).is_some() {
+            if self.load.connections.submit_at(moment, kind, &self.body, tag).is_some() {
                 let pending =
                     Pending { scheduled, sent: now, phase, kind, check, body: Vec::new() };
                 let kept = if self.load.recorder.is_some() { self.body.as_slice() } else { &[] };

@@ -207,6 +207,21 @@ impl<Q: Queue> Client<Q> {
     ///
     /// [`SubmitError`]: it was not taken.
     pub fn submit(&mut self, kind: Kind, body: &[u8], tag: u64) -> Result<u64, SubmitError> {
+        self.submit_at(self.now(), kind, body, tag)
+    }
+
+    /// [`Self::submit`] for who has read [`Self::now`] since the last turn, once for a burst. Time-outs count from then.
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub fn submit_at(
+        &mut self,
+        now: Instant,
+        kind: Kind,
+        body: &[u8],
+        tag: u64,
+    ) -> Result<u64, SubmitError> {
         let (len, max) = (body.len(), self.request_max);
         if len > max {
             return Err(SubmitError::TooLarge { len, max });
@@ -219,7 +234,6 @@ impl<Q: Queue> Client<Q> {
             Kind::Write => Policy::Replicated,
             Kind::Read => Policy::ReplicatedRead,
         };
-        let now = self.queue.now();
         self.endpoint.submit(now, policy, body, tag).map_err(|error| match error {
             EndpointFull::TooLong { len, max } => SubmitError::TooLarge { len, max },
             EndpointFull::Full | EndpointFull::Closed => SubmitError::Full,
