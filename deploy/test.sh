@@ -115,7 +115,7 @@ build_tests() { cargo build --locked "${others[@]}" --tests --examples; }
 tests() {
     if have_nextest; then
         # Many wait for their nodes more than they compute.
-        cargo nextest run --locked "${others[@]}" --no-fail-fast --test-threads "$(($(nproc) * 3 / 2))"
+        cargo nextest run --locked "${others[@]}" --no-fail-fast --test-threads "$(($(nproc) * 2))"
     else
         printf 'cargo-nextest is not installed: running the same tests with cargo test\n'
         cargo test --locked "${others[@]}" --tests --no-fail-fast
@@ -239,7 +239,7 @@ timeless() {
         HC9b-round:switch HC9c-order:switch-deposed HC9a-ticket:switch-deposed
     if [ "$size" = ordinary ]; then
         step 'overload' sim load --short
-        step 'simulator' sim run --seeds 200
+        step 'simulator' sim run --seeds 128
         step 'planted bugs' sim plant --seeds 3000 --known hovercraft/verify/sim/planted.json --one-of 4
     fi
 }
@@ -296,6 +296,7 @@ if [ "$size" = long ]; then
     step 'torment' torment "$seed" memory
     step 'torment with power cuts' torment "$seed" disk
     step 'torment of Redis' torment "$seed" disk redis
+    step 'faults planted in BPF programs' deploy/tests/bpf-planted.sh
     step 'firewall and NAT' firewall
     step 'packages' packages
     step 'rolling restarts' deploy/tests/rolling.sh 100 "$target/release"

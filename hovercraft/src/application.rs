@@ -94,6 +94,7 @@ pub struct Application<S> {
     trace: Trace,
     spans: Spans,
     begun: Begun,
+    run: timing::Run,
     handed: Handed<S>,
 }
 
@@ -125,6 +126,7 @@ impl<S: Service + 'static> Application<S> {
             trace: Trace::default(),
             spans: Spans::default(),
             begun: Begun::default(),
+            run: timing::Run::default(),
             handed: Handed::default(),
             settings,
         }

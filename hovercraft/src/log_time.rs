@@ -69,6 +69,9 @@ impl LastStamp {
             return micros(now);
         }
         let passed = if self.term == term {
+            if now == self.appended_at {
+                return self.stamp_us.min(NUMBER_MAX - 1);
+            }
             now.saturating_sub(self.appended_at)
         } else {
             let before = elected_at.saturating_sub(self.appended_at);

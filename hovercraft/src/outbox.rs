@@ -156,11 +156,17 @@ impl Outbox {
     /// Puts all commands behind those of `to`.
     #[inline]
     pub(crate) fn take_commands(&mut self, to: &mut VecDeque<Command>) {
-        if !self.commands.is_empty() {
-            to.append(&mut self.commands);
+        if self.commands.is_empty() {
+            return;
+        }
+        if to.is_empty() {
+            core::mem::swap(to, &mut self.commands)
+        } else {
+            to.append(&mut self.commands)
         }
     }
 
+    #[inline(always)]
     fn keep(&mut self, parts: &[&[u8]]) -> Option<Range<usize>> {
         let from = self.bytes.len();
         let len: usize = parts.iter().map(|part| part.len()).sum();

@@ -60,7 +60,7 @@ pub struct Repliers {
     slack: u64,
     random: u64,
     generation: u64,
-    /// Of these candidates, those with the shortest queue, which are all of one length: a write is one more for each.
+    /// Of these candidates, those with the shortest queue, within the slack: a write is one more for each.
     shortest: Option<(NodeSet, NodeSet)>,
 }
 
@@ -120,8 +120,9 @@ impl Repliers {
             Work::Read(node) => {
                 let at = &mut self.emptied_at[node.place()];
                 *at = at.wrapping_sub(1);
-                if let Some((_, shortest)) = &mut self.shortest {
-                    shortest.remove(node);
+                match &mut self.shortest {
+                    Some((_, shortest)) if self.slack == 0 => shortest.remove(node),
+                    shortest => *shortest = None,
                 }
             }
         }
@@ -210,16 +211,19 @@ impl Repliers {
 
     #[inline(never)]
     fn choose_and_note(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
-        let chosen = self.choose_anew(eligible, leader)?;
-        if self.slack == 0 && self.policy != ReplierPolicy::Random && !planted::is(Plant::H10) {
-            let least = self.queue(chosen);
-            let mut shortest = NodeSet::EMPTY;
-            let equal = |node: &NodeId| self.has_room(*node) && self.queue(*node) == least;
-            for node in self.candidates(eligible, leader).iter().filter(equal) {
-                shortest.insert(node);
-            }
+        let candidates = self.candidates(eligible, leader);
+        let open = among(candidates, |node| self.has_room(node));
+        let chosen = if self.policy == ReplierPolicy::Random {
+            open.iter().nth(self.draw(open.iter().count())?)?
+        } else if self.policy == ReplierPolicy::Jbsq && self.are_empty(candidates, leader) {
+            return Some(leader);
+        } else {
+            let least = open.iter().map(|node| self.queue(node)).min()?;
+            let shortest = among(open, |node| self.queue(node) - least <= self.slack);
             self.shortest = Some((eligible, shortest));
-        }
+            self.next_of(shortest)?
+        };
+        self.rotation = (chosen.number() + 1) % NodeId::MAX_NODES;
         Some(chosen)
     }
 
@@ -232,40 +236,11 @@ impl Repliers {
         NodeId::new(u8::try_from(next.trailing_zeros()).ok()?)
     }
 
-    fn turn(&self, node: NodeId) -> u8 {
-        (node.number() + NodeId::MAX_NODES - self.rotation) % NodeId::MAX_NODES
-    }
-
     fn candidates(&self, eligible: NodeSet, leader: NodeId) -> NodeSet {
         match self.policy {
             ReplierPolicy::Leader => eligible.and(NodeSet::only(leader)),
             ReplierPolicy::Jbsq | ReplierPolicy::JbsqRotating | ReplierPolicy::Random => eligible,
         }
-    }
-
-    fn choose_anew(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
-        let candidates = self.candidates(eligible, leader);
-        let chosen = match self.policy {
-            ReplierPolicy::Random => {
-                let count = candidates.iter().filter(|node| self.has_room(*node)).count();
-                let nth = self.draw(count)?;
-                candidates.iter().filter(|node| self.has_room(*node)).nth(nth)
-            }
-            ReplierPolicy::Jbsq if self.are_empty(candidates, leader) => return Some(leader),
-            ReplierPolicy::Jbsq | ReplierPolicy::JbsqRotating | ReplierPolicy::Leader => {
-                let open = || candidates.iter().filter(|node| self.has_room(*node));
-                let equal = match self.slack {
-                    0 => 0,
-                    slack => open().map(|node| self.queue(node)).min()? + slack,
-                };
-                // The bound has 32 bits: queue and turn are one number.
-                let key =
-                    |&node: &NodeId| self.queue(node).max(equal) << 8 | u64::from(self.turn(node));
-                open().min_by_key(key)
-            }
-        }?;
-        self.rotation = (chosen.number() + 1) % NodeId::MAX_NODES;
-        Some(chosen)
     }
 
     /// Whether the leader, a candidate, and all others that have reported have nothing to execute.
@@ -327,6 +302,13 @@ impl Repliers {
         let drawn = self.random.checked_rem(u64::try_from(count).ok()?)?;
         usize::try_from(drawn).ok()
     }
+}
+
+#[inline]
+fn among(nodes: NodeSet, is_taken: impl Fn(NodeId) -> bool) -> NodeSet {
+    let mut taken = NodeSet::EMPTY;
+    nodes.iter().filter(|&node| is_taken(node)).for_each(|node| taken.insert(node));
+    taken
 }
 
 /// How much of (`from`, `to`] is `mine`.

@@ -137,6 +137,22 @@ impl Spans {
         }
     }
 
+    /// So many spans and one more, which took this time together: `evenly`, or else one of them nearly all of it.
+    pub(crate) fn record_run(
+        &self,
+        span: Span,
+        (from, to): (Moment, Moment),
+        others: u32,
+        evenly: bool,
+    ) {
+        if let Some(counts) = &self.counts {
+            let all = to.0.wrapping_sub(from.0);
+            let each = if evenly { all / (others + 1) } else { 0 };
+            counts[span.place()].add(each, others);
+            counts[span.place()].add(all - each * others, 1);
+        }
+    }
+
     /// A span from a time to another one in nanoseconds; counted by [`Self::flush`] at the latest.
     #[inline]
     pub(crate) fn took(&mut self, span: Span, since: Instant, now_ns: u64) {
@@ -256,6 +272,10 @@ impl Default for Counts {
 }
 
 impl Moment {
+    pub(crate) fn ns_since(self, before: Self) -> u64 {
+        u64::from(self.0.wrapping_sub(before.0)) << UNIT
+    }
+
     /// Of a time.
     pub(crate) fn of(time: Instant) -> Self {
         Self::of_ns(nanoseconds(time))

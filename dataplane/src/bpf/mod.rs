@@ -23,7 +23,7 @@ use rustix::thread::{CapabilitySet, capabilities};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::udp::interface_of;
-use crate::udp::path::is_virtual;
+use crate::udp::path::{is_ethernet, is_virtual};
 use crate::xdp::interface_number;
 
 /// Where on an interface a function of a program runs.
@@ -115,6 +115,9 @@ impl Program {
     pub fn renew(&self) -> io::Result<String> {
         let none = || io::Error::other(format!("no interface has the address {}", self.address));
         let interface = interface_of(self.address).ok_or_else(none)?;
+        if !is_ethernet(&interface) {
+            return Err(io::Error::other(format!("{interface} is no Ethernet interface")));
+        }
         let number = interface_number(&interface)?;
         let Attached { loaded, interfaces } = &mut *self.attached();
         let place = interfaces.iter().position(|one| one.0 == number).unwrap_or_else(|| {

@@ -12,7 +12,7 @@ use zerocopy::FromBytes;
 
 use super::addressing::{HEADERS_MAX, Offload, Payload, TTL, Template};
 use super::checksum::{Sum, udp_pseudo_header};
-use super::config::StackConfig;
+use super::config::{StackConfig, is_one_host};
 use super::mac::MacAddress;
 use super::table::{BUCKET, NeighbourReader, SLOTS, TableWriter, bucket};
 use super::wire::{ETHERNET_LEN, Ethernet, IPV4_LEN, Ipv4, UDP_LEN, Udp};
@@ -95,7 +95,7 @@ impl Heard {
     }
 }
 
-/// The datagram in a frame without tag and options; none where a sum is wrong. A sender on this machine leaves UDP's to a card, and the sum of
+/// The datagram in a frame without tag and options; none where a sum is wrong, or no host can have sent it. A sender on this machine leaves UDP's to a card, and the sum of
 /// the pseudo-header in its place.
 #[inline]
 pub(crate) fn parse(frame: &[u8]) -> Option<Came<'_>> {
@@ -109,7 +109,7 @@ pub(crate) fn parse(frame: &[u8]) -> Option<Came<'_>> {
     let sum = udp.checksum.get();
     let pseudo = udp_pseudo_header(from, to, len);
     let is_whole = sum == 0 || sum == pseudo.value() || pseudo.and(Sum::of(datagram)).is_intact();
-    (is_whole && Sum::of(&packet[..IPV4_LEN]).is_intact()).then_some(Came {
+    (is_whole && is_one_host(from) && Sum::of(&packet[..IPV4_LEN]).is_intact()).then_some(Came {
         mac: ethernet.from,
         from: SocketAddrV4::new(from, udp.from.get()),
         to: SocketAddrV4::new(to, udp.to.get()),

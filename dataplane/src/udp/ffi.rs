@@ -192,8 +192,8 @@ unsafe fn said_of(header: &libc::msghdr) -> (Option<usize>, Option<Duration>) {
 }
 
 /// Asks for packets of one sender that came one behind the other, and have one length, to be given as a run (Linux 5.0).
-pub(super) fn take_runs(socket: BorrowedFd<'_>) -> io::Result<()> {
-    set(socket, (libc::SOL_UDP, UDP_GRO), 1)
+pub(super) fn take_runs(socket: BorrowedFd<'_>, takes: bool) -> io::Result<()> {
+    set(socket, (libc::SOL_UDP, UDP_GRO), takes.into())
 }
 
 /// Sets an option whose value is an integer.

@@ -141,6 +141,12 @@ impl Udp {
         self.buffers
     }
 
+    /// Beside a program in XDP: the card joins no datagrams for these sockets, which that would take for one.
+    pub fn take_no_runs(&self) {
+        // A kernel that refuses knows no runs.
+        self.receivers.iter().for_each(|one| drop(ffi::take_runs(one.socket(), false)));
+    }
+
     /// The clock that stamps; copies of it mean the same moments.
     #[must_use]
     pub fn clock(&self) -> Clock {

@@ -181,7 +181,7 @@ fn new_socket(address: SocketAddr) -> Result<Socket, BackendError> {
     let socket = socket.map_err(refuse(address, "make a socket", FILES))?;
     socket.set_nonblocking(true).map_err(refuse(address, "make a socket", FILES))?;
     // A kernel that knows none gives each packet by itself.
-    let _ = ffi::take_runs(socket.as_fd());
+    let _ = ffi::take_runs(socket.as_fd(), true);
     Ok(socket)
 }
 

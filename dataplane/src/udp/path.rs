@@ -73,6 +73,14 @@ pub(super) fn takes_runs(socket: BorrowedFd<'_>, name: &str) -> bool {
 /// Drivers of links with programs at their other end.
 const RAW: [&str; 3] = ["veth", "bridge", "openvswitch"];
 
+/// Whether its packets have Ethernet's header, and leave this machine.
+#[cfg(feature = "xdp")]
+pub(crate) fn is_ethernet(name: &str) -> bool {
+    let mac =
+        Socket::new(Domain::IPV4, Type::DGRAM, None).and_then(|any| ffi::mac(any.as_fd(), name));
+    mac.is_ok_and(|mac| crate::net::MacAddress(mac).is_one_interface())
+}
+
 /// Whether the interface is one of those, and no card.
 #[cfg(feature = "xdp")]
 pub(crate) fn is_virtual(name: &str) -> bool {

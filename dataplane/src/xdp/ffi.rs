@@ -7,15 +7,25 @@
 
 use core::mem::{size_of, zeroed};
 use core::ptr::{null, null_mut};
+use core::time::Duration;
 use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
 
+use rustix::thread::{CapabilitySet, capabilities};
+
 use super::memory::{Mapping, Ring};
 
 /// How often the kernel is asked to send what stands in a ring, without progress.
 const TRIES: u32 = 16;
+
+/// The kernel frees a queue a moment after its socket was closed: it is asked so often, with this pause.
+const BINDS: u32 = 100;
+const BIND_PAUSE: Duration = Duration::from_millis(10);
+
+/// Copies that the card has not sent yet count against it; the default is full after one long burst.
+const SEND_BUFFER: libc::c_int = 8 << 20;
 
 /// Bytes at a frame's begin that are overwritten where it must not leave any more: Ethernet's header.
 const ADDRESSED: usize = 14;
@@ -115,16 +125,37 @@ pub(super) fn open(interface: u32, queue: u32, sizes: Sizes) -> io::Result<Opene
     empty.publish();
     let free = all.by_ref().take(sizes.transmit as usize).collect();
     let spare = all.collect();
-    let zero_copy =
-        bind(fd, interface, queue, libc::XDP_ZEROCOPY | libc::XDP_USE_NEED_WAKEUP, None).is_ok();
-    if !zero_copy {
-        bind(fd, interface, queue, libc::XDP_COPY | libc::XDP_USE_NEED_WAKEUP, None)?;
-    }
+    let zero_copy = take_queue(fd, interface, queue)?;
     let receiver =
         Receiver { socket: Arc::clone(&socket), memory: Arc::clone(&memory), frame, come, empty };
     let done = Done { memory: Arc::clone(&memory), frame, ring: done };
     let sender = Sender { socket, memory, frame: sizes.frame as usize, ring, free };
     Ok(Opened { receiver, sender, spare, done, zero_copy })
+}
+
+/// Whether the card reads and writes in place.
+fn take_queue(socket: BorrowedFd<'_>, interface: u32, queue: u32) -> io::Result<bool> {
+    let with = |mode| bind(socket, interface, queue, mode | libc::XDP_USE_NEED_WAKEUP, None);
+    for _ in 0..BINDS {
+        match with(libc::XDP_ZEROCOPY) {
+            Ok(()) => return Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                std::thread::sleep(BIND_PAUSE)
+            }
+            Err(_) => break,
+        }
+    }
+    with(libc::XDP_COPY).map(|()| false)
+}
+
+/// Bytes of memory that this process may lock, if there is a limit.
+pub(super) fn lockable() -> Option<u64> {
+    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: 0 };
+    // SAFETY: the kernel writes an `rlimit`, which lives until the return.
+    unsafe { libc::getrlimit(libc::RLIMIT_MEMLOCK, &raw mut limit) };
+    let is_lifted =
+        capabilities(None).is_ok_and(|has| has.effective.contains(CapabilitySet::IPC_LOCK));
+    (!is_lifted && limit.rlim_cur != libc::RLIM_INFINITY).then_some(limit.rlim_cur)
 }
 
 /// A way out of the same queue for another thread, with frames of its own.
@@ -230,6 +261,15 @@ impl Sender {
         (count, self.ring.left())
     }
 
+    /// Whether its interface is gone: the socket is bound to no other one.
+    pub(super) fn is_unbound(&self) -> bool {
+        // SAFETY: no buffer goes in.
+        let sent = unsafe {
+            libc::sendto(self.socket.as_raw_fd(), null(), 0, libc::MSG_DONTWAIT, null(), 0)
+        };
+        sent < 0 && io::Error::last_os_error().raw_os_error() == Some(libc::ENXIO)
+    }
+
     /// Where the last frame stands that was flushed.
     pub(super) fn mark(&self) -> u32 {
         self.ring.mark()
@@ -274,6 +314,17 @@ fn new_socket() -> io::Result<OwnedFd> {
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
+    let bytes: *const libc::c_int = &SEND_BUFFER;
+    // SAFETY: the kernel reads an int. Where it refuses, the default stays.
+    unsafe {
+        libc::setsockopt(
+            fd,
+            libc::SOL_SOCKET,
+            libc::SO_SNDBUFFORCE,
+            bytes.cast(),
+            length_of::<libc::c_int>(),
+        )
+    };
     // SAFETY: the kernel has just given us this descriptor, and nobody else knows it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
@@ -347,7 +398,11 @@ const fn length_of<T>() -> libc::socklen_t {
 }
 
 /// The number of the interface of this name.
-pub(crate) fn interface_number(name: &str) -> io::Result<u32> {
+///
+/// # Errors
+///
+/// There is none.
+pub fn interface_number(name: &str) -> io::Result<u32> {
     let name = CString::new(name)?;
     // SAFETY: ends with a zero, and lives until the return.
     match unsafe { libc::if_nametoindex(name.as_ptr()) } {

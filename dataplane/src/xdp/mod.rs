@@ -40,7 +40,7 @@ use std::os::fd::AsFd as _;
 
 use rtrb::{Consumer, Producer, RingBuffer};
 
-pub(crate) use ffi::interface_number;
+pub use ffi::interface_number;
 pub use open::{MTU_MAX, XdpConfig, XdpError};
 
 use self::ffi::{Done, Frame, Receiver, Sender};
@@ -107,6 +107,7 @@ struct Network {
     /// Own address, then the groups.
     listens: Vec<SocketAddrV4>,
     heard: Heard,
+    learns_from: Option<Vec<SocketAddr>>,
     joiner: Joiner,
     answers: Vec<(SocketAddr, Letter)>,
     /// For the other thread, which gets back what is at or behind this place.
@@ -281,7 +282,9 @@ impl Outlet {
     fn give_up(&mut self) {
         let lost = u64::from(self.sender.spoil());
         (self.sent, self.dropped) = (self.sent.saturating_sub(lost), self.dropped + lost);
-        (self.late, self.avoided_until) = (None, Some(self.clock.now() + AVOIDED));
+        let until =
+            if self.sender.is_unbound() { Instant::MAX } else { self.clock.now() + AVOIDED };
+        (self.late, self.avoided_until) = (None, Some(until));
     }
 
     #[cold]
@@ -304,7 +307,7 @@ impl Network {
     }
 
     fn receive(&mut self, now: Instant, take: &mut dyn FnMut(Arrival<'_>)) -> usize {
-        let Self { ports, listens, heard, joiner, answers, damaged, .. } = self;
+        let Self { ports, listens, heard, learns_from, joiner, answers, damaged, .. } = self;
         let mut handed_up = 0;
         for Port { receiver, moments, .. } in ports {
             // The moment of a burst is known when it is counted, which is before its first frame is read.
@@ -321,8 +324,10 @@ impl Network {
                     Some(place) => ArrivedAt::Group(u8::try_from(place - 1).unwrap_or(u8::MAX)),
                     None => return,
                 };
-                heard.hear(now, *came.from.ip(), came.mac);
                 let from = came.from.into();
+                if learns_from.as_ref().is_none_or(|direct| direct.contains(&from)) {
+                    heard.hear(now, *came.from.ip(), came.mac);
+                }
                 let arrival = Arrival { from, to, not_before, bytes: came.bytes };
                 let whole = joiner.hand_up(now, arrival, take);
                 handed_up += whole.whole;
@@ -389,6 +394,8 @@ impl Queue for Xdp {
     }
 
     fn wait(&mut self, for_at_most: Duration) {
+        let for_at_most =
+            if self.outlet.late.is_some() { for_at_most.min(NAP) } else { for_at_most }; // X3
         let Some(network) = &mut self.network else {
             return self.kernel.wait(for_at_most);
         };

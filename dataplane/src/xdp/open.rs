@@ -37,15 +37,17 @@ pub struct XdpConfig {
     pub interface: String,
     /// The sockets beside it; their address is one of the card's.
     pub sockets: UdpConfig,
-    /// Frames that can wait in each queue's ring; a power of two.
+    /// Frames that can wait in each queue's ring; a power of two. Fewer where the process may not lock so much memory.
     pub ring: u32,
+    /// Where a middlebox passes datagrams on in their senders' names, a frame does not say the way back: it is learned of these alone.
+    pub learns_from: Option<Vec<SocketAddr>>,
 }
 
 impl XdpConfig {
     /// Rings of 2,048 frames.
     #[must_use]
     pub fn new(interface: &str, sockets: UdpConfig) -> Self {
-        Self { interface: interface.to_owned(), sockets, ring: 2_048 }
+        Self { interface: interface.to_owned(), sockets, ring: 2_048, learns_from: None }
     }
 }
 
@@ -83,7 +85,9 @@ pub enum XdpError {
 }
 
 const CAPABILITIES: &str =
-    "run as root, or with CAP_NET_ADMIN, CAP_NET_RAW, CAP_BPF, CAP_PERFMON and CAP_IPC_LOCK";
+    "run as root, or with CAP_NET_ADMIN, CAP_NET_RAW, CAP_BPF and CAP_PERFMON";
+
+const LOCKED: &str = "rings are locked memory: raise `ulimit -l`, or give CAP_IPC_LOCK";
 
 const OCCUPIED: &str =
     "another program may be on it, such as another node's: a card has one (see `ip link show`)";
@@ -112,11 +116,12 @@ struct Rings {
 }
 
 pub(super) fn open(config: XdpConfig) -> Result<Xdp, XdpError> {
-    let XdpConfig { interface: name, sockets, ring } = config;
+    let XdpConfig { interface: name, sockets, ring, learns_from } = config;
     let card = Refusals(name.clone());
     let (groups, clock, ttl) = (sockets.groups.clone(), sockets.clock, sockets.multicast_ttl);
     // First: a card that was not named was looked for by this address, and is not there where the address is not this machine's.
     let kernel = Udp::open(sockets)?;
+    kernel.take_no_runs();
     let number = ffi::interface_number(&name);
     let number = number.map_err(card.of("find it", "`ip link` lists the interfaces"))?;
     let known = interface(kernel.as_fd(), &name);
@@ -140,11 +145,18 @@ pub(super) fn open(config: XdpConfig) -> Result<Xdp, XdpError> {
         let is_there = cause.kind() == io::ErrorKind::AlreadyExists;
         card.of("put a program on it", if is_there { OCCUPIED } else { CAPABILITIES })(cause)
     })?;
-    let sizes = Sizes { frame, receive: ring, transmit: ring };
     let queues = known.receive_queues.min(QUEUES_MAX);
+    let ring = ffi::lockable().map_or(ring, |bytes| ring_within(bytes, queues, frame).min(ring));
+    let sizes = Sizes { frame, receive: ring, transmit: ring };
     let Rings { ports, sender, spare, zero_copy } =
-        rings(&mut program, (number, queues), sizes, clock.now())
-            .map_err(card.of("open a ring on it", CAPABILITIES))?;
+        rings(&mut program, (number, queues), sizes, clock.now()).map_err(|cause| {
+            let remedy = match cause.raw_os_error() {
+                Some(libc::ENOBUFS | libc::ENOMEM) => LOCKED,
+                Some(libc::EBUSY) => OCCUPIED,
+                _ => CAPABILITIES,
+            };
+            card.of("open a ring on it", remedy)(cause)
+        })?;
     for &address in &listens {
         let given = program.listen(address);
         given.map_err(card.of("have its packets given to a ring", CAPABILITIES))?;
@@ -162,6 +174,7 @@ pub(super) fn open(config: XdpConfig) -> Result<Xdp, XdpError> {
         ports,
         listens,
         heard,
+        learns_from,
         joiner: Joiner::new(kernel.peers()),
         answers: Vec::with_capacity(BURST),
         spare,
@@ -177,6 +190,12 @@ pub(super) fn open(config: XdpConfig) -> Result<Xdp, XdpError> {
     Ok(Xdp { kernel, kernel_owes: false, clock, outlet, network: Some(Box::new(network)) })
 }
 
+/// The longest rings that take half of so many bytes: the kernel gives back those of a life before only after a while.
+fn ring_within(bytes: u64, queues: u32, frame: u32) -> u32 {
+    let frames = bytes / 2 / u64::from((queues + 2) * frame);
+    1 << frames.clamp(64, 1 << 16).ilog2()
+}
+
 /// A ring for each of the card's queues. `born` is from before anything could wait there (X1).
 fn rings(
     program: &mut Program,
@@ -185,6 +204,8 @@ fn rings(
     born: Instant,
 ) -> io::Result<Rings> {
     let port = |program: &mut Program, queue| {
+        // All leaves by the first.
+        let sizes = if queue == 0 { sizes } else { Sizes { transmit: 1, ..sizes } };
         let opened = ffi::open(interface, queue, sizes)?;
         program.give(queue, opened.receiver.as_fd())?;
         let moments = NotBefore::new(born, sizes.receive as usize + BURST, Short::Emptied);

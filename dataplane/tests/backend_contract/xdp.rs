@@ -175,3 +175,79 @@ fn x3_a_card_that_was_down_sends_nothing_old() {
     pass(&mut a, &mut b, b"new");
     pass(&mut b, &mut a, b"new");
 }
+
+fn hosts(test: &str) -> Option<Bridged> {
+    Bridged::new(2).inspect_err(|why| skipped(test, why)).ok()
+}
+
+/// The first host's card is made anew, with so many queues.
+fn renew_card(bridged: &Bridged, queues: u8) {
+    let (host, queues) = (bridged.host(0), format!("numrxqueues {queues} numtxqueues {queues}"));
+    host.ip("link delete net").unwrap();
+    let pair =
+        format!("link add port1 {queues} type veth peer name net {queues} netns {}", host.path());
+    bridged.outer.ip(&pair).unwrap();
+    bridged.outer.ip("link set port1 master bridge up").unwrap();
+    host.ip("address add 10.77.0.1/24 dev net").unwrap();
+    host.ip("link set net up").unwrap();
+}
+
+#[test]
+fn every_queue_of_a_card_is_read() {
+    let Some(bridged) = hosts("every_queue_of_a_card_is_read") else { return };
+    renew_card(&bridged, 4);
+    let mut node = peer(&bridged, 1, 8_000).unwrap();
+    assert!(node.description().contains("4 of 4 receive queues"), "{}", node.description());
+    for _ in 0..64 {
+        let flow = bridged.host(1).inside(|| std::net::UdpSocket::bind("10.77.0.2:0").unwrap());
+        flow.send_to(b"by its port to any queue", node.own()).unwrap();
+        assert!((0..200).any(|_| {
+            node.wait(Duration::from_millis(10));
+            node.receive(&mut |_| {}) == 1
+        }));
+    }
+    assert_eq!(detail(&node, "rings_received"), 64);
+}
+
+#[test]
+fn a_card_that_is_made_anew_costs_one_flush_and_then_the_sockets_serve() {
+    let Some(bridged) = hosts("a_card_that_is_made_anew") else { return };
+    let (mut a, mut b) = (peer(&bridged, 1, 8_000).unwrap(), peer(&bridged, 2, 8_000).unwrap());
+    pass(&mut b, &mut a, b"here");
+    renew_card(&bridged, 1);
+    a.send(b.own(), b"lost", &[]);
+    a.flush();
+    std::thread::sleep(Duration::from_millis(300));
+    pass(&mut a, &mut b, b"by the sockets");
+}
+
+#[test]
+fn behind_a_middlebox_the_kernel_finds_the_way_to_a_client() {
+    let Some(bridged) = hosts("behind_a_middlebox") else { return };
+    let [own, member] = [1, 2].map(|number| at(Ipv4Addr::new(10, 77, 0, number), 8_000));
+    let config =
+        XdpConfig { learns_from: Some(vec![member]), ..XdpConfig::new("net", UdpConfig::new(own)) };
+    let mut node = bridged.host(0).inside(|| Xdp::open(config)).unwrap();
+    for (port, by_rings) in [(4_000, 0), (member.port(), 1)] {
+        let mut other = peer(&bridged, 2, port).unwrap();
+        pass(&mut other, &mut node, b"request");
+        pass(&mut node, &mut other, b"answer");
+        assert_eq!(detail(&node, "rings_sent"), by_rings);
+    }
+}
+
+#[test]
+fn four_capabilities_are_enough() {
+    use rustix::thread::{CapabilitySet as Set, CapabilitySets, capabilities, set_capabilities};
+    let Some(bridged) = hosts("four_capabilities_are_enough") else { return };
+    let config = XdpConfig::new("net", UdpConfig::new(at(Ipv4Addr::new(10, 77, 0, 1), 8_000)));
+    // On a thread of its own.
+    let mut node = bridged.host(0).inside(|| {
+        let effective = Set::NET_ADMIN | Set::NET_RAW | Set::BPF | Set::PERFMON;
+        set_capabilities(None, CapabilitySets { effective, ..capabilities(None).unwrap() })
+            .unwrap();
+        Xdp::open(config).unwrap()
+    });
+    pass(&mut peer(&bridged, 2, 8_000).unwrap(), &mut node, b"by the rings");
+    assert_eq!(detail(&node, "rings_received"), 1);
+}

@@ -130,6 +130,10 @@ impl Snapshot for First<'_> {
     }
 }
 
+/// As in `hovercraft-node`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 fn main() -> ExitCode {
     hovercraft_node::main("heavy", &Services::new().with("kv", |_| Heavy::new()))
 }

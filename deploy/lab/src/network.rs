@@ -360,6 +360,10 @@ impl Namespaces {
             let _ = writeln!(outer, "link set lo up\naddr add {admin}/24 dev hc1");
         }
         self.ip(0, &outer)?;
+        // Where containers have loaded `br_netfilter`, every frame would pass the bridge's firewall, on its sender's account.
+        let no_firewall =
+            "f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -w $f ] || echo 0 >$f";
+        self.run_in(0, Command::new("sh").args(["-c", no_firewall]), "")?;
         for (place, host) in hosts() {
             let (data, admin) = (network.host(host), network.admin_host(host));
             let mut inner = String::from("link set lo up\n");

@@ -46,6 +46,24 @@ fn total(lab: &Lab, name: &str) -> u64 {
     lab.view.nodes().map(|node| of(node).unwrap()).sum()
 }
 
+/// A node is killed: the kernel has none of its programs any more.
+fn leaves_nothing(lab: &Lab) {
+    let (_, node) = lab.view.state.nodes[0];
+    let files = std::fs::read_dir(format!("/proc/{}/fdinfo", node.pid)).unwrap();
+    let said: String =
+        files.filter_map(|file| std::fs::read_to_string(file.ok()?.path()).ok()).collect();
+    let ids: Vec<u32> = said
+        .lines()
+        .filter_map(|line| line.strip_prefix("prog_id:")?.trim().parse().ok())
+        .collect();
+    let is_loaded =
+        || aya::programs::loaded_programs().flatten().any(|one| ids.contains(&one.id()));
+    assert!(is_loaded(), "{said}");
+    node.signal(libc::SIGKILL).unwrap();
+    let looks = (0..500).inspect(|_| std::thread::sleep(Duration::from_millis(10)));
+    assert!({ looks }.any(|_| !is_loaded()));
+}
+
 #[test]
 fn the_kernel_does_what_is_left_to_it() {
     let _alone = alone();
@@ -56,6 +74,7 @@ fn the_kernel_does_what_is_left_to_it() {
     for name in ["tc_copies", "acks_kept", "quorums", "fast_acks"] {
         assert!(total(&lab, name) > 0, "{name}");
     }
+    leaves_nothing(&lab);
     lab.down().unwrap();
 }
 
@@ -89,6 +108,8 @@ fn a_node_that_cannot_serves_and_says_so() {
     assert!(log.contains("packets go past tc"), "{log}");
     let metrics = lab.view.ask(1, "GET", "/metrics").unwrap().body;
     assert!(String::from_utf8_lossy(&metrics).contains("hovercraft_in_kernel{part=\"tc\"} 0"));
+    assert!(status.contains("node 1: in the kernel: af_xdp"), "{status}");
+    leaves_nothing(&lab);
     lab.down().unwrap();
 }
 
@@ -99,9 +120,12 @@ fn torments_of_3_5_and_7_nodes_are_survived() {
     }
     let _alone = alone();
     for nodes in [3, 5, 7] {
-        let Some(of_nodes) = plan("parts", Wire::Udp, OF_NODES) else { return };
         let kinds = [Kind::PauseLeader, Kind::Partial, Kind::Kill, Kind::Transfer, Kind::Replace];
-        survives(Plan { nodes, ..of_nodes }, &kinds);
+        let on_udp = OF_NODES.chunks(1).chain([OF_NODES]).map(|parts| (Wire::Udp, parts));
+        for (wire, parts) in on_udp.chain([(Wire::Xdp, &[][..])]) {
+            let Some(of_nodes) = plan("parts", wire, parts) else { return };
+            survives(Plan { nodes, ..of_nodes }, &kinds);
+        }
         let Some(switch) = plan("switch", Wire::Xdp, &[Part::Switch]) else { return };
         survives(
             Plan { nodes, aggregated: true, admitted: Some(20), ..switch },

@@ -24,6 +24,8 @@ use hovercraft::wire::{Configure, SLOTS_MAX, SlotList, SwitchMessage, at_switch}
 
 use crate::nanoseconds;
 
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
 const GROUPS_MAX: usize = 8;
 
 // Words of `struct groups`.
@@ -112,7 +114,14 @@ impl Card {
             ))
         })?;
         let multicast = settings.and_then(|settings| settings.group).map_or(0, word_of);
-        let mut front = Front { card: self.clone(), place, multicast, orders: 0, out_of_reach: 0 };
+        let mut front = Front {
+            card: self.clone(),
+            place,
+            multicast,
+            orders: 0,
+            out_of_reach: 0,
+            looked: Duration::ZERO,
+        };
         front.write(OWN, [0; GROUP]);
         front.write(LONGEST, [longest as u64]);
         if let Some(settings) = settings {
@@ -140,6 +149,8 @@ pub struct Front {
     multicast: u64,
     orders: u64,
     out_of_reach: u64,
+    /// At the ways to the servers.
+    looked: Duration,
 }
 
 impl Front {
@@ -224,14 +235,26 @@ impl Front {
         let (old, finished) = (read(SERVERS), read(FINISHED));
         let new = || servers().map(word_of).chain([0; SLOTS_MAX]).take(SLOTS_MAX);
         if new().eq(old) {
+            // A route may have come since.
+            let is_left = self.words()[MULTICAST].load(Relaxed) != self.multicast;
+            if is_left && bpf::now() > self.looked + LOOK_EVERY {
+                self.look_at_ways(servers());
+            }
             return;
         }
         let count = |server| old.iter().position(|&one| one == server).map_or(0, |at| finished[at]);
         self.write(FINISHED, new().map(count));
         self.write(SERVERS, new());
-        let reached = servers().all(|server| self.card.reaches(server));
+        let reached = self.look_at_ways(servers());
         self.out_of_reach += u64::from(!reached);
+    }
+
+    /// The program admits while it reaches all servers; whether it does.
+    fn look_at_ways(&mut self, mut servers: impl Iterator<Item = SocketAddr>) -> bool {
+        let reached = servers.all(|server| self.card.reaches(server));
         self.write(MULTICAST, [if reached { self.multicast } else { 0 }]);
+        self.looked = bpf::now();
+        reached
     }
 
     fn words(&self) -> &[AtomicU64] {

@@ -4,7 +4,7 @@
 //! - P1. A turn allocates, locks and logs nothing, but for what the service does, for questions of the operator, and for a kept reply that is
 //!   longer than all that had its place before; one entry in 61 gives that room back.
 //! - P2. Progress is reported after each command: the leader's view of this node's queue is as fresh as it can be (HC4).
-//! - P3. Answers leave after [`TURN_MAX`] and one execution, or one batch, at the latest.
+//! - P3. Answers leave after [`TURN_MAX`] and one execution, one batch, or one run of a quick service's, at the latest.
 //! - P4. A batch is completed in the turn that began it: questions see the service where the log stands.
 
 use core::time::Duration;
@@ -167,13 +167,13 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
 
     /// Waits until a waker comes, or the time is over.
     pub(crate) fn wait(&mut self, for_at_most: Duration) {
-        self.before_sleep();
-        self.queue.wait(for_at_most);
+        let longest = self.before_sleep();
+        self.queue.wait(for_at_most.min(longest));
     }
 
     /// Publishes what happened, if the thread sleeps on something else.
-    pub(crate) fn before_sleep(&mut self) {
-        self.publisher.before_sleep(|| numbers(&self.application));
+    pub(crate) fn before_sleep(&mut self) -> Duration {
+        self.publisher.before_sleep(|| numbers(&self.application))
     }
 
     /// Gives the state as it is now to whoever compares nodes. Who has gone meanwhile, or asks a service that panics over it, gets none.
@@ -199,7 +199,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
 
     /// Takes commands until none is left, or a turn's share is done; returns how many.
     fn execute(&mut self, begin: Instant) -> usize {
-        // An execution may be long, and answers that come too late are held back by this time (HC3c): read it each time.
+        // An execution may be long, and answers that come too late are held back by this time (HC3c): it is read after each, or each run.
         let mut now = begin;
         let batch = self.application.service().takes_batches().then(|| self.begin_batch());
         for done in 0..BURST {
@@ -229,6 +229,10 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
                 self.snapshots.fetch(&mut self.application, for_operator);
             }
             self.shared.report(self.application.take_completion());
+            let goes_on = done + 1 < BURST && batch.is_none() && self.at_index.wanted().is_none();
+            if goes_on && self.commands.peek().is_ok_and(|next| self.application.runs_on(next)) {
+                continue;
+            }
             now = self.queue.now();
             self.application.handled(now);
             self.publisher.beat(now);

@@ -19,6 +19,9 @@ const PUBLISH_EVERY: Duration = Duration::from_millis(1);
 /// The same for the back end's totals, which cost system calls.
 const BACKEND_EVERY: Duration = Duration::from_millis(100);
 
+/// A thread that sleeps often publishes before one sleep between two publications; the others are no longer than this.
+const STALE_MAX: Duration = Duration::from_millis(5);
+
 /// Numbers in one line.
 const LINE: usize = 16;
 
@@ -122,11 +125,18 @@ pub(crate) struct Publisher {
     next_backend: Instant,
     /// Something happened since the last publication.
     stale: bool,
+    has_slept: bool,
 }
 
 impl Publisher {
     pub(crate) fn new(board: Arc<Board>) -> Self {
-        Self { board, next: Duration::ZERO, next_backend: Duration::ZERO, stale: true }
+        Self {
+            board,
+            next: Duration::ZERO,
+            next_backend: Duration::ZERO,
+            stale: true,
+            has_slept: false,
+        }
     }
 
     /// What it writes on.
@@ -162,14 +172,19 @@ impl Publisher {
             self.next_backend = now + BACKEND_EVERY;
         }
         self.board.put(self.board.backend, numbers());
-        (self.next, self.stale) = (now + PUBLISH_EVERY, false);
+        (self.next, self.stale, self.has_slept) = (now + PUBLISH_EVERY, false, false);
     }
 
-    /// Before a sleep: what happened since the last time, without the back end's totals.
-    pub(crate) fn before_sleep<I: Iterator<Item = u64>>(&mut self, numbers: impl FnOnce() -> I) {
-        if core::mem::take(&mut self.stale) {
+    /// Before a sleep: what happened since the last time, without the back end's totals. How long the sleep may be.
+    pub(crate) fn before_sleep<I: Iterator<Item = u64>>(
+        &mut self,
+        numbers: impl FnOnce() -> I,
+    ) -> Duration {
+        if self.stale && !self.has_slept {
             self.board.put(self.board.backend, numbers());
+            (self.stale, self.has_slept) = (false, true);
         }
+        if self.stale { STALE_MAX } else { Duration::MAX }
     }
 }
 
@@ -228,5 +243,8 @@ mod tests {
         assert_eq!(turn(1_009, false, 2, true), (2, us(1_009)));
         assert_eq!(turn(1_009, false, 3, true), (2, us(1_009)), "nothing happened");
         assert_eq!(turn(1_010, false, 4, false), (4, us(1_010)));
+        assert_eq!(turn(1_020, true, 5, true).0, 5);
+        assert_eq!(turn(1_030, true, 6, true).0, 5, "once in a millisecond");
+        assert_eq!(publisher.before_sleep(core::iter::empty), STALE_MAX);
     }
 }

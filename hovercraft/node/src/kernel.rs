@@ -4,13 +4,15 @@
 //! - K1. What cluster.ron asks for and the machine lacks stops nothing: the node does it itself, and says so in log, status and metrics.
 
 use core::fmt;
+use core::net::IpAddr;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::Relaxed;
 use std::io;
 use std::sync::Arc;
 
 use dataplane::bpf::Program;
-use dataplane::udp::{COPIES_TOTALS, Udp};
+use dataplane::udp::{COPIES_TOTALS, Udp, interface_of};
+use dataplane::xdp::interface_number;
 use hovercraft::deputy::Duties;
 use hovercraft_config::{FanOut, Group};
 use hovercraft_kernel::deputy::{FAST_ACK_TOTALS, Gate, QUORUM_TOTALS};
@@ -40,7 +42,24 @@ struct Part {
     name: &'static str,
     totals: Totals,
     program: Option<Arc<Program>>,
+    /// Of AF_XDP: the card's name, and the number that it had.
+    rings: Option<(String, Option<u32>)>,
     in_use: AtomicBool,
+}
+
+impl Part {
+    /// The interface that it runs on; `None` if it never did.
+    fn renew(&self) -> Option<io::Result<String>> {
+        let Some((card, number)) = &self.rings else {
+            return self.program.as_deref().map(Program::renew);
+        };
+        let gone = || {
+            io::Error::other(format!(
+                "{card} was removed, and its rings with it; start the node again for new ones"
+            ))
+        };
+        Some((interface_number(card).ok() == *number).then(|| card.clone()).ok_or_else(gone))
+    }
 }
 
 impl Kernel {
@@ -74,13 +93,35 @@ impl Kernel {
         program: Result<&Arc<Program>, &io::Error>,
     ) {
         let program = program.inspect_err(|why| falls_back(name, why)).ok().cloned();
-        self.parts.push(Part { name, totals, program, in_use: AtomicBool::new(false) });
+        self.parts.push(Part {
+            name,
+            totals,
+            program,
+            rings: None,
+            in_use: AtomicBool::new(false),
+        });
+    }
+
+    pub(crate) fn add_rings(&mut self, card: &str, own: IpAddr) {
+        if let Some(other) = interface_of(own).filter(|other| other != card) {
+            warn!(
+                "{own} is the address of {other}: unless that stands on {card}, nothing comes by the rings"
+            );
+        }
+        let rings = Some((card.to_owned(), interface_number(card).ok()));
+        self.parts.push(Part {
+            name: "af_xdp",
+            totals: &[],
+            program: None,
+            rings,
+            in_use: AtomicBool::new(true),
+        });
     }
 
     /// Follows an interface that was made anew, and says what changed.
     pub(crate) fn look(&self) {
-        for Part { name, program, in_use, .. } in &self.parts {
-            let Some(renewed) = program.as_deref().map(Program::renew) else { continue };
+        for part @ Part { name, in_use, .. } in &self.parts {
+            let Some(renewed) = part.renew() else { continue };
             match (in_use.swap(renewed.is_ok(), Relaxed), renewed) {
                 (false, Ok(interface)) => info!(interface, "in the kernel: {name}"),
                 (true, Err(why)) => falls_back(name, &why),

@@ -215,8 +215,8 @@ impl<Q: Queue> Network<Q> {
 
     /// Waits until a packet or a waker comes, or the time is over.
     pub(crate) fn wait(&mut self, for_at_most: Duration) {
-        self.publisher.before_sleep(|| numbers(&self.replica));
-        self.queue.wait(for_at_most);
+        let longest = self.publisher.before_sleep(|| numbers(&self.replica));
+        self.queue.wait(for_at_most.min(longest));
     }
 
     /// Does what the replica wants, in order; returns how much that was.

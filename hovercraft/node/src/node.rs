@@ -111,8 +111,14 @@ impl Node {
         service: Make<S>,
         card: &str,
     ) -> Result<Self, StartError> {
-        let mut network = Xdp::open(XdpConfig::new(card, plan.udp.clone()))?;
-        let kernel = Kernel::start(&plan.group, None);
+        let group = &plan.group;
+        let direct =
+            group.members.iter().map(|member| member.data).chain(group.switches.iter().copied());
+        let learns_from = group.middlebox.map(|_| direct.collect());
+        let mut network =
+            Xdp::open(XdpConfig { learns_from, ..XdpConfig::new(card, plan.udp.clone()) })?;
+        let mut kernel = Kernel::start(group, None);
+        kernel.add_rings(card, network.own().ip());
         let memberships = network.memberships()?;
         let application = network.transmit_queue()?;
         let (wire, card) =

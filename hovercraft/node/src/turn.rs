@@ -218,8 +218,7 @@ pub(crate) fn run_inline<S: Service + Send + 'static, Q: Queue>(
             turn,
             || deadline,
             |time| {
-                application.before_sleep();
-                network.wait(time);
+                network.wait(time.min(application.before_sleep()));
             },
         );
     }

@@ -130,6 +130,8 @@ plants! {
     E5 "E5" "HC17b" "the kernel acknowledges an append whatever stands before it",
     E6 "E6" "HC17c" "the kernel acknowledges for a node that has died",
     E7 "E7" "HC17a" "the ring is drained only when a packet comes to the socket",
+    Hc6aShort "HC6a-short" "HC6a" "an entry that is ordered by the run lacks its client's floor",
+    Hc7dRun "HC7d-run" "HC7d" "who asked again is not answered when the entry is handed over by the run",
     Hc17Late "HC17-late" "HC17a" "the kernel answers though its mandate was recalled since it looked",
 }
 

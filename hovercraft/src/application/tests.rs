@@ -59,6 +59,31 @@ fn entry(index: u64, read: bool, request: &[u8]) -> Command {
     })
 }
 
+#[test]
+fn a_quick_service_is_timed_by_the_run_and_a_slow_request_is_still_seen() {
+    use crate::spans::Span;
+    let (mut application, spans) = (application(), Spans::new());
+    let reader = spans.reader().unwrap();
+    application.set_spans(spans);
+    let Command::Execute(next) = entry(1, false, b"") else { unreachable!() };
+    let answer = Some(AnswerTo { plain: true, ..AnswerTo::default() });
+    let [plain, next] = [Execute { answer, ..next.clone() }, next].map(Command::Execute);
+    let (mut clock, mut now, mut readings) = (Instant::ZERO, Instant::ZERO, 0);
+    for index in 1..=900 {
+        application.handle(now, 0, entry(index, false, b""), &mut |_, _, _| {});
+        clock += Duration::from_nanos(if index == 860 { 6_400_000 } else { 128 });
+        assert!(!application.runs_on(&plain), "HC3c");
+        if !application.runs_on(&next) {
+            (now, readings) = (clock, readings + 1);
+            application.handled(now);
+        }
+    }
+    assert_eq!(readings, 64 + 800 / 8 + 36);
+    let [applied, answered] = [Span::Applied, Span::Answered].map(|span| reader.read(span));
+    assert_eq!([&applied, &answered].map(|one| one.counts.iter().sum::<u64>()), [900; 2]);
+    assert_eq!((applied.counts[0], applied.sum), (899, clock));
+}
+
 /// HC3c: some hundred packets in bursts of 32 every 200 us; time is up after the second.
 #[test]
 fn hc3c_a_long_plain_answer_stops_leaving_when_it_is_too_late() {

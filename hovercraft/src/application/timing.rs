@@ -1,9 +1,13 @@
 //! How long executions take, by the clock that the driver reads between commands anyway.
+//!
+//! A reading costs as much as a quick service's request. So once a service has been quick for a while, its executions are timed by the run.
 
+use arrayvec::ArrayVec;
 use r2p2::Instant;
 use r2p2::service::Service;
 
 use super::Application;
+use crate::command::Command;
 use crate::spans::{Moment, Span, Spans};
 
 /// What the command that was done last had behind it.
@@ -20,10 +24,49 @@ pub(super) enum Begun {
     Snapshot,
 }
 
+/// Executions between two readings of the clock, at most.
+const RUN_MAX: usize = 8;
+
+/// Runs begin after so many readings in a row at which an execution took no longer than this in the mean.
+const QUICK_FOR: u32 = 64;
+const QUICK_NS: u64 = 1_000;
+
+/// Executions since the last reading, but for the last one.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Run {
+    untimed: u32,
+    /// Of those that were answered, as [`Begun::Answer`].
+    logged: ArrayVec<Moment, RUN_MAX>,
+    quick: u32,
+}
+
 impl<S: Service + 'static> Application<S> {
     /// Counts from now on how long executions take; off before.
     pub fn set_spans(&mut self, spans: Spans) {
         self.spans = spans;
+    }
+
+    /// After [`Self::handle`]: whether `next` is to be handled at the same time, without a call of [`Self::handled`] between. Never one that
+    /// a plain client is answered by (HC3c).
+    #[inline]
+    pub fn runs_on(&mut self, next: &Command) -> bool {
+        let run = &mut self.run;
+        let is_timeless = matches!(next, Command::Execute(next) if next.answer.as_ref().is_none_or(|to| !to.plain));
+        if !is_timeless
+            || run.quick < QUICK_FOR
+            || run.untimed as usize + 1 == RUN_MAX
+            || self.stopped
+            || self.long.deadline().is_some()
+        {
+            return false;
+        }
+        match self.begun {
+            Begun::Nothing | Begun::Snapshot => return false,
+            Begun::Execution => {}
+            Begun::Answer(logged) => run.logged.push(Moment::of(logged)),
+        }
+        run.untimed += 1;
+        true
     }
 
     /// The time after [`Self::handle`], for those who count spans: what ended with the command is counted.
@@ -40,7 +83,18 @@ impl<S: Service + 'static> Application<S> {
             return;
         }
         let (begin, now) = (Moment::of_ns(self.trace.now_ns()), Moment::of(now));
-        self.spans.record(Span::Applied, begin, now);
+        let (took_ns, untimed) = (now.ns_since(begin), core::mem::take(&mut self.run.untimed));
+        let is_quick = took_ns <= QUICK_NS * u64::from(untimed + 1);
+        self.run.quick = if is_quick { QUICK_FOR.min(self.run.quick + 1) } else { 0 };
+        if untimed == 0 {
+            self.spans.record(Span::Applied, begin, now);
+        } else {
+            self.spans.record_run(Span::Applied, (begin, now), untimed, is_quick);
+            self.run
+                .logged
+                .drain(..)
+                .for_each(|logged| self.spans.record(Span::Answered, logged, now));
+        }
         if let Begun::Answer(logged) = begun {
             self.spans.record(Span::Answered, Moment::of(logged), now);
         }

@@ -20,7 +20,7 @@ impl Replica {
     pub(super) fn receive_node(&mut self, now: Instant, arrival: &Arrival<'_>) {
         let bytes = arrival.bytes;
         match wire::parse(bytes, self.encoder.key()) {
-            Ok((head, message)) => self.on_node_message(now, arrival, &head, &message, false),
+            Ok((ref head, ref message)) => self.on_node_message(now, arrival, head, message, false),
             Err(error) => match self.parse_by_second(bytes, error) {
                 Ok((head, message)) => self.on_node_message(now, arrival, &head, &message, true),
                 Err(error) => self.count_wire_error(arrival.from, error),

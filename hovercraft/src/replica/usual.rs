@@ -133,6 +133,7 @@ impl Replica {
             let Some(replier) = self.repliers.choose(eligible, me) else { return };
             let Origin { client, kind, above_floor, .. } = *origin;
             let (id, hash, len) = (key.id, key.hash, body.size());
+            let above_floor = if planted::is(Plant::Hc6aShort) { 0 } else { above_floor };
             let inline = inlines && is_inline(len);
             let request = Request {
                 id,
@@ -184,7 +185,7 @@ impl Replica {
             };
             if request.kind != EntryKind::Write
                 || request.id.session == 0
-                || meta.asked_again.is_some()
+                || (meta.asked_again.is_some() && !planted::is(Plant::Hc7dRun))
             {
                 break;
             }

@@ -60,6 +60,16 @@ pub(super) fn xdp(machine: &Machine) -> Verdict {
     let Some((who, lacks)) = lacks(machine, &Capability::XDP) else {
         return Verdict::unreadable(STATUS);
     };
+    if let (true, Some(kib @ ..24_576)) =
+        (lacks.is_empty(), super::memory::lockable(machine).map(|bytes| bytes >> 10))
+    {
+        let found = |rings| format!("{who}, who may lock {kib} KiB of memory: {rings}");
+        let advice = "ulimit -l unlimited   (systemd: LimitMEMLOCK=infinity)";
+        return match kib {
+            ..1_024 => Verdict::fail(found("no room for rings"), advice),
+            _ => Verdict::warn(found("rings are shorter"), advice),
+        };
+    }
     if lacks.is_empty() {
         return Verdict::ok(format!(
             "{who}, with CAP_NET_ADMIN, CAP_NET_RAW, CAP_BPF, CAP_PERFMON"

@@ -97,6 +97,13 @@ pub(super) fn mount(machine: &Machine) -> Verdict {
     Verdict::ok(format!("mounted on {}", places.join(", ")))
 }
 
+/// Bytes that whoever runs this may lock, if there is a limit.
+pub(super) fn lockable(machine: &Machine) -> Option<u64> {
+    let bytes =
+        machine.root.field(LIMITS, "Max locked memory")?.split_whitespace().next()?.parse().ok();
+    bytes.filter(|_| host::may(machine, Capability::IpcLock) != Some(true))
+}
+
 /// Whether VFIO may pin what it maps.
 pub(super) fn locked(machine: &Machine) -> Verdict {
     let Some(line) = machine.root.field(LIMITS, "Max locked memory") else {

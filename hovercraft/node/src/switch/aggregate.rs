@@ -125,6 +125,9 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
             threads.push(thread.spawn(move || turn_round(queue, passing, seat, &stop))?);
         } else {
             let queue = Udp::open(config)?;
+            if args.in_kernel {
+                queue.take_no_runs();
+            }
             let Some(seat) = groups.seat(own, Some(&queue)) else { continue };
             threads.push(thread.spawn(move || turn_round(queue, passing, seat, &stop))?);
         }
@@ -191,7 +194,7 @@ fn turn_round(
             });
         });
         if count == 0 {
-            let due = seat.before_sleep(now).unwrap_or(WAIT);
+            let due = seat.before_sleep(now);
             queue.wait(due.min(WAIT));
         }
     }

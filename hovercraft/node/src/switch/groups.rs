@@ -242,10 +242,11 @@ impl Seat {
     }
 
     /// Before a sleep, which takes no longer than until the next thing is due.
-    pub(super) fn before_sleep(&mut self, now: Duration) -> Option<Duration> {
-        self.publisher
+    pub(super) fn before_sleep(&mut self, now: Duration) -> Duration {
+        let longest = self
+            .publisher
             .before_sleep(|| totals(&self.core, self.front.as_ref()).map(|(_, total)| total));
-        self.core.deadline().map(|at| at.saturating_sub(now))
+        self.core.deadline().map_or(longest, |at| at.saturating_sub(now).min(longest))
     }
 }
 

@@ -21,6 +21,8 @@ pub fn is_in(seed: u64) -> bool {
 /// One node's.
 pub(crate) struct Kernel {
     deputy: Deputy,
+    /// Written over by every role, as in a node.
+    mandate: Mandate,
     random: Random,
     /// Own times: of the mandate, and of the last packet that was kept.
     lent_at: Duration,
@@ -38,6 +40,7 @@ impl Kernel {
         let (deputy, never) = (Deputy::new(ring_max), Duration::ZERO);
         Box::new(Self {
             deputy,
+            mandate: Mandate::default(),
             random,
             lent_at: never,
             kept_at: never,
@@ -48,10 +51,9 @@ impl Kernel {
     }
 
     pub(crate) fn lend(&mut self, now: Duration, replica: &Replica) {
-        let mut mandate = Mandate::default();
-        if replica.mandate(now, Duties { quorum: true, fast_ack: true }, &mut mandate) {
+        if replica.mandate(now, Duties { quorum: true, fast_ack: true }, &mut self.mandate) {
             self.lent_at = now;
-            self.deputy.lend(mandate);
+            self.deputy.lend(self.mandate.clone());
         }
     }
 
@@ -99,7 +101,10 @@ impl Cluster {
         let Some(kernel) = node.and_then(|node| node.replica.kernel.as_mut()) else { return false };
         if !kernel.deputy.look(from, bytes) {
             self.checks.coverage.add("kernel_ring_full", (kernel.kept == kernel.ring_max).into());
-            return false;
+            // The socket may drop the very acknowledgement that was to wake the leader.
+            let is_lost = kernel.mandate.leads == 1 && kernel.kept > 0 && kernel.random.chance(1);
+            self.checks.coverage.add("kernel_lost_behind_kept", is_lost.into());
+            return is_lost;
         }
         kernel.at_hand = Some((from, bytes.to_vec()));
         // Else the node's next turn comes between its look and its answer.

@@ -43,6 +43,20 @@ fn af_xdp() {
     says("BPF", &[], State::Ok, "root, with CAP_NET_ADMIN");
     let some = status("Uid:\t7\t7\t7\t7\nCapEff:\t0000000000003000\n");
     says("BPF", &[some], State::Fail, "user 7, without CAP_BPF, CAP_PERFMON -> setcap");
+    let four = || status("Uid:\t7\t7\t7\t7\nCapEff:\t000000c000003000\n");
+    let limit = |text| Put("proc/self/limits", text);
+    says(
+        "BPF",
+        &[four(), limit("Max locked memory  8388608  8388608  bytes\n")],
+        State::Warn,
+        "shorter",
+    );
+    says(
+        "BPF",
+        &[four(), limit("Max locked memory  65536  65536  bytes\n")],
+        State::Fail,
+        "ulimit -l",
+    );
     says("BPF", &[status("?")], State::NotApplicable, "proc/self/status");
     says("kernel", &[], State::Ok, "Linux 6.1.0-18-amd64");
     let release = |text| Put("proc/sys/kernel/osrelease", text);
