@@ -51,7 +51,6 @@ for file in "${files[@]}"; do
         grep -a -A1 '^\[err\|^\[exception' log || tail log
     fi
     printf '%-34s %7d %10d %9d\n' "$file" "$(count ok)" "$(count skip)" "$(count ignore)"
-    # A log that has just stopped growing does not come to the index that the first try names.
-    compare || { ! grep -q DIFFERENT compared && compare; } || { cat compared && exit 1; }
+    compare || { cat compared && exit 1; }
 done
 exit "$failed"

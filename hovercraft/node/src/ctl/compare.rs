@@ -159,10 +159,13 @@ pub(crate) fn compare(
         let late = |answer: &Result<_, AdminError>| {
             matches!(answer, Err(AdminError::Refused { status: 409, .. }))
         };
-        if tried == TRIES || !answers.iter().any(late) {
+        // The log has stopped growing meanwhile.
+        let is_beyond =
+            answers.iter().all(Result::is_err) && committed().is_ok_and(|now| now < index);
+        if tried == TRIES || !(is_beyond || answers.iter().any(late)) {
             return Ok(judge(index, members, answers));
         }
-        (before, ahead) = (committed()?, ahead * 3);
+        (before, ahead) = (committed()?, if is_beyond { 1 } else { ahead * 3 });
     }
     unreachable!("the last try returns")
 }
