@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use hovercraft_client::Options;
 use hovercraft_config::Cluster;
 use redis_machine::codec::Coded;
-use redis_machine::wire::{Ask, Finished, Mail};
+use redis_machine::wire::{Ask, Finished, MORE_MAIL, Mail};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::io::Errno;
@@ -95,8 +95,8 @@ pub struct Door {
     listeners: BTreeSet<u64>,
     mail_at: Instant,
     mail_read: usize,
-    /// The cluster has mail below this number.
-    mail_known: u64,
+    /// A reply has left some out.
+    lacks_mail: bool,
     /// The system has refused a connection; it is tried again in each turn.
     is_crowded: bool,
     is_cut_off: bool,
@@ -146,7 +146,7 @@ impl Door {
             listeners: BTreeSet::new(),
             mail_at: now,
             mail_read: 0,
-            mail_known: 0,
+            lacks_mail: false,
             is_crowded: false,
             is_cut_off: false,
         })
@@ -291,10 +291,8 @@ impl Door {
                 self.send(writes, now);
             }
         }
-        if self.mail_known > self.link.head.mail
-            && self.link.has_room()
-            && !self.link.asks_for_mail()
-        {
+        if self.lacks_mail && self.link.has_room() && !self.link.asks_for_mail() {
+            self.lacks_mail = false;
             let cargo = self.link.cargo();
             self.link.start(Ask::Jobs, false, cargo, now);
         }
@@ -347,15 +345,14 @@ impl Door {
     }
 
     fn receive(&mut self, now: Instant) {
-        let Self { link, connections, stirred, mail_at, mail_read, mail_known, .. } = self;
+        let Self { link, connections, stirred, mail_at, mail_read, lacks_mail, .. } = self;
         let received = link.receive(now, |clients, mut jobs, next_mail| {
             // The mail stands behind the jobs, and some of it is older than they are.
             let mut rest = jobs;
-            for _ in clients {
-                *mail_known = Finished::take(&mut rest)?.mail.max(*mail_known);
-            }
+            clients.iter().try_for_each(|_| Finished::take(&mut rest).map(drop))?;
             while !rest.is_empty() {
                 let (number, mail): (u64, Mail) = Coded::take(&mut rest)?;
+                *lacks_mail |= number == MORE_MAIL;
                 if number == *next_mail {
                     (*next_mail, *mail_at, *mail_read) =
                         (number + 1, now, *mail_read + mail.bytes.len());
@@ -397,7 +394,6 @@ impl Door {
             queue.clients.clear();
             (queue.bytes, queue.weight) = (0, 0);
         }
-        self.mail_known = 0;
         self.link.begin_anew(now);
     }
 }

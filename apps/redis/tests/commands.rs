@@ -18,7 +18,7 @@ pub(crate) const UNSTEADY: &str = "set k@ % px %|pexpire s@ %0|pexpire l@ %|pers
     evalsha e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0|eval return~redis.call('set','k@',math.random(1000)) 0|\
     eval redis.call('set','k@',1,'px',%)~redis.call('swapdb',0,1) 0|!time|!randomkey|!keys *|!scan 0|!smembers s@|!sunion s@ s@|!sscan s@ 0|\
     !spop s@ #|!srandmember s@ -#|!hgetall h@|!hvals h@|!hscan h@ 0|!hrandfield h@ # withvalues|!zrandmember z@ # withscores|!zscan z@ 0|\
-    !info|!dump s@|!object encoding h@|!publish c@ x|!xinfo stream x@ full|!sort s@ by nosort";
+    !info|!dump s@|!object encoding h@|!publish c@ x|!xinfo stream x@ full|!sort s@ by nosort|!sort s@ by nosort alpha";
 
 /// Keeps what the command behind `!` answers.
 const STORING: &str = "eval redis.call('set','said',cjson.encode(redis.pcall(unpack(ARGV))))~return~redis.call('get','said') 0 ";

@@ -3,7 +3,7 @@
 use r2p2::service::{Context, Reply, Service, Upcoming, state_hash};
 use redis_machine::codec::Coded;
 use redis_machine::resp::Value;
-use redis_machine::wire::{Ask, Finished, Head, Job, Mail, Said, Task};
+use redis_machine::wire::{Ask, Finished, Head, Job, MORE_MAIL, Mail, Said, Task};
 use redis_service::Redis;
 
 use crate::commands::{Draw, PLAIN, UNSTEADY};
@@ -75,7 +75,9 @@ impl Log {
         };
         let mut all: Vec<String> =
             core::iter::from_fn(|| Value::take(&mut replies)).map(|value| shown(&value)).collect();
-        while let Some((number, mail)) = <(u64, Mail)>::take(&mut reply) {
+        while let Some((number, mail)) = <(u64, Mail)>::take(&mut reply)
+            && number != MORE_MAIL
+        {
             self.heads[client % 2].mail = number + 1;
             all.push(format!(
                 "{:?}: {}",
@@ -243,11 +245,16 @@ fn m1_no_reply_tells_how_a_node_has_stored_a_value() {
         "zadd z nx -0.0 -0; zincrby z -0 c; zscore z -0; hkeys h; hvals h",
     );
     assert_eq!(said, ":1; 0; 0; *[a b]; *[2 1]");
-    let mut call = |words| {
+    let mut call = |words: &str| {
         log.write(&mut redis, 0, &format!("eval return~redis.call(unpack(ARGV)) 0 {words}"))
     };
     assert_eq!(call("sort t alpha"), "*[a b]");
-    for words in ["sort s alpha", "lolwut", "srandmember s -99999999"] {
+    call("sadd u j i h g f e d c b a");
+    assert_eq!(call("sort u by nosort alpha limit 1 5 get #"), "*[b c d e f]");
+    for zero in ["-.0", "-0e1", "-0E-0", "-0x0", "-0x0.p3"] {
+        assert_eq!(call(&format!("zincrby z {zero} {zero}")), "0");
+    }
+    for words in ["sort s alpha", "sort s by nosort", "lolwut", "srandmember s -99999999"] {
         assert!(call(words).starts_with("-ERR"), "{words}");
     }
 }
@@ -282,7 +289,7 @@ fn m1_an_endless_script_is_stopped_at_the_same_step_on_every_node() {
     for (script, how) in endless.iter().zip(["sync", "async"].iter().cycle()) {
         let library = format!("#!lua~name=l\nredis.register_function('f',function()~{script}~end)");
         let commands = format!(
-            "script flush {how}; function flush {how}; function load {library}; eval {script} 0; fcall f 0; get n; eval return~7 0"
+            "script flush {how}; function flush {how}; function load {library}; eval {script} 0; fcall f 0; get n; script load {script}; eval return~7 0"
         );
         let entry = log.entry(0, &encoded(&commands), false);
         let [said, too] =
@@ -290,7 +297,7 @@ fn m1_an_endless_script_is_stopped_at_the_same_step_on_every_node() {
         assert_eq!(said, too);
         assert!(said.matches("Script stopped").count() == 2 && said.ends_with("; :7"), "{said}");
         // What one node alone has run counts for nothing later.
-        let hash = said.split("script: ").nth(1).unwrap().split(',').next().unwrap();
+        let hash = said.rsplit("; ").nth(1).unwrap();
         let read = log.say(&mut one, 0, &format!("evalsha_ro {hash} 0"), true);
         assert!(read.contains("Script stopped") || read.contains("read-only"), "{read}");
     }

@@ -243,7 +243,9 @@ fn run(name: &str, options: &cli::Run) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::from(u8::try_from(128 + signal).unwrap_or(u8::MAX)));
     }
     let holds = holds?;
-    if holds && options.headline && !options.keep && options.json.is_none() {
+    // The transport's rate would be taken for that of Redis.
+    let has_headline = options.headline && options.cluster.service != redis::SERVICE;
+    if holds && has_headline && !options.keep && options.json.is_none() {
         println!("{}", headline(name, options)?);
     }
     Ok(if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -81,7 +81,7 @@ fn a_quick_service_is_timed_by_the_run_and_a_slow_request_is_still_seen() {
     assert_eq!(readings, 64 + 800 / 8 + 36);
     let [applied, answered] = [Span::Applied, Span::Answered].map(|span| reader.read(span));
     assert_eq!([&applied, &answered].map(|one| one.counts.iter().sum::<u64>()), [900; 2]);
-    assert_eq!((applied.counts[0], applied.sum), (899, clock));
+    assert_eq!((applied.counts[..4].iter().sum::<u64>(), applied.sum), (899, clock));
 }
 
 /// HC3c: some hundred packets in bursts of 32 every 200 us; time is up after the second.

@@ -11,7 +11,7 @@ use crate::server::Server;
 #[allow(unsafe_code, reason = "the one door to Lua; see its header")]
 mod ffi;
 
-pub(crate) use ffi::{forget_interpreters, on_counted_clock, take_coroutine};
+pub(crate) use ffi::{on_counted_clock, take_coroutine};
 
 /// The setting, its older name, and Redis's default.
 pub(crate) const SETTING: &str = "busy-reply-threshold";
@@ -50,7 +50,14 @@ pub(crate) fn within(engine: Engine, limit_ms: u64, script: impl FnOnce()) {
     LEFT.set(u64::MAX);
 }
 
-/// Before a script. It leaves the data as they are, so a read may do it. Whether the steps can be counted.
+/// At the start, and after each command that may have replaced an interpreter. It leaves the data as they are.
+pub(crate) fn begin_anew(server: &Server) {
+    ffi::forget_interpreters();
+    prepare(server, Engine::Scripts);
+    prepare(server, Engine::Functions);
+}
+
+/// Whether the steps can be counted.
 pub(crate) fn prepare(server: &Server, engine: Engine) -> bool {
     const SHOW: &str = "local c = coroutine.create(function() end) redis.call('echo', tostring(c)) \
         select(2, coroutine.resume(c))()";

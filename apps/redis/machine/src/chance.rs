@@ -144,7 +144,31 @@ fn has_ties(server: &Server, words: &[&[u8]]) -> bool {
         Type::SortedSet => &[b"zrange", words[1], b"0", b"-1"],
         _ => return false,
     };
-    may_tie(words) || server.ask(all).elements().iter().any(|member| member.bytes().contains(&0))
+    let has_zero = || server.ask(all).elements().iter().any(|member| member.bytes().contains(&0));
+    may_tie(words) || (has_option(words, "alpha") && !has_option(words, "store") && has_zero())
+}
+
+fn sort(server: &Server, words: &[&[u8]], resp3: bool) -> Value {
+    // For a script the server sorts a set by its members where `BY` asks for no order; it does not take this call for a script's.
+    let (mut by_members, mut rest, mut has_no_order) =
+        (vec![words[0], words[1], b"alpha"], &words[2..], false);
+    while let Some(option) = rest.first() {
+        let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
+        let len = 1 + usize::from(is("by") || is("get") || is("store"));
+        match rest.split_off(..len.min(rest.len())).unwrap_or_default() {
+            [_, pattern] if is("by") => has_no_order |= !pattern.contains(&b'*'),
+            other => by_members.extend(other),
+        }
+    }
+    let words =
+        if has_no_order && server.look(words[1]).0 == Type::Set { &by_members } else { words };
+    if has_ties(server, words) {
+        return Value::error(&unsupported(
+            "SORT of a set with ALPHA, by other keys or of members with a zero byte, stored or in a script,",
+            "equal weights would stand in another order on each node",
+        ));
+    }
+    server.value(words, resp3)
 }
 
 /// What a command answers, the same on every node.
@@ -154,11 +178,7 @@ pub(crate) fn steady(server: &Server, name: &str, words: &[&[u8]], resp3: bool) 
         _ if draws_too_many(name, words.get(2).copied()) => {
             Value::error(&format!("ERR value is out of range, at most {DRAWN_MAX} are drawn"))
         }
-        "sort" | "sort_ro" if has_ties(server, words) => Value::error(&unsupported(
-            "SORT of a set with ALPHA, by other keys or of members with a zero byte, stored or in a script,",
-            "equal weights would stand in another order on each node",
-        )),
-        "sort" | "sort_ro" => server.value(words, resp3),
+        "sort" | "sort_ro" => sort(server, words, resp3),
         "smembers" | "sinter" | "sunion" | "sdiff" | "keys" | "hkeys" => {
             sorted(server.value(words, resp3), 1)
         }

@@ -162,14 +162,21 @@ fn drop_signs_of_zero(filter: &mut Filter) {
     }
     // Pairs of a score and a member end the command, and no option is a number.
     for place in (2..filter.len() - 1).rev().step_by(2) {
-        let word = filter.word(place);
-        if word.starts_with(b"-0")
-            && word[1..].iter().all(|letter| b"0.eE+".contains(letter))
-            && str::from_utf8(word).is_ok_and(|word| word.parse::<f64>().is_ok())
-        {
+        if filter.word(place).strip_prefix(b"-").is_some_and(is_zero) {
             filter.replace(place, "0");
         }
     }
+}
+
+/// As `strtod` reads it, without a sign.
+fn is_zero(number: &[u8]) -> bool {
+    let number = String::from_utf8_lossy(number).to_ascii_lowercase();
+    let number = match number.strip_prefix("0x") {
+        Some(digits) if !digits.contains('e') => digits.replace('p', "e"),
+        _ => number,
+    };
+    let mut digits = number.bytes().take_while(|&letter| letter != b'e');
+    digits.all(|digit| b"0.".contains(&digit)) && number.parse::<f64>().is_ok()
 }
 
 /// The command of a script, unless the server is to have it as it is.
@@ -177,7 +184,9 @@ fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
     let command = COMMANDS.get()?.find(&[filter.word(0), filter.word(1)][..filter.len().min(2)])?;
     let ties = || {
         command.name.starts_with("sort")
-            && chance::has_option(&filter.words().collect::<Vec<_>>(), "alpha")
+            && ["alpha", "by"]
+                .iter()
+                .any(|option| chance::has_option(&filter.words().collect::<Vec<_>>(), option))
     };
     let is_ours = command.refusal.is_some()
         || channels::is_answered(&command.name)

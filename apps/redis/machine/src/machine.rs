@@ -191,7 +191,7 @@ impl Machine {
             server.look_up(&key);
             self.follow_events(server);
         }
-        if self.state.waiters.is_due(door, self.log_us) {
+        if self.state.waiters.are_at(door) {
             // M4: nothing is popped for whom this very entry says to be gone.
             for job in Job::all(jobs).filter(|job| job.task == Task::Reset) {
                 self.state.waiters.remove((door, job.client));

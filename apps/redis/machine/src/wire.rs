@@ -70,7 +70,7 @@ tags! {
 tags! {
     /// What it is answered.
     Said {
-        /// After jobs: a [`Finished`] for each, then pairs of a number and a [`Mail`]. Much mail may be left for a request without jobs.
+        /// After jobs: a [`Finished`] for each, then pairs of a number and a [`Mail`]. Or [`MORE_MAIL`].
         Done,
         /// A [`Piece`] of a reply that is too long for one.
         Long,
@@ -141,6 +141,9 @@ pub struct Head {
     pub reply_max: usize,
 }
 coded!(Head: door, number, floor, mail, wall_us, clients, reply_max);
+
+/// The number of a mail for nobody, which stands in for much of it: a request without jobs gets that.
+pub const MORE_MAIL: u64 = u64::MAX;
 
 /// Bytes of a request that are not the steps of its only job, at most.
 pub const OVERHEAD: usize = 128;

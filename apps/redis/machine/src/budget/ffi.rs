@@ -75,7 +75,7 @@ thread_local! {
     static COUNTED_US: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-pub(crate) fn forget_interpreters() {
+pub(super) fn forget_interpreters() {
     KNOWN.take();
 }
 

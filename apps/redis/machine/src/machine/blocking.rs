@@ -75,6 +75,10 @@ impl Waiters {
         self.called.remove(&door);
     }
 
+    pub(super) fn are_at(&self, door: u64) -> bool {
+        self.ends.contains_key(&door)
+    }
+
     pub(super) fn wait_for(&self, key: &[u8]) -> bool {
         self.queues.contains_key(key)
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Bytes;
 use crate::codec::{Coded, coded};
-use crate::wire::{Head, Mail, Said};
+use crate::wire::{Head, MORE_MAIL, Mail, News, Said};
 
 const DOORS_MAX: usize = 4_096;
 /// Writes of a door whose replies are kept.
@@ -171,7 +171,11 @@ impl Doors {
             let clients: BTreeSet<u64> = clients.collect();
             let mut receivers = unread().flat_map(|(_, mail)| &mail.clients);
             if !clients.is_empty() && !receivers.any(|one| clients.contains(one)) {
-                return;
+                return (
+                    MORE_MAIL,
+                    Mail { news: News::Message, clients: Vec::new(), bytes: Vec::new() },
+                )
+                    .put(out);
             }
         }
         for (number, mail) in unread() {

@@ -15,7 +15,7 @@ use crate::hooks::{self, EVENTS};
 use crate::resp::{OK, Value};
 use crate::server::Server;
 use crate::wire::{DIGEST, MAGIC, RDB_FILE, SOCKET, STATE_FILE};
-use crate::{Bytes, DATABASES, chance, preload};
+use crate::{Bytes, DATABASES, budget, chance, preload};
 
 fn must(server: &Server, words: &[&[u8]]) -> Result<Value, String> {
     let reply = server.ask(words);
@@ -31,6 +31,7 @@ impl Machine {
     pub(crate) fn begin(&mut self, server: &Server) -> Result<(), String> {
         must(server, &[b"debug", b"set-active-expire", b"0"])?;
         hooks::commands(server);
+        budget::begin_anew(server);
         EVENTS.take();
         let bytes = match fs::read(STATE_FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

@@ -164,13 +164,13 @@ impl Machine {
                     "script|load" => self.state.scripts.extend([words[2].to_vec()]),
                     _ => {
                         self.state.scripts.clear();
-                        budget::forget_interpreters();
+                        budget::begin_anew(server);
                     }
                 }
             }
             "function|load" | "function|restore" | "function|flush" => {
                 budget::on_counted_clock(|| server.call(words, resp3, out));
-                budget::forget_interpreters();
+                budget::begin_anew(server);
             }
             "spop" => chance::pop(server, words, resp3).put(out, resp3),
             "sort" if chance::has_option(words, "store") && chance::may_tie(words) => {
