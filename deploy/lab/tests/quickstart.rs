@@ -164,7 +164,7 @@ fn the_quickstart() {
         kills_leader_and_loses_nothing(&format!("q{place}"), wire, &arguments);
     }
     interrupted_under_load_it_leaves_nothing("");
-    if hovercraft_lab::network::namespaces_possible().is_ok() {
+    if support::in_full() && hovercraft_lab::network::namespaces_possible().is_ok() {
         interrupted_under_load_it_leaves_nothing(" --wire inproc");
     }
 }

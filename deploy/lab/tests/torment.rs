@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::{alone, program, real};
+use crate::support::{alone, in_full, program, real};
 use history_checker::Truth;
 use hovercraft_lab::cluster::Plan;
 use hovercraft_lab::run;
@@ -64,6 +64,9 @@ fn a_torment_of_seconds_is_survived_and_summed_up() {
 
 #[test]
 fn hc9_hc10_so_is_one_with_an_aggregator_and_a_middlebox() {
+    if !in_full() {
+        return eprintln!("NOT RUN: a torment with switches: HOVERCRAFT_TESTS=long");
+    }
     let _alone = alone();
     let Some(cluster) = real("aggregator", Wire::Udp) else { return };
     // So few that some are refused.
