@@ -115,13 +115,25 @@ others=(--workspace --exclude hovercraft-sim --exclude hovercraft-model "${featu
 # Examples too: some tests start them.
 build_tests() { cargo build --locked "${others[@]}" --tests --examples; }
 
+# Each takes seconds, and has a sister in every run: the same on another wire, in another mode, or as a step below.
+second_samples=(every_fault_is_what_it_says_on_{af_packet,vhost} hc12_warm_threads_allocate_nothing_{raft,unreplicated}
+    the_leaders_packets_are_those_of_table_1_on_dpdk instructions_are_counted_and_compared cluster::raft_serves_in_both_thread_forms
+    a_switch_killed_and_started_again what_is_told_of_a_cluster_is_printed_with_care)
+
 tests() {
+    local name skipped=()
+    if [ "$size" != long ]; then
+        for name in "${second_samples[@]}"; do
+            printf 'SKIPPED: %s: with --long\n' "$name"
+            skipped+=(--skip "$name")
+        done
+    fi
     if have_nextest; then
         # Many wait for their nodes more than they compute.
-        cargo nextest run --locked "${others[@]}" --no-fail-fast --test-threads "$(($(nproc) * 2))"
+        cargo nextest run --locked "${others[@]}" --no-fail-fast --test-threads "$(($(nproc) * 2))" -- "${skipped[@]}"
     else
         printf 'cargo-nextest is not installed: running the same tests with cargo test\n'
-        cargo test --locked "${others[@]}" --tests --no-fail-fast
+        cargo test --locked "${others[@]}" --tests --no-fail-fast -- "${skipped[@]}"
     fi
 }
 
