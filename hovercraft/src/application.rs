@@ -82,6 +82,8 @@ pub struct Application<S> {
     long: LongSends,
     leaving: Leaving,
     applied: LogIndex,
+    /// From here on the last long answer is forgotten.
+    short_from: LogIndex,
     log_time_us: u64,
     heard_us: u64,
     commands: u32,
@@ -116,6 +118,7 @@ impl<S: Service + 'static> Application<S> {
             long: LongSends::new(long, settings.seed),
             leaving: Leaving::default(),
             applied: LogIndex::ZERO,
+            short_from: LogIndex::ZERO,
             log_time_us: 0,
             heard_us: 0,
             commands: 0,

@@ -57,7 +57,7 @@ pub struct Mandate {
     pub round: u64,
     /// The term's first index.
     pub first_of_term: u64,
-    /// The replica's commit index.
+    /// The replica's commit index; of a follower, with the entries behind it that others answer: news of these does not wake it.
     pub commit: u64,
     /// Where the log ends, with what is in the ring.
     pub last: u64,

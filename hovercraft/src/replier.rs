@@ -13,10 +13,12 @@
 use planted::Plant;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet};
 
+use crate::entry::EntryKind;
+
 /// How a replier is chosen among those with room.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum ReplierPolicy {
-    /// The shortest bounded queue (join bounded shortest queue), ties by rotation; the leader while all are empty, for it answers a hop sooner.
+    /// The shortest bounded queue (join bounded shortest queue), ties by rotation; the leader under a light load, for it answers a hop sooner.
     Jbsq,
     /// The same, by rotation then, too.
     JbsqRotating,
@@ -35,6 +37,16 @@ pub enum Work {
     Write,
     /// This node alone does.
     Read(NodeId),
+}
+
+/// What the leader answers itself, whatever the others' queues are (HC4b).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Favoured {
+    Nothing,
+    /// Up to the first read.
+    Writes,
+    /// The only request that there is.
+    Anything,
 }
 
 const NODES: usize = NodeId::MAX_NODES as usize;
@@ -62,6 +74,7 @@ pub struct Repliers {
     generation: u64,
     /// Of these candidates, those with the shortest queue, within the slack: a write is one more for each.
     shortest: Option<(NodeSet, NodeSet)>,
+    favoured: Favoured,
 }
 
 impl Repliers {
@@ -82,6 +95,7 @@ impl Repliers {
             random: seed | 1,
             generation: 0,
             shortest: None,
+            favoured: Favoured::Nothing,
         }
     }
 
@@ -118,6 +132,7 @@ impl Repliers {
             Work::Nothing => {}
             Work::Write => self.writes += 1,
             Work::Read(node) => {
+                self.favoured = Favoured::Nothing;
                 let at = &mut self.emptied_at[node.place()];
                 *at = at.wrapping_sub(1);
                 match &mut self.shortest {
@@ -207,6 +222,30 @@ impl Repliers {
             }
         }
         self.choose_and_note(eligible, leader)
+    }
+
+    /// For the requests of this burst.
+    pub(crate) fn favour(&mut self, favoured: Favoured) {
+        self.favoured = favoured;
+    }
+
+    /// [`Self::choose`], unless such a request is the leader's.
+    #[inline(always)]
+    pub(crate) fn choose_for(
+        &mut self,
+        kind: EntryKind,
+        eligible: NodeSet,
+        leader: NodeId,
+    ) -> Option<NodeId> {
+        let is_favoured = match self.favoured {
+            Favoured::Nothing => false,
+            Favoured::Writes => kind != EntryKind::Read,
+            Favoured::Anything => true,
+        };
+        if is_favoured && eligible.contains(leader) && self.has_room(leader) {
+            return Some(leader);
+        }
+        self.choose(eligible, leader)
     }
 
     #[inline(never)]

@@ -81,6 +81,7 @@ mod follow;
 mod found;
 pub mod ids;
 mod install;
+mod late_news;
 mod log;
 mod membership;
 pub mod message;

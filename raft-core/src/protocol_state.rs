@@ -33,6 +33,8 @@ pub struct ProtocolState<'a, E: Copy, C> {
     followers: Cow<'a, [Progress]>,
     /// The newest round, and the one from which on answers count.
     rounds: (Round, Round),
+    /// Entries whose commit is told late.
+    late: Option<(LogIndex, LogIndex)>,
     /// To whom leadership goes, and whether the order has left.
     transfer: Option<(Member, Option<Round>)>,
 }
@@ -79,6 +81,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             vote_is_stable: self.disk.needs_vote() == crate::ids::Seq::ZERO,
             followers: self.leading.settled(),
             rounds: (self.leading.round, self.leading.check_from),
+            late: self.leading.late.map(|late| (late.after, late.last)),
             transfer: transfer.map(|transfer| (transfer.to, transfer.ordered)),
         }
     }

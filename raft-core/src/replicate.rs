@@ -329,7 +329,9 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         let commit = self.commit.index();
         let mut to = NodeSet::EMPTY;
         for progress in &mut self.leading.followers {
-            if progress.lacks_news_of(commit) {
+            let can_wait =
+                self.leading.late.is_some_and(|late| late.covers(progress.commit_sent, commit));
+            if progress.lacks_news_of(commit) && !can_wait {
                 progress.commit_sent = commit;
                 to.insert(progress.member.id);
             }

@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::election::Role;
 use crate::entry::Command;
 use crate::ids::{LogIndex, Member, NodeId, NodeSet, Round, Seq};
+use crate::late_news::LateNews;
 use crate::message::Message;
 use crate::progress::Progress;
 use crate::quorum;
@@ -39,6 +40,7 @@ pub(crate) struct Leading {
     pub(crate) round: Round,
     /// Something waits to be sent.
     pub(crate) due: bool,
+    pub(crate) late: Option<LateNews>,
     pub(crate) transfer: Option<Transfer>,
     heartbeat_at: Instant,
     check_at: Instant,
@@ -66,6 +68,7 @@ impl Leading {
             alone: false,
             round: Round::ZERO,
             due: false,
+            late: None,
             transfer: None,
             heartbeat_at: Instant::ZERO,
             check_at: Instant::ZERO,
@@ -82,6 +85,7 @@ impl Leading {
         self.heartbeat_at = now + config.heartbeat_interval;
         self.check_at = now + config.election_timeout_max;
         self.transfer = None;
+        self.late = None;
         self.due = true;
     }
 
@@ -90,6 +94,7 @@ impl Leading {
         self.least = None;
         self.followers.clear();
         self.transfer = None;
+        self.late = None;
         self.due = false;
     }
 
@@ -132,6 +137,7 @@ impl Leading {
 
     pub(crate) fn deadline(&self) -> Instant {
         let next = self.heartbeat_at.min(self.check_at);
+        let next = self.late.map_or(next, |late| next.min(late.by));
         self.transfer.as_ref().map_or(next, |transfer| next.min(transfer.until))
     }
 }
@@ -141,6 +147,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         if self.leading.transfer.as_ref().is_some_and(|transfer| now >= transfer.until) {
             self.leading.transfer = None; // T2
         }
+        self.leading.due |= self.leading.late.take_if(|late| now >= late.by).is_some(); // N1
         if now >= self.leading.check_at && !self.keeps_quorum(now) {
             self.counters.quorums_lost += 1;
             self.become_follower(now, self.election.term, None);

@@ -134,6 +134,9 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             works();
         }
         let done = self.execute(begin);
+        if done > 0 {
+            self.shared.set_short_replies(self.application.replies_are_short());
+        }
         if self.application.deadline().is_some_and(|deadline| deadline <= begin) {
             let heard_us = self.shared.heard_us();
             let queue = &mut self.queue;

@@ -56,12 +56,13 @@ struct Progress {
     taken: AtomicU64,
     applied: AtomicU64,
     stopped: AtomicBool,
+    short_replies: AtomicBool,
 }
 
 impl Shared {
     /// The application half did this.
     pub(crate) fn report(&self, completion: Completion) {
-        let Progress { taken, applied, stopped } = &*self.progress;
+        let Progress { taken, applied, stopped, .. } = &*self.progress;
         let total = taken.load(Ordering::Relaxed) + u64::from(completion.commands);
         applied.store(completion.applied.to_wire(), Ordering::Relaxed);
         stopped.store(completion.stopped, Ordering::Relaxed);
@@ -71,7 +72,7 @@ impl Shared {
 
     /// What the application half did since `taken` commands were taken; moves `taken` on. `None` when nothing.
     pub(crate) fn completion(&self, seen: &mut u64) -> Option<Completion> {
-        let Progress { taken, applied, stopped } = &*self.progress;
+        let Progress { taken, applied, stopped, .. } = &*self.progress;
         let total = taken.load(Ordering::Acquire);
         let commands = u32::try_from(total - *seen).unwrap_or(u32::MAX);
         if commands == 0 {
@@ -83,6 +84,15 @@ impl Shared {
             applied: LogIndex::from_wire(applied.load(Ordering::Relaxed)),
             stopped: stopped.load(Ordering::Relaxed),
         })
+    }
+
+    /// The application half's replies are short of late, or not. A hint: it may be seen late.
+    pub(crate) fn set_short_replies(&self, short: bool) {
+        self.progress.short_replies.store(short, Ordering::Relaxed);
+    }
+
+    pub(crate) fn replies_are_short(&self) -> bool {
+        self.progress.short_replies.load(Ordering::Relaxed)
     }
 
     /// The network half has heard this log time.

@@ -156,6 +156,7 @@ impl<Q: Queue> Network<Q> {
         if let Some(completion) = self.shared.completion(&mut self.taken) {
             work += 1;
             self.replica.completed(now, completion);
+            self.replica.set_short_replies(self.shared.replies_are_short());
         }
         let mut stop = false;
         let (replica, queue) = (&mut self.replica, &self.queue);

@@ -31,7 +31,19 @@ pub(super) enum Done {
     },
 }
 
+/// Of such replies a link of 10 Gbit/s carries two million a second.
+const SHORT_MAX: usize = 512;
+
+/// Entries for which a longer one is remembered.
+const LONG_FOR: u64 = 256;
+
 impl<S: Service + 'static> Application<S> {
+    /// Whether this node has sent no long reply of late; for [`Replica::set_short_replies`](crate::replica::Replica::set_short_replies).
+    #[must_use]
+    pub fn replies_are_short(&self) -> bool {
+        self.applied >= self.short_from
+    }
+
     /// The replier's answer to the entry that was done last (A2); whether there is one.
     pub(super) fn answer_unasked(
         &mut self,
@@ -130,6 +142,9 @@ impl<S: Service + 'static> Application<S> {
             Ended::Reply(outcome) => outcome,
             Ended::Refused(reason) => return self.send_refusal(to, reason, transmit),
         };
+        if self.reply.len() > SHORT_MAX {
+            self.short_from = self.applied.plus(LONG_FOR);
+        }
         if self.reply.len() > signed::REPLY_MAX && to.client.key().is_some() {
             return self.send_refusal(to, Reason::ReplyTooLong, transmit);
         }

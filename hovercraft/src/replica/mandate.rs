@@ -4,12 +4,14 @@ use core::time::Duration;
 
 use r2p2::Instant;
 use raft_core::election::Role;
+use raft_core::entry::{Entry, Payload};
 use raft_core::ids::Member;
 use raft_core::progress::Flow;
 
 use super::{Arrival, Leaving, Life, Mode, Replica};
 use crate::deputy::{Duties, Mandate, name, peer};
-use crate::wire::{self, NodeMessage};
+use crate::entry::Request;
+use crate::wire::{self, ENTRIES_MAX, NodeMessage};
 
 impl Replica {
     /// Writes what a deputy may do until this replica's next input; false when that is nothing (HC17c).
@@ -72,6 +74,10 @@ impl Replica {
         to.signature = [head.log_time_us, incarnation, applied, head.state_hash];
         (to.id, to.round) = (head.sender.id.number().into(), core.heard_round().to_wire());
         to.last_max = to.last + core.room().0 as u64;
+        let (older, newer) = core.entries(core.commit().next(), core.last_index());
+        let is_anothers = |entry: &&Entry<Request>| matches!(&entry.payload, Payload::Command(one) if one.replier != self.settings.me);
+        to.commit +=
+            older.iter().chain(newer).take(ENTRIES_MAX).take_while(is_anothers).count() as u64;
         let next = |after| self.store.next_waiting(after);
         let waiting = core::iter::successors(next(None), |&at| next(Some(at)));
         for (place, body) in to.names.iter_mut().zip(waiting) {

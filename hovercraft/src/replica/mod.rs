@@ -84,6 +84,7 @@ mod inspect;
 mod keys;
 mod lag;
 mod leave;
+mod light;
 mod mandate;
 mod membership;
 mod multicast_watch;
@@ -170,6 +171,8 @@ pub struct Replica {
     life: Life,
     /// Whether usual requests take it (`usual.rs`).
     short_way: bool,
+    /// Replies are short, and there is no aggregator (`light.rs`).
+    may_be_light: bool,
     /// In no cluster it has no voters, and does nothing.
     core: Core,
     cluster_id: u64,
@@ -262,6 +265,7 @@ impl Replica {
                 Life::Joining
             },
             short_way: true,
+            may_be_light: false,
             core: standing::no_member(&settings, now),
             cluster_id: 0,
             limits: settings.group.limits,

@@ -35,6 +35,11 @@ impl Replica {
         let eligible = self.eligible();
         self.report_own();
         self.repliers.set_slack(self.aggregation.slack);
+        if self.store.unordered() == 0 {
+            return;
+        }
+        self.repliers.favour(self.favoured());
+        let before = self.core.last_index();
         // Entries that are appended at one moment have one stamp.
         let stamp_us = self.log_time_us(now);
         self.order_usual(now, eligible, stamp_us);
@@ -53,6 +58,7 @@ impl Replica {
                 break;
             }
         }
+        self.spare_news(now, before);
     }
 
     /// HC7c: whether the tables have no room for one more id without a session, or for one more session.
@@ -117,10 +123,10 @@ impl Replica {
         stamp_us: u64,
     ) -> bool {
         let me = self.settings.me;
-        let mut chosen = self.repliers.choose(eligible, me);
+        let mut chosen = self.repliers.choose_for(kind, eligible, me);
         if chosen.is_none() {
             self.report_applied(self.me(), self.applied);
-            chosen = self.repliers.choose(eligible, me);
+            chosen = self.repliers.choose_for(kind, eligible, me);
         }
         let Some(replier) = chosen else { return false };
         let (key, origin) = (self.store.key(at), self.store.origin(at));

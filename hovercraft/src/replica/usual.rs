@@ -130,7 +130,7 @@ impl Replica {
             if key.id.session == 0 || !is_young || origin.plain || origin.client.key().is_some() {
                 return;
             }
-            let Some(replier) = self.repliers.choose(eligible, me) else { return };
+            let Some(replier) = self.repliers.choose_for(origin.kind, eligible, me) else { return };
             let Origin { client, kind, above_floor, .. } = *origin;
             let (id, hash, len) = (key.id, key.hash, body.size());
             let above_floor = if planted::is(Plant::Hc6aShort) { 0 } else { above_floor };

@@ -58,6 +58,10 @@ impl Cluster {
         node.application_due = (!node.commands.is_empty()).then(|| self.now + rest);
         let completion = node.application.take_completion();
         node.replica.completed(now, completion);
+        // Its loads are light (HC4b). In the other seeds followers answer as under a heavy one.
+        if self.knobs.seed.is_multiple_of(3) {
+            node.replica.set_short_replies(node.application.replies_are_short());
+        }
         node.touched = true;
         Ok(())
     }

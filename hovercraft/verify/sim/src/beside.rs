@@ -104,6 +104,11 @@ impl Beside {
         self.both(|replica| replica.completed(now, completion));
     }
 
+    /// As [`Replica::set_short_replies`].
+    pub fn set_short_replies(&mut self, short: bool) {
+        self.both(|replica| replica.set_short_replies(short));
+    }
+
     /// As [`Replica::wants_leave`].
     pub fn wants_leave(&mut self, now: Duration) {
         self.both(|replica| replica.wants_leave(now));

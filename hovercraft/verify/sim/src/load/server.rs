@@ -135,6 +135,7 @@ impl Server {
                 network.send(now, self.endpoint, to, &bytes);
             }
             self.replica.completed(now, self.application.take_completion());
+            self.replica.set_short_replies(self.application.replies_are_short());
             self.touched = true;
         }
     }

@@ -6,6 +6,7 @@ mod contacts;
 mod hazards;
 mod keys;
 mod laggards;
+mod light;
 mod power;
 mod replays;
 mod returns;
