@@ -32,8 +32,16 @@ fn sent_for(cluster: &mut Cluster, leader: usize, ask: impl FnOnce(&mut Cluster)
     (sent(cluster).0 - before.0, sent(cluster).1 - before.1)
 }
 
+/// Each follows the answer to the one before at once; [`Cluster::put_one_by_one`] leaves time for late news between them.
 fn thirty_puts(cluster: &mut Cluster) {
-    cluster.put_one_by_one(30).unwrap();
+    let end = cluster.now + Duration::from_secs(1);
+    for _ in 0..30 {
+        cluster.clients[0].put(cluster.now, b"key", b"value");
+        while !cluster.clients[0].is_idle() {
+            assert!(cluster.now < end, "a put is not answered");
+            cluster.run_until(cluster.now + Duration::from_micros(10)).unwrap();
+        }
+    }
 }
 
 #[test]
