@@ -56,6 +56,15 @@ pub trait Queue: Send {
     /// Reads at most one burst and hands each packet to `take`; returns how many.
     fn receive(&mut self, take: &mut dyn FnMut(Arrival<'_>)) -> usize;
 
+    /// [`Self::receive`] for loops that count nanoseconds: a queue that makes many packets of a datagram hands them up without a call.
+    #[inline]
+    fn receive_each(&mut self, mut take: impl FnMut(&Arrival<'_>)) -> usize
+    where
+        Self: Sized,
+    {
+        self.receive(&mut |arrival| take(&arrival))
+    }
+
     /// Takes a packet, gathered from `head` and `tail`, for the next flush. False when it could not be taken: counted.
     /// A queue that is full flushes by itself first.
     fn send(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool;

@@ -253,12 +253,17 @@ impl<Q: Queue> Queue for Coalescing<Q> {
     }
 
     fn receive(&mut self, take: &mut dyn FnMut(Arrival<'_>)) -> usize {
+        self.receive_each(|arrival| take(*arrival))
+    }
+
+    #[inline]
+    fn receive_each(&mut self, mut take: impl FnMut(&Arrival<'_>)) -> usize {
         let Self { queue, came, more_received, .. } = self;
         let mut handed_up = 0;
-        queue.receive(&mut |arrival| {
+        queue.receive(&mut |mut arrival| {
             if !is_shared(arrival.bytes) {
                 handed_up += 1;
-                return take(arrival);
+                return take(&arrival);
             }
             let letter = Letter::parse(arrival.bytes).filter(|_| arrival.to == ArrivedAt::Own);
             if let Some(letter) = letter {
@@ -270,12 +275,13 @@ impl<Q: Queue> Queue for Coalescing<Q> {
             let mut count = 0;
             for bytes in packets(arrival.bytes) {
                 count += 1;
-                take(Arrival { bytes, ..arrival });
+                arrival.bytes = bytes;
+                take(&arrival);
             }
             if count == 0 {
                 // Nonsense, for whoever counts it.
                 count = 1;
-                take(arrival);
+                take(&arrival);
             }
             *more_received += count as u64 - 1;
             handed_up += count;

@@ -51,7 +51,12 @@ pub struct Arrivals {
     at_ns: f64,
     end_ns: f64,
     random: Stream,
+    /// Exponential gaps with a mean of one: logarithms that stand together do not wait for each other.
+    drawn: [f64; AHEAD],
+    left: usize,
 }
+
+const AHEAD: usize = 16;
 
 impl Schedule {
     /// The part of `thread`, counted from 0.
@@ -72,7 +77,7 @@ impl Schedule {
         };
         let end_ns = self.duration.as_secs_f64() * 1e9;
         let random = stream(self.seed, thread, Purpose::Arrivals);
-        Arrivals { gaps: self.gaps, gap_ns, at_ns, end_ns, random }
+        Arrivals { gaps: self.gaps, gap_ns, at_ns, end_ns, random, drawn: [0.0; AHEAD], left: 0 }
     }
 }
 
@@ -81,9 +86,14 @@ impl Arrivals {
         match self.gaps {
             Gaps::Fixed => self.gap_ns,
             Gaps::Exponential => {
-                // 1 - u lies in (0, 1]: its logarithm is finite.
-                let uniform: f64 = self.random.random();
-                -(1.0 - uniform).ln() * self.gap_ns
+                if self.left == 0 {
+                    // 1 - u lies in (0, 1]: its logarithm is finite.
+                    self.drawn = core::array::from_fn(|_| 1.0 - self.random.random::<f64>())
+                        .map(|one| -one.ln());
+                    self.left = AHEAD;
+                }
+                self.left -= 1;
+                self.drawn[AHEAD - 1 - self.left] * self.gap_ns
             }
         }
     }
@@ -106,7 +116,7 @@ impl Iterator for Arrivals {
     reason = "the cast saturates, and schedules are far below 2^63 ns"
 )]
 fn nanoseconds(at_ns: f64) -> u64 {
-    at_ns.round() as u64
+    (at_ns + 0.5) as u64
 }
 
 #[cfg(test)]

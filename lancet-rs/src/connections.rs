@@ -233,11 +233,10 @@ impl Connections {
             self.look(for_at_most.min(next_tick));
         }
         for place in self.ready.drain(..) {
-            let client = &mut self.clients[place];
-            client.turn();
-            while let Some(completion) = client.next_completion() {
-                take(place, completion);
-            }
+            self.clients[place].turn_with(
+                #[inline(always)]
+                |completion| take(place, completion),
+            );
         }
         ticks
     }
@@ -302,6 +301,10 @@ impl Connections {
     /// left to expire, too.
     pub fn close(self, timeout: Duration) {
         let _all = self.clients.into_iter().all(|client| client.close(timeout));
+    }
+
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
+        self.clients.iter().map(AnyClient::address).collect()
     }
 
     /// Fills `ready` with the clients that have a packet to read.

@@ -14,6 +14,7 @@
 //! - S4. When the schedule is over, a generator that is behind it does not go on for as long as that takes: what is still due `OVERDUE` later,
 //!   though there is room for it, ends as `Unsent`.
 
+use core::net::SocketAddr;
 use core::num::NonZeroU64;
 use core::time::Duration;
 
@@ -85,8 +86,8 @@ struct Sender<'a> {
     measures: Measures,
     /// When there was last no room, in nanoseconds since the start (S2).
     full_at: Option<u64>,
-    /// Completions of this turn, with their connections' places; empty between turns.
-    ended: Vec<(usize, Completion)>,
+    /// Of the connections.
+    addresses: Vec<SocketAddr>,
 }
 
 /// A request whose turn has come.
@@ -115,7 +116,7 @@ impl<'a> Load<'a> {
             pending: PendingSet::with_capacity(open_max.min(1 << 16)),
             measures: Measures::new(&plan.phases, 2 * plan.timeout),
             full_at: None,
-            ended: Vec::new(),
+            addresses: self.connections.addresses(),
             load: self,
         };
         // Waits end when they should, not up to 50 us later. A system that does not allow it is only less exact.
@@ -235,13 +236,7 @@ impl Sender<'_> {
 
     fn take_turn(&mut self) {
         let wait = self.wait();
-        let mut ended = core::mem::take(&mut self.ended);
-        let connections = &mut self.load.connections;
-        let ticked = connections.turn(wait, |place, completion| ended.push((place, completion)));
-        for (place, completion) in ended.drain(..) {
-            self.on_completion(place, &completion);
-        }
-        self.ended = ended;
+        let ticked = self.take_completions(wait);
         self.load.gauge.set_open(self.pending.len());
         if ticked {
             let packets = self.load.connections.new_packets();
@@ -254,29 +249,32 @@ impl Sender<'_> {
         }
     }
 
-    fn on_completion(&mut self, place: usize, completion: &Completion) {
-        let Some(request) = self.pending.remove(completion.tag) else { return };
-        let at = nanoseconds(completion.at.saturating_sub(self.start));
-        let ending = count_end(&mut self.measures, self.load.gauge, &request, completion, at);
-        let end = nanoseconds(self.load.plan.phases.duration());
-        if ending == Ending::Answered {
-            self.measures.answered_late += u64::from(at > end);
-            self.measures.answered_until = self.measures.answered_until.max(at);
-        }
-        // What was never sent is no operation: nobody can have executed it.
-        if ending != Ending::Unsent
-            && let Some(recorder) = &mut self.load.recorder
-        {
-            let (plan, thread) = (self.load.plan, u64::from(self.load.thread));
-            let address = self.load.connections.client(place).address();
-            let start = self.load.epoch_ns + nanoseconds(self.start);
-            recorder.record(|operation| {
-                operation.client = thread * u64::from(plan.sessions_per_thread) + place as u64;
-                operation.address = (completion.session == 0).then_some(address);
-                describe(operation, &request, completion, start, at);
-            });
-        }
-        self.pending.give_back(completion.tag, request);
+    /// A turn of the connections; whether it was their tick.
+    fn take_completions(&mut self, wait: Duration) -> bool {
+        let Load { plan, thread, connections, gauge, recorder, epoch_ns, .. } = &mut self.load;
+        let (start, end) = (nanoseconds(self.start), nanoseconds(plan.phases.duration()));
+        let (measures, pending) = (&mut self.measures, &mut self.pending);
+        connections.turn(wait, |place, completion| {
+            let Some(request) = pending.remove(completion.tag) else { return };
+            let at = nanoseconds(completion.at).saturating_sub(start);
+            let ending = count_end(measures, gauge, &request, &completion, at);
+            if ending == Ending::Answered {
+                measures.answered_late += u64::from(at > end);
+                measures.answered_until = measures.answered_until.max(at);
+            }
+            // What was never sent is no operation: nobody can have executed it.
+            if ending != Ending::Unsent
+                && let Some(recorder) = recorder
+            {
+                recorder.record(|operation| {
+                    operation.client =
+                        u64::from(*thread) * u64::from(plan.sessions_per_thread) + place as u64;
+                    operation.address = (completion.session == 0).then_some(self.addresses[place]);
+                    describe(operation, &request, &completion, *epoch_ns + start, at);
+                });
+            }
+            pending.give_back(completion.tag, request);
+        })
     }
 
     /// How long nothing needs to be sent.

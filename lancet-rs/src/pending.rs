@@ -50,6 +50,7 @@ impl PendingSet {
     }
 
     /// Keeps a request under [`Self::next_tag`]. `pending.body` is replaced by a copy of `body`.
+    #[inline(always)]
     pub fn insert(&mut self, pending: Pending, body: &[u8]) {
         let place = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot { pending: None, buffer: Vec::new() });
@@ -58,12 +59,15 @@ impl PendingSet {
         let slot = &mut self.slots[place];
         let mut buffer = core::mem::take(&mut slot.buffer);
         buffer.clear();
-        buffer.extend_from_slice(body);
+        if !body.is_empty() {
+            buffer.extend_from_slice(body);
+        }
         slot.pending = Some(Pending { body: buffer, ..pending });
     }
 
     /// Takes the request with this tag out; `None` when there is none. Its body comes back with
     /// [`Self::give_back`].
+    #[inline(always)]
     pub fn remove(&mut self, tag: u64) -> Option<Pending> {
         let place = usize::try_from(tag).ok()?;
         let pending = self.slots.get_mut(place)?.pending.take()?;
@@ -72,6 +76,7 @@ impl PendingSet {
     }
 
     /// Takes the buffer of a request that was removed from `tag`.
+    #[inline(always)]
     pub fn give_back(&mut self, tag: u64, pending: Pending) {
         let slot = usize::try_from(tag).ok().and_then(|place| self.slots.get_mut(place));
         if let Some(slot) = slot {

@@ -141,8 +141,8 @@ impl Phases {
     /// Place of the phase that `at` nanoseconds after the start lies in (P1); the last one for what lies behind.
     #[must_use]
     pub fn place_of(&self, at: u64) -> usize {
-        let at = Duration::from_nanos(at);
-        let behind = self.list.iter().position(|phase| at < phase.end);
+        let earlier = &self.list[..self.list.len() - 1];
+        let behind = earlier.iter().position(|phase| Duration::from_nanos(at) < phase.end);
         behind.unwrap_or(self.list.len() - 1)
     }
 }

@@ -21,7 +21,7 @@ use crate::Instant;
 mod body;
 
 use body::Held;
-pub use body::{Body, BodyMut};
+pub use body::{Body, BodyMut, copy_short};
 
 /// Sizes of buffers, in bytes; a body takes the smallest that holds it.
 const CLASSES: [usize; 14] = [
@@ -136,27 +136,35 @@ impl Pool {
         self.copy_long(bytes)
     }
 
-    /// [`Self::copy`] in place of an empty body; false when there is no room.
+    /// [`Self::copy`] in place of a body without a buffer; false when there is no room.
     #[inline(always)]
     pub fn copy_into(&mut self, empty: &mut Body, bytes: &[u8]) -> bool {
         if let Held::Here { len, bytes: room } = &mut empty.0
             && let Some(room) = room.get_mut(..bytes.len())
         {
-            room.copy_from_slice(bytes);
+            copy_short(room, bytes);
             *len = u8::try_from(bytes.len()).unwrap_or(0);
             return true;
         }
         self.copy_long(bytes).map(|body| *empty = body).is_some()
     }
 
-    /// A copy that nobody gives back: its buffer is used again once it is gone.
+    /// [`Self::copy_into`] a body that nobody gives back: its buffer is used again once it is gone.
     #[inline(always)]
-    pub(crate) fn lend(&mut self, bytes: &[u8]) -> Option<Body> {
-        let body = self.copy(bytes)?;
-        if let Held::Block { block, .. } = &body.0 {
+    pub(crate) fn lend_into(&mut self, empty: &mut Body, bytes: &[u8]) -> bool {
+        let is_copied = self.copy_into(empty, bytes);
+        if let Held::Block { block, .. } = &empty.0 {
             self.take_home(Arc::clone(block));
         }
-        Some(body)
+        is_copied
+    }
+
+    /// [`Self::give_back`] of a body where it stands; one that had a buffer is empty then.
+    #[inline(always)]
+    pub fn take_buffer(&mut self, body: &mut Body) {
+        if matches!(body.0, Held::Block { .. }) {
+            self.give_back(core::mem::take(body));
+        }
     }
 
     #[inline(never)]
@@ -189,6 +197,7 @@ impl Pool {
     }
 
     /// Bytes lent, in whole buffers.
+    #[inline]
     #[must_use]
     pub fn used(&self) -> usize {
         self.used

@@ -182,11 +182,17 @@ impl Client {
             self.open_session();
         }
         let number = self.next_number().ok_or(SubmitError::Full)?;
-        let body = self.pool.copy(body).ok_or(SubmitError::Full)?;
-        self.numbers.take(now);
         let give_up_at = now + self.config.give_up_after;
-        let added = self.requests.add(Open::new(number, tag, policy, body, give_up_at));
-        assert!(added, "C6: the table has room for open_max requests");
+        let place =
+            self.requests.add(number, || Open::new(number, tag, policy, Body::EMPTY, give_up_at));
+        let Some(place) = place else {
+            unreachable!("C6: the table has room for open_max requests")
+        };
+        if !self.pool.copy_into(&mut self.requests.get_mut(place).body, body) {
+            self.requests.remove(place);
+            return Err(SubmitError::Full);
+        }
+        self.numbers.take(now);
         self.counters.submitted += 1;
         Ok(number)
     }
@@ -453,7 +459,7 @@ impl Client {
                 let nothing = Body::default();
                 let mut closing = Open::new(number, 0, Policy::Replicated, nothing, give_up_at);
                 closing.closes = true;
-                self.requests.add(closing);
+                self.requests.add(number, || closing);
             }
             Link::Free | Link::Opening(_) => self.closed(),
             Link::Closed => {}

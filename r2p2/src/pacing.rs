@@ -275,6 +275,7 @@ impl LongSends {
     }
 
     /// When [`Self::poll`] or [`Self::expire`] next has something to do.
+    #[inline]
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let active = self.table.first(ACTIVE).map(|_| {
@@ -301,6 +302,7 @@ impl LongSends {
     }
 
     /// Whether no message is held.
+    #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -224,6 +224,7 @@ impl<'a> SnapshotReader<'a> {
     /// # Errors
     ///
     /// [`RestoreError`] when the snapshot ends first.
+    #[inline]
     pub fn fill(&mut self, buffer: &mut [u8]) -> Result<(), RestoreError> {
         let mut filled = 0;
         while filled < buffer.len() {
@@ -306,6 +307,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Appends `bytes`. Above the limit nothing more is kept and the reply counts as [`Self::overflowed`].
+    #[inline]
     pub fn write(&mut self, bytes: &[u8]) {
         if self.overflowed || bytes.len() > self.room() {
             self.overflowed = true;

@@ -132,8 +132,19 @@ impl<K: Key, V> Table<K, V> {
     /// # Panics
     ///
     /// When the key is there already (T1).
-    #[inline]
+    #[inline(always)]
     pub(crate) fn insert(&mut self, key: K, value: V, list: usize) -> Option<Place> {
+        self.insert_with(key, || value, list)
+    }
+
+    /// [`Self::insert`] of a value that is made where it will stand.
+    #[inline(always)]
+    pub(crate) fn insert_with(
+        &mut self,
+        key: K,
+        value: impl FnOnce() -> V,
+        list: usize,
+    ) -> Option<Place> {
         assert!(self.find(&key).is_none(), "T1: one entry per key");
         if self.free == NONE {
             return None;
@@ -141,7 +152,7 @@ impl<K: Key, V> Table<K, V> {
         let place = Place(self.free);
         let hash = self.hash(&key);
         let slot = self.slot_mut(place);
-        slot.entry = Some((key, value));
+        slot.entry.get_or_insert_with(|| (key, value()));
         self.free = self.slot(place).next;
         self.len += 1;
         self.index.insert(hash, place.0);
@@ -150,7 +161,7 @@ impl<K: Key, V> Table<K, V> {
     }
 
     /// Takes an entry out.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn remove(&mut self, place: Place) -> (K, V) {
         self.unlink(place);
         self.index.remove(place.0);
@@ -219,7 +230,7 @@ impl<K: Key, V> Table<K, V> {
         key.hash(self.seed)
     }
 
-    #[inline]
+    #[inline(always)]
     fn link(&mut self, place: Place, list: usize) {
         let tail = self.lists[list].tail;
         let slot = self.slot_mut(place);
@@ -233,7 +244,7 @@ impl<K: Key, V> Table<K, V> {
         self.lists[list].tail = place.0;
     }
 
-    #[inline]
+    #[inline(always)]
     fn unlink(&mut self, place: Place) {
         let Slot { list, prev, next, .. } = *self.slot(place);
         let list = list as usize;

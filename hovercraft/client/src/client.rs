@@ -250,17 +250,29 @@ impl<Q: Queue> Client<Q> {
             } else {
                 self.queue.send_all(to, packet.head, packet.tail);
             }
+            self.endpoint.transmit_run(|to, head, tail| {
+                self.queue.send_all(to, head, tail);
+            });
         }
         self.queue.flush();
     }
 
     /// Reads what has come, lets time pass, sends what is due. Does not wait.
     pub fn turn(&mut self) {
+        let mut ready = core::mem::take(&mut self.ready);
+        self.turn_with(|completion| ready.push_back(completion));
+        self.ready = ready;
+    }
+
+    /// [`Self::turn`] that gives `take` every completion, those that waited first.
+    #[inline]
+    pub fn turn_with(&mut self, mut take: impl FnMut(Completion)) {
+        self.ready.drain(..).for_each(&mut take);
         let Self { endpoint, queue, .. } = self;
         for _ in 0..BURSTS {
             let now = queue.now();
             let received =
-                queue.receive(&mut |packet| endpoint.receive(now, packet.from, packet.bytes));
+                queue.receive_each(|packet| endpoint.receive(now, packet.from, packet.bytes));
             if received == 0 {
                 break;
             }
@@ -273,7 +285,7 @@ impl<Q: Queue> Client<Q> {
         }
         self.flush();
         while let Some(event) = self.endpoint.poll_event() {
-            self.on_event(event, now);
+            self.on_event(event, now, &mut take);
         }
     }
 
@@ -429,7 +441,8 @@ impl<Q: Queue> Client<Q> {
         self.turn();
     }
 
-    fn on_event(&mut self, event: Event, at: Instant) {
+    #[inline(always)]
+    fn on_event(&mut self, event: Event, at: Instant, take: &mut impl FnMut(Completion)) {
         let (tag, number, result) = match event {
             Event::SessionOpened { session, .. } => {
                 self.session = session;
@@ -441,7 +454,8 @@ impl<Q: Queue> Client<Q> {
                 return;
             }
             Event::Answered { tag, number, executed, outcome, body, from } => {
-                (tag, number, Ok(Answer { body, index: executed, outcome, from }))
+                let result = Ok(Answer { body, index: executed, outcome, from });
+                return take(Completion { tag, session: self.session, number, result, at });
             }
             Event::Refused { tag, number, reason } => {
                 (tag, number, Err(CallError::Refused(reason)))
@@ -450,7 +464,7 @@ impl<Q: Queue> Client<Q> {
             Event::NotSent { tag, number } => (tag, number, Err(CallError::NotSent)),
         };
         let session = self.session;
-        self.ready.push_back(Completion { tag, session, number, result, at });
+        take(Completion { tag, session, number, result, at });
     }
 }
 

@@ -49,6 +49,7 @@ pub enum QuantityError {
 
 impl Quantity {
     /// The next number.
+    #[inline]
     pub fn draw(&self, random: &mut impl Rng) -> u64 {
         match *self {
             Self::Fixed(value) => value,

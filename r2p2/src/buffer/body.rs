@@ -172,3 +172,24 @@ impl Clone for BodyMut {
         })
     }
 }
+
+/// As `copy_from_slice`, without a call for what is 8 to 32 bytes long.
+///
+/// # Panics
+///
+/// When their lengths differ.
+#[inline(always)]
+pub fn copy_short(to: &mut [u8], from: &[u8]) {
+    #[inline(always)]
+    fn both_ends<const N: usize>(to: &mut [u8], from: &[u8]) {
+        let last = from.len() - N;
+        to[last..][..N].copy_from_slice(&from[last..][..N]);
+        to[..N].copy_from_slice(&from[..N]);
+    }
+    assert!(to.len() == from.len(), "a copy is as long as what is copied");
+    match from.len() {
+        8..16 => both_ends::<8>(to, from),
+        16..=32 => both_ends::<16>(to, from),
+        _ => to.copy_from_slice(from),
+    }
+}

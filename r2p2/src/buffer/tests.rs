@@ -187,3 +187,13 @@ fn a_short_body_takes_no_buffer() {
     assert_eq!(pool.used(), 0);
     assert!(pool.take(LONG).is_none());
 }
+
+#[test]
+fn short_copies_are_whole_at_every_length() {
+    let bytes: Vec<u8> = (1..=40).collect();
+    for len in 0..=bytes.len() {
+        let mut copy = vec![0; len];
+        copy_short(&mut copy, &bytes[..len]);
+        assert_eq!(copy, bytes[..len]);
+    }
+}

@@ -83,6 +83,7 @@ impl Key for Number {
 }
 
 impl Open {
+    #[inline(always)]
     pub(super) fn new(
         number: u64,
         tag: u64,
@@ -138,10 +139,10 @@ impl Requests {
         self.table.value_mut(place)
     }
 
-    /// Adds a request to be sent. False when there are too many.
+    /// Adds a request to be sent. `None` when there are too many.
     #[inline(always)]
-    pub(super) fn add(&mut self, open: Open) -> bool {
-        self.table.insert(Number(open.number), open, FRESH).is_some()
+    pub(super) fn add(&mut self, number: u64, open: impl FnOnce() -> Open) -> Option<Place> {
+        self.table.insert_with(Number(number), open, FRESH)
     }
 
     #[inline(always)]

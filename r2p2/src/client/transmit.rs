@@ -60,10 +60,10 @@ impl Client {
             (paced.to, paced.payload)
         };
         let packet =
-            Transmit { to, copies: copies(&self.config.servers, to), head: &self.head, tail };
+            || Transmit { to, copies: copies(&self.config.servers, to), head: &self.head, tail };
         match &mut self.signing {
-            None => Some(packet),
-            Some(signing) => signing.sign(&packet),
+            None => Some(packet()),
+            Some(signing) => signing.sign(&packet()),
         }
     }
 

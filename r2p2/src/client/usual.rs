@@ -8,22 +8,65 @@ use core::net::SocketAddr;
 
 use super::link::Link;
 use super::{Client, EVERY_SERVER, Event, SHORT_MAX};
+use crate::buffer::Body;
 use crate::extension::Flags;
 use crate::fragment::Form;
+use crate::service::Outcome;
 use crate::table::Place;
 use crate::usual::UsualAnswer;
+
+/// Filled in where it stands: a copy of what was just written makes the processor wait.
+const ANSWERED: Event = Event::Answered {
+    tag: 0,
+    number: 0,
+    executed: 0,
+    outcome: Outcome::Done,
+    body: Body::EMPTY,
+    from: EVERY_SERVER,
+};
 
 impl Client {
     /// The first try of a short request: where it goes. Its head is written.
     #[inline(always)]
     pub(super) fn send_usual(&mut self, place: Place) -> Option<(SocketAddr, usize)> {
+        let (to, server) = self.destination(self.requests.get(place).policy, 0);
+        Some((to, self.send_first(place, to == EVERY_SERVER, server)?))
+    }
+
+    /// After a packet of [`Self::poll_transmit`]: those that it would give next, as long as they are short, new and for the same
+    /// addresses. `send` gets addresses, head and tail.
+    #[inline]
+    pub fn transmit_run(&mut self, mut send: impl FnMut(&[SocketAddr], &[u8], &[u8])) {
+        let window = self.link.window();
+        let next =
+            |all: &Self| all.requests.to_send(|open| all.numbers.is_within(open.number, window));
+        let is_free = self.signing.is_none() && self.reassembly.is_empty();
+        let Some(first) =
+            self.requests.oldest_fresh().filter(|_| is_free && matches!(self.link, Link::Open(_)))
+        else {
+            return;
+        };
+        let policy = self.requests.get(first).policy;
+        let (to, server) = self.destination(policy, 0);
+        let copies = to == EVERY_SERVER;
+        while let Some(place) = next(self)
+            && self.requests.get(place).policy == policy
+            && self.send_first(place, copies, server).is_some()
+        {
+            let to = if copies { &self.config.servers[..] } else { core::slice::from_ref(&to) };
+            send(to, &self.head, &self.requests.get(place).body);
+        }
+    }
+
+    /// Writes the head; the body's length.
+    #[inline(always)]
+    fn send_first(&mut self, place: Place, copies: bool, server: Option<usize>) -> Option<usize> {
         let (Link::Open(link), open) = (&self.link, self.requests.get(place)) else { return None };
         let (number, policy, len) = (open.number, open.policy, open.body.size() as usize);
         if !self.short_way || open.tries > 0 || open.closes || len > SHORT_MAX {
             return None;
         }
-        let (to, server) = self.destination(policy, 0);
-        let flags = Flags { copies: to == EVERY_SERVER, ..Flags::NONE };
+        let flags = Flags { copies, ..Flags::NONE };
         let above_floor = self.numbers.above_floor(number);
         self.head =
             Form::Request { session: link.session, number, above_floor, policy, flags }.single();
@@ -31,7 +74,7 @@ impl Client {
         let open = self.requests.get_mut(place);
         (open.tries, open.sent_at, open.sent_to) = (1, self.now, server);
         self.requests.wait_until(place, self.now + self.random.jitter(self.config.retry_after));
-        Some((to, len))
+        Some(len)
     }
 
     /// `None` for what is not usual.
@@ -49,23 +92,31 @@ impl Client {
             return None;
         }
         let place = self.requests.find(number)?;
-        let body = self.pool.lend(body)?;
+        let tag = self.requests.get(place).tag;
+        if let Event::Answered {
+            tag: t,
+            number: n,
+            executed: e,
+            outcome: o,
+            body: empty,
+            from: f,
+        } = self.events.push_back_mut(ANSWERED)
+        {
+            (*t, *n, *e, *o) = (tag, number, executed, outcome);
+            *f = from;
+            if !self.pool.lend_into(empty, body) {
+                self.events.pop_back();
+                return None;
+            }
+        }
         link.used_at = self.now;
         self.heard_from(from, place);
         self.prove(from);
         self.stop_sending(place);
-        let open = self.requests.remove(place);
+        self.pool.take_buffer(&mut self.requests.get_mut(place).body);
+        self.requests.remove(place);
         self.numbers.end(number);
-        self.pool.give_back(open.body);
         self.counters.answered += 1;
-        self.events.push_back(Event::Answered {
-            tag: open.tag,
-            number,
-            executed,
-            outcome,
-            body,
-            from,
-        });
         self.way_leads_somewhere();
         Some(())
     }
@@ -84,7 +135,6 @@ mod tests {
     use crate::opening::OpeningReply;
     use crate::packet::Packet;
     use crate::random::Random;
-    use crate::service::Outcome;
 
     /// What a server makes of a packet.
     fn answers(request: &[u8], below: &mut impl FnMut(usize) -> usize) -> Vec<Vec<u8>> {
@@ -101,6 +151,16 @@ mod tests {
             .unwrap()
             .map(|one| [&one.head, &body[one.range]].concat())
             .collect()
+    }
+
+    fn all_sent(client: &mut Client) -> Vec<(Vec<SocketAddr>, Vec<u8>)> {
+        let mut sent = Vec::new();
+        while let Some(one) = client.poll_transmit() {
+            let to = if one.copies.is_empty() { vec![one.to] } else { one.copies.to_vec() };
+            sent.push((to, [one.head, one.tail].concat()));
+            client.transmit_run(|to, head, tail| sent.push((to.to_vec(), [head, tail].concat())));
+        }
+        sent
     }
 
     /// Answers come late, twice, never, damaged, and from anybody.
@@ -120,21 +180,23 @@ mod tests {
             let (mut both, mut flying) =
                 ([Client { short_way: false, ..short.clone() }, short], vec![vec![0; 40]]);
             for now in (0..2_000).map(Duration::from_millis) {
-                let body = (below(3) == 0).then(|| vec![2; below(1_500)]);
+                let count = if below(6) == 0 { below(5) } else { 0 };
+                let policies = [Policy::Replicated, Policy::Replicated, Policy::Unrestricted];
+                let requests: Vec<_> =
+                    (0..count).map(|_| (policies[below(3)], vec![2; below(1_500)])).collect();
                 let (from, mut came) = (
                     servers[below(2)],
                     flying[flying.len() - 1 - below(flying.len().min(3))].clone(),
                 );
                 came[below(40)] ^= u8::from(below(5) == 0) << below(8);
                 let [long, short] = both.each_mut().map(|client| {
-                    let taken =
-                        body.as_ref().map(|body| client.submit(now, Policy::Replicated, body, 0));
+                    let taken: Vec<_> = requests
+                        .iter()
+                        .map(|(policy, body)| client.submit(now, *policy, body, 0))
+                        .collect();
                     client.receive(now, from, &came);
                     client.tick(now);
-                    let next = || {
-                        client.poll_transmit().map(|one| (one.to, [one.head, one.tail].concat()))
-                    };
-                    let sent: Vec<_> = core::iter::from_fn(next).collect();
+                    let sent = all_sent(client);
                     (
                         sent,
                         taken,
