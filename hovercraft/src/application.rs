@@ -16,7 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use r2p2::Instant;
 use r2p2::ack::{Wanted, emit_wanted};
-use r2p2::buffer::Pool;
+use r2p2::buffer::{Pool, copy_short};
 use r2p2::opening::OpeningReply;
 use r2p2::pacing::{self, LongSends};
 use r2p2::refusal::Reason;
@@ -143,9 +143,7 @@ impl<S: Service + 'static> Application<S> {
         command: Command,
         transmit: &mut Transmit<'_>,
     ) {
-        self.trace.at(now);
-        self.commands += 1;
-        self.heard_us = heard_us;
+        self.begin(now, heard_us);
         match command {
             Command::Execute(ref execute) => self.execute(now, execute, transmit),
             Command::Tell(tell) => self.tell(now, &tell, transmit),
@@ -173,6 +171,25 @@ impl<S: Service + 'static> Application<S> {
             Command::Snapshot(start) => self.take(*start),
             Command::Install(install) => self.install(&install),
         }
+    }
+
+    /// [`Self::handle`] of the usual command, where it stands.
+    #[inline]
+    pub fn handle_execute(
+        &mut self,
+        now: Instant,
+        heard_us: u64,
+        execute: &Execute,
+        transmit: &mut Transmit<'_>,
+    ) {
+        self.begin(now, heard_us);
+        self.execute(now, execute, transmit);
+    }
+
+    fn begin(&mut self, now: Instant, heard_us: u64) {
+        self.trace.at(now);
+        self.commands += 1;
+        self.heard_us = heard_us;
     }
 
     /// Keeps what happens to requests from now on; off before.
@@ -208,8 +225,12 @@ impl<S: Service + 'static> Application<S> {
     }
 
     /// When [`Self::tick`] or [`Self::end_turn`] next has something to do though no command comes.
+    #[inline]
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
+        if self.long.is_empty() {
+            return self.finished.deadline();
+        }
         self.long.deadline().into_iter().chain(self.finished.deadline()).min()
     }
 
@@ -315,6 +336,14 @@ impl<S: Service + 'static> Application<S> {
         let kept = self.kept.at(slot);
         kept.index = execute.index;
         kept.reported = execute.reported_index();
+        if let Ended::Reply(outcome) = ended
+            && kept.is_made_for(self.reply.len())
+            && self.reply.len() <= keep_max
+        {
+            copy_short(&mut kept.bytes, &self.reply);
+            self.counters.reply_bytes_copied += self.reply.len() as u64;
+            return kept.result = KeptResult::Reply(outcome);
+        }
         kept.bytes.clear();
         kept.let_go(self.reply.len());
         kept.result = match ended {

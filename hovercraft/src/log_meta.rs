@@ -135,8 +135,8 @@ impl LogMeta {
 
     /// The last stamp in the log, and when this node appended it (HC7e).
     #[must_use]
-    pub(crate) fn last_stamp(&self) -> LastStamp {
-        self.entries.back().map_or(self.base, |meta| meta.stamp)
+    pub(crate) fn last_stamp(&self) -> &LastStamp {
+        self.entries.back().map_or(&self.base, |meta| &meta.stamp)
     }
 
     /// What decides, of each entry: the room that it takes, who asked again, and the stamp in force, by which term's leader.
@@ -178,6 +178,10 @@ impl LogMeta {
                 each(body, index);
             }
             index = index.next();
+        }
+        if self.entries.is_empty() {
+            // They begin anew where memory is warm.
+            self.entries.clear();
         }
         self.first = index;
     }

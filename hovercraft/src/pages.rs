@@ -27,6 +27,7 @@ impl<T: Clone, const N: usize> Pages<T, N> {
         Self { pages: (0..capacity).step_by(N).map(page).collect(), len: 0 }
     }
 
+    #[inline]
     pub(crate) fn len(&self) -> usize {
         self.len
     }

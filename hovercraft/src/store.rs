@@ -19,7 +19,6 @@ use core::time::Duration;
 use planted::Plant;
 use r2p2::Instant;
 use r2p2::buffer::{Body, Pool};
-use r2p2::index::Index;
 use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::ids::LogIndex;
 use std::collections::VecDeque;
@@ -30,10 +29,12 @@ use crate::totals::totals;
 
 mod kept;
 mod origin;
+mod places;
 mod protocol_state;
 mod usual;
 
 pub use origin::{BodyKey, Origin};
+use places::Places;
 pub(crate) use protocol_state::BodyState;
 
 /// Place of a body; valid while it is pinned or was just found.
@@ -105,7 +106,7 @@ pub struct Store {
     settings: StoreSettings,
     slots: Vec<Slot>,
     free: Vec<u32>,
-    index: Index,
+    places: Places,
     oldest: u32,
     youngest: u32,
     waiting: u32,
@@ -147,7 +148,7 @@ impl Store {
             settings,
             slots: vec![empty; slots],
             free: (0..settings.bodies_max).rev().collect(),
-            index: Index::new(slots),
+            places: Places::new(slots),
             oldest: NONE,
             youngest: NONE,
             waiting: 0,
@@ -164,9 +165,9 @@ impl Store {
     pub fn find(&self, key: &BodyKey) -> Option<BodyRef> {
         let is_it = |at: u32| {
             let slot = &self.slots[at as usize];
-            slot.key.hash == key.hash && slot.key.id == key.id
+            slot.key.id == key.id && slot.key.hash == key.hash
         };
-        self.index.find(key.bucket(), is_it).map(BodyRef)
+        self.places.find(key, is_it).map(BodyRef)
     }
 
     /// The body that an entry of this name binds (HC6c).
@@ -216,7 +217,7 @@ impl Store {
     #[inline(always)]
     fn occupy(&mut self, at: u32, key: BodyKey, origin: Origin, from_client: bool) {
         debug_assert!(self.find(&key).is_none(), "S2: a body stands here once");
-        self.index.insert(key.bucket(), at);
+        self.places.insert(&key, at);
         let slot = &mut self.slots[at as usize];
         slot.key = key;
         slot.origin = origin;
@@ -456,8 +457,8 @@ impl Store {
         let slot = &mut self.slots[at as usize];
         assert!(slot.pins == 0, "S1: a logged body is never let go");
         slot.used = false;
-        pool.give_back(core::mem::take(&mut slot.body));
-        self.index.remove(at);
+        pool.take_buffer(&mut slot.body);
+        self.places.remove(&slot.key, at);
         self.free.push(at);
     }
 }

@@ -253,20 +253,25 @@ impl Table {
         }
     }
 
-    /// [`Self::decide`] for a session's write that is to be executed. `None` for any other: what it did then, `decide` would do first.
+    /// [`Self::decide`] for writes with the session and the stamp of `first` that are to be executed. `None` for any other: what it did then, `decide` would do first.
     #[inline(always)]
     pub(crate) fn decide_usual(
         &mut self,
-        index: LogIndex,
-        request: &Request,
+        first: &Request,
         limits: &Limits,
-    ) -> Option<Slot> {
-        if request.stamp_us > self.log_time_us {
-            self.expire(request.stamp_us, limits);
+    ) -> Option<impl FnMut(LogIndex, &Request) -> Option<Slot> + use<'_>> {
+        if first.stamp_us > self.log_time_us {
+            self.expire(first.stamp_us, limits);
         }
-        let session = self.sessions.touched(request.id.session, self.log_time_us)?;
-        session.raise_floor(request.floor(), &mut self.slots);
-        session.keep_new(request.id.number, limits.session_window, || self.slots.take(index))
+        let session = self.sessions.touched(first.id.session, self.log_time_us)?;
+        let (slots, window) = (&mut self.slots, limits.session_window);
+        Some(
+            #[inline(always)]
+            move |index, request: &Request| {
+                session.raise_floor(request.floor(), slots);
+                session.keep_new(request.id.number, window, || slots.take(index))
+            },
+        )
     }
 
     /// Whether [`Self::decide_usual`] may be asked: the last entry was decided by these limits.

@@ -1,7 +1,7 @@
 //! The last steps of requests on their way through a thread, kept in a ring of 64-byte events (design, section 5).
 //!
 //! The pure halves write; whoever holds a [`TraceReader`] reads at any time and on any thread, also when the writing one
-//! is stuck. An event costs its writer one line of the cache, and no other thread's. `hovercraft-ctl trace` puts the events
+//! is stuck. The same step of a session's requests in one burst shares one line of the cache. `hovercraft-ctl trace` puts the events
 //! of all nodes together.
 //!
 //! Times are those that the halves are fed: a thread reads the clock once per burst, and before each command, so what
@@ -23,6 +23,16 @@ use crate::sync::{AtomicU64, Ordering, fence};
 
 /// Eight words of 64 bits.
 const WORDS: usize = 8;
+
+/// Beside the phase: the place holds a [`Run`], in the word that has half of an address else.
+const RUN: u8 = 0x80;
+const RUN_AT: usize = 5;
+
+/// Beside the phase: each request was complete at once.
+const WHOLE: u8 = 0x40;
+
+/// As many as a word has repliers for, beside their count.
+const RUN_MAX: u64 = 15;
 
 /// A step of a request.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -79,7 +89,7 @@ pub struct TraceEvent {
     pub detail: u16,
 }
 
-/// One event's place: a line of the cache.
+/// The place of an event, or of a run: a line of the cache.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Slot([AtomicU64; WORDS]);
@@ -90,11 +100,25 @@ const _: () = assert!(
     "an event is one line of the cache"
 );
 
+/// The requests of the newest place: of one session or of none that is known, numbers and indexes following each other, or zero.
+#[derive(Clone, Copy, Default)]
+struct Run {
+    /// Phase and flags.
+    step: u8,
+    /// Time, index, session and number of an event that would continue it.
+    next: [u64; 4],
+    /// Four bits for the count, then four for each one's replier.
+    word: u64,
+}
+
 /// The writing end, and the time that it is fed.
 #[derive(Default)]
 pub struct Trace {
     slots: Option<Arc<[Slot]>>,
     written: u64,
+    /// The newest one.
+    place: usize,
+    run: Run,
     now_ns: u64,
     node: u8,
     thread: u8,
@@ -186,7 +210,16 @@ impl Trace {
         detail: u16,
     ) {
         if self.is_on() {
-            self.write(phase, index, id, replier, detail);
+            self.write(phase as u8, index, id, replier, detail);
+        }
+    }
+
+    /// Keeps [`Phase::Received`] and [`Phase::Complete`].
+    #[inline(always)]
+    pub(crate) fn record_whole(&mut self, id: &RequestId) {
+        if self.is_on() {
+            self.write(Phase::Received as u8 | WHOLE, LogIndex::ZERO, id, NodeId::default(), 0);
+            self.written += 1;
         }
     }
 
@@ -196,27 +229,34 @@ impl Trace {
     }
 
     #[inline(never)]
-    fn write(
-        &mut self,
-        phase: Phase,
-        index: LogIndex,
-        id: &RequestId,
-        replier: NodeId,
-        detail: u16,
-    ) {
+    fn write(&mut self, step: u8, index: LogIndex, id: &RequestId, replier: NodeId, detail: u16) {
         let Some(slots) = &self.slots else { return };
         self.written += 1;
+        let (run, index, replier) = (&mut self.run, index.to_wire(), u64::from(replier.number()));
         let [low, high] = halves(id.client.ip);
+        let may_run = low | high | u64::from(id.client.port | detail) == 0;
+        let step = if may_run { step | RUN } else { step };
+        let next = [self.now_ns, following(index, 1), id.session, following(id.number, 1)];
+        let [at_ns, at_index, session, number] = core::mem::replace(&mut run.next, next);
+        let follows =
+            (at_ns, at_index, session, number) == (self.now_ns, index, id.session, id.number);
+        if may_run && follows && run.step == step && run.word % 16 < RUN_MAX {
+            run.word += 1;
+            run.word |= replier << (4 * (run.word % 16));
+            // T1: one word, and all that was read before stays true.
+            return slots[self.place].0[RUN_AT].store(run.word, Ordering::Relaxed);
+        }
+        (run.step, run.word) = (step, replier << 4 | 1);
         let flags = u64::from(id.client.port) << 48
             | u64::from(detail) << 32
-            | u64::from(replier.number()) << 24
+            | replier << 24
             | u64::from(self.thread) << 16
             | u64::from(self.node) << 8
-            | phase as u64;
-        let event = [self.now_ns, index.to_wire(), id.session, id.number, low, high, flags];
-        #[expect(clippy::cast_possible_truncation, reason = "only low bits are wanted")]
-        let place = self.written as usize & (slots.len() - 1);
-        let [sequence, words @ ..] = &slots[place].0;
+            | u64::from(step);
+        let low = if may_run { run.word } else { low };
+        let event = [self.now_ns, index, id.session, id.number, low, high, flags];
+        self.place = (self.place + 1) & (slots.len() - 1);
+        let [sequence, words @ ..] = &slots[self.place].0;
         // T1: nobody takes what follows for an event before its number is there.
         sequence.store(0, Ordering::Relaxed);
         fence(Ordering::Release);
@@ -250,38 +290,53 @@ impl TraceReader {
     /// What the ring holds now, oldest first.
     #[must_use]
     pub fn read(&self) -> Vec<TraceEvent> {
-        let mut events: Vec<TraceEvent> = self.0.iter().filter_map(read_slot).collect();
-        events.sort_unstable_by_key(|event| event.sequence);
+        let mut places: Vec<_> = self.0.iter().filter_map(read_slot).collect();
+        places.sort_unstable_by_key(|&(sequence, _)| sequence);
+        let all = places.into_iter().flat_map(events_of);
+        let mut events: Vec<_> = all.rev().take(self.0.len()).collect();
+        events.reverse();
         events
     }
 }
 
-/// The event in a place, if there is one and nobody is writing it.
-fn read_slot(slot: &Slot) -> Option<TraceEvent> {
+/// What a place holds, if anything, and if nobody is writing it.
+fn read_slot(slot: &Slot) -> Option<(u64, [u64; WORDS - 1])> {
     let [sequence, words @ ..] = &slot.0;
     let before = sequence.load(Ordering::Acquire);
     let event: [u64; WORDS - 1] = core::array::from_fn(|word| words[word].load(Ordering::Relaxed));
     fence(Ordering::Acquire);
-    if before == 0 || sequence.load(Ordering::Relaxed) != before {
-        return None;
-    }
-    let [at_ns, index, session, number, low, high, flags] = event;
-    let [phase, node, thread, replier, d0, d1, p0, p1] = flags.to_le_bytes();
-    let mut ip = [0; 16];
-    ip[..8].copy_from_slice(&low.to_le_bytes());
-    ip[8..].copy_from_slice(&high.to_le_bytes());
+    (before != 0 && sequence.load(Ordering::Relaxed) == before).then_some((before, event))
+}
+
+fn events_of(
+    (sequence, words): (u64, [u64; WORDS - 1]),
+) -> impl DoubleEndedIterator<Item = TraceEvent> {
+    let [at_ns, index, session, number, low, high, flags] = words;
+    let [step, node, thread, replier, d0, d1, p0, p1] = flags.to_le_bytes();
+    let (run, low) = if step & RUN == 0 { (u64::from(replier) << 4 | 1, low) } else { (low, 0) };
+    let ip = (u128::from(high) << 64 | u128::from(low)).to_le_bytes();
     let client = ClientAddress { ip, port: u16::from_le_bytes([p0, p1]) };
-    Some(TraceEvent {
-        sequence: before,
-        at_ns,
-        index,
-        id: RequestId { session, number, client },
-        phase: *Phase::ALL.get(usize::from(phase))?,
-        node,
-        thread,
-        replier,
-        detail: u16::from_le_bytes([d0, d1]),
+    let steps = if step & WHOLE == 0 { 1 } else { 2 };
+    (0..run % 16 * steps).filter_map(move |event| {
+        let request = event / steps;
+        let first = *Phase::ALL.get(usize::from(step & !(RUN | WHOLE)))?;
+        Some(TraceEvent {
+            sequence: sequence + event,
+            at_ns,
+            index: following(index, request),
+            id: RequestId { session, number: following(number, request), client },
+            phase: if event % steps == 0 { first } else { Phase::Complete },
+            node,
+            thread,
+            replier: (run >> (4 * (request + 1))).to_le_bytes()[0] % 16,
+            detail: u16::from_le_bytes([d0, d1]),
+        })
     })
+}
+
+/// Zero stands for none, and is followed by none.
+fn following(number: u64, by: u64) -> u64 {
+    if number == 0 { 0 } else { number.saturating_add(by) }
 }
 
 fn halves(ip: [u8; 16]) -> [u64; 2] {

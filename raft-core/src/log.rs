@@ -48,19 +48,26 @@ impl<E: Copy> Log<E> {
     /// Adds `entry`; there must be room.
     #[inline(always)]
     pub(crate) fn push(&mut self, entry: Entry<E>) -> LogIndex {
-        assert!(entry.term >= self.last_term, "L3: {} after {}", entry.term, self.last_term);
+        let (index, payload) = self.push_in_place(entry.term);
+        *payload = entry.payload;
+        index
+    }
+
+    /// [`Self::push`] of what the caller writes over the payload that stands there.
+    #[inline(always)]
+    pub(crate) fn push_in_place(&mut self, term: Term) -> (LogIndex, &mut Payload<E>) {
+        assert!(term >= self.last_term, "L3: a term before the last one");
         let index = self.last.next();
-        let place = self.place(index);
-        if self.held() == self.ring.len() {
+        let (place, is_full) = (self.place(index), self.held() == self.ring.len());
+        let entry = &mut self.ring[place];
+        if is_full {
             // The oldest entry stands where this one goes.
             assert!(self.base < self.released, "L2: no room after {}", self.last);
             self.base = self.base.next();
-            self.base_term = self.ring[place].term;
+            self.base_term = entry.term;
         }
-        self.ring[place] = entry;
-        self.last = index;
-        self.last_term = entry.term;
-        index
+        (self.last, self.last_term, entry.term) = (index, term, term);
+        (index, &mut entry.payload)
     }
 
     /// Adds `entries`; there must be room for all.

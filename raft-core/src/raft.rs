@@ -211,6 +211,16 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     ///
     /// When outputs of the input before are left.
     pub fn propose(&mut self, _now: Instant, command: E) -> Result<LogIndex, ProposeError> {
+        self.propose_with(|| command)
+    }
+
+    /// [`Self::propose`] of a command that is made where the log holds it.
+    ///
+    /// # Errors
+    ///
+    /// As `propose`; it is not made then.
+    #[inline(always)]
+    pub fn propose_with(&mut self, command: impl FnOnce() -> E) -> Result<LogIndex, ProposeError> {
         self.assert_drained();
         self.append_command(command)
     }

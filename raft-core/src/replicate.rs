@@ -36,7 +36,10 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     #[inline(always)]
-    pub(crate) fn append_command(&mut self, command: E) -> Result<LogIndex, ProposeError> {
+    pub(crate) fn append_command(
+        &mut self,
+        command: impl FnOnce() -> E,
+    ) -> Result<LogIndex, ProposeError> {
         if self.election.role != Role::Leader {
             return Err(ProposeError::NotLeader);
         }
@@ -47,7 +50,9 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             return Err(ProposeError::Full); // HC12
         }
         self.leading.due = true;
-        Ok(self.log.push(Entry { term: self.election.term, payload: Payload::Command(command) }))
+        let (index, payload) = self.log.push_in_place(self.election.term);
+        *payload = Payload::Command(command());
+        Ok(index)
     }
 
     pub(crate) fn on_ack(
@@ -288,6 +293,15 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     fn append_from(&self, next: LogIndex) -> Append {
         let most = u64::from(self.config.append_entries_max);
         let (first, second) = self.log.runs(next, next.prev().plus(most));
+        let add = |bytes: usize, entry: &Entry<E>| match &entry.payload {
+            Payload::Command(command) => bytes.checked_add(command.wire_len()),
+            _ => None,
+        };
+        let fit =
+            first.iter().try_fold(0, add).is_some_and(|bytes| bytes <= self.config.append_bytes);
+        if let (true, [], Ok(count)) = (fit, second, u16::try_from(first.len())) {
+            return self.append_after(next.prev(), count, true);
+        }
         let (mut count, mut bytes) = (0, 0);
         for entry in first.iter().chain(second) {
             match &entry.payload {

@@ -2,6 +2,7 @@
 //! and whatever takes its packets.
 
 use core::net::SocketAddr;
+use core::ops::Range;
 use std::collections::VecDeque;
 
 use hovercraft::access::Signer;
@@ -81,7 +82,11 @@ impl Inbox {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = Datagram<'_>> {
-        self.packets.iter().map(|packet| Datagram {
+        self.part(0..self.len())
+    }
+
+    pub(crate) fn part(&self, packets: Range<usize>) -> impl Iterator<Item = Datagram<'_>> {
+        self.packets[packets].iter().map(|packet| Datagram {
             from: packet.from,
             group: packet.group,
             bytes: &self.bytes[packet.start..packet.end],
@@ -114,8 +119,13 @@ impl Machine {
     }
 
     /// A turn of the network half, then one of the application half; what that did is told at once.
-    pub(crate) fn turn(&mut self, now: Instant, inbox: &Inbox, wire: &mut impl Wire) {
-        for datagram in inbox.iter() {
+    pub(crate) fn turn<'a>(
+        &mut self,
+        now: Instant,
+        packets: impl Iterator<Item = Datagram<'a>>,
+        wire: &mut impl Wire,
+    ) {
+        for datagram in packets {
             self.take(now, datagram);
         }
         self.end_turn(now, wire);
@@ -145,11 +155,22 @@ impl Machine {
                 wire.answer(to, head, payload);
             }
         };
-        for command in self.commands.drain(..) {
-            self.application.handle(now, heard, command, &mut transmit);
-            self.application.handled(now);
+        let mut commands = self.commands.iter().peekable();
+        while let Some(command) = commands.next() {
+            match command {
+                Command::Execute(execute) => {
+                    self.application.handle_execute(now, heard, execute, &mut transmit)
+                }
+                rare => self.application.handle(now, heard, rare.clone(), &mut transmit),
+            }
+            if !commands.peek().is_some_and(|next| self.application.runs_on(next)) {
+                self.application.handled(now);
+            }
         }
-        self.application.tick(now, heard, &mut transmit);
+        self.commands.clear();
+        if self.application.deadline().is_some_and(|deadline| deadline <= now) {
+            self.application.tick(now, heard, &mut transmit);
+        }
         let completion = self.application.take_completion();
         self.replica.completed(now, completion);
     }

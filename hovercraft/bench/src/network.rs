@@ -153,7 +153,7 @@ impl Network for Memory {
     ) -> Passed {
         let inbox = &mut self.inboxes[place];
         if let Some(tape) = tape {
-            tape.record(now, inbox.clone());
+            tape.record(now, inbox);
         }
         let mut links = Links {
             from: address(place),
@@ -162,7 +162,7 @@ impl Network for Memory {
             client: &mut self.client_sent,
             packets: 0,
         };
-        machine.turn(now, inbox, &mut links);
+        machine.turn(now, inbox.iter(), &mut links);
         let passed = Passed { came: inbox.len() as u64, left: links.packets };
         inbox.clear();
         passed

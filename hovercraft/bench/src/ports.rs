@@ -161,7 +161,7 @@ impl Node {
         (addresses, sent): (&[SocketAddr], &mut Sent),
         mut note: Option<&mut Inbox>,
     ) -> usize {
-        let came = self.network.receive(&mut |arrival| {
+        let came = self.network.receive_each(|arrival| {
             let group = matches!(arrival.to, ArrivedAt::Group(_));
             if let Some(inbox) = &mut note {
                 inbox.push(arrival.from, group, &[arrival.bytes]);
@@ -247,7 +247,7 @@ impl Network for Ports {
             let burst = node.turn(machine, now, (&self.addresses, sent), noted.as_mut());
             came += burst as u64;
             if let (Some(tape), Some(noted)) = (&mut tape, noted) {
-                tape.record(now, noted);
+                tape.record(now, &noted);
             }
             if burst < BURST {
                 return Passed { came, left: (self.sent.packets - before) as u64 };
@@ -257,7 +257,7 @@ impl Network for Ports {
 
     fn client_takes(&mut self, take: &mut impl FnMut(SocketAddr, &[u8])) {
         if self.there & TO_CLIENT != 0 {
-            while self.client.receive(&mut |arrival| take(arrival.from, arrival.bytes)) > 0 {}
+            while self.client.receive_each(|arrival| take(arrival.from, arrival.bytes)) > 0 {}
         }
     }
 
@@ -410,12 +410,12 @@ fn v4(address: SocketAddr) -> Result<Ipv4Addr> {
 /// A tape's datagrams as the frames that they came in.
 fn frames(place: usize, tape: &Tape) -> Vec<(Instant, Vec<Vec<u8>>)> {
     let own = address(place);
-    let turn = |(now, inbox): (Instant, &Inbox)| {
+    let turn = |now, inbox: Vec<Datagram<'_>>| {
         let mut frames = Vec::new();
         for group in [true, false] {
             let to = if group { GROUP } else { own };
             let of_client =
-                |datagram: &Datagram<'_>| datagram.from == CLIENT && datagram.group == group;
+                |datagram: &&Datagram<'_>| datagram.from == CLIENT && datagram.group == group;
             let packets = inbox.iter().filter(of_client).map(|datagram| datagram.bytes);
             frames
                 .extend(coalesce::datagrams(packets).iter().map(|bytes| frame(CLIENT, to, bytes)));
@@ -428,7 +428,7 @@ fn frames(place: usize, tape: &Tape) -> Vec<(Instant, Vec<Vec<u8>>)> {
         assert!(frames.is_ok(), "what came in a frame fits into one: {frames:?}");
         (now, frames.unwrap_or_default())
     };
-    tape.turns().map(turn).collect()
+    tape.turns().map(|(now, packets)| turn(now, packets.collect())).collect()
 }
 
 fn frame(from: SocketAddr, to: SocketAddr, payload: &[u8]) -> Result<Vec<u8>> {

@@ -3,16 +3,20 @@
 
 use core::hint::black_box;
 use core::net::SocketAddr;
+use core::ops::Range;
 
 use r2p2::Instant;
 use raft_core::ids::NodeSet;
 
-use crate::machine::{Inbox, Machine, Wire};
+use crate::machine::{Datagram, Inbox, Machine, Wire};
 
 /// The turns of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Tape {
-    turns: Vec<(Instant, Inbox)>,
+    /// When each was, and its packets.
+    turns: Vec<(Instant, Range<usize>)>,
+    /// In one piece, as in a ring: a buffer for each turn would be waited for, on the node's account.
+    packets: Inbox,
 }
 
 /// What a replay sent: packets are copied once, as on the way to a network, and forgotten.
@@ -23,21 +27,24 @@ struct Sink {
 }
 
 impl Tape {
-    pub(crate) fn record(&mut self, now: Instant, inbox: Inbox) {
-        self.turns.push((now, inbox));
+    pub(crate) fn record(&mut self, now: Instant, inbox: &Inbox) {
+        let first = self.packets.len();
+        inbox.iter().for_each(|one| self.packets.push(one.from, one.group, &[one.bytes]));
+        self.turns.push((now, first..self.packets.len()));
     }
 
     /// When each turn was, and what came.
-    #[cfg(feature = "dpdk")]
-    pub(crate) fn turns(&self) -> impl Iterator<Item = (Instant, &Inbox)> {
-        self.turns.iter().map(|(now, inbox)| (*now, inbox))
+    pub(crate) fn turns(
+        &self,
+    ) -> impl Iterator<Item = (Instant, impl Iterator<Item = Datagram<'_>>)> {
+        self.turns.iter().map(|(now, packets)| (*now, self.packets.part(packets.clone())))
     }
 
     /// The turns again, on a copy of the machine that made them.
     pub(crate) fn replay(&self, machine: &mut Machine) -> u64 {
         let mut sink = Sink::default();
-        for (now, inbox) in &self.turns {
-            machine.turn(*now, inbox, &mut sink);
+        for (now, packets) in self.turns() {
+            machine.turn(now, packets, &mut sink);
         }
         sink.packets
     }

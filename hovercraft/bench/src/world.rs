@@ -324,6 +324,9 @@ impl<N: Network> World<N> {
         }
         while let Some(packet) = self.client.poll_transmit() {
             self.network.client_sends(packet.to, packet.head, packet.tail);
+            self.client.transmit_run(|to, head, tail| {
+                to.iter().for_each(|&to| self.network.client_sends(to, head, tail))
+            });
         }
         self.network.client_done();
     }

@@ -168,7 +168,7 @@ pub enum FanOut {
 /// Who answers a request (HC4).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum ReplierPolicy {
-    /// The shortest queue, ties by rotation; the leader while all are empty.
+    /// The shortest queue, ties by rotation; the leader under a light load.
     Jbsq,
     /// The same, by rotation then, too.
     JbsqRotating,

@@ -213,24 +213,11 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             if is_over {
                 return done;
             }
-            let Ok(command) = self.commands.pop() else { return done };
-            if let Some(to) = self.at_index.before(&command) {
+            let Ok(command) = self.commands.peek() else { return done };
+            if let Some(to) = self.at_index.before(command) {
                 self.give_state(&to);
             }
-            // After the command was taken: what was heard before it was put in is seen.
-            let heard_us = self.shared.heard_us();
-            let queue = &mut self.queue;
-            let of_snapshots = match &command {
-                Command::Snapshot(start) => Some(start.stream == OPERATORS),
-                Command::Install(_) => Some(false),
-                _ => None,
-            };
-            self.application.handle(now, heard_us, command, &mut |to, head, payload| {
-                queue.send(to, head, payload);
-            });
-            if let Some(for_operator) = of_snapshots {
-                self.snapshots.fetch(&mut self.application, for_operator);
-            }
+            self.handle_next(now);
             self.shared.report(self.application.take_completion());
             let goes_on = done + 1 < BURST && batch.is_none() && self.at_index.wanted().is_none();
             if goes_on && self.commands.peek().is_ok_and(|next| self.application.runs_on(next)) {
@@ -241,6 +228,31 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             self.publisher.beat(now);
         }
         BURST
+    }
+
+    /// The first command of the ring, which the caller has seen: so has it what was heard before that was put in.
+    #[inline]
+    fn handle_next(&mut self, now: Instant) {
+        let (heard_us, queue) = (self.shared.heard_us(), &mut self.queue);
+        let mut transmit = |to, head: &[u8], payload: &[u8]| {
+            queue.send(to, head, payload);
+        };
+        if let Ok(first) = self.commands.read_chunk(1)
+            && let ([Command::Execute(execute)], _) = first.as_slices()
+        {
+            self.application.handle_execute(now, heard_us, execute, &mut transmit);
+            return first.commit_all();
+        }
+        let Ok(command) = self.commands.pop() else { return };
+        let of_snapshots = match &command {
+            Command::Snapshot(start) => Some(start.stream == OPERATORS),
+            Command::Install(_) => Some(false),
+            _ => None,
+        };
+        self.application.handle(now, heard_us, command, &mut transmit);
+        if let Some(for_operator) = of_snapshots {
+            self.snapshots.fetch(&mut self.application, for_operator);
+        }
     }
 }
 

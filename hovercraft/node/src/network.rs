@@ -148,7 +148,7 @@ impl<Q: Queue> Network<Q> {
         if replica.expects_copies() {
             self.queue.stamp_arrivals();
         }
-        work += self.queue.receive(&mut |arrival| {
+        work += self.queue.receive_each(|arrival| {
             let group = matches!(arrival.to, ArrivedAt::Group(_));
             let (from, not_before, bytes) = (arrival.from, arrival.not_before, arrival.bytes);
             replica.receive(now, &Arrival { from, group, not_before, bytes });

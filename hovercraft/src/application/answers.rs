@@ -45,6 +45,7 @@ impl<S: Service + 'static> Application<S> {
     }
 
     /// The replier's answer to the entry that was done last (A2); whether there is one.
+    #[inline]
     pub(super) fn answer_unasked(
         &mut self,
         now: Instant,

@@ -72,6 +72,12 @@ impl KeptResult {
 }
 
 impl Kept {
+    /// Whether a reply of `len` bytes takes the place of this one to the byte, with no room to let go of.
+    #[inline]
+    pub(crate) fn is_made_for(&self, len: usize) -> bool {
+        self.bytes.len() == len && self.bytes.capacity() <= ROOM_MIN
+    }
+
     /// Now and then gives back what a longer reply than one of `len` bytes left: else every slot would come to have room for the longest.
     /// Not each time: where short and long replies take turns, most find their room.
     #[inline]

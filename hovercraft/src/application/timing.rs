@@ -56,7 +56,7 @@ impl<S: Service + 'static> Application<S> {
             || run.quick < QUICK_FOR
             || run.untimed as usize + 1 == RUN_MAX
             || self.stopped
-            || self.long.deadline().is_some()
+            || !self.long.is_empty()
         {
             return false;
         }

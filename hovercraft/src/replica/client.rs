@@ -161,7 +161,11 @@ impl Replica {
 
     /// A packet found no buffer, or did not fit: bodies kept for laggards make room for what comes (HC1d), the longest request
     /// included.
+    #[inline]
     pub(super) fn make_room(&mut self) {
+        if self.pool.used() == 0 {
+            return;
+        }
         let longest = Pool::charge(self.limits.request_max as usize);
         let room = (self.pool.budget() / 16).max(longest);
         for _ in 0..EVICTED_AT_ONCE {

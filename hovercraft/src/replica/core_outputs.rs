@@ -27,7 +27,21 @@ pub(super) enum Route {
 
 impl Replica {
     /// Does what the core wants, until it wants nothing more. Entries that are new in the log came at `arrived`.
+    #[inline(always)]
     pub(super) fn drain_core(&mut self, now: Instant, arrived: Instant) {
+        let is_drained = !self.core.has_output()
+            && self.disk.is_none()
+            && !self.wants_configuration
+            && now < self.keys.rewrap_at
+            && self.meta.last() >= self.core.last_index();
+        if !is_drained {
+            self.drain_outputs(now, arrived);
+        }
+        self.hand_over();
+    }
+
+    #[inline(never)]
+    fn drain_outputs(&mut self, now: Instant, arrived: Instant) {
         loop {
             let wants = self.core.has_output();
             let durable = if wants { self.perform_outputs(now, arrived) } else { Seq::ZERO };
@@ -47,7 +61,6 @@ impl Replica {
                 break;
             }
         }
-        self.hand_over();
     }
 
     /// Does what the core wants now; what is to be made durable.
@@ -177,7 +190,7 @@ impl Replica {
                 bind(meta, unapplied, request, body, core.term(), (now, arrived));
             } else {
                 configured |= entry.payload == Payload::Configuration;
-                let stamp = meta.last_stamp();
+                let stamp = *meta.last_stamp();
                 meta.push(EntryMeta { arrived, stamp, ..EntryMeta::default() });
             }
         }
@@ -249,8 +262,9 @@ impl Replica {
         let encoder = if fast { &self.keys.fast } else { &self.encoder };
         let mut writer = encoder.append(&mut self.packet, &head, append);
         let (older, newer) = core.entries(append.previous_index.next(), append.last_index());
-        for run in [older, newer] {
-            run.iter().for_each(|entry| writer.entry(entry));
+        writer.entries(older);
+        if !newer.is_empty() {
+            writer.entries(newer);
         }
         let configures = newer
             .last()

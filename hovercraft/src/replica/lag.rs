@@ -28,15 +28,15 @@ pub(super) struct Still {
 }
 
 impl Still {
-    /// How long nothing was applied though `due` should be. Of a time without a look, in which this whole process stood still, no more than
-    /// `most` counts.
+    /// Whether nothing was applied for [`STILL_MAX`] election timeouts though `due` should be. Of a time without a look, in which this whole
+    /// process stood still, no more than a quarter of one counts.
     #[inline]
-    fn look(&mut self, now: Instant, applied: LogIndex, due: LogIndex, most: Duration) -> Duration {
-        let passed = now.saturating_sub(self.looked).min(most);
+    fn look(&mut self, now: Instant, applied: LogIndex, due: LogIndex, timeout: Duration) -> bool {
         let stands = applied == self.at && applied < due;
-        self.lasts = if stands { self.lasts + passed } else { Duration::ZERO };
+        let passed = || now.saturating_sub(self.looked).min(timeout / 4);
+        self.lasts = if stands { self.lasts + passed() } else { Duration::ZERO };
         (self.at, self.looked) = (applied, now);
-        self.lasts
+        stands && self.lasts >= timeout * STILL_MAX
     }
 }
 
@@ -84,7 +84,7 @@ impl Replica {
         } else {
             core.commit()
         };
-        let stands_still = self.still.look(now, applied, due, timeout / 4) >= timeout * STILL_MAX;
+        let stands_still = self.still.look(now, applied, due, timeout);
         let is_full = (room <= reserve || refuses || stands_still) && applied < core.commit();
         core.set_campaign_delay(is_full || disk_trouble);
         if !is_leader(core) || !is_full || core.is_transferring() {
@@ -137,10 +137,13 @@ impl Replica {
     /// HC4: a follower whose applied index runs away from what its leader knows says so outside an acknowledgement.
     pub(super) fn send_applied(&mut self, now: Instant) {
         let core = &self.core;
+        if is_leader(core) || self.applied <= self.applied_sent.0 {
+            return;
+        }
         let behind = self.applied.since(self.applied_sent.0);
         let waited = now.saturating_sub(self.applied_sent.1) >= TELL_AFTER;
-        let due = behind >= u64::from(self.settings.bound / 4).max(1) || (behind > 0 && waited);
-        let Some(leader) = core.leader().filter(|_| due && !is_leader(core)) else { return };
+        let due = behind >= u64::from(self.settings.bound / 4).max(1) || waited;
+        let Some(leader) = core.leader().filter(|_| due) else { return };
         let mut packet = [0; PACKET_MAX];
         let len = self.encoder.applied(&mut packet, &self.head(now), core.term());
         self.outbox.to_nodes(NodeSet::only(leader), &packet[..len], Seq::ZERO);

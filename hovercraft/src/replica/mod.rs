@@ -101,6 +101,7 @@ mod standing;
 mod status;
 mod unreplicated;
 mod usual;
+mod usual_messages;
 
 pub use crate::recovery::LostBody;
 pub use addresses::AddressesVersion;

@@ -18,6 +18,13 @@ use crate::wire::{self, Bodies, GroupConfig, Head, NodeMessage, WireError, body_
 impl Replica {
     #[inline(never)]
     pub(super) fn receive_node(&mut self, now: Instant, arrival: &Arrival<'_>) {
+        if self.receive_usual_message(now, arrival).is_none() {
+            self.receive_any_message(now, arrival);
+        }
+    }
+
+    #[inline(never)]
+    fn receive_any_message(&mut self, now: Instant, arrival: &Arrival<'_>) {
         let bytes = arrival.bytes;
         match wire::parse(bytes, self.encoder.key()) {
             Ok((ref head, ref message)) => self.on_node_message(now, arrival, head, message, false),
@@ -136,6 +143,7 @@ impl Replica {
         }
     }
 
+    #[inline(always)]
     pub(super) fn on_raft(&mut self, now: Instant, head: &Head, message: Message) {
         let term = match message {
             Message::Ack { term, .. } => {
@@ -238,7 +246,7 @@ impl Replica {
     }
 
     /// How many of the entries, from the first on, are in the log already or have their body here (HC1a).
-    fn present(&mut self, previous: LogIndex, entries: &[Entry<Request>]) -> usize {
+    pub(super) fn present(&mut self, previous: LogIndex, entries: &[Entry<Request>]) -> usize {
         if planted::is(Plant::H27) {
             return entries.len();
         }
@@ -307,7 +315,7 @@ impl Replica {
         self.feed(now, at, from, head, &[], None);
     }
 
-    fn feed(
+    pub(super) fn feed(
         &mut self,
         now: Instant,
         arrived: Instant,

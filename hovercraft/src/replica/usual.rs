@@ -13,8 +13,8 @@ use planted::Plant;
 use r2p2::Instant;
 use r2p2::request_id::{ClientAddress, RequestId};
 use r2p2::usual::UsualRequest;
-use raft_core::entry::Payload;
-use raft_core::ids::{LogIndex, NodeSet};
+use raft_core::entry::{Entry, Payload};
+use raft_core::ids::NodeSet;
 
 use super::commit::keep_audit;
 use super::nodes::is_inline;
@@ -27,7 +27,7 @@ use crate::log_meta::EntryMeta;
 use crate::log_time::{LastStamp, micros};
 use crate::replier::ReplierPolicy;
 use crate::spans::Span;
-use crate::store::{BodyKey, Origin};
+use crate::store::{BodyKey, BodyRef, Origin};
 use crate::strangers;
 use crate::table::Table;
 use crate::trace::Phase;
@@ -98,9 +98,7 @@ impl Replica {
             self.deaf_leader.group_heard = if leads { now } else { arrival.not_before.min(now) };
         }
         if self.trace.is_on() {
-            let id = RequestId::new(client, session, number);
-            self.trace.record(Phase::Received, LogIndex::ZERO, &id);
-            self.trace.record(Phase::Complete, LogIndex::ZERO, &id);
+            self.trace.record_whole(&RequestId::new(client, session, number));
         }
         self.counters.body_bytes_copied += body.len() as u64;
         true
@@ -131,24 +129,20 @@ impl Replica {
                 return;
             }
             let Some(replier) = self.repliers.choose_for(origin.kind, eligible, me) else { return };
-            let Origin { client, kind, above_floor, .. } = *origin;
-            let (id, hash, len) = (key.id, key.hash, body.size());
-            let above_floor = if planted::is(Plant::Hc6aShort) { 0 } else { above_floor };
-            let inline = inlines && is_inline(len);
-            let request = Request {
-                id,
-                client,
+            let request = || Request {
+                id: key.id,
+                client: origin.client,
                 plain: false,
-                kind,
-                hash,
-                len,
-                above_floor,
+                kind: origin.kind,
+                hash: key.hash,
+                len: body.size(),
+                above_floor: if planted::is(Plant::Hc6aShort) { 0 } else { origin.above_floor },
                 stamp_us,
                 replier,
-                inline,
+                inline: inlines && is_inline(body.size()),
             };
-            let index = self.core.propose(now, request).expect("a leader with room, that stays");
-            self.repliers.appended(work_of(&request));
+            let index = self.core.propose_with(request).expect("a leader with room, that stays");
+            self.repliers.appended(work_of(&request()));
             self.trace.record_more(Phase::Ordered, index, &key.id, replier, 0);
             self.spans.took(Span::Ordered, origin.age_from, self.trace.now_ns());
             self.store.pin(at, index);
@@ -179,46 +173,64 @@ impl Replica {
         let me = core.is_voter().then_some(self.settings.me);
         let room = self.settings.commands_max.saturating_sub(self.outstanding + 1);
         let (entries, _) = core.entries(index.next(), core.commit().min(index.plus(room.into())));
-        for (entry, meta) in entries.iter().zip(meta.run_from(index.next())) {
-            let (Payload::Command(request), Some(body)) = (&entry.payload, meta.body) else {
-                break;
-            };
-            if request.kind != EntryKind::Write
-                || request.id.session == 0
-                || (meta.asked_again.is_some() && !planted::is(Plant::Hc7dRun))
+        let mut writes = entries.iter().zip(meta.run_from(index.next())).map_while(usual_write);
+        let mut next = writes.next();
+        // Of one session and one burst.
+        while let Some((first, _, arrived)) = next {
+            let (before, log_time_us) = (index, table.log_time_us().max(first.stamp_us));
+            let Some(mut decide) = table.decide_usual(first, limits) else { break };
+            while let Some((request, body, came)) = next
+                && request.id.session == first.id.session
+                && request.stamp_us == first.stamp_us
+                && came == arrived
+                && let Some(slot) = decide(index.next(), request)
             {
-                break;
+                index = index.next();
+                self.pending.push_back(index);
+                self.trace.record_more(Phase::HandedOver, index, &request.id, request.replier, 0);
+                if self.settings.audit_max > 0 {
+                    let entry = AuditEntry {
+                        index,
+                        log_time_us,
+                        request: Some(*request),
+                        decided: Decided::Executed,
+                    };
+                    self.counters.audit_lost +=
+                        keep_audit(&mut self.audit, self.settings.audit_max, entry);
+                }
+                let write = self.outbox.write();
+                (write.index, write.stamp_us, write.keep) = (index, request.stamp_us, Some(slot));
+                if Table::keeps_reply(slot, limits) {
+                    write.reply_keep_max = limits.reply_keep_max;
+                } else {
+                    self.counters.replies_without_room += 1;
+                }
+                write.reply_max = limits.reply_max;
+                write.body.share(store.body(body));
+                if me == Some(request.replier) {
+                    let client = store.sender(body).unwrap_or(request.client);
+                    let RequestId { session, number, .. } = request.id;
+                    write.answer =
+                        Some(AnswerTo { client, plain: false, session, number, asked: *arrived });
+                }
+                next = writes.next();
             }
-            let Some(slot) = table.decide_usual(index.next(), request, limits) else { break };
-            index = index.next();
-            self.spans.took(Span::Committed, meta.arrived, self.trace.now_ns());
-            self.trace.record_more(Phase::HandedOver, index, &request.id, request.replier, 0);
-            if self.settings.audit_max > 0 {
-                let entry = AuditEntry {
-                    index,
-                    log_time_us: table.log_time_us(),
-                    request: Some(*request),
-                    decided: Decided::Executed,
-                };
-                self.counters.audit_lost +=
-                    keep_audit(&mut self.audit, self.settings.audit_max, entry);
-            }
-            let keeps = Table::keeps_reply(slot, limits);
-            self.counters.replies_without_room += u64::from(!keeps);
-            self.pending.push_back(index);
-            self.outstanding += 1;
-            let write = self.outbox.write();
-            (write.index, write.stamp_us, write.keep) = (index, request.stamp_us, Some(slot));
-            write.reply_keep_max = if keeps { limits.reply_keep_max } else { 0 };
-            write.reply_max = limits.reply_max;
-            write.body.share(store.body(body));
-            if me == Some(request.replier) {
-                let (client, RequestId { session, number, .. }) =
-                    (store.sender(body).unwrap_or(request.client), request.id);
-                write.answer =
-                    Some(AnswerTo { client, plain: false, session, number, asked: meta.arrived });
-            }
+            let Ok(count @ 1..) = u32::try_from(index.since(before)) else { break };
+            self.outstanding += count;
+            self.spans.each_took(count, Span::Committed, *arrived, self.trace.now_ns());
         }
         self.handed = index;
     }
+}
+
+/// A session's write that nobody has asked for again, its body, and when it came.
+#[inline(always)]
+fn usual_write<'a>(
+    (entry, meta): (&'a Entry<Request>, &'a EntryMeta),
+) -> Option<(&'a Request, BodyRef, &'a Instant)> {
+    let Payload::Command(request) = &entry.payload else { return None };
+    let is_usual = request.kind == EntryKind::Write
+        && request.id.session != 0
+        && (meta.asked_again.is_none() || planted::is(Plant::Hc7dRun));
+    is_usual.then_some((request, meta.body?, &meta.arrived))
 }

@@ -14,6 +14,8 @@ pub(super) struct FreeSlots {
     levels: Vec<Vec<u64>>,
     /// No slot below this word is free.
     lowest: usize,
+    /// That word, which is zero in the levels.
+    at_hand: u64,
 }
 
 impl FreeSlots {
@@ -50,47 +52,50 @@ impl FreeSlots {
 
     #[inline]
     pub(super) fn put(&mut self, slot: Slot) {
-        let mut at = slot.place();
-        self.lowest = self.lowest.min(at / BITS);
+        let (word, bit) = (slot.place() / BITS, 1 << (slot.place() % BITS));
+        if word == self.lowest {
+            self.at_hand |= bit;
+        } else {
+            self.put_elsewhere(word, bit);
+        }
+    }
+
+    #[inline(never)]
+    fn put_elsewhere(&mut self, mut at: usize, mut bits: u64) {
+        if at < self.lowest {
+            core::mem::swap(&mut at, &mut self.lowest);
+            core::mem::swap(&mut bits, &mut self.at_hand);
+        }
         for words in &mut self.levels {
-            let word = &mut words[at / BITS];
-            let had_any = *word != 0;
-            *word |= 1 << (at % BITS);
-            if had_any {
+            let had_any = words[at] != 0;
+            words[at] |= bits;
+            if had_any || bits == 0 {
                 return;
             }
-            at /= BITS;
+            (at, bits) = (at / BITS, 1 << (at % BITS));
         }
     }
 
     /// The lowest.
     #[inline]
     pub(super) fn take(&mut self) -> Option<Slot> {
-        let word = self.levels.first_mut()?.get_mut(self.lowest)?;
-        let rest = *word & word.wrapping_sub(1);
-        if rest != 0 {
-            // Not the word's last one: nothing changes above.
-            let slot = self.lowest * BITS + word.trailing_zeros() as usize;
-            *word = rest;
-            return u32::try_from(slot).ok().map(Slot::from_u32);
+        if self.at_hand == 0 {
+            self.take_word()?;
         }
-        self.take_by_levels()
+        let slot = (self.lowest * BITS) | self.at_hand.trailing_zeros() as usize;
+        self.at_hand &= self.at_hand.wrapping_sub(1);
+        u32::try_from(slot).ok().map(Slot::from_u32)
     }
 
     #[inline(never)]
-    fn take_by_levels(&mut self) -> Option<Slot> {
-        let mut lowest = 0;
-        for words in self.levels.iter().rev() {
-            let bit = words[lowest].trailing_zeros();
-            // Zero in the top word alone: the others are told above.
-            if bit == u64::BITS {
-                return None;
-            }
-            lowest = lowest * BITS + bit as usize;
-        }
-        self.lowest = lowest / BITS;
-        let mut at = lowest;
-        for words in &mut self.levels {
+    fn take_word(&mut self) -> Option<()> {
+        // Zero in the top word alone: the others are told above.
+        self.levels.last().filter(|top| top[0] != 0)?;
+        let (slots, above) = self.levels.split_first_mut()?;
+        let mut at =
+            above.iter().rev().fold(0, |at, words| at * BITS + words[at].trailing_zeros() as usize);
+        (self.lowest, self.at_hand) = (at, core::mem::take(&mut slots[at]));
+        for words in above {
             let word = &mut words[at / BITS];
             *word &= !(1 << (at % BITS));
             if *word != 0 {
@@ -98,7 +103,7 @@ impl FreeSlots {
             }
             at /= BITS;
         }
-        u32::try_from(lowest).ok().map(Slot::from_u32)
+        Some(())
     }
 }
 

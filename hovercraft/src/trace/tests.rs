@@ -84,3 +84,37 @@ fn no_event_is_half_read() {
     writer.join().unwrap();
     assert!(seen > 0, "nothing was read meanwhile");
 }
+
+#[test]
+fn steps_that_share_a_place_are_read_one_by_one() {
+    let mut trace = Trace::new(1_024, NodeId::default(), 0);
+    let of = |session, number| RequestId { session, number, ..RequestId::default() };
+    // A long run, a gap, another session, the last number twice, unknown ones, and those with an address.
+    let mut ids: Vec<_> = (1..=40).map(|number| of(7, number)).collect();
+    ids.extend([
+        of(7, 42),
+        of(8, 43),
+        of(8, u64::MAX),
+        of(8, u64::MAX),
+        of(0, 0),
+        of(0, 0),
+        id(1),
+        id(2),
+    ]);
+    let mut expected = Vec::new();
+    for id in &ids {
+        trace.record_whole(id);
+        expected.extend([(Phase::Received, 0, *id, 0, 0), (Phase::Complete, 0, *id, 0, 0)]);
+    }
+    for (id, at) in ids.iter().zip(1_u8..) {
+        trace.at(Duration::from_nanos((at / 35).into()));
+        trace.record_more(Phase::Ordered, index(at.into()), id, NodeId::new(at % 16).unwrap(), 0);
+        expected.push((Phase::Ordered, at.into(), *id, at % 16, (at / 35).into()));
+    }
+    let events = trace.reader().unwrap().read();
+    let read: Vec<_> =
+        events.iter().map(|one| (one.phase, one.index, one.id, one.replier, one.at_ns)).collect();
+    assert_eq!(read, expected);
+    assert!(events.iter().map(|one| one.sequence).eq(1..=144));
+    assert_eq!(trace.place, 9 + 10);
+}

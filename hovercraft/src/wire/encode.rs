@@ -1,20 +1,21 @@
 //! From values to bytes, in a buffer of the caller's. Nothing is allocated.
 
-use raft_core::entry::Entry;
 use raft_core::ids::{LogIndex, Member, Term};
-use raft_core::message::{Append, Message};
+use raft_core::message::Message;
 use zerocopy::IntoBytes;
 use zerocopy::byteorder::network_endian::{U16, U64};
 
 use super::layout::{
-    ANSWER, BODIES, CONFIGURATION, DISK, GRANTED, Kind, MEMORY, PLAIN, PRE, RAFT, RawHead,
-    TRANSFER, write_life,
+    CONFIGURATION, DISK, GRANTED, Kind, MEMORY, PLAIN, PRE, RAFT, RawHead, TRANSFER, write_life,
 };
 use super::{
     BodyQuestion, Chunk, FAST_VERSION, Forward, HEAD_LEN, Head, MAC_LEN, MacKey, NodeMessage,
-    PACKET_MAX, Packet, ReportHead, RequestsWait, Ticket, VERSION, Wanted, Way, entries,
+    PACKET_MAX, Packet, ReportHead, RequestsWait, Ticket, VERSION, Wanted, Way,
 };
-use crate::entry::Request;
+
+mod append;
+
+pub use append::AppendWriter;
 
 /// Writes messages; every function returns how many bytes of the packet to send.
 #[derive(Clone, Debug, Default)]
@@ -24,19 +25,6 @@ pub struct Encoder {
     disk: bool,
     /// Whether it writes [`FAST_VERSION`].
     fast: bool,
-}
-
-/// An append being written: [`Self::entry`] for each, then [`Self::configuration`], then [`Self::body`], then
-/// [`Self::finish`].
-#[derive(Debug)]
-pub struct AppendWriter<'a> {
-    writer: Writer<'a>,
-    raw: RawHead,
-    /// Entries still to come.
-    missing: u16,
-    /// Where the bitmap of bodies stands, once there is one.
-    bodies_at: Option<usize>,
-    present: u32,
 }
 
 /// A packet being filled from the front.
@@ -121,30 +109,6 @@ impl Encoder {
             Message::QuorumAck { .. } => panic!("only an aggregator sends a quorum's ack"),
         };
         self.begin(packet).finish(kind, head, raw)
-    }
-
-    /// Begins an append; `append.count` entries are to follow.
-    pub fn append<'a>(
-        &'a self,
-        packet: &'a mut Packet,
-        head: &Head,
-        append: &Append,
-    ) -> AppendWriter<'a> {
-        let raw = RawHead {
-            count: U16::new(append.count),
-            flags: U16::new(flag(append.answer, ANSWER)),
-            epoch: U64::new(append.epoch.to_wire()),
-            term: U64::new(append.term.to_wire()),
-            previous_index: U64::new(append.previous_index.to_wire()),
-            previous_term: U64::new(append.previous_term.to_wire()),
-            first_of_term: U64::new(append.first_of_term.to_wire()),
-            commit: U64::new(append.commit.to_wire()),
-            round: U64::new(append.round.to_wire()),
-            ..with_head(head)
-        };
-        let raw = by_way(raw, head.way);
-        let (missing, writer) = (append.count, self.begin(packet));
-        AppendWriter { writer, raw, missing, bodies_at: None, present: 0 }
     }
 
     /// An aggregator's word: `voters` as in [`super::Aggregate`], one applied index for each configured voter.
@@ -338,68 +302,6 @@ impl Encoder {
     }
 }
 
-impl AppendWriter<'_> {
-    /// The next entry.
-    ///
-    /// # Panics
-    ///
-    /// When there are more than the append's count says, or than fit.
-    #[inline]
-    pub fn entry(&mut self, entry: &Entry<Request>) {
-        assert!(self.missing > 0, "more entries than the append counts");
-        self.missing -= 1;
-        self.writer.put(&entries::write(entry));
-    }
-
-    /// The configuration whose entry was the last one.
-    ///
-    /// # Panics
-    ///
-    /// When it does not fit: an append with a configuration of the largest size has room for one entry.
-    pub fn configuration(&mut self, bytes: &[u8]) {
-        assert!(self.missing == 0 && self.bodies_at.is_none(), "entries, configuration, bodies");
-        self.writer.put_counted(bytes);
-        self.raw.flags = U16::new(self.raw.flags.get() | CONFIGURATION);
-    }
-
-    /// Puts the body of entry `place` (0 = the first one carried) into the append; places ascend. False when it does not
-    /// fit: it has to be there before the append.
-    pub fn body(&mut self, place: usize, body: &[u8]) -> bool {
-        assert!(self.missing == 0 && self.present >> place == 0, "bodies follow entries, in order");
-        let bitmap_len = if self.bodies_at.is_none() { size_of::<u32>() } else { 0 };
-        if self.writer.room() < bitmap_len + body.len() {
-            return false;
-        }
-        if self.bodies_at.is_none() {
-            self.bodies_at = Some(self.writer.len);
-            self.writer.put(&[0; size_of::<u32>()]);
-            self.raw.flags = U16::new(self.raw.flags.get() | BODIES);
-        }
-        self.present |= 1 << place;
-        self.writer.put(body);
-        true
-    }
-
-    /// Bytes left for a configuration or bodies.
-    #[must_use]
-    pub fn room(&self) -> usize {
-        self.writer.room()
-    }
-
-    /// All is in; returns how many bytes to send.
-    ///
-    /// # Panics
-    ///
-    /// When entries are missing.
-    pub fn finish(self) -> usize {
-        assert_eq!(self.missing, 0, "the append counts more entries");
-        if let Some(at) = self.bodies_at {
-            self.writer.packet[at..at + 4].copy_from_slice(&self.present.to_be_bytes());
-        }
-        self.writer.seal(Kind::Append, self.raw)
-    }
-}
-
 impl Writer<'_> {
     fn room(&self) -> usize {
         let mac = if self.key.is_some() { MAC_LEN } else { 0 };
@@ -408,9 +310,14 @@ impl Writer<'_> {
 
     #[inline]
     pub(super) fn put(&mut self, bytes: &[u8]) {
-        assert!(bytes.len() <= self.room(), "{} bytes in {} left", bytes.len(), self.room());
-        self.packet[self.len..self.len + bytes.len()].copy_from_slice(bytes);
-        self.len += bytes.len();
+        self.take(bytes.len()).copy_from_slice(bytes);
+    }
+
+    #[inline]
+    fn take(&mut self, len: usize) -> &mut [u8] {
+        assert!(len <= self.room(), "{len} bytes in {} left", self.room());
+        self.len += len;
+        &mut self.packet[self.len - len..self.len]
     }
 
     fn put_counted(&mut self, bytes: &[u8]) {

@@ -5,8 +5,8 @@
 use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::entry::{Entry, Payload};
 use raft_core::ids::{NodeId, Term};
+use zerocopy::FromBytes;
 use zerocopy::byteorder::network_endian::{U16, U64};
-use zerocopy::{FromBytes, IntoBytes};
 
 use super::layout::RawEntry;
 use super::{Field, NUMBER_MAX, WireError};
@@ -183,10 +183,18 @@ pub fn read(bytes: &[u8; ENTRY_LEN]) -> Option<Entry<Request>> {
 #[inline(always)]
 #[must_use]
 pub fn write(entry: &Entry<Request>) -> [u8; ENTRY_LEN] {
-    let mut raw = RawEntry { term: U64::new(entry.term.to_wire()), ..RawEntry::default() };
+    let mut raw = RawEntry::default();
+    write_into(&mut raw, entry);
+    zerocopy::transmute!(raw)
+}
+
+#[inline(always)]
+pub(super) fn write_into(raw: &mut RawEntry, entry: &Entry<Request>) {
     match &entry.payload {
-        Payload::NoOp => raw.kind_replier = NO_OP << 4,
-        Payload::Configuration => raw.kind_replier = CONFIGURATION << 4,
+        Payload::NoOp => *raw = RawEntry { kind_replier: NO_OP << 4, ..RawEntry::default() },
+        Payload::Configuration => {
+            *raw = RawEntry { kind_replier: CONFIGURATION << 4, ..RawEntry::default() }
+        }
         Payload::Command(request) => {
             assert!(request.len <= BODY_LEN_MAX, "a body of {} bytes was ordered", request.len);
             let kind = match request.kind {
@@ -208,10 +216,12 @@ pub fn write(entry: &Entry<Request>) -> [u8; ENTRY_LEN] {
             raw.stamp = U64::new(request.stamp_us);
         }
     }
-    let mut bytes = [0; ENTRY_LEN];
-    bytes.copy_from_slice(raw.as_bytes());
-    debug_assert_eq!(read(&bytes), Some(as_read(*entry)), "a receiver would refuse this entry");
-    bytes
+    raw.term = U64::new(entry.term.to_wire());
+    debug_assert_eq!(
+        read(zerocopy::transmute_ref!(&*raw)),
+        Some(as_read(*entry)),
+        "a receiver would refuse this entry"
+    );
 }
 
 /// What does not travel is what [`read`] gives.
@@ -224,3 +234,14 @@ fn as_read(mut entry: Entry<Request>) -> Entry<Request> {
 
 /// Where kind and replier stand in an entry.
 const KIND_AT: usize = 50;
+
+/// Checks and reads entries in one go, in the place of `out`; false unless all are requests.
+#[inline(never)]
+pub(super) fn read_requests(bytes: &[u8], out: &mut Vec<Entry<Request>>) -> bool {
+    let all = bytes.as_chunks::<ENTRY_LEN>().0;
+    out.resize(all.len(), Entry { term: Term::ZERO, payload: Payload::NoOp });
+    all.iter().zip(out).all(|(bytes, place)| {
+        let is_request = bytes[KIND_AT] >> 4 & !PLAIN_FORM > CONFIGURATION;
+        is_request && read(bytes).map(|entry| *place = entry).is_some()
+    })
+}

@@ -154,7 +154,7 @@ mod uses {
     pub(super) const TERM: u8 = 4;
     pub(super) const PREVIOUS_INDEX: u8 = 8;
     pub(super) const PREVIOUS_TERM: u8 = 16;
-    // 32 is the term's first index, which an append has alone.
+    pub(super) const FIRST_OF_TERM: u8 = 32;
     pub(super) const COMMIT: u8 = 64;
     pub(super) const ROUND: u8 = 128;
 }
@@ -194,6 +194,7 @@ impl Kind {
     }
 
     /// R2P2 type, allowed flags and used fields, as the table in [`super`] says.
+    #[inline(always)]
     const fn shape(self) -> (u8, u16, u8) {
         use uses::{COMMIT, COUNT, EPOCH, PREVIOUS_INDEX, PREVIOUS_TERM, ROUND, TERM};
         match self {
@@ -235,27 +236,28 @@ impl Kind {
         if raw.flags.get() & !flags != 0 {
             return Err(WireError::Field(Field::Flags));
         }
-        let values = [
-            u64::from(raw.count.get()),
-            raw.epoch.get(),
-            raw.term.get(),
-            raw.previous_index.get(),
-            raw.previous_term.get(),
-            raw.first_of_term.get(),
-            raw.commit.get(),
-            raw.round.get(),
-        ];
-        let unused = |bit: usize| if fields >> bit & 1 == 0 { u64::MAX } else { 0 };
-        let set = (0..8).zip(values).fold(0, |set, (bit, value)| set | (value & unused(bit)));
+        let unused = |field: u8, value: U64| if fields & field == 0 { value.get() } else { 0 };
+        let set = unused(uses::COUNT, raw.count.into())
+            | unused(uses::EPOCH, raw.epoch)
+            | unused(uses::TERM, raw.term)
+            | unused(uses::PREVIOUS_INDEX, raw.previous_index)
+            | unused(uses::PREVIOUS_TERM, raw.previous_term)
+            | unused(uses::FIRST_OF_TERM, raw.first_of_term)
+            | unused(uses::COMMIT, raw.commit)
+            | unused(uses::ROUND, raw.round);
         if set != 0 {
             return Err(WireError::Field(Field::Unused));
         }
         // The commit index of an order is four sets.
         let commit = if self == Self::Configure { U64::ZERO } else { raw.commit };
-        let bounded =
-            [raw.epoch, raw.previous_index, raw.first_of_term, commit, raw.log_time, raw.applied];
+        let bounded = raw.epoch.get()
+            | raw.previous_index.get()
+            | raw.first_of_term.get()
+            | commit.get()
+            | raw.log_time.get()
+            | raw.applied.get();
         // A power of two: numbers below it are so together.
-        if bounded.iter().fold(0, |all, number| all | number.get()) >= NUMBER_MAX {
+        if bounded >= NUMBER_MAX {
             return Err(WireError::Field(Field::Number));
         }
         if raw.way > 0 && !matches!(self, Self::Append | Self::Ack) {

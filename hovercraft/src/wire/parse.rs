@@ -1,5 +1,6 @@
 //! From bytes to values, once, at the edge.
 
+use raft_core::entry::Entry;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Round, Term};
 use raft_core::message::{Append, Message};
 use zerocopy::FromBytes;
@@ -14,8 +15,9 @@ use super::{
     FAST_VERSION, Field, Forward, HEAD_LEN, Head, InSystem, Leave, Lives, MAC_LEN, MacKey,
     NoSnapshot, NodeMessage, OrderNumber, PACKET_MAX, Report, ReportHead, RequestsWait, SLOTS_MAX,
     SlotList, SnapshotChunk, SnapshotRequest, Ticket, VERSION, Wanted, WantedList, Way, WireError,
+    entries,
 };
-use crate::entry::ENTRY_LEN;
+use crate::entry::{ENTRY_LEN, Request};
 
 /// Reads one message between nodes out of a UDP payload; with `key` its MAC must be right.
 ///
@@ -29,6 +31,45 @@ pub fn parse<'a>(
 ) -> Result<(Head, NodeMessage<'a>), WireError> {
     let (kind, raw, tail) = open(packet, key)?;
     read(kind, raw, tail)
+}
+
+/// [`parse`] of what is a sound acknowledgement; nothing of anything else.
+#[inline(always)]
+pub(crate) fn parse_ack(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Message)> {
+    let (head, raw, tail) = open_as(Kind::Ack, packet, key)?;
+    tail.is_empty().then(|| (head, read_raft(Kind::Ack, raw)))
+}
+
+/// [`parse`] of what is a sound append of requests without their bodies, whose entries take the place of `entries`.
+#[inline(always)]
+pub(crate) fn parse_requests(
+    packet: &[u8],
+    key: Option<&MacKey>,
+    entries: &mut Vec<Entry<Request>>,
+) -> Option<(Head, Append)> {
+    let (head, raw, tail) = open_as(Kind::Append, packet, key)?;
+    let append = append_of(raw);
+    let is_whole = tail.len() == usize::from(append.count) * ENTRY_LEN;
+    (is_whole && entries::read_requests(tail, entries)).then_some((head, append))
+}
+
+/// A message of this kind, with no flag but that an answer is wanted.
+#[inline(always)]
+fn open_as<'a>(
+    kind: Kind,
+    packet: &'a [u8],
+    key: Option<&MacKey>,
+) -> Option<(Head, &'a RawHead, &'a [u8])> {
+    let (raw, _) = RawHead::ref_from_prefix(packet).ok()?;
+    let is_known = raw.version == VERSION || (raw.version == FAST_VERSION && key.is_some());
+    let is_such =
+        raw.kind == kind as u8 && raw.r2p2 == kind.r2p2() && raw.flags.get() & !ANSWER == 0;
+    if !is_such || !is_known || packet.len() > PACKET_MAX {
+        return None;
+    }
+    let tail = &authentic(packet, raw.version, key).ok()?[HEAD_LEN..];
+    kind.check(raw).ok()?;
+    Some((read_head(raw).ok()?, raw, tail))
 }
 
 /// What was opened, whole.
@@ -92,6 +133,7 @@ fn authentic<'a>(
 }
 
 /// By the switch there is no round, but a ticket in its place.
+#[inline(always)]
 pub(super) fn read_way(raw: &RawHead) -> Result<Way, WireError> {
     let Some(place) = raw.way.checked_sub(1) else { return Ok(Way::Direct) };
     let (number, index) = read_halves(raw.round.get());
@@ -114,6 +156,7 @@ fn read_round(raw: &RawHead) -> Round {
     Round::from_wire(if raw.way == 0 { raw.round.get() } else { 0 })
 }
 
+#[inline(always)]
 fn read_head(raw: &RawHead) -> Result<Head, WireError> {
     let way = read_way(raw)?;
     let id = NodeId::new(raw.sender).ok_or(WireError::Field(Field::Sender))?;
@@ -200,6 +243,7 @@ fn read_question(raw: &RawHead) -> BodyQuestion {
     }
 }
 
+#[inline(always)]
 fn read_raft(kind: Kind, raw: &RawHead) -> Message {
     let term = Term::from_wire(raw.term.get());
     let previous_index = LogIndex::from_wire(raw.previous_index.get());
@@ -226,9 +270,9 @@ fn read_raft(kind: Kind, raw: &RawHead) -> Message {
     }
 }
 
-fn read_append<'a>(raw: &RawHead, tail: &'a [u8]) -> Result<NodeMessage<'a>, WireError> {
-    let (count, flags) = (raw.count.get(), raw.flags.get());
-    let append = Append {
+#[inline(always)]
+fn append_of(raw: &RawHead) -> Append {
+    Append {
         epoch: LogIndex::from_wire(raw.epoch.get()),
         term: Term::from_wire(raw.term.get()),
         previous_index: LogIndex::from_wire(raw.previous_index.get()),
@@ -236,9 +280,14 @@ fn read_append<'a>(raw: &RawHead, tail: &'a [u8]) -> Result<NodeMessage<'a>, Wir
         first_of_term: LogIndex::from_wire(raw.first_of_term.get()),
         commit: LogIndex::from_wire(raw.commit.get()),
         round: read_round(raw),
-        count,
-        answer: flags & ANSWER != 0,
-    };
+        count: raw.count.get(),
+        answer: raw.flags.get() & ANSWER != 0,
+    }
+}
+
+fn read_append<'a>(raw: &RawHead, tail: &'a [u8]) -> Result<NodeMessage<'a>, WireError> {
+    let (count, flags) = (raw.count.get(), raw.flags.get());
+    let append = append_of(raw);
     let len = usize::from(count) * ENTRY_LEN;
     if len > tail.len() {
         return Err(WireError::Field(Field::Count));

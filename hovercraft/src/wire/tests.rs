@@ -11,6 +11,7 @@ use super::*;
 use crate::entry::{EntryKind, Request};
 
 mod refusals;
+mod usual;
 
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();

@@ -1,0 +1,55 @@
+//! The short parsers take nothing that [`parse`] would refuse, or read otherwise.
+
+use super::*;
+
+/// Whether one of them takes it.
+fn is_taken(bytes: &[u8], key: Option<&MacKey>) -> bool {
+    let (whole, mut read) = (parse(bytes, key), Vec::new());
+    if let Some((head, ack)) = parse_ack(bytes, key) {
+        assert_eq!(whole, Ok((head, NodeMessage::Raft(ack))));
+        return true;
+    }
+    let Some(short) = parse_requests(bytes, key, &mut read) else { return false };
+    let Ok((head, NodeMessage::Append { append, entries, configuration: None, bodies })) = whole
+    else {
+        panic!("{whole:?} is taken for {short:?}");
+    };
+    assert!(short == (head, append) && entries.iter().eq(read) && bodies.is_empty());
+    true
+}
+
+#[test]
+fn with_any_byte_changed_and_at_any_length() {
+    let (index, term, round) = (LogIndex::from_wire(7), Term::from_wire(2), Round::from_wire(3));
+    let ack = Message::Ack { epoch: index, term, index, round };
+    let append = Append {
+        epoch: index,
+        term,
+        previous_index: index,
+        previous_term: term,
+        first_of_term: index,
+        commit: index,
+        round,
+        count: 1,
+        answer: true,
+    };
+    // A write of session 0 by number 0, all else zero.
+    let mut entry = [0; ENTRY_LEN];
+    entry[50] = 0x21;
+    for key in [None, Some(MacKey::derive(&[1; 32]))] {
+        let (encoder, key) = (Encoder::fast(key.clone()), key.as_ref());
+        let [mut one, mut other] = [[0; PACKET_MAX]; 2];
+        let mut writer = encoder.append(&mut one, &head(), &append);
+        writer.entry(&entries::read(&entry).unwrap());
+        for (len, packet) in
+            [(writer.finish(), one), (encoder.raft(&mut other, &head(), &ack), other)]
+        {
+            assert!((0..=PACKET_MAX).all(|cut| is_taken(&packet[..cut], key) == (cut == len)));
+            for (at, change) in (0..len).flat_map(|at| (1..=255).map(move |change| (at, change))) {
+                let mut bytes = packet;
+                bytes[at] ^= change;
+                assert!(!is_taken(&bytes[..len], key) || key.is_none(), "byte {at} under a MAC");
+            }
+        }
+    }
+}
