@@ -26,8 +26,10 @@ use crate::questions::{ApplicationQuestion, HalfTotals, State, StateView};
 use crate::snapshot_io::SnapshotDesk;
 
 mod at_index;
+mod gathering;
 
 use at_index::AtIndex;
+use gathering::Gathering;
 
 /// Commands of one turn.
 const BURST: usize = 32;
@@ -51,6 +53,7 @@ pub(crate) struct ApplicationHalf<S, Q> {
     publisher: Publisher,
     snapshots: SnapshotDesk,
     at_index: AtIndex,
+    gathering: Gathering,
 }
 
 impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
@@ -83,6 +86,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             publisher,
             snapshots,
             at_index: AtIndex::default(),
+            gathering: Gathering::default(),
         }
     }
 
@@ -165,7 +169,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
 
     /// When the next turn is needed though nothing comes.
     pub(crate) fn deadline(&self) -> Instant {
-        self.application.deadline().unwrap_or(Instant::MAX)
+        self.application.deadline().unwrap_or(Instant::MAX).min(self.gathering.deadline())
     }
 
     /// Waits until a waker comes, or the time is over.
@@ -191,10 +195,14 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
     }
 
     /// Shows the service what waits in the ring; returns how many commands this turn takes.
-    fn begin_batch(&mut self) -> usize {
+    fn begin_batch(&mut self, now: Instant) -> usize {
         let waiting = self.commands.slots().min(BURST);
         let Ok(chunk) = self.commands.read_chunk(waiting) else { return 0 };
         let (front, back) = chunk.as_slices();
+        let may_wait = (1..BURST).contains(&waiting) && self.at_index.wanted().is_none();
+        if self.gathering.goes_on(now, may_wait, front.iter().chain(back)) {
+            return 0;
+        }
         let begun = self.application.begin_batch(front.iter().chain(back), self.at_index.wanted());
         // What no batch takes has a turn of its own.
         begun.max(waiting.min(1))
@@ -204,7 +212,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
     fn execute(&mut self, begin: Instant) -> usize {
         // An execution may be long, and answers that come too late are held back by this time (HC3c): it is read after each, or each run.
         let mut now = begin;
-        let batch = self.application.service().takes_batches().then(|| self.begin_batch());
+        let batch = self.application.service().takes_batches().then(|| self.begin_batch(begin));
         for done in 0..BURST {
             let is_over = match batch {
                 Some(commands) => done == commands, // P4
