@@ -158,8 +158,8 @@ impl Node {
         let Halves { mut network, application, handle } = halves(plan, service, ends.coalescing())?;
         network.set_deputy(kernel.deputy.take());
         handle.boards().kernel.get_or_init(|| kernel);
-        let Group { node: NodeConfig { idle, .. }, limits, .. } = &handle.plan().group;
-        let (policy, window) = (*idle, limits.plain_window);
+        let Group { node: NodeConfig { idle, .. }, limits, durability, .. } = &handle.plan().group;
+        let (policy, window, durability) = (*idle, limits.plain_window, *durability);
         let shared = if matches!(wire, Wire::Udp(_)) { Idle::Auto } else { Idle::Yield };
         let wanted = |thread, place: usize| {
             let core = cores.get(place).copied().flatten();
@@ -181,7 +181,7 @@ impl Node {
         let wanted_count = if handle.is_inline() { 1 } else { 2 };
         if handle.is_inline() {
             let wanted = wanted("hc-inline", 0);
-            let idling = Idling::new(wanted.idle, window);
+            let idling = Idling::new(wanted.idle, window).of_network(durability);
             let relief = Relief::new();
             node.threads.push(stand_by(&handle, Arc::clone(&relief), idling)?);
             let body = move || turn::run_inline(network, application, idling, &relief);
@@ -189,7 +189,7 @@ impl Node {
         } else {
             let wanted = [wanted("hc-network", 0), wanted("hc-application", 1)];
             let idling = wanted.map(|wanted| Idling::new(wanted.idle, window));
-            let body = move || turn::run_network(&mut network, idling[0]);
+            let body = move || turn::run_network(&mut network, idling[0].of_network(durability));
             node.threads.push(threads::spawn(wanted[0], started.clone(), body)?);
             let body = move || turn::run_application(application, idling[1]);
             node.threads.push(threads::spawn(wanted[1], started, body)?);

@@ -10,7 +10,7 @@ use std::thread::{self, Thread};
 
 use crossbeam::atomic::AtomicCell;
 use dataplane::backend::{Instant, Queue};
-use hovercraft_config::Idle;
+use hovercraft_config::{Durability, Idle};
 use r2p2::service::Service;
 
 use crate::access::Signing;
@@ -21,6 +21,9 @@ use crate::sync::{AtomicBool, AtomicU64, Ordering};
 
 /// After news of requests a thread polls for so long before it sleeps, others running in between: the next step of a request is often that near.
 const POLLS_FOR: Duration = Duration::from_micros(50);
+
+/// The same where a step is a sync, of a quick disk.
+const POLLS_FOR_DISK: Duration = Duration::from_micros(500);
 
 /// The longest sleep between two turns (HC8).
 pub(crate) fn longest_sleep(plain_window: Duration) -> Duration {
@@ -33,6 +36,7 @@ pub(crate) struct Idling {
     policy: Idle,
     /// The longest sleep.
     longest: Duration,
+    polls_for: Duration,
     /// When there was something to do for a request last.
     busy_at: Instant,
 }
@@ -41,7 +45,18 @@ impl Idling {
     /// By the policy, [`Idle::Auto`] being to poll for [`POLLS_FOR`] and then to sleep; a sleeping loop wakes at least every twentieth of the
     /// plain window (HC8).
     pub(crate) fn new(policy: Idle, plain_window: Duration) -> Self {
-        Self { policy, longest: longest_sleep(plain_window), busy_at: Instant::ZERO }
+        Self {
+            policy,
+            longest: longest_sleep(plain_window),
+            polls_for: POLLS_FOR,
+            busy_at: Instant::ZERO,
+        }
+    }
+
+    /// For the thread that has the network half, which waits for the disk if there is one.
+    pub(crate) fn of_network(self, durability: Durability) -> Self {
+        let polls_for = if durability == Durability::Disk { POLLS_FOR_DISK } else { POLLS_FOR };
+        Self { polls_for, ..self }
     }
 
     /// After a turn. `wait` sleeps on what the thread waits for.
@@ -61,7 +76,7 @@ impl Idling {
         match self.policy {
             Idle::Spin => core::hint::spin_loop(),
             Idle::Yield => thread::yield_now(),
-            Idle::Auto if turn.now < self.busy_at + POLLS_FOR => thread::yield_now(),
+            Idle::Auto if turn.now < self.busy_at + self.polls_for => thread::yield_now(),
             Idle::Auto | Idle::Sleep => {
                 let until = deadline().saturating_sub(turn.now).min(self.longest);
                 if until > Duration::ZERO {
@@ -231,5 +246,31 @@ impl<Q: Queue> Drop for Ends<'_, Q> {
     fn drop(&mut self) {
         self.0.ended.store(true, Ordering::SeqCst);
         self.0.wake();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_with_a_disk_polls_through_a_quick_sync_and_then_sleeps() {
+        let sleeps_after = |durability, us| {
+            let mut idling = Idling::new(Idle::Auto, Duration::from_secs(1)).of_network(durability);
+            let (now, mut sleeps) = (Instant::from_secs(1), false);
+            let request = Turn { now, busy: true, requests: true, stop: false };
+            let empty = Turn {
+                now: now + Duration::from_micros(us),
+                busy: false,
+                requests: false,
+                stop: false,
+            };
+            for turn in [request, empty] {
+                idling.after(turn, || Instant::MAX, |_| sleeps = true);
+            }
+            sleeps
+        };
+        assert_eq!([40, 400].map(|us| sleeps_after(Durability::Memory, us)), [false, true]);
+        assert_eq!([400, 600].map(|us| sleeps_after(Durability::Disk, us)), [false, true]);
     }
 }
