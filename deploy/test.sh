@@ -118,7 +118,8 @@ build_tests() { cargo build --locked "${others[@]}" --tests --examples; }
 # Each takes seconds, and has a sister in every run: the same on another wire, in another mode, or as a step below.
 second_samples=(every_fault_is_what_it_says_on_{af_packet,vhost} hc12_warm_threads_allocate_nothing_{raft,unreplicated}
     the_leaders_packets_are_those_of_table_1_on_dpdk instructions_are_counted_and_compared cluster::raft_serves_in_both_thread_forms
-    a_switch_killed_and_started_again what_is_told_of_a_cluster_is_printed_with_care)
+    a_switch_killed_and_started_again what_is_told_of_a_cluster_is_printed_with_care
+    torments_of_3_5_and_7_nodes_are_survived hc9_hc10_so_is_one_with_an_aggregator_and_a_middlebox)
 
 tests() {
     local name skipped=()
