@@ -43,6 +43,9 @@ const OF_LATE: Instant = Instant::from_secs(10);
 /// A wish that cannot be granted for so many of the longest election timeouts is forgotten.
 const PATIENCE: u32 = 30;
 
+/// Their names in the first release.
+pub use self::{ChangeError as Unwilling, MemberChange as Wish};
+
 /// What an operator wants.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum MemberChange {

@@ -107,12 +107,27 @@ fn connect(
 }
 
 impl Connections {
-    /// Connects `count` clients for `thread`; `tick` bounds how late a repetition may be. Asked to `stop`, it gives up.
+    /// Connects `count` clients for `thread`; `tick` bounds how late a repetition may be.
     ///
     /// # Errors
     ///
     /// [`ConnectionsError`] for the first that cannot be made; those before it are closed.
     pub fn open(
+        cluster: &Cluster,
+        options: &Options,
+        place: (u64, u32),
+        count: u32,
+        tick: Duration,
+    ) -> Result<Self, ConnectionsError> {
+        Self::open_unless(cluster, options, place, count, tick, &Stop::new())
+    }
+
+    /// [`Self::open`] that gives up when asked to `stop`.
+    ///
+    /// # Errors
+    ///
+    /// As `open`.
+    pub fn open_unless(
         cluster: &Cluster,
         options: &Options,
         (seed, thread): (u64, u32),

@@ -223,7 +223,7 @@ pub fn connect(opening: Opening<'_>) -> Result<Connections, ConnectionsError> {
         return crate::xdp::connect(plan, card, &options, tick);
     }
     let place = (plan.seed, thread);
-    Connections::open(&plan.cluster, &options, place, plan.sessions_per_thread, tick, stop)
+    Connections::open_unless(&plan.cluster, &options, place, plan.sessions_per_thread, tick, stop)
 }
 
 /// Sends to a thread that may be gone: its end has been noticed elsewhere.

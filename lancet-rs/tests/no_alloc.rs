@@ -37,8 +37,7 @@ fn allocations(server: &TestServer, workload: &str, requests: u64) -> u64 {
     let options = Options { clock, ..Options::default() };
     let tick = Duration::from_millis(1);
     let before = measure::allocations();
-    let connections =
-        Connections::open(&plan.cluster, &options, (7, 0), 2, tick, &Stop::new()).unwrap();
+    let connections = Connections::open(&plan.cluster, &options, (7, 0), 2, tick).unwrap();
     let gauge = Gauge::new();
     let stop = Stop::new();
     let load = Load {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
-use hovercraft_config::Span;
+use hovercraft_config::{Span, usual_cluster_file};
 use kv::Request;
 
 /// Reads and writes the key-value store of a cluster.
@@ -19,8 +19,8 @@ use kv::Request;
 #[command(name = "kvctl", version)]
 pub struct Arguments {
     /// The cluster's file; without it the one that HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub config: Option<PathBuf>,
+    #[arg(long, global = true, value_name = "FILE", default_value_os_t = usual_cluster_file(), hide_default_value = true)]
+    pub config: PathBuf,
     /// Name of the group in it; the first one if not given.
     #[arg(long, global = true, value_name = "NAME")]
     pub group: Option<String>,
@@ -138,9 +138,15 @@ impl Command {
         }
     }
 
-    /// The request, which writes `value`, if it writes one. A scan is of one reply; `main.rs` goes on behind its last pair.
+    /// The request, with its value as typed. A scan is of one reply; `main.rs` goes on behind its last pair.
     #[must_use]
-    pub fn request<'a>(&'a self, value: &'a [u8]) -> Request<'a> {
+    pub fn request(&self) -> Request<'_> {
+        self.request_with(self.value().unwrap_or_default().as_bytes())
+    }
+
+    /// The request, which writes `value`, if it writes one.
+    #[must_use]
+    pub fn request_with<'a>(&'a self, value: &'a [u8]) -> Request<'a> {
         match self {
             Self::Get { key, .. } => Request::Get { key: key.as_bytes() },
             Self::Put { key, .. } => Request::Put { key: key.as_bytes(), value },
@@ -192,9 +198,7 @@ mod tests {
             ("scan", Request::FULL_SCAN),
             ("scan k --limit 7", Request::Scan { from: key, limit: 7 }),
         ] {
-            let command = read(line).unwrap().command;
-            let value = command.value().unwrap_or_default();
-            assert_eq!(command.request(value.as_bytes()), wanted, "{line}");
+            assert_eq!(read(line).unwrap().command.request(), wanted, "{line}");
         }
     }
 
@@ -224,7 +228,7 @@ mod tests {
         assert_eq!(arguments.timeout, Duration::from_millis(500));
         let behind = Arguments::read(["kvctl", "get", "k", "--config", "c", "--timeout", "2m"]);
         assert_eq!(behind.unwrap().timeout, Duration::from_secs(120));
-        assert_eq!(Arguments::read(["kvctl", "get", "k"]).unwrap().config, None);
+        assert_eq!(Arguments::read(["kvctl", "get", "k"]).unwrap().config, usual_cluster_file());
     }
 
     #[test]

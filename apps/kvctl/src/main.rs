@@ -50,7 +50,7 @@ fn run(arguments: &Arguments) -> Outcome {
         Ok(value) => value,
         Err(error) => return Outcome::failed(Status::Usage, &format!("standard input: {error}")),
     };
-    let file = cluster_file(arguments.config.as_deref());
+    let file = cluster_file(Some(&arguments.config));
     let cluster = match file.and_then(|file| Cluster::load(&file)) {
         Ok(cluster) => cluster,
         Err(error) => return Outcome::failed(Status::Usage, &error.to_string()),
@@ -77,7 +77,7 @@ fn run(arguments: &Arguments) -> Outcome {
     };
     let outcome = match &arguments.command {
         Command::Scan { from, limit } => scan(&mut client, from.as_bytes(), *limit),
-        command => ask(&mut client, &command.request(&value), is_raw(command)),
+        command => ask(&mut client, &command.request_with(&value), is_raw(command)),
     };
     // A session that cannot be closed soon is left to expire.
     client.close(arguments.timeout.min(CLOSE_TIMEOUT));

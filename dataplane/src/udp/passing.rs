@@ -28,13 +28,22 @@ pub struct Passing {
 const TTL: u8 = 64;
 
 impl Passing {
+    /// Sends through the interface that has `own`, every datagram whole.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open_narrow`].
+    pub fn open(own: SocketAddr, multicast_ttl: u8) -> Result<Self, BackendError> {
+        Self::open_narrow(own, multicast_ttl, u16::MAX.into())
+    }
+
     /// Sends through the interface that has `own`; datagrams of more than `datagram_max` bytes leave in pieces, for the kernel sends no
     /// fragments of what has headers already.
     ///
     /// # Errors
     ///
     /// [`BackendError`], most of all without CAP_NET_RAW.
-    pub fn open(
+    pub fn open_narrow(
         own: SocketAddr,
         multicast_ttl: u8,
         datagram_max: usize,

@@ -10,6 +10,8 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+/// Its name in the first release.
+pub use self::members::ChangeReport as WishReport;
 pub(crate) use self::members::Namesake;
 pub use self::members::{ChangeReport, MemberReport, Members};
 

@@ -281,6 +281,11 @@ impl Replica {
         self.aggregation.apart = (apart, now);
     }
 
+    /// The first release's name of [`Self::check_aggregator`].
+    pub fn mind_aggregator(&mut self, now: Instant) {
+        self.check_aggregator(now);
+    }
+
     /// Gives orders, and notices silence. Every end of a burst does it; harmless at any other time.
     pub fn check_aggregator(&mut self, now: Instant) {
         if self.settings.aggregators.is_empty() {

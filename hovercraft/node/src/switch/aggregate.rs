@@ -113,7 +113,7 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
     });
     for (config, passes) in wanted.collect::<Vec<_>>() {
         let (own, ttl) = (config.own, config.multicast_ttl);
-        let passing = passes.map(|most| Passing::open(own, ttl, most)).transpose()?;
+        let passing = passes.map(|most| Passing::open_narrow(own, ttl, most)).transpose()?;
         let stop = Arc::clone(&stop);
         let thread = thread::Builder::new().name("hc-switch".to_owned());
         if let Some(card) = &args.card {

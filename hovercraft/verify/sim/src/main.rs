@@ -281,8 +281,11 @@ fn load(arguments: &LoadArguments) -> Result<bool> {
         println!("{}", redis::table(&json).with_context(|| path.display().to_string())?);
         return Ok(true);
     }
-    let lossy = Duration::from_secs(if arguments.short { 15 } else { 60 });
-    let all = studies::all(arguments.seed, lossy);
+    let all = if arguments.short {
+        studies::all_losing_for(arguments.seed, Duration::from_secs(15))
+    } else {
+        studies::all(arguments.seed)
+    };
     for study in &all {
         println!("{}", study.name);
         println!("{:17} {}", "", Span::TITLES);

@@ -38,13 +38,19 @@ const MODE: Mode = Mode::Hovercraft;
 /// Requests that two of three nodes serve in a second: each executes all writes, a quarter, and half of the reads, for 10 µs each.
 const CAPACITY_OF_TWO: u32 = 160_000;
 
-/// All of them, side by side; packets are lost for so long.
+/// All of them, side by side; packets are lost for a minute.
+#[must_use]
+pub fn all(seed: u64) -> Vec<Study> {
+    all_losing_for(seed, Duration::from_secs(60))
+}
+
+/// [`all`], with packets lost for so long.
 ///
 /// # Panics
 ///
 /// When one does.
 #[must_use]
-pub fn all(seed: u64, lossy: Duration) -> Vec<Study> {
+pub fn all_losing_for(seed: u64, lossy: Duration) -> Vec<Study> {
     let studies = [leader_dies, routing, losses];
     thread::scope(|scope| {
         let running = studies.map(|study| scope.spawn(move || study(seed, lossy)));
