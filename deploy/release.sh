@@ -3,7 +3,8 @@
 #
 #   deploy/release.sh [--features FEATURES]      for example hovercraft-node/dpdk,lancet-rs/dpdk
 #
-# The programs are in target/tuned/release then. Takes some ten minutes; needs rustup, for its component llvm-tools.
+# The programs are in target/tuned/release then. Takes some twenty minutes on two cores. Needs the llvm-profdata of the compiler's LLVM:
+# $LLVM_PROFDATA, rustup's component llvm-tools, or Debian's package, which it installs when root.
 set -euo pipefail
 
 features=()
@@ -28,60 +29,79 @@ while [ $# -gt 0 ]; do
     esac
 done
 cd "$(dirname "$(readlink -f "$0")")/.."
+# shellcheck source=deploy/packages.sh
+. deploy/packages.sh
+need_all
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")/tuned
-sysroot=$(rustc --print sysroot)
 host=$(rustc -vV | sed -n 's/^host: //p')
-profdata=$sysroot/lib/rustlib/$host/bin/llvm-profdata
-if [ ! -x "$profdata" ]; then
-    rustup component add llvm-tools || {
-        printf 'release.sh: %s is missing, and rustup does not add it: install the component llvm-tools of this toolchain\n' "$profdata" >&2
-        exit 1
-    }
+llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata}
+if ! command -v "$profdata" >/dev/null; then
+    [ -z "${LLVM_PROFDATA:-}" ] || missing "LLVM_PROFDATA: $profdata is no program"
+    if command -v "llvm-profdata-$llvm" >/dev/null || ! rustup component add llvm-tools; then
+        profdata=llvm-profdata-$llvm
+        command -v "$profdata" >/dev/null || install "llvm-$llvm"
+    fi
 fi
 
-# Names of functions hold a hash of cargo's flags: the profile fits the second build only when both have the same. So what differs is
-# added behind cargo's back.
 mkdir -p "$target"
 exec 9>"$target/lock"
 flock --nonblock 9 || {
     printf 'release.sh: another one is at work in %s; wait for it, or set CARGO_TARGET_DIR\n' "$target" >&2
     exit 1
 }
+
+# What cannot read the compiler's counts is found out before the first build, not after it.
+rm -rf "$target/probe"
+echo 'fn main() {}' | rustc -Cprofile-generate="$target/probe" -o "$target/probing" -
+"$target/probing"
+"$profdata" merge --output "$target/counts.profdata" "$target/probe" || missing "$profdata does not read the profiles of LLVM $llvm"
+rm -rf "$target/probe" "$target/probing" "$target/counts"
+
+# Names of functions hold a hash of cargo's flags: the profile fits the second build only when both have the same. So what differs is
+# added behind cargo's back, to our own crates; the others are built once.
 cat >"$target/rustc.sh" <<'WRAPPER'
 #!/bin/sh
-exec "$@" $HOVERCRAFT_PROFILE
+exec "$@" "$HOVERCRAFT_PROFILE"
 WRAPPER
 chmod +x "$target/rustc.sh"
 
-# build FOLDER FLAG PACKAGE...
+has() { [[ ${features[*]} == *"$1"* ]]; }
+examples=()
+! has /dpdk || need_dpdk
+! has lancet-rs/dpdk || examples=(--example rings)
+built=$target/building/$host/release
+
+# build FLAG
 build() {
-    local folder=$1 flag=$2 package packages=()
-    shift 2
-    for package; do
-        packages+=(-p "$package")
-    done
-    RUSTC_WRAPPER=$target/rustc.sh HOVERCRAFT_PROFILE=$flag CARGO_TARGET_DIR=$folder \
-        cargo build --locked --release --target "$host" "${features[@]}" "${packages[@]}"
+    local where=(--locked --release --target "$host" --target-dir "$target/building")
+    cargo clean --quiet --workspace "${where[@]}"
+    RUSTC_WORKSPACE_WRAPPER=$target/rustc.sh HOVERCRAFT_PROFILE=$1 cargo build "${where[@]}" "${features[@]}" --bins "${examples[@]}" \
+        -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-bench
 }
-programs=(hovercraft-node lancet-rs hovercraft-lab kvctl hovercraft-redis hovercraft-bench)
 
 printf '== 1 of 3: programs that count\n'
-rm -rf "$target/counts" "$target/counting" "$target/building"
-build "$target/counting" "-Cprofile-generate=$target/counts" "${programs[@]}"
+build "-Cprofile-generate=$target/counts"
 
 printf '== 2 of 3: what they do under load\n'
-counting=$target/counting/$host/release
-"$counting/hovercraft-bench" --no-instructions --nodes 3 --request 24,512 --reply 8 --ops 20000 --rounds 1
-for mode in raft hovercraft; do
-    "$counting/hovercraft-lab" --name "tuned-$$" run --loopback --mode "$mode" --seconds 6 --rate 20000 >"$target/load-$mode.txt"
-done
+bench=("$built/hovercraft-bench" --no-instructions --nodes 3 --reply 8 --ops 20000 --rounds 1)
+lab=("$built/hovercraft-lab" --name "tuned-$$")
+{
+    "${bench[@]}" --request 24,512
+    ! has hovercraft-bench/dpdk || "${bench[@]}" --request 24 --wire inproc --mode raft,hovercraft
+    ! has lancet-rs/dpdk || "$built/examples/rings" --rate 500000 --duration 1s
+    "${lab[@]}" bench --where loopback --modes raft,hovercraft --rounds 1 --seconds 0.5
+    for mode in raft hovercraft; do
+        "${lab[@]}" run --loopback --mode "$mode" --seconds 6 --rate 20000
+    done
+} >"$target/load.txt"
 "$profdata" merge --output "$target/counts.profdata" "$target/counts"
 
 printf '== 3 of 3: programs for that load\n'
-build "$target/building" "-Cprofile-use=$target/counts.profdata" "${programs[@]}"
+build "-Cprofile-use=$target/counts.profdata"
 mkdir -p "$target/release"
-for program in "$target/building/$host/release"/*; do
+for program in "$built"/* "$built/examples/rings"; do
     [ -f "$program" ] && [ -x "$program" ] && cp -f "$program" "$target/release/"
 done
-rm -rf "$target/counting" "$target/counts" "$target/building"
+rm -rf "$target/counts"
 printf 'The programs are in %s\n' "$target/release"
