@@ -411,3 +411,17 @@ fn news_of_a_commit_reaches_whom_an_append_left_out() {
     let [one, two] = [1, 2].map(|place| vec![member(place).id]);
     assert_eq!(told, [(one, 1, index(5)), (two, 0, index(5))]);
 }
+
+/// What a follower held in an earlier term may have been cut off since (faults.md R29).
+#[test]
+fn s53_an_acknowledgement_counts_in_its_own_term_only() {
+    let mut post = Post::with_logs(&[&[1], &[1], &[1]]);
+    post.elect(0, &[]);
+    let last = post.propose(0, 7);
+    let (own, (round, _)) = (post.hosts[0].raft.term(), post.hosts[0].raft.newest_round());
+    for (of, commit) in [(term(1), last.prev()), (own, last)] {
+        let ack = Message::Ack { epoch: index(0), term: of, index: last, round };
+        post.step(0, |host, now| host.raft.receive(now, member(1), ack));
+        assert_eq!(post.hosts[0].raft.commit(), commit, "of {of}, in {own}");
+    }
+}
