@@ -146,6 +146,10 @@ impl Replica {
         self.deaf_leader.multicast_watch.get(None);
         let core = &self.core;
         let key = BodyKey { id: wanted.id, hash: wanted.hash };
+        if question.index <= core.commit() && self.recovery.is_asked(&key, question.number) {
+            // It came another way meanwhile. Asked for on and on, it would keep the place of one that is missed.
+            return self.recovery.forget(&key, &mut self.pool);
+        }
         if core.term() == question.term && head.applied >= question.index {
             // Let go by one that applied it. HC1d: nobody else gave it for long, or this node is so far behind that it would have to
             // ask so for one body after the other.

@@ -178,7 +178,8 @@ fn a_seed_decides_everything() {
 /// A few seeds in the ordinary tests; `cargo xtask sim` runs as many as one likes.
 #[test]
 fn nothing_breaks_under_weather_and_faults() {
-    for seed in 0..3 {
+    // In the last one a laggard has no place left to ask for a body, unless it forgets those that came inside appends.
+    for seed in [0, 1, 2, 700_237] {
         let outcome = run(seed);
         assert_eq!(outcome.found, Ok(()), "cargo xtask sim --from {seed} --seeds 1");
     }
