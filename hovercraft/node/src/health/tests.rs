@@ -94,7 +94,11 @@ fn a_stuck_application_fails_livez_by_name_within_seconds_and_metrics_still_answ
         go_on.send(()).unwrap();
         let answered = client.poll(NOTICED_WITHIN).next().expect("an answer");
         assert!(answered.result.is_ok(), "{threads}");
-        assert_eq!(ask(&node, "/livez"), Ok("ok\n".to_owned()));
+        // The answer leaves within the long turn; the thread shows life with its next one.
+        let begin = Wall::now();
+        while let Err(trouble) = ask(&node, "/livez") {
+            assert!(begin.elapsed() < NOTICED_WITHIN, "{threads}: {trouble}");
+        }
     }
 }
 
