@@ -1,11 +1,12 @@
 //! The program: see the crate's documentation.
 #![forbid(unsafe_code)]
 
-use std::fs;
 use std::net::TcpListener;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
 use anyhow::{Context, ensure};
 use clap::Parser;
@@ -72,9 +73,24 @@ fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {
     Ok((cluster, settings))
 }
 
+/// A door that was killed a moment ago may still have the address: it is waited for, a second.
+fn bind(address: &str) -> io::Result<TcpListener> {
+    let began = Instant::now();
+    loop {
+        match TcpListener::bind(address) {
+            Err(error)
+                if error.kind() == io::ErrorKind::AddrInUse && began.elapsed().as_secs() == 0 =>
+            {
+                thread::sleep(Duration::from_millis(10));
+            }
+            bound => return bound,
+        }
+    }
+}
+
 fn serve(listen: &str, cluster: &Cluster, settings: Settings) -> anyhow::Result<()> {
     // First of all: who connects now waits, and is not refused.
-    let listener = TcpListener::bind(listen).with_context(|| {
+    let listener = bind(listen).with_context(|| {
         format!("cannot listen at {listen}; --listen takes a free ADDRESS:PORT")
     })?;
     let address = listener.local_addr()?;

@@ -8,7 +8,6 @@
 
 use core::time::Duration;
 use std::path::PathBuf;
-use std::thread;
 use std::time::Instant;
 
 use dataplane::udp::Waker;
@@ -21,6 +20,7 @@ use r2p2::service::Service;
 use tracing::info;
 
 use crate::plan::Plan;
+use crate::predecessor::take;
 use crate::start_error::StartError;
 
 mod meter;
@@ -29,9 +29,6 @@ mod threads;
 
 pub(crate) use meter::{DiskReport, Meter};
 pub(crate) use port::DiskPort;
-
-/// A process that was just killed has its folder until its last sync has ended.
-const LOCK_WAIT: Duration = Duration::from_secs(1);
 
 /// A node's folder, locked and read.
 #[derive(Debug)]
@@ -55,14 +52,7 @@ impl Disk {
             service: group.service.clone(),
         };
         let new = Identity::new(owner, plan.replica.incarnation, group.node.storage.snapshot_after);
-        let folder = loop {
-            match Folder::take(&path) {
-                Err(StorageError::Taken) if began.elapsed() < LOCK_WAIT => {
-                    thread::sleep(LOCK_WAIT / 100)
-                }
-                taken => break taken,
-            }
-        };
+        let folder = take(|| Folder::take(&path));
         match folder.and_then(|folder| hovercraft_storage::open(folder, &new)) {
             Ok(opened) => {
                 plan.replica.incarnation = opened.survey.identity.incarnation;

@@ -1,8 +1,10 @@
 //! The two halves of a node, put together and not yet on any thread.
 
+use core::time::Duration;
 use std::sync::{Arc, OnceLock};
 
 use dataplane::backend::Queue;
+use dataplane::udp::Waker;
 use hovercraft::application::Application;
 use hovercraft::replica::Replica;
 use hovercraft::spans::Spans;
@@ -34,7 +36,8 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     make: Make<S>,
     ends: Ends<Q>,
 ) -> Result<Halves<S, Q>, StartError> {
-    let (mut replica, mut application, disk) = beginning(&mut plan, &make, &ends)?;
+    let (mut replica, mut application, disk) =
+        beginning(&mut plan, &make, &|| ends.network.now(), ends.wake_network.clone())?;
     let wake = ends.wake_network.clone();
     let (mut snapshots, snapshot_io) =
         snapshot_io::start(make, plan.replica.seed, wake).map_err(StartError::Thread)?;
@@ -109,16 +112,16 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
 }
 
 /// What a node begins with: nothing, a snapshot for a birth, or what its folder holds.
-fn beginning<S: Service + Send + 'static, Q: Queue>(
+fn beginning<S: Service + Send + 'static>(
     plan: &mut Plan,
     make: &Make<S>,
-    ends: &Ends<Q>,
+    now: &dyn Fn() -> Duration,
+    wake: Option<Waker>,
 ) -> Result<(Replica, Application<S>, Option<DiskPort>), StartError> {
     let mut application = Application::new(make(), plan.application);
     let disk = Disk::open(plan)?;
     let origin =
         plan.restore.as_ref().map(|file| snapshots::origin(file, plan, make())).transpose()?;
-    let now = || ends.network.now();
     let mut replica = Replica::new(plan.replica.clone(), now());
     if !plan.access.is_open() {
         replica.set_first_access(plan.access.clone());
@@ -128,7 +131,7 @@ fn beginning<S: Service + Send + 'static, Q: Queue>(
     {
         replica.begin_with(origin);
     }
-    let (both, wake) = ((&mut replica, &mut application), ends.wake_network.clone());
+    let both = (&mut replica, &mut application);
     let port = disk.map(|disk| disk.start(plan, both, &**make, now, wake)).transpose()?;
     Ok((replica, application, port))
 }

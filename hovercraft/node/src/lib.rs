@@ -59,6 +59,7 @@ mod network;
 mod node;
 mod notify;
 mod plan;
+mod predecessor;
 mod questions;
 pub mod report;
 mod services;

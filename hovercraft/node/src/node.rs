@@ -2,7 +2,6 @@
 
 use core::time::Duration;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
@@ -21,6 +20,7 @@ use crate::halves::{Halves, halves};
 use crate::handle::Handle;
 use crate::kernel::Kernel;
 use crate::plan::Plan;
+use crate::predecessor::{listen, take};
 use crate::start_error::StartError;
 use crate::threads::{self, Started};
 use crate::turn::{self, Idling, Relief};
@@ -93,7 +93,7 @@ impl Node {
         plan: Plan,
         service: Make<S>,
     ) -> Result<Self, StartError> {
-        let mut network = Udp::open(plan.udp.clone())?;
+        let mut network = take(|| Udp::open(plan.udp.clone()))?;
         let kernel = Kernel::start(&plan.group, Some(&mut network));
         let memberships = network.memberships()?;
         let application = network.transmit_queue()?;
@@ -115,8 +115,8 @@ impl Node {
         let direct =
             group.members.iter().map(|member| member.data).chain(group.switches.iter().copied());
         let learns_from = group.middlebox.map(|_| direct.collect());
-        let mut network =
-            Xdp::open(XdpConfig { learns_from, ..XdpConfig::new(card, plan.udp.clone()) })?;
+        let config = XdpConfig { learns_from, ..XdpConfig::new(card, plan.udp.clone()) };
+        let mut network = take(|| Xdp::open(config.clone()))?;
         let mut kernel = Kernel::start(group, None);
         kernel.add_rings(card, network.own().ip());
         let memberships = network.memberships()?;
@@ -273,19 +273,6 @@ impl Drop for Node {
             }
         }
     }
-}
-
-/// A node that was killed a moment ago has its addresses until the kernel has taken its memory back: they are waited for, half a second.
-fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    const PAUSE: Duration = Duration::from_millis(20);
-    for tries in 0..25 {
-        match TcpListener::bind(address) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => thread::sleep(PAUSE),
-            // Its other sockets are being closed.
-            bound => return bound.inspect(|_| thread::sleep(PAUSE * tries.min(1))),
-        }
-    }
-    TcpListener::bind(address)
 }
 
 /// Starts who relieves the one thread of a node when the service takes long. It is pinned nowhere: its core would be the same.

@@ -11,7 +11,7 @@
 
 use core::time::Duration;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,6 +35,7 @@ use crate::admin::Admin;
 use crate::board::queue_totals;
 use crate::ffi::{Signal, Signals};
 use crate::notify;
+use crate::predecessor::{listen, take};
 
 /// What a switch on kernel UDP is asked to do.
 #[derive(Clone, Debug, Parser, PartialEq)]
@@ -101,9 +102,9 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
     if args.in_kernel {
         groups.put_in_kernel(args.card.is_some())?;
     }
-    let listener = args.admin.map(|address| {
-        TcpListener::bind(address).map_err(|cause| AggregateError::Admin(address, cause))
-    });
+    let listener = args
+        .admin
+        .map(|address| listen(address).map_err(|cause| AggregateError::Admin(address, cause)));
     let listener = listener.transpose()?;
     let stop = Arc::new(AtomicBool::new(false));
     let mut threads = Vec::new();
@@ -119,12 +120,12 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
         if let Some(card) = &args.card {
             let named = Some(card.clone()).filter(|card| !card.is_empty());
             let card = named.or_else(|| interface_of(own.ip())).unwrap_or_default();
-            let queue = Xdp::open(XdpConfig::new(&card, config))?;
+            let queue = take(|| Xdp::open(XdpConfig::new(&card, config.clone())))?;
             info!("{}", queue.description());
             let Some(seat) = groups.seat(own, Some(&queue)) else { continue };
             threads.push(thread.spawn(move || turn_round(queue, passing, seat, &stop))?);
         } else {
-            let queue = Udp::open(config)?;
+            let queue = take(|| Udp::open(config.clone()))?;
             if args.in_kernel {
                 queue.take_no_runs();
             }

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +26,7 @@ use super::station::{self, Station, StationError};
 use crate::admin::Admin;
 use crate::dpdk::core;
 use crate::ffi::{Signal, Signals};
+use crate::predecessor::listen;
 use crate::threads::{self, Started};
 use crate::words;
 
@@ -94,9 +95,9 @@ pub(super) fn run(eal: &[String], args: &SwitchArgs) -> Result<(), SwitchError> 
     if let Some(path) = args.ports.iter().find_map(|port| living_socket(port)) {
         return Err(SwitchError::Taken(path.to_owned()));
     }
-    let listener = args.admin.map(|address| {
-        TcpListener::bind(address).map_err(|cause| SwitchError::Admin(address, cause))
-    });
+    let listener = args
+        .admin
+        .map(|address| listen(address).map_err(|cause| SwitchError::Admin(address, cause)));
     let listener = listener.transpose()?;
     let clock = Clock::start();
     let groups = args.config.as_ref().map(|file| Groups::load(file, args.number, clock));
