@@ -120,6 +120,19 @@ impl Files {
         states[0].applied
     }
 
+    /// What the processes said last.
+    fn show_logs(&self) {
+        let files = std::fs::read_dir(&self.directory).into_iter().flatten().flatten();
+        for file in files.map(|file| file.path()) {
+            if file.extension().is_some_and(|extension| extension == "log") {
+                let log = std::fs::read_to_string(&file).unwrap_or_default();
+                let lines: Vec<&str> = log.lines().collect();
+                let last = &lines[lines.len().saturating_sub(12)..];
+                eprintln!("{}:\n{}", file.display(), last.join("\n"));
+            }
+        }
+    }
+
     pub(crate) fn client(&self) -> Client {
         self.client_for(Duration::from_secs(20))
     }
@@ -133,6 +146,9 @@ impl Files {
 
 impl Drop for Files {
     fn drop(&mut self) {
+        if thread::panicking() {
+            self.show_logs();
+        }
         let _ = std::fs::remove_dir_all(&self.directory);
     }
 }
