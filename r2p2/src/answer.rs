@@ -67,9 +67,10 @@ impl AnswerForm {
     pub fn response_of(self, executed: u64, outcome: Outcome) -> Form {
         match self {
             Self::Plain { request_id } => Form::PlainResponse { request_id },
-            Self::Extended { session, number } => {
-                Form::Response { session, number, executed, outcome }
-            }
+            Self::Extended { session, number } => match outcome {
+                Outcome::Done => Form::Response { session, number, executed },
+                Outcome::Failed => Form::Failure { session, number, executed },
+            },
         }
     }
 

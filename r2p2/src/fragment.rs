@@ -72,8 +72,15 @@ pub enum Form {
         number: u64,
         /// Log index of the execution; 0 = outside the log.
         executed: u64,
-        /// Whether the service did what was asked, or says that it failed.
-        outcome: Outcome,
+    },
+    /// The same, where the service says that it failed.
+    Failure {
+        /// The request's session.
+        session: u64,
+        /// Number of the request.
+        number: u64,
+        /// Log index of the execution; 0 = outside the log.
+        executed: u64,
     },
 }
 
@@ -128,7 +135,7 @@ impl Form {
         match self {
             Self::PlainRequest { .. } | Self::PlainResponse { .. } => PLAIN_PAYLOAD,
             Self::Request { .. } => EXTENDED_PAYLOAD,
-            Self::Response { .. } => EXTENDED_RESPONSE_PAYLOAD,
+            Self::Response { .. } | Self::Failure { .. } => EXTENDED_RESPONSE_PAYLOAD,
         }
     }
 
@@ -218,7 +225,10 @@ impl Form {
                     Extension { session, number, packets, above_floor, flags, executed: 0 };
                 Head::new(&Header { kind, policy, request_id, place }, Some(&extension))
             }
-            Self::Response { session, number, executed, outcome } => {
+            Self::Response { session, number, executed }
+            | Self::Failure { session, number, executed } => {
+                let failed = matches!(self, Self::Failure { .. });
+                let outcome = if failed { Outcome::Failed } else { Outcome::Done };
                 let (kind, policy) = (MessageKind::Response, Policy::Fixed);
                 let request_id = low_16(number);
                 let extension =

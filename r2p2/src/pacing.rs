@@ -116,7 +116,7 @@ impl SendKey {
             Form::Request { session, number, .. } => {
                 Self { plain: false, client: nobody, session, number }
             }
-            Form::Response { session, number, .. } => {
+            Form::Response { session, number, .. } | Form::Failure { session, number, .. } => {
                 Self { plain: false, client: to.into(), session, number }
             }
         }

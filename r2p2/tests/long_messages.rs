@@ -14,7 +14,6 @@ use r2p2::pacing::{Full, LongSends, Settings as Pacing};
 use r2p2::packet::Packet;
 use r2p2::reassembly::{Arrived, MessageKey, Progress, Reassembly, Request, Settings};
 use r2p2::request_id::ClientAddress;
-use r2p2::service::Outcome;
 
 const NOW: Instant = Duration::from_secs(1);
 
@@ -28,7 +27,7 @@ fn request(number: u64) -> Form {
 }
 
 fn response(number: u64) -> Form {
-    Form::Response { session: 5, number, executed: 1, outcome: Outcome::Done }
+    Form::Response { session: 5, number, executed: 1 }
 }
 
 fn packet(form: Form, index: u16, len: usize) -> Vec<u8> {

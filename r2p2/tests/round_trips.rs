@@ -51,8 +51,11 @@ fn form() -> impl Strategy<Value = Form> {
         ),
         (any::<u64>(), number, any::<u64>(), any::<bool>()).prop_map(
             |(session, number, executed, failed)| {
-                let outcome = if failed { Outcome::Failed } else { Outcome::Done };
-                Form::Response { session, number, executed, outcome }
+                if failed {
+                    Form::Failure { session, number, executed }
+                } else {
+                    Form::Response { session, number, executed }
+                }
             }
         ),
     ]
@@ -159,9 +162,8 @@ proptest! {
             } else {
                 match reassembly.response(arrived, &packet, &mut pool) {
                     Progress::Whole(response) => {
-                        if let Form::Response { outcome, .. } = form {
-                            prop_assert_eq!(response.outcome, outcome);
-                        }
+                        let failed = matches!(form, Form::Failure { .. });
+                        prop_assert_eq!(response.outcome == Outcome::Failed, failed);
                         Some(response.body)
                     }
                     _ => None,
@@ -191,7 +193,7 @@ fn lengths_at_the_edges_of_packets() {
     assert_eq!(sizes(request, 1_465), [14, 1_451]);
     assert_eq!(sizes(request, 4_000), [14, 1_464, 1_464, 1_058]);
     assert_eq!(sizes(Form::PlainResponse { request_id: 1 }, 1_465), [1_464, 1]);
-    let response = Form::Response { session: 1, number: 2, executed: 3, outcome: Outcome::Done };
+    let response = Form::Response { session: 1, number: 2, executed: 3 };
     assert_eq!(sizes(response, 2_865), [1_432, 1_432, 1]);
     for form in [request, response, Form::PlainResponse { request_id: 1 }] {
         assert_eq!(form.packets(form.body_max()), Some(1_024));

@@ -378,9 +378,9 @@ pub struct Bench {
     /// Nodes of a replicated cluster.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=15))]
     pub nodes: u8,
-    /// Network and application on two threads of a node, or on one; by default as cluster.ron has it.
-    #[arg(long, value_enum)]
-    pub threads: Option<ThreadsName>,
+    /// Network and application on two threads of a node, or on one.
+    #[arg(long, value_enum, default_value = "auto")]
+    pub threads: ThreadsName,
     /// What an empty poll of a node does; by default what suits the cores of this machine.
     #[arg(long, value_enum)]
     pub idle: Option<IdleName>,

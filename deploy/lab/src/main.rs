@@ -190,7 +190,8 @@ fn plan(
         (_, true) => ("inline", if polls { "yield" } else { "auto" }),
         (true, false) => ("split", "yield"),
     };
-    plan.threads = options.threads.map_or(threads, ThreadsName::word).to_owned();
+    let chosen = options.threads.filter(|&name| name != ThreadsName::Auto);
+    plan.threads = chosen.map_or(threads, ThreadsName::word).to_owned();
     plan.idle = options.idle.map_or(idle, IdleName::word).to_owned();
     Ok(plan)
 }
@@ -264,7 +265,7 @@ fn headline(name: &str, options: &cli::Run) -> anyhow::Result<String> {
         request: 24,
         reply: 8,
         nodes,
-        threads: None,
+        threads: ThreadsName::Auto,
         idle: None,
         durability: options.cluster.durability,
         beside: Vec::new(),
@@ -356,7 +357,7 @@ fn measure(
                 mode,
                 nodes: Some(options.nodes),
                 service: "synthetic".to_owned(),
-                threads: options.threads,
+                threads: Some(options.threads),
                 idle: options.idle,
                 durability: options.durability,
                 small_tables: false,

@@ -12,6 +12,7 @@ mod disk;
 mod doctor;
 #[cfg(feature = "dpdk")]
 mod dpdk;
+mod first_release;
 mod members;
 mod middlebox;
 mod page;

@@ -21,7 +21,7 @@ use super::fast_mac::FastMac;
 use super::{FAST_VERSION, MAC_LEN};
 
 /// Bytes of the operator's key.
-const CLUSTER_KEY_LEN: usize = 32;
+pub const CLUSTER_KEY_LEN: usize = 32;
 
 /// The cluster keys of one node; not shown by `Debug`.
 #[derive(Clone, Eq, PartialEq)]

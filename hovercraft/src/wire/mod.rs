@@ -85,7 +85,7 @@ pub mod configuration;
 mod encode;
 pub mod entries;
 pub mod fast_mac;
-mod keys;
+pub mod keys;
 mod layout;
 mod leave;
 mod parse;

@@ -54,6 +54,8 @@ pub enum ThreadsName {
     Split,
     /// One.
     Inline,
+    /// What suits the wire and the cores of this machine.
+    Auto,
 }
 
 /// Idle policies as typed.
@@ -105,6 +107,7 @@ impl ThreadsName {
         match self {
             Self::Split => "split",
             Self::Inline => "inline",
+            Self::Auto => "auto",
         }
     }
 }

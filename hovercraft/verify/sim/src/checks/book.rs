@@ -2,7 +2,7 @@
 
 use core::hash::BuildHasher;
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use foldhash::fast::FixedState;
 use hovercraft::entry::Request;
@@ -107,8 +107,10 @@ pub struct Book {
     facts: Vec<Vec<Fact>>,
     /// By term.
     pub leaders: BTreeMap<u64, Led>,
-    /// Every life that a configuration of a log, or the birth list, ever named, and the newest epoch that did.
-    pub named: BTreeMap<Member, u64>,
+    /// Every life that a configuration of a log, or the birth list, ever named.
+    pub named: BTreeSet<Member>,
+    /// The newest epoch that named each.
+    pub(super) named_in: BTreeMap<Member, u64>,
     /// When a life last answered a newer round of a node that leads: term, round, and the moment.
     pub heard: BTreeMap<(usize, Member), (u64, u64, Duration)>,
     /// Terms of what any node saw committed, from index 1.
@@ -217,7 +219,8 @@ impl Book {
             applied: Vec::new(),
             facts: Vec::new(),
             leaders: BTreeMap::new(),
-            named: BTreeMap::new(),
+            named: BTreeSet::new(),
+            named_in: BTreeMap::new(),
             heard: BTreeMap::new(),
             committed: Vec::new(),
             submitted: BTreeMap::new(),
@@ -302,7 +305,8 @@ impl Book {
             mirror.joint = core.configuration().is_joint();
             for one in core.configurations() {
                 for &life in one.voters.iter().chain(&one.outgoing).chain(&one.learners) {
-                    let newest = self.named.entry(life).or_default();
+                    self.named.insert(life);
+                    let newest = self.named_in.entry(life).or_default();
                     *newest = one.epoch.to_wire().max(*newest);
                 }
             }

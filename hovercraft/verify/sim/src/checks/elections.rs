@@ -57,7 +57,7 @@ impl Property for Elections {
             | Message::Ack { .. } => {}
             _ => return Ok(()),
         }
-        let named = speaker.book.named.get(&me);
+        let named = speaker.book.named_in.get(&me);
         holds("HC11b", named.is_some(), || {
             format!("{me:?}, whom no configuration ever named, takes part: {message:?}")
         })?;
