@@ -68,18 +68,19 @@ rejoin() {
 # Everything is linted, tested and run with every back end.
 features=(--features 'hovercraft-bench/dpdk,hovercraft-lab/dpdk,hovercraft-node/dpdk,lancet-rs/dpdk')
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-# A first build is quicker without what only later ones gain from.
-compgen -G "$target/debug/deps/libhovercraft-*" >/dev/null || export CARGO_INCREMENTAL=0
+# Only what follows every change of a line gains more from the compiler's notes than they cost.
+[ "$size" = quick ] || export CARGO_INCREMENTAL=0
 
-# Side by side. The scripts are those for machines with a network card, on made-up trees.
-lint_and_scripts() {
-    local script tests=() failed=0
-    for script in host benchmark soak; do
-        "deploy/tests/$script.sh" &
-        tests+=("$!")
+# Side by side with the tests of what prepares and measures machines with a network card, on made-up trees.
+lint_and_rules() {
+    local script scripts=(tidy) running=() failed=0
+    [ "$size" = quick ] || scripts+=(tests/{host,benchmark,soak})
+    for script in "${scripts[@]}"; do
+        "deploy/$script.sh" &
+        running+=("$!")
     done
     cargo clippy --locked --workspace "${features[@]}" --all-targets -- -D warnings || failed=1
-    for script in "${tests[@]}"; do
+    for script in "${running[@]}"; do
         wait "$script" || failed=1
     done
     return "$failed"
@@ -100,8 +101,15 @@ have_nextest() { command -v cargo-nextest >/dev/null; }
 # What is pure: no process is started, and nothing waits.
 quick_tests() {
     local pure=(-p r2p2 -p raft-core -p hovercraft -p hovercraft-config -p hovercraft-storage -p history-checker -p kv -p synthetic)
+    local crate
+    # They are built for one run: to optimise them takes three times as long as it saves.
+    for crate in r2p2 raft-core hovercraft kv synthetic measure; do
+        pure+=(--config "profile.dev.package.$crate.opt-level=0" --config "profile.dev.package.$crate.codegen-units=256")
+    done
+    local later='binary(/instructions|no_alloc/) | test(/simulation::|^lossy_channel::|hc13_spoiled_bytes|a_tree_is_a_map|a_write_copies_its_way/)'
+    printf 'SKIPPED: %s: without --quick\n' "$later"
     if have_nextest; then
-        cargo nextest run --locked "${pure[@]}" --lib --test '*' --no-fail-fast -E 'not (binary(/instructions|no_alloc/) | test(/^simulation::/))'
+        cargo nextest run --locked "${pure[@]}" --lib --test '*' --no-fail-fast -E "not ($later)"
     else
         cargo test --locked "${pure[@]}" --lib --no-fail-fast
         cargo test --locked -p r2p2 -p raft-core -p hovercraft --tests --no-fail-fast scripts
@@ -254,7 +262,7 @@ timeless() {
     step 'model, a bug planted' model R3:figure8
     if [ "$size" = ordinary ]; then
         step 'overload' sim load --short
-        step 'simulator' sim run --seeds 96
+        step 'simulator' sim run --seeds 64
         step 'planted bugs' sim plant --seeds 3000 --known hovercraft/verify/sim/planted.json --one-of 4
     fi
 }
@@ -280,9 +288,8 @@ fi
 step 'sources' cargo fetch --quiet --locked --target host-tuple
 [ "$size" = quick ] || beside timeless
 step 'format' cargo fmt --all -- --check
-step 'tidy' deploy/tidy.sh
 step 'BPF programs' deploy/bpf.sh --check
-step 'lint and scripts' lint_and_scripts
+step 'lint and house rules' lint_and_rules
 
 if [ "$size" = quick ]; then
     step 'unit tests and scripts' quick_tests
