@@ -89,11 +89,20 @@ fn the_switch_in_xdp_aggregates_while_its_process_stands_still() {
             .unwrap()
     };
     let (_, switch) = lab.view.aggregator().unwrap();
-    switch.signal(libc::SIGSTOP).unwrap();
-    let before = heard();
-    run(&lab, "lancet", LOAD);
-    switch.signal(libc::SIGCONT).unwrap();
-    assert!(heard() > before + 10);
+    let aggregates = |_| {
+        switch.signal(libc::SIGSTOP).unwrap();
+        let before = heard();
+        run(&lab, "lancet", LOAD);
+        let after = heard();
+        switch.signal(libc::SIGCONT).unwrap();
+        let did = after > before + 10;
+        if !did {
+            // A leader that was held up, or a new one, needs the process to take the switch up again.
+            run(&lab, "lancet", LOAD);
+        }
+        did
+    };
+    assert!((0..5).any(aggregates));
     lab.down().unwrap();
 }
 

@@ -5,7 +5,7 @@ use crate::support;
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use hovercraft_client::Kind;
+use hovercraft_client::{Client, Kind, Options};
 use serde_json::Value;
 use support::{Files, TIMING, increment};
 
@@ -41,8 +41,18 @@ fn follows_requests(mode: &str, threads: &str) {
     let fields = format!("mode: {mode}, threads: {threads}, idle: sleep, {TIMING}");
     let files = Files::new(3, &fields);
     let _nodes = files.start_all();
-    let mut client = files.client();
-    increment(&mut client, b"n", 50);
+    increment(&mut files.client(), b"n", 50);
+    // A read that is repeated is ordered twice.
+    let seldom = support::PATIENCE / 10;
+    let options = Options {
+        retry_after: seldom,
+        retry_max: seldom,
+        connect_timeout: support::PATIENCE,
+        request_timeout: support::PATIENCE,
+        ..Options::default()
+    };
+    let mut client = Client::connect(&files.cluster, &options).unwrap();
+    increment(&mut client, b"n", 10);
     let leader = files.leader(&[1, 2, 3]);
     let mut request = Vec::new();
     for kind in [Kind::Write, Kind::Read] {

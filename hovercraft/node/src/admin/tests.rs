@@ -12,12 +12,18 @@ use crate::testing::{Scratch, read, text};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A server without replication, at once ready; its admin address.
+/// A server without replication that is ready; its admin address.
 pub(super) fn node(fields: &str) -> (Node, SocketAddr) {
     let text = text(1, &format!("mode: unreplicated, idle: sleep, {fields}"));
     let plan = Plan::new(read(&text), None, Some(1)).unwrap();
     let address = plan.member.admin;
-    (Node::start(plan, Kv::default).unwrap(), address)
+    let (node, began) = (Node::start(plan, Kv::default).unwrap(), std::time::Instant::now());
+    // Its numbers stand on the boards from its first turn on.
+    while !node.handle().is_ready() {
+        assert!(began.elapsed() < PATIENCE, "the node is never ready");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    (node, address)
 }
 
 pub(super) fn get(address: SocketAddr, path: &str) -> Result<String, String> {
