@@ -5,6 +5,7 @@
 //!   writes. Only [`Burst`] and [`Ring`] give the pointer away, to DPDK or to another owner.
 //! - Fields are read and written through the places that `dpdk_sys` says (`field`).
 
+use core::mem::ManuallyDrop;
 use core::ptr::{NonNull, null_mut};
 use core::slice;
 use std::ffi::CString;
@@ -378,6 +379,16 @@ impl Burst {
         packet
     }
 
+    /// Has the processor fetch the frames now, side by side: a card or another core has written them, and each line would be waited for alone.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        for &packet in &self.packets[self.begin..self.end] {
+            let Some(packet) = NonNull::new(packet) else { continue };
+            let packet = ManuallyDrop::new(Mbuf(packet));
+            packet.first().iter().step_by(LINE).for_each(prefetch);
+        }
+    }
+
     /// Adds one at the end, or gives it back where none fits.
     ///
     /// # Errors
@@ -441,6 +452,21 @@ impl Burst {
         self.begin += taken;
         taken
     }
+}
+
+/// Bytes of a line of the cache.
+const LINE: usize = 64;
+
+#[inline(always)]
+fn prefetch(byte: &u8) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: a hint, of an instruction that every x86-64 has; it reads and writes nothing.
+    unsafe {
+        use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        _mm_prefetch::<_MM_HINT_T0>(core::ptr::from_ref(byte).cast());
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    core::hint::black_box(*byte);
 }
 
 /// [`BURST`], as DPDK counts.

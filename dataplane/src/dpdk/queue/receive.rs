@@ -97,7 +97,10 @@ impl Receiver {
             }
             Some(0) if !self.pool.has(REFILL_MAX) => Read::Failed,
             Some(0) => Read::Empty,
-            Some(count) => Read::Packets(count),
+            Some(count) => {
+                self.staged.prefetch();
+                Read::Packets(count)
+            }
         };
         self.staged_moment = self.moments.of_burst(now, read);
         !self.staged.is_empty()
