@@ -10,6 +10,7 @@
 //! - A3. The threads' schedules together have the run's rate: exponential gaps stay exponential when merged, and fixed
 //!   schedules interleave evenly, thread `k` of `n` starting `k` gaps of the whole late.
 
+use core::ops::Range;
 use core::time::Duration;
 
 use clap::ValueEnum;
@@ -47,16 +48,17 @@ pub struct Arrivals {
     gaps: Gaps,
     /// Mean gap of this thread, in nanoseconds.
     gap_ns: f64,
-    /// The last moment given out, in nanoseconds; a fraction is kept so that rounding does not add up.
+    /// The last moment drawn, in nanoseconds; a fraction is kept so that rounding does not add up.
     at_ns: f64,
     end_ns: f64,
     random: Stream,
-    /// Exponential gaps with a mean of one: logarithms that stand together do not wait for each other.
-    drawn: [f64; AHEAD],
-    left: usize,
+    /// Moments that are drawn already: logarithms that stand together do not wait for each other.
+    drawn: [u64; AHEAD],
+    /// Those of them that are still to be given out.
+    left: Range<usize>,
 }
 
-const AHEAD: usize = 16;
+const AHEAD: usize = 64;
 
 impl Schedule {
     /// The part of `thread`, counted from 0.
@@ -77,35 +79,39 @@ impl Schedule {
         };
         let end_ns = self.duration.as_secs_f64() * 1e9;
         let random = stream(self.seed, thread, Purpose::Arrivals);
-        Arrivals { gaps: self.gaps, gap_ns, at_ns, end_ns, random, drawn: [0.0; AHEAD], left: 0 }
+        Arrivals { gaps: self.gaps, gap_ns, at_ns, end_ns, random, drawn: [0; AHEAD], left: 0..0 }
     }
 }
 
 impl Arrivals {
-    fn gap(&mut self) -> f64 {
-        match self.gaps {
-            Gaps::Fixed => self.gap_ns,
-            Gaps::Exponential => {
-                if self.left == 0 {
-                    // 1 - u lies in (0, 1]: its logarithm is finite.
-                    self.drawn = core::array::from_fn(|_| 1.0 - self.random.random::<f64>())
-                        .map(|one| -one.ln());
-                    self.left = AHEAD;
-                }
-                self.left -= 1;
-                self.drawn[AHEAD - 1 - self.left] * self.gap_ns
-            }
+    #[inline(never)]
+    fn draw(&mut self) {
+        let mut gaps = [1.0; AHEAD];
+        if self.gaps == Gaps::Exponential {
+            // 1 - u lies in (0, 1]: its logarithm is finite.
+            gaps.fill_with(|| 1.0 - self.random.random::<f64>());
+            gaps.iter_mut().for_each(|one| *one = -one.ln());
         }
+        let (mut at_ns, mut count) = (self.at_ns, 0);
+        for (moment, gap) in self.drawn.iter_mut().zip(gaps) {
+            at_ns += gap * self.gap_ns;
+            *moment = nanoseconds(at_ns);
+            // Half a nanosecond forgives the rounding of a sum of equal gaps.
+            count += usize::from(at_ns + 0.5 < self.end_ns);
+        }
+        (self.at_ns, self.left) = (at_ns, 0..count);
     }
 }
 
 impl Iterator for Arrivals {
     type Item = u64;
 
+    #[inline]
     fn next(&mut self) -> Option<u64> {
-        self.at_ns += self.gap();
-        // Half a nanosecond forgives the rounding of a sum of equal gaps.
-        (self.at_ns + 0.5 < self.end_ns).then(|| nanoseconds(self.at_ns))
+        if self.left.is_empty() && self.at_ns + 0.5 < self.end_ns {
+            self.draw();
+        }
+        self.left.next().map(|place| self.drawn[place])
     }
 }
 
@@ -116,7 +122,7 @@ impl Iterator for Arrivals {
     reason = "the cast saturates, and schedules are far below 2^63 ns"
 )]
 fn nanoseconds(at_ns: f64) -> u64 {
-    (at_ns + 0.5) as u64
+    (at_ns + 0.5) as i64 as u64
 }
 
 #[cfg(test)]

@@ -255,9 +255,9 @@ impl Sender<'_> {
         let (start, end) = (nanoseconds(self.start), nanoseconds(plan.phases.duration()));
         let (measures, pending) = (&mut self.measures, &mut self.pending);
         connections.turn(wait, |place, completion| {
-            let Some(request) = pending.remove(completion.tag) else { return };
+            let Some(request) = pending.end(completion.tag) else { return };
             let at = nanoseconds(completion.at).saturating_sub(start);
-            let ending = count_end(measures, gauge, &request, &completion, at);
+            let ending = count_end(measures, gauge, request, &completion, at);
             if ending == Ending::Answered {
                 measures.answered_late += u64::from(at > end);
                 measures.answered_until = measures.answered_until.max(at);
@@ -270,10 +270,9 @@ impl Sender<'_> {
                     operation.client =
                         u64::from(*thread) * u64::from(plan.sessions_per_thread) + place as u64;
                     operation.address = (completion.session == 0).then_some(self.addresses[place]);
-                    describe(operation, &request, &completion, *epoch_ns + start, at);
+                    describe(operation, request, &completion, *epoch_ns + start, at);
                 });
             }
-            pending.give_back(completion.tag, request);
         })
     }
 

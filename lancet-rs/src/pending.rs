@@ -31,9 +31,9 @@ pub struct PendingSet {
 
 #[derive(Clone, Debug)]
 struct Slot {
-    pending: Option<Pending>,
-    /// The buffer of an earlier request.
-    buffer: Vec<u8>,
+    /// The request under way, or the last one, whose buffer the next one gets.
+    pending: Pending,
+    is_open: bool,
 }
 
 impl PendingSet {
@@ -52,35 +52,41 @@ impl PendingSet {
     /// Keeps a request under [`Self::next_tag`]. `pending.body` is replaced by a copy of `body`.
     #[inline(always)]
     pub fn insert(&mut self, pending: Pending, body: &[u8]) {
+        let Pending { scheduled, sent, phase, kind, check, .. } = pending;
         let place = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { pending: None, buffer: Vec::new() });
+            self.slots.push(Slot { pending, is_open: false });
             self.slots.len() - 1
         });
-        let slot = &mut self.slots[place];
-        let mut buffer = core::mem::take(&mut slot.buffer);
-        buffer.clear();
+        let Slot { pending: kept, is_open } = &mut self.slots[place];
+        (kept.scheduled, kept.sent, kept.phase) = (scheduled, sent, phase);
+        (kept.kind, kept.check, *is_open) = (kind, check, true);
+        kept.body.clear();
         if !body.is_empty() {
-            buffer.extend_from_slice(body);
+            kept.body.extend_from_slice(body);
         }
-        slot.pending = Some(Pending { body: buffer, ..pending });
+    }
+
+    /// Ends the request with this tag, where it stands; `None` when there is none.
+    #[inline(always)]
+    pub(crate) fn end(&mut self, tag: u64) -> Option<&mut Pending> {
+        let place = usize::try_from(tag).ok()?;
+        let slot = self.slots.get_mut(place).filter(|slot| slot.is_open)?;
+        slot.is_open = false;
+        self.free.push(place);
+        Some(&mut slot.pending)
     }
 
     /// Takes the request with this tag out; `None` when there is none. Its body comes back with
     /// [`Self::give_back`].
-    #[inline(always)]
     pub fn remove(&mut self, tag: u64) -> Option<Pending> {
-        let place = usize::try_from(tag).ok()?;
-        let pending = self.slots.get_mut(place)?.pending.take()?;
-        self.free.push(place);
-        Some(pending)
+        self.end(tag).map(|ended| Pending { body: core::mem::take(&mut ended.body), ..*ended })
     }
 
     /// Takes the buffer of a request that was removed from `tag`.
-    #[inline(always)]
     pub fn give_back(&mut self, tag: u64, pending: Pending) {
         let slot = usize::try_from(tag).ok().and_then(|place| self.slots.get_mut(place));
-        if let Some(slot) = slot {
-            slot.buffer = pending.body;
+        if let Some(slot) = slot.filter(|slot| !slot.is_open) {
+            slot.pending.body = pending.body;
         }
     }
 

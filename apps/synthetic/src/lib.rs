@@ -111,6 +111,7 @@ impl<'a> Request<'a> {
     }
 
     /// Replaces what `buffer` holds by the request's bytes. Numbers above `i64::MAX` are cut to it.
+    #[inline]
     pub fn encode(&self, buffer: &mut Vec<u8>) {
         buffer.clear();
         let body_size = u64::try_from(self.body.len()).unwrap_or(u64::MAX);

@@ -51,6 +51,11 @@ impl Quantity {
     /// The next number.
     #[inline]
     pub fn draw(&self, random: &mut impl Rng) -> u64 {
+        if let Self::Fixed(value) = *self { value } else { self.draw_any(random) }
+    }
+
+    #[inline(never)]
+    fn draw_any(&self, random: &mut impl Rng) -> u64 {
         match *self {
             Self::Fixed(value) => value,
             Self::Exponential(mean) => exponential(mean, random.random()),

@@ -79,8 +79,8 @@ impl Synthetic {
         body: &mut Vec<u8>,
     ) -> (Kind, u64) {
         let kind = if random.random::<f64>() < self.reads { Kind::Read } else { Kind::Write };
-        let [service_time_us, request, reply_size] =
-            [self.service_us, self.request, self.reply].map(|quantity| quantity.draw(random));
+        let service_time_us = self.service_us.draw(random);
+        let (request, reply_size) = (self.request.draw(random), self.reply.draw(random));
         let len = usize::try_from(request).unwrap_or(usize::MAX);
         if filler.len() < len {
             filler.resize(len, FILL);
