@@ -191,11 +191,11 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
         Ok(())
     })?;
     drop(three);
-    let scans =
-        |target: &Target| arguments.medians(&mut [(target, Work::ycsb(target.address)?)], SCANNERS);
-    if !arguments.ycsb_nodes.is_empty() {
-        rows.extend(scans(&alone)?);
-    }
+    // The machine's speed changes: the one server takes turns with each cluster.
+    let scans = |ours: &Target| {
+        let mut turns = [(&alone, Work::ycsb(alone.address)?), (ours, Work::ycsb(ours.address)?)];
+        arguments.medians(&mut turns, SCANNERS)
+    };
     for &nodes in &arguments.ycsb_nodes {
         eprintln!("YCSB-E, {nodes} nodes");
         rows.extend(Target::ours(&Plan { nodes, ..plan.clone() }, scans)?);

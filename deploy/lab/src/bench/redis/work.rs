@@ -54,7 +54,7 @@ impl Work {
     pub(super) fn ycsb(address: SocketAddr) -> anyhow::Result<Self> {
         let mut client = Client::to(address)?;
         client.ask(&["flushall"])?;
-        client.ask(&["function", "load", LIBRARY])?;
+        client.ask(&["function", "load", "replace", LIBRARY])?;
         (0..RECORDS).try_for_each(|record| {
             client.send(&insert(record).iter().map(String::as_str).collect::<Vec<_>>())
         })?;

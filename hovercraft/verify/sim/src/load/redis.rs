@@ -39,13 +39,16 @@ pub fn table(json: &str) -> serde_json::Result<String> {
     let rows: Vec<Row> = serde_json::from_str(json)?;
     let mut text = "Redis with a core for each member, computed from measured CPU times\n\
         workload  nodes  connections  pipeline  busiest us/op      ops/s  of Redis alone  through one door\n".to_owned();
-    for row in rows.iter().filter(|row| row.system == "hovercraft") {
+    for (place, row) in rows.iter().enumerate().filter(|(_, row)| row.system == "hovercraft") {
         let Row { workload, connections, pipeline, .. } = row;
         let is_alike = |other: &&Row| {
             (&other.workload, &other.connections, &other.pipeline)
                 == (workload, connections, pipeline)
         };
-        let Some(alone) = rows.iter().filter(is_alike).find(|other| other.system == "alone") else {
+        // The one that took turns with it.
+        let Some(alone) =
+            rows[..place].iter().filter(is_alike).rfind(|other| other.system == "alone")
+        else {
             continue;
         };
         let (nodes, time) = (row.nodes_us.len(), row.busiest_us());
