@@ -70,6 +70,10 @@ pub struct Repliers {
     rotation: u8,
     /// Queues that differ by no more count as equal.
     slack: u64,
+    /// For reads the leader's queue counts as one longer than it is (HC4c).
+    spares_leader: bool,
+    /// It does in the choice at hand, and in `shortest`.
+    is_spared: bool,
     random: u64,
     generation: u64,
     /// Of these candidates, those with the shortest queue, within the slack: a write is one more for each.
@@ -92,6 +96,8 @@ impl Repliers {
             only_writes: (LogIndex::ZERO, LogIndex::ZERO),
             rotation: 0,
             slack: 0,
+            spares_leader: false,
+            is_spared: false,
             random: seed | 1,
             generation: 0,
             shortest: None,
@@ -122,6 +128,19 @@ impl Repliers {
     pub fn set_slack(&mut self, entries: u64) {
         if self.slack != entries {
             self.slack = entries;
+            self.shortest = None;
+        }
+    }
+
+    /// HC4c.
+    pub(crate) fn spare_leader(&mut self, spares: bool) {
+        self.spares_leader = spares;
+        self.set_spared(spares && self.is_spared);
+    }
+
+    #[inline]
+    fn set_spared(&mut self, is_spared: bool) {
+        if core::mem::replace(&mut self.is_spared, is_spared) != is_spared {
             self.shortest = None;
         }
     }
@@ -245,6 +264,9 @@ impl Repliers {
         if is_favoured && eligible.contains(leader) && self.has_room(leader) {
             return Some(leader);
         }
+        if self.spares_leader {
+            self.set_spared(kind == EntryKind::Read);
+        }
         self.choose(eligible, leader)
     }
 
@@ -257,8 +279,9 @@ impl Repliers {
         } else if self.policy == ReplierPolicy::Jbsq && self.are_empty(candidates, leader) {
             return Some(leader);
         } else {
-            let least = open.iter().map(|node| self.queue(node)).min()?;
-            let shortest = among(open, |node| self.queue(node) - least <= self.slack);
+            let queue = |node| self.queue(node) + u64::from(self.is_spared && node == leader);
+            let least = open.iter().map(queue).min()?;
+            let shortest = among(open, |node| queue(node) - least <= self.slack);
             self.shortest = Some((eligible, shortest));
             self.next_of(shortest)?
         };

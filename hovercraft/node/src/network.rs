@@ -156,7 +156,9 @@ impl<Q: Queue> Network<Q> {
         if let Some(completion) = self.shared.completion(&mut self.taken) {
             work += 1;
             self.replica.completed(now, completion);
-            self.replica.set_short_replies(self.shared.replies_are_short());
+            let short = self.shared.replies_are_short();
+            self.replica.set_short_replies(short);
+            self.replica.set_answers_hold_up(!short && !self.apart);
         }
         let mut stop = false;
         let (replica, queue) = (&mut self.replica, &self.queue);

@@ -112,6 +112,13 @@ impl Replica {
         self.report_applied(self.me(), self.applied.min(self.repliers.furthest()));
     }
 
+    /// Whether this node's answers are long, and made on the thread that orders. It then orders only when it has just emptied its own queue,
+    /// and would be given the most, while everybody waits for it (HC4c).
+    #[inline]
+    pub fn set_answers_hold_up(&mut self, hold_up: bool) {
+        self.repliers.spare_leader(hold_up);
+    }
+
     /// False when the log or every replier's queue is full.
     #[inline(never)]
     fn append_entry(

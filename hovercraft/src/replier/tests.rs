@@ -182,3 +182,18 @@ fn hc4_who_remembers_the_shortest_queues_chooses_alike() {
         assert!(chosen > 1_000, "{policy:?}: {chosen}");
     }
 }
+
+#[test]
+fn hc4c_a_leader_that_is_spared_has_its_turn_when_the_others_have_one_more() {
+    let mut repliers = three(ReplierPolicy::JbsqRotating, 2);
+    repliers.spare_leader(true);
+    let writes = [(); 3].map(|()| repliers.choose_for(EntryKind::Write, ALL, node(1)));
+    assert_eq!(writes, [1, 2, 3].map(NodeId::new), "everybody executes those");
+    let mut read = || {
+        let chosen = repliers.choose_for(EntryKind::Read, ALL, node(1))?;
+        repliers.appended(Work::Read(chosen));
+        Some(chosen.number())
+    };
+    let chosen: Vec<u8> = core::iter::from_fn(&mut read).collect();
+    assert_eq!(chosen, [2, 3, 1, 2, 3, 1], "its room is as large as theirs");
+}
