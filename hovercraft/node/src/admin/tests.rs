@@ -21,7 +21,7 @@ pub(super) fn node(fields: &str) -> (Node, SocketAddr) {
     // Its numbers stand on the boards from its first turn on.
     while !node.handle().is_ready() {
         assert!(began.elapsed() < PATIENCE, "the node is never ready");
-        std::thread::sleep(Duration::from_millis(1));
+        thread::sleep(Duration::from_millis(1));
     }
     (node, address)
 }
