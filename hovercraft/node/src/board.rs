@@ -5,6 +5,8 @@
 //! - B1. One writer, relaxed stores, lines of the cache that nobody else writes: publishing waits for nobody.
 //! - B2. Each number is one that the thread had; two of them may be of different publications.
 //! - B3. Publishing allocates nothing: names and places are settled when the board is made.
+//! - B4. Numbers are up to [`STALE_MAX`] old, but never older than what the network half has answered: who was told of a state by `/status`
+//!   or `/members` finds it in `/readyz` and `/metrics` too.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
@@ -171,8 +173,13 @@ impl Publisher {
             assert!(place == self.board.backend, "a back end's totals are always the same");
             self.next_backend = now + BACKEND_EVERY;
         }
-        self.board.put(self.board.backend, numbers());
+        self.at_once(numbers());
         (self.next, self.stale, self.has_slept) = (now + PUBLISH_EVERY, false, false);
+    }
+
+    /// Before a question is answered (B4).
+    pub(crate) fn at_once(&self, numbers: impl Iterator<Item = u64>) {
+        self.board.put(self.board.backend, numbers);
     }
 
     /// Before a sleep: what happened since the last time, without the back end's totals. How long the sleep may be.
@@ -181,7 +188,7 @@ impl Publisher {
         numbers: impl FnOnce() -> I,
     ) -> Duration {
         if self.stale && !self.has_slept {
-            self.board.put(self.board.backend, numbers());
+            self.at_once(numbers());
             (self.stale, self.has_slept) = (false, true);
         }
         if self.stale { STALE_MAX } else { Duration::MAX }

@@ -164,7 +164,10 @@ impl<Q: Queue> Network<Q> {
         let (replica, queue) = (&mut self.replica, &self.queue);
         work += self.mailbox.take(|question| match question {
             NetworkQuestion::Stop => stop = true,
-            question => answer(replica, queue, now, question),
+            question => {
+                self.publisher.at_once(numbers(replica));
+                answer(replica, queue, now, question);
+            }
         });
         work += usize::from(self.snapshot_io.carry(now, &mut self.replica));
         let synced = self.disk.as_mut().is_some_and(|disk| disk.tell(now, &mut self.replica));

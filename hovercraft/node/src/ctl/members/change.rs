@@ -168,10 +168,14 @@ impl<'a> Change<'a> {
                 if moved && leader.lives(self.id).any(|one| one.standing == "fresh") {
                     self.step(format!("node {} has come, and gets the log", self.id));
                 }
-                // The old life is gone only when the new one has its place, and answers there.
+                // The old life is gone only when the new one has its place, and says so there: then the next node may be stopped.
                 let mut lives = leader.lives(self.id);
-                let answers = lives.next().is_some_and(|one| seen.own_word(one).is_some());
-                moved && answers && lives.next().is_none()
+                let own_word = lives.next().and_then(|one| seen.own_word(one));
+                let knows = own_word.is_some_and(|said| {
+                    let mut lives = said.lives(self.id);
+                    said.is_settled() && lives.all(|one| one.incarnation == said.incarnation)
+                });
+                moved && knows && lives.next().is_none()
             }
         }
     }
