@@ -75,9 +75,9 @@ fn load(name: &str, silent: u64, more: &str) -> (Output, Seen, String) {
     let (output, seen) = thread::scope(|scope| {
         let server = scope.spawn(|| serve(&socket, &stop, silent));
         let mut command = Command::new(env!("CARGO_BIN_EXE_lancet"));
-        let output = command.args(line.split_whitespace()).output().unwrap();
+        let output = command.args(line.split_whitespace()).output();
         stop.store(true, Relaxed);
-        (output, server.join().unwrap())
+        (output.unwrap(), server.join().unwrap())
     });
     fs::remove_file(file).unwrap();
     (output, seen, address)

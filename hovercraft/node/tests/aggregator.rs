@@ -116,7 +116,9 @@ fn two_groups_share_a_switch_that_takes_new_keys_while_it_runs() {
     for (files, leader) in clusters.iter().zip(leaders) {
         let before = total(files, leader, "appends_aggregated");
         ask();
-        assert!(total(files, leader, "appends_aggregated") > before, "{leader}");
+        wait_for("appends by way of it", || {
+            (total(files, leader, "appends_aggregated") > before).then_some(())
+        });
         assert_eq!(total(files, leader, "aggregator_lost"), 0);
         files.equal_states(&[1, 2, 3]);
     }

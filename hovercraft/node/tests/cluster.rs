@@ -40,7 +40,8 @@ fn serves(mode: &str, threads: &str, idle: &str) {
         assert!(audits[0].ends_with(&rest));
     }
     for node in &nodes {
-        assert!(node.is_whole() && node.handle().is_ready());
+        assert!(node.is_whole());
+        wait_for("readiness", || node.handle().is_ready().then_some(()));
         let status = node.handle().status().unwrap();
         // On a machine that stands still for long a service seems slow, and another thread takes the network half.
         assert!([threads, "split"].contains(&status.threads.as_str()), "{}", status.threads);
@@ -195,8 +196,9 @@ fn a_panic_of_the_service_is_answered_and_ends_its_work_unless_it_survives() {
             });
             // The node goes on either way: it has told what happened, and answers.
             assert!(node.is_whole());
-            assert_eq!(handle.is_serving(), survives);
-            assert_eq!(handle.is_ready(), survives);
+            wait_for("word of whether it serves", || {
+                ([handle.is_serving(), handle.is_ready()] == [survives; 2]).then_some(())
+            });
         }
     }
 }

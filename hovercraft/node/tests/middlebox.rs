@@ -43,13 +43,12 @@ fn hc10_what_is_too_much_is_refused_and_comes_again_and_a_dead_middlebox_is_pass
     files.leader(&[1, 2, 3]);
     let mut client = files.client();
     assert_eq!(increment(&mut client, b"n", 2_000).len(), 2_000);
-    let [admitted, refused, feedback, recounts] =
-        ["admitted", "refused", "feedback", "recounts"].map(|name| total(admin, name).unwrap());
-    assert!(admitted >= 2_000 && refused > 0, "{admitted} admitted, {refused} refused");
+    for (name, least) in [("admitted", 2_000), ("refused", 1), ("feedback", 1), ("recounts", 1)] {
+        wait_for(name, || total(admin, name).filter(|&count| count >= least));
+    }
     let asked = |path: &str| String::from_utf8(ctl::get(admin, path, PATIENCE).unwrap()).unwrap();
     assert!(asked("/readyz?verbose").contains("readyz check passed"));
     assert!(asked("/status").contains("\"limit\":4"), "{}", asked("/status"));
-    assert!(feedback > 0 && recounts > 0, "{feedback} words of repliers, {recounts} of the leader");
 
     process.signal("-KILL");
     process.end();
@@ -89,5 +88,5 @@ fn requests_without_a_log_are_shared_out_among_servers() {
     }
     assert_eq!(from.len(), 3, "{from:?}");
     assert!(from.values().all(|&count| count >= 90), "{from:?}");
-    assert!(total(admin, "routed").unwrap() >= 300);
+    wait_for("count of all", || total(admin, "routed").filter(|&routed| routed >= 300));
 }
