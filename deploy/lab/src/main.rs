@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 use std::ffi::OsString;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -432,10 +433,10 @@ fn exec(view: &View, command: &[OsString]) -> anyhow::Result<ExitCode> {
     let program = ours.map_or_else(|| program.clone(), PathBuf::into_os_string);
     let mut command = view.client_command(&program, false)?;
     // So that `cluster.ron` is the lab's.
-    let status = command.current_dir(&view.path).args(arguments).status();
-    let status = status.with_context(|| format!("cannot run {}", program.to_string_lossy()))?;
-    let code = status.code().and_then(|code| u8::try_from(code).ok());
-    Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
+    command.current_dir(&view.path).args(arguments);
+    // In this process: signals and status are the program's own.
+    let error = command.exec();
+    Err(error).with_context(|| format!("cannot run {}", program.to_string_lossy()))
 }
 
 fn bench_redis(name: &str, options: &bench::redis::Arguments) -> anyhow::Result<()> {

@@ -267,6 +267,8 @@ fn two_labs_side_by_side_have_faults_of_their_own() {
     };
     put(&a);
     put(&b);
+    let (code, pid) = lab(&["--name", &a, "exec", "--", "sh", "-c", "echo $PPID; exit 7"]);
+    assert_eq!((code, pid), (Some(7), format!("{}\n", std::process::id())), "nobody is between");
     thread::sleep(WATCH / 2);
     assert!(first.way(first.leader, first.followers[0]).cut_frames > 0);
     let status = lab(&["--name", &a, "status", "--json"]).1;

@@ -6,6 +6,7 @@
 use core::fmt::Write as _;
 use core::time::Duration;
 use std::fs;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::SystemTime;
@@ -53,7 +54,10 @@ pub(super) fn run(cli: &Context<'_>, args: &ReportArgs) -> u8 {
             section(&mut text, &format!("node {id}, {admin}{path}"), &answer);
         }
     }
-    if let Err(error) = fs::write(&args.output, &text) {
+    // Whoever has read enough is no error.
+    if let Err(error) = fs::write(&args.output, &text)
+        && error.kind() != ErrorKind::BrokenPipe
+    {
         eprintln!("{}: {error}", args.output.display());
         return WRONG;
     }
