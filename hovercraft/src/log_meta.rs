@@ -62,12 +62,13 @@ pub(crate) struct EntryMeta {
 /// An entry's, as a model checker sees it.
 pub(crate) type MetaState = (Unapplied, Option<AnswerTo>, (u64, Term));
 
-/// Meta of the entries `first ..= last`.
+/// Meta of the entries that are not applied.
 #[derive(Clone, Debug)]
 pub(crate) struct LogMeta {
-    first: LogIndex,
+    /// Before the first one.
+    applied: LogIndex,
     entries: VecDeque<EntryMeta>,
-    /// The stamp in force before `first`.
+    /// The stamp in force before the first one.
     base: LastStamp,
 }
 
@@ -76,7 +77,7 @@ impl LogMeta {
     #[must_use]
     pub(crate) fn new(capacity: usize) -> Self {
         Self {
-            first: LogIndex::ZERO.next(),
+            applied: LogIndex::ZERO,
             entries: VecDeque::with_capacity(capacity.min(QUEUE_MIN)),
             base: LastStamp::default(),
         }
@@ -84,19 +85,19 @@ impl LogMeta {
 
     /// Index of the first entry that is not applied.
     pub(crate) fn first(&self) -> LogIndex {
-        self.first
+        self.applied.next()
     }
 
     /// Nothing is in the log but what is behind `index`; `base` is the last stamp by then.
     pub(crate) fn restart(&mut self, index: LogIndex, base: LastStamp) {
         assert!(self.entries.is_empty(), "what was in the log is cut off or applied");
-        (self.first, self.base) = (index.next(), base);
+        (self.applied, self.base) = (index, base);
     }
 
     /// Index of the last entry.
     #[must_use]
     pub(crate) fn last(&self) -> LogIndex {
-        self.first.prev().plus(self.entries.len() as u64)
+        self.applied.plus(self.entries.len() as u64)
     }
 
     /// Adds the entry after the last.
@@ -124,12 +125,12 @@ impl LogMeta {
 
     /// Forgets the first entry, if it is at `up_to` or below: applied.
     pub(crate) fn pop_applied(&mut self, up_to: LogIndex) -> Option<EntryMeta> {
-        if self.first > up_to {
+        if self.applied >= up_to {
             return None;
         }
         let meta = self.entries.pop_front()?;
         self.base = meta.stamp;
-        self.first = self.first.next();
+        self.applied = self.applied.next();
         Some(meta)
     }
 
@@ -169,27 +170,26 @@ impl LogMeta {
         up_to: LogIndex,
         mut each: impl FnMut(BodyRef, LogIndex),
     ) {
-        let count = self.place(up_to.next()).unwrap_or(0).min(self.entries.len());
+        let count = usize::try_from(up_to.since(self.applied))
+            .unwrap_or(usize::MAX)
+            .min(self.entries.len());
         let Some(last) = count.checked_sub(1) else { return };
         self.base = self.entries[last].stamp;
-        let mut index = self.first;
+        let mut index = self.applied;
         for _ in 0..count {
+            index = index.next();
             if let Some(body) = self.entries.pop_front().and_then(|meta| meta.body) {
                 each(body, index);
             }
-            index = index.next();
         }
         if self.entries.is_empty() {
             // They begin anew where memory is warm.
             self.entries.clear();
         }
-        self.first = index;
+        self.applied = index;
     }
 
     fn place(&self, index: LogIndex) -> Option<usize> {
-        if index < self.first {
-            return None;
-        }
-        usize::try_from(index.since(self.first)).ok()
+        usize::try_from(index.since(self.applied).checked_sub(1)?).ok()
     }
 }

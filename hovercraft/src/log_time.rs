@@ -105,6 +105,7 @@ impl Heard {
     }
 
     /// Another word of it, by the leader of `term`.
+    #[inline]
     pub(crate) fn hear_leader(&mut self, term: Term, log_time_us: u64) {
         if term < self.term {
             return self.hear(log_time_us);

@@ -273,14 +273,23 @@ impl Repliers {
     #[inline(never)]
     fn choose_and_note(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
         let candidates = self.candidates(eligible, leader);
-        let open = among(candidates, |node| self.has_room(node));
+        let queue = |node| self.queue(node) + u64::from(self.is_spared && node == leader);
+        // Who has room, the shortest of their queues, and whether all that have reported have nothing to execute.
+        let (mut open, mut least, mut are_empty) = (NodeSet::EMPTY, u64::MAX, true);
+        for node in candidates.iter() {
+            are_empty &= self.depth(node).unwrap_or(0) == 0;
+            if self.has_room(node) {
+                open.insert(node);
+                least = least.min(queue(node));
+            }
+        }
         let chosen = if self.policy == ReplierPolicy::Random {
             open.iter().nth(self.draw(open.iter().count())?)?
-        } else if self.policy == ReplierPolicy::Jbsq && self.are_empty(candidates, leader) {
+        } else if self.policy == ReplierPolicy::Jbsq && are_empty && open.contains(leader) {
             return Some(leader);
+        } else if open.is_empty() {
+            return None;
         } else {
-            let queue = |node| self.queue(node) + u64::from(self.is_spared && node == leader);
-            let least = open.iter().map(queue).min()?;
             let shortest = among(open, |node| queue(node) - least <= self.slack);
             self.shortest = Some((eligible, shortest));
             self.next_of(shortest)?
@@ -303,12 +312,6 @@ impl Repliers {
             ReplierPolicy::Leader => eligible.and(NodeSet::only(leader)),
             ReplierPolicy::Jbsq | ReplierPolicy::JbsqRotating | ReplierPolicy::Random => eligible,
         }
-    }
-
-    /// Whether the leader, a candidate, and all others that have reported have nothing to execute.
-    fn are_empty(&self, candidates: NodeSet, leader: NodeId) -> bool {
-        let is_idle = |node: NodeId| self.applied[node.place()].is_none() || self.queue(node) == 0;
-        candidates.contains(leader) && self.has_room(leader) && candidates.iter().all(is_idle)
     }
 
     /// R1.

@@ -66,6 +66,21 @@ impl Durability {
         self.entries
     }
 
+    /// Entries up to `to` are handed over and durable, while nothing else is on its way; under which number.
+    #[inline]
+    pub(crate) fn write_at_once(&mut self, to: LogIndex) -> Seq {
+        self.issued = self.issued.next();
+        (self.entries, self.durable) = (self.issued, self.issued);
+        (self.written, self.index) = (to, to);
+        self.issued
+    }
+
+    /// Whether all that was handed over is durable.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.durable == self.issued
+    }
+
     /// The number under which a snapshot up to `index` is handed over: the log goes on behind it.
     pub(crate) fn hand_over_snapshot(&mut self, index: LogIndex) -> Seq {
         self.pending.clear();

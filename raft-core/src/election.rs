@@ -339,7 +339,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     pub(crate) fn election_deadline(&self) -> Instant {
-        let patience = if self.election.delayed { 2 } else { 1 };
-        self.election.timer_from + self.election.timeout * patience
+        let Election { timer_from, timeout, delayed, .. } = self.election;
+        if delayed { timer_from + timeout + timeout } else { timer_from + timeout }
     }
 }

@@ -12,6 +12,8 @@
 //! | cluster membership (section 6) | `membership`, `configurations`, `quorum` |
 //! | log compaction (section 7) | `log` (a ring), `install` |
 //!
+//! `steady` is a shorter way through the same rules while nothing happens but commands.
+//!
 //! Beyond the paper: pre-vote, check-quorum and leader stickiness; pipelined appends; an aggregator's word as an upper
 //! bound of the commit index (`HovercRaft`'s; design HC2, HC9); members that are an id and an incarnation (HC11).
 //!
@@ -92,6 +94,7 @@ mod quorum;
 pub mod raft;
 mod replicate;
 mod rounds;
+mod steady;
 mod unison;
 mod view;
 
@@ -102,6 +105,7 @@ pub use found::FoundError;
 pub use install::{InstallError, Installed, SnapshotPoint};
 pub use protocol_state::ProtocolState;
 pub use raft::{ProposeError, Raft, Start, TransferError};
+pub use steady::{Acknowledged, Appended};
 
 /// A moment: time since the epoch of the node (monotonic, never a wall clock).
 pub type Instant = core::time::Duration;

@@ -105,10 +105,15 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// M3: after everybody was told of the commit. Whoever holds most is told to stand.
+    #[inline]
     pub(crate) fn leave_when_removed(&mut self, now: Instant) {
-        if self.election.role != Role::Leader || !self.is_left_out() {
-            return;
+        if self.election.role == Role::Leader && self.is_left_out() {
+            self.leave(now);
         }
+    }
+
+    #[cold]
+    fn leave(&mut self, now: Instant) {
         let voters = self.leading.followers.iter().filter(|one| one.votes && one.reachable);
         let successor = voters.max_by_key(|one| one.matched).map(|one| one.member.id);
         let term = self.election.term;

@@ -103,6 +103,7 @@ impl Progress {
     }
 
     /// An append with entries up to `last` leaves in `round`.
+    #[inline]
     pub(crate) fn sent(&mut self, last: LogIndex, commit: LogIndex, round: Round) {
         match &mut self.flow {
             Flow::Probe { sent } => *sent = Some((last, round)),
@@ -137,26 +138,39 @@ impl Progress {
     }
 
     /// It holds the leader's log up to `index`; whether that is news. `now_at` is the leader's round.
+    #[inline(always)]
     pub(crate) fn acknowledged(&mut self, index: LogIndex, round: Round, now_at: Round) -> bool {
         let news = index > self.matched;
         self.matched = if planted::is(Plant::R6) { index } else { self.matched.max(index) }; // P1
         self.inflight.free(self.matched);
         if let Flow::Probe { sent } = self.flow {
-            let carried = sent.map_or(LogIndex::ZERO, |(last, _)| last);
-            if self.matched >= self.next || (index.next() == self.next && sent.is_none()) {
-                // It took entries, or agrees that its log ends where the next one begins.
-                self.flow = Flow::Replicate { since: now_at };
-                self.next = self.next.max(carried.next());
-                if carried > self.matched {
-                    self.inflight.push(carried);
-                }
-            } else if index.next() == self.next && sent.is_some_and(|(_, left)| round > left) {
-                // It agrees and lives, but took none of what was sent: once more, in this round.
-                self.flow = Flow::Probe { sent: None };
-            }
+            self.probed(sent, index, round, now_at);
         }
         self.next = self.next.max(self.matched.next()); // P2
         news
+    }
+
+    /// What an acknowledgement says to one that feels its way.
+    #[cold]
+    fn probed(
+        &mut self,
+        sent: Option<(LogIndex, Round)>,
+        index: LogIndex,
+        round: Round,
+        now_at: Round,
+    ) {
+        let carried = sent.map_or(LogIndex::ZERO, |(last, _)| last);
+        if self.matched >= self.next || (index.next() == self.next && sent.is_none()) {
+            // It took entries, or agrees that its log ends where the next one begins.
+            self.flow = Flow::Replicate { since: now_at };
+            self.next = self.next.max(carried.next());
+            if carried > self.matched {
+                self.inflight.push(carried);
+            }
+        } else if index.next() == self.next && sent.is_some_and(|(_, left)| round > left) {
+            // It agrees and lives, but took none of what was sent: once more, in this round.
+            self.flow = Flow::Probe { sent: None };
+        }
     }
 
     /// It may have everything before `next`, by a snapshot.
@@ -203,6 +217,7 @@ impl Inflight {
         self.ends.len() >= self.max
     }
 
+    #[inline]
     fn push(&mut self, last: LogIndex) {
         assert!(!self.is_full(), "P3: {} appends in flight", self.max);
         self.ends.push_back(last);
@@ -213,6 +228,7 @@ impl Inflight {
         self.ends.extend(ends);
     }
 
+    #[inline]
     fn free(&mut self, index: LogIndex) {
         if self.ends.back().is_some_and(|&last| last <= index) {
             return self.ends.clear();

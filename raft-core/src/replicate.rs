@@ -175,6 +175,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// More of this leader's own log is durable: that can be the last voice missing.
+    #[inline]
     pub(crate) fn count_own(&mut self) {
         let commit = self.commit.index();
         let mut followers = self.leading.followers.iter();
@@ -184,6 +185,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Commits what a majority holds.
+    #[inline(never)]
     fn count_commit(&mut self) {
         let mut held = self.majority_of(|progress| progress.votes, self.leading.votes);
         if self.configurations.newest().is_joint() {
@@ -198,7 +200,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// The highest index that a majority of one half of the configuration holds; zero when nobody is in it.
-    fn majority_of(&self, counts: impl Fn(&Progress) -> bool, own: bool) -> LogIndex {
+    #[inline]
+    pub(crate) fn majority_of(&self, counts: impl Fn(&Progress) -> bool, own: bool) -> LogIndex {
         let mut matches = Matches::new();
         for progress in self.leading.followers.iter().filter(|progress| counts(progress)) {
             matches.add(progress.matched);
@@ -216,10 +219,15 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Sends what waits: entries to all who can take some, and news of a commit to the others.
+    #[inline]
     pub(crate) fn send_due(&mut self) {
-        if !self.leading.due || self.election.role != Role::Leader {
-            return;
+        if self.leading.due && self.election.role == Role::Leader {
+            self.send_all();
         }
+    }
+
+    #[inline(never)]
+    fn send_all(&mut self) {
         self.leading.due = false;
         self.save_entries();
         if !self.send_in_unison() {
@@ -271,9 +279,15 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// An append with entries leaves.
     #[inline]
     fn send_append(&mut self, to: NodeSet, append: Append) {
-        self.counters.appends_sent += u64::from(to.len());
-        self.counters.entries_sent += u64::from(to.len()) * u64::from(append.count);
+        self.count_append(to, &append);
         self.outputs.push(Output::Append { to, append, needs: Seq::ZERO });
+    }
+
+    #[inline]
+    pub(crate) fn count_append(&mut self, to: NodeSet, append: &Append) {
+        let copies = u64::from(to.len());
+        self.counters.appends_sent += copies;
+        self.counters.entries_sent += copies * u64::from(append.count);
     }
 
     /// The next entry of the first who can take it; marks those whom the log no longer serves.
@@ -290,7 +304,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// The append that begins at `next`, as long as budget and configuration let it be (L6).
-    fn append_from(&self, next: LogIndex) -> Append {
+    #[inline]
+    pub(crate) fn append_from(&self, next: LogIndex) -> Append {
         let most = u64::from(self.config.append_entries_max);
         let (first, second) = self.log.runs(next, next.prev().plus(most));
         let add = |bytes: usize, entry: &Entry<E>| match &entry.payload {
@@ -324,6 +339,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// An append of `count` entries that follow `previous`, which this log knows.
+    #[inline]
     pub fn append_after(&self, previous: LogIndex, count: u16, answer: bool) -> Append {
         Append {
             epoch: self.configurations.at(previous.plus(count.into())).epoch,

@@ -126,6 +126,7 @@ impl Leading {
         Cow::Owned(followers)
     }
 
+    #[inline(always)]
     pub(crate) fn follower(&mut self, member: Member) -> Option<&mut Progress> {
         self.settle();
         if planted::is(Plant::R19) {

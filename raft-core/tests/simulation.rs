@@ -6,12 +6,14 @@
 mod checkers;
 mod cluster;
 mod operator;
+mod steady;
 mod weather;
 
 use std::env;
 
 use checkers::Seen;
 use cluster::{CALM, CHAOS, Cluster};
+use steady::Steady;
 
 #[test]
 fn promises_hold_under_faults_and_the_cluster_gets_on_after_them() {
@@ -53,6 +55,19 @@ fn promises_hold_under_faults_and_the_cluster_gets_on_after_them() {
         let never = seen.iter().find(|(_, count)| *count < runs / 50);
         assert_eq!(never, None, "too rare to be tested: {seen:?}");
     }
+}
+
+#[test]
+fn the_steady_state_does_what_the_general_inputs_do() {
+    let mut taken = Steady::default();
+    for seed in 0..40 {
+        println!("seed {seed}");
+        let mut cluster = Cluster::new(seed);
+        cluster.steady = Some(taken);
+        cluster.run_until(CHAOS);
+        taken = cluster.steady.unwrap();
+    }
+    assert!(taken.acks.min(taken.appends).min(taken.sends) > 100, "too rare: {taken:?}");
 }
 
 /// The same seed must give the same run, or no failure could be replayed.

@@ -46,6 +46,7 @@ const FILES: &[(&str, &str)] = &[
     ("hovercraft/src/replica/gate.rs", "receive"),
     ("hovercraft/src/replica/repetitions.rs", "receive"),
     ("hovercraft/src/replica/mod.rs", "receive"),
+    ("hovercraft/src/replica/turn.rs", "receive"),
     ("hovercraft/src/replica/usual.rs", "receive"),
     ("hovercraft/src/replica/nodes.rs", "acknowledge"),
     ("hovercraft/src/replica/light.rs", "order"),

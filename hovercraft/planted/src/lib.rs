@@ -133,6 +133,7 @@ plants! {
     Hc6aShort "HC6a-short" "HC6a" "an entry that is ordered by the run lacks its client's floor",
     Hc7dRun "HC7d-run" "HC7d" "who asked again is not answered when the entry is handed over by the run",
     Hc17Late "HC17-late" "HC17a" "the kernel answers though its mandate was recalled since it looked",
+    Hc2Steady "HC2-steady" "HC2, Raft 5.3" "in the steady state one follower's acknowledgement commits",
 }
 
 impl Plant {

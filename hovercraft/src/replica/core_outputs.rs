@@ -123,7 +123,7 @@ impl Replica {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn send_message(
         &mut self,
         route: Route,
@@ -295,6 +295,7 @@ impl Replica {
     }
 
     /// Appends of earlier terms are void, and with them what they missed.
+    #[inline]
     pub(super) fn enter_term(&mut self, term: Term) {
         if self.parked.enter(term) {
             self.recovery.clear(&mut self.pool);
@@ -305,7 +306,7 @@ impl Replica {
 /// The next entry of the log is this request, with this body, which is pinned. Its age counts from when it surely had not arrived (HC3c),
 /// log time from when it was here (HC7e): a node that stood still would else be ahead by that.
 #[inline(always)]
-fn bind(
+pub(super) fn bind(
     meta: &mut LogMeta,
     unapplied: &mut Unapplied,
     request: &Request,

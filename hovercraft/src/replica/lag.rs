@@ -7,6 +7,7 @@ use raft_core::ids::{LogIndex, NodeId, NodeSet, Seq, Term};
 use raft_core::progress::Progress;
 
 use super::{Replica, is_leader};
+use crate::spans::nanoseconds;
 use crate::wire::PACKET_MAX;
 
 /// Entries after which, and time after which at the latest, a leader tells what everybody has.
@@ -17,14 +18,15 @@ const HELD_AFTER: Instant = Instant::from_millis(100);
 const TELL_AFTER: Instant = Instant::from_millis(2);
 
 /// A leader whose application applies nothing for so many of the longest election timeouts, though there is something to apply, is a poor one.
-const STILL_MAX: u32 = 10;
+const STILL_MAX: u64 = 10;
 
 /// Since when an application stands still.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Still {
     at: LogIndex,
-    looked: Instant,
-    lasts: Duration,
+    /// Both in nanoseconds.
+    looked: u64,
+    lasts: u64,
 }
 
 impl Still {
@@ -33,10 +35,11 @@ impl Still {
     #[inline]
     fn look(&mut self, now: Instant, applied: LogIndex, due: LogIndex, timeout: Duration) -> bool {
         let stands = applied == self.at && applied < due;
-        let passed = || now.saturating_sub(self.looked).min(timeout / 4);
-        self.lasts = if stands { self.lasts + passed() } else { Duration::ZERO };
+        let (now, timeout) = (nanoseconds(now), nanoseconds(timeout));
+        let passed = now.saturating_sub(self.looked).min(timeout / 4);
+        self.lasts = if stands { self.lasts + passed } else { 0 };
         (self.at, self.looked) = (applied, now);
-        stands && self.lasts >= timeout * STILL_MAX
+        stands && self.lasts >= timeout.saturating_mul(STILL_MAX)
     }
 }
 

@@ -44,7 +44,7 @@ use r2p2::buffer::Pool;
 use r2p2::reassembly::Reassembly;
 use raft_core::election::Role as CoreRole;
 use raft_core::entry::Entry;
-use raft_core::ids::{LogIndex, NodeId, NodeSet};
+use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
 use raft_core::raft::Raft;
 use std::collections::VecDeque;
 
@@ -56,7 +56,7 @@ use crate::limits::Limits;
 use crate::log_meta::{LogMeta, Unapplied};
 use crate::log_time::Heard;
 use crate::members::Roster;
-use crate::outbox::{Outbox, Output};
+use crate::outbox::Outbox;
 use crate::parked::Parked;
 use crate::recovery::Recovery;
 use crate::replier::Repliers;
@@ -99,6 +99,7 @@ mod settings;
 mod snapshots;
 mod standing;
 mod status;
+mod turn;
 mod unreplicated;
 mod usual;
 mod usual_messages;
@@ -192,6 +193,8 @@ pub struct Replica {
     repliers: Repliers,
     meta: LogMeta,
     heard: Heard,
+    /// The log time that it told last as leader, with the moment and the term.
+    own_time: Option<((Instant, Term), u64)>,
     /// Who may answer, by epoch and by what the repliers knew then.
     eligible: ((LogIndex, u64), NodeSet),
     /// Entries up to here were decided and handed to the application half.
@@ -282,6 +285,7 @@ impl Replica {
             repliers: Repliers::new(settings.replier_policy(), settings.bound, settings.seed),
             meta: LogMeta::new(settings.log_entries as usize),
             heard: Heard::default(),
+            own_time: None,
             eligible: ((LogIndex::ZERO, u64::MAX), NodeSet::EMPTY),
             handed: LogIndex::ZERO,
             applied: LogIndex::ZERO,
@@ -339,100 +343,6 @@ impl Replica {
         } else {
             self.receive_admitted(now, arrival);
         }
-    }
-
-    /// Nothing more has arrived: requests are ordered, appends and acknowledgements for the whole burst leave now.
-    pub fn end_burst(&mut self, now: Instant) {
-        self.trace.at(now);
-        if self.is_silenced() {
-            return;
-        }
-        self.chunks_left = CHUNKS_PER_TURN;
-        if core::mem::take(&mut self.unpark_due) {
-            self.unpark(now);
-        }
-        if self.life == Life::Member {
-            self.order(now);
-            self.core.end_burst(now);
-            self.drain_core(now, now);
-            self.send_applied(now);
-            self.release_bodies();
-            self.check_stall(now);
-            self.send_held_by_all(now);
-            self.send_requests_wait(now);
-            self.check_deaf_leader(now);
-            self.check_aggregator(now);
-            self.deaf_leader.end_burst(now);
-        }
-        self.store.end_burst();
-        self.make_room();
-        self.pool.trim(now);
-        self.hear_own(now);
-        self.heard.sample(now, self.limits.unordered_expiry);
-        self.spans.flush();
-    }
-
-    /// Time passed. Harmless when early.
-    pub fn tick(&mut self, now: Instant) {
-        self.trace.at(now);
-        if self.is_silenced() {
-            return;
-        }
-        if self.settings.mode != Mode::Unreplicated {
-            self.tick_birth(now);
-        }
-        if self.life == Life::Member && self.core.deadline() <= now {
-            self.core.tick(now);
-            self.drain_core(now, now);
-            self.send_snapshot_needed(now);
-            self.check_members(now);
-        }
-        self.check_leave(now);
-        self.check_snapshots(now);
-        if self.keys.rewrap_at <= now {
-            self.drain_core(now, now);
-        }
-        self.check_parked(now);
-        self.send_body_requests(now);
-        self.send_packets_wanted(now);
-        self.send_in_system(now);
-        self.copies_end = self.copies_end.filter(|&end| end > now);
-        self.reassembly.expire(now, &mut self.pool);
-        self.forwards.expire(now, &mut self.pool);
-        let expiry = self.limits.unordered_expiry;
-        self.store.expire(now, self.heard.passed_us(), expiry, &mut self.pool);
-    }
-
-    /// What to do next: packets, oldest first, then commands, oldest first.
-    #[inline]
-    pub fn poll_output(&mut self) -> Option<Output<'_>> {
-        self.outbox.poll()
-    }
-
-    /// When [`Self::tick`] next has something to do.
-    #[must_use]
-    pub fn deadline(&self) -> Instant {
-        if self.is_silenced() {
-            return Instant::MAX;
-        }
-        let mut first = self.keys.rewrap_at;
-        let mut or = |other: Option<Instant>| first = other.map_or(first, |other| first.min(other));
-        or((self.life == Life::Member).then(|| self.core.deadline()));
-        or(self.birth_deadline());
-        or(self.leave_deadline());
-        or(self.recovery.deadline());
-        or((!self.parked.is_empty()).then_some(self.parked_check));
-        or(self.applied_deadline());
-        or(self.snapshots_deadline());
-        or(self.aggregator_deadline());
-        or(self.admission_deadline());
-        or(self.copies_end);
-        if !self.reassembly.is_empty() {
-            or(self.reassembly.ask_deadline().filter(|_| self.asks_clients()));
-            or(self.reassembly.deadline());
-        }
-        or(self.store.expires_at(self.limits.unordered_expiry));
-        first
     }
 
     /// The highest log time heard from the newest leader, in microseconds: the application half judges late answers by it (HC3c).

@@ -41,7 +41,7 @@ impl Replica {
         self.repliers.favour(self.favoured());
         let before = self.core.last_index();
         // Entries that are appended at one moment have one stamp.
-        let stamp_us = self.log_time_us(now);
+        let stamp_us = self.note_own_time(now);
         self.order_usual(now, eligible, stamp_us);
         let mut next = self.store.next_waiting(None);
         while let Some(at) = next {
@@ -208,7 +208,23 @@ impl Replica {
     }
 
     /// The stamp that a request would get now; for a follower the latest one heard (HC3c).
+    #[inline]
     pub(super) fn log_time_us(&self, now: Instant) -> u64 {
+        match self.own_time {
+            Some((at, us)) if at == (now, self.core.term()) && self.leads() => us,
+            _ => self.compute_log_time_us(now),
+        }
+    }
+
+    /// [`Self::log_time_us`], kept for the rest of the turn: what a leader appends at one moment does not move it.
+    #[inline]
+    fn note_own_time(&mut self, now: Instant) -> u64 {
+        let us = self.log_time_us(now);
+        self.own_time = Some(((now, self.core.term()), us));
+        us
+    }
+
+    fn compute_log_time_us(&self, now: Instant) -> u64 {
         if is_leader(&self.core) {
             let last = self.meta.last_stamp();
             last.stamp(now, (self.core.term(), self.elected_at), self.limits.plain_window)
@@ -226,9 +242,11 @@ impl Replica {
     }
 
     /// Who gives stamps tells the time by itself.
+    #[inline]
     pub(super) fn hear_own(&mut self, now: Instant) {
         if is_leader(&self.core) || self.life == Life::Unreplicated {
-            self.heard.hear_leader(self.core.term(), self.log_time_us(now));
+            let us = self.note_own_time(now);
+            self.heard.hear_leader(self.core.term(), us);
         }
     }
 }

@@ -64,7 +64,8 @@ impl Replica {
     }
 
     pub(super) fn birth_deadline(&self) -> Option<Instant> {
-        (self.settings.mode != Mode::Unreplicated).then(|| self.birth.deadline())
+        let is_born = matches!(self.birth.standing(), Standing::Member { .. });
+        (!is_born && self.settings.mode != Mode::Unreplicated).then(|| self.birth.deadline())
     }
 
     pub(super) fn tick_birth(&mut self, now: Instant) {

@@ -1,15 +1,20 @@
 //! The usual messages of a member: an acknowledgement, and an append that continues the log with requests whose bodies are here.
 //!
-//! `nodes.rs` makes of a packet one of 25 kinds, and of an append what could be parked. These go from their bytes to the core. U1 and U2 of
-//! `usual.rs` hold.
+//! `nodes.rs` makes of a packet one of 25 kinds, and of an append what could be parked. These go from their bytes to the core, and in memory
+//! mode to its steady state, whose answers need no list of outputs. U1 and U2 of `usual.rs` hold.
 
 use r2p2::Instant;
-use raft_core::entry::Entry;
+use r2p2::request_id::RequestId;
+use raft_core::entry::{Entry, Payload};
+use raft_core::ids::{LogIndex, Seq};
+use raft_core::message::{Append, Message};
 
+use super::core_outputs::{Route, bind};
 use super::{Arrival, Life, Replica};
 use crate::entry::Request;
 use crate::parked::Came;
-use crate::wire::{self, Head};
+use crate::trace::Phase;
+use crate::wire::{self, Head, Way};
 
 impl Replica {
     /// `None` for what is not usual.
@@ -25,7 +30,9 @@ impl Replica {
         if self.leads() {
             let (head, ack) = wire::parse_ack(arrival.bytes, self.encoder.key())?;
             self.hear_member(&head)?;
-            self.on_raft(now, &head, ack);
+            if self.take_steady_ack(now, &head, ack).is_none() {
+                self.on_any_ack(now, &head, ack);
+            }
             return Some(());
         }
         let mut entries = core::mem::take(&mut self.scratch);
@@ -51,10 +58,87 @@ impl Replica {
         self.heard.hear_leader(append.term, head.log_time_us);
         self.senders.hear_leader(&head, arrival.from, &append);
         self.mark_inline(entries);
+        if self.take_steady_append(now, arrival, &head, &append, entries).is_some() {
+            return Some(());
+        }
         self.aggregation.came = Came::of(arrival.from, head.way, &append);
         self.feed(now, arrival.not_before.min(now), head.sender, append, entries, None);
         self.aggregation.came = None;
         Some(())
+    }
+
+    #[inline(always)]
+    fn take_steady_ack(&mut self, now: Instant, head: &Head, ack: Message) -> Option<()> {
+        let Message::Ack { term, index, round, .. } = ack else { return None };
+        // A learner may be a voter's next life, whose reports count in its place.
+        if self.disk.is_some() || !self.core.configuration().learners.is_empty() {
+            return None;
+        }
+        let acknowledged = self.core.steady_ack(head.sender, term, index, round)?;
+        self.counters.acks_received += 1;
+        self.counters.append_acks_received += u64::from(acknowledged.is_news);
+        self.trace_commit(acknowledged.committed);
+        self.drain_core(now, now);
+        self.report_applied(head.sender, head.applied);
+        if !acknowledged.is_news {
+            self.report_own();
+        }
+        Some(())
+    }
+
+    #[inline(never)]
+    fn on_any_ack(&mut self, now: Instant, head: &Head, ack: Message) {
+        self.on_raft(now, head, ack);
+    }
+
+    /// The bodies of its entries were found just now.
+    #[inline(always)]
+    fn take_steady_append(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        head: &Head,
+        append: &Append,
+        entries: &[Entry<Request>],
+    ) -> Option<()> {
+        if self.disk.is_some() || head.way != Way::Direct || self.found.len() != entries.len() {
+            return None;
+        }
+        let appended = self.core.steady_append(head.sender, append, entries)?;
+        let (Append { epoch, term, round, .. }, arrived) = (*append, arrival.not_before.min(now));
+        self.enter_term(term);
+        self.trace_commit(appended.committed);
+        if let Some(needs) = appended.needs {
+            let ack = Message::Ack { epoch, term, index: append.last_index(), round };
+            self.send_message(Route::Node(head.sender.id), self.head(now), &ack, needs);
+            self.applied_sent = (self.applied, now);
+        }
+        for (entry, &(index, body)) in entries.iter().zip(&self.found) {
+            let Payload::Command(request) = &entry.payload else { unreachable!("it has a body") };
+            self.heard.hear(request.stamp_us);
+            self.trace.record_more(Phase::Appended, index, &request.id, request.replier, 0);
+            self.store.pin(body, index);
+            bind(&mut self.meta, &mut self.unapplied, request, body, term, (now, arrived));
+        }
+        self.drain_core(now, arrived);
+        Some(())
+    }
+
+    /// The core's end of a burst.
+    #[inline(always)]
+    pub(super) fn send_ordered(&mut self, now: Instant) {
+        let is_direct = self.short_way && self.disk.is_none() && !self.aggregation.takes_appends();
+        match is_direct.then(|| self.core.steady_send()).flatten() {
+            Some((to, append)) => self.send_append(now, to, append, Seq::ZERO),
+            None => self.core.end_burst(now),
+        }
+    }
+
+    #[inline(always)]
+    fn trace_commit(&mut self, committed: Option<LogIndex>) {
+        if let Some(index) = committed {
+            self.trace.record(Phase::Committed, index, &RequestId::default());
+        }
     }
 
     /// What every message tells, if it is another member's.

@@ -7,6 +7,7 @@ use raft_core::message::Message;
 use raft_core::{Instant, Role, Settings};
 
 use super::checkers::{Checkers, Seen};
+use super::steady::Steady;
 use super::weather::{Network, Random, Weather};
 use crate::support::{Disk, Event, Host, Number, Packet, birth, id, ms, settings};
 
@@ -24,6 +25,8 @@ pub struct Cluster {
     pub network: Network,
     /// Filled when asked for: every event of every node.
     pub trace: Option<Vec<(Instant, Member, Event)>>,
+    /// When asked for: each input is tried on the steady state as well.
+    pub steady: Option<Steady>,
     /// A restarted node remembers nothing (HC11).
     pub memory: bool,
     /// Members come and go; the log then keeps everything.
@@ -58,6 +61,7 @@ impl Cluster {
             checkers: Checkers::default(),
             network: Network::default(),
             trace: None,
+            steady: None,
             memory,
             membership,
             careless,
@@ -120,6 +124,13 @@ impl Cluster {
         self.perform(place, events);
     }
 
+    fn end_burst(&mut self, place: usize) {
+        if let Some(steady) = &mut self.steady {
+            steady.end_burst(&self.hosts[place].raft, self.now);
+        }
+        self.step(place, |host, now| host.raft.end_burst(now));
+    }
+
     fn perform(&mut self, place: usize, events: Vec<Event>) {
         self.checkers.look(&self.hosts[place], &events);
         let me = self.hosts[place].raft.me();
@@ -180,11 +191,14 @@ impl Cluster {
                 late.push((from, to, packet));
                 continue;
             }
+            if let Some(steady) = &mut self.steady {
+                steady.receive(&self.hosts[place].raft, self.now, from, &packet);
+            }
             let cut = self.random.chance(self.weather.cut);
             let chosen = self.random.next();
             self.step(place, |host, now| host.take(now, from, packet, cut.then_some(chosen)));
             if self.random.chance(700) {
-                self.step(place, |host, now| host.raft.end_burst(now));
+                self.end_burst(place);
             }
         }
         for (from, to, packet) in late {
@@ -194,7 +208,7 @@ impl Cluster {
         }
         for place in 0..self.hosts.len() {
             if self.paused[place] <= self.now {
-                self.step(place, |host, now| host.raft.end_burst(now));
+                self.end_burst(place);
             }
         }
     }
@@ -216,7 +230,7 @@ impl Cluster {
         if self.paused[place] <= self.now && host.raft.propose(self.now, Number(number)).is_ok() {
             self.requests += 1;
         }
-        self.step(place, |host, now| host.raft.end_burst(now));
+        self.end_burst(place);
     }
 
     /// The application applies, with some delay; what all hold, or what is applied here, is let go.

@@ -1,0 +1,104 @@
+//! The rest of a turn, when its packets are in: the end of the burst, time, outputs, and when the next turn is due.
+
+use r2p2::Instant;
+
+use super::{CHUNKS_PER_TURN, Life, Mode, Replica};
+use crate::outbox::Output;
+
+impl Replica {
+    /// Nothing more has arrived: requests are ordered, appends and acknowledgements for the whole burst leave now.
+    pub fn end_burst(&mut self, now: Instant) {
+        self.trace.at(now);
+        if self.is_silenced() {
+            return;
+        }
+        self.chunks_left = CHUNKS_PER_TURN;
+        if core::mem::take(&mut self.unpark_due) {
+            self.unpark(now);
+        }
+        if self.life == Life::Member {
+            self.order(now);
+            self.send_ordered(now);
+            self.drain_core(now, now);
+            self.send_applied(now);
+            self.release_bodies();
+            self.check_stall(now);
+            self.send_held_by_all(now);
+            self.send_requests_wait(now);
+            self.check_deaf_leader(now);
+            if !self.settings.aggregators.is_empty() {
+                self.check_aggregator(now);
+            }
+            self.deaf_leader.end_burst(now);
+        }
+        self.store.end_burst();
+        self.make_room();
+        self.pool.trim(now);
+        self.hear_own(now);
+        self.heard.sample(now, self.limits.unordered_expiry);
+        self.spans.flush();
+    }
+
+    /// Time passed. Harmless when early.
+    pub fn tick(&mut self, now: Instant) {
+        self.trace.at(now);
+        if self.is_silenced() {
+            return;
+        }
+        if self.settings.mode != Mode::Unreplicated {
+            self.tick_birth(now);
+        }
+        if self.life == Life::Member && self.core.deadline() <= now {
+            self.core.tick(now);
+            self.drain_core(now, now);
+            self.send_snapshot_needed(now);
+            self.check_members(now);
+        }
+        self.check_leave(now);
+        self.check_snapshots(now);
+        if self.keys.rewrap_at <= now {
+            self.drain_core(now, now);
+        }
+        self.check_parked(now);
+        self.send_body_requests(now);
+        self.send_packets_wanted(now);
+        self.send_in_system(now);
+        self.copies_end = self.copies_end.filter(|&end| end > now);
+        self.reassembly.expire(now, &mut self.pool);
+        self.forwards.expire(now, &mut self.pool);
+        let expiry = self.limits.unordered_expiry;
+        self.store.expire(now, self.heard.passed_us(), expiry, &mut self.pool);
+    }
+
+    /// What to do next: packets, oldest first, then commands, oldest first.
+    #[inline]
+    pub fn poll_output(&mut self) -> Option<Output<'_>> {
+        self.outbox.poll()
+    }
+
+    /// When [`Self::tick`] next has something to do.
+    #[must_use]
+    pub fn deadline(&self) -> Instant {
+        if self.is_silenced() {
+            return Instant::MAX;
+        }
+        let mut first = self.keys.rewrap_at;
+        let mut or = |other: Option<Instant>| first = other.map_or(first, |other| first.min(other));
+        or((self.life == Life::Member).then(|| self.core.deadline()));
+        or(self.birth_deadline());
+        or(self.leave_deadline());
+        or(self.recovery.deadline());
+        or((!self.parked.is_empty()).then_some(self.parked_check));
+        or(self.applied_deadline());
+        or(self.snapshots_deadline());
+        or(self.aggregator_deadline());
+        or(self.admission_deadline());
+        or(self.copies_end);
+        if !self.reassembly.is_empty() {
+            or(self.reassembly.ask_deadline().filter(|_| self.asks_clients()));
+            or(self.reassembly.deadline());
+        }
+        or(self.store.expires_at(self.limits.unordered_expiry));
+        first
+    }
+}

@@ -1,0 +1,152 @@
+//! The steady state in memory mode: one term, one configuration, everybody keeps up.
+//!
+//! Three inputs do what the general ones do there, and return what these would put out. Entries are durable as they are appended.
+//!
+//! Invariants:
+//! - S1. An input that returns `None` has changed nothing: the general one takes it.
+//! - S2. Otherwise state and counters are what the general input leaves, with each [`Output::Persist`](crate::output::Output) reported at once.
+
+use core::fmt::Debug;
+
+use planted::Plant;
+
+use crate::election::Role;
+use crate::entry::{Command, Entry, Payload};
+use crate::ids::{LogIndex, Member, NodeSet, Round, Seq, Term};
+use crate::message::Append;
+use crate::raft::Raft;
+
+/// What an acknowledgement has changed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Acknowledged {
+    /// The follower holds more than was known.
+    pub is_news: bool,
+    /// The commit index, if it rose.
+    pub committed: Option<LogIndex>,
+}
+
+/// What an append has changed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Appended {
+    /// If it asks for an answer, it is acknowledged to its end, and this is what that message needs.
+    pub needs: Option<Seq>,
+    /// The commit index, if it rose.
+    pub committed: Option<LogIndex>,
+}
+
+impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
+    /// [`Self::receive`] of a voter's acknowledgement that answers no new round.
+    #[inline(always)]
+    pub fn steady_ack(
+        &mut self,
+        from: Member,
+        term: Term,
+        index: LogIndex,
+        round: Round,
+    ) -> Option<Acknowledged> {
+        let (last, commit, now_at) = (self.log.last(), self.commit.index(), self.leading.round);
+        if !self.leads_steadily() || term != self.election.term || index > last {
+            return None;
+        }
+        let progress = self.leading.follower(from)?;
+        if round > progress.answered || !progress.keeps_up() || !progress.votes {
+            return None;
+        }
+        let is_news = progress.acknowledged(index, round, now_at);
+        let is_owed =
+            (progress.next <= last && progress.may_send()) || progress.lacks_news_of(commit);
+        self.counters.acks_received += 1;
+        let mut committed = None;
+        if is_news && index > commit {
+            let held = self.majority_of(|progress| progress.votes, true);
+            self.commit.hear(if planted::is(Plant::Hc2Steady) { index } else { held });
+            self.commit.verify(last);
+            committed = self.commit.advance();
+        }
+        self.leading.due |= is_owed || committed.is_some();
+        Some(Acknowledged { is_news, committed })
+    }
+
+    /// [`Self::end_burst`], where all that was proposed in it goes to everybody in one append. Outputs may follow it.
+    #[inline(always)]
+    pub fn steady_send(&mut self) -> Option<(NodeSet, Append)> {
+        let (next, last) = (self.disk.written().next(), self.log.last());
+        if next > last || !self.leading.due || !self.leads_steadily() {
+            return None;
+        }
+        let mut to = NodeSet::EMPTY;
+        for progress in &self.leading.followers {
+            if progress.next != next || !progress.keeps_up() || progress.room() == 0 {
+                return None;
+            }
+            to.insert(progress.member.id);
+        }
+        let append = self.append_from(next);
+        if append.last_index() != last || to.is_empty() {
+            return None;
+        }
+        for progress in &mut self.leading.followers {
+            progress.sent(last, append.commit, append.round);
+        }
+        self.leading.due = false;
+        self.count_append(to, &append);
+        self.disk.write_at_once(last);
+        self.count_own();
+        Some((to, append))
+    }
+
+    /// [`Self::append`] of the known leader's commands behind the end of the log, in a round that was heard before.
+    #[inline(always)]
+    pub fn steady_append(
+        &mut self,
+        from: Member,
+        append: &Append,
+        entries: &[Entry<E>],
+    ) -> Option<Appended> {
+        let election = &self.election;
+        let is_expected = election.role == Role::Follower
+            && election.standing.named
+            && (election.term, election.leader) == (append.term, Some(from))
+            && self.commit.first_of_term() == Some(append.first_of_term)
+            && append.round <= self.commit.round()
+            && append.previous_index == self.log.last()
+            && append.previous_term == self.log.last_term();
+        let is_command = |entry: &Entry<E>| {
+            entry.term == append.term && matches!(entry.payload, Payload::Command(_))
+        };
+        let fits = entries.len() == usize::from(append.count) && entries.len() <= self.log.room();
+        if !is_expected || !fits || !self.is_steady() || !entries.iter().all(is_command) {
+            return None;
+        }
+        self.log.extend(entries);
+        let last = self.log.last();
+        let needs = if entries.is_empty() { Seq::ZERO } else { self.disk.write_at_once(last) };
+        self.commit.hear(append.commit);
+        self.commit.verify(last);
+        self.counters.acks_sent += u64::from(append.answer);
+        Some(Appended { needs: append.answer.then_some(needs), committed: self.commit.advance() })
+    }
+
+    /// Nothing waits to be done or to become durable, and the members do not change.
+    #[inline(always)]
+    fn is_steady(&self) -> bool {
+        let (members, commit) = (self.configurations.newest(), self.commit.index());
+        self.outputs.is_empty()
+            && !self.election.unsaved
+            && self.disk.is_idle()
+            && self.adopted.as_ref().is_none_or(|told| told.epoch <= commit)
+            && members.epoch <= commit
+            && !members.is_joint()
+    }
+
+    /// And this node leads, with a vote of its own and an entry of its term committed (L4).
+    #[inline(always)]
+    fn leads_steadily(&self) -> bool {
+        self.election.role == Role::Leader
+            && self.leading.votes
+            && self.leading.transfer.is_none()
+            && self.leading.unison.is_over()
+            && self.commit.first_of_term().is_some_and(|first| first <= self.commit.index())
+            && self.is_steady()
+    }
+}
