@@ -163,16 +163,28 @@ impl<K: Key, V> Table<K, V> {
     /// Takes an entry out.
     #[inline(always)]
     pub(crate) fn remove(&mut self, place: Place) -> (K, V) {
+        let Some(entry) = self.vacate(place).take() else { panic!("T1: {place:?} holds no entry") };
+        entry
+    }
+
+    /// Drops an entry where it stands: what was written a moment ago is slow to move.
+    #[inline(always)]
+    pub(crate) fn discard(&mut self, place: Place) {
+        let entry = self.vacate(place);
+        assert!(entry.is_some(), "T1: {place:?} holds no entry");
+        *entry = None;
+    }
+
+    /// Frees a place but for its entry.
+    #[inline(always)]
+    fn vacate(&mut self, place: Place) -> &mut Option<(K, V)> {
         self.unlink(place);
         self.index.remove(place.0);
-        let free = self.free;
+        self.len -= 1;
+        let free = core::mem::replace(&mut self.free, place.0);
         let slot = self.slot_mut(place);
         slot.next = free;
-        let entry = slot.entry.take();
-        self.free = place.0;
-        self.len -= 1;
-        let Some(entry) = entry else { panic!("T1: {place:?} holds no entry") };
-        entry
+        &mut slot.entry
     }
 
     /// Puts an entry at the end of `list`, out of the one where it is.

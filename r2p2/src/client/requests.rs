@@ -150,6 +150,11 @@ impl Requests {
         self.table.remove(place).1
     }
 
+    #[inline(always)]
+    pub(super) fn discard(&mut self, place: Place) {
+        self.table.discard(place);
+    }
+
     /// Any request, for taking all of them out; `list` is 0 at first.
     pub(super) fn any(&self, list: &mut usize) -> Option<Place> {
         while *list < LISTS {
@@ -217,10 +222,13 @@ impl Requests {
             return None;
         }
         let fresh = self.table.first(FRESH).map(|place| self.get(place).give_up_at);
-        let wheel = (self.filled_from..=self.turned_to + TURN)
+        let wheel = (self.filled_from..self.turned_to + TURN + 1)
             .find(|&tick| self.table.first(bucket(tick)).is_some())
             .map(Duration::from_millis);
-        fresh.into_iter().chain(wheel).min()
+        match (fresh, wheel) {
+            (Some(fresh), Some(wheel)) => Some(fresh.min(wheel)),
+            _ => fresh.or(wheel),
+        }
     }
 }
 

@@ -114,7 +114,7 @@ impl Client {
         self.prove(from);
         self.stop_sending(place);
         self.pool.take_buffer(&mut self.requests.get_mut(place).body);
-        self.requests.remove(place);
+        self.requests.discard(place);
         self.numbers.end(number);
         self.counters.answered += 1;
         self.way_leads_somewhere();
