@@ -1,7 +1,10 @@
 #!/usr/bin/env bash
 # Builds the programs twice: once to see what they spend their time on, then laid out for that. Fewer instructions; no check less.
 #
-#   deploy/release.sh [--features FEATURES]      for example hovercraft-node/dpdk,lancet-rs/dpdk
+#   deploy/release.sh [--native] [--features FEATURES]
+#
+#   --native      with all that this machine's processor can do: on an older one the programs end with "Illegal instruction"
+#   --features    for example hovercraft-node/dpdk,lancet-rs/dpdk
 #
 # The programs are in target/tuned/release then. Takes some twenty minutes on two cores. Needs the llvm-profdata of the compiler's LLVM:
 # $LLVM_PROFDATA, rustup's component llvm-tools, or Debian's package, which it installs when root.
@@ -13,6 +16,10 @@ while [ $# -gt 0 ]; do
     -h | --help)
         sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
         exit 0
+        ;;
+    --native)
+        export RUSTFLAGS="${RUSTFLAGS:-} -Ctarget-cpu=native"
+        shift
         ;;
     --features)
         [ $# -ge 2 ] || {
