@@ -97,6 +97,8 @@ lab=("$built/hovercraft-lab" --name "tuned-$$")
     "${bench[@]}" --request 24,512
     ! has hovercraft-bench/dpdk || "${bench[@]}" --request 24 --wire inproc --mode raft,hovercraft
     ! has lancet-rs/dpdk || "$built/examples/rings" --rate 500000 --duration 1s
+    # More than it can: full bursts are what counts at its limit.
+    ! has lancet-rs/dpdk || "$built/examples/rings" --rate 5000000 --duration 2s 2>&1
     "${lab[@]}" bench --where loopback --modes raft,hovercraft --rounds 1 --seconds 0.5
     for mode in raft hovercraft; do
         "${lab[@]}" run --loopback --mode "$mode" --seconds 6 --rate 20000
