@@ -152,6 +152,11 @@ impl LogMeta {
         core::iter::once(base).chain(self.entries.iter().map(state)).collect()
     }
 
+    /// The bodies that the entries name.
+    pub(crate) fn bodies(&self) -> impl Iterator<Item = BodyRef> {
+        self.entries.iter().filter_map(|meta| meta.body)
+    }
+
     /// Those from `index` on, as far as they stand in one piece.
     #[inline]
     pub(crate) fn run_from(&self, index: LogIndex) -> &[EntryMeta] {

@@ -196,9 +196,9 @@ impl<E: Copy> Log<E> {
         self.released
     }
 
-    /// The entries held, oldest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry<E>> {
-        let (first, second) = self.runs(self.base.next(), self.last);
+    /// The entries held behind `index`, oldest first.
+    pub(crate) fn iter_after(&self, index: LogIndex) -> impl Iterator<Item = &Entry<E>> {
+        let (first, second) = self.runs(index.next(), self.last);
         first.iter().chain(second)
     }
 

@@ -40,12 +40,12 @@ pub struct ProtocolState<'a, E: Copy, C> {
 }
 
 #[derive(Debug)]
-struct LogState<'a, E>(&'a Log<E>);
+struct LogState<'a, E>(&'a Log<E>, LogIndex);
 
 impl<E: Copy + PartialEq> PartialEq for LogState<'_, E> {
     fn eq(&self, other: &Self) -> bool {
         (self.0.base(), self.0.released()) == (other.0.base(), other.0.released())
-            && self.0.iter().eq(other.0.iter())
+            && self.0.iter_after(self.1).eq(other.0.iter_after(other.1))
     }
 }
 
@@ -54,7 +54,7 @@ impl<E: Copy + Eq> Eq for LogState<'_, E> {}
 impl<E: Copy + Hash> Hash for LogState<'_, E> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.0.base(), self.0.released(), self.0.last()).hash(state);
-        self.0.iter().for_each(|entry| entry.hash(state));
+        self.0.iter_after(self.1).for_each(|entry| entry.hash(state));
     }
 }
 
@@ -62,6 +62,12 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// What decides this node's answers.
     #[must_use]
     pub fn protocol_state(&self) -> ProtocolState<'_, E, C> {
+        self.protocol_state_after(LogIndex::ZERO)
+    }
+
+    /// [`Self::protocol_state`] without the entries up to `index`.
+    #[must_use]
+    pub fn protocol_state_after(&self, index: LogIndex) -> ProtocolState<'_, E, C> {
         let election = &self.election;
         let transfer = self.leading.transfer.as_ref();
         ProtocolState {
@@ -73,7 +79,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             votes: &election.votes,
             standing: election.standing,
             delayed: election.delayed,
-            log: LogState(&self.log),
+            log: LogState(&self.log, index),
             configurations: self.configurations.as_slice(),
             adopted: self.adopted.as_ref(),
             commit: &self.commit,

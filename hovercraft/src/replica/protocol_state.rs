@@ -31,7 +31,7 @@ pub struct ProtocolState<'a> {
     /// Tables, and partial messages, as they feed a hasher.
     table: Vec<u64>,
     partial: Vec<u64>,
-    bodies: Vec<BodyState>,
+    bodies: (usize, Vec<BodyState>),
     forwards: Vec<(BodyKey, (u32, Vec<u64>))>,
     wants: Vec<WantState>,
     parked: Vec<ParkedState>,
@@ -40,6 +40,14 @@ pub struct ProtocolState<'a> {
     meta: Vec<MetaState>,
     heard: (u64, raft_core::ids::Term, u64),
     place: Place,
+}
+
+impl ProtocolState<'_> {
+    /// The last entry that has passed the tables.
+    #[must_use]
+    pub fn decided(&self) -> LogIndex {
+        self.place.handed
+    }
 }
 
 /// How far the log is applied, and who knows.
@@ -85,18 +93,31 @@ impl Replica {
     /// What decides this node's answers.
     #[must_use]
     pub fn protocol_state(&self) -> ProtocolState<'_> {
+        self.state_with(LogIndex::ZERO, self.store.protocol_state())
+    }
+
+    /// For two replicas with one clock, whose states were equal when they had [decided](ProtocolState::decided) `index`: all that can have changed
+    /// since. Entries up to there are left out, and the tables until another is decided; bodies that are kept for them are only counted.
+    #[must_use]
+    pub fn protocol_state_after(&self, index: LogIndex) -> ProtocolState<'_> {
+        self.state_with(index, self.store.protocol_state_after(index, self.meta.bodies()))
+    }
+
+    fn state_with(&self, after: LogIndex, bodies: Vec<BodyState>) -> ProtocolState<'_> {
         let (mut table, mut partial) = (Words::default(), Words::default());
-        self.table.hash_protocol_state(&mut table);
+        if after == LogIndex::ZERO || after != self.handed {
+            self.table.hash_protocol_state(&mut table);
+        }
         self.reassembly.hash_protocol_state(&mut partial);
         ProtocolState {
-            core: (self.life == Life::Member).then(|| self.core.protocol_state()),
+            core: (self.life == Life::Member).then(|| self.core.protocol_state_after(after)),
             birth: self.birth.protocol_state(),
             cluster_id: self.cluster_id,
             hash_key: body_hash(&self.keys.hash_key, &[]),
             limits: self.limits,
             table: table.0,
             partial: partial.0,
-            bodies: self.store.protocol_state(),
+            bodies: (self.store.bodies(), bodies),
             forwards: self.forwards.protocol_state(),
             wants: self.recovery.protocol_state(),
             parked: self.parked.protocol_state(),

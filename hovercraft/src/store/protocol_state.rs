@@ -1,10 +1,12 @@
 //! Bodies as a model checker sees them.
 
+use r2p2::Instant;
+use r2p2::request_id::ClientAddress;
 use raft_core::ids::LogIndex;
 
-use super::{BodyKey, NONE, Origin, Slot, Store};
+use super::{BodyRef, Origin, Slot, Store};
 use crate::entry::EntryKind;
-use r2p2::request_id::ClientAddress;
+use crate::log_time::micros;
 
 /// What decides of one body. Its bytes follow from its name.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -15,7 +17,7 @@ pub(crate) struct BodyState {
     id: (ClientAddress, u64, u64),
     from: OriginState,
     /// Its place in the order of ages, the oldest first, equal ones alike.
-    age: usize,
+    age: u64,
     again: Option<OriginState>,
     pins: u32,
     logged_at: LogIndex,
@@ -28,32 +30,55 @@ type OriginState = (ClientAddress, bool, u8, u16);
 impl Store {
     /// Every body here, those that wait first, in their order. Ages enter as an order, slots and bursts not at all.
     pub(crate) fn protocol_state(&self) -> Vec<BodyState> {
-        let used: Vec<&Slot> = self.slots.iter().filter(|slot| slot.used).collect();
-        let state = |slot: &&Slot| BodyState {
-            waits: None,
-            hash: slot.key.hash,
-            id: (slot.key.id.client, slot.key.id.session, slot.key.id.number),
-            from: origin(&slot.origin),
-            age: used.iter().filter(|other| is_older(other, slot)).count(),
-            again: slot.again.as_deref().map(origin),
-            pins: slot.pins,
-            logged_at: slot.logged_at,
-            from_client: slot.from_client,
-            kept_at: slot.kept_at,
+        let used = || self.slots.iter().filter(|slot| slot.used);
+        let mut ages: Vec<Instant> = used().map(|slot| slot.origin.age_from).collect();
+        ages.sort_unstable();
+        let state = |slot: &Slot, waits| BodyState {
+            age: ages.partition_point(|&age| age < slot.origin.age_from) as u64,
+            ..state(slot, waits)
         };
-        let place = |key: &BodyKey| {
-            let mut at = self.oldest;
-            let waiting = core::iter::from_fn(|| {
-                let slot = (at != NONE).then(|| &self.slots[at as usize])?;
-                at = slot.younger;
-                Some(&slot.key)
-            });
-            { waiting }.position(|waiting| waiting == key)
-        };
-        let mut bodies: Vec<BodyState> =
-            used.iter().map(|slot| BodyState { waits: place(&slot.key), ..state(slot) }).collect();
+        let waiting = self.waiting_slots().enumerate().map(|(at, slot)| state(slot, Some(at)));
+        let others = used().filter(|slot| !slot.waiting).map(|slot| state(slot, None));
+        let mut bodies: Vec<BodyState> = waiting.chain(others).collect();
         bodies.sort();
         bodies
+    }
+
+    /// The bodies that wait, those of `logged`, and those kept behind `index`, with their ages as they are.
+    pub(crate) fn protocol_state_after(
+        &self,
+        index: LogIndex,
+        logged: impl Iterator<Item = BodyRef>,
+    ) -> Vec<BodyState> {
+        let kept = self.kept.iter().rev().take_while(|(at, _)| *at > index).map(|(_, at)| *at);
+        let others = logged.map(|at| at.0).chain(kept).map(|at| &self.slots[at as usize]);
+        let waiting = self.waiting_slots().enumerate().map(|(at, slot)| state(slot, Some(at)));
+        waiting.chain(others.filter(|slot| slot.used).map(|slot| state(slot, None))).collect()
+    }
+
+    /// How many bodies are here, in any state.
+    pub(crate) fn bodies(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
+    fn waiting_slots(&self) -> impl Iterator<Item = &Slot> {
+        let slot = |at: u32| self.slots.get(at as usize);
+        core::iter::successors(slot(self.oldest), move |older| slot(older.younger))
+    }
+}
+
+fn state(slot: &Slot, waits: Option<usize>) -> BodyState {
+    BodyState {
+        waits,
+        hash: slot.key.hash,
+        id: (slot.key.id.client, slot.key.id.session, slot.key.id.number),
+        from: origin(&slot.origin),
+        age: micros(slot.origin.age_from),
+        again: slot.again.as_deref().map(origin),
+        pins: slot.pins,
+        logged_at: slot.logged_at,
+        from_client: slot.from_client,
+        kept_at: slot.kept_at,
     }
 }
 
@@ -65,8 +90,4 @@ fn origin(origin: &Origin) -> OriginState {
         EntryKind::Close => 3,
     };
     (origin.client, origin.plain, kind, origin.above_floor)
-}
-
-fn is_older(one: &Slot, other: &Slot) -> bool {
-    one.origin.age_from < other.origin.age_from
 }

@@ -85,7 +85,7 @@ impl Model {
         assert_eq!(log.room(), CAPACITY - (last - self.released));
         let base = usize::try_from(log.base().to_wire()).unwrap();
         assert!(base <= self.released && last - base <= CAPACITY, "L1, L2");
-        assert!(log.iter().eq(self.entries[base..].iter()));
+        assert!(log.iter_after(LogIndex::ZERO).eq(self.entries[base..].iter()));
         for (from, to) in [(0, last + 2), (base + 2, last), (last, last), (base, base + 9), (4, 3)]
         {
             let (first, second) = log.runs(index(from), index(to));

@@ -12,15 +12,18 @@ use hovercraft::outbox::Output;
 use hovercraft::replica::{Arrival, Replica, Settings};
 use hovercraft::snapshot::{Built, Part};
 use hovercraft::wire::ClusterKeys;
+use raft_core::ids::LogIndex;
 
-/// States are compared after every so manieth burst: that takes a thousand times longer than the burst.
-const STATES_EVERY: u32 = 512;
+/// After each burst all is compared that it can have changed; after every so manieth, what is older as well.
+const WHOLE_EVERY: u32 = 512;
 
 /// Both of them.
 pub struct Beside {
     replica: Replica,
     long_way: Option<Box<Replica>>,
     bursts: u32,
+    /// What was decided when they were last found equal.
+    equal_to: LogIndex,
     /// Whatever tells the replica anything recalls its deputy first (HC17a).
     pub(crate) kernel: Option<Box<crate::kernel::Kernel>>,
 }
@@ -34,7 +37,8 @@ impl Beside {
             other.take_no_short_way();
             other
         });
-        Self { replica: Replica::new(settings, now), long_way, bursts: 0, kernel: None }
+        let replica = Replica::new(settings, now);
+ Self { replica, long_way, bursts: 0, equal_to: LogIndex::ZERO, kernel: None }
     }
 
     /// Does the same to both.
@@ -86,12 +90,15 @@ impl Beside {
     ///
     /// When the two differ.
     pub fn end_burst(&mut self, now: Duration) {
-        self.bursts = (self.bursts + 1) % STATES_EVERY;
-        if let Some(other) = self.long_way.as_ref().filter(|_| self.bursts == 0) {
-            let (one, other) = (self.replica.protocol_state(), other.protocol_state());
-            assert!(one == other, "U2: {one:?}\nthe long way {other:?}");
-        }
         self.both(|replica| replica.end_burst(now));
+        let Some(other) = &self.long_way else { return };
+        self.bursts = (self.bursts + 1) % WHOLE_EVERY;
+        let [one, other] = [&self.replica, other].map(|replica| match self.bursts {
+            0 => replica.protocol_state(),
+            _ => replica.protocol_state_after(self.equal_to),
+        });
+        assert!(one == other, "U2: {one:?}\nthe long way {other:?}");
+        self.equal_to = one.decided();
     }
 
     /// As [`Replica::tick`].
