@@ -75,10 +75,14 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let mut is_said = false;
     loop {
         let bound = take(|| TcpListener::bind(address));
-        if !bound.as_ref().is_err_and(Refusal::is_taken)
-            || began.elapsed() >= DEATH
-            || !matches!(ctl::get(address, "/livez", RELEASE), Err(AdminError::Silent(_)))
-        {
+        if !bound.as_ref().is_err_and(Refusal::is_taken) || began.elapsed() >= DEATH {
+            return bound;
+        }
+        // No time is left to ask again.
+        if began.elapsed() + RELEASE >= DEATH {
+            continue;
+        }
+        if !matches!(ctl::get(address, "/livez", RELEASE), Err(AdminError::Silent(_))) {
             return bound;
         }
         if !core::mem::replace(&mut is_said, true) {
