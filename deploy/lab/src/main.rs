@@ -16,7 +16,7 @@ use hovercraft_lab::cli::{
 use hovercraft_lab::cluster::{self, Lab, Plan, View};
 use hovercraft_lab::disks::{self, Disks};
 use hovercraft_lab::scenario::Scenario;
-use hovercraft_lab::state::NODE_PROGRAM;
+use hovercraft_lab::state::{MARK, NODE_PROGRAM};
 use hovercraft_lab::torment;
 use hovercraft_lab::torment::draw::{ALL, OF_DISKS};
 use hovercraft_lab::wire::{self, Wire};
@@ -434,6 +434,10 @@ fn exec(view: &View, command: &[OsString]) -> anyhow::Result<ExitCode> {
     let mut command = view.client_command(&program, false)?;
     // So that `cluster.ron` is the lab's.
     command.current_dir(&view.path).args(arguments);
+    if Path::new(&program).ends_with(redis::DOOR) {
+        // `down` ends it: it would keep its port from the next lab's door.
+        command.env(MARK, &view.path);
+    }
     // In this process: signals and status are the program's own.
     let error = command.exec();
     Err(error).with_context(|| format!("cannot run {}", program.to_string_lossy()))

@@ -104,6 +104,22 @@ fn a_cluster_begins_with_a_dump_and_its_clients_outlive_each_of_its_servers() {
 }
 
 #[test]
+fn a_door_that_exec_has_started_ends_with_its_lab() {
+    let (_alone, idle) = (alone(), Idle::new("redis-exec", 1, true));
+    let lab = Lab::up(&on_loopback(&idle), &mut |_| ()).unwrap();
+    let mut exec = Command::new(env!("CARGO_BIN_EXE_hovercraft-lab"));
+    exec.args(["--name", &idle.plan.name, "exec", "--"]).arg(program(DOOR));
+    exec.args(["--config", "cluster.ron", "--listen", "127.0.0.1:0"]);
+    let mut door = exec.spawn().unwrap();
+    let running = format!("/proc/{}/exe", door.id());
+    until(|| std::fs::read_link(&running).is_ok_and(|program| program.ends_with(DOOR)));
+    lab.down().unwrap();
+    let ended = door.try_wait().unwrap();
+    door.kill().and_then(|()| door.wait()).unwrap();
+    assert!(ended.is_some(), "it lives on");
+}
+
+#[test]
 fn histories_hold_over_a_power_cut_and_in_a_long_run_under_torment() {
     let (_alone, idle) = (alone(), Idle::new("redis-disk", 3, true));
     let cluster = Plan { disks: Disks::Simulated, ..on_loopback(&idle) };
