@@ -14,6 +14,7 @@ use raft_core::ids::{LogIndex, NodeSet, Seq};
 
 use crate::access::Signer;
 use crate::command::{Command, Execute};
+use crate::wire::{PACKET_MAX, Packet};
 
 /// One effect.
 #[derive(Clone, Debug)]
@@ -48,7 +49,9 @@ enum Item {
 /// The queue of one replica.
 #[derive(Clone, Debug)]
 pub struct Outbox {
+    /// As long as it ever had to be.
     bytes: Vec<u8>,
+    used: usize,
     /// A copy's buffer starts without room, and still has this bound.
     bytes_max: usize,
     items: VecDeque<Item>,
@@ -66,7 +69,8 @@ impl Outbox {
     #[must_use]
     pub fn new(bytes: usize, items: usize) -> Self {
         Self {
-            bytes: Vec::with_capacity(bytes),
+            bytes: Vec::with_capacity(bytes + PACKET_MAX),
+            used: 0,
             bytes_max: bytes,
             items: VecDeque::with_capacity(items),
             commands: VecDeque::with_capacity(items),
@@ -80,6 +84,28 @@ impl Outbox {
     pub fn to_nodes(&mut self, nodes: NodeSet, packet: &[u8], needs: Seq) {
         if let Some(packet) = self.keep(&[packet]) {
             self.items.push_back(Item::ToNodes { nodes, packet, needs });
+        }
+    }
+
+    /// Where the next message is written, for [`Self::written_to_nodes`] or [`Self::written_to`]. A copy of it would wait for its MAC.
+    #[inline(always)]
+    pub(crate) fn next_message(&mut self) -> &mut Packet {
+        self.room(PACKET_MAX).first_chunk_mut().unwrap_or_else(|| unreachable!("it is so long"))
+    }
+
+    /// Queues so much of [`Self::next_message`] for nodes.
+    #[inline(always)]
+    pub(crate) fn written_to_nodes(&mut self, nodes: NodeSet, len: usize, needs: Seq) {
+        if let Some(packet) = self.take(len) {
+            self.items.push_back(Item::ToNodes { nodes, packet, needs });
+        }
+    }
+
+    /// The same for a node or a switch at this address.
+    #[inline(always)]
+    pub(crate) fn written_to(&mut self, to: SocketAddr, len: usize) {
+        if let Some(packet) = self.take(len) {
+            self.items.push_back(Item::ToClient { to, packet });
         }
     }
 
@@ -116,7 +142,7 @@ impl Outbox {
     #[inline]
     pub fn poll(&mut self) -> Option<Output<'_>> {
         let Some(item) = self.items.pop_front() else {
-            self.bytes.clear();
+            self.used = 0;
             let command = self.commands.pop_front();
             if command.is_none() {
                 // They begin anew where memory is warm.
@@ -168,17 +194,44 @@ impl Outbox {
 
     #[inline(always)]
     fn keep(&mut self, parts: &[&[u8]]) -> Option<Range<usize>> {
-        let from = self.bytes.len();
         let len: usize = parts.iter().map(|part| part.len()).sum();
-        if from + len > self.bytes_max {
+        if self.used + len <= self.bytes_max {
+            self.copied += len as u64;
+            let mut room = self.room(len);
+            for part in parts {
+                let (place, rest) = room.split_at_mut(part.len());
+                place.copy_from_slice(part);
+                room = rest;
+            }
+        }
+        self.take(len)
+    }
+
+    /// So many bytes behind the last packet.
+    #[inline(always)]
+    fn room(&mut self, len: usize) -> &mut [u8] {
+        let end = self.used + len;
+        if self.bytes.len() < end {
+            self.grow(end);
+        }
+        &mut self.bytes[self.used..end]
+    }
+
+    #[cold]
+    fn grow(&mut self, len: usize) {
+        self.bytes.resize(len, 0);
+    }
+
+    /// What stands there is a packet from now on, unless the arena is full.
+    #[inline(always)]
+    fn take(&mut self, len: usize) -> Option<Range<usize>> {
+        let packet = self.used..self.used + len;
+        if packet.end > self.bytes_max {
             self.dropped += 1;
             return None;
         }
-        self.copied += len as u64;
-        for part in parts {
-            self.bytes.extend_from_slice(part);
-        }
-        Some(from..from + len)
+        self.used = packet.end;
+        Some(packet)
     }
 
     #[cold]
@@ -210,5 +263,24 @@ mod tests {
         assert!(matches!(copy.poll(), Some(Output::ToNodes { packet: [1, 1, 1, 1, 1], .. })));
         assert!(copy.poll().is_none());
         assert_eq!(copy.dropped, 1);
+    }
+
+    #[test]
+    fn a_message_that_is_written_in_place_keeps_its_turn_and_the_bound() {
+        let (mut outbox, node) =
+            (Outbox::new(8, 4), NodeSet::only(raft_core::ids::NodeId::default()));
+        outbox.to_nodes(node, &[1; 2], Seq::ZERO);
+        for byte in [2, 3] {
+            outbox.next_message().fill(byte);
+            outbox.written_to_nodes(node, 4, Seq::ZERO);
+        }
+        outbox.to_nodes(node, &[4; 2], Seq::ZERO);
+        for sent in [&[1, 1][..], &[2; 4], &[4; 2]] {
+            assert!(
+                matches!(outbox.poll(), Some(Output::ToNodes { packet, .. }) if packet == sent)
+            );
+        }
+        assert!(outbox.poll().is_none());
+        assert_eq!(outbox.dropped, 1);
     }
 }

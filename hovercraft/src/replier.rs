@@ -274,13 +274,19 @@ impl Repliers {
     fn choose_and_note(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
         let candidates = self.candidates(eligible, leader);
         let queue = |node| self.queue(node) + u64::from(self.is_spared && node == leader);
-        // Who has room, the shortest of their queues, and whether all that have reported have nothing to execute.
+        // Who has room, the shortest of their queues and whose it is, and whether all that have reported have nothing to execute.
         let (mut open, mut least, mut are_empty) = (NodeSet::EMPTY, u64::MAX, true);
+        let mut shortest = NodeSet::EMPTY;
         for node in candidates.iter() {
             are_empty &= self.depth(node).unwrap_or(0) == 0;
             if self.has_room(node) {
                 open.insert(node);
-                least = least.min(queue(node));
+                let queue = queue(node);
+                if queue < least {
+                    (least, shortest) = (queue, NodeSet::only(node));
+                } else if queue == least {
+                    shortest.insert(node);
+                }
             }
         }
         let chosen = if self.policy == ReplierPolicy::Random {
@@ -290,7 +296,9 @@ impl Repliers {
         } else if open.is_empty() {
             return None;
         } else {
-            let shortest = among(open, |node| queue(node) - least <= self.slack);
+            if self.slack > 0 {
+                shortest = among(open, |node| queue(node) - least <= self.slack);
+            }
             self.shortest = Some((eligible, shortest));
             self.next_of(shortest)?
         };

@@ -233,6 +233,20 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         index: LogIndex,
         set: NodeSet,
     ) {
+        if self.hear_quorum(epoch, term, index, set) {
+            self.advance_commit();
+        }
+    }
+
+    /// Whether it is believed.
+    #[inline(always)]
+    pub(crate) fn hear_quorum(
+        &mut self,
+        epoch: LogIndex,
+        term: Term,
+        index: LogIndex,
+        set: NodeSet,
+    ) -> bool {
         let newest = self.configurations.newest();
         let of_this_term = (term == self.election.term || planted::is(Plant::H4))
             && self
@@ -247,14 +261,14 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         let held = self.election.role != Role::Leader || index <= self.disk.index();
         if !(of_this_term && by_majority && held) {
             self.counters.quorum_acks_refused += 1;
-            return;
+            return false;
         }
         self.counters.quorum_acks += 1;
         self.commit.hear(index);
         if self.election.role == Role::Leader || planted::is(Plant::H1) {
             self.commit.verify(self.log.last());
         }
-        self.advance_commit();
+        true
     }
 }
 

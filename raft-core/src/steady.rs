@@ -1,6 +1,6 @@
 //! The steady state in memory mode: one term, one configuration, everybody keeps up.
 //!
-//! Three inputs do what the general ones do there, and return what these would put out. Entries are durable as they are appended.
+//! Four inputs do what the general ones do there, and return what these would put out. Entries are durable as they are appended.
 //!
 //! Invariants:
 //! - S1. An input that returns `None` has changed nothing: the general one takes it.
@@ -45,7 +45,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         round: Round,
     ) -> Option<Acknowledged> {
         let (last, commit, now_at) = (self.log.last(), self.commit.index(), self.leading.round);
-        if !self.leads_steadily() || term != self.election.term || index > last {
+        let is_settled = self.leads_steadily() && self.leading.unison.is_over();
+        if !is_settled || term != self.election.term || index > last {
             return None;
         }
         let progress = self.leading.follower(from)?;
@@ -67,6 +68,23 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         Some(Acknowledged { is_news, committed })
     }
 
+    /// [`Self::receive`] of an aggregator's [`Message::QuorumAck`](crate::message::Message): the commit index, if it rose.
+    #[inline(always)]
+    pub fn steady_quorum_ack(
+        &mut self,
+        epoch: LogIndex,
+        term: Term,
+        index: LogIndex,
+        set: NodeSet,
+    ) -> Option<Option<LogIndex>> {
+        self.is_steady().then(|| {
+            let committed =
+                self.hear_quorum(epoch, term, index, set).then(|| self.commit.advance())?;
+            self.leading.due |= committed.is_some();
+            committed
+        })
+    }
+
     /// [`Self::end_burst`], where all that was proposed in it goes to everybody in one append. Outputs may follow it.
     #[inline(always)]
     pub fn steady_send(&mut self) -> Option<(NodeSet, Append)> {
@@ -74,25 +92,37 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         if next > last || !self.leading.due || !self.leads_steadily() {
             return None;
         }
-        let mut to = NodeSet::EMPTY;
+        let append = self.append_from(next);
+        if append.last_index() != last {
+            return None;
+        }
+        let unison = &mut self.leading.unison;
+        let to = if unison.is_over() {
+            self.send_to_each(&append)?
+        } else {
+            (unison.next() == Some(next)).then(|| unison.sent(&append))?
+        };
+        self.leading.due = false;
+        self.count_append(to, &append);
+        self.disk.write_at_once(last);
+        self.count_own();
+        Some((to, append))
+    }
+
+    /// To all followers, if it is what each of them takes next.
+    #[inline(always)]
+    fn send_to_each(&mut self, append: &Append) -> Option<NodeSet> {
+        let (next, mut to) = (append.previous_index.next(), NodeSet::EMPTY);
         for progress in &self.leading.followers {
             if progress.next != next || !progress.keeps_up() || progress.room() == 0 {
                 return None;
             }
             to.insert(progress.member.id);
         }
-        let append = self.append_from(next);
-        if append.last_index() != last || to.is_empty() {
-            return None;
-        }
         for progress in &mut self.leading.followers {
-            progress.sent(last, append.commit, append.round);
+            progress.sent(append.last_index(), append.commit, append.round);
         }
-        self.leading.due = false;
-        self.count_append(to, &append);
-        self.disk.write_at_once(last);
-        self.count_own();
-        Some((to, append))
+        (!to.is_empty()).then_some(to)
     }
 
     /// [`Self::append`] of the known leader's commands behind the end of the log, in a round that was heard before.
@@ -145,7 +175,6 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.election.role == Role::Leader
             && self.leading.votes
             && self.leading.transfer.is_none()
-            && self.leading.unison.is_over()
             && self.commit.first_of_term().is_some_and(|first| first <= self.commit.index())
             && self.is_steady()
     }

@@ -67,7 +67,10 @@ fn the_steady_state_does_what_the_general_inputs_do() {
         cluster.run_until(CHAOS);
         taken = cluster.steady.unwrap();
     }
-    assert!(taken.acks.min(taken.appends).min(taken.sends) > 100, "too rare: {taken:?}");
+    assert!(
+        taken.acks.min(taken.appends).min(taken.sends).min(taken.quorum_acks) > 100,
+        "too rare: {taken:?}"
+    );
 }
 
 /// The same seed must give the same run, or no failure could be replayed.

@@ -26,7 +26,7 @@ use planted::Plant;
 use r2p2::Instant;
 use raft_core::entry::Configuration;
 use raft_core::ids::{LogIndex, Member, NodeId, NodeSet};
-use raft_core::message::{Append, Message};
+use raft_core::message::Append;
 
 use super::admission::slots;
 use super::planted_bugs;
@@ -349,7 +349,7 @@ impl Replica {
         let append = self.core.append_after(self.aggregation.sent, 0, true);
         let Some(ticket) = self.aggregation.ticket(append.last_index()) else { return };
         let len = self.write_append(now, Way::Switch(ticket), false, &append);
-        self.outbox.to_client(to, &[&self.packet[..len]]);
+        self.outbox.written_to(to, len);
     }
 
     /// G3.
@@ -421,15 +421,13 @@ impl Replica {
     /// A majority acknowledged, it says (HC2b, HC9a); a leader learns from it what each follower has (HC4).
     pub(super) fn on_aggregate(&mut self, now: Instant, said: &Aggregate) {
         self.counters.aggregates_received += 1;
-        let me = self.me();
-        let core = &mut self.core;
-        let configuration = core.configuration();
+        let configuration = self.core.configuration();
         let set = said.set_among(&configuration.voters);
         let Some(set) = set.filter(|_| said.epoch == configuration.epoch) else {
             return self.counters.unexpected_packets += 1;
         };
-        let Aggregate { epoch, term, index, .. } = *said;
-        core.receive(now, me, Message::QuorumAck { epoch, term, index, set });
+        self.hear_quorum(now, said, set);
+        let (core, Aggregate { term, index, .. }) = (&mut self.core, *said);
         if is_leader(core) && core.term() == term && index <= core.last_index() {
             core.heard_by(self.aggregation.served(now), index.min(core.commit()));
             self.aggregation.answered(now, index);

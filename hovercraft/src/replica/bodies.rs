@@ -53,15 +53,21 @@ impl Replica {
 
     /// A body from another node: bound by appends only (S3).
     pub(super) fn take_body(&mut self, now: Instant, key: BodyKey, body: Body) {
-        let origin = Origin {
+        let origin = self.origin_of_recovered(now, &key);
+        let _ = self.store.insert(key, origin, body, false, &mut self.pool);
+    }
+
+    /// Of a body that another node gave.
+    #[inline]
+    pub(super) fn origin_of_recovered(&self, now: Instant, key: &BodyKey) -> Origin {
+        Origin {
             client: key.id.client,
             plain: false,
             kind: EntryKind::Write,
             above_floor: 0,
             age_from: now,
             age_log_us: self.heard.passed_us(),
-        };
-        let _ = self.store.insert(key, origin, body, false, &mut self.pool);
+        }
     }
 
     pub(super) fn on_chunk(&mut self, now: Instant, chunk: &Chunk<'_>) {

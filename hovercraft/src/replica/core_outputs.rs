@@ -107,7 +107,7 @@ impl Replica {
     }
 
     #[inline]
-    fn route_of(&self, to: NodeId, message: &Message) -> Route {
+    pub(super) fn route_of(&self, to: NodeId, message: &Message) -> Route {
         match (*message, self.senders.at_hand) {
             (Message::Ack { epoch, index, .. }, _) => {
                 let switch = self.answers_aggregator(epoch, index);
@@ -139,11 +139,10 @@ impl Replica {
         let fast =
             matches!((route, message), (Route::Node(to), Message::Ack { .. }) if is_fast(to));
         let encoder = if fast { &self.keys.fast } else { &self.encoder };
-        let len = encoder.raft(&mut self.packet, &head, message);
-        let packet = &self.packet[..len];
+        let len = encoder.raft(self.outbox.next_message(), &head, message);
         match route {
-            Route::Node(to) => self.outbox.to_nodes(NodeSet::only(to), packet, needs),
-            Route::Address(at) | Route::Switch(at, _) => self.outbox.to_client(at, &[packet]),
+            Route::Node(to) => self.outbox.written_to_nodes(NodeSet::only(to), len, needs),
+            Route::Address(at) | Route::Switch(at, _) => self.outbox.written_to(at, len),
         }
     }
 
@@ -153,7 +152,7 @@ impl Replica {
         let ways = self.ways_of(now, to, &append);
         if let Some((switch, ticket)) = ways.switch {
             let len = self.write_append(now, Way::Switch(ticket), false, &append);
-            self.outbox.to_client(switch, &[&self.packet[..len]]);
+            self.outbox.written_to(switch, len);
             self.counters.appends_aggregated += 1;
         }
         if !ways.direct.is_empty() {
@@ -241,7 +240,7 @@ impl Replica {
 
     pub(super) fn send_append(&mut self, now: Instant, to: NodeSet, append: Append, needs: Seq) {
         let len = self.write_append(now, Way::Direct, self.senders.protocols.are_fast(to), &append);
-        self.outbox.to_nodes(to, &self.packet[..len], needs);
+        self.outbox.written_to_nodes(to, len, needs);
         if append.count > 0 {
             self.counters.appends_sent += u64::from(to.len());
         } else {
@@ -249,7 +248,7 @@ impl Replica {
         }
     }
 
-    /// Its length in the packet that is being written.
+    /// Its length, as the outbox's next message.
     pub(super) fn write_append(
         &mut self,
         now: Instant,
@@ -260,7 +259,7 @@ impl Replica {
         let head = Head { way, ..self.head(now) };
         let core = &self.core;
         let encoder = if fast { &self.keys.fast } else { &self.encoder };
-        let mut writer = encoder.append(&mut self.packet, &head, append);
+        let mut writer = encoder.append(self.outbox.next_message(), &head, append);
         let (older, newer) = core.entries(append.previous_index.next(), append.last_index());
         writer.entries(older);
         if !newer.is_empty() {

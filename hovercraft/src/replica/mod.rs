@@ -65,7 +65,7 @@ use crate::store::{BodyRef, Store};
 use crate::table::Table;
 use crate::totals::Refusals;
 use crate::trace::Trace;
-use crate::wire::{ClusterKeys, Encoder, GroupConfig, Head, PACKET_MAX, PROTOCOL, Packet, Way};
+use crate::wire::{ClusterKeys, Encoder, GroupConfig, Head, PROTOCOL, Way};
 
 mod addresses;
 mod admission;
@@ -241,8 +241,6 @@ pub struct Replica {
     scratch: Vec<Entry<Request>>,
     /// Bodies of the append at hand, by index, as they were found when it was looked whether they are here.
     found: Vec<(LogIndex, BodyRef)>,
-    /// The packet being written.
-    packet: Box<Packet>,
     configuration_bytes: Vec<u8>,
     audit: VecDeque<AuditEntry>,
     noticed: Noticed,
@@ -314,7 +312,6 @@ impl Replica {
             snapshots: Snapshots::new(settings.seed, now),
             scratch: Vec::with_capacity(crate::wire::ENTRIES_MAX),
             found: Vec::with_capacity(crate::wire::ENTRIES_MAX),
-            packet: Box::new([0; PACKET_MAX]),
             configuration_bytes: Vec::new(),
             audit: VecDeque::new(),
             noticed: Noticed::default(),

@@ -197,7 +197,7 @@ impl Replica {
     }
 
     /// Handles an append, fresh or parked before; returns its list of entries for further use.
-    fn on_append(
+    pub(super) fn on_append(
         &mut self,
         now: Instant,
         arrived: ParkedAppend<GroupConfig>,
@@ -367,16 +367,25 @@ impl Replica {
     fn take_inline(&mut self, now: Instant, entries: &[Entry<Request>], bodies: &Bodies<'_>) {
         for (entry, body) in entries.iter().zip(bodies.iter()) {
             let (Some(key), Some(body)) = (key_of(entry), body) else { continue };
-            if self.store.find(&key).is_some() || body_hash(&self.keys.hash_key, body) != key.hash {
-                continue;
+            if self.is_new_body(&key, body) {
+                self.counters.body_bytes_copied += body.len() as u64;
+                self.copy_inline(now, key, body);
             }
-            self.counters.body_bytes_copied += body.len() as u64;
-            if let Some(body) = self.pool.copy(body).or_else(|| {
-                self.store.evict_kept(&mut self.pool);
-                self.pool.copy(body)
-            }) {
-                self.take_body(now, key, body);
-            }
+        }
+    }
+
+    /// Whether these bytes are the body of that name, which is not here yet.
+    #[inline]
+    pub(super) fn is_new_body(&self, key: &BodyKey, body: &[u8]) -> bool {
+        self.store.find(key).is_none() && body_hash(&self.keys.hash_key, body) == key.hash
+    }
+
+    pub(super) fn copy_inline(&mut self, now: Instant, key: BodyKey, body: &[u8]) {
+        if let Some(body) = self.pool.copy(body).or_else(|| {
+            self.store.evict_kept(&mut self.pool);
+            self.pool.copy(body)
+        }) {
+            self.take_body(now, key, body);
         }
     }
 

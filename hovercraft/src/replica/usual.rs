@@ -86,7 +86,7 @@ impl Replica {
             age_from: arrival.not_before,
             age_log_us: self.heard.passed_by(arrival.not_before),
         };
-        if !self.store.insert_copy(key, origin, body, &mut self.pool) {
+        if !self.store.insert_copy(key, origin, body, true, &mut self.pool) {
             return false;
         }
         if arrival.group {

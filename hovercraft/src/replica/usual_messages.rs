@@ -1,4 +1,4 @@
-//! The usual messages of a member: an acknowledgement, and an append that continues the log with requests whose bodies are here.
+//! The usual messages of a member: an acknowledgement, an aggregate, and an append of requests.
 //!
 //! `nodes.rs` makes of a packet one of 25 kinds, and of an append what could be parked. These go from their bytes to the core, and in memory
 //! mode to its steady state, whose answers need no list of outputs. U1 and U2 of `usual.rs` hold.
@@ -6,15 +6,16 @@
 use r2p2::Instant;
 use r2p2::request_id::RequestId;
 use raft_core::entry::{Entry, Payload};
-use raft_core::ids::{LogIndex, Seq};
+use raft_core::ids::{LogIndex, Member, NodeSet, Seq};
 use raft_core::message::{Append, Message};
 
-use super::core_outputs::{Route, bind};
+use super::core_outputs::bind;
 use super::{Arrival, Life, Replica};
 use crate::entry::Request;
-use crate::parked::Came;
+use crate::parked::{Came, ParkedAppend};
+use crate::store::BodyKey;
 use crate::trace::Phase;
-use crate::wire::{self, Head, Way};
+use crate::wire::{self, Aggregate, Head};
 
 impl Replica {
     /// `None` for what is not usual.
@@ -26,6 +27,9 @@ impl Replica {
     ) -> Option<()> {
         if !self.short_way || self.life != Life::Member {
             return None;
+        }
+        if let Some((head, said)) = wire::parse_aggregate(arrival.bytes, self.encoder.key()) {
+            return self.hear_member(&head).map(|()| self.on_aggregate(now, &said));
         }
         if self.leads() {
             let (head, ack) = wire::parse_ack(arrival.bytes, self.encoder.key())?;
@@ -48,23 +52,55 @@ impl Replica {
         arrival: &Arrival<'_>,
         entries: &mut Vec<Entry<Request>>,
     ) -> Option<()> {
-        let (head, append) = wire::parse_requests(arrival.bytes, self.encoder.key(), entries)?;
-        let continues =
-            append.term == self.core.term() && append.previous_index <= self.core.last_index();
-        if !continues || self.present(append.previous_index, entries) < entries.len() {
+        let (head, append, bodies) =
+            wire::parse_requests(arrival.bytes, self.encoder.key(), entries)?;
+        if append.term != self.core.term() || append.previous_index > self.core.last_index() {
             return None;
         }
         self.hear_member(&head)?;
         self.heard.hear_leader(append.term, head.log_time_us);
         self.senders.hear_leader(&head, arrival.from, &append);
         self.mark_inline(entries);
-        if self.take_steady_append(now, arrival, &head, &append, entries).is_some() {
+        if let Some(bodies) = bodies {
+            self.take_all_inline(now, entries, bodies);
+        }
+        let (from, arrived) = (head.sender, arrival.not_before.min(now));
+        let came = Came::of(arrival.from, head.way, &append);
+        if self.present(append.previous_index, entries) < entries.len() {
+            let cut = ParkedAppend {
+                from,
+                append,
+                came,
+                arrived,
+                entries: core::mem::take(entries),
+                configuration: None,
+            };
+            *entries = self.on_append(now, cut);
             return Some(());
         }
-        self.aggregation.came = Came::of(arrival.from, head.way, &append);
-        self.feed(now, arrival.not_before.min(now), head.sender, append, entries, None);
+        self.aggregation.came = came;
+        if self.take_steady_append(now, arrived, from, &append, entries).is_none() {
+            self.feed(now, arrived, from, append, entries, None);
+        }
         self.aggregation.came = None;
         Some(())
+    }
+
+    /// Mode `raft`: a body for each entry, one behind the other.
+    #[inline(never)]
+    fn take_all_inline(&mut self, now: Instant, entries: &[Entry<Request>], mut bodies: &[u8]) {
+        for entry in entries {
+            let Payload::Command(request) = &entry.payload else { continue };
+            let Some(body) = bodies.split_off(..request.len as usize) else { return };
+            let key = BodyKey { id: request.id, hash: request.hash };
+            if self.is_new_body(&key, body) {
+                let origin = self.origin_of_recovered(now, &key);
+                if !self.store.insert_copy(key, origin, body, false, &mut self.pool) {
+                    self.copy_inline(now, key, body);
+                }
+                self.counters.body_bytes_copied += body.len() as u64;
+            }
+        }
     }
 
     #[inline(always)]
@@ -96,21 +132,21 @@ impl Replica {
     fn take_steady_append(
         &mut self,
         now: Instant,
-        arrival: &Arrival<'_>,
-        head: &Head,
+        arrived: Instant,
+        from: Member,
         append: &Append,
         entries: &[Entry<Request>],
     ) -> Option<()> {
-        if self.disk.is_some() || head.way != Way::Direct || self.found.len() != entries.len() {
+        if self.disk.is_some() || self.found.len() != entries.len() {
             return None;
         }
-        let appended = self.core.steady_append(head.sender, append, entries)?;
-        let (Append { epoch, term, round, .. }, arrived) = (*append, arrival.not_before.min(now));
+        let appended = self.core.steady_append(from, append, entries)?;
+        let Append { epoch, term, round, .. } = *append;
         self.enter_term(term);
         self.trace_commit(appended.committed);
         if let Some(needs) = appended.needs {
             let ack = Message::Ack { epoch, term, index: append.last_index(), round };
-            self.send_message(Route::Node(head.sender.id), self.head(now), &ack, needs);
+            self.send_message(self.route_of(from.id, &ack), self.head(now), &ack, needs);
             self.applied_sent = (self.applied, now);
         }
         for (entry, &(index, body)) in entries.iter().zip(&self.found) {
@@ -124,11 +160,27 @@ impl Replica {
         Some(())
     }
 
+    /// The core hears an aggregator's word that `set` holds the log so far.
+    #[inline(always)]
+    pub(super) fn hear_quorum(&mut self, now: Instant, said: &Aggregate, set: NodeSet) {
+        let Aggregate { epoch, term, index, .. } = *said;
+        let is_short = self.short_way && self.disk.is_none();
+        match is_short.then(|| self.core.steady_quorum_ack(epoch, term, index, set)).flatten() {
+            Some(committed) => self.trace_commit(committed),
+            None => {
+                self.core.receive(now, self.me(), Message::QuorumAck { epoch, term, index, set })
+            }
+        }
+    }
+
     /// The core's end of a burst.
     #[inline(always)]
     pub(super) fn send_ordered(&mut self, now: Instant) {
-        let is_direct = self.short_way && self.disk.is_none() && !self.aggregation.takes_appends();
-        match is_direct.then(|| self.core.steady_send()).flatten() {
+        let is_short = self.short_way && self.disk.is_none();
+        match is_short.then(|| self.core.steady_send()).flatten() {
+            Some((to, append)) if self.aggregation.takes_appends() => {
+                self.route_append(now, to, append, Seq::ZERO)
+            }
             Some((to, append)) => self.send_append(now, to, append, Seq::ZERO),
             None => self.core.end_burst(now),
         }

@@ -6,13 +6,14 @@ use super::{BodyKey, BodyRef, NONE, Origin, Store};
 use crate::entry::Request;
 
 impl Store {
-    /// [`Self::insert`] of a client's bytes. False, with nothing changed, where anything is full.
+    /// [`Self::insert`] of a copy of these bytes. False, with nothing changed, where anything is full.
     #[inline(always)]
     pub(crate) fn insert_copy(
         &mut self,
         key: BodyKey,
         origin: Origin,
         bytes: &[u8],
+        from_client: bool,
         pool: &mut Pool,
     ) -> bool {
         let Some(&at) = self.free.last().filter(|_| self.has_room(bytes.len())) else {
@@ -22,7 +23,7 @@ impl Store {
             return false;
         }
         self.free.pop();
-        self.occupy(at, key, origin, true);
+        self.occupy(at, key, origin, from_client);
         true
     }
 

@@ -245,3 +245,15 @@ pub(super) fn read_requests(bytes: &[u8], out: &mut Vec<Entry<Request>>) -> bool
         is_request && read(bytes).map(|entry| *place = entry).is_some()
     })
 }
+
+/// What follows the word that says whose bodies are here, if that names all these requests, and their lengths are its length.
+pub(super) fn bodies_of_all<'a>(entries: &[Entry<Request>], rest: &'a [u8]) -> Option<&'a [u8]> {
+    let (present, bytes) = rest.split_first_chunk()?;
+    let all = 1_u32.checked_shl(u32::try_from(entries.len()).ok()?)? - 1;
+    let len = |entry: &Entry<Request>| match &entry.payload {
+        Payload::Command(request) => request.len as usize,
+        Payload::NoOp | Payload::Configuration => 0,
+    };
+    let are_all = all != 0 && u32::from_be_bytes(*present) == all;
+    (are_all && entries.iter().map(len).sum::<usize>() == bytes.len()).then_some(bytes)
+}

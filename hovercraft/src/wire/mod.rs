@@ -104,7 +104,7 @@ pub use keys::{BodyHashKey, ClusterKeys, KeyCheck, MacKey, WrappedHashKey, body_
 pub use layout::SWITCH_NUMBERS;
 pub use leave::{Leave, Word};
 pub use parse::parse;
-pub(crate) use parse::{parse_ack, parse_requests};
+pub(crate) use parse::{parse_ack, parse_aggregate, parse_requests};
 pub use slots::{
     Configure, Configured, InSystem, OrderNumber, Passing, SLOTS_MAX, Slot, SlotList,
     SwitchMessage, at_switch,

@@ -36,34 +36,47 @@ pub fn parse<'a>(
 /// [`parse`] of what is a sound acknowledgement; nothing of anything else.
 #[inline(always)]
 pub(crate) fn parse_ack(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Message)> {
-    let (head, raw, tail) = open_as(Kind::Ack, packet, key)?;
+    let (head, raw, tail) = open_as(Kind::Ack, 0, packet, key)?;
     tail.is_empty().then(|| (head, read_raft(Kind::Ack, raw)))
 }
 
-/// [`parse`] of what is a sound append of requests without their bodies, whose entries take the place of `entries`.
+/// [`parse`] of what is a sound aggregate; nothing of anything else.
 #[inline(always)]
-pub(crate) fn parse_requests(
-    packet: &[u8],
-    key: Option<&MacKey>,
-    entries: &mut Vec<Entry<Request>>,
-) -> Option<(Head, Append)> {
-    let (head, raw, tail) = open_as(Kind::Append, packet, key)?;
-    let append = append_of(raw);
-    let is_whole = tail.len() == usize::from(append.count) * ENTRY_LEN;
-    (is_whole && entries::read_requests(tail, entries)).then_some((head, append))
+pub(crate) fn parse_aggregate(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Aggregate)> {
+    let (head, raw, tail) = open_as(Kind::Aggregate, 0, packet, key)?;
+    Some((head, read_aggregate(raw, tail).ok()?))
 }
 
-/// A message of this kind, with no flag but that an answer is wanted.
+/// [`parse`] of what is a sound append of requests, whose entries take the place of `entries`. With it come the bytes of their bodies, in
+/// their order: of all of them, or of none.
+#[inline(always)]
+pub(crate) fn parse_requests<'a>(
+    packet: &'a [u8],
+    key: Option<&MacKey>,
+    entries: &mut Vec<Entry<Request>>,
+) -> Option<(Head, Append, Option<&'a [u8]>)> {
+    let (head, raw, tail) = open_as(Kind::Append, ANSWER | BODIES, packet, key)?;
+    let append = append_of(raw);
+    let (listed, rest) = tail.split_at_checked(usize::from(append.count) * ENTRY_LEN)?;
+    entries::read_requests(listed, entries).then_some(())?;
+    if raw.flags.get() & BODIES == 0 {
+        return rest.is_empty().then_some((head, append, None));
+    }
+    Some((head, append, Some(entries::bodies_of_all(entries, rest)?)))
+}
+
+/// A message of this kind, with none but these flags.
 #[inline(always)]
 fn open_as<'a>(
     kind: Kind,
+    flags: u16,
     packet: &'a [u8],
     key: Option<&MacKey>,
 ) -> Option<(Head, &'a RawHead, &'a [u8])> {
     let (raw, _) = RawHead::ref_from_prefix(packet).ok()?;
     let is_known = raw.version == VERSION || (raw.version == FAST_VERSION && key.is_some());
     let is_such =
-        raw.kind == kind as u8 && raw.r2p2 == kind.r2p2() && raw.flags.get() & !ANSWER == 0;
+        raw.kind == kind as u8 && raw.r2p2 == kind.r2p2() && raw.flags.get() & !flags == 0;
     if !is_such || !is_known || packet.len() > PACKET_MAX {
         return None;
     }

@@ -13,6 +13,7 @@ pub struct Steady {
     pub acks: u64,
     pub appends: u64,
     pub sends: u64,
+    pub quorum_acks: u64,
 }
 
 impl Steady {
@@ -26,6 +27,13 @@ impl Steady {
                     Some(taken.committed.map(Output::Committed).into_iter().collect())
                 };
                 self.acks += compare(node, now, steady, |node| node.receive(now, from, ack));
+            }
+            Packet::Message(ack @ Message::QuorumAck { epoch, term, index, set }) => {
+                let steady = |node: &mut Node| {
+                    let committed = node.steady_quorum_ack(epoch, term, index, set)?;
+                    Some(committed.map(Output::Committed).into_iter().collect())
+                };
+                self.quorum_acks += compare(node, now, steady, |node| node.receive(now, from, ack));
             }
             Packet::Append(append, ref entries, ref configuration) => {
                 let (epoch, term, round) = (append.epoch, append.term, append.round);

@@ -9,12 +9,18 @@ fn is_taken(bytes: &[u8], key: Option<&MacKey>) -> bool {
         assert_eq!(whole, Ok((head, NodeMessage::Raft(ack))));
         return true;
     }
+    if let Some((head, said)) = parse_aggregate(bytes, key) {
+        assert_eq!(whole, Ok((head, NodeMessage::Aggregate(said))));
+        return true;
+    }
     let Some(short) = parse_requests(bytes, key, &mut read) else { return false };
     let Ok((head, NodeMessage::Append { append, entries, configuration: None, bodies })) = whole
     else {
         panic!("{whole:?} is taken for {short:?}");
     };
-    assert!(short == (head, append) && entries.iter().eq(read) && bodies.is_empty());
+    let all: Option<Vec<&[u8]>> = bodies.iter().collect();
+    let all = (!bodies.is_empty()).then(|| all.expect("all bodies, or none").concat());
+    assert!(short == (head, append, all.as_deref()) && entries.iter().eq(read));
     true
 }
 
@@ -33,17 +39,27 @@ fn with_any_byte_changed_and_at_any_length() {
         count: 1,
         answer: true,
     };
-    // A write of session 0 by number 0, all else zero.
+    // A write of two bytes, of session 0 by number 0, all else zero.
     let mut entry = [0; ENTRY_LEN];
-    entry[50] = 0x21;
+    (entry[50], entry[53]) = (0x21, 2);
+    let applied = AppliedList::new(index, [7; SLOTS_MAX]);
+    let said = Aggregate { epoch: index, term, index, voters: 3, applied };
     for key in [None, Some(MacKey::derive(&[1; 32]))] {
         let (encoder, key) = (Encoder::fast(key.clone()), key.as_ref());
-        let [mut one, mut other] = [[0; PACKET_MAX]; 2];
-        let mut writer = encoder.append(&mut one, &head(), &append);
-        writer.entry(&entries::read(&entry).unwrap());
-        for (len, packet) in
-            [(writer.finish(), one), (encoder.raft(&mut other, &head(), &ack), other)]
-        {
+        let append = |packet: &mut _, body: Option<&[u8]>| {
+            let mut writer = encoder.append(packet, &head(), &append);
+            writer.entry(&entries::read(&entry).unwrap());
+            assert!(body.is_none_or(|body| writer.body(0, body)));
+            writer.finish()
+        };
+        let mut packets = [[0; PACKET_MAX]; 4];
+        let lens = [
+            append(&mut packets[0], None),
+            append(&mut packets[1], Some(b"hi")),
+            encoder.raft(&mut packets[2], &head(), &ack),
+            encoder.aggregate(&mut packets[3], &Head::default(), &said),
+        ];
+        for (len, packet) in lens.into_iter().zip(packets) {
             assert!((0..=PACKET_MAX).all(|cut| is_taken(&packet[..cut], key) == (cut == len)));
             for (at, change) in (0..len).flat_map(|at| (1..=255).map(move |change| (at, change))) {
                 let mut bytes = packet;

@@ -38,7 +38,7 @@ impl Beside {
             other
         });
         let replica = Replica::new(settings, now);
- Self { replica, long_way, bursts: 0, equal_to: LogIndex::ZERO, kernel: None }
+        Self { replica, long_way, bursts: 0, equal_to: LogIndex::ZERO, kernel: None }
     }
 
     /// Does the same to both.
