@@ -25,6 +25,9 @@ const POLLS_FOR: Duration = Duration::from_micros(50);
 /// The same where a step is a sync, of a quick disk.
 const POLLS_FOR_DISK: Duration = Duration::from_micros(500);
 
+/// Work of the application half during which more than a burst may have come.
+const LONG_WORK: Duration = Duration::from_micros(100);
+
 /// The longest sleep between two turns (HC8).
 pub(crate) fn longest_sleep(plain_window: Duration) -> Duration {
     plain_window / 20
@@ -205,9 +208,9 @@ pub(crate) fn run_inline<S: Service + Send + 'static, Q: Queue>(
 ) {
     let mut network = Box::new(network);
     let _ends = Ends(relief);
-    let mut put = 0;
+    let (mut put, mut works_since) = (0, None);
     loop {
-        let first = network.turn();
+        let first = catch_up(&mut network, works_since);
         if first.stop {
             return;
         }
@@ -226,6 +229,7 @@ pub(crate) fn run_inline<S: Service + Send + 'static, Q: Queue>(
         if second.stop {
             return;
         }
+        works_since = second.busy.then_some(second.now);
         let requests = first.requests || second.requests;
         let turn = Turn { busy: first.busy || second.busy, requests, ..first };
         let deadline = network.deadline().min(application.deadline());
@@ -237,6 +241,20 @@ pub(crate) fn run_inline<S: Service + Send + 'static, Q: Queue>(
             },
         );
     }
+}
+
+/// A turn of the network half. Behind long work of the other half there are more, while packets wait, for as long as that took: with one burst for
+/// each execution, appends and heartbeats would wait behind the repetitions of the clients of a slow service, until the leader is given up.
+#[inline]
+fn catch_up<Q: Queue>(network: &mut Network<Q>, works_since: Option<Instant>) -> Turn {
+    let first = network.turn();
+    let waited = works_since.map_or(Duration::ZERO, |since| first.now.saturating_sub(since));
+    let mut last = first;
+    while waited >= LONG_WORK && last.busy && !last.stop && last.now < first.now + waited {
+        let next = network.turn();
+        last = Turn { requests: last.requests || next.requests, ..next };
+    }
+    Turn { busy: first.busy, ..last }
 }
 
 /// However the thread ends.

@@ -3,16 +3,17 @@
 use crate::support;
 
 use core::time::Duration;
+use std::net::{SocketAddr, UdpSocket};
 
 use hovercraft_client::{CallError, Kind};
-use hovercraft_node::{Node, Plan};
+use hovercraft_node::{Node, Plan, ctl};
 use kv::Kv;
 use r2p2::refusal::Reason;
 use r2p2::service::{
     ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes,
     SnapshotReader,
 };
-use support::{Files, TIMING, increment, increment_once, wait_for};
+use support::{Files, PATIENCE, TIMING, increment, increment_once, wait_for};
 
 /// Serves some hundred writes and a read; then all nodes have the same state and audit.
 fn serves(mode: &str, threads: &str, idle: &str) {
@@ -201,4 +202,55 @@ fn a_panic_of_the_service_is_answered_and_ends_its_work_unless_it_survives() {
             });
         }
     }
+}
+
+/// Slow, and while it executes more than three bursts of packets come. Answers with how many of them its node has not read.
+struct Besieged {
+    data: SocketAddr,
+    admin: SocketAddr,
+    sent: u64,
+}
+
+impl Service for Besieged {
+    fn execute(&mut self, _: &Context, _: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        let metrics =
+            String::from_utf8(ctl::get(self.admin, "/metrics", PATIENCE).unwrap()).unwrap();
+        let line =
+            metrics.lines().find(|line| line.starts_with("hovercraft_packets_received_total"));
+        let read: u64 = line.unwrap().rsplit(' ').next().unwrap().parse().unwrap();
+        reply.write(&self.sent.saturating_sub(read).to_be_bytes());
+        let socket = UdpSocket::bind((self.data.ip(), 0)).unwrap();
+        self.sent += (0..100).map(|_| socket.send_to(b"?", self.data).unwrap() as u64).sum::<u64>();
+        std::thread::sleep(Duration::from_millis(10));
+        Outcome::Done
+    }
+
+    fn snapshot(&self) -> Box<dyn Snapshot> {
+        Box::new(SnapshotBytes::new(Vec::new()))
+    }
+
+    fn restore(&mut self, _: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}
+
+#[test]
+fn on_one_thread_packets_do_not_pile_up_behind_a_slow_service() {
+    // No other thread takes the network over so soon.
+    let timing = "timing: (election_min: \"6s\", election_max: \"9s\")";
+    let files =
+        Files::new(1, &format!("mode: unreplicated, service: besieged, threads: inline, {timing}"));
+    let (data, admin) = (files.cluster.groups[0].members[0].data, files.admin(1));
+    let plan = Plan::new(files.cluster.clone(), None, Some(1)).unwrap();
+    let _node = Node::start(plan, move || Besieged { data, admin, sent: 0 }).unwrap();
+    let (mut client, mut unread) = (files.client(), Vec::new());
+    for tag in 0..30 {
+        client.submit(Kind::Write, b"", tag).unwrap();
+    }
+    while unread.len() < 30 {
+        let bodies = client.poll(PATIENCE).map(|done| done.result.unwrap().body.to_vec());
+        unread.extend(bodies.map(|body| u64::from_be_bytes(body.try_into().unwrap())));
+    }
+    // The metric is some executions old at times.
+    assert!(unread[15..].iter().any(|&unread| unread < 300), "{unread:?}");
 }
