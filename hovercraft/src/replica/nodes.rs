@@ -367,20 +367,21 @@ impl Replica {
     fn take_inline(&mut self, now: Instant, entries: &[Entry<Request>], bodies: &Bodies<'_>) {
         for (entry, body) in entries.iter().zip(bodies.iter()) {
             let (Some(key), Some(body)) = (key_of(entry), body) else { continue };
-            if self.is_new_body(&key, body) {
-                self.counters.body_bytes_copied += body.len() as u64;
-                self.copy_inline(now, key, body);
-            }
+            self.take_inline_body(now, key, body);
         }
     }
 
-    /// Whether these bytes are the body of that name, which is not here yet.
-    #[inline]
-    pub(super) fn is_new_body(&self, key: &BodyKey, body: &[u8]) -> bool {
-        self.store.find(key).is_none() && body_hash(&self.keys.hash_key, body) == key.hash
-    }
-
-    pub(super) fn copy_inline(&mut self, now: Instant, key: BodyKey, body: &[u8]) {
+    /// One of them, if it is the body of that name and not here yet.
+    #[inline(always)]
+    pub(super) fn take_inline_body(&mut self, now: Instant, key: BodyKey, body: &[u8]) {
+        if self.store.find(&key).is_some() || body_hash(&self.keys.hash_key, body) != key.hash {
+            return;
+        }
+        self.counters.body_bytes_copied += body.len() as u64;
+        let origin = self.origin_of_recovered(now, &key);
+        if self.store.insert_copy(key, origin, body, false, &mut self.pool) {
+            return;
+        }
         if let Some(body) = self.pool.copy(body).or_else(|| {
             self.store.evict_kept(&mut self.pool);
             self.pool.copy(body)

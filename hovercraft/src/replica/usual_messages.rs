@@ -92,14 +92,7 @@ impl Replica {
         for entry in entries {
             let Payload::Command(request) = &entry.payload else { continue };
             let Some(body) = bodies.split_off(..request.len as usize) else { return };
-            let key = BodyKey { id: request.id, hash: request.hash };
-            if self.is_new_body(&key, body) {
-                let origin = self.origin_of_recovered(now, &key);
-                if !self.store.insert_copy(key, origin, body, false, &mut self.pool) {
-                    self.copy_inline(now, key, body);
-                }
-                self.counters.body_bytes_copied += body.len() as u64;
-            }
+            self.take_inline_body(now, BodyKey { id: request.id, hash: request.hash }, body);
         }
     }
 
