@@ -29,16 +29,13 @@ pub struct Beside {
 }
 
 impl Beside {
-    /// A fresh life, with another replica beside it or alone.
+    /// A fresh life.
     #[must_use]
-    pub fn new(settings: Settings, now: Duration, compared: bool) -> Self {
-        let long_way = compared.then(|| {
-            let mut other = Box::new(Replica::new(settings.clone(), now));
-            other.take_no_short_way();
-            other
-        });
+    pub fn new(settings: Settings, now: Duration) -> Self {
+        let mut other = Box::new(Replica::new(settings.clone(), now));
+        other.take_no_short_way();
         let replica = Replica::new(settings, now);
-        Self { replica, long_way, bursts: 0, equal_to: LogIndex::ZERO, kernel: None }
+        Self { replica, long_way: Some(other), bursts: 0, equal_to: LogIndex::ZERO, kernel: None }
     }
 
     /// Does the same to both.

@@ -103,7 +103,7 @@ impl Node {
             settings.incarnation = opened.survey.identity.incarnation;
         }
         let own = clock.own(now);
-        let mut replica = Beside::new(settings, own, true);
+        let mut replica = Beside::new(settings, own);
         replica.kernel =
             knobs.kernel.then(|| Kernel::new(knobs.seed ^ u64::from(id.number()) << 48));
         let mut application = Application::new(Kv::default(), application_settings(knobs));
