@@ -1,7 +1,8 @@
 //! The service `redis` on real nodes, behind real doors.
 
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -110,11 +111,15 @@ fn a_door_that_exec_has_started_ends_with_its_lab() {
     let mut exec = Command::new(env!("CARGO_BIN_EXE_hovercraft-lab"));
     exec.args(["--name", &idle.plan.name, "exec", "--"]).arg(program(DOOR));
     exec.args(["--config", "cluster.ron", "--listen", "127.0.0.1:0"]);
-    let mut door = exec.spawn().unwrap();
-    let running = format!("/proc/{}/exe", door.id());
-    until(|| std::fs::read_link(&running).is_ok_and(|program| program.ends_with(DOOR)));
+    let mut door = exec.stderr(Stdio::piped()).spawn().unwrap();
+    let mut said = BufReader::new(door.stderr.take().unwrap()).lines();
+    assert!(said.any(|line| line.unwrap().contains("listening at")));
     lab.down().unwrap();
-    let ended = door.try_wait().unwrap();
+    // Its last thread may end a moment after its first.
+    let ended = (0..200).find_map(|_| {
+        sleep(Duration::from_millis(10));
+        door.try_wait().unwrap()
+    });
     door.kill().and_then(|()| door.wait()).unwrap();
     assert!(ended.is_some(), "it lives on");
 }
