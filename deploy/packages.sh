@@ -69,3 +69,16 @@ need_dpdk() {
         install "${packages[@]}"
     fi
 }
+
+# The Cargo features that build every program with every back end.
+# shellcheck disable=SC2034
+ALL_BACK_ENDS=hovercraft-bench/dpdk,hovercraft-lab/dpdk,hovercraft-node/dpdk,lancet-rs/dpdk
+
+# document ARGUMENT...: `cargo doc` on top of what `cargo clippy -- -D warnings` has checked, which halves its time.
+document() {
+    local lint
+    lint=$(rustc --print sysroot)/bin/clippy-driver
+    [ -x "$lint" ] || lint=''
+    # The lint's arguments, as `cargo clippy` passes them on. With other arguments, everything is checked again.
+    CLIPPY_ARGS=$(printf '%s__CLIPPY_HACKERY__' -D warnings) RUSTC_WORKSPACE_WRAPPER=$lint cargo doc --locked --no-deps "$@"
+}

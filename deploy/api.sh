@@ -1,0 +1,37 @@
+#!/usr/bin/env bash
+# Checks the public API of the library crates against the released API in deploy/api/released.
+#
+#   deploy/api.sh              fails if a released item is gone or has changed, or if a new type is exhaustive
+#   deploy/api.sh --release    checks, then adds the new items to the released API
+set -euo pipefail
+
+here=$(dirname "$(readlink -f "$0")")
+# shellcheck source=deploy/packages.sh
+. "$here/packages.sh"
+case ${1:-} in
+-h | --help)
+    sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
+    exit 0
+    ;;
+'') action=check ;;
+--release) action=release ;;
+*) missing "unknown option $1; see --help" ;;
+esac
+cd "$here/.."
+need_all
+need_dpdk
+command -v jq >/dev/null || install jq
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+features=(--features "$ALL_BACK_ENDS,hovercraft-client/test-server")
+
+# The API of dpdk-sys is generated from the installed DPDK. The crate testing serves this workspace's tests only.
+unlisted='^(dpdk_sys|testing)$'
+mapfile -t crates < <(cargo metadata --locked --no-deps --format-version 1 |
+    jq -r --arg unlisted "$unlisted" '.packages[].targets[] | select(.kind == ["lib"]).name | select(test($unlisted) | not)')
+
+json=$(mktemp -d)
+trap 'rm -rf "$json"' EXIT
+RUSTDOC=$here/api/rustdoc-json.sh RUSTDOCFLAGS='--cap-lints allow' document --quiet --workspace --lib "${features[@]}"
+for crate in "${crates[@]}"; do mv "$target/doc/$crate.json" "$json/"; done
+cargo build --quiet --locked -p api-check
+"$target/debug/api-check" "$action" "$json" deploy/api/released

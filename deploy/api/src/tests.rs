@@ -1,0 +1,83 @@
+//! Changes to a small crate, documented by the real rustdoc.
+
+use std::process::Command;
+
+use super::*;
+
+const RELEASED: &str = "
+    mod inner { #[derive(Clone, Debug)] pub struct Id(u8); }
+    pub use inner::Id;
+    pub struct Context { pub index: u64, }
+    pub enum Outcome { Done, Failed { code: u8, }, }
+    #[non_exhaustive] pub struct Options { pub retries: u8, }
+    #[non_exhaustive] pub enum Error { Late, }
+    pub trait Service { fn execute(&self); }
+    impl Context { pub fn new(id: Id) -> Self { Self::make() } fn make() -> Self { loop {} } }
+";
+
+fn api(directory: &Path, source: &str) -> Api {
+    fs::write(directory.join("sample.rs"), source).unwrap();
+    let mut rustdoc = Command::new("rustdoc");
+    rustdoc.env("RUSTC_BOOTSTRAP", "1").arg(directory.join("sample.rs")).arg("-o").arg(directory);
+    rustdoc.args(["--edition=2024", "-Zunstable-options", "--output-format=json"]);
+    let output = rustdoc.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    read_all(directory, "json", listing::of_crate).unwrap()
+}
+
+/// The problems that each replacement in [`RELEASED`] causes.
+fn after(test: &str, changes: &[(&str, &str)]) -> Vec<Vec<String>> {
+    let directory = std::env::temp_dir().join(format!("api-{test}-{}", std::process::id()));
+    fs::create_dir_all(&directory).unwrap();
+    let mut released = api(&directory, RELEASED);
+    for lines in released.values_mut() {
+        *lines = listing::from_text(&listing::to_text(lines));
+    }
+    let change = |(from, to): &(&str, &str)| {
+        assert!(RELEASED.contains(from), "{from}");
+        problems(&released, &api(&directory, &RELEASED.replace(from, to)))
+    };
+    let found = changes.iter().map(change).collect();
+    fs::remove_dir_all(directory).unwrap();
+    found
+}
+
+#[test]
+fn breaking_changes_are_found() {
+    let changes = [
+        ("pub index: u64,", "pub index: u64, pub term: u64,"),
+        ("pub index: u64,", "pub index: u64, term: u64,"),
+        ("pub index: u64,", "pub index: u32,"),
+        ("pub struct Context", "#[non_exhaustive] pub struct Context"),
+        ("Done,", "Done, Refused,"),
+        ("code: u8,", "code: u8, text: u8,"),
+        ("fn execute(&self);", "fn execute(&self); fn query(&self);"),
+        ("fn execute(&self);", "fn execute(&self); fn generic<T>(&self) {}"),
+        ("pub fn new(id: Id)", "pub fn new(id: &Id)"),
+        ("pub fn new", "fn new"),
+        ("Clone, Debug", "Debug"),
+        ("Id(u8)", "Id(*const u8)"),
+        ("pub use inner::Id;", "use inner::Id;"),
+        ("pub use inner::Id;", "pub use inner::Id; pub struct Open { pub field: u8 }"),
+    ];
+    for (change, found) in changes.iter().zip(after("breaking", &changes)) {
+        assert!(!found.is_empty(), "{change:?} was accepted");
+    }
+}
+
+#[test]
+fn compatible_changes_are_accepted() {
+    let changes = [
+        ("inner", "moved"),
+        ("(id: Id)", "(renamed: Id)"),
+        ("pub fn new", "#[must_use] #[deprecated] pub const fn new"),
+        ("pub retries: u8,", "pub retries: u8, pub timeout: u8,"),
+        ("Late,", "Late, Lost,"),
+        ("fn execute(&self);", "fn execute(&self); fn query(&self) {}"),
+        ("Clone, Debug", "Clone, Debug, Default"),
+        ("pub use inner::Id;", "pub use inner::Id; #[non_exhaustive] pub struct New { pub a: u8 }"),
+    ];
+    for (change, found) in changes.iter().zip(after("compatible", &changes)) {
+        assert_eq!(found, [""; 0], "{change:?}");
+    }
+}

@@ -1,0 +1,57 @@
+//! Reports from a test to `deploy/test.sh`: a check was skipped, or a time limit was missed.
+//!
+//! The test run starts each test through `deploy/testing/runner.sh`. A test that panics or crashes fails the run and is never
+//! repeated. A test is repeated only if it passed all its assertions and missed a time limit, which a stalled machine can
+//! cause. [`timely!`] therefore records the miss and lets the test continue to its remaining assertions.
+//!
+//! Without the runner, as under `cargo test`, a missed time limit panics.
+#![forbid(unsafe_code)]
+
+use core::fmt::Display;
+use std::fs::File;
+use std::io::Write as _;
+use std::panic::Location;
+
+/// Names the file that the runner reads after the test. Each line is a kind, a tab and a text.
+const NOTES_VARIABLE: &str = "HOVERCRAFT_TEST_NOTES";
+
+/// Reports that the test, or a part of it, does not run on this machine.
+pub fn skip(reason: impl Display) {
+    note("skipped", &reason);
+}
+
+/// Checks a condition that depends on the speed of the machine: a duration, a rate, or the absence of a timeout.
+///
+/// It takes the same arguments as `assert!`, and the message is required. Never use it for an answer, a state or an exit status.
+#[macro_export]
+macro_rules! timely {
+    ($condition:expr, $($message:tt)+) => {
+        match $condition {
+            true => {}
+            false => $crate::late(format_args!($($message)+)),
+        }
+    };
+}
+
+/// Reports a missed time limit. See [`timely!`].
+///
+/// # Panics
+///
+/// When the test was not started by the runner.
+#[track_caller]
+pub fn late(what: impl Display) {
+    let text = format!("{}: {what}", Location::caller());
+    assert!(note("late", &text), "missed a time limit at {text}");
+}
+
+/// Returns whether a runner received the note.
+fn note(kind: &str, text: &dyn Display) -> bool {
+    let line = format!("{kind}\t{}\n", text.to_string().replace(['\n', '\t'], " "));
+    // `eprint!` would be captured by the test harness.
+    let _closed = std::io::stderr().write_all(line.as_bytes());
+    let Some(path) = std::env::var_os(NOTES_VARIABLE) else { return false };
+    let written =
+        File::options().append(true).open(&path).and_then(|mut file| file.write_all(line.as_bytes()));
+    assert!(written.is_ok(), "cannot append to {}: {written:?}", path.display());
+    true
+}
