@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use public_api::PublicItem;
 use public_api::tokens::Token;
 use rustdoc_types::{
-    Attribute, Crate, FORMAT_VERSION, Id, Item, ItemEnum, StructKind, VariantKind,
+    Attribute, Crate, FORMAT_VERSION, Id, Item, ItemEnum, Struct, StructKind, VariantKind,
 };
 
 /// Starts the list of fields or variants on the line of an exhaustive type.
@@ -19,8 +19,16 @@ pub(crate) const EXHAUSTIVE: &str = " exhaustive {";
 /// Traits that rustdoc shows and that stable Rust cannot name.
 const UNSTABLE_TRAITS: [&str; 3] = ["Freeze", "StructuralPartialEq", "UnsafeUnpin"];
 
-/// The public API in a rustdoc JSON file.
-pub(crate) fn of_crate(json: &Path) -> Result<BTreeSet<String>> {
+/// The public API of one crate.
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    pub(crate) lines: BTreeSet<String>,
+    /// What it re-exports from other crates: the path here, and the path there.
+    pub(crate) reexports: Vec<(String, String)>,
+}
+
+/// Reads a rustdoc JSON file.
+pub(crate) fn of_crate(json: &Path) -> Result<Listing> {
     let text = std::fs::read_to_string(json).with_context(|| json.display().to_string())?;
     let docs: Crate = serde_json::from_str(&text).with_context(|| json.display().to_string())?;
     ensure!(
@@ -29,7 +37,14 @@ pub(crate) fn of_crate(json: &Path) -> Result<BTreeSet<String>> {
         docs.format_version
     );
     let api = public_api::Builder::from_rustdoc_json(json).omit_blanket_impls(true).build()?;
-    Ok(api.items().filter_map(|item| line(&docs, item)).collect())
+    let reexport = |item: &PublicItem| {
+        let ItemEnum::Use(it) = &docs.index.get(&item.id())?.inner else { return None };
+        Some((item.to_string().strip_prefix("pub use ")?.to_owned(), it.source.clone()))
+    };
+    Ok(Listing {
+        lines: api.items().filter_map(|item| line(&docs, item)).collect(),
+        reexports: api.items().filter_map(reexport).collect(),
+    })
 }
 
 fn line(docs: &Crate, public: &PublicItem) -> Option<String> {
@@ -47,6 +62,12 @@ fn line(docs: &Crate, public: &PublicItem) -> Option<String> {
         (ItemEnum::Function(_), Some(ItemEnum::Impl(block))) if block.trait_.is_some() => {
             return None;
         }
+        // Users can neither construct nor match a tuple struct with private fields. Its public fields have their own lines.
+        (ItemEnum::Struct(Struct { kind: StructKind::Tuple(fields), .. }), _)
+            if fields.contains(&None) =>
+        {
+            return render(public).split('(').next().map(str::to_owned);
+        }
         _ => {}
     }
     Some(render(public) + &members(docs, item).unwrap_or_default())
@@ -57,7 +78,8 @@ fn render(item: &PublicItem) -> String {
     let mut tokens: Vec<&Token> = Vec::new();
     let mut all = item.tokens().peekable();
     // Attributes and `const` can be added. The line says by `EXHAUSTIVE` what matters of them.
-    while all.next_if(|token| matches!(token, Token::Annotation(_) | Token::Whitespace)).is_some() {}
+    while all.next_if(|token| matches!(token, Token::Annotation(_) | Token::Whitespace)).is_some() {
+    }
     let is_impl = all.peek().is_some_and(|token| token.text() == "impl");
     let (mut keeps_path, mut in_path) = (!is_impl, false);
     while let Some(token) = all.next() {
@@ -136,14 +158,14 @@ pub(crate) fn to_text(lines: &BTreeSet<String>) -> String {
 }
 
 /// Reads what [`to_text`] wrote.
-pub(crate) fn from_text(text: &str) -> BTreeSet<String> {
+pub(crate) fn from_text(text: &str) -> Listing {
     let expand = |line: &str| match split_impl(line) {
         Some((head, names, rest)) if !names.contains('<') => {
             names.split('+').map(|name| format!("{head} {name} for {rest}")).collect()
         }
         _ => vec![line.to_owned()],
     };
-    text.lines().flat_map(expand).collect()
+    Listing { lines: text.lines().flat_map(expand).collect(), reexports: Vec::new() }
 }
 
 /// Splits `impl<T> Trait for Type<T>` into `impl<T>`, `Trait` and `Type<T>`.

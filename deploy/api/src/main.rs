@@ -20,8 +20,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
 
-/// The lines of each crate.
-type Api = BTreeMap<String, BTreeSet<String>>;
+use self::listing::Listing;
+
+/// The listing of each crate.
+type Api = BTreeMap<String, Listing>;
 
 fn main() -> Result<ExitCode> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -39,15 +41,17 @@ fn main() -> Result<ExitCode> {
     let problems = if is_first { Vec::new() } else { problems(&released, &current) };
     if !problems.is_empty() {
         eprintln!("{}", problems.join("\n"));
-        eprintln!("\nThe released API must not change. See docs/compatibility.md for ways to extend it.");
+        eprintln!(
+            "\nThe released API must not change. See docs/compatibility.md for ways to extend it."
+        );
         return Ok(ExitCode::FAILURE);
     }
     if is_release {
-        for (name, lines) in &current {
+        for (name, Listing { lines, .. }) in &current {
             fs::write(listings.join(name).with_extension("txt"), listing::to_text(lines))?;
         }
     }
-    let count: usize = released.values().map(BTreeSet::len).sum();
+    let count: usize = released.values().map(|listing| listing.lines.len()).sum();
     println!("{count} released items of {} crates are unchanged", released.len());
     Ok(ExitCode::SUCCESS)
 }
@@ -55,12 +59,13 @@ fn main() -> Result<ExitCode> {
 fn read_all(
     directory: &Path,
     extension: &str,
-    read: impl Fn(&Path) -> Result<BTreeSet<String>>,
+    read: impl Fn(&Path) -> Result<Listing>,
 ) -> Result<Api> {
     let mut api = Api::new();
     for entry in fs::read_dir(directory).with_context(|| directory.display().to_string())? {
         let file = entry?.path();
-        if let Some(name) = file.file_stem().filter(|_| file.extension() == Some(extension.as_ref()))
+        if let Some(name) =
+            file.file_stem().filter(|_| file.extension() == Some(extension.as_ref()))
         {
             api.insert(name.to_string_lossy().into_owned(), read(&file)?);
         }
@@ -75,11 +80,11 @@ fn problems(released: &Api, current: &Api) -> Vec<String> {
     for name in released.keys().filter(|name| !current.contains_key(*name)) {
         found.push(format!("{name}: the crate is gone"));
     }
-    for (name, now) in current {
-        let before = released.get(name).unwrap_or(&none);
+    for (name, Listing { lines: now, reexports }) in current {
+        let before = released.get(name).map_or(&none, |listing| &listing.lines);
         for line in before.difference(now) {
-            // A function may become `const`.
-            if !now.contains(&line.replacen("pub fn ", "pub const fn ", 1)) {
+            let has_moved = reexports.iter().any(|paths| is_reexported(line, paths, current));
+            if !has_moved && !has(now, line) {
                 found.push(format!("{name}: removed or changed: {line}"));
             }
         }
@@ -89,9 +94,24 @@ fn problems(released: &Api, current: &Api) -> Vec<String> {
             found.push(if before.iter().any(|old| old.starts_with(&prefix)) {
                 format!("{name}: it is now: {line}")
             } else {
-                format!("{name}: a new type must be #[non_exhaustive] or have a private field: {head}")
+                format!(
+                    "{name}: a new type must be #[non_exhaustive] or have a private field: {head}"
+                )
             });
         }
     }
     found
+}
+
+/// A function may become `const`.
+fn has(lines: &BTreeSet<String>, line: &str) -> bool {
+    lines.contains(line) || lines.contains(&line.replacen("pub fn ", "pub const fn ", 1))
+}
+
+/// Whether the line holds for an item that has moved to another crate, and is re-exported under its old path.
+fn is_reexported(line: &str, (here, there): &(String, String), current: &Api) -> bool {
+    let other = there.split("::").next().and_then(|name| current.get(name));
+    // Implementations name their type without a path.
+    let is_about_it = line.starts_with("impl") || line.contains(here);
+    is_about_it && other.is_some_and(|other| has(&other.lines, &line.replacen(here, there, 1)))
 }

@@ -30,8 +30,8 @@ fn after(test: &str, changes: &[(&str, &str)]) -> Vec<Vec<String>> {
     let directory = std::env::temp_dir().join(format!("api-{test}-{}", std::process::id()));
     fs::create_dir_all(&directory).unwrap();
     let mut released = api(&directory, RELEASED);
-    for lines in released.values_mut() {
-        *lines = listing::from_text(&listing::to_text(lines));
+    for listing in released.values_mut() {
+        *listing = listing::from_text(&listing::to_text(&listing.lines));
     }
     let change = |(from, to): &(&str, &str)| {
         assert!(RELEASED.contains(from), "{from}");
@@ -69,6 +69,7 @@ fn breaking_changes_are_found() {
 fn compatible_changes_are_accepted() {
     let changes = [
         ("inner", "moved"),
+        ("Id(u8)", "Id { high: u8, low: u8 }"),
         ("(id: Id)", "(renamed: Id)"),
         ("pub fn new", "#[must_use] #[deprecated] pub const fn new"),
         ("pub retries: u8,", "pub retries: u8, pub timeout: u8,"),
@@ -80,4 +81,21 @@ fn compatible_changes_are_accepted() {
     for (change, found) in changes.iter().zip(after("compatible", &changes)) {
         assert_eq!(found, [""; 0], "{change:?}");
     }
+}
+
+#[test]
+fn a_type_may_move_to_another_crate_unchanged() {
+    let api = |name: &str, field: &str| {
+        let text = format!(
+            "pub struct {name}::Id\npub {name}::Id::number: {field}\nimpl Clone+Send for Id\n"
+        );
+        (name.to_owned(), listing::from_text(&text))
+    };
+    let moved = |field| {
+        let reexports = vec![("old::Id".to_owned(), "new::Id".to_owned())];
+        let old = ("old".to_owned(), Listing { reexports, ..Listing::default() });
+        problems(&[api("old", "u8")].into(), &[old, api("new", field)].into())
+    };
+    assert_eq!(moved("u8"), [""; 0]);
+    assert_eq!(moved("u16"), ["old: removed or changed: pub old::Id::number: u8"]);
 }
