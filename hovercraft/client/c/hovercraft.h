@@ -21,7 +21,7 @@ extern "C" {
 
 typedef struct hovercraft_client hovercraft_client;
 
-/* 0 in a field, or NULL for all of it, is the default. */
+/* 0 in a field, or NULL for all of it, is the default. This struct never grows: see hovercraft_connect_with. */
 typedef struct {
     uint32_t group;              /* place of the group in the file, from 0 */
     uint32_t connect_timeout_ms; /* 5000 */
@@ -53,6 +53,24 @@ typedef struct {
 
 /* Opens a session. NULL when that fails: `why`, of `size` bytes, then says why, cut where it is too long. */
 hovercraft_client *hovercraft_connect(const char *config, const hovercraft_options *options, char *why, size_t size);
+
+/* An option by name. Both strings are only read during the call. */
+typedef struct {
+    const char *name;
+    const char *value;
+} hovercraft_option;
+
+/*
+ * As hovercraft_connect, with `count` options by name. Later releases add names. An unknown name is an error.
+ *
+ *     "group", "connect_timeout_ms", "request_timeout_ms", "open_max"   decimal numbers, as in hovercraft_options
+ *     "key"   the client key: a name of clients.keys in the cluster file, or the path of a key file
+ */
+hovercraft_client *hovercraft_connect_with(const char *config, const hovercraft_option *options, size_t count, char *why,
+                                           size_t size);
+
+/* The release of the library, such as "0.2.0". */
+const char *hovercraft_version(void);
 
 /* Closes the session, once the open requests have ended or two seconds are over. NULL is let be. */
 void hovercraft_close(hovercraft_client *client);

@@ -6,10 +6,10 @@ use std::ffi::CString;
 use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
 use std::path::Path;
 
-use hovercraft_client::{
-    Answer, CallError, Client, Completion, Kind, Options, Outcome, SubmitError,
-};
+use hovercraft_client::{Answer, CallError, Client, Completion, Kind, Outcome, SubmitError};
 use hovercraft_config::Cluster;
+
+use crate::options::Settings;
 
 /// How long the session may take to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,9 +52,11 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    pub(crate) fn connect(config: &Path, options: &Options) -> Result<Self, String> {
-        let cluster = Cluster::load(config).map_err(|error| error.to_string())?;
-        let client = Client::connect(&cluster, options).map_err(|error| error.to_string())?;
+    pub(crate) fn connect(config: &Path, settings: Settings) -> Result<Self, String> {
+        let mut cluster = Cluster::load(config).map_err(|error| error.to_string())?;
+        cluster.own_key = settings.key;
+        let client = Client::connect(&cluster, &settings.numbers.options())
+            .map_err(|error| error.to_string())?;
         Ok(Self { client, waiting: VecDeque::new(), given: Vec::new() })
     }
 

@@ -10,17 +10,16 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use hovercraft_client::{Kind, Options};
+use hovercraft_client::Kind;
 
 use crate::calls::{Calls, End, Ended, Submitted};
+use crate::options::{RawOptions, Settings};
 
-/// `hovercraft_options`
+/// `hovercraft_option`
 #[repr(C)]
-pub(crate) struct RawOptions {
-    group: u32,
-    connect_timeout_ms: u32,
-    request_timeout_ms: u32,
-    open_max: u32,
+pub(crate) struct RawOption {
+    name: *const c_char,
+    value: *const c_char,
 }
 
 /// `hovercraft_outcome`
@@ -43,23 +42,6 @@ const NO_CLIENT: RawOutcome = RawOutcome {
     length: 0,
     why: c"there is no client".as_ptr(),
 };
-
-impl RawOptions {
-    fn options(&self) -> Options {
-        let defaults = Options::default();
-        let time = |ms: u32, default| match ms {
-            0 => default,
-            ms => Duration::from_millis(ms.into()),
-        };
-        Options {
-            group: self.group as usize,
-            connect_timeout: time(self.connect_timeout_ms, defaults.connect_timeout),
-            request_timeout: time(self.request_timeout_ms, defaults.request_timeout),
-            open_max: if self.open_max == 0 { defaults.open_max } else { self.open_max as usize },
-            ..defaults
-        }
-    }
-}
 
 impl RawOutcome {
     fn new(ended: &Ended) -> Self {
@@ -101,13 +83,65 @@ pub(crate) unsafe extern "C" fn hovercraft_connect(
     why: *mut c_char,
     size: usize,
 ) -> *mut Calls {
+    // SAFETY: as the caller has it.
+    unsafe {
+        let numbers = options.as_ref().copied().unwrap_or_default();
+        connect(config, Ok(Settings { numbers, key: None }), why, size)
+    }
+}
+
+/// See `hovercraft.h`.
+///
+/// # Safety
+///
+/// As [`hovercraft_connect`]. `options` is NULL or has `count` elements, whose strings are NULL or end with a zero byte.
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn hovercraft_connect_with(
+    config: *const c_char,
+    options: *const RawOption,
+    count: usize,
+    why: *mut c_char,
+    size: usize,
+) -> *mut Calls {
+    let text = |string: *const c_char| {
+        // SAFETY: as the caller has it.
+        let string = (!string.is_null()).then(|| unsafe { CStr::from_ptr(string) });
+        let text = string.and_then(|string| string.to_str().ok());
+        text.ok_or_else(|| "the name or value of an option is NULL or not UTF-8".to_owned())
+    };
+    let options = match options.is_null() {
+        true => &[],
+        // SAFETY: as the caller has it.
+        false => unsafe { slice::from_raw_parts(options, count) },
+    };
+    let mut settings = Settings::default();
+    let set =
+        options.iter().try_for_each(|option| settings.set(text(option.name)?, text(option.value)?));
+    // SAFETY: as the caller has it.
+    unsafe { connect(config, set.map(|()| settings), why, size) }
+}
+
+/// See `hovercraft.h`.
+#[unsafe(no_mangle)]
+pub(crate) extern "C" fn hovercraft_version() -> *const c_char {
+    concat!(env!("CARGO_PKG_VERSION"), "\0").as_ptr().cast()
+}
+
+/// # Safety
+///
+/// As [`hovercraft_connect`].
+unsafe fn connect(
+    config: *const c_char,
+    settings: Result<Settings, String>,
+    why: *mut c_char,
+    size: usize,
+) -> *mut Calls {
     let connected = if config.is_null() {
         Err("no name of a cluster file".to_owned())
     } else {
         // SAFETY: as the caller has it.
-        let (config, options) = unsafe { (CStr::from_ptr(config), options.as_ref()) };
-        let options = options.map_or_else(Options::default, RawOptions::options);
-        Calls::connect(Path::new(OsStr::from_bytes(config.to_bytes())), &options)
+        let config = Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(config) }.to_bytes()));
+        settings.and_then(|settings| Calls::connect(config, settings))
     };
     match connected {
         Ok(calls) => Box::into_raw(Box::new(calls)),

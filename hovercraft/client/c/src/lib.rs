@@ -8,3 +8,4 @@
 mod calls;
 #[allow(unsafe_code, reason = "pointers of C programs; see its header")]
 mod ffi;
+mod options;

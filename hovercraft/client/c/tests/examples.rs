@@ -102,14 +102,14 @@ fn tasks_in_rust() {
     Counters::start(0).count(Command::new(built("examples/count")));
 }
 
-fn compile(counters: &Counters, name: &str, arguments: &[&str]) -> PathBuf {
+fn compile(counters: &Counters, source: &str, arguments: &[&str]) -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let program = counters.folder.join(name);
+    let program = counters.folder.join("program");
     let libraries = built("deps/libhovercraft_c.so");
     let libraries = libraries.parent().unwrap();
     let mut compiler = Command::new("cc");
     compiler.args(["-Wall", "-Wextra", "-Wpedantic", "-Werror"]).args(arguments);
-    compiler.arg(here.join("examples/count.c")).arg("-I").arg(here).arg("-L").arg(libraries);
+    compiler.arg(here.join(source)).arg("-I").arg(here).arg("-L").arg(libraries);
     compiler.arg("-lhovercraft_c").arg(format!("-Wl,-rpath,{}", libraries.display()));
     let output = compiler.arg("-o").arg(&program).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -119,7 +119,7 @@ fn compile(counters: &Counters, name: &str, arguments: &[&str]) -> PathBuf {
 #[test]
 fn submit_and_poll_in_c() {
     let counters = Counters::start(1);
-    let program = compile(&counters, "count", &["-std=c99"]);
+    let program = compile(&counters, "examples/count.c", &["-std=c99"]);
     counters.count(Command::new(program));
 }
 
@@ -127,7 +127,7 @@ fn submit_and_poll_in_c() {
 fn python(program: &str) -> Option<Command> {
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../python");
     if Command::new("python3").arg("--version").output().is_err() {
-        eprintln!("NOT RUN: {program}: no python3 on PATH");
+        testing::skip("no python3 on PATH");
         return None;
     }
     let mut python = Command::new("python3");
@@ -154,8 +154,19 @@ fn python_tells_ends_apart() {
 #[test]
 fn a_file_that_is_not_there_is_an_error() {
     let counters = Counters::start(3);
-    let program = compile(&counters, "wrong", &["-std=c99"]);
+    let program = compile(&counters, "examples/count.c", &["-std=c99"]);
     let output = Command::new(program).args(["nowhere.ron", "1"]).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(1) && said.contains("nowhere.ron"), "{said}");
+}
+
+#[test]
+fn the_abi_is_unchanged_and_options_go_by_name() {
+    let counters = Counters::start(5);
+    let program = compile(&counters, "tests/abi.c", &["-std=c11"]);
+    let output = Command::new(&program).arg(counters.config()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), env!("CARGO_PKG_VERSION"));
+    let headers = Command::new("readelf").arg("-d").arg(program).output().unwrap();
+    assert!(String::from_utf8_lossy(&headers.stdout).contains("[libhovercraft_c.so.0]"));
 }
