@@ -1,8 +1,8 @@
-//! From [`Settings`] to [`Cluster`]: every bound, in the order of the file.
+//! From [`File`] to [`Cluster`]: every bound, in the order of the file.
 //!
 //! The first thing wrong is reported. A field that the file leaves out is reported at its parent's place.
 
-use core::net::{Ipv4Addr, SocketAddr};
+use core::net::SocketAddr;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::path::Path;
@@ -13,14 +13,14 @@ use raft_core::ids::NodeId;
 
 use crate::bounds::{Check, PLAIN, Remedies, limit_problem};
 use crate::cluster::{
-    Cluster, Dpdk, Group, Member, Middlebox, Mode, NodeConfig, Resources, Threads, Timing,
+    Cluster, Group, Member, Middlebox, Mode, NodeConfig, Resources, Threads, Timing,
 };
 use crate::error::{Bound, ConfigError, Problem, Warning};
+use crate::file::{File, GroupFile, Groups};
 use crate::position::Positions;
 use crate::quantity::{Quantity, Size, Span};
 use crate::settings::{
-    DpdkSettings, GroupSettings, LimitSettings, MemberSettings, MiddleboxSettings,
-    ResourceSettings, Settings, TimingSettings,
+    LimitSettings, MemberSettings, MiddleboxSettings, ResourceSettings, TimingSettings,
 };
 use crate::words::{HOVERCRAFT_PLUS_PLUS, IDLES, MODES, REPLIERS, ROUTINGS, THREADS};
 
@@ -30,23 +30,12 @@ const TIB: u64 = 1 << 40;
 /// A socket's buffer: 64 KiB to 1 GiB.
 const BUFFER: RangeInclusive<u64> = 1 << 16..=1 << 30;
 
-/// Descriptors of a device's queue.
-const QUEUE: RangeInclusive<u64> = 64..=16_384;
-
 /// Zero: not at all.
 const STOP_WAIT: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3_600);
-
-/// Bytes of an IP packet: from what the largest packet between nodes needs, to jumbo frames.
-const MTU: RangeInclusive<u64> = hovercraft::wire::PACKET_MAX as u64 + 28..=9_000;
-
-const MTU_REMEDIES: Remedies =
-    ["packets between nodes are so large; raise it, on the switches too", "lower it"];
 
 const PATH_MTU: RangeInclusive<u64> = 576..=65_535;
 const PATH_MTU_REMEDIES: Remedies =
     ["every IPv4 network carries as much", "an IPv4 packet has no more"];
-
-const VLAN: Remedies = ["leave it out for frames without a tag", "a VLAN's number has 12 bits"];
 
 /// Largest number of a core.
 const CORE_MAX: u64 = 1_023;
@@ -55,10 +44,10 @@ const CORE_MAX: u64 = 1_023;
 pub(crate) fn cluster(
     file: &Path,
     positions: &Positions,
-    settings: Settings,
+    settings: File,
 ) -> Result<Cluster, ConfigError> {
     let check = Check { file, positions };
-    let Settings { name, key_file, groups, fabric } = settings;
+    let File { name, key_file, groups: Groups(groups), fabric, .. } = settings;
     check.label("name", &name)?;
     let mut warnings = Vec::new();
     match key_file.as_deref() {
@@ -105,7 +94,7 @@ impl Check<'_> {
     fn group(
         &self,
         base: &str,
-        settings: GroupSettings,
+        settings: GroupFile,
         taken: &mut Taken,
     ) -> Result<Group, ConfigError> {
         let name = settings.name.clone();
@@ -132,7 +121,7 @@ impl Check<'_> {
         let remedies = ["raise it", "lower it, or raise resources.log_entries"];
         let bounds = 1..=room.min(65_536);
         // The default makes way for a small log.
-        let usual = settings.bound == GroupSettings::default().bound;
+        let usual = settings.bound == GroupFile::default().bound;
         let wanted = if usual { settings.bound.min(room) } else { settings.bound };
         let bound = self.count(&format!("{base}.bound"), wanted, bounds, remedies)?;
         let alone = mode == Mode::Unreplicated && middlebox.is_none();
@@ -143,6 +132,7 @@ impl Check<'_> {
         let idle = self.choice(&format!("{base}.idle"), &settings.idle, &IDLES)?;
         let cores = self.cores(&format!("{base}.cores"), threads, settings.cores)?;
         let dpdk = self.dpdk(&format!("{base}.dpdk"), &settings.dpdk)?;
+        let nic = self.nic(base, &settings.dpdk, settings.xdp.as_ref())?;
         let events = format!("{base}.trace.events");
         let trace_events = self.count(&events, settings.trace.events, 0..=1 << 20, PLAIN)?;
         let stop_wait = format!("{base}.stop_wait");
@@ -154,6 +144,7 @@ impl Check<'_> {
             idle,
             cores,
             dpdk,
+            nic,
             audit: settings.audit,
             kernel_quorum: settings.kernel_quorum,
             fast_ack: settings.fast_ack,
@@ -431,11 +422,7 @@ impl Check<'_> {
     }
 
     /// Whether the file chose them, too.
-    fn threads(
-        &self,
-        base: &str,
-        settings: &GroupSettings,
-    ) -> Result<(Threads, bool), ConfigError> {
+    fn threads(&self, base: &str, settings: &GroupFile) -> Result<(Threads, bool), ConfigError> {
         let chosen = self.choice(&format!("{base}.threads"), &settings.threads, &THREADS)?;
         let two = settings.cores.as_ref().is_some_and(|cores| cores.len() == 2);
         let usual = if two { Threads::Split } else { Threads::Inline };
@@ -463,31 +450,5 @@ impl Check<'_> {
             checked.push(self.count(&format!("{field}[{place}]"), core, 0..=CORE_MAX, PLAIN)?);
         }
         Ok(checked)
-    }
-
-    fn dpdk(&self, base: &str, settings: &DpdkSettings) -> Result<Dpdk, ConfigError> {
-        let field = |name| format!("{base}.{name}");
-        let gateway = match settings.gateway.as_deref() {
-            None => None,
-            Some(text) => {
-                let host = text.parse().ok().filter(|ip: &Ipv4Addr| {
-                    !(ip.is_unspecified() || ip.is_multicast() || ip.is_broadcast())
-                });
-                let no_host = || Problem::NoGateway { found: text.to_owned() };
-                Some(host.ok_or_else(|| self.error(&field("gateway"), no_host()))?)
-            }
-        };
-        let vlan = settings.vlan;
-        let vlan =
-            vlan.map(|vlan| self.count(&field("vlan"), vlan, 1..=4_094, VLAN)).transpose()?;
-        let queue = |name, count| self.count(&field(name), count, QUEUE, PLAIN);
-        Ok(Dpdk {
-            prefix: self.count(&field("prefix"), settings.prefix, 1..=32, PLAIN)?,
-            gateway,
-            vlan,
-            mtu: self.count(&field("mtu"), settings.mtu, MTU, MTU_REMEDIES)?,
-            receive_descriptors: queue("receive_descriptors", settings.receive_descriptors)?,
-            transmit_descriptors: queue("transmit_descriptors", settings.transmit_descriptors)?,
-        })
     }
 }

@@ -19,8 +19,9 @@ use crate::fabric::Fabric;
 use crate::file::File;
 use crate::key::KeyFile;
 use crate::names::{self, Named};
+use crate::nic::Nic;
 use crate::position::{self, Position, Positions};
-use crate::settings::{Name, Settings, ron_options};
+use crate::settings::{Name, ron_options};
 use crate::storage::Storage;
 use crate::{mistakes, text, words};
 
@@ -113,6 +114,8 @@ pub struct NodeConfig {
     pub cores: Vec<usize>,
     /// Its network, where it is on DPDK.
     pub dpdk: Dpdk,
+    /// Workarounds for its NIC, on DPDK and AF_XDP.
+    pub nic: Nic,
     /// Whether to keep what the check of histories asks for (design 8).
     pub audit: bool,
     /// Whether a leader's kernel keeps acknowledgements until they make a majority (design HC17).
@@ -296,10 +299,10 @@ impl Cluster {
         let text = &*text::straight(text);
         let read = |text: &str, ask: bool| {
             let positions = Positions::of(text);
-            let (mut settings, clients) = ron_options()
+            let mut settings = ron_options()
                 .from_str::<File>(text)
-                .map(File::split)
                 .map_err(|error| unreadable(path, text, &positions, error))?;
+            let clients = settings.clients.take();
             let found = names::look_up_all(path, &positions, &mut settings, ask)?;
             let mut cluster = check::cluster(path, &positions, settings)?;
             let check = Check { file: path, positions: &positions };
@@ -382,7 +385,7 @@ impl Cluster {
     /// The effective configuration: a cluster.ron with every default filled in, which reads back as this cluster.
     #[must_use]
     pub fn to_ron(&self) -> String {
-        File::new(Settings::from(self), self.clients.as_ref().map(|it| it.written.clone())).to_ron()
+        File::from(self).to_ron()
     }
 }
 

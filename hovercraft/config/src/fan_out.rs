@@ -6,7 +6,7 @@ use crate::bounds::Check;
 use crate::check::Taken;
 use crate::cluster::{FanOut, Mode};
 use crate::error::{ConfigError, Problem};
-use crate::settings::GroupSettings;
+use crate::file::GroupFile;
 use crate::words::FAN_OUTS;
 
 impl Check<'_> {
@@ -14,7 +14,7 @@ impl Check<'_> {
         &self,
         base: &str,
         mode: Mode,
-        settings: &GroupSettings,
+        settings: &GroupFile,
         taken: &mut Taken,
     ) -> Result<(Option<SocketAddr>, FanOut), ConfigError> {
         let multicast = self.multicast(base, settings.multicast.as_deref(), taken)?;

@@ -5,7 +5,7 @@
 //! [`Cluster::load`] or [`Cluster::from_str_at`] alone.
 //!
 //! ```text
-//! text --ron--> Settings --check--> Cluster --Settings::from--> Settings --to_ron--> text with all defaults
+//! text --ron--> File (private) --check--> Cluster --to_ron--> text with all defaults
 //!    \__ Positions: path of a field -> line and column, for errors that ron does not find __/
 //! ```
 //!
@@ -29,6 +29,7 @@ mod kernel;
 mod key;
 mod mistakes;
 mod names;
+mod nic;
 mod place;
 mod position;
 mod quantity;
@@ -51,6 +52,7 @@ pub use hovercraft::members::VOTERS_MAX;
 pub use hovercraft::middlebox::Routing;
 pub use key::{ClusterKey, KeyError, KeyFile, StepError};
 pub use names::{Named, look_up};
+pub use nic::Nic;
 pub use place::{CLUSTER_FILE, CLUSTER_FILE_VARIABLE, cluster_file, usual_cluster_file};
 pub use position::{Position, Positions};
 pub use quantity::{Quantity, QuantityError, Size, Span};

@@ -10,8 +10,8 @@ use std::net::ToSocketAddrs;
 use std::path::Path;
 
 use crate::error::{ConfigError, Problem, Warning};
+use crate::file::File;
 use crate::position::Positions;
-use crate::settings::Settings;
 
 /// An address, and the name with a port by which the file has it.
 pub type Named = (SocketAddr, String);
@@ -52,11 +52,11 @@ fn nowhere(number: usize, name: &str) -> SocketAddr {
 pub(crate) fn look_up_all(
     file: &Path,
     positions: &Positions,
-    settings: &mut Settings,
+    settings: &mut File,
     ask: bool,
 ) -> Result<Found, ConfigError> {
     let mut found = Found { names: Vec::new(), warnings: Vec::new() };
-    for (place, group) in settings.groups.iter_mut().enumerate() {
+    for (place, group) in settings.groups.0.iter_mut().enumerate() {
         let base = format!("groups[{place}]");
         let members = group.members.iter_mut().enumerate().flat_map(|(place, member)| {
             let field = |name| format!("members[{place}].{name}");
@@ -112,8 +112,8 @@ pub(crate) fn look_up_all(
 }
 
 /// Puts names in the place of the addresses that were found for them.
-pub(crate) fn write(names: &[Named], settings: &mut Settings) {
-    for group in &mut settings.groups {
+pub(crate) fn write(names: &[Named], settings: &mut File) {
+    for group in &mut settings.groups.0 {
         let members = group.members.iter_mut();
         let members = members.flat_map(|member| [&mut member.data, &mut member.admin]);
         for text in members.chain(&mut group.switches) {

@@ -15,7 +15,7 @@ use crate::fabric::FabricSettings;
 use crate::file::File;
 use crate::quantity::{Size, Span};
 
-/// A cluster.ron but for its `clients`, which [`Cluster::to_ron`](crate::Cluster::to_ron) writes too.
+/// A cluster.ron without `clients`, `xdp`, `dpdk.transmit_queues` and `dpdk.offloads`. [`Cluster`](crate::Cluster) has those too.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
@@ -325,7 +325,7 @@ impl Settings {
     /// Never: all fields are numbers, texts and lists, which RON can write.
     #[must_use]
     pub fn to_ron(&self) -> String {
-        File::new(self.clone(), None).to_ron()
+        File::from(self.clone()).to_ron()
     }
 }
 

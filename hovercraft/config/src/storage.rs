@@ -9,7 +9,7 @@ use crate::bounds::{Check, PLAIN};
 use crate::check::Taken;
 use crate::cluster::{Cluster, Durability, Group, Mode};
 use crate::error::{ConfigError, Problem};
-use crate::settings::GroupSettings;
+use crate::file::GroupFile;
 use crate::words::DURABILITIES;
 
 /// Stands for the member's number in a `data_dir`.
@@ -42,7 +42,7 @@ impl Check<'_> {
         &self,
         base: &str,
         mode: Mode,
-        settings: &GroupSettings,
+        settings: &GroupFile,
         taken: &mut Taken,
     ) -> Result<(Durability, Storage), ConfigError> {
         let [chosen, folder, after] =

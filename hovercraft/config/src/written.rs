@@ -4,6 +4,7 @@ use core::net::SocketAddr;
 
 use crate::cluster::{Cluster, Dpdk, Group, Member, Middlebox, NodeConfig, Resources};
 use crate::fabric::FabricSettings;
+use crate::file::{DpdkFile, File, GroupFile, Groups, XdpFile};
 use crate::quantity::{Size, Span};
 use crate::settings::{
     DpdkSettings, GroupSettings, LimitSettings, MemberSettings, MiddleboxSettings, Name,
@@ -11,20 +12,33 @@ use crate::settings::{
 };
 use crate::{names, words};
 
-impl From<&Cluster> for Settings {
+impl From<&Cluster> for File {
     fn from(cluster: &Cluster) -> Self {
-        let mut settings = Self {
+        let mut file = Self {
             name: cluster.name.clone(),
             key_file: cluster.key_file.clone(),
-            groups: cluster.groups.iter().map(GroupSettings::from).collect(),
+            groups: Groups(cluster.groups.iter().map(GroupFile::from).collect()),
             fabric: cluster.fabric.as_ref().map(FabricSettings::from),
+            clients: cluster.clients.as_ref().map(|clients| clients.written.clone()),
         };
-        names::write(&cluster.names, &mut settings);
-        settings
+        names::write(&cluster.names, &mut file);
+        file
+    }
+}
+
+impl From<&Cluster> for Settings {
+    fn from(cluster: &Cluster) -> Self {
+        File::from(cluster).into()
     }
 }
 
 impl From<&Group> for GroupSettings {
+    fn from(group: &Group) -> Self {
+        GroupFile::from(group).into()
+    }
+}
+
+impl From<&Group> for GroupFile {
     fn from(group: &Group) -> Self {
         let NodeConfig {
             resources,
@@ -33,6 +47,7 @@ impl From<&Group> for GroupSettings {
             idle,
             cores,
             dpdk,
+            nic,
             audit,
             kernel_quorum,
             fast_ack,
@@ -70,7 +85,12 @@ impl From<&Group> for GroupSettings {
             threads: words::THREADS.name(threads_chosen.then_some(*threads)),
             idle: words::IDLES.name(*idle),
             cores: (!cores.is_empty()).then(|| cores.iter().map(|&core| core as u64).collect()),
-            dpdk: DpdkSettings::from(dpdk),
+            dpdk: DpdkFile {
+                transmit_queues: nic.transmit_queues.map(u64::from),
+                offloads: (!nic.offloads).then_some(false),
+                ..DpdkSettings::from(dpdk).into()
+            },
+            xdp: (!nic.zero_copy).then_some(XdpFile { zero_copy: Some(false) }),
             audit: *audit,
             kernel_quorum: *kernel_quorum,
             fast_ack: *fast_ack,

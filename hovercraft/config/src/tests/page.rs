@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::read;
+use crate::file::{File, XdpFile};
 use crate::*;
 
 /// A field's line of a printed file: its path, and its value.
@@ -53,6 +54,15 @@ fn whole() -> Settings {
     Settings { groups: vec![group], ..Settings::default() }
 }
 
+/// Prints the fields that [`Settings`] lacks, too.
+fn with_newer_fields(settings: Settings, transmit_queues: Option<u64>) -> String {
+    let (mut file, nic) = (File::from(settings), Nic::default());
+    let group = &mut file.groups.0[0];
+    (group.dpdk.transmit_queues, group.dpdk.offloads) = (transmit_queues, Some(nic.offloads));
+    group.xdp = Some(XdpFile { zero_copy: Some(nic.zero_copy) });
+    file.to_ron()
+}
+
 /// What a value that is too small, or too large, is told.
 fn bound(text: &str, field: &Field, value: &str) -> Option<String> {
     let mut lines: Vec<&str> = text.lines().collect();
@@ -70,8 +80,7 @@ fn bound(text: &str, field: &Field, value: &str) -> Option<String> {
 
 /// Default and bounds of each field, as the page has them.
 fn columns() -> BTreeMap<String, String> {
-    let whole = whole();
-    let text = whole.to_ron();
+    let text = with_newer_fields(whole(), Some(1));
     let defaults = Settings {
         groups: vec![GroupSettings {
             middlebox: Some(MiddleboxSettings::default()),
@@ -80,8 +89,10 @@ fn columns() -> BTreeMap<String, String> {
         }],
         ..Settings::default()
     };
-    let defaults: BTreeMap<String, String> =
-        fields(&defaults.to_ron()).into_iter().map(|field| (field.path, field.value)).collect();
+    let defaults: BTreeMap<String, String> = fields(&with_newer_fields(defaults, None))
+        .into_iter()
+        .map(|field| (field.path, field.value))
+        .collect();
     let column = |field: Field| {
         let least_and_most = match field.value.trim_matches('"') {
             value if value.parse::<u64>().is_ok() => ["0", "18446744073709551615"],
