@@ -8,6 +8,8 @@ set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/packages.sh
 . "$here/packages.sh"
+# shellcheck source=deploy/testing/skip.sh
+. "$here/testing/skip.sh"
 case ${1:-} in
 -h | --help)
     sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
@@ -43,7 +45,7 @@ while IFS= read -r source; do
         printf '%s is not what comes of %s: run deploy/bpf.sh\n' "$object" "$source" >&2
         status=1
     else
-        printf 'NOT CHECKED: %s was made by clang %s, which is not the one here\n' "$object" "$made_by"
+        skip "$object" "it was compiled by clang $made_by, which is not the installed version"
     fi
 done < <(find . -path ./target -prune -o -name '*.bpf.c' -print)
 exit "$status"

@@ -36,6 +36,7 @@ mod with_bindings {
         "rte_dev_probe",
         "rte_dev_remove",
         "rte_eal_cleanup",
+        "rte_eal_get_physmem_size",
         "rte_eal_hotplug_add",
         "rte_eal_hotplug_remove",
         "rte_eal_init",
@@ -52,6 +53,7 @@ mod with_bindings {
         "rte_eth_dev_set_mtu",
         "rte_eth_dev_start",
         "rte_eth_dev_stop",
+        "rte_eth_dev_vlan_filter",
         "rte_eth_find_next",
         "rte_eth_from_rings",
         "rte_eth_promiscuous_enable",
@@ -98,7 +100,9 @@ mod with_bindings {
             println!("cargo:rustc-link-search=native={}", word.trim_start_matches("-L"));
         }
         println!("cargo:rustc-link-arg=-Wl,--as-needed");
-        for library in LIBRARIES {
+        // DPDK 23.11 moved logging from librte_eal into a library of its own.
+        let has_log = pkg_config(&["--atleast-version=23.11"]).is_ok();
+        for library in LIBRARIES.iter().chain(has_log.then_some(&"rte_log")) {
             println!("cargo:rustc-link-lib=dylib={library}");
         }
         Ok(())
@@ -142,7 +146,10 @@ mod with_bindings {
         for function in FUNCTIONS {
             builder = builder.allowlist_function(function);
         }
-        let bindings = builder.generate().map_err(|why| format!("bindgen: {why};\n{REMEDY}"))?;
+        // bindgen takes the headers of the `clang` on PATH. They do not parse where it loads the libclang of another LLVM release.
+        let bindings =
+            builder.clone().generate().or_else(|_| builder.detect_include_paths(false).generate());
+        let bindings = bindings.map_err(|why| format!("bindgen: {why};\n{REMEDY}"))?;
         let out =
             PathBuf::from(std::env::var_os("OUT_DIR").ok_or("no OUT_DIR")?).join("bindings.rs");
         // Its own lint attributes give no reasons, which the workspace asks for; ffi.rs allows for all of it.

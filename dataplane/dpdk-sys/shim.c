@@ -148,7 +148,8 @@ int shim_rx_queue(uint16_t port, uint16_t queue, uint16_t descriptors, uint64_t 
 
 	if (status != 0)
 		return status;
-	info.default_rxconf.offloads = offloads;
+	/* Offloads of the whole port, such as the VLAN filter, are in force already. */
+	info.default_rxconf.offloads = offloads & info.rx_queue_offload_capa;
 	return rte_eth_rx_queue_setup(port, queue, descriptors, rte_eth_dev_socket_id(port), &info.default_rxconf, pool);
 }
 

@@ -22,6 +22,8 @@ pub mod coalesce;
 pub mod dpdk;
 pub mod error;
 mod heard;
+#[cfg(any(feature = "dpdk", feature = "xdp"))]
+mod memlock;
 pub mod net;
 mod not_before;
 pub mod pieces;

@@ -19,6 +19,7 @@ pub(crate) fn connect(
     options: &Options,
     tick: Duration,
 ) -> Result<Connections, ConnectionsError> {
+    use dataplane::dpdk::port::PortOptions;
     use dataplane::dpdk::{Dpdk, DpdkConfig, Eal, choose_port};
 
     let told = |error: &dyn core::fmt::Display| ConnectionsError::Dpdk(error.to_string());
@@ -38,7 +39,8 @@ pub(crate) fn connect(
     config.port.rx_descriptors = network.receive_descriptors;
     config.port.tx_descriptors = network.transmit_descriptors;
     config.port.tx_queues = 1;
-    let queue = Dpdk::open(&eal, config).map_err(|error| told(&error))?;
+    let port_options = PortOptions::new(None, group.node.nic.offloads);
+    let queue = Dpdk::open_with(&eal, config, port_options).map_err(|error| told(&error))?;
     // After the port, whose keeper is a thread that shall not share the core.
     if let [core] = eal.lcores()[0].cpus[..] {
         let mut cores = rustix::thread::CpuSet::new();

@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use dataplane::udp::{UdpConfig, interface_of, source_towards};
-use dataplane::xdp::{Xdp, XdpConfig};
+use dataplane::xdp::{Xdp, XdpConfig, XdpOptions};
 use hovercraft_client::Options;
 
 use crate::cli::Plan;
@@ -34,7 +34,9 @@ pub(crate) fn connect(
         clock: options.clock,
         ..UdpConfig::new(SocketAddr::new(from, 0))
     };
-    let queue = Xdp::open(XdpConfig::new(&card, sockets)).map_err(|error| told(&error))?;
+    let options_of_nic = XdpOptions::new(group.node.nic.zero_copy);
+    let queue = Xdp::open_with(XdpConfig::new(&card, sockets), options_of_nic)
+        .map_err(|error| told(&error))?;
     let own = queue.own();
     Connections::on(Box::new(queue), own, &plan.cluster, options, tick)
 }

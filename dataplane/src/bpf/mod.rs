@@ -1,9 +1,10 @@
 //! BPF programs on the interface that has an address, and the memory that they share with this process (`datagram.h`).
 //!
 //! Invariants:
-//! - B1. Programs are attached by links: they are gone with the process, however that ends. Those of tc take Linux 6.6 (tcx).
+//! - B1. Programs stop running when the process ends, however it ends. They are attached by links, or through `clsact.rs`.
 //! - B2. Shared memory is read and written without a system call or a lock.
 
+mod clsact;
 #[allow(unsafe_code, reason = "maps an array; see its header")]
 mod ffi;
 
@@ -22,6 +23,7 @@ use aya::programs::{LinkOrder, ProgramError, SchedClassifier, TcAttachType, Xdp,
 use rustix::thread::{CapabilitySet, capabilities};
 use rustix::time::{ClockId, clock_gettime};
 
+use self::clsact::Filter;
 use crate::udp::interface_of;
 use crate::udp::path::{is_ethernet, is_virtual};
 use crate::xdp::interface_number;
@@ -53,12 +55,16 @@ pub struct Object {
 pub struct Program {
     object: &'static Object,
     address: IpAddr,
+    /// Whether its ingress function runs before other programs of tc.
+    is_first: bool,
     shared: ffi::Mapped,
     attached: Mutex<Attached>,
 }
 
 #[derive(Debug)]
 struct Attached {
+    /// Where the kernel has no tcx.
+    filters: Vec<Filter>,
     loaded: Ebpf,
     /// The numbers of the interfaces, and how many of the functions each has.
     interfaces: Vec<(u32, usize)>,
@@ -75,6 +81,20 @@ impl Program {
     ///
     /// When the object's map has another size than is said.
     pub fn attach(object: &'static Object, address: IpAddr) -> io::Result<Self> {
+        Self::start(object, address, false)
+    }
+
+    /// As [`Self::attach`], but [`Hook::Ingress`] runs before other programs of tc. That is for a function that touches only
+    /// packets of its own making, and must see all of them.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::attach`].
+    pub fn attach_first(object: &'static Object, address: IpAddr) -> io::Result<Self> {
+        Self::start(object, address, true)
+    }
+
+    fn start(object: &'static Object, address: IpAddr, is_first: bool) -> io::Result<Self> {
         // Under a filter of system calls, as in the systemd units, to try would end the process.
         if !capabilities(None)?.effective.contains(CapabilitySet::NET_ADMIN) {
             let lacks = io::Error::from(io::ErrorKind::PermissionDenied);
@@ -95,8 +115,8 @@ impl Program {
         let size = array.info().map_err(|error| refused(&error))?.value_size();
         assert_eq!(size as usize, object.words * 8, "C and Rust share one layout");
         let shared = ffi::Mapped::new(array.fd().as_fd(), object.words)?;
-        let attached = Mutex::new(Attached { loaded, interfaces: Vec::new() });
-        let program = Self { object, address, shared, attached };
+        let attached = Mutex::new(Attached { filters: Vec::new(), loaded, interfaces: Vec::new() });
+        let program = Self { object, address, is_first, shared, attached };
         program.renew().map(|_| program)
     }
 
@@ -119,17 +139,24 @@ impl Program {
             return Err(io::Error::other(format!("{interface} is no Ethernet interface")));
         }
         let number = interface_number(&interface)?;
-        let Attached { loaded, interfaces } = &mut *self.attached();
+        let Attached { filters, loaded, interfaces } = &mut *self.attached();
         let place = interfaces.iter().position(|one| one.0 == number).unwrap_or_else(|| {
             interfaces.push((number, 0));
             interfaces.len() - 1
         });
         while let Some(&(name, hook)) = self.object.functions.get(interfaces[place].1) {
             let function = loaded.program_mut(name).ok_or(io::ErrorKind::NotFound)?;
-            link(function, hook, &interface).map_err(|error| refused(&error))?;
+            let is_first = self.is_first || hook == Hook::Egress;
+            filters.extend(link(function, hook, &interface, is_first)?);
             interfaces[place].1 += 1;
         }
         Ok(interface)
+    }
+
+    /// Whether it is attached through the clsact qdisc, because the kernel has no tcx.
+    #[must_use]
+    pub fn uses_clsact(&self) -> bool {
+        !self.attached().filters.is_empty()
     }
 
     fn attached(&self) -> MutexGuard<'_, Attached> {
@@ -137,21 +164,33 @@ impl Program {
     }
 }
 
-fn link(function: &mut aya::programs::Program, hook: Hook, to: &str) -> Result<(), ProgramError> {
-    let (way, order) = match hook {
-        Hook::Ingress => (TcAttachType::Ingress, LinkOrder::last()),
-        Hook::Egress => (TcAttachType::Egress, LinkOrder::first()),
+/// Attaches a function. Returns its filter where that took one.
+fn link(
+    function: &mut aya::programs::Program,
+    hook: Hook,
+    to: &str,
+    is_first: bool,
+) -> io::Result<Option<Filter>> {
+    let refuse = |error: ProgramError| refused(&error);
+    let direction = match hook {
+        Hook::Ingress => TcAttachType::Ingress,
+        Hook::Egress => TcAttachType::Egress,
         Hook::Xdp => {
-            let function: &mut Xdp = function.try_into()?;
+            let function: &mut Xdp = function.try_into().map_err(refuse)?;
             // What a veth's driver sends back is lost unless its other end has a program, too.
-            if !is_virtual(to) && function.attach(to, XdpMode::Driver).is_ok() {
-                return Ok(());
+            if is_virtual(to) || function.attach(to, XdpMode::Driver).is_err() {
+                function.attach(to, XdpMode::Skb).map_err(refuse)?;
             }
-            return function.attach(to, XdpMode::Skb).map(drop);
+            return Ok(None);
         }
     };
-    let function: &mut SchedClassifier = function.try_into()?;
-    function.attach_with_options(to, way, TcAttachOptions::TcxOrder(order)).map(drop)
+    let function: &mut SchedClassifier = function.try_into().map_err(refuse)?;
+    let order = if is_first { LinkOrder::first() } else { LinkOrder::last() };
+    if function.attach_with_options(to, direction, TcAttachOptions::TcxOrder(order)).is_ok() {
+        return Ok(None);
+    }
+    let filter = Filter::attach(function.fd().map_err(refuse)?, to, direction, is_first);
+    filter.map(Some).map_err(|error| refused(&error))
 }
 
 /// Address and port as programs have them; 0 for IPv6.
@@ -170,7 +209,7 @@ pub fn now() -> Duration {
 
 fn refused(error: &dyn core::error::Error) -> io::Error {
     let error = told(error);
-    let takes = "it takes Linux 6.6, and CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON";
+    let takes = "it takes Linux 6.1, and CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON";
     io::Error::new(error.kind(), format!("{error}; {takes}"))
 }
 
@@ -184,5 +223,33 @@ pub(crate) fn told(error: &dyn core::error::Error) -> io::Error {
             text = format!("{text}: {said}");
         }
     }
-    io::Error::new(kind, text)
+    io::Error::new(kind, shortened(&text))
+}
+
+/// The verifier's log has a line for each instruction. Only its last lines say why the program was refused.
+fn shortened(text: &str) -> String {
+    let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
+    match lines.as_slice() {
+        [first, .., a, b, c, d] => [*first, "...", a, b, c, d].join(" / "),
+        few => few.join(" / "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_verifier_log_becomes_one_line_with_its_end() {
+        let instructions: String = (0..300).map(|at| format!("{at}: r0 = 0\n")).collect();
+        let log = format!(
+            "load failed\n{instructions}math with unbounded value\nprocessed 300 insns\n\n"
+        );
+        let said = told(&io::Error::other(log)).to_string();
+        assert!(
+            said.starts_with("load failed / ... / 298: ") && said.contains("unbounded"),
+            "{said}"
+        );
+        assert_eq!(told(&io::Error::other("short")).to_string(), "short");
+    }
 }

@@ -111,7 +111,8 @@ impl Switch {
     #[must_use]
     pub fn buffers(ports: u32, rx_descriptors: u16, tx_descriptors: u16) -> u32 {
         let bursts = 2 * u32::try_from(BURST).unwrap_or(0);
-        let each = u32::from(rx_descriptors) + u32::from(tx_descriptors) + bursts;
+        // vmxnet3 fills two receive rings.
+        let each = 2 * u32::from(rx_descriptors) + u32::from(tx_descriptors) + bursts;
         ports.saturating_mul(each).saturating_add(2 * CACHE)
     }
 

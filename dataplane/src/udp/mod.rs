@@ -59,7 +59,7 @@ pub use ffi::PACKET_MAX;
 pub use memberships::Memberships;
 pub use open::{BufferSizes, GROUPS_MAX, UdpConfig};
 pub use passing::Passing;
-pub use path::{interface_of, interface_towards, path_mtu, source_towards};
+pub use path::{interface_of, interface_towards, link_is_up, path_mtu, source_towards};
 pub use waker::Waker;
 
 use self::ffi::Readiness;

@@ -62,16 +62,34 @@ pub(crate) fn interface(socket: BorrowedFd<'_>, name: &str) -> io::Result<Interf
     Ok(Interface { mac, mtu, receive_queues })
 }
 
-/// Whether a run of packets that leaves by this interface is single packets for whoever reads it. A card cuts it, and sockets of this machine
-/// know what it is; what is read at the other end of a `veth` or behind a `bridge` may be whole frames, for DPDK's `af_packet` or a
-/// switch in software, and to them a run is one long packet.
-pub(super) fn takes_runs(socket: BorrowedFd<'_>, name: &str) -> bool {
-    // Loopback has no driver's name.
-    ffi::driver(socket, name).map_or(name == "lo", |driver| !RAW.contains(&driver.as_str()))
+/// Whether the interface is up and has a carrier. `None` when there is no such interface.
+#[must_use]
+pub fn link_is_up(name: &str) -> Option<bool> {
+    Socket::new(Domain::IPV4, Type::DGRAM, None)
+        .and_then(|any| ffi::is_running(any.as_fd(), name))
+        .ok()
 }
 
-/// Drivers of links with programs at their other end.
-const RAW: [&str; 3] = ["veth", "bridge", "openvswitch"];
+/// Whether a batch of packets (`UDP_SEGMENT`) may leave by this interface. A NIC segments it, and so do sockets on loopback.
+///
+/// veth, bridges, macvlan, ipvlan, netkit and tap pass a batch on whole. A reader of raw frames behind them, such as DPDK's
+/// `af_packet` or generic XDP, takes it for one long packet.
+pub(super) fn takes_runs(socket: BorrowedFd<'_>, name: &str) -> bool {
+    // Loopback has no driver's name.
+    ffi::driver(socket, name).map_or(name == "lo", |(driver, bus)| ends_at_nic(&driver, &bus))
+}
+
+fn ends_at_nic(driver: &str, bus: &str) -> bool {
+    let is_device = !matches!(bus, "" | "N/A" | "tun" | "tap");
+    is_device || ["802.1Q VLAN Support", "bonding", "hv_netvsc", "team"].contains(&driver)
+}
+
+/// Whether the interface sends its frames unchanged through one of its ports, as a bond or a bridge does.
+#[cfg(feature = "xdp")]
+pub(crate) fn has_ports(socket: BorrowedFd<'_>, name: &str) -> bool {
+    let masters = ["bonding", "bridge", "hv_netvsc", "openvswitch", "team"];
+    ffi::driver(socket, name).is_ok_and(|(driver, _)| masters.contains(&driver.as_str()))
+}
 
 /// Whether its packets have Ethernet's header, and leave this machine.
 #[cfg(feature = "xdp")]
@@ -81,7 +99,7 @@ pub(crate) fn is_ethernet(name: &str) -> bool {
     mac.is_ok_and(|mac| crate::net::MacAddress(mac).is_one_interface())
 }
 
-/// Whether the interface is one of those, and no card.
+/// Whether the interface does not end at a NIC.
 #[cfg(feature = "xdp")]
 pub(crate) fn is_virtual(name: &str) -> bool {
     Socket::new(Domain::IPV4, Type::DGRAM, None).is_ok_and(|any| !takes_runs(any.as_fd(), name))
@@ -124,5 +142,20 @@ mod tests {
         let socket = way(None, to).unwrap();
         assert!(takes_runs(socket.as_fd(), "lo"));
         assert!(!takes_runs(socket.as_fd(), "none-such"));
+        assert_eq!((link_is_up("lo"), link_is_up("none-such")), (Some(true), None));
+    }
+
+    #[test]
+    fn batches_leave_only_towards_nics() {
+        for (driver, bus) in
+            [("ixgbe", "0000:03:00.0"), ("virtio_net", "0000:00:04.0"), ("bonding", "")]
+        {
+            assert!(ends_at_nic(driver, bus), "{driver}");
+        }
+        for (driver, bus) in
+            [("veth", ""), ("bridge", "N/A"), ("macvlan", ""), ("netkit", ""), ("tun", "tap")]
+        {
+            assert!(!ends_at_nic(driver, bus), "{driver}");
+        }
     }
 }

@@ -13,8 +13,6 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
 
-use rustix::thread::{CapabilitySet, capabilities};
-
 use super::memory::{Mapping, Ring};
 
 /// How often the kernel is asked to send what stands in a ring, without progress.
@@ -49,6 +47,18 @@ pub(super) struct Sizes {
     pub(super) receive: u32,
     /// Frames that one thread can send before the kernel gives any back.
     pub(super) transmit: u32,
+    /// The NIC reads and writes the frames itself.
+    pub(super) zero_copy: bool,
+}
+
+impl Sizes {
+    /// Frames that the kernel receives into.
+    ///
+    /// With zero copy, all traffic of the queue arrives in them, the kernel's too. There are more of them than the socket's ring
+    /// holds, so that the NIC still has buffers when the node stops reading.
+    fn to_fill(self) -> u32 {
+        if self.zero_copy { self.receive + self.receive / 2 } else { self.receive }
+    }
 }
 
 /// What comes to one queue of the card.
@@ -88,15 +98,14 @@ pub(super) struct Opened {
     /// For another thread's [`sibling`].
     pub(super) spare: Vec<Frame>,
     pub(super) done: Done,
-    /// The card reads and writes the packet memory itself.
-    pub(super) zero_copy: bool,
 }
 
 /// Opens a socket on queue `queue` of the interface of this number.
 pub(super) fn open(interface: u32, queue: u32, sizes: Sizes) -> io::Result<Opened> {
     let socket = Arc::new(new_socket()?);
     let fd = socket.as_fd();
-    let frames = sizes.receive + 2 * sizes.transmit;
+    let fill_ring = sizes.to_fill().next_power_of_two();
+    let frames = sizes.to_fill() + 2 * sizes.transmit;
     let len = frames as usize * sizes.frame as usize;
     let memory = Arc::new(Mapping::new(None, 0, len)?);
     // SAFETY: integers: all zero is a value.
@@ -105,7 +114,7 @@ pub(super) fn open(interface: u32, queue: u32, sizes: Sizes) -> io::Result<Opene
     told.len = len as u64;
     told.chunk_size = sizes.frame;
     set(fd, libc::XDP_UMEM_REG, &told)?;
-    set(fd, libc::XDP_UMEM_FILL_RING, &sizes.receive)?;
+    set(fd, libc::XDP_UMEM_FILL_RING, &fill_ring)?;
     // What both threads have sent comes back there.
     set(fd, libc::XDP_UMEM_COMPLETION_RING, &(2 * sizes.transmit))?;
     set(fd, libc::XDP_RX_RING, &sizes.receive)?;
@@ -113,49 +122,43 @@ pub(super) fn open(interface: u32, queue: u32, sizes: Sizes) -> io::Result<Opene
     let offsets = offsets(fd)?;
     let (filling, completing) =
         (libc::XDP_UMEM_PGOFF_FILL_RING, libc::XDP_UMEM_PGOFF_COMPLETION_RING);
-    let mut empty = Ring::new(fd, &offsets.fr, filling, sizes.receive)?;
+    let mut empty = Ring::new(fd, &offsets.fr, filling, fill_ring)?;
     let done = Ring::new(fd, &offsets.cr, completing, 2 * sizes.transmit)?;
     let come = Ring::new(fd, &offsets.rx, at(libc::XDP_PGOFF_RX_RING), sizes.receive)?;
     let ring = Ring::new(fd, &offsets.tx, at(libc::XDP_PGOFF_TX_RING), sizes.transmit)?;
     let frame = u64::from(sizes.frame);
     let mut all = (0..u64::from(frames)).map(|place| Frame(place * frame));
-    for Frame(at) in all.by_ref().take(sizes.receive as usize) {
+    for Frame(at) in all.by_ref().take(sizes.to_fill() as usize) {
         empty.push(at);
     }
     empty.publish();
     let free = all.by_ref().take(sizes.transmit as usize).collect();
     let spare = all.collect();
-    let zero_copy = take_queue(fd, interface, queue)?;
+    take_queue(fd, interface, queue, sizes.zero_copy)?;
     let receiver =
         Receiver { socket: Arc::clone(&socket), memory: Arc::clone(&memory), frame, come, empty };
     let done = Done { memory: Arc::clone(&memory), frame, ring: done };
     let sender = Sender { socket, memory, frame: sizes.frame as usize, ring, free };
-    Ok(Opened { receiver, sender, spare, done, zero_copy })
+    Ok(Opened { receiver, sender, spare, done })
 }
 
-/// Whether the card reads and writes in place.
-fn take_queue(socket: BorrowedFd<'_>, interface: u32, queue: u32) -> io::Result<bool> {
-    let with = |mode| bind(socket, interface, queue, mode | libc::XDP_USE_NEED_WAKEUP, None);
-    for _ in 0..BINDS {
-        match with(libc::XDP_ZEROCOPY) {
-            Ok(()) => return Ok(true),
+fn take_queue(
+    socket: BorrowedFd<'_>,
+    interface: u32,
+    queue: u32,
+    zero_copy: bool,
+) -> io::Result<()> {
+    let mode = if zero_copy { libc::XDP_ZEROCOPY } else { libc::XDP_COPY };
+    let take = || bind(socket, interface, queue, mode | libc::XDP_USE_NEED_WAKEUP, None);
+    for _ in 1..BINDS {
+        match take() {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
                 std::thread::sleep(BIND_PAUSE)
             }
-            Err(_) => break,
+            result => return result,
         }
     }
-    with(libc::XDP_COPY).map(|()| false)
-}
-
-/// Bytes of memory that this process may lock, if there is a limit.
-pub(super) fn lockable() -> Option<u64> {
-    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: 0 };
-    // SAFETY: the kernel writes an `rlimit`, which lives until the return.
-    unsafe { libc::getrlimit(libc::RLIMIT_MEMLOCK, &raw mut limit) };
-    let is_lifted =
-        capabilities(None).is_ok_and(|has| has.effective.contains(CapabilitySet::IPC_LOCK));
-    (!is_lifted && limit.rlim_cur != libc::RLIM_INFINITY).then_some(limit.rlim_cur)
+    take()
 }
 
 /// A way out of the same queue for another thread, with frames of its own.

@@ -41,7 +41,7 @@ use std::os::fd::AsFd as _;
 use rtrb::{Consumer, Producer, RingBuffer};
 
 pub use ffi::interface_number;
-pub use open::{MTU_MAX, XdpConfig, XdpError};
+pub use open::{MTU_MAX, XdpConfig, XdpError, XdpOptions};
 
 use self::ffi::{Done, Frame, Receiver, Sender};
 use self::program::Program;
@@ -139,7 +139,16 @@ impl Xdp {
     ///
     /// [`XdpError`]: what the kernel refused, with what to do.
     pub fn open(config: XdpConfig) -> Result<Self, XdpError> {
-        open::open(config)
+        Self::open_with(config, XdpOptions::default())
+    }
+
+    /// As [`Self::open`], with more options.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open`].
+    pub fn open_with(config: XdpConfig, options: XdpOptions) -> Result<Self, XdpError> {
+        open::open(config, options)
     }
 
     /// A second queue that sends from the same address and port, for another thread; it receives nothing.
@@ -448,6 +457,7 @@ impl Queue for Xdp {
     fn details(&self, tell: &mut dyn FnMut(&'static str, u64)) {
         let by_kernel = self.kernel.counters();
         tell("rings_sent", self.outlet.sent);
+        tell("rings_dropped", self.outlet.dropped);
         tell("sockets_sent", by_kernel.sent);
         if let Some(network) = &self.network {
             tell("rings_received", network.received);

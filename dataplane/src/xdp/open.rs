@@ -11,12 +11,13 @@ use super::program::Program;
 use super::{Network, Outlet, Port, Xdp};
 use crate::backend::Instant;
 use crate::error::BackendError;
+use crate::memlock;
 use crate::net::MacAddress;
 use crate::net::beside_kernel::{Headers, Heard};
 use crate::not_before::{BURST, NotBefore, Short};
 use crate::pieces::Joiner;
-use crate::udp::path::interface;
-use crate::udp::{Udp, UdpConfig};
+use crate::udp::path::{Interface, has_ports, interface};
+use crate::udp::{Udp, UdpConfig, interface_of};
 
 /// Queues of a card that are read, at most; what comes to others goes by the kernel.
 const QUEUES_MAX: u32 = 16;
@@ -29,6 +30,32 @@ const FRAMES: [u32; 2] = [2_048, 4_096];
 
 /// The largest MTU of a card whose packets can come by rings.
 pub const MTU_MAX: usize = FRAMES[1] as usize - BESIDE;
+
+/// The largest MTU for zero copy, whose frames have 4,096 bytes. Intel's NICs round the usable part of a frame down to whole KiB,
+/// and drop longer packets. The packet's Ethernet header, two VLAN tags and check sequence must fit too.
+const ZERO_COPY_MTU_MAX: usize = 3_072 - 26;
+
+/// More settings, beside [`XdpConfig`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct XdpOptions {
+    /// Whether to use zero-copy mode where the driver supports it.
+    pub zero_copy: bool,
+}
+
+impl XdpOptions {
+    /// With `false`, copy mode is forced.
+    #[must_use]
+    pub fn new(zero_copy: bool) -> Self {
+        Self { zero_copy }
+    }
+}
+
+impl Default for XdpOptions {
+    fn default() -> Self {
+        Self::new(true)
+    }
+}
 
 /// What to open.
 #[derive(Clone, Debug)]
@@ -92,6 +119,8 @@ const LOCKED: &str = "rings are locked memory: raise `ulimit -l`, or give CAP_IP
 const OCCUPIED: &str =
     "another program may be on it, such as another node's: a card has one (see `ip link show`)";
 
+const OTHER_INTERFACE: &str = "name the interface that has the address, or none: a VLAN's replies would leave this one untagged";
+
 /// What the kernel refused on a card.
 struct Refusals(String);
 
@@ -112,25 +141,19 @@ struct Rings {
     /// All leaves by the first.
     sender: Sender,
     spare: Vec<Frame>,
-    zero_copy: bool,
+    /// Those of the first.
+    sizes: Sizes,
 }
 
-pub(super) fn open(config: XdpConfig) -> Result<Xdp, XdpError> {
+pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpError> {
     let XdpConfig { interface: name, sockets, ring, learns_from } = config;
     let card = Refusals(name.clone());
     let (groups, clock, ttl) = (sockets.groups.clone(), sockets.clock, sockets.multicast_ttl);
     // First: a card that was not named was looked for by this address, and is not there where the address is not this machine's.
     let kernel = Udp::open(sockets)?;
     kernel.take_no_runs();
-    let number = ffi::interface_number(&name);
-    let number = number.map_err(card.of("find it", "`ip link` lists the interfaces"))?;
-    let known = interface(kernel.as_fd(), &name);
-    let known = known.map_err(card.of("learn its address", "give an Ethernet interface"))?;
+    let (number, known) = find(&kernel, &card)?;
     let mac = MacAddress(known.mac);
-    if !mac.is_one_interface() {
-        let refuse = card.of("use it", "give an Ethernet interface; loopback is none");
-        return Err(refuse(io::ErrorKind::Unsupported.into()));
-    }
     let frame = FRAMES.into_iter().find(|&frame| known.mtu + BESIDE <= frame as usize);
     let Some(frame) = frame else {
         return Err(XdpError::Mtu { interface: name, mtu: known.mtu });
@@ -142,14 +165,21 @@ pub(super) fn open(config: XdpConfig) -> Result<Xdp, XdpError> {
     });
     let listens: Vec<SocketAddrV4> = core::iter::once(own).chain(groups).collect();
     let mut program = Program::attach(number).map_err(|cause| {
-        let is_there = cause.kind() == io::ErrorKind::AlreadyExists;
+        let is_there =
+            matches!(cause.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::ResourceBusy);
         card.of("put a program on it", if is_there { OCCUPIED } else { CAPABILITIES })(cause)
     })?;
     let queues = known.receive_queues.min(QUEUES_MAX);
-    let ring = ffi::lockable().map_or(ring, |bytes| ring_within(bytes, queues, frame).min(ring));
-    let sizes = Sizes { frame, receive: ring, transmit: ring };
-    let Rings { ports, sender, spare, zero_copy } =
-        rings(&mut program, (number, queues), sizes, clock.now()).map_err(|cause| {
+    let sizes = |frame, zero_copy| {
+        let ring = memlock::limit()
+            .map_or(ring, |bytes| ring_within(bytes, queues, frame, zero_copy).min(ring));
+        Sizes { frame, receive: ring, transmit: ring, zero_copy }
+    };
+    // Intel's drivers accept a zero-copy socket beside a generic program, and then send nothing.
+    let may_zero_copy = options.zero_copy && program.native && known.mtu <= ZERO_COPY_MTU_MAX;
+    let choices = (may_zero_copy.then(|| sizes(FRAMES[1], true)), sizes(frame, false));
+    let Rings { ports, sender, spare, sizes: Sizes { zero_copy, receive: ring, .. } } =
+        rings(&mut program, (number, queues), choices, clock.now()).map_err(|cause| {
             let remedy = match cause.raw_os_error() {
                 Some(libc::ENOBUFS | libc::ENOMEM) => LOCKED,
                 Some(libc::EBUSY) => OCCUPIED,
@@ -166,7 +196,7 @@ pub(super) fn open(config: XdpConfig) -> Result<Xdp, XdpError> {
     let outlet = Outlet::new(sender, (headers, heard.reader()), clock, !zero_copy);
     let description = format!(
         "AF_XDP on {name}: packets are {}, the program runs {}, {queues} of {} receive queues, rings of {ring} frames",
-        if zero_copy { "read and written in place" } else { "copied by the kernel" },
+        if zero_copy { "read and written in place (zero copy)" } else { "copied by the kernel" },
         if program.native { "in the driver" } else { "behind the driver (generic)" },
         known.receive_queues,
     );
@@ -190,34 +220,66 @@ pub(super) fn open(config: XdpConfig) -> Result<Xdp, XdpError> {
     Ok(Xdp { kernel, kernel_owes: false, clock, outlet, network: Some(Box::new(network)) })
 }
 
+/// The interface's number and properties, if it can carry the packets of the sockets' address.
+fn find(kernel: &Udp, card: &Refusals) -> Result<(u32, Interface), XdpError> {
+    let name = &card.0;
+    let number = ffi::interface_number(name);
+    let number = number.map_err(card.of("find it", "`ip link` lists the interfaces"))?;
+    let known = interface(kernel.as_fd(), name);
+    let known = known.map_err(card.of("learn its address", "give an Ethernet interface"))?;
+    if !MacAddress(known.mac).is_one_interface() {
+        let refuse = card.of("use it", "give an Ethernet interface; loopback is none");
+        return Err(refuse(io::ErrorKind::Unsupported.into()));
+    }
+    let own = kernel.own().ip();
+    match interface_of(own) {
+        // A NIC strips VLAN tags before XDP, so the program cannot tell a VLAN's packets from the NIC's own.
+        Some(owner) if owner != *name && !has_ports(kernel.as_fd(), &owner) => {
+            let cause = io::Error::other(format!("{own} is an address of {owner}"));
+            Err(card.of("use it", OTHER_INTERFACE)(cause))
+        }
+        _ => Ok((number, known)),
+    }
+}
+
 /// The longest rings that take half of so many bytes: the kernel gives back those of a life before only after a while.
-fn ring_within(bytes: u64, queues: u32, frame: u32) -> u32 {
-    let frames = bytes / 2 / u64::from((queues + 2) * frame);
+fn ring_within(bytes: u64, queues: u32, frame: u32, zero_copy: bool) -> u32 {
+    // In halves of a ring: to receive on each queue, and to send from two threads.
+    let halves = queues * if zero_copy { 3 } else { 2 } + 4;
+    let frames = bytes / u64::from(halves * frame);
     1 << frames.clamp(64, 1 << 16).ilog2()
 }
 
-/// A ring for each of the card's queues. `born` is from before anything could wait there (X1).
+/// A ring for each of the card's queues, with zero copy if that is a choice and the driver supports it. `born` is from before
+/// anything could wait there (X1).
 fn rings(
     program: &mut Program,
     (interface, queues): (u32, u32),
-    sizes: Sizes,
+    (mut zero_copy, copy): (Option<Sizes>, Sizes),
     born: Instant,
 ) -> io::Result<Rings> {
-    let port = |program: &mut Program, queue| {
-        // All leaves by the first.
-        let sizes = if queue == 0 { sizes } else { Sizes { transmit: 1, ..sizes } };
-        let opened = ffi::open(interface, queue, sizes)?;
+    let mut port = |queue| {
+        let open = |sizes: Sizes| {
+            // All leaves by the first.
+            let sizes = if queue == 0 { sizes } else { Sizes { transmit: 1, ..sizes } };
+            ffi::open(interface, queue, sizes).map(|opened| (opened, sizes))
+        };
+        let (opened, sizes) = match zero_copy.map(open) {
+            Some(Ok(opened)) => opened,
+            Some(Err(_)) | None => {
+                zero_copy = None;
+                open(copy)?
+            }
+        };
         program.give(queue, opened.receiver.as_fd())?;
         let moments = NotBefore::new(born, sizes.receive as usize + BURST, Short::Emptied);
         let port = Port { receiver: opened.receiver, done: opened.done, moments };
-        io::Result::Ok((port, opened.sender, opened.spare, opened.zero_copy))
+        io::Result::Ok((port, opened.sender, opened.spare, sizes))
     };
-    let (first, sender, spare, mut zero_copy) = port(program, 0)?;
+    let (first, sender, spare, sizes) = port(0)?;
     let mut ports = vec![first];
     for queue in 1..queues {
-        let (other, _, _, is_zero_copy) = port(program, queue)?;
-        zero_copy &= is_zero_copy;
-        ports.push(other);
+        ports.push(port(queue)?.0);
     }
-    Ok(Rings { ports, sender, spare, zero_copy })
+    Ok(Rings { ports, sender, spare, sizes })
 }

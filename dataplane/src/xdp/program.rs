@@ -22,12 +22,15 @@ impl Program {
     /// Loads it and attaches it to the interface of this number. Nothing is given to anybody yet.
     pub(super) fn attach(interface: u32) -> io::Result<Self> {
         let mut loaded = Ebpf::load(include_bytes_aligned!("to_node.bpf.o")).map_err(of_load)?;
-        let program = loaded.program_mut("to_node").ok_or(io::ErrorKind::NotFound)?;
-        let program: &mut Xdp = program.try_into().map_err(of_program)?;
-        program.load().map_err(of_program)?;
-        let native = program.attach_to_if_index(interface, XdpMode::Driver).is_ok();
+        let mut attach = |name, mode| {
+            let program = loaded.program_mut(name).ok_or(io::ErrorKind::NotFound)?;
+            let program: &mut Xdp = program.try_into().map_err(of_program)?;
+            program.load().map_err(of_program)?;
+            program.attach_to_if_index(interface, mode).map(drop).map_err(of_program)
+        };
+        let native = attach("to_node", XdpMode::Driver).is_ok();
         if !native {
-            program.attach_to_if_index(interface, XdpMode::Skb).map_err(of_program)?;
+            attach("to_node_generic", XdpMode::Skb)?;
         }
         Ok(Self { loaded, native })
     }

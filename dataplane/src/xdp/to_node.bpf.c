@@ -42,7 +42,15 @@ struct {
     TYPE(value, __u32);
 } queues SEC(".maps");
 
-SEC("xdp") int to_node(struct xdp_md *frame)
+/* Whether the checksum is only the sum of the pseudo header: a sender on this machine has left the rest to a NIC. */
+static inline __attribute__((always_inline)) int is_partial(const struct iphdr *ip, const struct udphdr *udp)
+{
+    __u32 sum = (ip->saddr >> 16) + (ip->saddr & 0xffff) + (ip->daddr >> 16) + (ip->daddr & 0xffff) + TO_NETWORK(IPPROTO_UDP) + udp->len;
+    sum = (sum >> 16) + (sum & 0xffff);
+    return (__u16)(sum + (sum >> 16)) == udp->check;
+}
+
+static inline __attribute__((always_inline)) int redirect(struct xdp_md *frame, int is_generic)
 {
     void *begin = (void *)(long)frame->data, *end = (void *)(long)frame->data_end;
     struct ethhdr *ethernet = begin;
@@ -55,9 +63,22 @@ SEC("xdp") int to_node(struct xdp_md *frame)
         return XDP_PASS;
     if (TO_NETWORK(udp->len) + sizeof(*ip) != length || length + sizeof(*ethernet) > (unsigned long)(end - begin))
         return XDP_PASS;
+    /* It may be a batch of datagrams (UDP_SEGMENT), which generic XDP sees whole. The kernel splits it for the socket. */
+    if (is_generic && is_partial(ip, udp))
+        return XDP_PASS;
     struct address to = {.ip = ip->daddr, .port = udp->dest, .zero = 0};
     if (!bpf_map_lookup_elem(&addresses, &to))
         return XDP_PASS;
     /* A queue without a socket: the kernel's own has the address, too. */
     return bpf_redirect_map(&queues, frame->rx_queue_index, XDP_PASS);
+}
+
+SEC("xdp") int to_node(struct xdp_md *frame)
+{
+    return redirect(frame, 0);
+}
+
+SEC("xdp") int to_node_generic(struct xdp_md *frame)
+{
+    return redirect(frame, 1);
 }

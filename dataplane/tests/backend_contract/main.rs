@@ -23,11 +23,11 @@ mod mixed;
 mod namespaces;
 mod no_alloc;
 mod promises;
+#[cfg(feature = "xdp")]
+mod tc;
 mod udp;
 #[cfg(feature = "xdp")]
 mod xdp;
-
-use std::io::Write;
 
 use labs::{Lab, Loopback, Simulated};
 use namespaces::Bridged;
@@ -93,16 +93,10 @@ fn xdp_between_namespaces_keeps_every_promise() {
 
 /// Says that a test checked nothing.
 fn skipped(test: &str, why: &std::io::Error) {
-    say(&format!("SKIPPED {test}: no network namespaces here: {why}"));
+    testing::skip(format_args!("{test}: no network namespaces here: {why}"));
 }
 
 /// Says that a test checked everything but this.
 fn not_checked(what: &str, why: &str) {
-    say(&format!("NOT CHECKED {what}: {why}"));
-}
-
-/// Past the test harness' capture.
-#[allow(clippy::explicit_write, reason = "what `eprintln` says of a passing test is not shown")]
-fn say(what: &str) {
-    writeln!(std::io::stderr(), "{what}").unwrap();
+    testing::skip(format_args!("{what}: {why}"));
 }

@@ -233,6 +233,6 @@ fn waits_no_longer_than_told(lab: &mut dyn Lab) {
     peer.queue.wait(Duration::ZERO);
     peer.queue.wait(Duration::from_millis(5));
     peer.transmit.wait(Duration::from_millis(5));
-    assert!(begin.elapsed() < Duration::from_secs(2));
+    testing::timely!(begin.elapsed() < Duration::from_secs(2), "it waited too long");
     lab.close(vec![peer]);
 }

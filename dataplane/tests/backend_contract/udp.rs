@@ -228,7 +228,7 @@ fn a_full_send_buffer_costs_a_bounded_time_and_is_counted() {
         assert!(queue.send(silent, &[0; 1_000], &[]));
     }
     queue.flush();
-    assert!(begin.elapsed() < Duration::from_secs(1));
+    testing::timely!(begin.elapsed() < Duration::from_secs(1), "it took a second");
     let counters = queue.counters();
     assert_eq!(counters.sent + counters.dropped_send, 320);
     assert!(counters.dropped_send > 0, "{counters:?}");

@@ -251,3 +251,63 @@ fn four_capabilities_are_enough() {
     pass(&mut peer(&bridged, 2, 8_000).unwrap(), &mut node, b"by the rings");
     assert_eq!(detail(&node, "rings_received"), 1);
 }
+
+/// The interface `shared` with the address 10.78.0.`number`: a macvlan on the bridge, as containers have.
+fn add_macvlan(bridged: &Bridged, number: u8) -> std::io::Result<SocketAddr> {
+    let host = bridged.host(usize::from(number - 1));
+    bridged.outer.ip(&format!(
+        "link add shared link bridge netns {} type macvlan mode bridge",
+        host.path()
+    ))?;
+    host.ip(&format!("address add 10.78.0.{number}/24 dev shared"))?;
+    host.ip("link set shared up")?;
+    Ok(at(Ipv4Addr::new(10, 78, 0, number), 8_000))
+}
+
+/// The control message `UDP_SEGMENT`.
+#[derive(zerocopy::Immutable, zerocopy::IntoBytes)]
+#[repr(C)]
+struct Segment {
+    len: usize,
+    level: i32,
+    kind: i32,
+    size: u16,
+    padding: [u8; 6],
+}
+
+#[test]
+fn generic_xdp_leaves_a_batch_of_datagrams_to_the_kernel() {
+    let set_up = Bridged::new(2)
+        .and_then(|bridged| Ok((add_macvlan(&bridged, 1)?, add_macvlan(&bridged, 2)?, bridged)));
+    let (own, other, bridged) = match set_up {
+        Ok(made) => made,
+        Err(why) => return skipped("generic XDP on macvlan", &why),
+    };
+    let open =
+        |name, own| bridged.host(0).inside(|| Xdp::open(XdpConfig::new(name, UdpConfig::new(own))));
+    let refused = open("net", own).unwrap_err().to_string();
+    assert!(refused.contains("10.78.0.1 is an address of shared"), "{refused}");
+    let mut node = open("shared", own).unwrap();
+    assert!(node.description().contains("generic"), "{}", node.description());
+    let refused = open("shared", SocketAddr::new(own.ip(), 8_001)).unwrap_err().to_string();
+    assert!(refused.contains("another program may be on it"), "{refused}");
+
+    let sender = bridged.host(1).inside(|| std::net::UdpSocket::bind(other)).unwrap();
+    let len = core::mem::offset_of!(Segment, padding);
+    let control =
+        Segment { len, level: libc::SOL_UDP, kind: libc::UDP_SEGMENT, size: 3, padding: [0; 6] };
+    let (to, parts) = (own.into(), [std::io::IoSlice::new(b"onetwo")]);
+    let batch = socket2::MsgHdr::new().with_addr(&to).with_buffers(&parts);
+    socket2::SockRef::from(&sender)
+        .sendmsg(&batch.with_control(zerocopy::IntoBytes::as_bytes(&control)), 0)
+        .unwrap();
+    let mut came = Vec::new();
+    for _ in 0..1_000 {
+        node.receive(&mut |arrival| came.push(arrival.bytes.to_vec()));
+        if came.concat().len() >= 6 {
+            break;
+        }
+        node.wait(Duration::from_millis(10));
+    }
+    assert_eq!(came, [b"one", b"two"]);
+}

@@ -225,7 +225,7 @@ fn a_device_that_spreads_packets_over_unread_queues_is_refused() {
         Port::open(config, vec![pool(1_024)]).map(drop)
     };
     if let Err(error) = open(1) {
-        eprintln!("NOT RUN: no packet socket here: {error}");
+        testing::skip(format_args!("no packet socket here: {error}"));
         return;
     }
     let refused = open(2).unwrap_err().to_string();

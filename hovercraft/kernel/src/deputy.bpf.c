@@ -46,6 +46,8 @@ struct post {
     __u64 acks_kept, quorums, fast_acks;
     struct mandate mandate;
     struct kept ring[RING];
+    /* Set by a datagram for `own`, and cleared by the process: proves that no other program ends the chain before this one. */
+    __u64 reached;
 };
 SHARED(struct post)
 
@@ -147,10 +149,14 @@ SEC("classifier") int deputy(struct __sk_buff *packet)
     struct headers has;
     struct head head;
     struct post *post = shared_memory();
-    if (!post || !(ONCE(post->gate) & OPEN) || packet->pkt_type)
+    if (!post || packet->pkt_type || (!(ONCE(post->gate) & OPEN) && ONCE(post->reached)))
         return TC_NEXT;
     long length = read_headers(packet, &has);
-    if (length < HEAD || destination(&has) != post->own || bpf_skb_load_bytes(packet, HEADERS, &head, HEAD))
+    if (length < 0 || destination(&has) != post->own)
+        return TC_NEXT;
+    if (!ONCE(post->reached))
+        ONCE(post->reached) = 1;
+    if (!(ONCE(post->gate) & OPEN) || length < HEAD || bpf_skb_load_bytes(packet, HEADERS, &head, HEAD))
         return TC_NEXT;
     if (!is_ack(&head) && !(is_append(&head) && head.flags == ANSWER))
         return TC_NEXT;
@@ -166,7 +172,9 @@ SEC("classifier") int deputy(struct __sk_buff *packet)
 
     /* The look: until BUSY falls nobody else touches the mandate, or this slot. */
     struct mandate *mandate = &post->mandate;
-    struct kept *kept = &post->ring[slot];
+    /* Before Linux 6.9 the verifier loses the bound of a value that was spilled to the stack before it was checked. */
+    OPAQUE(slot);
+    struct kept *kept = &post->ring[slot & (RING - 1)];
     kept->from = source(&has);
     kept->length = length;
     int leads = mandate->leads, wakes = NET64(head.commit) > mandate->commit;

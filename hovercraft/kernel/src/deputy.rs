@@ -36,6 +36,7 @@ const MANDATE: usize = 6;
 const KEPT: usize = MANDATE + Mandate::WORDS;
 /// Words of a packet in the ring; its sender and its length stand before it.
 const PACKET: usize = (HEAD_LEN + ENTRIES_MAX * ENTRY_LEN) / 8;
+const REACHED: usize = KEPT + RING * (2 + PACKET);
 
 /// Totals of a leader's deputy, by name and place in [`Program::shared`].
 pub const QUORUM_TOTALS: &[(&str, usize)] = &[("acks_kept", 3), ("quorums", 4)];
@@ -45,8 +46,15 @@ pub const FAST_ACK_TOTALS: &[(&str, usize)] = &[("fast_acks", 5)];
 static OBJECT: Object = Object {
     bytes: include_bytes_aligned!("deputy.bpf.o"),
     functions: &[("deputy", Hook::Ingress)],
-    words: KEPT + RING * (2 + PACKET),
+    words: REACHED + 1,
 };
+
+/// Whether the program of a [`Gate`] has seen a datagram for its address since the last call. It sees none behind another tc
+/// program that ends the chain.
+#[must_use]
+pub fn was_reached(program: &Program) -> bool {
+    program.shared().get(REACHED).is_some_and(|word| word.swap(0, Relaxed) != 0)
+}
 
 /// The process' side of the gate.
 #[derive(Debug)]

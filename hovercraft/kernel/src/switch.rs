@@ -77,7 +77,8 @@ impl Card {
     ///
     /// What the kernel refused.
     pub fn attach(address: IpAddr) -> io::Result<Self> {
-        let program = Arc::new(Program::attach(&OBJECT, address)?);
+        // `decide` has changed the packets that `copy` takes. A program before `copy` could end the chain, and they would be lost.
+        let program = Arc::new(Program::attach_first(&OBJECT, address)?);
         Ok(Self { interface: program.renew()?, program })
     }
 

@@ -97,18 +97,33 @@ impl Arguments {
             }
             return Ok(());
         }
-        if machine.huge_megabytes_free == 0 || machine.huge_megabytes_free < megabytes {
-            return Err(EalError::HugePages {
-                asked: megabytes,
-                free: machine.huge_megabytes_free,
-                needed: megabytes.max(DEFAULT_MEGABYTES),
-                pages: megabytes.max(DEFAULT_MEGABYTES).div_ceil(2),
-            });
+        // Not the free pages: the EAL first removes the files of a killed process, which hold pages.
+        if machine.huge_megabytes < megabytes.max(1) {
+            return Err(self.too_few_pages(machine));
         }
         if !self.in_memory && !machine.huge_is_mounted {
             return Err(EalError::NotMounted);
         }
         Ok(())
+    }
+
+    /// Explains a failed start, if too few huge pages are free.
+    pub(super) fn explain(&self, machine: &Machine) -> Option<EalError> {
+        let is_short =
+            !self.no_huge && machine.huge_megabytes_free < self.memory.unwrap_or(0).max(1);
+        is_short.then(|| self.too_few_pages(machine))
+    }
+
+    fn too_few_pages(&self, machine: &Machine) -> EalError {
+        let (asked, free) = (self.memory.unwrap_or(0), machine.huge_megabytes_free);
+        let needed = asked.max(DEFAULT_MEGABYTES);
+        let in_use = machine.huge_megabytes.saturating_sub(free);
+        EalError::HugePages {
+            asked,
+            free,
+            needed,
+            pages: in_use.saturating_add(needed).div_ceil(2),
+        }
     }
 }
 

@@ -115,8 +115,31 @@ pub(super) fn refused(cause: io::Error, log: &str) -> EalError {
     let lines: Vec<&str> = log.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let said = lines[lines.len().saturating_sub(LINES)..].join(" / ");
     let remedy = remedy.map_or("check the arguments before `--`", |&(_, remedy)| remedy);
+    // The EAL does not always set `rte_errno`.
+    let cause =
+        if cause.raw_os_error() == Some(0) { io::Error::other("no error code") } else { cause };
     EalError::Refused { cause, said, remedy }
 }
 
 /// Lines of EAL's log in an error, the last ones.
 const LINES: usize = 4;
+
+/// Whether a failed start's log is about huge pages.
+pub(super) fn is_about_memory(log: &str) -> bool {
+    let signs =
+        ["Cannot get hugepage information", "Not enough memory available", "Cannot init memory"];
+    signs.iter().any(|sign| log.contains(sign)) && !log.contains("Permission denied")
+}
+
+/// The lines of a log that report a failure, each once.
+pub(super) fn complaints(log: &str) -> Vec<&str> {
+    let mut found = Vec::new();
+    for line in log.lines().map(str::trim) {
+        let lower = line.to_lowercase();
+        let signs = ["cannot", "could not", "denied", "error", "fail", "not viable"];
+        if signs.iter().any(|sign| lower.contains(sign)) && !found.contains(&line) {
+            found.push(line);
+        }
+    }
+    found
+}

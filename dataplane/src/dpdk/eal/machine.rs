@@ -12,6 +12,8 @@ pub(super) struct Machine {
     pub(super) cpus: Vec<u32>,
     /// Memory that can be had, in megabytes.
     pub(super) memory_megabytes: u64,
+    /// Memory in huge pages of any size, in megabytes.
+    pub(super) huge_megabytes: u64,
     /// Memory in free huge pages of any size, in megabytes.
     pub(super) huge_megabytes_free: u64,
     /// Whether a file system for huge pages is mounted.
@@ -35,7 +37,8 @@ impl Machine {
         Self {
             cpus,
             memory_megabytes: available.and_then(kilobytes).unwrap_or(u64::MAX) / 1_024,
-            huge_megabytes_free: huge_free(&root.join("sys/kernel/mm/hugepages")),
+            huge_megabytes: huge(&root.join("sys/kernel/mm/hugepages"), "nr_hugepages"),
+            huge_megabytes_free: huge(&root.join("sys/kernel/mm/hugepages"), "free_hugepages"),
             huge_is_mounted: mounts
                 .lines()
                 .any(|line| line.split_whitespace().nth(2) == Some("hugetlbfs")),
@@ -55,16 +58,15 @@ fn cpus_of(list: &str) -> Vec<u32> {
     cpus
 }
 
-/// Folders named `hugepages-2048kB`, with a file `free_hugepages` each.
-fn huge_free(folder: &Path) -> u64 {
+/// Megabytes in the pages that the file `count` counts, in each directory named like `hugepages-2048kB`.
+fn huge(folder: &Path, count: &str) -> u64 {
     let Ok(sizes) = fs::read_dir(folder) else { return 0 };
     let megabytes = sizes.filter_map(|size| {
         let size = size.ok()?;
         let name = size.file_name().into_string().ok()?;
         let kilobytes: u64 = name.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok()?;
-        let free = fs::read_to_string(size.path().join("free_hugepages")).ok()?;
-        let free: u64 = free.trim().parse().ok()?;
-        Some(free.saturating_mul(kilobytes) / 1_024)
+        let pages: u64 = fs::read_to_string(size.path().join(count)).ok()?.trim().parse().ok()?;
+        Some(pages.saturating_mul(kilobytes) / 1_024)
     });
     megabytes.sum()
 }
@@ -85,10 +87,12 @@ mod tests {
         write("proc/meminfo", "MemTotal: 9000000 kB\nMemAvailable:    4194304 kB\n");
         write("sys/kernel/mm/hugepages/hugepages-2048kB/free_hugepages", "100\n");
         write("sys/kernel/mm/hugepages/hugepages-1048576kB/free_hugepages", "2\n");
+        write("sys/kernel/mm/hugepages/hugepages-1048576kB/nr_hugepages", "3\n");
         write("proc/mounts", "sysfs /sys sysfs rw 0 0\n");
         let mut expected = Machine {
             cpus: vec![0, 1, 2, 5],
             memory_megabytes: 4_096,
+            huge_megabytes: 3_072,
             huge_megabytes_free: 2_248,
             huge_is_mounted: false,
         };

@@ -83,10 +83,12 @@ impl Eal {
     ///
     /// # Errors
     ///
-    /// [`EalError`], each with what to write instead. Only [`EalError::Refused`] uses up the process' one start.
+    /// [`EalError`], each with what to write instead. [`EalError::Refused`] uses up the process' one start, and
+    /// [`EalError::HugePages`] does when other processes hold the pages.
     pub fn start(arguments: &[String]) -> Result<Self, EalError> {
         let root = Path::new("/");
-        Arguments::read(arguments).check(&Machine::read(root))?;
+        let asked = Arguments::read(arguments);
+        asked.check(&Machine::read(root))?;
         // `--vdev DEVICE` and `--vdev=DEVICE`.
         let devices = arguments.iter().map(|word| word.strip_prefix("--vdev=").unwrap_or(word));
         devices.into_iter().try_for_each(|device| interface::check(device, root))?;
@@ -98,7 +100,11 @@ impl Eal {
             return Err(EalError::AlreadyStarted);
         }
         let (said, result) = ffi::start(&words);
-        result.map_err(|cause| error::refused(cause, &said))?;
+        if let Err(cause) = result {
+            let explained =
+                asked.explain(&Machine::read(root)).filter(|_| error::is_about_memory(&said));
+            return Err(explained.unwrap_or_else(|| error::refused(cause, &said)));
+        }
         let leaks = AtomicBool::new(false);
         Ok(Self(Arc::new(Started { lcores: ffi::lcores(), said, leaks })))
     }
@@ -114,6 +120,12 @@ impl Eal {
     #[must_use]
     pub fn said(&self) -> &str {
         &self.0.said
+    }
+
+    /// The lines of [`Self::said`] that report a failure. The EAL starts although it cannot use a device.
+    #[must_use]
+    pub fn complaints(&self) -> Vec<&str> {
+        error::complaints(&self.0.said)
     }
 
     /// The release that runs, such as `DPDK 22.11.11`.

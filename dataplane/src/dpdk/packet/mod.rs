@@ -57,3 +57,21 @@ pub enum Verdict {
     /// There is none to look at, but the data is known to be right (a packet that never left the machine).
     Trusted,
 }
+
+/// Buffers that a driver asks its pool for at once, at most, roughly. With fewer in the pool, it may leave frames where they
+/// wait. The pools of [`pools_for`](super::queue::pools_for) have twice as many to spare.
+#[allow(clippy::cast_possible_truncation, reason = "64")]
+pub(super) const REFILL_MAX: u32 = 2 * BURST as u32;
+
+/// Bytes of a frame beside its IPv4 packet: Ethernet header, two VLAN tags, check sequence and padding.
+pub(super) const FRAME_OVERHEAD: u16 = 64;
+
+/// The size of buffers for frames of this MTU, as [`Pool::new`] takes it.
+///
+/// It is a multiple of 1 KiB, because NICs round their buffer size down to 128 bytes or 1 KiB. i40e, ice and iavf would
+/// otherwise split the longest frames without telling their driver.
+#[must_use]
+pub fn room_for(mtu: u16) -> u16 {
+    let frame = mtu.saturating_add(FRAME_OVERHEAD).max(2_048);
+    frame.checked_next_multiple_of(1_024).unwrap_or(frame)
+}

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dpdk_sys as sys;
 
+use super::drivers::Setup;
 use super::gate::{Gate, Visitor};
 use super::{Abilities, Link, PortStats};
 use crate::dpdk::eal::error_of;
@@ -87,8 +88,7 @@ pub(super) fn names() -> Vec<String> {
     names
 }
 
-/// What the device can do.
-pub(super) fn abilities(port: PortId) -> io::Result<Abilities> {
+fn info(port: PortId) -> io::Result<sys::shim_port_info> {
     let mut info = sys::shim_port_info {
         driver: null(),
         socket: -1,
@@ -105,9 +105,16 @@ pub(super) fn abilities(port: PortId) -> io::Result<Abilities> {
         link_interrupt: false,
         removal_interrupt: false,
     };
-    // SAFETY: a place that lives until the return; the driver's name is a constant of the driver's, or null.
+    // SAFETY: a place that lives until the return.
+    done(unsafe { sys::shim_port_info(port, &raw mut info) })?;
+    Ok(info)
+}
+
+/// What the device can do.
+pub(super) fn abilities(port: PortId) -> io::Result<Abilities> {
+    let info = info(port)?;
+    // SAFETY: the driver's name is a constant of the driver's, or null.
     let driver = unsafe {
-        done(sys::shim_port_info(port, &raw mut info))?;
         let is_named = !info.driver.is_null();
         if is_named {
             CStr::from_ptr(info.driver).to_string_lossy().into_owned()
@@ -132,17 +139,6 @@ pub(super) fn abilities(port: PortId) -> io::Result<Abilities> {
     })
 }
 
-/// What a port is set up with.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Setup {
-    pub(super) tx_queues: u16,
-    pub(super) rx_descriptors: u16,
-    pub(super) tx_descriptors: u16,
-    pub(super) mtu: u16,
-    pub(super) strip_vlan: bool,
-    pub(super) checksums: bool,
-}
-
 /// Sets a port up, with queues, and starts it. Gives the descriptors that the queues have.
 pub(super) fn start(
     port: PortId,
@@ -151,13 +147,15 @@ pub(super) fn start(
     pool: &Pool,
 ) -> io::Result<(u16, u16)> {
     let only = |wanted: bool, flag: u64| if wanted { flag } else { 0 };
-    let checks = setup.checksums;
-    let rx_offloads = only(checks && abilities.receive_ipv4_checksum, sys::SHIM_RX_CHECKSUM_IPV4)
-        | only(checks && abilities.receive_udp_checksum, sys::SHIM_RX_CHECKSUM_UDP)
-        | only(setup.strip_vlan, sys::SHIM_RX_VLAN_STRIP);
-    let tx_offloads = only(checks && abilities.transmit_ipv4_checksum, sys::SHIM_TX_CHECKSUM_IPV4)
-        | only(checks && abilities.transmit_udp_checksum, sys::SHIM_TX_CHECKSUM_UDP)
-        | only(abilities.multi_segments, sys::SHIM_TX_MULTI_SEGMENTS);
+    let vlan =
+        setup.vlan_filter.is_some() && info(port)?.rx_offloads & sys::SHIM_RX_VLAN_FILTER != 0;
+    let rx_offloads = only(setup.rx_checksums.0, sys::SHIM_RX_CHECKSUM_IPV4)
+        | only(setup.rx_checksums.1, sys::SHIM_RX_CHECKSUM_UDP)
+        | only(setup.strip_vlan, sys::SHIM_RX_VLAN_STRIP)
+        | only(vlan, sys::SHIM_RX_VLAN_FILTER);
+    let tx_offloads = only(setup.tx_checksums.0, sys::SHIM_TX_CHECKSUM_IPV4)
+        | only(setup.tx_checksums.1, sys::SHIM_TX_CHECKSUM_UDP)
+        | only(setup.multi_segments, sys::SHIM_TX_MULTI_SEGMENTS);
     let (mut rx, mut tx) = (setup.rx_descriptors, setup.tx_descriptors);
     let theirs = sys::shim_port_setup {
         rx_queues: 1,
@@ -177,6 +175,9 @@ pub(super) fn start(
         done(sys::shim_rx_queue(port, 0, rx, rx_offloads, pool.raw()))?;
         for queue in 0..setup.tx_queues {
             done(sys::shim_tx_queue(port, queue, tx, tx_offloads))?;
+        }
+        if setup.needs_set_mtu {
+            done(sys::rte_eth_dev_set_mtu(port, setup.mtu))?;
         }
         done(sys::rte_eth_dev_start(port))?;
     }
@@ -211,6 +212,18 @@ pub(super) fn hear_groups(port: PortId, groups: &[[u8; 6]]) -> io::Result<()> {
     let count = u32::try_from(groups.len()).unwrap_or(u32::MAX);
     // SAFETY: `count` addresses of six bytes each, one behind the other.
     done(unsafe { sys::shim_port_groups(port, groups.as_ptr().cast(), count) })
+}
+
+/// Lets the frames of a VLAN in. The port must be started.
+pub(super) fn allow_vlan(port: PortId, vlan: u16) -> io::Result<()> {
+    // SAFETY: numbers.
+    done(unsafe { sys::rte_eth_dev_vlan_filter(port, vlan, 1) })
+}
+
+/// Bytes of memory that the EAL has mapped for devices.
+pub(super) fn mapped_bytes() -> u64 {
+    // SAFETY: reads the EAL's own table under its lock.
+    unsafe { sys::rte_eal_get_physmem_size() }
 }
 
 /// Lets frames to all groups in.
@@ -306,24 +319,33 @@ pub(super) fn listen(
     let by_bus = done(unsafe {
         sys::rte_dev_event_callback_register(device.as_ptr(), Some(was_unplugged), events)
     });
-    if !tells {
-        return by_bus;
-    }
-    // SAFETY: a function of the right type, and what it reads, which lives for good.
-    done(unsafe {
-        sys::rte_eth_dev_callback_register(
-            port,
-            sys::RTE_ETH_EVENT_INTR_RMV,
-            Some(was_removed),
-            events,
-        )
-    })
+    let register = |event| {
+        // SAFETY: a function of the right type, and what it reads, which lives for good.
+        done(unsafe { sys::rte_eth_dev_callback_register(port, event, Some(was_removed), events) })
+    };
+    // A virtual function is dead after its physical function was reset, until it is set up again.
+    register(sys::RTE_ETH_EVENT_INTR_RESET)?;
+    if tells { register(sys::RTE_ETH_EVENT_INTR_RMV) } else { by_bus }
+}
+
+/// Packets that one queue has counted, on a cache line of its own. Only the queue's thread writes them.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub(super) struct Counts {
+    pub(super) offered: AtomicU64,
+    pub(super) passed: AtomicU64,
+}
+
+#[inline]
+fn add(total: &AtomicU64, more: usize) {
+    total.store(total.load(Ordering::Relaxed).wrapping_add(more as u64), Ordering::Relaxed);
 }
 
 /// The receive queue of a port.
 #[derive(Debug)]
 pub struct RxQueue {
     visitor: Visitor,
+    counts: Arc<Counts>,
 }
 
 /// A transmit queue of a port.
@@ -331,12 +353,22 @@ pub struct RxQueue {
 pub struct TxQueue {
     visitor: Visitor,
     queue: u16,
+    counts: Arc<Counts>,
 }
 
-/// The queues of a port that is set up so, each once.
-pub(super) fn queues(gate: &Arc<Gate>, tx_queues: u16) -> (RxQueue, Vec<TxQueue>) {
-    let transmit = (0..tx_queues).map(|queue| TxQueue { visitor: Gate::visitor(gate), queue });
-    (RxQueue { visitor: Gate::visitor(gate) }, transmit.collect())
+/// The queues of a port, each once: one that receives, and a transmit queue for each element of `transmit`.
+pub(super) fn queues(
+    gate: &Arc<Gate>,
+    receive: &Arc<Counts>,
+    transmit: &[Arc<Counts>],
+) -> (RxQueue, Vec<TxQueue>) {
+    let queue = |(queue, counts)| TxQueue {
+        visitor: Gate::visitor(gate),
+        queue,
+        counts: Arc::clone(counts),
+    };
+    let receive = RxQueue { visitor: Gate::visitor(gate), counts: Arc::clone(receive) };
+    (receive, (0..).zip(transmit).map(queue).collect())
 }
 
 impl RxQueue {
@@ -348,7 +380,9 @@ impl RxQueue {
         let port = inside.port();
         // SAFETY: inside the gate the port is started with this queue, which only `self` receives from; DPDK gives up what
         // it writes.
-        Some(unsafe { burst.fill(|packets, count| sys::rx_burst(port, 0, packets, count)) })
+        let count = unsafe { burst.fill(|packets, count| sys::rx_burst(port, 0, packets, count)) };
+        add(&self.counts.passed, count);
+        Some(count)
     }
 }
 
@@ -358,9 +392,13 @@ impl TxQueue {
     pub fn transmit(&mut self, burst: &mut Burst) -> usize {
         let Some(inside) = self.visitor.enter() else { return 0 };
         let (port, queue) = (inside.port(), self.queue);
+        add(&self.counts.offered, burst.len());
         // SAFETY: inside the gate the port is started with this queue, which only `self` transmits on; what DPDK says that it
         // took belongs to it.
-        unsafe { burst.hand_over(|packets, count| sys::tx_burst(port, queue, packets, count)) }
+        let count =
+            unsafe { burst.hand_over(|packets, count| sys::tx_burst(port, queue, packets, count)) };
+        add(&self.counts.passed, count);
+        count
     }
 
     /// Hands one frame to the device; gives it back where it was not taken.

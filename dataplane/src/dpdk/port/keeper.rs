@@ -1,19 +1,23 @@
-//! Watches a port from a thread of its own: the link, and a device or peer that is lost and comes back.
+//! Watches a port from a thread of its own: the link, stalled queues, and a device or peer that is lost and comes back.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
-use std::io;
-use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
-use super::ffi::{self, Events, PortId, Setup};
+use super::ffi::{self, Counts, Events, PortId};
 use super::gate::Gate;
-use super::{Abilities, Device, Hearing, Link, PortConfig, PortHistory, PortStats};
+use super::monitor::{Monitor, Sample, Stall, Transmitted};
+use super::start::{FOLLOWS_PEER, Up, bring_up, take_away};
+use super::{Device, Link, PortConfig, PortHistory, PortOptions, PortStats, vfio};
 use crate::dpdk::packet::Pool;
 
 /// How often the link is looked at.
 const LOOK: Duration = Duration::from_millis(20);
+
+/// How often the device's counters are read.
+const SAMPLE: Duration = Duration::from_millis(100);
 
 /// From the loss of a device to its removal.
 const GRACE: Duration = Duration::from_millis(50);
@@ -21,17 +25,20 @@ const GRACE: Duration = Duration::from_millis(50);
 /// How often a device that is away is tried.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
 
-/// The driver whose link goes down for good when its peer ends: the device is removed, and added again.
-const FOLLOWS_PEER: &str = "net_virtio_user";
-
-/// The driver that spreads what comes over all queues that it was given, whoever reads how many of them.
-const SPREADS_FLOWS: &str = "net_af_packet";
+/// The pause between attempts doubles up to this on a PCI device, because the EAL logs each failure.
+const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// What a port, its keeper and its watchers share.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) config: PortConfig,
+    options: PortOptions,
     pub(super) name: String,
+    /// The kernel driver that a PCI device had at the start.
+    pub(super) kernel_driver: Option<String>,
+    pub(super) received: Arc<Counts>,
+    pub(super) transmitted: Vec<Arc<Counts>>,
+    pub(super) stalls: Mutex<Vec<Stall>>,
     pools: Vec<Pool>,
     pub(super) gate: Arc<Gate>,
     /// Held by whoever asks the driver, and while the port is stopped, removed or closed: never by a queue.
@@ -55,125 +62,24 @@ pub(super) struct Shared {
     refusals: AtomicU64,
 }
 
-/// A port that was started.
-#[derive(Clone, Debug)]
-pub(super) struct Up {
-    pub(super) port: PortId,
-    pub(super) abilities: Abilities,
-    pub(super) mac: [u8; 6],
-    pub(super) hearing: Hearing,
-    pub(super) rx_descriptors: u16,
-    pub(super) tx_queues: u16,
-}
-
-impl Up {
-    /// With the address that the device had at first, where it can be told. `net_virtio_user` that was given none draws another
-    /// each time, cannot be told, and takes in all frames whatever it is.
-    fn with_mac_of(mut self, first: &Self) -> Self {
-        let takes_all = self.abilities.driver == FOLLOWS_PEER;
-        if self.mac != first.mac && (ffi::set_mac(self.port, first.mac).is_ok() || takes_all) {
-            self.mac = first.mac;
-        }
-        self
-    }
-
-    /// What this device, that came back, has not got of what queues were made for on `first`. Not asked: what each packet
-    /// says of itself, as checksums that the device has looked at.
-    pub(super) fn lacks(&self, first: &Self) -> Option<&'static str> {
-        let (now, then) = (&self.abilities, &first.abilities);
-        let has = |now: bool, then: bool| now || !then;
-        let is_heard = self.hearing == first.hearing || self.hearing != Hearing::Unasked;
-        let all = [
-            (now.driver == then.driver, "the same driver"),
-            (self.mac == first.mac, "the same address"),
-            (self.tx_queues >= first.tx_queues, "as many transmit queues"),
-            // Ages count on what can wait at most.
-            (self.rx_descriptors <= first.rx_descriptors, "as few receive descriptors"),
-            (is_heard, "a way to hear groups"),
-            (has(now.transmit_ipv4_checksum, then.transmit_ipv4_checksum), "IPv4 checksums"),
-            (has(now.transmit_udp_checksum, then.transmit_udp_checksum), "UDP checksums"),
-            (has(now.multi_segments, then.multi_segments), "packets of several segments"),
-        ];
-        all.into_iter().find(|(is_there, _)| !is_there).map(|(_, what)| what)
-    }
-}
-
-/// Sets a device's port up as configured, and starts it; or says which step failed.
-pub(super) fn bring_up(
-    config: &PortConfig,
-    name: &str,
-    pools: &[Pool],
-) -> Result<Up, (&'static str, io::Error)> {
-    let at = |operation| move |cause| (operation, cause);
-    let port = ffi::find(name).map_err(at("find its port"))?;
-    let abilities = ffi::abilities(port).map_err(at("ask what it can do"))?;
-    if config.mtu > abilities.mtu_max {
-        let what = format!("it takes an MTU of {} at most, not {}", abilities.mtu_max, config.mtu);
-        return Err(("set its MTU", io::Error::other(what)));
-    }
-    if abilities.driver == SPREADS_FLOWS && abilities.tx_queues_max > 1 {
-        let what = "with qpairs above 1 it spreads packets over queues that nobody reads; leave qpairs out";
-        return Err(("use it", io::Error::other(what)));
-    }
-    let pool = pools.first().ok_or(("receive", io::Error::other("no pool was given")))?;
-    let tx_queues = config.tx_queues.min(abilities.tx_queues_max).max(1);
-    let setup = Setup {
-        tx_queues,
-        rx_descriptors: config.rx_descriptors,
-        tx_descriptors: config.tx_descriptors,
-        mtu: config.mtu,
-        strip_vlan: config.strip_vlan && abilities.strip_vlan,
-        checksums: config.checksums,
-    };
-    let started = ffi::start(port, &abilities, &setup, pool);
-    let (rx_descriptors, _) = started.map_err(at("set it up and start it"))?;
-    let mac = ffi::mac(port).map_err(at("learn its address"))?;
-    let hearing = hear(port, config);
-    Ok(Up { port, abilities, mac, hearing, rx_descriptors, tx_queues })
-}
-
-/// Has the groups' frames let in, by the narrowest filter that the device has.
-fn hear(port: PortId, config: &PortConfig) -> Hearing {
-    if config.promiscuous {
-        return if ffi::hear_all(port).is_ok() { Hearing::All } else { Hearing::Unasked };
-    }
-    if ffi::hear_groups(port, &config.groups).is_ok() {
-        Hearing::Groups
-    } else if ffi::hear_all_groups(port).is_ok() {
-        Hearing::AllGroups
-    } else if ffi::hear_all(port).is_ok() {
-        Hearing::All
-    } else {
-        Hearing::Unasked
-    }
-}
-
-/// Removes the socket that a `net_vhost` device's last life left at its path, at which it could not listen again. One at
-/// which somebody listens stays.
-pub(super) fn clear_path(line: &str) {
-    let Some(path) = line.split(',').find_map(|argument| argument.strip_prefix("iface=")) else {
-        return;
-    };
-    let is_dead = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-    if line.starts_with("net_vhost") && UnixStream::connect(path).is_err_and(is_dead) {
-        let _gone_already = std::fs::remove_file(path);
-    }
-}
-
-/// Removes a device that was added. One that is gone already is no error.
-pub(super) fn take_away(config: &PortConfig, name: &str) {
-    if matches!(config.device, Device::Added(_)) {
-        let _gone_already = ffi::detach("vdev", name);
-    }
-}
-
 impl Shared {
-    pub(super) fn new(config: PortConfig, name: String, pools: Vec<Pool>, up: Up) -> Self {
+    pub(super) fn new(
+        config: PortConfig,
+        options: PortOptions,
+        name: String,
+        pools: Vec<Pool>,
+        up: Up,
+    ) -> Self {
         let events: &'static Events = Box::leak(Box::default());
         let _unable = ffi::listen(up.port, &name, up.abilities.removal_interrupt, events);
         Self {
             config,
+            options,
+            kernel_driver: vfio::kernel_driver(&name),
             name,
+            received: Arc::default(),
+            transmitted: (0..up.tx_queues).map(|_| Arc::default()).collect(),
+            stalls: Mutex::default(),
             pools,
             gate: Gate::new(up.port),
             control: Mutex::new(()),
@@ -193,12 +99,43 @@ impl Shared {
 
     /// The driver's totals; while the port is stopped or removed, which may take long, those that were told last.
     pub(super) fn stats(&self) -> PortStats {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(_held) = self.control_now() {
-            let now = self.gate.port().and_then(|port| ffi::stats(port).ok()).unwrap_or_default();
-            *told = now.and(*self.before.lock().unwrap_or_else(PoisonError::into_inner));
+            let now = self.gate.port().and_then(|port| ffi::stats(port).ok());
+            let before = *self.before.lock().unwrap_or_else(PoisonError::into_inner);
+            // A driver that fails to answer has not reset its counters.
+            if now.is_some() || self.gate.port().is_none() {
+                *self.told_stats() = now.unwrap_or_default().and(before);
+            }
         }
-        *told
+        *self.told_stats()
+    }
+
+    /// The same without a call to a NIC's driver, which can wait for firmware or for a physical function for seconds.
+    pub(super) fn recent_stats(&self) -> PortStats {
+        let is_sampled = self.config.is_watched && self.kernel_driver.is_some();
+        if is_sampled { *self.told_stats() } else { self.stats() }
+    }
+
+    fn told_stats(&self) -> MutexGuard<'_, PortStats> {
+        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Feeds the monitor, and publishes its verdict. A port without a link has no stalls.
+    fn sample(&self, monitor: &mut Monitor, now: Duration) {
+        let load = |total: &AtomicU64| total.load(Ordering::Relaxed);
+        let totals = |it: &Arc<Counts>| Transmitted {
+            offered: load(&it.offered),
+            accepted: load(&it.passed),
+        };
+        let transmitted = self.transmitted.iter().map(totals).collect();
+        let sample =
+            Sample { delivered: load(&self.received.passed), transmitted, device: self.stats() };
+        if self.is_up.load(Ordering::Relaxed) {
+            monitor.observe(now, sample);
+        } else {
+            *monitor = Monitor::default();
+        }
+        *self.stalls.lock().unwrap_or_else(PoisonError::into_inner) = monitor.stalls();
     }
 
     /// The link, without waiting; while the port is stopped or removed, as it was told last.
@@ -288,7 +225,8 @@ impl Shared {
         if ffi::attach(line).is_err() {
             return false;
         }
-        match bring_up(&self.config, &self.name, &self.pools).map(|up| up.with_mac_of(&self.first))
+        match bring_up(&self.config, &self.options, &self.name, &self.pools)
+            .map(|up| up.with_mac_of(&self.first))
         {
             // Queues are given out, and rely on what the device could do: one that can do less must not be used.
             Ok(up) if up.lacks(&self.first).is_none() => {
@@ -306,6 +244,34 @@ impl Shared {
                 self.remove();
                 false
             }
+        }
+    }
+
+    /// The keeper's thread.
+    fn keep(&self, ends: &AtomicBool) {
+        let (start, mut monitor, mut sample_at) =
+            (Instant::now(), Monitor::default(), Duration::ZERO);
+        // The pause before the next attempt, while the device is away.
+        let mut away = None;
+        while !ends.load(Ordering::Acquire) {
+            away = match away {
+                None if self.look() => {
+                    self.lose();
+                    Some(RETRY)
+                }
+                None => None,
+                // A PCI device that is gone, or has another driver now, is not probed.
+                Some(_) if vfio::kernel_driver(&self.name) != self.kernel_driver => Some(RETRY),
+                Some(_) if self.bring_back() => None,
+                Some(pause) if self.kernel_driver.is_some() => Some(RETRY_MAX.min(2 * pause)),
+                Some(pause) => Some(pause),
+            };
+            let now = start.elapsed();
+            if now >= sample_at || away.is_some() {
+                sample_at = now + SAMPLE;
+                self.sample(&mut monitor, now);
+            }
+            std::thread::park_timeout(away.unwrap_or(LOOK));
         }
     }
 
@@ -328,18 +294,7 @@ impl Keeper {
     pub(super) fn start(shared: &Arc<Shared>) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
         let (told, shared) = (Arc::clone(&ends), Arc::clone(shared));
-        let keep = move || {
-            let mut is_away = false;
-            while !told.load(Ordering::Acquire) {
-                if is_away {
-                    is_away = !shared.bring_back();
-                } else if shared.look() {
-                    shared.lose();
-                    is_away = true;
-                }
-                std::thread::park_timeout(if is_away { RETRY } else { LOOK });
-            }
-        };
+        let keep = move || shared.keep(&told);
         let thread = std::thread::Builder::new().name("dpdk-keeper".to_owned()).spawn(keep);
         Self { ends, thread: thread.ok() }
     }

@@ -7,199 +7,36 @@
 //!   What comes back is used only if it can do all that its queues were made for.
 //! - P3. Offloads are asked for where the device has the capability, and nowhere else: other drivers send wrong checksums
 //!   without a word.
+//! - P4. What a driver advertises is not trusted: `drivers.rs` limits it, and `monitor.rs` reports queues that do not work.
 
+mod drivers;
 #[allow(unsafe_code, reason = "calls DPDK; see its header")]
 mod ffi;
 mod gate;
 mod keeper;
+mod monitor;
+mod start;
 #[cfg(test)]
 mod tests;
+mod types;
+mod vfio;
 mod waiting;
 
 use core::sync::atomic::Ordering;
-use core::time::Duration;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use thiserror::Error;
-
 pub use ffi::{RxQueue, TxQueue};
+pub use monitor::Stall;
+pub use types::{
+    Abilities, Device, Hearing, Link, PortConfig, PortError, PortHistory, PortOptions, PortStats,
+};
 
+use self::drivers::Setup;
 use self::keeper::{Keeper, Shared};
-use super::cable::Plug;
 use super::eal::Eal;
 use super::packet::Pool;
-
-/// Which device a port stands on.
-#[derive(Clone, Debug)]
-pub enum Device {
-    /// One that EAL found or was given (`--vdev`, `-a`), by its name (`0000:01:00.0`, `net_af_packet0`).
-    Named(String),
-    /// One to add after EAL's start, as behind `--vdev`: `net_virtio_user0,path=/run/switch/3,queues=1`. The way for a
-    /// device whose peer may be absent at the start: it is tried again.
-    Added(String),
-    /// One on a cable.
-    Plugged(Plug),
-}
-
-/// How a port is set up.
-#[derive(Clone, Debug)]
-pub struct PortConfig {
-    /// The device.
-    pub device: Device,
-    /// Longest IPv4 packet, in bytes.
-    pub mtu: u16,
-    /// Receive descriptors.
-    pub rx_descriptors: u16,
-    /// Transmit descriptors of each queue.
-    pub tx_descriptors: u16,
-    /// Transmit queues wanted; a device that has fewer gives fewer.
-    pub tx_queues: u16,
-    /// Whether checksums are left to the device where it can.
-    pub checksums: bool,
-    /// Whether the device takes VLAN tags out, where it can.
-    pub strip_vlan: bool,
-    /// Ethernet addresses of the groups to hear.
-    pub groups: Vec<[u8; 6]>,
-    /// Whether all frames are let in, as a switch needs.
-    pub promiscuous: bool,
-    /// How long an added device is tried before it is an error.
-    pub patience: Duration,
-    /// Whether link and removal are watched by a thread; without it a lost device stays lost.
-    pub is_watched: bool,
-}
-
-impl PortConfig {
-    /// An MTU of 1,500 bytes, 1,024 descriptors each way, two transmit queues, checksums by the device, watched.
-    #[must_use]
-    pub fn new(device: Device) -> Self {
-        Self {
-            device,
-            mtu: 1_500,
-            rx_descriptors: 1_024,
-            tx_descriptors: 1_024,
-            tx_queues: 2,
-            checksums: true,
-            strip_vlan: false,
-            groups: Vec::new(),
-            promiscuous: false,
-            patience: Duration::from_secs(10),
-            is_watched: true,
-        }
-    }
-}
-
-/// What a device can do.
-#[derive(Clone, Debug, Eq, PartialEq)]
-#[allow(clippy::struct_excessive_bools, reason = "a device's list of abilities")]
-pub struct Abilities {
-    /// Its driver.
-    pub driver: String,
-    /// NUMA socket, where it has one.
-    pub socket: Option<u32>,
-    /// Longest MTU, in bytes.
-    pub mtu_max: u16,
-    /// Transmit queues.
-    pub tx_queues_max: u16,
-    /// Checks IPv4 header checksums of what it receives.
-    pub receive_ipv4_checksum: bool,
-    /// Checks UDP checksums of what it receives.
-    pub receive_udp_checksum: bool,
-    /// Takes VLAN tags out.
-    pub strip_vlan: bool,
-    /// Writes IPv4 header checksums.
-    pub transmit_ipv4_checksum: bool,
-    /// Writes UDP checksums.
-    pub transmit_udp_checksum: bool,
-    /// Sends a packet of several segments.
-    pub multi_segments: bool,
-    /// Tells when the link changes.
-    pub link_interrupt: bool,
-    /// Tells when it is removed.
-    pub removal_interrupt: bool,
-}
-
-/// State of the link.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Link {
-    /// Frames can pass.
-    pub is_up: bool,
-    /// Speed in megabits per second; `u32::MAX`: unknown.
-    pub megabits: u32,
-}
-
-/// The driver's totals since the port was opened; virtual devices do not count everything.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct PortStats {
-    /// Frames received.
-    pub received: u64,
-    /// Frames sent.
-    pub sent: u64,
-    /// Frames lost because the receive queue was full.
-    pub missed: u64,
-    /// Frames that came damaged.
-    pub errors_in: u64,
-    /// Frames that could not be sent.
-    pub errors_out: u64,
-    /// Frames lost because the pool was empty.
-    pub no_buffer: u64,
-}
-
-impl PortStats {
-    /// Sums of both.
-    #[must_use]
-    pub(super) fn and(self, other: Self) -> Self {
-        Self {
-            received: self.received + other.received,
-            sent: self.sent + other.sent,
-            missed: self.missed + other.missed,
-            errors_in: self.errors_in + other.errors_in,
-            errors_out: self.errors_out + other.errors_out,
-            no_buffer: self.no_buffer + other.no_buffer,
-        }
-    }
-}
-
-/// What happened to a port since it was opened.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct PortHistory {
-    /// Changes of the link that were seen.
-    pub link_changes: u64,
-    /// Times that the device, or its peer, was lost.
-    pub losses: u64,
-    /// Times that it was brought back.
-    pub returns: u64,
-    /// Times that it came back with less than its queues rely on (offloads, queues, its address), and was not taken.
-    pub refusals: u64,
-}
-
-/// How frames to groups get in.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Hearing {
-    /// The device filters the groups' addresses.
-    Groups,
-    /// All groups' frames come in, and are filtered in software.
-    AllGroups,
-    /// All frames come in, and are filtered in software.
-    All,
-    /// The device can be told none of it; virtual ones let everything in.
-    Unasked,
-}
-
-/// A port was not opened: which device, what was asked of it, its answer, what to do.
-#[derive(Debug, Error)]
-#[error("{device}: cannot {operation}: {cause}; {remedy}")]
-pub struct PortError {
-    /// The device.
-    pub device: String,
-    /// What was asked.
-    pub operation: &'static str,
-    /// The answer.
-    pub cause: io::Error,
-    /// What to do.
-    pub remedy: &'static str,
-}
 
 /// Names of the devices that are open in this process: a device has one owner (P1).
 static OPEN: Mutex<Vec<String>> = Mutex::new(Vec::new());
@@ -260,6 +97,19 @@ impl Port {
         config: PortConfig,
         pools: Vec<Pool>,
     ) -> Result<(Self, RxQueue, Vec<TxQueue>), PortError> {
+        Self::open_with(config, PortOptions::default(), pools)
+    }
+
+    /// As [`Self::open`], with more options.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open`].
+    pub fn open_with(
+        config: PortConfig,
+        options: PortOptions,
+        pools: Vec<Pool>,
+    ) -> Result<(Self, RxQueue, Vec<TxQueue>), PortError> {
         let name = device_name(&config.device).to_owned();
         let refuse = |operation, remedy| {
             let device = name.clone();
@@ -271,27 +121,31 @@ impl Port {
             claim.map_err(refuse("open it twice", "give each queue a device of its own"))?;
         if let Device::Added(line) = &config.device {
             let deadline = Instant::now() + config.patience;
-            keeper::clear_path(line);
+            start::clear_path(line);
             retry(deadline, || ffi::attach(line)).map_err(refuse(
                 "add the device",
                 "check its arguments; for net_virtio_user, that the switch listens at its path",
             ))?;
         }
-        let opened = keeper::bring_up(&config, &name, &pools).map_err(|(operation, cause)| {
+        vfio::check_memlock(&name, ffi::mapped_bytes()).map_err(refuse(
+            "map its buffers for DMA",
+            "raise the limit with `ulimit -l unlimited` (systemd: LimitMEMLOCK=infinity)",
+        ))?;
+        let opened = start::bring_up(&config, &options, &name, &pools).map_err(|(operation, cause)| {
             let remedy =
                 "see EAL's log above; name an MTU, descriptors and a pool that the device can have";
             refuse(operation, remedy)(cause)
         });
         if opened.is_err() {
-            keeper::take_away(&config, &name);
+            start::take_away(&config, &name);
         }
         let up = opened?;
         let tx_queues = up.tx_queues;
         let is_watched = config.is_watched;
         let (abilities, mac, hearing) = (up.abilities.clone(), up.mac, up.hearing);
         let rx_descriptors = up.rx_descriptors;
-        let shared = Arc::new(Shared::new(config, name, pools, up));
-        let (receive, transmit) = ffi::queues(&shared.gate, tx_queues);
+        let shared = Arc::new(Shared::new(config, options, name, pools, up));
+        let (receive, transmit) = ffi::queues(&shared.gate, &shared.received, &shared.transmitted);
         let keeper = is_watched.then(|| Keeper::start(&shared));
         let port = Self {
             shared,
@@ -361,6 +215,26 @@ impl Port {
         self.shared.stats()
     }
 
+    /// The driver's totals, up to 100 ms old. Never waits for a NIC.
+    pub(super) fn recent_stats(&self) -> PortStats {
+        self.shared.recent_stats()
+    }
+
+    /// The offloads that are in use.
+    pub(super) fn setup(&self) -> &Setup {
+        &self.shared.first.setup
+    }
+
+    /// Buffers that the driver took for its receive queue at the start.
+    pub(super) fn rx_buffers(&self) -> u32 {
+        self.shared.first.rx_buffers
+    }
+
+    /// Why the device refused to register the VLAN, if it did.
+    pub(super) fn vlan_refusal(&self) -> Option<&str> {
+        self.shared.first.vlan_refusal.as_deref()
+    }
+
     /// What asks for the driver's totals from another thread.
     #[must_use]
     pub fn watch(&self) -> PortWatch {
@@ -395,6 +269,24 @@ impl PortWatch {
     #[must_use]
     pub fn link_changes(&self) -> u64 {
         self.0.link_changes.load(Ordering::Relaxed)
+    }
+
+    /// The device's name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    /// Whether the device is there. It is not from its removal or reset until it is set up again.
+    #[must_use]
+    pub fn is_present(&self) -> bool {
+        self.0.gate.port().is_some()
+    }
+
+    /// The queues that do not work. Always empty for a port that is not watched.
+    #[must_use]
+    pub fn stalls(&self) -> Vec<Stall> {
+        self.0.stalls.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Whether the link was up when last looked at.

@@ -1,7 +1,8 @@
+use core::time::Duration;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
 
-use super::keeper::Up;
+use super::start::Up;
 use super::*;
 use crate::dpdk::packet::Burst;
 

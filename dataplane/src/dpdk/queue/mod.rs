@@ -28,7 +28,7 @@ use self::receive::Receiver;
 use self::transmit::{Outlet, Sender};
 use super::cable::Plug;
 use super::eal::Eal;
-use super::port::{PortHistory, PortStats, PortWatch, TxQueue};
+use super::port::{PortHistory, PortOptions, PortStats, PortWatch, TxQueue};
 use crate::backend::{Arrival, BackendCounters, Instant, Queue};
 use crate::capture::Tap;
 use crate::clock::Clock;
@@ -83,7 +83,20 @@ impl Dpdk {
     ///
     /// [`DpdkError`]: what the device refused, or what the addresses contradict, with what to do.
     pub fn open(eal: &Eal, config: DpdkConfig) -> Result<Self, DpdkError> {
-        open::open(eal, config)
+        Self::open_with(eal, config, PortOptions::default())
+    }
+
+    /// As [`Self::open`], with more options for the port. Its VLAN is that of `config`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open`].
+    pub fn open_with(
+        eal: &Eal,
+        config: DpdkConfig,
+        options: PortOptions,
+    ) -> Result<Self, DpdkError> {
+        open::open(eal, config, options)
     }
 
     /// A second queue that sends from the same address and port, for another thread; it receives nothing.
@@ -276,12 +289,12 @@ impl Queue for Dpdk {
         self.waker.is_awake(raised);
     }
 
-    /// Totals. Asks the driver: not for every turn of a loop.
+    /// Totals. A NIC's are up to 100 ms old. Those of a virtual device come from its driver: not for every turn of a loop.
     fn counters(&self) -> BackendCounters {
         let (sent, dropped_send) = self.sender.totals();
         let mut counters = BackendCounters { sent, dropped_send, ..BackendCounters::default() };
         if let Some(network) = &self.network {
-            let stats = network.receiver.port.stats();
+            let stats = network.receiver.port.recent_stats();
             let on_the_wire = network.plug.as_ref().map_or(0, Plug::lost);
             counters.received = network.receiver.received;
             counters.dropped_receive = stats.missed
@@ -302,7 +315,8 @@ impl Queue for Dpdk {
         for (name, total) in self.stack_counters().iter() {
             tell(name, total);
         }
-        let PortStats { missed, no_buffer, errors_in, errors_out, .. } = self.port_stats();
+        let PortStats { missed, no_buffer, errors_in, errors_out, .. } =
+            network.receiver.port.recent_stats();
         let PortHistory { link_changes, losses, returns, refusals } = self.port_history();
         tell("device_missed", missed);
         tell("device_no_buffer", no_buffer);

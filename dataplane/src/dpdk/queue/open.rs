@@ -8,18 +8,12 @@ use super::receive::Receiver;
 use super::transmit::{Outlet, Sender, SenderParts};
 use super::{Dpdk, HANDED_MAX, Network};
 use crate::dpdk::eal::{Eal, interface};
-use crate::dpdk::packet::{BURST, CACHE, Pool, PoolError};
-use crate::dpdk::port::{self, Device, Port, PortConfig};
+use crate::dpdk::packet::{BURST, CACHE, FRAME_OVERHEAD, Pool, PoolError, room_for};
+use crate::dpdk::port::{self, Device, Port, PortConfig, PortError, PortOptions};
 use crate::net::{MacAddress, Offload, Stack, StackConfig, macs_of_groups};
 use crate::not_before::{NotBefore, Short};
 use crate::pieces::Cutter;
 use crate::udp::Waker;
-
-/// Bytes of a frame beside its IPv4 packet: Ethernet, two tags, check sequence, and what drivers round up.
-const FRAME_BESIDE: u16 = 64;
-
-/// Drivers want buffers of this size at least.
-const ROOM_MIN: u16 = 2_048;
 
 /// Threads that keep buffers of a pool for themselves: network, application, whoever opens and closes.
 const THREADS: u32 = 3;
@@ -31,12 +25,13 @@ const THREADS: u32 = 3;
 ///
 /// [`PoolError`]: EAL has too little memory.
 pub fn pools_for(eal: &Eal, port: &PortConfig, socket: Option<u32>) -> Result<Pools, PoolError> {
-    let room = port.mtu.saturating_add(FRAME_BESIDE).max(ROOM_MIN);
+    let room = room_for(port.mtu);
     let bursts = 4 * u32::try_from(BURST).unwrap_or(0);
     let kept = THREADS * (CACHE + CACHE / 2) + bursts;
     let queues = u32::from(port.tx_queues.max(1));
     let handed = u32::try_from(HANDED_MAX).unwrap_or(0);
-    let receive = u32::from(port.rx_descriptors) + kept;
+    // vmxnet3 fills two rings of that many descriptors.
+    let receive = 2 * u32::from(port.rx_descriptors) + kept;
     let transmit = u32::from(port.tx_descriptors) * queues + handed + kept;
     Ok(Pools {
         receive: Pool::new(eal, receive, room, socket)?,
@@ -61,11 +56,26 @@ pub fn choose_port(eal: &Eal, asked: &str) -> Result<Device, DpdkError> {
         return Ok(Device::Named(name.clone()));
     }
     if names.is_empty() {
-        return Err(DpdkError::NoPort);
+        return Err(no_port(eal));
     }
     let numbered = names.iter().enumerate().map(|(number, name)| format!("{number} {name}"));
     let present: Vec<_> = numbered.collect();
     Err(DpdkError::UnknownPort { asked: asked.to_owned(), present: present.join(", ") })
+}
+
+/// Says why the EAL has no port, in its own words where it has logged a reason.
+fn no_port(eal: &Eal) -> DpdkError {
+    let complaints = eal.complaints();
+    if complaints.is_empty() {
+        return DpdkError::NoPort;
+    }
+    DpdkError::Port(PortError {
+        device: "EAL".to_owned(),
+        operation: "open any Ethernet port",
+        cause: std::io::Error::other(complaints.join(" / ")),
+        remedy: "run `hovercraft-node doctor --for dpdk` as the same user: it checks the NIC's driver, access to /dev/vfio and \
+                 the limit on locked memory",
+    })
 }
 
 /// What the stack is to leave to the device.
@@ -73,11 +83,17 @@ pub(super) fn offload_of((ipv4, udp): (bool, bool)) -> Offload {
     Offload { ipv4, udp, vlan: false }
 }
 
-pub(super) fn open(eal: &Eal, mut config: DpdkConfig) -> Result<Dpdk, DpdkError> {
+pub(super) fn open(
+    eal: &Eal,
+    mut config: DpdkConfig,
+    mut options: PortOptions,
+) -> Result<Dpdk, DpdkError> {
     let own = v4(config.own)?;
     let groups: Result<Vec<_>, _> = config.groups.iter().map(|&group| v4(group)).collect();
     let groups = groups?;
     let mtu = config.port.mtu;
+    options.vlan = config.vlan;
+    config.port.tx_queues = options.tx_queues.unwrap_or(config.port.tx_queues);
     config.port.groups = macs_of_groups(&groups).into_iter().map(|mac| mac.0).collect();
     let pools = match config.pools.take() {
         Some(pools) => pools,
@@ -85,7 +101,7 @@ pub(super) fn open(eal: &Eal, mut config: DpdkConfig) -> Result<Dpdk, DpdkError>
     };
     let born = config.clock.now();
     let both = vec![pools.receive.clone(), pools.transmit.clone()];
-    let (port, rx, mut tx) = Port::open(config.port.clone(), both)?;
+    let (port, rx, mut tx) = Port::open_with(config.port.clone(), options, both)?;
     let stack = Stack::new(
         StackConfig {
             gateway: config.gateway,
@@ -99,7 +115,7 @@ pub(super) fn open(eal: &Eal, mut config: DpdkConfig) -> Result<Dpdk, DpdkError>
         },
         born,
     )?;
-    let offload = offload(&port, config.port.checksums);
+    let offload = port.setup().tx_checksums;
     let waiting = config.receive_queue.max(port.waiting_max());
     // Drivers of virtual devices gather frames from EAL's start on: the clock was started before.
     let moments = NotBefore::new(core::time::Duration::ZERO, waiting, Short::Unknown);
@@ -112,11 +128,11 @@ pub(super) fn open(eal: &Eal, mut config: DpdkConfig) -> Result<Dpdk, DpdkError>
         pool: pools.transmit.clone(),
         addressing,
         offload,
-        shares: port.abilities().multi_segments,
+        shares: port.setup().multi_segments,
         clock: config.clock,
     });
     let description = describe(&port, &stack, offload);
-    let frame_max = usize::from(mtu) + usize::from(FRAME_BESIDE);
+    let frame_max = usize::from(mtu) + usize::from(FRAME_OVERHEAD);
     let receiver = Receiver::new((port, rx), pools.receive.clone(), stack, moments, frame_max);
     let plug = match config.port.device {
         Device::Plugged(plug) => Some(plug),
@@ -132,15 +148,6 @@ pub(super) fn open(eal: &Eal, mut config: DpdkConfig) -> Result<Dpdk, DpdkError>
         waker: Waker::new()?,
         network: Some(Box::new(network)),
     })
-}
-
-/// Checksums left to the device. Not to a virtual machine's: there "by the device" means that the frame leaves without one,
-/// and whoever passes it on to a wire has to know.
-fn offload(port: &Port, wanted: bool) -> (bool, bool) {
-    let abilities = port.abilities();
-    let is_card =
-        wanted && !abilities.driver.contains("vhost") && !abilities.driver.contains("virtio");
-    (is_card && abilities.transmit_ipv4_checksum, is_card && abilities.transmit_udp_checksum)
 }
 
 /// Configured, the device's, or made from the own address: `02:00` (locally administered), then its four bytes.
@@ -160,21 +167,21 @@ fn v4(address: SocketAddr) -> Result<SocketAddrV4, DpdkError> {
 
 fn describe(port: &Port, stack: &Stack, offload: (bool, bool)) -> String {
     let by = |device: bool| if device { "device" } else { "software" };
-    let abilities = port.abilities();
-    let link = port.link();
+    let vlan =
+        port.vlan_refusal().map(|why| format!(", the device refused to register the VLAN: {why}"));
     format!(
-        "{} ({}), {:?}, MTU {}, link {}, 1 receive queue of {}, {} transmit queues, checksums sent: IPv4 by {}, UDP by {}, \
-         groups heard: {:?}, one payload for many: {}",
+        "{} ({}), {}, MTU {}, 1 receive queue with {} buffers, {} transmit queues, checksums sent: IPv4 by {}, UDP by {}, \
+         groups heard: {:?}, one payload for many: {}{}",
         port.name(),
-        abilities.driver,
+        port.abilities().driver,
         stack.config().mac,
         stack.config().mtu,
-        if link.is_up { "up" } else { "down" },
-        port.rx_descriptors(),
+        port.rx_buffers(),
         port.tx_queues(),
         by(offload.0),
         by(offload.1),
         port.hearing(),
-        if abilities.multi_segments { "by reference" } else { "by copy" },
+        if port.setup().multi_segments { "by reference" } else { "by copy" },
+        vlan.unwrap_or_default(),
     )
 }

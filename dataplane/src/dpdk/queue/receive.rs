@@ -5,16 +5,11 @@ use rtrb::Consumer;
 use super::transmit::Sender;
 use crate::backend::{Arrival, Instant};
 use crate::capture::Direction;
-use crate::dpdk::packet::{BURST, Burst, DeviceChecksums, Mbuf, Pool, Verdict};
+use crate::dpdk::packet::{Burst, DeviceChecksums, Mbuf, Pool, REFILL_MAX, Verdict};
 use crate::dpdk::port::{Port, PortWatch, RxQueue};
 use crate::net::{Checksum, Datagram, DeviceSays, Stack};
 use crate::not_before::{NotBefore, Read};
 use crate::pieces::{Joiner, Peers};
-
-/// Buffers that a driver asks its pool for at once, at most, roughly: where there are fewer, it may leave frames where they
-/// wait. The pools of [`super::pools_for`] have twice as many to spare.
-#[allow(clippy::cast_possible_truncation, reason = "64")]
-const REFILL_MAX: u32 = 2 * BURST as u32;
 
 /// What only the thread that receives has.
 #[derive(Debug)]

@@ -69,8 +69,19 @@ pub(super) fn interface_mtu(socket: BorrowedFd<'_>, name: &str) -> io::Result<us
     usize::try_from(unsafe { asked.ifr_ifru.ifru_mtu }).map_err(io::Error::other)
 }
 
-/// The name of an interface's driver.
-pub(super) fn driver(socket: BorrowedFd<'_>, name: &str) -> io::Result<String> {
+/// Whether an interface is up and has a carrier.
+pub(super) fn is_running(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
+    let mut asked = ask_of(name);
+    // SAFETY: the kernel reads the name and writes the flags, both in `asked`, which lives until the return.
+    if unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFFLAGS, &raw mut asked) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the call has written this field.
+    Ok(i32::from(unsafe { asked.ifr_ifru.ifru_flags }) & libc::IFF_RUNNING != 0)
+}
+
+/// The name of an interface's driver, and the address of its device on a bus.
+pub(super) fn driver(socket: BorrowedFd<'_>, name: &str) -> io::Result<(String, String)> {
     // SAFETY: integers and bytes: all zero is a value.
     let mut info: DriverInfo = unsafe { zeroed() };
     info.command = ETHTOOL_GDRVINFO;
@@ -81,8 +92,10 @@ pub(super) fn driver(socket: BorrowedFd<'_>, name: &str) -> io::Result<String> {
     if result != 0 {
         return Err(io::Error::last_os_error());
     }
-    let name = info.driver.iter().take_while(|&&byte| byte != 0);
-    Ok(name.map(|&byte| char::from(byte)).collect())
+    let text = |bytes: &[u8]| {
+        bytes.iter().take_while(|&&byte| byte != 0).map(|&byte| char::from(byte)).collect()
+    };
+    Ok((text(&info.driver), text(&info.bus)))
 }
 
 /// The Ethernet address of an interface, by its name.
@@ -125,7 +138,9 @@ const ETHTOOL_GDRVINFO: u32 = 3;
 struct DriverInfo {
     command: u32,
     driver: [u8; 32],
-    rest: [u8; 160],
+    versions: [u8; 64],
+    bus: [u8; 32],
+    rest: [u8; 64],
 }
 const _: () = assert!(size_of::<DriverInfo>() == 196);
 

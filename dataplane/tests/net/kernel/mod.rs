@@ -109,7 +109,7 @@ fn with(
 ) {
     let thread = std::thread::spawn(move || match make() {
         Ok(wire) => work(wire),
-        Err(why) => writeln!(io::stderr(), "SKIPPED {test}: no tap device here: {why}").unwrap(),
+        Err(why) => testing::skip(format_args!("{test}: no tap device here: {why}")),
     });
     thread.join().unwrap();
 }

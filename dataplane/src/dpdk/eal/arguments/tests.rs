@@ -4,6 +4,7 @@ fn two_cores() -> Machine {
     Machine {
         cpus: vec![0, 1],
         memory_megabytes: 8_000,
+        huge_megabytes: 1_024,
         huge_megabytes_free: 1_024,
         huge_is_mounted: true,
     }
@@ -47,14 +48,19 @@ fn cores_that_exist_are_left_to_eal() {
 
 #[test]
 fn without_huge_pages_both_ways_out_are_named() {
-    let none = Machine { huge_megabytes_free: 0, huge_is_mounted: false, ..two_cores() };
+    let none = Machine {
+        huge_megabytes: 0,
+        huge_megabytes_free: 0,
+        huge_is_mounted: false,
+        ..two_cores()
+    };
     for line in ["-l 0-1", "--in-memory", "-m 100"] {
         let said = checked(line, &none).unwrap_err();
         assert!(said.contains("--no-huge -m 512"), "{line}: {said}");
         assert!(said.contains("echo 256 > /sys/kernel/mm/hugepages"), "{line}: {said}");
     }
     assert_eq!(checked("--no-huge -m 1024", &none), Ok(()));
-    let few = Machine { huge_megabytes_free: 64, ..two_cores() };
+    let few = Machine { huge_megabytes: 64, huge_megabytes_free: 64, ..two_cores() };
     let said = checked("-m 1024", &few).unwrap_err();
     assert!(said.contains("64 MB") && said.contains("--no-huge -m 1024"), "{said}");
 }
@@ -80,4 +86,14 @@ fn numbers_are_written_as_dpdk_writes_them() {
     assert_eq!(ranges(&[3, 1, 2, 8, 8]), "1-3,8");
     assert_eq!(ranges(&[]), "");
     assert_eq!(ranges(&[4]), "4");
+}
+
+#[test]
+fn pages_that_a_killed_process_may_hold_are_left_to_the_eal() {
+    let held = Machine { huge_megabytes: 512, huge_megabytes_free: 112, ..two_cores() };
+    assert_eq!(checked("-m 400", &held), Ok(()));
+    let arguments = Arguments::read(&["-m".to_owned(), "400".to_owned()]);
+    let said = arguments.explain(&held).unwrap().to_string();
+    assert!(said.contains("112 MB") && said.contains("echo 456 >"), "{said}");
+    assert!(arguments.explain(&two_cores()).is_none());
 }
