@@ -17,7 +17,7 @@ pub(crate) struct NodeArgs {
     /// The cluster.ron; without it the one that HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Which member this is; without it, the one whose data address is this machine's
+    /// Which member this is; without it, the one whose data address, or else admin address, is this machine's
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
     pub(crate) id: Option<u8>,
     /// The group, where several have such a member

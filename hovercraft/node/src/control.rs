@@ -75,7 +75,7 @@ pub(crate) enum Ended {
 pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
     let handle = node.handle();
     let mut watch = Watch::new(Instant::now());
-    watch.groups = Groups::of(node.take_memberships());
+    watch.groups = Groups::of(node.take_memberships(), node.take_nic());
     loop {
         let pause = if watch.looks > CALM_AFTER { LOOK_EVERY_CALM } else { LOOK_EVERY };
         match signals.wait(pause) {

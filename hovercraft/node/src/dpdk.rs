@@ -1,14 +1,16 @@
 //! A node's back end on DPDK: the EAL started, the port opened, each thread's core and queue.
 //!
 //! The first core of the EAL's `-l` or `--lcores` is the network thread's, the second the application thread's; both have a
-//! transmit queue, as in the paper (section 6), where the device has two.
+//! transmit queue, as in the paper (section 6), where the driver is known to support two.
 
 use dataplane::capture::{Capture, CaptureConfig};
 use dataplane::clock::Clock;
+use dataplane::dpdk::port::{self, PortOptions};
 use dataplane::dpdk::{Dpdk, DpdkConfig, DpdkError, Eal, EalError, Lcore, choose_port};
 use dataplane::net::MacAddress;
 use hovercraft_config::{FanOut, Idle, Mode};
 use thiserror::Error;
+use tracing::{info, warn};
 
 use crate::ends::Ends;
 use crate::plan::{DpdkOptions, Plan};
@@ -59,7 +61,22 @@ pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkSta
     {
         return Err(DpdkStartError::OneCore(*id));
     }
-    let mut network = Dpdk::open(&eal, config(plan, choose_port(&eal, &options.port)?, clock))?;
+    let device = choose_port(&eal, &options.port)?;
+    // They are usually about NICs that the kernel keeps.
+    for line in eal.complaints() {
+        info!("DPDK reported while it started: {line}");
+    }
+    if let (names @ [first, _, ..], "0") = (port::names(&eal).as_slice(), options.port.as_str()) {
+        warn!(
+            "the EAL has opened {} ports, and the node uses {first}. Add `-a {first}` before `--` to leave the others to \
+             other programs, or choose one with --port: {}",
+            names.len(),
+            names.join(", ")
+        );
+    }
+    let nic = plan.group.node.nic;
+    let port_options = PortOptions::new(nic.transmit_queues, nic.offloads);
+    let mut network = Dpdk::open_with(&eal, config(plan, device, clock), port_options)?;
     let mut application = network.transmit_queue().map_err(DpdkStartError::Second)?;
     let mut capture = None;
     if let Some((file, bytes_max)) = &options.pcap {
@@ -94,11 +111,7 @@ pub(crate) fn core(lcore: &Lcore) -> Option<usize> {
 }
 
 /// What the port of the plan's member is opened with.
-pub(crate) fn config(
-    plan: &Plan,
-    device: dataplane::dpdk::port::Device,
-    clock: Clock,
-) -> DpdkConfig {
+pub(crate) fn config(plan: &Plan, device: port::Device, clock: Clock) -> DpdkConfig {
     let network = plan.group.node.dpdk;
     let multicast = plan
         .group

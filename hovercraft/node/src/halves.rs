@@ -19,6 +19,7 @@ use crate::ends::{Ends, Make};
 use crate::handle::{Boards, Handle};
 use crate::link::{Shared, mailbox};
 use crate::network::Network;
+use crate::nic::Problems;
 use crate::plan::Plan;
 use crate::start_error::StartError;
 use crate::{snapshot_io, snapshots};
@@ -106,6 +107,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         disk,
         access: network.access(),
         kernel: OnceLock::new(),
+        nic: Problems::default(),
     };
     let handle = Handle::new(ask_network, ask_application, shared, boards, plan);
     Ok(Halves { network, application, handle })

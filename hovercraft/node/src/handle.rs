@@ -20,6 +20,7 @@ use crate::board::Board;
 use crate::disk::Meter;
 use crate::kernel::Kernel;
 use crate::link::{Asks, Shared};
+use crate::nic::Problems;
 use crate::plan::Plan;
 use crate::questions::{ApplicationQuestion, AuditPage, HalfTotals, NetworkQuestion, View};
 use crate::report::{NodeStatus, QueueStatus, RulesStatus, Totals};
@@ -61,6 +62,8 @@ pub(crate) struct Boards {
     pub(crate) access: Arc<InForce>,
     /// What programs in the kernel do; set before any thread runs.
     pub(crate) kernel: OnceLock<Kernel>,
+    /// What is wrong with the NIC.
+    pub(crate) nic: Problems,
 }
 
 /// Why a question has no answer.

@@ -15,7 +15,7 @@ use dataplane::udp::{COPIES_TOTALS, Udp, interface_of};
 use dataplane::xdp::interface_number;
 use hovercraft::deputy::Duties;
 use hovercraft_config::{FanOut, Group};
-use hovercraft_kernel::deputy::{FAST_ACK_TOTALS, Gate, QUORUM_TOTALS};
+use hovercraft_kernel::deputy::{FAST_ACK_TOTALS, Gate, QUORUM_TOTALS, was_reached};
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use tracing::{info, warn};
@@ -26,6 +26,9 @@ use crate::deputy::Deputy;
 /// Before a part's name among the back end's totals of `/status`: 1 in use, 0 asked for and not in use.
 pub(crate) const IN_USE: &str = "in_kernel_";
 
+const BYPASSED: &str = "packets do not reach the program, probably because another tc program, such as Cilium's, runs before it \
+                        and ends the chain (see `bpftool net`)";
+
 /// Names of totals, and their places in a program's shared memory.
 type Totals = &'static [(&'static str, usize)];
 
@@ -35,6 +38,10 @@ pub(crate) struct Kernel {
     parts: Vec<Part>,
     /// For the network half to take.
     pub(crate) deputy: Option<Box<Deputy>>,
+    /// The program of `kernel_quorum` and `fast_ack`.
+    offload: Option<Arc<Program>>,
+    /// Packets for this node do not reach that program.
+    is_bypassed: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -76,6 +83,7 @@ impl Kernel {
             if duties.fast_ack {
                 kernel.add("fast_ack", FAST_ACK_TOTALS, gate.as_ref().map(Gate::program));
             }
+            kernel.offload = gate.as_ref().ok().map(|gate| Arc::clone(gate.program()));
             kernel.deputy = gate.ok().map(|gate| Deputy::new(gate, duties));
         }
         if group.fan_out == FanOut::Tc {
@@ -120,14 +128,32 @@ impl Kernel {
 
     /// Follows an interface that was made anew, and says what changed.
     pub(crate) fn look(&self) {
-        for part @ Part { name, in_use, .. } in &self.parts {
-            let Some(renewed) = part.renew() else { continue };
+        for part @ Part { name, in_use, program, .. } in &self.parts {
+            let Some(mut renewed) = part.renew() else { continue };
+            let is_offload =
+                program.as_ref().zip(self.offload.as_ref()).is_some_and(|(a, b)| Arc::ptr_eq(a, b));
+            if is_offload && self.is_bypassed.load(Relaxed) {
+                renewed = renewed.and(Err(io::Error::other(BYPASSED)));
+            }
             match (in_use.swap(renewed.is_ok(), Relaxed), renewed) {
-                (false, Ok(interface)) => info!(interface, "in the kernel: {name}"),
+                (false, Ok(interface)) => {
+                    let clsact = program.as_ref().is_some_and(|program| program.uses_clsact());
+                    info!(interface, clsact, "in the kernel: {name}");
+                }
                 (true, Err(why)) => falls_back(name, &why),
                 _ => {}
             }
         }
+    }
+
+    /// Whether there is an offload program, and it has seen no packet since the last call.
+    pub(crate) fn offload_saw_nothing(&self) -> bool {
+        self.offload.as_deref().is_some_and(|program| !was_reached(program))
+    }
+
+    /// Takes effect with the next [`Self::look`].
+    pub(crate) fn set_bypassed(&self, is_bypassed: bool) {
+        self.is_bypassed.store(is_bypassed, Relaxed);
     }
 
     fn totals(&self) -> impl Iterator<Item = (&'static str, u64)> {

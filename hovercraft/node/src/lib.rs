@@ -56,6 +56,7 @@ mod link;
 mod logs;
 mod members;
 mod network;
+mod nic;
 mod node;
 mod notify;
 mod plan;

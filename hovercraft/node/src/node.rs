@@ -9,7 +9,7 @@ use crossbeam::channel;
 use dataplane::backend::Queue;
 use dataplane::capture::{Capture, CaptureTotals};
 use dataplane::udp::{BufferSizes, Memberships, Udp, Waker};
-use dataplane::xdp::{Xdp, XdpConfig};
+use dataplane::xdp::{Xdp, XdpConfig, XdpOptions};
 use hovercraft_config::{Group, Idle, NodeConfig};
 use r2p2::service::Service;
 use tracing::{info, warn};
@@ -19,6 +19,7 @@ use crate::ends::{Ends, Make};
 use crate::halves::{Halves, halves};
 use crate::handle::Handle;
 use crate::kernel::Kernel;
+use crate::nic::Watcher;
 use crate::plan::Plan;
 use crate::predecessor::{listen, take};
 use crate::start_error::StartError;
@@ -38,6 +39,7 @@ pub struct Node {
     wire: Wire,
     capture: Option<Capture>,
     memberships: Option<Memberships>,
+    nic: Watcher,
     card: Option<String>,
 }
 
@@ -75,11 +77,12 @@ impl Node {
                 if !plan.group.node.threads_chosen && opened.cores.len() > 1 {
                     plan.group.node.threads = hovercraft_config::Threads::Split;
                 }
+                let nic = Watcher::of_port(opened.ends.network.watch());
                 let wire = Wire::Dpdk(opened.description);
                 let kernel = Kernel::start(&plan.group, None);
                 let mut node =
                     Self::start_on(plan, service, opened.ends, &opened.cores, wire, kernel)?;
-                node.capture = opened.capture;
+                (node.capture, node.nic) = (opened.capture, nic);
                 node
             }
             #[cfg(not(feature = "dpdk"))]
@@ -116,7 +119,8 @@ impl Node {
             group.members.iter().map(|member| member.data).chain(group.switches.iter().copied());
         let learns_from = group.middlebox.map(|_| direct.collect());
         let config = XdpConfig { learns_from, ..XdpConfig::new(card, plan.udp.clone()) };
-        let mut network = take(|| Xdp::open(config.clone()))?;
+        let mut network =
+            take(|| Xdp::open_with(config.clone(), XdpOptions::new(group.node.nic.zero_copy)))?;
         let mut kernel = Kernel::start(group, None);
         kernel.add_rings(card, network.own().ip());
         let memberships = network.memberships()?;
@@ -176,6 +180,7 @@ impl Node {
             wire,
             capture: None,
             memberships: None,
+            nic: Watcher::default(),
             card: None,
         };
         let wanted_count = if handle.is_inline() { 1 } else { 2 };
@@ -207,6 +212,11 @@ impl Node {
     /// The groups that the kernel hears for this node, for whoever minds them; none on DPDK, which has its own.
     pub(crate) fn take_memberships(&mut self) -> Option<Memberships> {
         self.memberships.take()
+    }
+
+    /// The watcher of its NIC, for the control thread.
+    pub(crate) fn take_nic(&mut self) -> Watcher {
+        core::mem::take(&mut self.nic)
     }
 
     /// To ask its threads.

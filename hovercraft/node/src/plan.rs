@@ -16,6 +16,7 @@ use raft_core::config::{Config as RaftConfig, ConfigError as RaftError};
 use thiserror::Error;
 
 use crate::settings;
+use crate::start_error::ADMIN_ON_DPDK;
 
 /// Everything that a node is started with.
 #[derive(Clone, Debug)]
@@ -76,7 +77,7 @@ pub enum PlanError {
         known: String,
     },
     /// None, or several, of the members have an address of this machine.
-    #[error("{} members have an address of this machine: say which one this is with --id and --group", if *.found == 0 { "no".to_owned() } else { .found.to_string() })]
+    #[error("{} members have an address of this machine: say which one this is with --id and --group{}", if *.found == 0 { "no".to_owned() } else { .found.to_string() }, if *.found == 0 { ADMIN_ON_DPDK } else { "" })]
     WhoAmI {
         /// How many have.
         found: usize,
@@ -123,7 +124,7 @@ pub enum PlanError {
 
 impl Plan {
     /// What the member `id` of the group called `group` is started with. Without an id the node finds itself by its
-    /// addresses. Draws a new incarnation: one plan is for one life.
+    /// data address, or else by its admin address. Draws a new incarnation: one plan is for one life.
     ///
     /// # Errors
     ///
@@ -229,12 +230,17 @@ fn find(
     let groups = groups.filter(|(_, known)| group.is_none_or(|name| known.name == name));
     let members = groups.flat_map(|(place, group)| group.members.iter().map(move |&m| (place, m)));
     let members: Vec<(usize, Member)> = members.collect();
-    let is_meant = |member: &Member| match id {
-        Some(id) => member.id.number() == id,
-        None => is_of_this_machine(member.data.ip()),
+    let those = |is_meant: &dyn Fn(&Member) -> bool| -> Vec<(usize, Member)> {
+        members.iter().filter(|(_, member)| is_meant(member)).copied().collect()
     };
-    let meant = members.iter().filter(|(_, member)| is_meant(member)).copied();
-    let meant: Vec<(usize, Member)> = meant.collect();
+    let mut meant = match id {
+        Some(id) => those(&|member| member.id.number() == id),
+        None => those(&|member| is_of_this_machine(member.data.ip())),
+    };
+    // On DPDK, no kernel interface has the data address.
+    if id.is_none() && meant.is_empty() {
+        meant = those(&|member| is_of_this_machine(member.admin.ip()));
+    }
     match (meant.as_slice(), id) {
         (&[one], _) => Ok(one),
         (found, None) => Err(PlanError::WhoAmI { found: found.len() }),

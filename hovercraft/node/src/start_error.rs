@@ -18,7 +18,7 @@ pub enum StartError {
     #[error("--xdp: {0}")]
     Xdp(#[from] dataplane::xdp::XdpError),
     /// The admin port.
-    #[error("{address}: cannot listen for administration: {cause}; {todo}", todo = remedy(cause))]
+    #[error("{address}: cannot listen for administration: {cause}; {todo}{hint}", todo = remedy(cause), hint = admin_hint(cause))]
     Admin {
         /// The member's admin address.
         address: SocketAddr,
@@ -72,4 +72,11 @@ pub(crate) fn remedy(cause: &io::Error) -> &'static str {
         io::ErrorKind::AddrInUse => "is another process there (see `ss -tlnp`)?",
         _ => "give an address and port that this process may use",
     }
+}
+
+pub(crate) const ADMIN_ON_DPDK: &str =
+    " (with --dpdk, `admin` must be an address on another NIC, which the kernel keeps)";
+
+fn admin_hint(cause: &io::Error) -> &'static str {
+    if cause.kind() == io::ErrorKind::AddrNotAvailable { ADMIN_ON_DPDK } else { "" }
 }

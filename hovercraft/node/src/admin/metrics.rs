@@ -88,6 +88,7 @@ impl Collector for Snapshot {
             .get()
             .iter()
             .try_for_each(|kernel| kernel.encode(&mut encoder))?;
+        self.handle.boards().nic.encode(&mut encoder)?;
         self.others(&mut encoder)
     }
 }

@@ -21,6 +21,7 @@ use super::waiting::Waiting;
 use crate::ctl::compare::{Comparison, Verdict, compare};
 use crate::disk::DiskReport;
 use crate::handle::Handle;
+use crate::nic::Problem;
 use crate::report::Namesake;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -45,6 +46,9 @@ pub(crate) struct Noticed {
     pub(crate) namesake: Option<Namesake>,
     /// How its disk is; none in memory mode.
     pub(crate) disk: Option<DiskReport>,
+    /// What is wrong with its NIC. Earlier releases do not send it.
+    #[serde(default)]
+    pub(crate) nic: Vec<Problem>,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -110,6 +114,7 @@ impl Notices {
             states,
             namesake,
             disk: handle.boards().disk.as_ref().map(|disk| disk.report()),
+            nic: handle.boards().nic.all().clone(),
         }
     }
 }

@@ -9,6 +9,7 @@ use hovercraft_config::advice;
 use tracing::{info, warn};
 
 use crate::handle::Handle;
+use crate::nic::Watcher;
 
 /// Between two looks: as long as a node may be deaf.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -17,6 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     memberships: Option<Memberships>,
+    nic: Watcher,
     looked: Option<Instant>,
     has_no_interface: bool,
     is_deaf: bool,
@@ -25,8 +27,8 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    pub(super) fn of(memberships: Option<Memberships>) -> Self {
-        Self { memberships, ..Self::default() }
+    pub(super) fn of(memberships: Option<Memberships>, nic: Watcher) -> Self {
+        Self { memberships, nic, ..Self::default() }
     }
 
     /// Joins again what has to be, and says once what is not heard.
@@ -36,6 +38,7 @@ impl Groups {
         }
         self.looked = Some(now);
         self.join_again();
+        self.nic.look(handle, now);
         if let Some(kernel) = handle.boards().kernel.get() {
             kernel.look();
         }

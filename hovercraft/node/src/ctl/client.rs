@@ -198,6 +198,6 @@ mod tests {
         let begin = Instant::now();
         let answer = exchange(address, "GET", "/status", &[], Duration::from_millis(50));
         assert!(matches!(answer, Err(AdminError::Silent(_))), "{answer:?}");
-        assert!(begin.elapsed() < Duration::from_secs(5));
+        testing::timely!(begin.elapsed() < Duration::from_secs(5), "the timeout came late");
     }
 }

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::survey::{Survey, survey};
 use super::{AdminError, Context, NO_LEADER, REFUSED, SOME_SILENT, ask_each, get, say};
 use crate::admin::Noticed;
+use crate::nic::Problem;
 use crate::report::{Members, NodeStatus};
 
 /// Entries that a member may lack before it counts as a laggard.
@@ -170,7 +171,10 @@ fn verdict(id: u8, admin: SocketAddr, said: Said, best: Option<&Members>) -> Ver
     let life = lives.iter().find(|one| Some(one.incarnation.as_str()) == own).or(lives.first());
     let standing = life.map(|life| life.standing.clone());
     let answers = !matches!(said.live, Err(AdminError::Silent(_)));
-    let mut findings = Vec::new();
+    // First, because the other findings follow from them.
+    let nic = said.noticed.iter().flat_map(|noticed| noticed.nic.iter().cloned());
+    let mut findings: Vec<_> =
+        nic.map(|Problem { check, trouble, remedy }| Finding { check, trouble, remedy }).collect();
     if let Err(error @ AdminError::Silent(_)) = &said.live {
         let remedy = format!(
             "start it (`hovercraft-node … --id {id}`), or when its machine is lost `hovercraft-ctl members replace --id {id} …`"

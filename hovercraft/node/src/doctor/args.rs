@@ -7,6 +7,7 @@ use clap::{Command, CommandFactory as _, FromArgMatches as _, Parser};
 use hovercraft_config::{Cluster, ConfigError, cluster_file};
 use thiserror::Error;
 
+use super::eal::Eal;
 use super::root::Root;
 use super::{BackEnd, Machine, Subject};
 use crate::threads;
@@ -27,6 +28,15 @@ struct DoctorArgs {
     /// Cores of its threads, network first, as in 2,3: those before `--`, where it is on DPDK; else the file's
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     cores: Vec<String>,
+    /// The EAL arguments of a node on DPDK, as in --eal '-l 2-3 --in-memory'. Without them the node needs a PCI NIC and a hugetlbfs
+    #[arg(
+        long,
+        value_name = "ARGUMENTS",
+        allow_hyphen_values = true,
+        default_value = "",
+        hide_default_value = true
+    )]
+    eal: String,
     /// Make only the checks for this back end; else all are made, and failures for kernel UDP count
     #[arg(long = "for", value_enum, value_name = "BACK END")]
     back_end: Option<BackEnd>,
@@ -102,7 +112,7 @@ fn file(args: &DoctorArgs) -> Result<Option<PathBuf>, ConfigError> {
 }
 
 fn subject(args: &DoctorArgs) -> Result<Subject, ArgsError> {
-    let mut subject = Subject::default();
+    let mut subject = Subject { eal: Eal::read(&args.eal), ..Subject::default() };
     if let Some(file) = file(args)? {
         let cluster = Cluster::load(&file)?;
         let named = |name: &String| args.group.as_ref().is_none_or(|wanted| wanted == name);
@@ -121,9 +131,10 @@ fn subject(args: &DoctorArgs) -> Result<Subject, ArgsError> {
         subject.cores.clone_from(&group.node.cores);
         subject.group = Some(group);
     }
-    if !args.cores.is_empty() {
+    let cores = if args.cores.is_empty() { subject.eal.cores.as_slice() } else { &args.cores };
+    if !cores.is_empty() {
         let all = |text: &String| threads::parse_cores(text).filter(|cores| !cores.is_empty());
-        let read = args.cores.iter().map(|text| all(text).ok_or(text));
+        let read = cores.iter().map(|text| all(text).ok_or(text));
         let read: Result<Vec<_>, _> = read.collect();
         let read = read.map_err(|text| ArgsError::Cores(text.clone()))?;
         subject.cores = read.into_iter().flatten().collect();

@@ -14,12 +14,24 @@ const LIBRARIES: [&str; 4] = ["usr/lib", "usr/local/lib", "usr/lib64", "usr/loca
 const GIVES_UP: [&str; 3] = ["vfio-pci", "igb_uio", "uio_pci_generic"];
 const SHARES: [&str; 4] = ["mlx5_core", "mlx4_core", "mana", "hv_netvsc"];
 
+/// How DPDK gets at a NIC.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Binding {
+    /// vfio-pci with an IOMMU.
+    Vfio,
+    /// UIO, or vfio-pci without an IOMMU.
+    Physical,
+    /// Beside the kernel's own driver.
+    Shared,
+}
+
 /// A network device on PCI.
 struct Device {
     address: String,
     driver: Option<String>,
     numa: Option<usize>,
-    in_group: bool,
+    /// Its IOMMU group.
+    group: Option<String>,
     /// The kernel's interfaces on it, and whether each is down for sure.
     interfaces: Vec<(String, bool)>,
 }
@@ -67,7 +79,7 @@ fn devices(machine: &Machine) -> Vec<Device> {
         class.starts_with("0x02").then(|| Device {
             driver: root.link(&format!("{place}/driver")),
             numa: root.text(&format!("{place}/numa_node")).and_then(|node| node.parse().ok()),
-            in_group: root.has(&format!("{place}/iommu_group")),
+            group: root.link(&format!("{place}/iommu_group")),
             interfaces: interfaces(machine, &place),
             address,
         })
@@ -75,11 +87,58 @@ fn devices(machine: &Machine) -> Vec<Device> {
     root.names(PCI).into_iter().filter_map(device).collect()
 }
 
-/// Whether the kernel has left a device to DPDK.
-pub(super) fn any_bound(machine: &Machine) -> bool {
-    let given_up =
-        |device: &Device| device.driver.as_deref().is_some_and(|driver| GIVES_UP.contains(&driver));
-    devices(machine).iter().any(given_up)
+/// The NIC that the node would use: the first that the EAL opens, and that DPDK can have. One that was bound for it comes first.
+fn chosen(machine: &Machine) -> Option<Device> {
+    let usable = devices(machine)
+        .into_iter()
+        .filter(|one| one.is_ours() && machine.subject.eal.opens(&one.address));
+    usable.min_by_key(|one| one.driver.as_deref().is_some_and(|driver| SHARES.contains(&driver)))
+}
+
+/// How the node gets at its NIC. `None` without one.
+pub(super) fn binding(machine: &Machine) -> Option<Binding> {
+    let device = chosen(machine)?;
+    Some(match device.driver.as_deref()? {
+        "vfio-pci" if has_iommu(machine, &device) => Binding::Vfio,
+        driver if GIVES_UP.contains(&driver) => Binding::Physical,
+        _ => Binding::Shared,
+    })
+}
+
+fn has_iommu(machine: &Machine, device: &Device) -> bool {
+    let name = |group: &String| machine.root.text(&format!("{GROUPS}/{group}/name"));
+    device.group.as_ref().is_some_and(|group| name(group).as_deref() != Some("vfio-noiommu"))
+}
+
+/// Whether the user may open the NIC's VFIO group, and VFIO would hand the group out.
+pub(super) fn access(machine: &Machine) -> Verdict {
+    let on_vfio = chosen(machine).filter(|device| device.driver.as_deref() == Some("vfio-pci"));
+    let Some((device, group)) =
+        on_vfio.as_ref().and_then(|device| Some((device, device.group.as_ref()?)))
+    else {
+        return Verdict::not_applicable("no NIC is in a VFIO group");
+    };
+    let (root, address) = (&machine.root, &device.address);
+    for other in root.names(&format!("{GROUPS}/{group}/devices")) {
+        let driver = root.link(&format!("{PCI}/{other}/driver"));
+        if let Some(driver) =
+            driver.filter(|driver| !["vfio-pci", "pcieport", "pci-stub"].contains(&driver.as_str()))
+        {
+            return Verdict::fail(
+                format!("{other} is in the IOMMU group of {address}, and has the driver {driver}"),
+                "bind the whole group to vfio-pci, or use another slot",
+            );
+        }
+    }
+    let prefix = if has_iommu(machine, device) { "" } else { "noiommu-" };
+    let file = format!("/dev/vfio/{prefix}{group}");
+    if root.may_write(&file) {
+        return Verdict::ok(format!("{file} can be opened"));
+    }
+    Verdict::fail(
+        format!("this user cannot open {file}"),
+        format!("as root: deploy/host.sh apply --device {address} --user NAME"),
+    )
 }
 
 /// Whether DPDK is installed, and its drivers.
@@ -122,11 +181,16 @@ pub(super) fn vfio(machine: &Machine) -> Verdict {
     if devices.is_empty() {
         return Verdict::not_applicable("no network device on PCI: virtual ones need no VFIO");
     }
+    if let Some(driver) =
+        chosen(machine).and_then(|device| device.driver).filter(|driver| driver != "vfio-pci")
+    {
+        return Verdict::not_applicable(format!("the NIC is on {driver}, which needs no VFIO"));
+    }
     let groups = root.names(GROUPS).len();
     let module = root.has("sys/module/vfio_pci") || root.has("sys/bus/pci/drivers/vfio-pci");
     let no_iommu = root.text(NO_IOMMU).is_some_and(|text| text == "Y" || text == "1");
     let bound = devices.iter().filter(|device| device.driver.as_deref() == Some("vfio-pci"));
-    let stranded = bound.clone().find(|device| !device.in_group && !no_iommu);
+    let stranded = bound.clone().find(|device| device.group.is_none() && !no_iommu);
     if let Some(device) = stranded {
         return Verdict::fail(
             format!("{} is bound to vfio-pci and in no IOMMU group", device.address),
@@ -136,8 +200,8 @@ pub(super) fn vfio(machine: &Machine) -> Verdict {
     match (groups, no_iommu, module) {
         (0, false, _) => Verdict::warn(
             "no IOMMU groups",
-            "intel_iommu=on iommu=pt (AMD: iommu=pt) on the kernel's command line, then reboot; in a virtual machine: echo 1 > \
-             /sys/module/vfio/parameters/enable_unsafe_noiommu_mode",
+            "intel_iommu=on iommu=pt (AMD: iommu=pt) on the kernel's command line, then reboot; without an IOMMU: \
+             deploy/host.sh apply --device … --driver uio_pci_generic",
         ),
         (_, _, false) => Verdict::warn(
             format!("{groups} IOMMU groups, vfio-pci not loaded"),
@@ -155,16 +219,24 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     let devices = devices(machine);
     let all: Vec<String> = devices.iter().map(Device::describe).collect();
     let found = all.join("; ");
-    if devices.is_empty() {
-        let advice = "use a virtual one beside the kernel's: --vdev net_af_packet0,iface=eth0";
-        return Verdict::warn("no network device on PCI", advice);
+    let eal = &machine.subject.eal;
+    if eal.is_virtual && eal.allowed.is_empty() {
+        return Verdict::ok("a virtual device is used");
     }
-    if devices.iter().any(Device::is_ours) {
+    if devices.is_empty() {
+        return Verdict::fail(
+            "no network device on PCI",
+            format!("use a virtual one beside the kernel's: {}", virtual_device("eth0")),
+        );
+    }
+    if chosen(machine).is_some() {
         return Verdict::ok(found);
     }
+    let devices: Vec<&Device> =
+        devices.iter().filter(|device| eal.opens(&device.address)).collect();
     let found = format!("none is DPDK's: {found}");
     if let Some(Device { address, .. }) = devices.iter().find(|device| device.is_idle()) {
-        return Verdict::warn(
+        return Verdict::fail(
             found,
             format!(
                 "deploy/host.sh apply --device {address}   (`undo` gives it back), or dpdk-devbind.py --bind=vfio-pci {address}"
@@ -173,13 +245,18 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     }
     let shared = devices.iter().flat_map(|device| &device.interfaces).next();
     let shared = shared.map_or("eth0", |(name, _)| name);
-    Verdict::warn(
+    Verdict::fail(
         found,
         format!(
-            "leave them to the kernel, which uses them, and share one: --vdev net_af_packet0,iface={shared}; one that nothing needs \
-             can be DPDK's alone: deploy/host.sh --device … says what a card carries"
+            "leave them to the kernel, which uses them, and share one: {}; one that nothing needs can be DPDK's alone: \
+             deploy/host.sh --device … says what a card carries",
+            virtual_device(shared)
         ),
     )
+}
+
+fn virtual_device(interface: &str) -> String {
+    format!("--vdev net_af_packet0,iface={interface} (tell `doctor` with --eal)")
 }
 
 /// Whether cores and devices are on one NUMA node.

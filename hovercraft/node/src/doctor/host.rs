@@ -1,5 +1,6 @@
 //! The machine itself: clock, capabilities, virtualisation.
 
+use super::devices::{self, Binding};
 use super::{Machine, Verdict};
 
 const SOURCES: &str = "sys/devices/system/clocksource/clocksource0";
@@ -13,13 +14,12 @@ pub(super) enum Capability {
     NetAdmin = 12,
     NetRaw = 13,
     IpcLock = 14,
+    SysAdmin = 21,
     Perfmon = 38,
     Bpf = 39,
 }
 
 impl Capability {
-    /// What DPDK needs.
-    const DPDK: [Self; 3] = [Self::NetAdmin, Self::NetRaw, Self::IpcLock];
     /// What AF_XDP needs.
     const XDP: [Self; 4] = [Self::NetAdmin, Self::NetRaw, Self::Bpf, Self::Perfmon];
 
@@ -28,6 +28,7 @@ impl Capability {
             Self::NetAdmin => "CAP_NET_ADMIN",
             Self::NetRaw => "CAP_NET_RAW",
             Self::IpcLock => "CAP_IPC_LOCK",
+            Self::SysAdmin => "CAP_SYS_ADMIN",
             Self::Perfmon => "CAP_PERFMON",
             Self::Bpf => "CAP_BPF",
         }
@@ -88,25 +89,40 @@ pub(super) fn kernel(machine: &Machine) -> Verdict {
     let (Some(major), Some(minor)) = (numbers.next(), numbers.next()) else {
         return Verdict::unreadable(RELEASE);
     };
-    if (major, minor) >= (5, 11) {
+    if (major, minor) >= (5, 10) {
         Verdict::ok(format!("Linux {release}"))
     } else {
-        Verdict::fail(format!("Linux {release}"), "install a kernel from 5.11 on, or use --udp")
+        Verdict::fail(format!("Linux {release}"), "install a kernel from 5.10 on, or use --udp")
     }
 }
 
-/// Whether whoever runs this may do what DPDK does.
+/// Whether the user has the capabilities that the node's device needs.
 pub(super) fn capabilities(machine: &Machine) -> Verdict {
-    let Some((who, lacks)) = lacks(machine, &Capability::DPDK) else {
+    let binding = devices::binding(machine);
+    let wanted: &[Capability] = match binding {
+        Some(Binding::Vfio) => &[],
+        // Without an IOMMU, DPDK reads physical addresses.
+        Some(Binding::Physical) => &[Capability::SysAdmin],
+        Some(Binding::Shared) | None => &[Capability::NetAdmin, Capability::NetRaw],
+    };
+    let Some((who, lacks)) = lacks(machine, wanted).filter(|_| machine.root.has(STATUS)) else {
         return Verdict::unreadable(STATUS);
     };
-    let setcap = "setcap cap_net_raw,cap_net_admin,cap_ipc_lock+ep $(command -v hovercraft-node)   (systemd: AmbientCapabilities=)";
-    match lacks.as_slice() {
-        [] => Verdict::ok(format!("{who}, with CAP_NET_ADMIN, CAP_NET_RAW, CAP_IPC_LOCK")),
-        ["CAP_NET_ADMIN"] => {
-            Verdict::warn(format!("{who}, without CAP_NET_ADMIN: no tap, no af_xdp"), setcap)
+    let found = format!("{who}, without {}", lacks.join(", "));
+    let setcap = "setcap cap_net_raw,cap_net_admin+ep $(command -v hovercraft-node)   (systemd: AmbientCapabilities=)";
+    match (binding, lacks.as_slice()) {
+        (Some(Binding::Vfio), _) => {
+            Verdict::ok(format!("{who}: a NIC on vfio-pci needs no capability"))
         }
-        lacks => Verdict::fail(format!("{who}, without {}", lacks.join(", ")), setcap),
+        (_, []) => Verdict::ok(format!("{who}, with all that the device needs")),
+        (Some(Binding::Physical), _) => {
+            Verdict::fail(found, "run the node as root, or turn the IOMMU on and use vfio-pci")
+        }
+        (None, _) if !machine.subject.eal.is_virtual => {
+            Verdict::not_applicable("no NIC is DPDK's yet")
+        }
+        (None, ["CAP_NET_ADMIN"]) => Verdict::warn(format!("{found}: no tap, no af_xdp"), setcap),
+        _ => Verdict::fail(found, setcap),
     }
 }
 

@@ -1,17 +1,31 @@
 //! Memory: hugepages, their mount, transparent hugepages, memory that may be locked.
 
+use super::devices::{self, Binding};
 use super::host::{self, Capability};
-use super::{Machine, Verdict, devices};
+use super::{Machine, Verdict};
 
 const PAGES: &str = "sys/kernel/mm/hugepages";
 const NODES: &str = "sys/devices/system/node";
 const TRANSPARENT: &str = "sys/kernel/mm/transparent_hugepage/enabled";
 const LIMITS: &str = "proc/self/limits";
 
-/// What a DPDK node locks, about: its mempools.
-const LOCKED_MIN: u64 = 256 << 20;
+/// Bytes that the EAL and a driver take for themselves, about.
+const EAL_BYTES: u64 = 6 << 20;
 
 const RESERVE: &str = "echo 512 > /sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages";
+
+/// Bytes of DPDK's memory that the node takes, about: the number of `-m`, or else its packet buffers.
+fn needed(machine: &Machine) -> u64 {
+    let dpdk = machine.subject.group.as_ref().map(|group| group.node.dpdk);
+    let (mtu, receive, transmit) = dpdk.map_or((1_500, 1_024, 1_024), |it| {
+        (it.mtu, it.receive_descriptors, it.transmit_descriptors)
+    });
+    // As `dataplane::dpdk::queue::pools_for`, which a program without DPDK does not have.
+    let buffers = 2 * u64::from(receive) + 2 * u64::from(transmit) + 1_920;
+    let pools = buffers * ((u64::from(mtu) + 64).next_multiple_of(1_024) + 320);
+    let asked = machine.subject.eal.megabytes.unwrap_or(0).saturating_mul(1 << 20);
+    (pools + EAL_BYTES).next_multiple_of(2 << 20).max(asked)
+}
 
 /// Sizes of hugepages that the machine can have, with their directories' names.
 fn sizes(machine: &Machine) -> Vec<(u64, String)> {
@@ -30,6 +44,14 @@ fn word(kib: u64) -> String {
 
 /// Whether some are reserved, some free, and on the node's own NUMA nodes.
 pub(super) fn hugepages(machine: &Machine) -> Verdict {
+    if machine.subject.eal.no_huge {
+        return match devices::binding(machine) {
+            Some(Binding::Physical) => {
+                Verdict::fail("--no-huge: a NIC without an IOMMU needs them", RESERVE)
+            }
+            _ => Verdict::not_applicable("--no-huge"),
+        };
+    }
     let root = &machine.root;
     let count = |place: &str, what: &str| root.number(&format!("{place}/{what}_hugepages"));
     let (mut parts, mut reserved, mut free) = (Vec::new(), 0_u64, 0_u64);
@@ -38,7 +60,9 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
         let (Some(all), Some(unused)) = (count(&place, "nr"), count(&place, "free")) else {
             return Verdict::unreadable(&place);
         };
-        (reserved, free) = (all.saturating_add(reserved), unused.saturating_add(free));
+        let bytes = |pages: u64| pages.saturating_mul(kib).saturating_mul(1_024);
+        (reserved, free) =
+            (bytes(all).saturating_add(reserved), bytes(unused).saturating_add(free));
         let mut part = format!("{}: {unused} of {all} free", word(kib));
         for node in numa_nodes(machine) {
             let place = format!("{NODES}/node{node}/hugepages/{name}");
@@ -57,18 +81,19 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
         let known = sizes(machine).iter().any(|size| count(&place(size), "nr").is_some());
         known && sizes(machine).iter().all(|size| count(&place(size), "nr").unwrap_or(0) == 0)
     });
+    let needed = needed(machine);
     match (reserved, free, lonely) {
-        (0, ..) if devices::any_bound(machine) => {
-            Verdict::fail(format!("none reserved ({found})"), RESERVE)
-        }
-        (0, ..) => Verdict::warn(
+        (0, ..) => Verdict::fail(
             format!("none reserved ({found})"),
             format!(
                 "{RESERVE}   (or start with --no-huge: slower, and enough for virtual devices)"
             ),
         ),
-        (_, 0, _) => Verdict::warn(
-            format!("all are in use ({found})"),
+        _ if reserved < needed => {
+            Verdict::fail(format!("fewer than the node's {} MiB ({found})", needed >> 20), RESERVE)
+        }
+        _ if free < needed => Verdict::warn(
+            format!("most or all are in use ({found})"),
             "rm /dev/hugepages/*map_*   (what killed processes left), or reserve more",
         ),
         (.., Some(node)) => Verdict::warn(
@@ -81,6 +106,9 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
 
 /// Whether hugetlbfs is mounted, for pages that there are.
 pub(super) fn mount(machine: &Machine) -> Verdict {
+    if machine.subject.eal.in_memory || machine.subject.eal.no_huge {
+        return Verdict::not_applicable("--in-memory and --no-huge need none");
+    }
     let Some(mounts) = machine.root.text("proc/mounts") else {
         return Verdict::unreadable("proc/mounts");
     };
@@ -92,7 +120,14 @@ pub(super) fn mount(machine: &Machine) -> Verdict {
     let places: Vec<String> = mounts.collect();
     if places.is_empty() {
         let advice = "mkdir -p /dev/hugepages && mount -t hugetlbfs nodev /dev/hugepages   (or start with --in-memory)";
-        return Verdict::warn("not mounted", advice);
+        return Verdict::fail("not mounted", advice);
+    }
+    if !places.iter().any(|place| machine.root.may_write(place)) {
+        let advice = "start with --in-memory, or as root: deploy/host.sh apply --user NAME";
+        return Verdict::fail(
+            format!("this user cannot create files in {}", places.join(", ")),
+            advice,
+        );
     }
     Verdict::ok(format!("mounted on {}", places.join(", ")))
 }
@@ -118,11 +153,11 @@ pub(super) fn locked(machine: &Machine) -> Verdict {
         Some(bytes) if unbound => {
             Verdict::ok(format!("{} MiB, and CAP_IPC_LOCK lifts it", bytes >> 20))
         }
-        Some(bytes) if bytes >= LOCKED_MIN => Verdict::ok(format!("{} MiB", bytes >> 20)),
+        Some(bytes) if bytes >= needed(machine) => Verdict::ok(format!("{} MiB", bytes >> 20)),
         Some(bytes) => {
             let found = format!("{} MiB: VFIO cannot map a node's buffers", bytes >> 20);
             let advice = "ulimit -l unlimited   (systemd: LimitMEMLOCK=infinity)";
-            match devices::any_bound(machine) {
+            match devices::binding(machine) == Some(Binding::Vfio) {
                 true => Verdict::fail(found, advice),
                 false => Verdict::warn(found, advice),
             }

@@ -18,6 +18,7 @@
 mod args;
 mod cores;
 mod devices;
+mod eal;
 mod host;
 mod memory;
 mod network;
@@ -38,6 +39,7 @@ use stdio::{eprintln, print};
 
 use self::args::Asked;
 pub(crate) use self::args::command;
+use self::eal::Eal;
 use self::root::Root;
 use crate::services::WRONG;
 
@@ -112,6 +114,8 @@ struct Subject {
     member: Option<Member>,
     /// Cores of its threads, network first.
     cores: Vec<usize>,
+    /// Its arguments on DPDK.
+    eal: Eal,
 }
 
 /// What checks look at.
@@ -132,7 +136,7 @@ const fn check(name: &'static str, concerns: Concerns, look: fn(&Machine) -> Ver
 }
 
 /// In the order in which an operator sets a machine up.
-const CHECKS: [Check; 27] = [
+const CHECKS: [Check; 29] = [
     check("virtualisation", Concerns::All, host::virtualisation),
     check("clock", Concerns::All, host::clock),
     check("capabilities", Concerns::Dpdk, host::capabilities),
@@ -145,6 +149,8 @@ const CHECKS: [Check; 27] = [
     check("transparent hugepages", Concerns::All, memory::transparent),
     check("VFIO", Concerns::Dpdk, devices::vfio),
     check("devices", Concerns::Dpdk, devices::bound),
+    check("device access", Concerns::Dpdk, devices::access),
+    check("admin address", Concerns::Dpdk, network::admin),
     check("NUMA", Concerns::Dpdk, devices::numa),
     check("cores", Concerns::All, cores::exist),
     check("isolation", Concerns::All, cores::isolation),

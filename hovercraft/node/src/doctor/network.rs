@@ -97,6 +97,32 @@ pub(super) fn interface(machine: &Machine) -> Verdict {
     }
 }
 
+/// Whether the node can listen on its admin address. On DPDK that takes a second NIC, which the kernel keeps.
+pub(super) fn admin(machine: &Machine) -> Verdict {
+    let Some(group) = &machine.subject.group else { return Verdict::not_applicable(WHO) };
+    let members =
+        machine.subject.member.map_or_else(|| group.members.clone(), |member| vec![member]);
+    if !machine.root.is_alive() && routes(machine).is_none() {
+        return Verdict::unreadable(ROUTES);
+    }
+    let interface = |address: IpAddr| match address {
+        IpAddr::V4(address) if !machine.root.is_alive() => towards(machine, address),
+        _ => udp::interface_of(address),
+    };
+    let local =
+        members.iter().find_map(|member| Some((member.admin, interface(member.admin.ip())?)));
+    match local {
+        Some((address, name)) => Verdict::ok(format!("{address} is on {name}")),
+        None if members.iter().any(|member| member.admin.is_ipv6()) => {
+            Verdict::not_applicable("IPv6 addresses are not checked")
+        }
+        None => Verdict::fail(
+            "no interface of the kernel has this node's `admin` address",
+            "set `admin` in cluster.ron to an address on a NIC that the kernel keeps",
+        ),
+    }
+}
+
 /// The group's address, where there is one.
 fn group(machine: &Machine) -> Option<Ipv4Addr> {
     match machine.subject.group.as_ref()?.multicast?.ip() {

@@ -1,9 +1,12 @@
 //! Files of the kernel and the system below one directory (D1): `/`, or a machine that a test made up.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use crate::threads;
 
@@ -44,6 +47,22 @@ impl Root {
     /// Whether there is something.
     pub(super) fn has(&self, path: &str) -> bool {
         self.0.join(path).exists()
+    }
+
+    /// Whether the user that runs this may read and write a file, or create files in a directory.
+    pub(super) fn may_write(&self, path: &str) -> bool {
+        let path = self.0.join(path.trim_start_matches('/'));
+        if self.is_alive() {
+            return accessat(CWD, &path, Access::READ_OK | Access::WRITE_OK, AtFlags::EACCESS)
+                .is_ok();
+        }
+        // Another machine's files: its user is the one in its /proc, and only owners count.
+        let user = self.field("proc/self/status", "Uid");
+        let user = user.and_then(|ids| ids.split_whitespace().next()?.parse::<u32>().ok());
+        let is_open = |file: Metadata| {
+            file.mode() & 0o006 == 0o006 || [Some(0), Some(file.uid())].contains(&user)
+        };
+        fs::metadata(path).is_ok_and(is_open)
     }
 
     /// Names in a directory, in order; none when there is no such directory.

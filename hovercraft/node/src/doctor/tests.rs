@@ -8,6 +8,7 @@ use std::path::Path;
 use super::*;
 use crate::testing::Scratch;
 
+mod dpdk;
 mod each;
 
 /// The files of a machine on which nothing is to be said: 4 cores, 2 and 3 for the node, a card for DPDK beside eth0.
@@ -55,6 +56,8 @@ const WELL: &[(&str, &str)] = &[
     ("sys/kernel/mm/hugepages/hugepages-1048576kB/nr_hugepages", "0\n"),
     ("sys/kernel/mm/hugepages/hugepages-1048576kB/free_hugepages", "0\n"),
     ("sys/kernel/mm/transparent_hugepage/enabled", "always [madvise] never\n"),
+    ("dev/vfio/7", ""),
+    ("dev/hugepages/.keep", ""),
     ("sys/kernel/iommu_groups/7/type", "DMA\n"),
     ("sys/module/vfio_pci/refcnt", "1\n"),
     ("sys/module/vfio/parameters/enable_unsafe_noiommu_mode", "N\n"),
@@ -149,8 +152,7 @@ fn nothing_is_said_of_a_machine_where_all_is_well() {
 fn d2_of_an_empty_machine_nothing_is_found_well() {
     for finding in Made::empty("empty").findings() {
         let expected = match finding.name {
-            "DPDK" => State::Fail,
-            "devices" => State::Warn,
+            "DPDK" | "devices" => State::Fail,
             // The file alone says it.
             _ => State::NotApplicable,
         };

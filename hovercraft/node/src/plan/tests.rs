@@ -55,6 +55,13 @@ fn a_node_finds_itself_by_its_address_when_one_alone_is_here() {
 }
 
 #[test]
+fn a_node_on_dpdk_finds_itself_by_its_admin_address() {
+    let members = r#"(id: 1, data: "203.0.113.1:1", admin: "203.0.113.1:2"), (id: 2, data: "203.0.113.2:1", admin: "127.0.0.1:2")"#;
+    let cluster = read(&format!("(groups: [(members: [{members}])])"));
+    assert_eq!(Plan::new(cluster, None, None).unwrap().member.id.number(), 2);
+}
+
+#[test]
 fn what_the_layers_below_refuse_is_refused_here() {
     let long = text(3, "").replacen('(', &format!("(name: \"{}\", ", "n".repeat(33)), 1);
     let refused = refusal(&read(&long), None, Some(1));

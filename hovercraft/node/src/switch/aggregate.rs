@@ -23,7 +23,7 @@ use dataplane::clock::Clock;
 use dataplane::error::BackendError;
 use dataplane::pieces::HEADERS;
 use dataplane::udp::{Passing, Udp, UdpConfig, interface_of, path_mtu};
-use dataplane::xdp::{Xdp, XdpConfig, XdpError};
+use dataplane::xdp::{Xdp, XdpConfig, XdpError, XdpOptions};
 use hovercraft::middlebox::Sent;
 use hovercraft::outbox::{Outbox, Output};
 use hovercraft_config::{Group, cluster_file};
@@ -110,9 +110,10 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
     let mut threads = Vec::new();
     let wanted = groups.iter().map(|(group, own)| {
         let config = UdpConfig { clock, datagram_max: group.datagram_max(), ..UdpConfig::new(own) };
-        (config, group.middlebox.map(|_| passed_whole(group, own)))
+        let options = XdpOptions::new(group.node.nic.zero_copy);
+        (config, options, group.middlebox.map(|_| passed_whole(group, own)))
     });
-    for (config, passes) in wanted.collect::<Vec<_>>() {
+    for (config, options, passes) in wanted.collect::<Vec<_>>() {
         let (own, ttl) = (config.own, config.multicast_ttl);
         let passing = passes.map(|most| Passing::open_narrow(own, ttl, most)).transpose()?;
         let stop = Arc::clone(&stop);
@@ -120,7 +121,7 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
         if let Some(card) = &args.card {
             let named = Some(card.clone()).filter(|card| !card.is_empty());
             let card = named.or_else(|| interface_of(own.ip())).unwrap_or_default();
-            let queue = take(|| Xdp::open(XdpConfig::new(&card, config.clone())))?;
+            let queue = take(|| Xdp::open_with(XdpConfig::new(&card, config.clone()), options))?;
             info!("{}", queue.description());
             let Some(seat) = groups.seat(own, Some(&queue)) else { continue };
             threads.push(thread.spawn(move || turn_round(queue, passing, seat, &stop))?);

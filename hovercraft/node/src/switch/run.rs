@@ -11,7 +11,7 @@ use std::thread::{self, JoinHandle};
 use crossbeam::channel;
 use dataplane::clock::Clock;
 use dataplane::dpdk::forward::Switch;
-use dataplane::dpdk::packet::{Pool, PoolError};
+use dataplane::dpdk::packet::{Pool, PoolError, room_for};
 use dataplane::dpdk::port::{PortConfig, PortError};
 use dataplane::dpdk::{DpdkError, Eal, EalError, choose_port};
 use hovercraft_config::Idle;
@@ -41,12 +41,6 @@ const START_MAX: Duration = Duration::from_secs(5);
 
 /// What a turn that sleeps sleeps.
 const SLEEP: Duration = Duration::from_micros(20);
-
-/// Bytes of a frame beside its IPv4 packet: Ethernet, two tags, check sequence, and what drivers round up.
-const FRAME_BESIDE: u16 = 64;
-
-/// Drivers want buffers of this size at least.
-const ROOM_MIN: u16 = 2_048;
 
 /// Why a switch does not run.
 #[derive(Debug, Error)]
@@ -157,7 +151,7 @@ fn open(eal: &Eal, args: &SwitchArgs, hosts: usize) -> Result<(Switch, Pool), Sw
     let descriptors = |config: &PortConfig| (config.rx_descriptors, config.tx_descriptors);
     let (receive, transmit) = configs.first().map_or((0, 0), descriptors);
     let count = u32::try_from(configs.len() + hosts).unwrap_or(u32::MAX);
-    let room = args.mtu.saturating_add(FRAME_BESIDE).max(ROOM_MIN);
+    let room = room_for(args.mtu);
     let held = if args.faults.is_some() { HELD_MAX } else { 0 };
     let buffers = Switch::buffers(count, receive, transmit).saturating_add(held);
     let pool = Pool::new(eal, buffers, room, None)?;

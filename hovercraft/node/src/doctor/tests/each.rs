@@ -60,7 +60,7 @@ fn af_xdp() {
     says("BPF", &[status("?")], State::NotApplicable, "proc/self/status");
     says("kernel", &[], State::Ok, "Linux 6.1.0-18-amd64");
     let release = |text| Put("proc/sys/kernel/osrelease", text);
-    says("kernel", &[release("5.10.0-8")], State::Fail, "from 5.11 on");
+    says("kernel", &[release("5.4.0-8")], State::Fail, "from 5.10 on");
     says("kernel", &[release("x")], State::NotApplicable, "osrelease");
     says("rings", &[], State::Ok, "--xdp eth1");
     says(
@@ -79,7 +79,7 @@ fn memory() {
     says("hugepages", &[], State::Ok, "2M: 500 of 512 free, node 0 0, node 1 512");
     says("hugepages", &[none(), free()], State::Fail, "echo 512 > /sys/kernel/mm");
     let virtual_only = Link("sys/bus/pci/devices/0000:01:00.0/driver", "../ixgbe");
-    says("hugepages", &[none(), free(), virtual_only], State::Warn, "--no-huge");
+    says("hugepages", &[none(), free(), virtual_only], State::Fail, "--no-huge");
     says("hugepages", &[free()], State::Warn, "all are in use");
     let far = "sys/devices/system/node/node1/hugepages/hugepages-2048kB/nr_hugepages";
     says("hugepages", &[Put(far, "0")], State::Warn, "node1/hugepages");
@@ -94,7 +94,7 @@ fn memory() {
     says(
         "hugetlbfs",
         &[Put("proc/mounts", "proc /proc proc rw 0 0")],
-        State::Warn,
+        State::Fail,
         "mount -t hugetlbfs",
     );
     says("hugetlbfs", &[Remove("proc/mounts")], State::NotApplicable, "proc/mounts");
@@ -141,28 +141,7 @@ fn host() {
     says("clock", &[flags("flags\t: constant_tsc")], State::Warn, "max_cstate=1");
     says("clock", &[flags("what")], State::NotApplicable, "cpuinfo");
     says("clock", &[source("")], State::NotApplicable, "current_clocksource");
-    let status = |text| Put("proc/self/status", text);
-    let setcap = "setcap cap_net_raw,cap_net_admin,cap_ipc_lock+ep";
-    says("capabilities", &[status("Uid:\t1000\nCapEff:\t0")], State::Fail, setcap);
-    says(
-        "capabilities",
-        &[status("Uid:\t1000\nCapEff:\t0000000000003000")],
-        State::Fail,
-        "user 1000, without CAP_IPC_LOCK",
-    );
-    says(
-        "capabilities",
-        &[status("Uid:\t1000\nCapEff:\t0000000000006000")],
-        State::Warn,
-        "without CAP_NET_ADMIN",
-    );
-    says(
-        "capabilities",
-        &[status("Uid:\t1000\nCapEff:\t0000000000007000")],
-        State::Ok,
-        "user 1000",
-    );
-    says("capabilities", &[status("CapEff:\tzz")], State::NotApplicable, "status");
+    says("capabilities", &[Remove("proc/self/status")], State::NotApplicable, "status");
 }
 
 #[test]
@@ -194,8 +173,8 @@ fn devices() {
     says("VFIO", &[Remove("sys/module/vfio_pci")], State::Warn, "modprobe vfio-pci");
     says("devices", &[], State::Ok, "0000:01:00.0 vfio-pci on NUMA node 1");
     says("devices", &[Link(CARD, "../mlx5_core")], State::Ok, "mlx5_core");
-    says("devices", &[Remove(CARD)], State::Warn, "0000:01:00.0 no driver");
-    says("devices", &[Remove("sys/bus/pci")], State::Warn, "net_af_packet0");
+    says("devices", &[Remove(CARD)], State::Fail, "0000:01:00.0 no driver");
+    says("devices", &[Remove("sys/bus/pci")], State::Fail, "net_af_packet0");
     let numa = |text| Put("sys/bus/pci/devices/0000:01:00.0/numa_node", text);
     says("NUMA", &[numa("0")], State::Warn, "node0/cpulist");
     says("NUMA", &[numa("-1")], State::NotApplicable, "no device");
@@ -214,15 +193,15 @@ fn d4_no_card_that_carries_something_is_to_be_taken_from_the_kernel() {
     let share = "--vdev net_af_packet0,iface=eth0";
     for place in [OWN, VIRTIO] {
         let card = |flags| [Link(CARD, "../virtio-pci"), Put(place, "1500"), flags];
-        says("devices", &card(flags("0x1002")), State::Warn, bind);
-        says("devices", &card(flags("0x1002")), State::Warn, "eth0 down");
+        says("devices", &card(flags("0x1002")), State::Fail, bind);
+        says("devices", &card(flags("0x1002")), State::Fail, "eth0 down");
         for kept in ["0x1003", "", "up"] {
-            says("devices", &card(flags(kept)), State::Warn, share);
-            says("devices", &card(flags(kept)), State::Warn, "eth0 in use");
+            says("devices", &card(flags(kept)), State::Fail, share);
+            says("devices", &card(flags(kept)), State::Fail, "eth0 in use");
         }
     }
     // In a container the interface is not to be seen, and its host's all the same.
-    says("devices", &[Link(CARD, "../virtio-pci")], State::Warn, share);
+    says("devices", &[Link(CARD, "../virtio-pci")], State::Fail, share);
     let made = Made::well("one-card");
     made.link(CARD, "../virtio-pci");
     made.put(VIRTIO, b"1500");
