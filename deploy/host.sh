@@ -9,22 +9,22 @@
 #   --cores LIST        cores of the node's threads (as in 2-3): interrupts leave them, and boot arguments isolate them
 #   --hugepages-2m N    pages of 2 MiB for each NUMA node, at least (default 512; 0: leave them alone)
 #   --hugepages-1g N    pages of 1 GiB for each NUMA node, at least (default 0)
-#   --user NAME         may lock memory without bound: for nodes that do not run as root
+#   --user NAME         let this user run nodes: it gets the NICs' VFIO groups, the huge pages and unlimited locked memory
 #   --edit-boot         write the boot arguments to /etc/default/grub.d; without it they are printed only
 #   --no-iommu          VFIO without an IOMMU: the card can then write to all of the memory, and the kernel is tainted
+#   --driver NAME       vfio-pci (default), or uio_pci_generic: no IOMMU is needed, the NIC can write to all memory, nodes need root
 #   --force             take a card with routes or TCP connections too; never with the default route or an SSH connection
 #   --root DIR          work on the tree DIR/sys, DIR/proc, DIR/etc, with programs of DIR: to rehearse
 #
 # With an IOMMU (intel_iommu=on or amd_iommu=on) VFIO confines the card to the memory that the node gave it, and whole
-# groups of devices move together. Where there is none, as in most virtual machines, --no-iommu is the other way.
+# groups of devices move together. Where there is none, as in most virtual machines, use --driver uio_pci_generic.
+# --no-iommu needs a kernel with CONFIG_VFIO_NOIOMMU, which Debian's lack. No NIC is unbound unless all else has succeeded.
 #
 # Each change is written to /var/lib/hovercraft-host/state, with what was before, and then made, and then looked at.
 # Files stay over a reboot; the rest is gone with it and wants `apply` again. A card's addresses are gone once it was
 # bound: after `undo` bring its interface up as you did before.
 #
 # Exit status: 0 all is as asked; 1 something is not, or was refused; 2 wrong command line.
-#
-# Rehearsed on made-up trees only (deploy/tests/host.sh): no machine with a card to bind was at hand.
 set -euo pipefail
 shopt -s nullglob
 # Paths and lists are compared.
@@ -35,11 +35,13 @@ here=$(dirname "$(readlink -f "$0")")
 . "$here/host/state.sh"
 # shellcheck source=deploy/host/network.sh
 . "$here/host/network.sh"
+# shellcheck source=deploy/host/bind.sh
+. "$here/host/bind.sh"
 
 readonly BOOT_FILE=/etc/default/grub.d/60-hovercraft.cfg
 readonly STATE_FOLDER=/var/lib/hovercraft-host
 
-mode=show root='' devices=() cores='' pages_2m=512 pages_1g=0 user='' edit_boot='' no_iommu='' force=''
+mode=show root='' devices=() cores='' pages_2m=512 pages_1g=0 user='' edit_boot='' no_iommu='' force='' new_driver=vfio-pci
 
 wrong() {
     printf 'host.sh: %s; see --help\n' "$*" >&2
@@ -63,7 +65,7 @@ while [ $# -gt 0 ]; do
         sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
         exit 0
         ;;
-    --device | --cores | --hugepages-2m | --hugepages-1g | --user | --root)
+    --device | --driver | --cores | --hugepages-2m | --hugepages-1g | --user | --root)
         [ $# -gt 1 ] || wrong "$1 needs a value"
         case $1 in
         --device)
@@ -71,6 +73,10 @@ while [ $# -gt 0 ]; do
             name=${2,,}
             [[ $name == *:*:* ]] || name=0000:$name
             devices+=("$name")
+            ;;
+        --driver)
+            [[ $2 =~ ^(vfio-pci|uio_pci_generic)$ ]] || wrong "--driver: '$2' is neither vfio-pci nor uio_pci_generic"
+            new_driver=$2
             ;;
         --cores) cores=$2 ;;
         --hugepages-2m) number "$2" "$1" && pages_2m=$((10#$2)) ;;
@@ -156,10 +162,11 @@ check_device() {
         say "note: $1 keeps its driver ${driver:-(none)}: DPDK drives these cards beside the kernel, through ibverbs"
         return 1
     fi
-    [ "$driver" != vfio-pci ] || return 0
+    [ "$driver" != "$new_driver" ] || return 0
+    [ -z "$(users_of "$1")" ] || refuse "$1: in use by process $(users_of "$1" | xargs)"
     mapfile -t interfaces < <(interfaces_of "$1")
     # What it carries cannot be seen then. Drivers for user space have none.
-    [ "${#interfaces[@]}" -gt 0 ] || [[ $driver =~ ^(|igb_uio|uio_pci_generic)$ ]] ||
+    [ "${#interfaces[@]}" -gt 0 ] || [[ $driver =~ ^(|igb_uio|uio_pci_generic|vfio-pci)$ ]] ||
         refuse "$1: its interface is in no place that is seen from here: another network namespace, as a container's host, has it"
     for interface in "${interfaces[@]}"; do
         while read -r word reason; do
@@ -168,10 +175,12 @@ check_device() {
         done < <(carries "$interface")
     done
     [ -z "$reasons" ] || [ -n "$force" ] || refuse "$1: ${reasons#, }; --force takes it"
-    if [ -e "$root$folder/iommu_group" ]; then
+    if [ "$new_driver" != vfio-pci ]; then
+        return 0
+    elif [ -e "$root$folder/iommu_group" ]; then
         check_group "$1"
     elif [ -z "$no_iommu" ]; then
-        refuse "$1: no IOMMU is on: boot with intel_iommu=on (or amd_iommu=on) iommu=pt, or use --no-iommu"
+        refuse "$1: no IOMMU is on: boot with intel_iommu=on (or amd_iommu=on) iommu=pt, or use --driver uio_pci_generic"
     fi
 }
 
@@ -277,8 +286,8 @@ interrupts() {
         now=$(value "$path") || continue
         left=$(comm -23 <(expand "$now" | sort) <(sort <<<"$isolated") | sort -n | compress)
         [ "$left" != "$now" ] || continue
-        # The kernel refuses for some: their driver places them, by `managed_irq` of the boot arguments.
-        set_value "$path" "${left:-$others}"
+        # The kernel refuses for the timer, and for interrupts that their driver places by `managed_irq` of the boot arguments.
+        set_value "$path" "${left:-$others}" if-possible
     done
 }
 
@@ -316,51 +325,22 @@ huge_pages() {
     mounted "$4" || problem "$4: cannot be mounted"
 }
 
-# take_device DEVICE: its driver becomes vfio-pci.
-take_device() {
-    local folder=/sys/bus/pci/devices/$1 driver
-    driver=$(driver_of "$1")
-    if [ "$driver" = vfio-pci ]; then
-        already "$1 has driver vfio-pci"
+# What a node needs to run as that user: the NICs' VFIO groups, and the mounts of huge pages.
+give_to_user() {
+    local id device place type
+    [ -n "$user" ] || return 0
+    say "files for $user"
+    if [ -z "$root" ]; then id=$(id -u "$user" 2>/dev/null || true); else id=$(awk -F: -v name="$user" '$1 == name { print $3 }' "$root/etc/passwd"); fi
+    if [ -z "$id" ]; then
+        say "  note: there is no user $user yet; apply again when there is"
         return
     fi
-    would "echo vfio-pci > $folder/driver_override" "'$(override_of "$1")'"
-    [ -z "$driver" ] || would "echo $1 > $folder/driver/unbind" "driver $driver"
-    would "echo $1 > /sys/bus/pci/drivers_probe"
-    [ "$mode" = apply ] || return 0
-    record driver "$1" "$driver,$(override_of "$1")" vfio-pci
-    write "$folder/driver_override" vfio-pci || { problem "$1: driver_override cannot be set"; return; }
-    [ -z "$driver" ] || write "$folder/driver/unbind" "$1" || { problem "$1: $driver does not let go of it"; return; }
-    write /sys/bus/pci/drivers_probe "$1" || true
-    driver=$(driver_of "$1")
-    [ "$driver" = vfio-pci ] || problem "$1: has driver '$driver' after vfio-pci was to take it; \`undo\` gives it back"
-}
-
-network_cards() {
-    local device path=/sys/module/vfio/parameters/enable_unsafe_noiommu_mode
-    [ "${#devices[@]}" -gt 0 ] || return 0
-    say 'network cards'
-    if [ ! -d "$root/sys/bus/pci/drivers/vfio-pci" ]; then
-        would 'modprobe vfio-pci'
-        if [ "$mode" = apply ]; then
-            record module vfio-pci - -
-            call modprobe vfio-pci || true
-            if [ ! -d "$root/sys/bus/pci/drivers/vfio-pci" ]; then
-                problem 'vfio-pci: cannot be loaded'
-                return
-            fi
-        fi
-    fi
     for device in "${devices[@]}"; do
-        [ ! -e "$root/sys/bus/pci/devices/$device/iommu_group" ] || continue
-        if [ "$mode" = show ] && [ ! -e "$root$path" ]; then
-            would "echo Y > $path" 'there once vfio is loaded'
-        else
-            set_value "$path" Y
-        fi
-        break
+        if [ "$new_driver" = vfio-pci ] && [ -n "$(device_file "$device")" ]; then set_owner "$(device_file "$device")" "$id"; fi
     done
-    for device in "${devices[@]}"; do take_device "$device"; done
+    while read -r _ place type _; do
+        [ "$type" != hugetlbfs ] || [[ $place != /dev/hugepages* ]] || set_owner "$place" "$id"
+    done <"$root/proc/mounts"
 }
 
 # What was changed before, and nobody else at work.
@@ -382,7 +362,7 @@ undo() {
     open_state
     undo_all
     [ -e "$state_file" ] || rmdir "$root$STATE_FOLDER"
-    [ "$problems" -eq 0 ] || say "$problems of it could not be undone and stays in $STATE_FOLDER/state"
+    [ "$problems" -eq 0 ] || say "what could not be undone stays in $STATE_FOLDER/state"
 }
 
 show_or_apply() {
@@ -403,6 +383,7 @@ show_or_apply() {
     huge_pages "$pages_2m" 2048 2M /dev/hugepages
     huge_pages "$pages_1g" 1048576 1G /dev/hugepages1G
     network_cards
+    give_to_user
     if [ "$mode" = show ]; then
         say "nothing was changed: \`apply\` does it, \`undo\` takes it back"
         if [ -r "$state_file" ]; then say "$(wc -l <"$state_file") changes of an earlier \`apply\` are recorded"; fi

@@ -99,7 +99,7 @@ record() {
     save_state
 }
 
-# set_value PATH VALUE: a value that the kernel keeps.
+# set_value PATH VALUE [if-possible]: a value that the kernel keeps. With the third word, a refusal is no problem.
 set_value() {
     local old now
     if ! old=$(value "$1"); then
@@ -113,7 +113,10 @@ set_value() {
     would "echo '$2' > $1" "'$old'"
     [ "$mode" = apply ] || return 0
     record value "$1" "$old" "$2"
-    write "$1" "$2" || { problem "$1: the kernel refused '$2'"; return 0; }
+    if ! write "$1" "$2"; then
+        if [ -n "${3:-}" ]; then say "  note: $1 stays '$old': the kernel refused '$2'"; else problem "$1: the kernel refused '$2'"; fi
+        return 0
+    fi
     now=$(value "$1") || true
     [ "$now" = "$2" ] || problem "$1: is '$now' after '$2' was written"
 }
@@ -147,6 +150,20 @@ set_folder() {
     mkdir "$root$1" 2>/dev/null || problem "$1: cannot be made"
 }
 
+# set_owner PATH USER_ID: for device files and mounts, which are gone after a reboot.
+set_owner() {
+    local old
+    old=$(stat -c %u "$root$1" 2>/dev/null) || old=''
+    if [ "$old" = "$2" ]; then
+        already "$1 belongs to user $2"
+        return
+    fi
+    would "chown $2 $1" "$old"
+    [ "$mode" = apply ] || return 0
+    record owner "$1" "${old:-0}" "$2"
+    chown "$2" "$root$1" 2>/dev/null || problem "$1: its owner cannot be changed"
+}
+
 # call NAME ARGUMENT...: runs a program.
 call() {
     local path name=$1
@@ -171,19 +188,38 @@ mounted() { grep -qE "^[^ ]+ $1 hugetlbfs " "$root/proc/mounts"; }
 
 service_active() { call systemctl is-active --quiet "$1"; }
 
-# Processes that have the device open through VFIO, one number per line.
+# The file through which a process opens a device on vfio-pci or UIO, or nothing.
+device_file() {
+    local folder=$root/sys/bus/pci/devices/$1 path group
+    for path in "$folder"/uio/uio*; do
+        printf '/dev/%s' "${path##*/}"
+        return
+    done
+    group=$(readlink "$folder/iommu_group") || return 0
+    if [ -e "$root/dev/vfio/noiommu-${group##*/}" ]; then
+        printf '/dev/vfio/noiommu-%s' "${group##*/}"
+    else
+        printf '/dev/vfio/%s' "${group##*/}"
+    fi
+}
+
+# Processes that have the device open, one number per line.
 users_of() {
-    local folder=$root/sys/bus/pci/devices/$1 group
-    group=$(basename "$(readlink "$folder/iommu_group" || true)")
-    [ -n "$group" ] || return 0
-    { find "$root"/proc/[0-9]*/fd -maxdepth 1 \
-        \( -lname "/dev/vfio/$group" -o -lname "/dev/vfio/noiommu-$group" \) 2>/dev/null || true; } |
+    local file
+    file=$(device_file "$1")
+    [ -n "$file" ] || return 0
+    { find "$root"/proc/[0-9]*/fd -maxdepth 1 -lname "$file" 2>/dev/null || true; } |
         sed -E 's|.*/proc/([0-9]+)/fd/.*|\1|' | sort -un
 }
 
 # The other way round, one function for each kind: arguments PATH OLD NEW; false when it could not be undone.
 undo_value() {
     local now
+    # A NIC's interrupts go away with its driver.
+    if [[ $1 == /proc/irq/* ]] && [ ! -e "$root$1" ]; then
+        already "$1 is gone"
+        return
+    fi
     now=$(value "$1") || { problem "$1: cannot be read; was '$2'"; return 1; }
     if [ "$now" = "$2" ]; then
         already "$1 is $2"
@@ -216,6 +252,12 @@ undo_file() {
         would "base64 -d <<<'$2' > $1"
         base64 -d <<<"$2" >"$root$1" || { problem "$1: cannot be written"; return 1; }
     fi
+}
+
+undo_owner() {
+    [ -e "$root$1" ] || { already "$1 is not there"; return 0; }
+    would "chown $2 $1"
+    chown "$2" "$root$1" || { problem "$1: its owner cannot be changed"; return 1; }
 }
 
 undo_folder() {
@@ -253,15 +295,31 @@ undo_program() {
     call "$1" || { problem "$1: failed; run it by hand"; return 1; }
 }
 
+# Unbinding a device would wait for its users for ever.
+is_unused() {
+    local users
+    users=$(users_of "$1" | tr '\n' ' ')
+    [ -z "$users" ] || { problem "$1: in use by process ${users% }; end it, then undo again"; return 1; }
+}
+
+# A DPDK process leaves files that hold huge pages. It locks those that it still uses.
+remove_unused_page_files() {
+    local place type file
+    while read -r _ place type _; do
+        [ "$type" = hugetlbfs ] || continue
+        for file in "$root$place"/rtemap_*; do
+            if flock -n "$file" rm "$file"; then would "rm ${file#"$root"}"; fi
+        done
+    done <"$root/proc/mounts"
+}
+
 # A device goes back to its driver; OLD is `driver,override`.
 undo_driver() {
-    local folder=/sys/bus/pci/devices/$1 driver=${2%%,*} override=${2#*,} now users
+    local folder=/sys/bus/pci/devices/$1 driver=${2%%,*} override=${2#*,} now
     [ -d "$root$folder" ] || { problem "$1: no such device any more"; return 1; }
     now=$(driver_of "$1")
     if [ "$now" != "$driver" ] && [ -n "$now" ]; then
-        users=$(users_of "$1" | tr '\n' ' ')
-        # The kernel would wait for them, for ever.
-        [ -z "$users" ] || { problem "$1: in use by process ${users% }; end it, then undo again"; return 1; }
+        is_unused "$1" || return 1
         would "echo $1 > $folder/driver/unbind"
         write "$folder/driver/unbind" "$1" || { problem "$1: cannot be taken from $now"; return 1; }
     fi
@@ -283,6 +341,12 @@ undo_all() {
     local kind boot path old new place now
     now=$(boot_id)
     [ "${#state[@]}" -gt 0 ] || say 'nothing to undo'
+    # Nothing is taken away from under a running node.
+    for place in "${!state[@]}"; do
+        IFS='|' read -r kind boot path old new <<<"${state[place]}"
+        [ "$kind|$boot" != "driver|$now" ] || is_unused "$path" || return 0
+    done
+    [[ ${state[*]} != *hugepages* ]] || remove_unused_page_files
     for ((place = ${#state[@]} - 1; place >= 0; place--)); do
         IFS='|' read -r kind boot path old new <<<"${state[place]}"
         if [ "$boot" != "$now" ] && ! on_disk "$kind"; then

@@ -196,6 +196,34 @@ driver vfio-pci
 host 0 undo
 as_before
 
+fresh 'a kernel whose VFIO needs an IOMMU'
+rm "$work/tree/sys/bus/pci/devices/0000:03:00.0/iommu_group"
+: >"$work/tree/etc/no-noiommu"; remember
+host 1 apply --device 03:00.0 --no-iommu
+said 'use --driver uio_pci_generic'
+driver ixgbe
+host 0 undo
+host 0 apply --device 03:00.0 --driver uio_pci_generic
+driver uio_pci_generic
+host 0 undo
+as_before
+
+fresh 'a driver that does not take the NIC'; remember
+orders 'busy /sys/bus/pci/drivers_probe'
+host 1 apply --device 03:00.0
+driver ixgbe
+host 0 undo
+as_before
+
+fresh 'an interrupt that cannot move, one that goes away, and pages that a node left'; remember
+orders 'busy /proc/irq/24/smp_affinity_list'
+interrupt "$work/tree" 39 0-3
+host 0 apply --device 03:00.0 --cores 2-3
+rm -r "$work/tree/proc/irq/39"
+: >"$work/tree/dev/hugepages/rtemap_0"
+host 0 undo
+as_before
+
 fresh 'bound already'
 "$work/tree/bin/modprobe" vfio-pci
 host 0 apply --device 03:00.0 --hugepages-2m 0
@@ -218,6 +246,7 @@ ln -s /dev/vfio/12 "$work/tree/proc/77/fd/9"
 host 1 undo
 said 'PROBLEM: 0000:03:00.0: in use by process 77; end it, then undo again'
 driver vfio-pci
+is sys/devices/system/node/node0/hugepages/hugepages-2048kB/nr_hugepages 512
 rm "$work/tree/proc/77/fd/9"
 host 0 undo
 as_before
@@ -226,7 +255,7 @@ fresh 'too little memory, an interrupt of its driver'; remember
 orders 'fewer 40' 'busy /proc/irq/24/smp_affinity_list'
 host 1 apply --hugepages-2m 100 --cores 2-3
 said "PROBLEM: /sys/devices/system/node/node0/hugepages/hugepages-2048kB/nr_hugepages: is '40' after '100' was written"
-said "PROBLEM: /proc/irq/24/smp_affinity_list: the kernel refused '0-1'"
+said "note: /proc/irq/24/smp_affinity_list stays '0-3'"
 is proc/irq/25/smp_affinity_list 0-1
 rm "$work/tree/orders" "$work/tree/count"
 host 0 undo
@@ -242,7 +271,8 @@ said 'PROBLEM: /etc/security/limits.d: not there'
 said 'PROBLEM: --edit-boot: no /etc/default/grub.d'
 said 'node1/hugepages/hugepages-1048576kB/nr_hugepages: not there: no pages of 1G on this machine'
 said 'no cpufreq here'
-driver vfio-pci
+said 'no NIC is unbound'
+driver ixgbe
 host 0 undo
 as_before
 
@@ -269,7 +299,7 @@ host 0 apply $all
 # The kernel is new, the disk is not; interrupt 25 is another one now.
 rm -r "$work/tree"/{proc,sys}
 cp -a "$work/pattern"/{proc,sys} "$work/tree"
-rmdir "$work/tree"/dev/*
+rmdir "$work/tree"/dev/hugepages*
 : >"$work/tree/etc/irqbalance-runs"
 echo 33333333-4444 >"$work/tree/proc/sys/kernel/random/boot_id"
 echo 2 >"$work/tree/proc/irq/25/smp_affinity_list"

@@ -9,6 +9,9 @@ tree() {
     echo 11111111-2222 >"$root/proc/sys/kernel/random/boot_id"
     echo 'quiet root=/dev/sda1' >"$root/proc/cmdline"
     echo '/dev/sda1 / ext4 rw 0 0' >"$root/proc/mounts"
+    echo "node:x:$(id -u):0::/:/bin/false" >"$root/etc/passwd"
+    mkdir "$root/dev/vfio"
+    : >"$root/dev/vfio/12"
     echo sshd >"$root/proc/77/comm"
     mkdir -p "$root/sys/devices/system/cpu"
     echo 0-3 >"$root/sys/devices/system/cpu/online"
@@ -87,11 +90,11 @@ END
 root=${0%/bin/modprobe}
 if [ "$1" = -r ]; then
     readlink "$root"/sys/bus/pci/devices/*/driver | grep -q '/vfio-pci$' && exit 1
-    rm -r "$root/sys/bus/pci/drivers/vfio-pci" "$root/sys/module/vfio"
+    rm -r "$root/sys/bus/pci/drivers/$2" "$root/sys/module/vfio"
 else
     mkdir -p "$root/sys/bus/pci/drivers/$1" "$root/sys/module/vfio/parameters"
     for file in bind unbind; do : >"$root/sys/bus/pci/drivers/$1/$file"; done
-    echo N >"$root/sys/module/vfio/parameters/enable_unsafe_noiommu_mode"
+    [ -e "$root/etc/no-noiommu" ] || echo N >"$root/sys/module/vfio/parameters/enable_unsafe_noiommu_mode"
 fi
 END
     cat >"$1/bin/systemctl" <<'END'
