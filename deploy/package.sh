@@ -14,6 +14,8 @@ set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/packages.sh
 . "$here/packages.sh"
+# shellcheck source=deploy/debian.sh
+. "$here/debian.sh"
 
 output='' dpdk=''
 while [ $# -gt 0 ]; do
@@ -57,25 +59,11 @@ mkdir -p "$target" "$output"
 
 # The C library of Debian 11 to link with, in a folder of its own.
 get_sysroot() {
-    local apt="$target/apt" root="$target/sysroot" mirror link
+    local apt="$target/apt" root="$target/sysroot" link
     [ ! -e "$root/complete" ] || return 0
-    # shellcheck disable=SC2016
-    mirror=$(apt-get indextargets --format '$(ORIGIN)|$(CODENAME)|$(REPO_URI)' 2>/dev/null |
-        sed -n '/-security/d; s/^Debian|[^|]*|//p' | head -1)
-    [ -n "$mirror" ] || return 1
     rm -rf "$apt" "$root"
-    mkdir -p "$apt/lists/partial" "$apt/cache/archives/partial" "$apt/debs" "$root"
-    printf 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s bullseye main\n' "$mirror" >"$apt/sources.list"
-    : >"$apt/status"
-    cat >"$apt/apt.conf" <<CONF
-Dir::Etc::SourceList "$apt/sources.list";
-Dir::Etc::SourceParts "/dev/null";
-Dir::State::Lists "$apt/lists";
-Dir::State::status "$apt/status";
-Dir::Cache "$apt/cache";
-APT::Sandbox::User "$(id -un)";
-CONF
-    APT_CONFIG=$apt/apt.conf apt-get update -qq >&2 || return 1
+    mkdir -p "$apt/debs" "$root"
+    debian_apt bullseye "$apt" || return 1
     (cd "$apt/debs" && APT_CONFIG=$apt/apt.conf apt-get download -qq libc6 libc6-dev libcrypt1 libcrypt-dev libgcc-s1 linux-libc-dev >&2) || return 1
     for link in "$apt"/debs/*.deb; do dpkg-deb -x "$link" "$root" || return 1; done
     # Links from the root lead out of the folder.
@@ -135,10 +123,11 @@ stage() {
     for program in node@ switch@ redis; do
         put 644 "deploy/package/hovercraft-$program.service" "$root/usr/lib/systemd/system/hovercraft-$program.service"
     done
+    put 644 deploy/package/xdp.conf "$root/usr/share/hovercraft/xdp.conf"
     put 644 deploy/package/sysusers.conf "$root/usr/lib/sysusers.d/hovercraft.conf"
     put 644 deploy/package/sysctl.conf "$root/usr/lib/sysctl.d/10-hovercraft.conf"
     put 644 deploy/package/cluster.ron.example "$root/etc/hovercraft/cluster.ron.example"
-    for page in CHANGELOG.md LICENSE-MIT LICENSE-APACHE docs/installing.md docs/configuration.md docs/operating.md docs/redis.md docs/security.md "$target/copyright"; do
+    for page in CHANGELOG.md LICENSE-MIT LICENSE-APACHE docs/installing.md docs/configuration.md docs/operating.md docs/redis.md docs/security.md docs/compatibility.md "$target/copyright"; do
         put 644 "$page" "$root/usr/share/doc/hovercraft/$(basename "$page")"
     done
 }
@@ -181,8 +170,13 @@ Description: fault-tolerant request/response services, without changing them
 
 root=$target/root/libhovercraft-dev folder=/usr/lib/$machine-linux-gnu
 rm -rf "$root"
-put 644 "$target/release/libhovercraft_c.so" "$root$folder/libhovercraft_c.so"
-strip --strip-unneeded "$root$folder/libhovercraft_c.so"
+soname=$(objdump -p "$target/release/libhovercraft_c.so" | awk '$1 == "SONAME" { print $2 }')
+put 644 "$target/release/libhovercraft_c.so" "$root$folder/$soname"
+strip --strip-unneeded "$root$folder/$soname"
+# For the linker, and for programs that were linked before the library had a soname.
+ln -s "$soname" "$root$folder/libhovercraft_c.so"
+mkdir -p "$root/DEBIAN"
+echo 'activate-noawait ldconfig' >"$root/DEBIAN/triggers"
 put 644 hovercraft/client/c/hovercraft.h "$root/usr/include/hovercraft.h"
 put 644 hovercraft/client/c/examples/count.c "$root/usr/share/doc/libhovercraft-dev/examples/count.c"
 mkdir -p "$root$folder/pkgconfig"
@@ -209,7 +203,10 @@ if [ -n "$dpdk" ]; then
         put 755 "$target/dpdk/release/$program" "$root/usr/bin/$program-dpdk"
         strip --strip-debug "$root/usr/bin/$program-dpdk"
     done
-    put 644 docs/machine.md "$root/usr/share/doc/hovercraft-dpdk/machine.md"
+    deploy/package/stage-dpdk.sh "$root"
+    put 755 deploy/package/debian/prerm-dpdk "$root/DEBIAN/prerm"
+    put 755 deploy/package/debian/postinst-dpdk "$root/DEBIAN/postinst"
+    echo /etc/default/hovercraft-dpdk >"$root/DEBIAN/conffiles"
     pack "$root" "Package: hovercraft-dpdk
 Depends: hovercraft (= $version), libc6 (>= $(glibc_of "$root"/usr/bin/*)), $(libraries "$root/usr/bin/hovercraft-node-dpdk")
 Recommends: dpdk

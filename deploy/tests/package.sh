@@ -9,6 +9,10 @@
 # FOLDER has the package; target/package/out if not said otherwise. SUITE is Debian's release, bullseye by default: the oldest that the
 # package is for. Needs root and debootstrap, which takes the system from this machine's own mirror.
 set -euo pipefail
+# shellcheck source=deploy/testing/skip.sh
+. "$(dirname "$(readlink -f "$0")")/../testing/skip.sh"
+# shellcheck source=deploy/debian.sh
+. "$(dirname "$(readlink -f "$0")")/../debian.sh"
 
 folder=$(readlink -f "${1:-target/package/out}") suite=${2:-bullseye}
 work=$(mktemp -d) space=package-$$ pids=()
@@ -37,9 +41,7 @@ if [ "${#packages[@]}" -ne 1 ] || [ ! -e "${packages[0]}" ]; then
     fail "$folder has no package, or several: deploy/package.sh makes one"
 fi
 
-# shellcheck disable=SC2016
-mirror=$(apt-get indextargets --format '$(ORIGIN)|$(CODENAME)|$(REPO_URI)' | sed -n '/-security/d; s/^Debian|[^|]*|//p' | head -1)
-debootstrap --variant=minbase --include=systemd "$suite" "$root" "$mirror" >"$work/debootstrap.log" 2>&1 ||
+debootstrap --variant=minbase --include=systemd "$suite" "$root" "$(debian_mirror)" >"$work/debootstrap.log" 2>&1 ||
     fail "debootstrap: $(tail -3 "$work/debootstrap.log")"
 mount -t proc proc "$root/proc"
 printf 'Debian %s: %s\n' "$(cat "$root/etc/debian_version")" "$(chroot "$root" ldd --version | head -1)"
@@ -132,7 +134,7 @@ pids=()
 # Boots the system; its last service runs the script and switches off.
 by_systemd() {
     if ! command -v systemd-nspawn >/dev/null; then
-        printf 'NOT RUN: units by systemd: systemd-nspawn is not installed\n'
+        skip 'systemd units' 'systemd-nspawn is not installed'
         return
     fi
     umount "$root/proc"
@@ -144,7 +146,7 @@ by_systemd() {
     timeout 400 systemd-nspawn --directory "$root" --machine "$space" --boot --private-network --register=no --keep-unit >"$work/boot.log" 2>&1 || true
     mount -t proc proc "$root/proc"
     if [ ! -e "$root/said" ]; then
-        printf 'NOT RUN: units by systemd: this machine boots no container: %s\n' "$(tail -1 "$work/boot.log")"
+        skip 'systemd units' "this machine boots no container: $(tail -1 "$work/boot.log")"
         return
     fi
     [ "$(tail -1 "$root/said")" = passed ] || fail "by systemd: $(tail -5 "$root/said")"

@@ -1,0 +1,17 @@
+#!/usr/bin/env bash
+# Copies the files of the package hovercraft-dpdk, except its programs, below a directory: stage-dpdk.sh ROOT
+set -euo pipefail
+root=$1
+cd "$(dirname "$(readlink -f "$0")")/../.."
+
+# The unit is the ordinary one with a drop-in, so that both have the same sandbox.
+unit=$root/usr/lib/systemd/system/hovercraft-node-dpdk@.service
+install -D -m 644 deploy/package/hovercraft-node@.service "$unit"
+install -D -m 644 deploy/package/dpdk.conf "$unit.d/10-dpdk.conf"
+install -D -m 644 deploy/package/dpdk.default "$root/etc/default/hovercraft-dpdk"
+
+install -D -m 755 deploy/host.sh "$root/usr/lib/hovercraft/host.sh"
+install -D -m 644 -t "$root/usr/lib/hovercraft/host" deploy/host/*.sh
+mkdir -p "$root/usr/sbin"
+ln -sf ../lib/hovercraft/host.sh "$root/usr/sbin/hovercraft-host"
+install -D -m 644 -t "$root/usr/share/doc/hovercraft-dpdk" docs/machine.md docs/nics.md
