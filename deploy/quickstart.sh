@@ -3,8 +3,11 @@
 # what clients saw and whether the recorded history holds. Takes everything down again, and says how fast a cluster is here.
 #
 #   deploy/quickstart.sh [--mode raft|hovercraft|hovercraft++|unreplicated] [--nodes 3|5|7] [--service kv|synthetic|redis]
-#                        [--middlebox [LIMIT]] [--switch bmv2] [--wire udp|xdp|af_packet|vhost|inproc] [--rate REQUESTS_PER_SECOND] [--seconds N] [--no-restart]
-#                        [--durability disk] [--in-kernel tc,quorum,fast_ack] [--keep] [--json FILE]
+#                        [--middlebox [LIMIT]] [--switch bmv2] [--wire udp|xdp|af_packet|vhost|inproc|pci] [--rate REQUESTS_PER_SECOND] [--seconds N] [--no-restart]
+#                        [--durability disk] [--in-kernel tc,quorum,fast_ack] [--keep] [--json FILE] [--nic MODEL] [--kernel NAME]
+#
+# With --wire pci the nodes run on vfio-pci in a QEMU guest, which needs root. --nic is the model of their NICs: e1000, e1000e (the
+# default), igb, vmxnet3, virtio or virtio-mq. --kernel is 6.1 (the default) or 6.12. The guest is slow, so timeouts are ten times longer.
 #
 # With --durability disk all nodes lose their power in the middle, and are started again.
 #
@@ -18,18 +21,44 @@ here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/packages.sh
 . "$here/packages.sh"
 
-for argument in "$@"; do
-    case $argument in
+wire='' nic='' kernel='' nodes=3 json='' given=("$@") for_guest=()
+while [ $# -gt 0 ]; do
+    [[ $1 != --*=* ]] || set -- "${1%%=*}" "${1#*=}" "${@:2}"
+    case $1 in
     -h | --help)
         sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
         exit 0
         ;;
+    --wire | --nic | --kernel | --nodes | --json)
+        [ $# -gt 1 ] || break
+        printf -v "${1#--}" %s "$2"
+        shift
+        ;;
+    *) for_guest+=("$1") ;;
     esac
+    shift
 done
+[ "$wire" = pci ] || [ -z "$nic$kernel" ] || missing '--nic and --kernel: only with --wire pci'
 
-if [ -n "${HOVERCRAFT_PROGRAMS:-}" ]; then
-    exec "$HOVERCRAFT_PROGRAMS/hovercraft-lab" run --headline "$@"
+guest=("$here/guest.sh" --kernel "${kernel:-6.1}" --seconds 7200)
+if [ "$wire" = pci ]; then
+    [ $# -eq 0 ] || missing "$1 needs a value"
+    [ "$(id -u)" -eq 0 ] || missing '--wire pci needs root'
+    [[ $nodes =~ ^[1-9]$ ]] || missing "--nodes $nodes: give a number from 1 to 9"
+    [[ " ${for_guest[*]} " != *' --keep '* ]] || missing '--keep: not with --wire pci, whose guest ends with the run'
+    for _ in $(seq "$nodes"); do guest+=(--nic "${nic:-e1000e}"); done
+    guest+=(--nic virtio)
+    [ -z "$json" ] || guest+=(--share "$(dirname "$json")") for_guest+=(--json "$(realpath -m "$json")")
+    "${guest[@]}" --check
 fi
+
+# run PROGRAMS
+run() {
+    [ "$wire" = pci ] || exec "$1/hovercraft-lab" run --headline "${given[@]}"
+    exec "${guest[@]}" -- "$here/guest/quickstart.sh" "$(realpath "$1")" "$nodes" "${for_guest[@]}"
+}
+
+[ -z "${HOVERCRAFT_PROGRAMS:-}" ] || run "$HOVERCRAFT_PROGRAMS"
 need_all
 # Paths in the arguments are the caller's, so the build goes elsewhere and comes back.
 (
@@ -38,6 +67,8 @@ need_all
     features=()
     if (need_dpdk) >&2; then
         features=(--features 'hovercraft-node/dpdk,hovercraft-lab/dpdk,lancet-rs/dpdk')
+    elif [ "$wire" = pci ]; then
+        missing '--wire pci needs DPDK'
     else
         printf 'building without DPDK: nodes will be on kernel UDP\n' >&2
     fi
@@ -46,4 +77,4 @@ need_all
     cargo build "${quiet[@]}" --release --locked "${features[@]}" -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl -p hovercraft-redis
 )
 target=${CARGO_TARGET_DIR:-$here/../target}
-exec "$target/release/hovercraft-lab" run --headline "$@"
+run "$target/release"

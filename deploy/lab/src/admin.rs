@@ -14,6 +14,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::ffi;
+use crate::slowdown::stretched;
 
 /// Longest wait for a connection, and for each piece of an answer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -85,10 +86,10 @@ pub fn request(
 }
 
 fn exchange(address: SocketAddr, method: &str, path: &str) -> anyhow::Result<Answer> {
-    let mut stream = TcpStream::connect_timeout(&address, PATIENCE)
+    let mut stream = TcpStream::connect_timeout(&address, stretched(PATIENCE))
         .with_context(|| format!("nobody listens at {address}"))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(stretched(PATIENCE)))?;
+    stream.set_write_timeout(Some(stretched(PATIENCE)))?;
     let head = format!(
         "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
     );

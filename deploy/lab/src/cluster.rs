@@ -29,8 +29,9 @@ use crate::admin::{self, Answer, Status};
 use crate::disks::Disks;
 use crate::ffi;
 use crate::inproc::LOG;
-use crate::network::{Namespaces, Network};
+use crate::network::{Namespaces, Network, Nics};
 use crate::process::Identity;
+use crate::slowdown::stretched;
 use crate::state::{self, Directory, MARK, State};
 use crate::wire::{self, Wire};
 
@@ -173,6 +174,15 @@ impl Lab {
     ///
     /// When a lab of this name was left running on purpose, or anything cannot be started; nothing is left then.
     pub fn up(plan: &Plan, say: &mut dyn FnMut(&str)) -> anyhow::Result<Self> {
+        Self::up_on(plan, &Nics::default(), say)
+    }
+
+    pub(crate) fn up_on(
+        plan: &Plan,
+        nics: &Nics,
+        say: &mut dyn FnMut(&str),
+    ) -> anyhow::Result<Self> {
+        nics.check(plan)?;
         let inside = plan.wire == Some(Wire::Inproc);
         let program = if inside { &plan.lab_program } else { &plan.node_program };
         ensure!(
@@ -197,7 +207,8 @@ impl Lab {
         let settings = plan.settings(network);
         let file = directory.file("cluster.ron");
         let faults = plan.faults.or_else(|| (network == Network::Vhost).then_some(0));
-        let state = State::new(network, plan, faults);
+        let mut state = State::new(network, plan, faults);
+        state.nics = nics.clone();
         fs::write(&file, releases::text_of(&settings))?;
         new_key()?.save_new(&directory.file("cluster.key"))?;
         let cluster = Cluster::load(&file)?;
@@ -226,8 +237,9 @@ impl Lab {
                 plan.ends_with_us,
             )?;
             self.children.push(holder);
-            self.view.state.namespaces = Some(namespaces);
+            self.view.state.namespaces = Some(namespaces.clone());
             self.directory.record(&self.view.state)?;
+            namespaces.connect_clients(&self.view.state.nics)?;
         }
         if network.has_switch() {
             self.start_switch(&plan.switch_program)?;
@@ -258,7 +270,7 @@ impl Lab {
         patience: Duration,
         interrupted: &dyn Fn() -> bool,
     ) -> anyhow::Result<Option<u8>> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + stretched(patience);
         loop {
             ensure!(!interrupted(), "interrupted");
             for (node, process) in &self.view.state.nodes {
@@ -446,7 +458,7 @@ impl View {
              look at it:   {us} status{name}\n\
              kill a node:  {us} kill{name} --node leader\n\
              take it down: {us} down{name}",
-            self.state.network.describe()
+            self.state.wire().1
         )
     }
 

@@ -22,6 +22,7 @@ use crate::admin::Status;
 use crate::cluster::View;
 use crate::process::Identity;
 use crate::redis;
+use crate::slowdown::stretched;
 
 /// How long nodes may take to apply what is committed.
 const SETTLING: Duration = Duration::from_secs(10);
@@ -166,7 +167,7 @@ pub fn takes_part(status: &Status) -> bool {
 
 /// The nodes that live and take part, once all of them have applied the same and everything.
 fn settled(view: &View, interrupted: &dyn Fn() -> bool) -> anyhow::Result<Vec<u8>> {
-    let deadline = Instant::now() + SETTLING;
+    let deadline = Instant::now() + stretched(SETTLING);
     loop {
         ensure!(!interrupted(), "interrupted");
         let living = view.living();

@@ -13,7 +13,7 @@
 //! How scenarios are written stands in [`scenario`]; how links are named, and what a way is, in [`faults`].
 //!
 //! Invariants:
-//! 1. Nothing of the host's network or firewall is touched (network.rs).
+//! 1. Nothing of the host's network or firewall is touched (network.rs), except a NIC that is given to the lab.
 //! 2. Only processes that a lab started are ended, known by number and start time (process.rs).
 //! 3. What `run` starts ends with it: by a guard on errors, panics and signals, by the kernel when it is killed, and by
 //!    the next run when even that failed (cluster.rs, state.rs).
@@ -39,6 +39,7 @@ pub mod redis;
 pub mod report;
 pub mod run;
 pub mod scenario;
+pub mod slowdown;
 pub mod state;
 pub mod status;
 pub mod torment;

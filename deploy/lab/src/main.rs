@@ -8,29 +8,40 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use clap::Parser as _;
+use clap::Parser;
 use hovercraft_lab::action::{Action, Target};
 use hovercraft_lab::cli::{
     self, Cli, Command, DurabilityName, IdleName, ThreadsName, WhereName, WireName,
 };
 use hovercraft_lab::cluster::{self, Lab, Plan, View};
 use hovercraft_lab::disks::{self, Disks};
+use hovercraft_lab::network::Nics;
 use hovercraft_lab::scenario::Scenario;
 use hovercraft_lab::state::{MARK, NODE_PROGRAM};
 use hovercraft_lab::torment;
 use hovercraft_lab::torment::draw::{ALL, OF_DISKS};
 use hovercraft_lab::wire::{self, Wire};
-use hovercraft_lab::{bench, ffi, floor, inproc, network, redis, run, status};
+use hovercraft_lab::{bench, ffi, floor, inproc, network, redis, run, slowdown, status};
 #[cfg(feature = "dpdk")]
 use hovercraft_node::Services;
 use stdio::{eprintln, print, println};
 
-fn main() -> ExitCode {
-    stdio::run(Cli::try_parse(), 2, program)
+/// Clusters of real nodes on this machine.
+#[derive(Debug, Parser)]
+#[command(name = "hovercraft-lab", version)]
+struct Arguments {
+    #[command(flatten)]
+    cli: Cli,
+    #[command(flatten)]
+    nics: Nics,
 }
 
-fn program(cli: Cli) -> ExitCode {
-    match dispatch(cli) {
+fn main() -> ExitCode {
+    stdio::run(Arguments::try_parse(), 2, program)
+}
+
+fn program(arguments: Arguments) -> ExitCode {
+    match dispatch(arguments) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("hovercraft-lab: {error:#}");
@@ -39,7 +50,8 @@ fn program(cli: Cli) -> ExitCode {
     }
 }
 
-fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
+fn dispatch(Arguments { cli, nics }: Arguments) -> anyhow::Result<ExitCode> {
+    ensure!(!nics.are_used() || matches!(cli.command, Command::Run(_)), "--pci: only with `run`");
     let name = cli.name;
     match cli.command {
         Command::Up(options) => up(&name, &options)?,
@@ -87,7 +99,7 @@ fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
             ended => println!("the lab {name} is down: {ended} processes ended"),
         },
         Command::Exec { command } => return exec(&View::of(&name)?, &command),
-        Command::Run(options) => return run(&name, &options),
+        Command::Run(options) => return run(&name, &options, &nics),
         Command::Torment(options) => return torment(&name, &options),
         Command::Bench(options) => bench(&name, &options)?,
         Command::BenchRedis(options) => bench_redis(&name, &options)?,
@@ -208,7 +220,7 @@ fn up(name: &str, options: &cli::Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn run(name: &str, options: &cli::Run) -> anyhow::Result<ExitCode> {
+fn run(name: &str, options: &cli::Run, nics: &Nics) -> anyhow::Result<ExitCode> {
     ffi::catch_signals()?;
     options.check()?;
     let load_program = match &options.load_program {
@@ -217,6 +229,9 @@ fn run(name: &str, options: &cli::Run) -> anyhow::Result<ExitCode> {
     };
     let scenario = options.scenario.as_deref().map(Scenario::load).transpose()?;
     let mut cluster = options.cluster.clone();
+    if nics.are_used() {
+        ensure!(cluster.wire.replace(WireName::AfPacket).is_none(), "--pci: not with --wire");
+    }
     if let Some(scenario) = &scenario {
         cluster.nodes = cluster.nodes.or(scenario.nodes);
         cluster.faults = cluster.faults.or_else(|| scenario.needs_faults().then_some(1));
@@ -228,7 +243,7 @@ fn run(name: &str, options: &cli::Run) -> anyhow::Result<ExitCode> {
         cluster: plan(name, &cluster, true, !options.keep)?,
         load_program,
         rate: rate.unwrap_or(match cluster.switch {
-            cli::SwitchName::Hovercraft => run::RATE,
+            cli::SwitchName::Hovercraft => run::RATE / slowdown::factor(),
             cli::SwitchName::Bmv2 => run::RATE_OF_BMV2,
         }),
         length: Duration::from_secs(seconds.unwrap_or(run::SECONDS).into()),
@@ -238,7 +253,7 @@ fn run(name: &str, options: &cli::Run) -> anyhow::Result<ExitCode> {
         keep: options.keep,
         json: options.json.clone(),
     };
-    let holds = run::run(&plan, &|| ffi::caught().is_some());
+    let holds = run::run_on(&plan, nics, &|| ffi::caught().is_some());
     // As shells count it: 128 and the signal.
     if let (Err(error), Some(signal)) = (&holds, ffi::caught()) {
         eprintln!("{error:#}");

@@ -38,7 +38,10 @@ use serde::{Deserialize, Serialize};
 use crate::ffi;
 use crate::process::Identity;
 
+mod pci;
 mod words;
+
+pub use pci::Nics;
 
 /// Nodes have the host numbers 1 to 15; clients have this one.
 const CLIENT_HOST: u8 = 254;

@@ -17,8 +17,10 @@ use crate::cluster::{self, Lab};
 use crate::disks::Disks;
 use crate::evidence::{Auditor, read_history};
 use crate::load::{self, Load, Tick};
+use crate::network::Nics;
 use crate::report::{Outcome, Taken, live};
 use crate::scenario::{Scenario, Step};
+use crate::slowdown::{self, stretched};
 
 /// How long a fresh cluster may take to find its leader.
 pub const ELECTION: Duration = Duration::from_secs(20);
@@ -140,6 +142,15 @@ impl Plan {
 ///
 /// When anything fails that is not the cluster's answer to load and kill; everything started has ended then.
 pub fn run(plan: &Plan, interrupted: &dyn Fn() -> bool) -> anyhow::Result<bool> {
+    run_on(plan, &Nics::default(), interrupted)
+}
+
+/// As [`run`], on these NICs. With NICs, the plan's wire must be `Wire::AfPacket`.
+///
+/// # Errors
+///
+/// As [`run`].
+pub fn run_on(plan: &Plan, nics: &Nics, interrupted: &dyn Fn() -> bool) -> anyhow::Result<bool> {
     if let Some(scenario) = &plan.scenario {
         scenario.check_length(plan.length)?;
     }
@@ -148,11 +159,11 @@ pub fn run(plan: &Plan, interrupted: &dyn Fn() -> bool) -> anyhow::Result<bool> 
         rate: plan.rate,
         workload: plan.workload()?,
         phases: plan.phases(),
-        more: Vec::new(),
+        more: slow_client(),
     };
     let mut screen = Screen { terminal: std::io::stderr().is_terminal(), line: 0 };
     stdio::can_write(&plan.json)?;
-    let mut lab = Lab::up(&plan.cluster, &mut |line| println!("{line}"))?;
+    let mut lab = Lab::up_on(&plan.cluster, nics, &mut |line| println!("{line}"))?;
     let result = drive(plan, &load, &mut lab, &mut screen, interrupted);
     screen.clear();
     if interrupted() {
@@ -177,6 +188,15 @@ pub fn run(plan: &Plan, interrupted: &dyn Fn() -> bool) -> anyhow::Result<bool> 
     Ok(outcome.holds())
 }
 
+/// Arguments that make `lancet` wait longer on a slow machine. It gives a request up well before its session expires.
+fn slow_client() -> Vec<String> {
+    if slowdown::factor() == 1 {
+        return Vec::new();
+    }
+    let retry_after = format!("{}ms", stretched(Duration::from_millis(50)).as_millis());
+    ["--timeout", "25s", "--retry-after", &retry_after].map(str::to_owned).to_vec()
+}
+
 fn drive(
     plan: &Plan,
     load: &load::Plan,
@@ -191,7 +211,7 @@ fn drive(
         plan.cluster.mode_word(),
         group.members.len(),
         group.service,
-        lab.view.state.network.describe()
+        lab.view.state.wire().1
     );
     match leader {
         Some(leader) => println!("node {leader} leads"),
@@ -219,7 +239,7 @@ fn drive(
     let warnings = report.warnings.clone();
     let catchups = course.catchups();
     let verdict = auditor.check(&lab.view, read_history(&running.history)?, interrupted)?;
-    let wire = lab.view.state.network.word();
+    let wire = lab.view.state.wire().0;
     let mut outcome = Outcome::new(wire, report, &verdict, !steps.is_empty());
     if lab.view.state.faults.is_some() {
         outcome.ways = lab.view.ways()?;
@@ -256,7 +276,7 @@ impl Course {
         interrupted: &dyn Fn() -> bool,
     ) -> anyhow::Result<String> {
         // An election may be under way.
-        let deadline = Instant::now() + LEADERLESS;
+        let deadline = Instant::now() + stretched(LEADERLESS);
         while step.action.names_a_role()
             && lab.view.latest_leader().is_none()
             && Instant::now() < deadline

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Plan;
 use crate::ffi;
-use crate::network::{Namespaces, Network};
+use crate::network::{Namespaces, Network, Nics};
 use crate::process::{self, Identity};
 
 /// Environment variable of every process of a lab: the lab's directory.
@@ -84,6 +84,9 @@ pub struct State {
     /// Program of the switch.
     #[serde(default)]
     pub switch_program: PathBuf,
+    /// The PCI NICs of nodes and clients.
+    #[serde(default)]
+    pub(crate) nics: Nics,
 }
 
 impl State {
@@ -106,6 +109,15 @@ impl State {
             other_program: plan.other_program.clone(),
             switch_in_kernel: plan.in_kernel.contains(&crate::kernel::Part::Switch),
             switch_program: plan.switch_program.clone(),
+            nics: Nics::default(),
+        }
+    }
+
+    /// What packets go over: a word for programs, and a line for people.
+    pub(crate) fn wire(&self) -> (&'static str, String) {
+        match self.nics.describe() {
+            Some(line) => ("pci", line),
+            None => (self.network.word(), self.network.describe()),
         }
     }
 

@@ -13,6 +13,7 @@ use crate::cluster::Plan;
 use crate::ffi;
 use crate::inproc::STEP_NODES;
 use crate::network::{self, Network, UPLINK};
+use crate::slowdown::stretched;
 
 /// Wires that can be asked for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -160,7 +161,7 @@ fn ask(program: &Path, words: &[&str]) -> anyhow::Result<()> {
     asked.args(words).stdin(Stdio::null());
     let asked = asked.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut asked = asked.with_context(|| format!("cannot run {}", program.display()))?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + stretched(PATIENCE);
     while asked.try_wait()?.is_none() {
         if Instant::now() > deadline {
             let _ = asked.kill();
@@ -263,12 +264,16 @@ fn dpdk(lcores: u8, memory: &str) -> Vec<String> {
     choice.into_iter().chain(eal(lcores, memory)).collect()
 }
 
-/// DPDK's own arguments, for threads that may run on any core: several processes share them here, which is no worse than a
-/// core for each.
-fn eal(lcores: u8, memory: &str) -> Vec<String> {
+/// A value for `--lcores` with which threads may run on any core. Several processes share the cores here.
+pub(crate) fn lcores(count: u8) -> String {
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    let each = (0..lcores).map(|lcore| format!("{lcore}@(0-{})", cores - 1));
-    let lcores = each.collect::<Vec<_>>().join(",");
+    let each = (0..count).map(|lcore| format!("{lcore}@(0-{})", cores - 1));
+    each.collect::<Vec<_>>().join(",")
+}
+
+/// DPDK's own arguments for virtual devices.
+fn eal(threads: u8, memory: &str) -> Vec<String> {
+    let lcores = lcores(threads);
     let words = ["--lcores", &lcores, "--no-huge", "-m", memory, "--no-pci"];
     words.into_iter().chain(["--no-shconf", "--no-telemetry"]).map(str::to_owned).collect()
 }

@@ -56,7 +56,9 @@ impl Lab {
             command.env(ALLOCATOR, NO_LONG_CACHES);
         }
         let (network, host) = (self.view.state.network, self.view.state.host(node));
-        command.args(network.back_end(self.view.group().node.threads));
+        let threads = self.view.group().node.threads;
+        let on_pci = self.view.state.nics.back_end(host, threads);
+        command.args(on_pci.unwrap_or_else(|| network.back_end(threads)));
         command.args(["--", "--config"]).arg(self.directory.file("cluster.ron"));
         command.args(["--id", &node.to_string()]);
         command.args(network.node_arguments(self.directory.path(), host)?);

@@ -8,6 +8,7 @@ use hovercraft_config::{
 use super::{Plan, bmv2};
 use crate::disks::{DATA, Disks};
 use crate::network::Network;
+use crate::slowdown::stretched;
 
 impl Plan {
     pub(super) fn settings(&self, network: Network) -> Settings {
@@ -49,6 +50,10 @@ impl Plan {
             timing: if self.bmv2 { bmv2::timing() } else { TimingSettings::default() },
             ..GroupSettings::default()
         };
+        let TimingSettings { heartbeat, election_min, election_max } = &mut group.timing;
+        for time in [heartbeat, election_min, election_max] {
+            time.0 = stretched(time.0);
+        }
         if self.disks != Disks::None {
             (group.durability, group.data_dir) = ("disk".into(), Some(format!("{DATA}/{{id}}")));
             if self.small_log.is_some() {

@@ -1,0 +1,27 @@
+# shellcheck shell=bash
+# Runs in the guest: loads the NICs' drivers, runs the command, and powers off.
+export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin HOME=/root HOVERCRAFT_SLOWDOWN=10
+stty -onlcr <&1
+
+# interface_of PCI_DIRECTORY
+interface_of() { basename "$(compgen -G "$1/net/*" || compgen -G "$1/virtio*/net/*")"; }
+
+# Interfaces get their numbers in the order of the PCI addresses, whichever driver was loaded first.
+nics=()
+for device in /sys/bus/pci/devices/*; do
+    [[ $(<"$device/class") != 0x02* ]] || nics+=("$device")
+done
+modprobe -a virtio_net "$(<"${nics[0]}/modalias")"
+for device in "${nics[@]}"; do [ -e "$device/driver" ] || modprobe "$(<"$device/modalias")"; done
+for number in "${!nics[@]}"; do ip link set "$(interface_of "${nics[number]}")" name "nic$number"; done
+for number in "${!nics[@]}"; do ip link set "nic$number" name "eth$number"; done
+ip link set lo up
+ip address add 10.1.0.1/24 dev eth0
+ip link set eth0 up
+
+touch /.guest/booted
+bash /.guest/command.sh </dev/null
+echo $? >/.guest/status
+sync
+echo 0 >/proc/sys/kernel/printk
+exec /.guest/busybox poweroff -f

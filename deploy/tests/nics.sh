@@ -1,0 +1,62 @@
+#!/usr/bin/env bash
+# Runs nodes on emulated PCI NICs with their real drivers, in guests of deploy/guest.sh. Needs root.
+#
+#   deploy/tests/nics.sh PROGRAMS [SUITE]...      PROGRAMS: a directory with hovercraft-node, hovercraft-ctl and kvctl, built with DPDK
+#
+#   headline      the README's command on virtio with four queues, and the tc programs, on Linux 6.1 (the default)
+#   6.1, 6.12     on that kernel, each of six NICs on DPDK and AF_XDP, as root and under the systemd unit
+#   faults        a link that goes down, stalled queues, a removed NIC, VLANs, kill -9, and doctor for a user
+#   no-iommu      a machine without an IOMMU
+#   zero-copy     AF_XDP with zero copy on igb, which needs the kernel of Debian 13's backports
+#   clsact        a cluster with its tc programs on Linux 6.1, and the tests of those programs
+#   all           all of the above
+#
+# GUEST_ROOT names the root file system that the programs were built for, if it is not this machine's.
+set -euo pipefail
+here=$(dirname "$(readlink -f "$0")")
+if [ $# -eq 0 ] || [ "$1" = -h ] || [ "$1" = --help ]; then
+    sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
+    exit 0
+fi
+# shellcheck source=deploy/packages.sh
+. "$here/../packages.sh"
+programs=$(realpath -e "$1")
+shift
+[ "${1:-}" != all ] || set -- headline 6.1 6.12 faults no-iommu zero-copy clsact
+[ $# -gt 0 ] || set -- headline
+
+# guest OPTION... -- CASE...: each case is a function of nics/cases.sh, a colon and a NIC model. The last NIC is the client's.
+guest() {
+    local options=() models=() case
+    while [ "$1" != -- ]; do options+=("$1") && shift; done
+    shift
+    for case; do [[ " ${models[*]} " == *" ${case#*:} "* ]] || models+=("${case#*:}"); done
+    for case in "${models[@]}" virtio; do options+=(--nic "$case"); done
+    "$here/../guest.sh" --root "${GUEST_ROOT:-/}" --seconds 3600 "${options[@]}" -- env MODELS="${models[*]}" "$here/nics/cases.sh" "$programs" "$@"
+}
+
+# The program with the tests of the back ends.
+backend_tests() {
+    (cd "$here/../.." && cargo test --locked --workspace --exclude hovercraft-sim --exclude hovercraft-model --features "$ALL_BACK_ENDS" \
+        --test backend_contract --no-run --message-format json) | jq -r 'select(.target.name == "backend_contract").executable'
+}
+
+for suite; do
+    printf '\nsuite %s\n' "$suite"
+    case $suite in
+    headline) guest -- headline:virtio-mq tc_programs:virtio-mq ;;
+    6.1 | 6.12) guest --kernel "$suite" --systemd -- {dpdk,dpdk_unit,xdp,xdp_unit}:{e1000,e1000e,igb,vmxnet3,virtio,virtio-mq} ;;
+    faults)
+        guest -- link_down:e1000e ignored_queue:e1000 nothing_received:e1000e no_offloads:e1000e vlan:virtio xdp_vlan:e1000e \
+            killed:vmxnet3 user:e1000e removed:e1000e
+        ;;
+    no-iommu) guest --no-iommu -- no_iommu:virtio ;;
+    zero-copy) guest --kernel trixie-backports -- zero_copy:igb ;;
+    clsact)
+        tests=$(backend_tests)
+        "$here/../guest.sh" -- "$tests" tc:: copies:: --test-threads 1
+        "$here/../guest.sh" -- "$here/nics/clsact.sh" "$programs"
+        ;;
+    *) missing "unknown suite $suite; see --help" ;;
+    esac
+done
