@@ -3,8 +3,9 @@
 #
 #   deploy/test.sh            what every push runs: a fixed sample of each kind of test
 #   deploy/test.sh --quick    format, lints, unit tests and scripts: for every change of a line
-#   deploy/test.sh --long     all there is, with new seeds, on programs as users build them: before a release
+#   deploy/test.sh --long     also the long checks, with new seeds, on programs as users build them: before a release
 #
+# A failed test is never repeated. The summary lists the skipped checks, and the tests that were repeated after a missed time limit.
 # Installs what it needs from Debian when root; needs a Rust toolchain and nothing else.
 set -euo pipefail
 
@@ -28,46 +29,13 @@ for argument; do
 done
 cd "$here/.."
 
-times=()
-# step NAME COMMAND...: runs a command, with its name before and its time after.
-step() {
-    local name=$1 start=$SECONDS
-    shift
-    printf '\n== %s\n' "$name"
-    "$@" || missing "FAILED: $name, after $((SECONDS - start)) s"
-    times+=("$(printf '%5d s  %s' "$((SECONDS - start))" "$name")")
-    printf -- '-- %s: %d s\n' "$name" "$((SECONDS - start))"
-}
-
-# beside FUNCTION: its steps take what time the others leave, for many tests wait more than they compute. `rejoin` shows them.
-beside() {
-    mkdir -p "$target"
-    beside_log=$(mktemp -p "$target")
-    # A group of its own, which ends with this script.
-    set -m
-    (
-        renice -n 19 -p "$BASHPID" >/dev/null
-        chrt --idle --pid 0 "$BASHPID" || printf 'running at the lowest ordinary priority\n'
-        "$1"
-    ) </dev/null >"$beside_log" 2>&1 &
-    beside_group=$!
-    set +m
-    trap 'kill -- "-$beside_group" 2>/dev/null; rm -f "$beside_log"' EXIT
-}
-
-rejoin() {
-    local status=0
-    tail -n +1 -f -s 0.2 --pid "$beside_group" "$beside_log"
-    wait "$beside_group" || status=$?
-    trap - EXIT
-    mapfile -t -O "${#times[@]}" times < <(awk -F ': ' '/^-- .*: [0-9]+ s$/ { printf "%5d s  beside the others: %s\n", $2, substr($1, 4) }' "$beside_log")
-    rm -f "$beside_log"
-    return "$status"
-}
+# shellcheck source=deploy/testing/steps.sh
+. "$here/testing/steps.sh"
 
 # Everything is linted, tested and run with every back end.
-features=(--features 'hovercraft-bench/dpdk,hovercraft-lab/dpdk,hovercraft-node/dpdk,lancet-rs/dpdk')
+features=(--features "$ALL_BACK_ENDS")
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+PATH=$PATH:$target/tools/bin
 # Only what follows every change of a line gains more from the compiler's notes than they cost.
 [ "$size" = quick ] || export CARGO_INCREMENTAL=0
 
@@ -86,17 +54,7 @@ lint_and_rules() {
     return "$failed"
 }
 
-# With what the lint has checked already, where its compiler is to be found: that halves the time.
-documentation() {
-    local lint
-    lint=$(rustc --print sysroot)/bin/clippy-driver
-    [ -x "$lint" ] || lint=''
-    # The lint's arguments, as `cargo clippy` hands them on; with others everything is checked again.
-    CLIPPY_ARGS=$(printf '%s__CLIPPY_HACKERY__' -D warnings) RUSTC_WORKSPACE_WRAPPER=$lint \
-        RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace "${features[@]}" --no-deps
-}
-
-have_nextest() { command -v cargo-nextest >/dev/null; }
+documentation() { RUSTDOCFLAGS='-D warnings' document --workspace "${features[@]}"; }
 
 # What is pure: no process is started, and nothing waits.
 quick_tests() {
@@ -107,13 +65,8 @@ quick_tests() {
         pure+=(--config "profile.dev.package.$crate.opt-level=0" --config "profile.dev.package.$crate.codegen-units=256")
     done
     local later='binary(/instructions|no_alloc/) | test(/simulation::|^lossy_channel::|hc13_spoiled_bytes|a_tree_is_a_map|a_write_copies_its_way/)'
-    printf 'SKIPPED: %s: without --quick\n' "$later"
-    if have_nextest; then
-        cargo nextest run --locked "${pure[@]}" --lib --test '*' --no-fail-fast -E "not ($later)"
-    else
-        cargo test --locked "${pure[@]}" --lib --no-fail-fast
-        cargo test --locked -p r2p2 -p raft-core -p hovercraft --tests --no-fail-fast scripts
-    fi
+    skip "$later" 'runs without --quick'
+    nextest "${pure[@]}" --lib --test '*' -E "not ($later)"
 }
 
 # Simulator and model are built once, as they are run below: optimised, so that bugs can be planted.
@@ -133,17 +86,12 @@ tests() {
     local name skipped=()
     if [ "$size" != long ]; then
         for name in "${second_samples[@]}"; do
-            printf 'SKIPPED: %s: with --long\n' "$name"
+            skip "$name" 'runs with --long'
             skipped+=(--skip "$name")
         done
     fi
-    if have_nextest; then
-        # Many wait for their nodes more than they compute.
-        cargo nextest run --locked "${others[@]}" --no-fail-fast --test-threads "$(($(nproc) * 2))" -- "${skipped[@]}"
-    else
-        printf 'cargo-nextest is not installed: running the same tests with cargo test\n'
-        cargo test --locked "${others[@]}" --tests --no-fail-fast -- "${skipped[@]}"
-    fi
+    # Many wait for their nodes more than they compute.
+    nextest "${others[@]}" --test-threads "$(($(nproc) * 2))" -- "${skipped[@]}"
 }
 
 sim() { "$target/proof/hovercraft-sim" "$@"; }
@@ -173,31 +121,27 @@ alone() {
     shift 2
     for program; do
         if ! command -v "$program" >/dev/null; then
-            printf 'SKIPPED: %s: %s is not on PATH\n' "$name" "$program"
+            skip "$file $name" "$program is not on PATH"
             return
         fi
     done
-    cargo test --quiet --locked --workspace "${features[@]}" --test "$file" "$name" -- --ignored --exact
+    nextest "${others[@]}" --run-ignored only -E "binary($file) & test(=$name)"
 }
 
 # The switch in P4, on BMv2 and for Tofino.
 pipeline() {
     local bmv2=(p4c-bm2-ss simple_switch simple_switch_CLI)
-    alone bmv2 bmv2_passes_the_vectors_of_the_software_switch "${bmv2[@]}" &&
-        alone bmv2 a_hundred_thousand_random_packets_leave_both_alike "${bmv2[@]}" &&
-        alone bmv2 a_planted_difference_is_found "${bmv2[@]}" &&
-        alone labs bmv2::a_leader_dies_behind_bmv2 "${bmv2[@]}" &&
-        alone labs bmv2::bmv2_is_switched_off_and_on "${bmv2[@]}" &&
-        alone compilers what_bmv2_was_told_it_is_not_told_again "${bmv2[@]}" &&
-        alone compilers the_programs_fit_tofino_1_and_2 p4c-barefoot bfas
+    alone bmv2 bmv2_passes_the_vectors_of_the_software_switch "${bmv2[@]}"
+    alone bmv2 a_hundred_thousand_random_packets_leave_both_alike "${bmv2[@]}"
+    alone bmv2 a_planted_difference_is_found "${bmv2[@]}"
+    alone labs bmv2::a_leader_dies_behind_bmv2 "${bmv2[@]}"
+    alone labs bmv2::bmv2_is_switched_off_and_on "${bmv2[@]}"
+    alone compilers what_bmv2_was_told_it_is_not_told_again "${bmv2[@]}"
+    alone compilers the_programs_fit_tofino_1_and_2 p4c-barefoot bfas
 }
 
 # Real processes under load, faults and changes of the members. Its arguments are the seed, the durability, and a service other than kv.
 torment() {
-    if [ "$(id -u)" -ne 0 ]; then
-        printf 'NOT RUN: network namespaces need root\n'
-        return
-    fi
     "$target/release/hovercraft-lab" --name "torment-$$" torment --minutes 10 --seed "$1" --durability "$2" --service "${3:-kv}" --wire udp \
         --json "$target/torment-$2${3:+-$3}.json"
 }
@@ -213,49 +157,54 @@ build_earlier() {
     (cd "$source" && CARGO_TARGET_DIR="$target/earlier" cargo build --locked --release -p hovercraft-node -p kvctl)
 }
 two_releases() {
-    if [ "$(id -u)" -ne 0 ]; then
-        printf 'NOT RUN: network namespaces need root\n'
-        return
-    fi
     deploy/tests/upgrade.sh "$target/earlier/release" "$target/release"
     "$target/release/hovercraft-lab" --name "releases-$$" torment --minutes 60 --seed "$1" --wire udp \
         --node-program "$target/earlier/release/hovercraft-node" --other-node-program "$target/release/hovercraft-node"
 }
 
 firewall() {
-    if [ "$(id -u)" -ne 0 ]; then
-        printf 'NOT RUN: network namespaces need root\n'
-        return
-    fi
     command -v nft >/dev/null || install nftables
     deploy/tests/firewall.sh "$target/release"
 }
 
 # What others install, in plain Debian.
 packages() {
-    if [ "$(id -u)" -ne 0 ]; then
-        printf 'NOT RUN: a root file system and network namespaces need root\n'
-        return
-    fi
     command -v debootstrap >/dev/null || install debootstrap
-    deploy/package.sh --output "$target/package/out" && deploy/tests/package.sh "$target/package/out"
+    deploy/package.sh --dpdk --output "$target/package/out"
+    deploy/tests/package.sh "$target/package/out"
 }
 
 dependencies() {
     # Advisories need a database from the network, the rest does not.
-    PATH="$target/tools/bin:$PATH" cargo deny --locked check bans licenses sources
+    cargo deny --locked check bans licenses sources
 }
 
-# The checker of licences and sources: built once, beside the rest.
-need_cargo_deny() {
-    if ! command -v cargo-deny >/dev/null && [ ! -x "$target/tools/bin/cargo-deny" ]; then
-        cargo install --quiet --locked --debug --root "$target/tools" cargo-deny@0.20.2
+# need_cargo_tool NAME VERSION: builds a Cargo subcommand once, unless it is installed.
+need_cargo_tool() {
+    command -v "$1" >/dev/null || cargo install --quiet --locked --debug --root "$target/tools" "$1@$2"
+}
+
+# root_step NAME COMMAND...: a step that needs root, for network namespaces.
+root_step() {
+    if [ "$(id -u)" -eq 0 ]; then
+        step "$@"
+    else
+        skip "$1" 'needs root'
+    fi
+}
+
+# guest_step NAME COMMAND...: a step that boots a guest, which runs this machine's programs.
+guest_step() {
+    if [ "$(uname -m)" = x86_64 ]; then
+        root_step "$@"
+    else
+        skip "$1" 'needs x86-64'
     fi
 }
 
 # What computes and never looks at a clock.
 timeless() {
-    step 'dependencies, their checker' need_cargo_deny
+    step 'dependencies, their checker' need_cargo_tool cargo-deny 0.20.2
     step 'dependencies' dependencies
     step 'simulator and model, built' cargo build --locked --profile proof "${proofs[@]}" --bins --tests
     step 'tests of simulator and model' cargo test --locked --profile proof "${proofs[@]}" --no-fail-fast
@@ -276,7 +225,7 @@ command -v redis-server >/dev/null || install redis-server
 if ! command -v shellcheck >/dev/null && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
     install shellcheck
 fi
-times+=("$(printf '%5d s  packages' "$SECONDS")")
+step 'test runner' need_cargo_tool cargo-nextest 0.9.143
 
 if [ "$size" = long ]; then
     seed=$((RANDOM * 32768 + RANDOM))
@@ -286,24 +235,28 @@ if [ "$size" = long ]; then
     command -v chromium >/dev/null || install chromium
 fi
 step 'sources' cargo fetch --quiet --locked --target host-tuple
-[ "$size" = quick ] || beside timeless
+[ "$size" = quick ] || in_background timeless
 step 'format' cargo fmt --all -- --check
 step 'BPF programs' deploy/bpf.sh --check
 step 'lint and house rules' lint_and_rules
+step 'Python' deploy/python.sh
 
 if [ "$size" = quick ]; then
     step 'unit tests and scripts' quick_tests
 else
     step 'lint without DPDK' cargo clippy --locked --workspace -- -D warnings
     step 'documentation' documentation
+    step 'released API' deploy/api.sh
     step 'tests, built' build_tests
     step 'tests' tests
+    step 'test gate' deploy/tests/gate.sh
     step 'documentation tests' cargo test --locked "${others[@]}" --doc
     step 'switch in P4' pipeline
+    guest_step 'the headline command on an emulated NIC' deploy/tests/nics.sh "$target/debug" headline
     step 'instructions' instructions debug reference-debug.json --batch 16
     step 'benchmark, small' env HOVERCRAFT_PROGRAMS="$target/debug" deploy/benchmark.sh --quick --steps operations,end-to-end \
         --output "$target/benchmark-quick.tar.gz"
-    step 'the rest of what ran beside' rejoin
+    step 'waiting for the background steps' join_background
 fi
 
 if [ "$size" = long ]; then
@@ -312,24 +265,24 @@ if [ "$size" = long ]; then
         -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-bench
     step 'tests of these programs' env HOVERCRAFT_PROGRAMS="$target/release" cargo test --locked -p hovercraft-lab "${features[@]}" --tests
     step 'quickstart' deploy/quickstart.sh --seconds 10
+    guest_step 'quickstart on emulated NICs' deploy/quickstart.sh --wire pci
+    guest_step 'emulated NICs' deploy/tests/nics.sh "$target/release" all
+    guest_step 'DPDK of Debian 13' deploy/tests/debian13.sh
     step 'instructions, release' instructions release reference.json
     step 'benchmark, small' deploy/benchmark.sh --quick --output "$target/benchmark-quick.tar.gz"
-    step 'torment' torment "$seed" memory
-    step 'torment with power cuts' torment "$seed" disk
-    step 'torment of Redis' torment "$seed" disk redis
+    root_step 'torment' torment "$seed" memory
+    root_step 'torment with power cuts' torment "$seed" disk
+    root_step 'torment of Redis' torment "$seed" disk redis
     step 'faults planted in BPF programs' deploy/tests/bpf-planted.sh
-    step 'firewall and NAT' firewall
-    step 'packages' packages
+    root_step 'firewall and NAT' firewall
+    root_step 'packages' packages
     step 'rolling restarts' deploy/tests/rolling.sh 100 "$target/release"
     step 'containers' deploy/tests/containers.sh "$target/release"
     step 'manifests' deploy/tests/manifests.sh
     step 'alerts' deploy/tests/alerts.sh "$target/release"
     step 'the release before, built' build_earlier
-    step 'two releases in one cluster' two_releases "$seed"
+    root_step 'two releases in one cluster' two_releases "$seed"
     step 'simulator' cargo xtask sim --from "$seed" --minutes 15
     step 'planted bugs' cargo xtask plant --seeds 3000
     step 'model' cargo xtask model
 fi
-printf '\n'
-printf '%s\n' "${times[@]}"
-printf 'all passed in %d s\n' "$SECONDS"

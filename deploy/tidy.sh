@@ -2,6 +2,8 @@
 # House rules that no compiler checks: length of files, place of unsafe code, words, licences, scripts. Writes nothing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=deploy/testing/skip.sh
+. deploy/testing/skip.sh
 
 failed=0
 complain() {
@@ -64,12 +66,12 @@ while IFS= read -r manifest; do
 done < <(files '*Cargo.toml')
 
 for script in .ci/run deploy/*.sh; do
-    [ "$script" = deploy/packages.sh ] || [ -x "$script" ] || complain "$script cannot be executed"
+    [ "$(head -c 2 "$script")" != '#!' ] || [ -x "$script" ] || complain "$script cannot be executed"
 done
 if command -v shellcheck >/dev/null; then
-    shellcheck -x .ci/run deploy/*.sh deploy/{benchmark,host,soak,tests}/*.sh deploy/package/debian/* || complain "shellcheck finds fault with the scripts"
+    shellcheck -x .ci/run deploy/*.sh deploy/*/*.sh deploy/tests/nics/*.sh deploy/guest/init deploy/package/debian/* || complain "shellcheck finds fault with the scripts"
 else
-    printf 'tidy: NOT CHECKED: scripts, for shellcheck is not installed\n' >&2
+    skip 'shell scripts' 'shellcheck is not installed'
 fi
 
 exit "$failed"

@@ -6,6 +6,8 @@
 #
 # The release build if not given. Installs Debian's prometheus, jq, curl and nftables as root; the lab needs root, for network namespaces.
 set -euo pipefail
+# shellcheck source=deploy/testing/skip.sh
+. "$(dirname "$(readlink -f "$0")")/../testing/skip.sh"
 
 here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/packages.sh
@@ -72,7 +74,7 @@ sed -n 's/^ *docs: //p' "$monitoring/alerts.yml" | while IFS= read -r docs; do
 done
 
 if [ "$(id -u)" -ne 0 ]; then
-    printf 'SKIPPED: alerts of a lab: network namespaces need root\n'
+    skip 'alerts of a lab' 'needs root'
     exit
 fi
 
@@ -269,5 +271,5 @@ healed
 load --open 64 --value 4000
 quiet 'long requests in mode raft' $((3 * patience))
 
-printf 'SKIPPED in the lab, which cannot bring them about; fired on made-up series: %s\n' \
+skip 'alerts that the lab cannot cause, tested on made-up series only' \
     "$(sed -n 's/.*alert: Hovercraft//p' "$monitoring/alerts.yml" | grep -vxFf "$work/seen" | paste -sd ' ')"

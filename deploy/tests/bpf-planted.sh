@@ -2,10 +2,12 @@
 # Plants Electrode's faults (docs/faults.md) in the BPF programs and their loaders, one at a time, in a copy of the tree. The tests of the
 # real programs must fail with each, and pass without. As root; some minutes.
 set -euo pipefail
+# shellcheck source=deploy/testing/skip.sh
+. "$(dirname "$(readlink -f "$0")")/../testing/skip.sh"
 
 cd "$(dirname "$(readlink -f "$0")")/../.."
 if [ "$(id -u)" -ne 0 ]; then
-    printf 'NOT RUN: programs in the kernel need root\n'
+    skip 'faults planted in BPF programs' 'needs root'
     exit 0
 fi
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")/bpf-planted

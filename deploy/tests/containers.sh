@@ -5,13 +5,15 @@
 #
 # Needs an engine that `docker` reaches, with `docker compose` or `docker-compose`, and Debian's image; says so where they are missing.
 set -euo pipefail
+# shellcheck source=deploy/testing/skip.sh
+. "$(dirname "$(readlink -f "$0")")/../testing/skip.sh"
 
 here=$(dirname "$(readlink -f "$0")")
 programs=$(realpath "${1:?the folder of built programs}")
 cd "$here/../.."
 
 not_run() {
-    printf 'NOT RUN: containers: %s\n' "$1"
+    skip containers "$1"
     exit 0
 }
 command -v docker >/dev/null || not_run 'docker is not installed'

@@ -20,7 +20,7 @@ fn up(test: &str) -> Option<(Lab, u8)> {
     };
     let mut lab = Lab::up(&plan, &mut |line| eprintln!("{line}")).unwrap();
     if !lab.view.has_simulated_disks() {
-        eprintln!("NOT RUN: {test}: no simulated disks");
+        testing::skip(format_args!("{test}: no simulated disks"));
         lab.down().unwrap();
         return None;
     }

@@ -122,7 +122,7 @@ fn the_labs_page_can_be_typed() {
         let last = block.iter().position(|line| line.ends_with("hovercraft-lab down"));
         let commands = &block[first..last.map_or(block.len(), |last| last + 1)];
         if let (Err(why), true) = (&namespaces, commands[0].contains("--faults")) {
-            eprintln!("NOT RUN: {}: {why:#}", commands[0]);
+            testing::skip(format_args!("{}: {why:#}", commands[0]));
             continue;
         }
         let (said, all) = Apart::new().run(commands);

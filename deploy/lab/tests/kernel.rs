@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use crate::support::{alone, in_full, program, real};
 use crate::torment::survives;
+use aya::programs::tc::TcAttachOptions;
+use aya::programs::{LinkOrder, SchedClassifier, TcAttachType};
 use hovercraft_lab::cluster::{Lab, Plan};
 use hovercraft_lab::kernel::Part;
 use hovercraft_lab::network::namespaces_possible;
@@ -16,8 +18,8 @@ const OF_NODES: &[Part] = &[Part::Tc, Part::Quorum, Part::FastAck];
 fn plan(test: &str, wire: Wire, parts: &[Part]) -> Option<Plan> {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     let release: Vec<u32> = release.split('.').map_while(|one| one.parse().ok()).collect();
-    if namespaces_possible().is_err() || release < vec![6, 6] {
-        eprintln!("NOT RUN: {test}: programs in the kernel take root and Linux 6.6");
+    if namespaces_possible().is_err() || release < vec![6, 1] {
+        testing::skip(format_args!("{test}: programs in the kernel take root and Linux 6.1"));
         return None;
     }
     Some(Plan { in_kernel: parts.to_vec(), idle: "sleep".to_owned(), ..real(test, wire)? })
@@ -123,9 +125,49 @@ fn a_node_that_cannot_serves_and_says_so() {
 }
 
 #[test]
+fn a_node_says_when_another_program_keeps_packets_from_its_own() {
+    let _alone = alone();
+    let Some(plan) = plan("bypassed", Wire::Udp, &[Part::Quorum]) else { return };
+    let lab = loaded(plan);
+    let source = "__attribute__((section(\"classifier\"))) int accept(void *packet) { return 0; }";
+    let compile = format!("echo '{source}' | clang -O2 -target bpf -c -o - -x c -");
+    let object = std::process::Command::new("sh").args(["-c", &compile]).output().unwrap().stdout;
+    let mut other = aya::Ebpf::load(&object).unwrap();
+    let accept: &mut SchedClassifier = other.program_mut("accept").unwrap().try_into().unwrap();
+    accept.load().unwrap();
+    let namespace = lab.view.state.namespaces.as_ref().unwrap().node(1).unwrap();
+    let attach = || {
+        hovercraft_lab::ffi::enter_network(std::os::fd::AsFd::as_fd(&namespace)).unwrap();
+        accept.attach_with_options(
+            "eth0",
+            TcAttachType::Ingress,
+            TcAttachOptions::TcxOrder(LinkOrder::first()),
+        )
+    };
+    let attached = std::thread::scope(|scope| scope.spawn(attach).join().unwrap());
+    if let Err(why) = attached {
+        return testing::skip(format_args!("this test needs tcx: {why}"));
+    }
+    let becomes = |in_use: u64| {
+        let looks = (0..600).inspect(|_| std::thread::sleep(Duration::from_millis(100)));
+        assert!(
+            { looks }.any(|_| total(&lab, "in_kernel_quorum") == in_use),
+            "{}",
+            lab.view.tail_of_log(1)
+        );
+    };
+    becomes(2);
+    drop(other);
+    becomes(3);
+    let log = std::fs::read_to_string(lab.view.path.join("node-1.log")).unwrap();
+    assert!(log.contains("another tc program"), "{log}");
+    lab.down().unwrap();
+}
+
+#[test]
 fn torments_of_3_5_and_7_nodes_are_survived() {
     if !in_full() {
-        return eprintln!("NOT RUN: torments with programs in the kernel: HOVERCRAFT_TESTS=long");
+        return testing::skip("torments with programs in the kernel: runs with --long");
     }
     let _alone = alone();
     for nodes in [3, 5, 7] {

@@ -12,6 +12,7 @@ use crate::support::{self, FAILOVER_MAX_MS, FAILOVER_MIN_MS};
 use hovercraft_lab::process::{Identity, wait_for_end};
 use hovercraft_lab::state;
 use serde_json::Value;
+use testing::timely;
 
 fn name(test: &str) -> String {
     format!("t{}-{test}", std::process::id())
@@ -77,7 +78,7 @@ fn kills_leader_and_loses_nothing(test: &str, wire: &str, arguments: &str) {
     for phase in phases {
         let (offered, achieved) = (&phase["offered_rps"], &phase["achieved_rps"]);
         let share = achieved.as_f64().unwrap() / offered.as_f64().unwrap();
-        assert!(share > 0.9, "{arguments}: {json}");
+        timely!(share > 0.9, "{arguments}: {json}");
         assert!(phase["p50_us"].as_f64().unwrap() > 0.0, "{arguments}: {json}");
     }
     for nothing in ["undecided", "acknowledged_lost", "executed_twice"] {
@@ -85,7 +86,7 @@ fn kills_leader_and_loses_nothing(test: &str, wire: &str, arguments: &str) {
     }
     assert_eq!(json["linearizable"], true, "{arguments}: {json}");
     let failover = json["failover_ms"].as_f64().unwrap();
-    assert!((FAILOVER_MIN_MS..FAILOVER_MAX_MS).contains(&failover), "{arguments}: {json}");
+    timely!((FAILOVER_MIN_MS..FAILOVER_MAX_MS).contains(&failover), "{arguments}: {json}");
     assert!(json["operations"].as_u64().unwrap() > 2_000, "{arguments}: {json}");
 }
 
@@ -151,7 +152,7 @@ fn every_cluster() -> Vec<(&'static str, String)> {
             let on_it = |cluster| (wire, format!("{cluster} --wire {wire}"));
             [HOVERCRAFT, SYNTHETIC, RAFT].map(on_it)
         })),
-        Err(why) => eprintln!("NOT RUN: vhost, inproc: {why:#}"),
+        Err(why) => testing::skip(format_args!("vhost, inproc: {why:#}")),
     }
     clusters
 }
@@ -167,4 +168,23 @@ fn the_quickstart() {
     if support::in_full() && hovercraft_lab::network::namespaces_possible().is_ok() {
         interrupted_under_load_it_leaves_nothing(" --wire inproc");
     }
+}
+
+/// The file in `PLANTED_FAULTS` has a line for each attempt, which this test removes: `loss`, `stall`, both, or `none`.
+#[test]
+#[ignore = "fails on purpose; deploy/tests/gate.sh runs it"]
+fn with_planted_faults() {
+    let file = std::env::var("PLANTED_FAULTS").unwrap();
+    let attempts = std::fs::read_to_string(&file).unwrap();
+    let (faults, later) = attempts.split_once('\n').unwrap();
+    std::fs::write(file, later).unwrap();
+    timely!(!faults.contains("stall"), "a planted stall");
+    let node = support::program(if faults.contains("loss") {
+        "examples/lossy"
+    } else {
+        "hovercraft-node"
+    });
+    let arguments =
+        format!("--loopback --seconds 3 --rate 300 --no-restart --node-program {}", node.display());
+    assert_eq!(result("planted", &arguments)["linearizable"], true);
 }

@@ -65,7 +65,7 @@ fn a_torment_of_seconds_is_survived_and_summed_up() {
 #[test]
 fn hc9_hc10_so_is_one_with_an_aggregator_and_a_middlebox() {
     if !in_full() {
-        return eprintln!("NOT RUN: a torment with switches: HOVERCRAFT_TESTS=long");
+        return testing::skip("a torment with switches: runs with --long");
     }
     let _alone = alone();
     let Some(cluster) = real("aggregator", Wire::Udp) else { return };

@@ -16,7 +16,9 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The reason why this machine has no namespaces is printed, not hidden.
 fn namespaces() -> bool {
-    network::namespaces_possible().inspect_err(|reason| eprintln!("NOT RUN: {reason:#}")).is_ok()
+    network::namespaces_possible()
+        .inspect_err(|reason| testing::skip(format_args!("{reason:#}")))
+        .is_ok()
 }
 
 fn processes(view: &View) -> Vec<Identity> {

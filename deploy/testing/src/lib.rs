@@ -50,8 +50,10 @@ fn note(kind: &str, text: &dyn Display) -> bool {
     // `eprint!` would be captured by the test harness.
     let _closed = std::io::stderr().write_all(line.as_bytes());
     let Some(path) = std::env::var_os(NOTES_VARIABLE) else { return false };
-    let written =
-        File::options().append(true).open(&path).and_then(|mut file| file.write_all(line.as_bytes()));
+    let written = File::options()
+        .append(true)
+        .open(&path)
+        .and_then(|mut file| file.write_all(line.as_bytes()));
     assert!(written.is_ok(), "cannot append to {}: {written:?}", path.display());
     true
 }

@@ -84,8 +84,12 @@ fn a_backup_is_the_old_one_or_the_new_one() {
         let script = format!("{ignored}ulimit -f 16; exec \"$@\"");
         let mut shell = Command::new("sh");
         shell.args(["-c", &script, "-", CTL, "--config", files.config.to_str().unwrap()]);
-        let output = shell.args(["snapshot", "save", backup.to_str().unwrap()]).output().unwrap();
-        let (code, _, why) = said(&output);
+        shell.args(["snapshot", "save", backup.to_str().unwrap()]);
+        // The node may still be sending the previous snapshot.
+        let (code, _, why) = wait_for("a save that begins", || {
+            Some(said(&shell.output().unwrap()))
+                .filter(|(_, _, why)| !why.contains("is being saved"))
+        });
         assert_eq!(code, if left == 1 { Some(1) } else { None }, "{why}");
         assert!(left == 2 || why.contains("nothing was saved"), "{why}");
         assert_eq!(fs::read(&backup).unwrap(), bytes);

@@ -15,7 +15,7 @@ fn middlebox(files: &Files) -> Option<(SocketAddr, Process)> {
     let mut admin = files.cluster.groups[0].switches[0];
     admin.set_port(9_200);
     if !are_root() {
-        eprintln!("NOT RUN: a middlebox on kernel UDP needs CAP_NET_RAW");
+        testing::skip("a middlebox on kernel UDP needs CAP_NET_RAW");
         return None;
     }
     Some((admin, switch(files, Some(admin))))

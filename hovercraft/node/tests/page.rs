@@ -46,7 +46,7 @@ fn every_node_shows_all_members_live() {
 fn in_a_browser(files: &Files, leader: u8, dead: u8) {
     let found = Command::new(BROWSER).arg("--version").stdout(Stdio::null()).status();
     if found.is_err() {
-        eprintln!("NOT RUN: the page in a browser: no {BROWSER} on PATH");
+        testing::skip(format_args!("the page in a browser: no {BROWSER} on PATH"));
         return;
     }
     for width in [1_280, 390] {

@@ -95,7 +95,7 @@ fn a_signal_ends_a_node_and_a_leader_hands_over_first() {
     assert_eq!(ended.end(), Some(0));
     let said = log(&files, leader);
     assert!(said.contains("leadership handed over"), "{said}");
-    assert!(gap < Duration::from_secs(5), "the next write took {gap:?}");
+    testing::timely!(gap < Duration::from_secs(5), "the next write took {gap:?}");
     let others: Vec<u8> = [1, 2, 3].into_iter().filter(|&id| id != leader).collect();
     let next = files.leader(&others);
     // Of a group that has no majority left nobody can take over, and nobody is let go: the time limits end the wait.
@@ -138,7 +138,7 @@ fn a_second_signal_ends_a_node_at_once() {
     ended.signal("-TERM");
     assert_eq!(ended.end(), Some(0));
     let took = begin.elapsed();
-    assert!(took < Duration::from_secs(5), "8 s would be its time; it took {took:?}");
+    testing::timely!(took < Duration::from_secs(5), "8 s would be its time; it took {took:?}");
     let said = log(&files, leader);
     assert!(said.contains("asked to end at once"), "{said}");
 }

@@ -106,7 +106,7 @@ fn hc6b_three_steps_under_load_leave_no_gap() {
     wait_for("more load", || (count.load(Ordering::Relaxed) > done + 50).then_some(()));
     ends.store(true, Ordering::Relaxed);
     let longest = Duration::from_micros(load.join().unwrap());
-    assert!(longest < GAP_MAX, "a request took {longest:?}");
+    testing::timely!(longest < GAP_MAX, "a request took {longest:?}");
     assert_eq!(total(&files, "bad_mac"), refused, "refused among members");
     assert!(total(&files, "second_key") > 0);
     assert_eq!(total(&files, "hash_keys_rewrapped"), 1);

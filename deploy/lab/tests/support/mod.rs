@@ -135,7 +135,7 @@ pub(crate) fn real(test: &str, wire: Wire) -> Option<Plan> {
             Some(plan)
         }
         Err(why) => {
-            eprintln!("NOT RUN: {wire:?}: {why:#}");
+            testing::skip(format_args!("{wire:?}: {why:#}"));
             None
         }
     }

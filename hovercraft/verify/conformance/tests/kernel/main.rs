@@ -10,12 +10,12 @@ use switch_conformance::cable::Cable;
 fn cable(test: &str) -> Option<Cable> {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     let release: Vec<u32> = release.split('.').map_while(|one| one.parse().ok()).collect();
-    let cable = if release < vec![6, 6] {
-        Err(anyhow::anyhow!("tcx takes Linux 6.6"))
+    let cable = if release < vec![6, 1] {
+        Err(anyhow::anyhow!("the programs need Linux 6.1"))
     } else {
         Cable::new()
     };
-    cable.inspect_err(|why| stdio::eprintln!("NOT RUN: {test}: {why:#}")).ok()
+    cable.inspect_err(|why| testing::skip(format_args!("{test}: {why:#}"))).ok()
 }
 
 /// Ten times as many in a long run.

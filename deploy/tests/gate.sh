@@ -1,0 +1,75 @@
+#!/usr/bin/env bash
+# Tests the test run itself: a failure is never repeated or hidden, and a skipped check is listed. Needs the built tests.
+set -euo pipefail
+here=$(dirname "$(readlink -f "$0")")
+# shellcheck source=deploy/packages.sh
+. "$here/../packages.sh"
+cd "$here/../.."
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+# The lab keeps the logs of a failed run there.
+export XDG_RUNTIME_DIR=$work PLANTED_FAULTS=$work/faults
+
+fail() {
+    sed 's/^/    /' "$work/said" >&2
+    missing "FAILED: $*"
+}
+said() { grep -qF -- "$1" "$work/said" || fail "not said: $1"; }
+
+# run passes|fails COMMANDS: runs commands as deploy/test.sh runs its steps.
+run() {
+    local outcome=passes
+    env -u CI bash -c ". deploy/testing/steps.sh; $2" >"$work/said" 2>&1 || outcome=fails
+    [ "$outcome" = "$1" ] || fail "this $outcome: $2"
+}
+
+run fails 'two() { false; echo reached; }; step first two'
+said 'FAILED after'
+! grep -q reached "$work/said" || fail 'a step went on after a failure'
+run fails 'two() { false; true; }; both() { step inner two; true; }; in_background both; step join join_background'
+said 'FAILED: inner'
+run passes 'step first skip browser "no screen"'
+said '  browser: no screen'
+run fails 'CI=true; step first skip browser "no screen"'
+run passes 'CI=true; step first skip torment "runs with --long"'
+
+# planted passes|fails ATTEMPTS FAULTS...: runs a real cluster with these faults in its first attempts, and none afterwards.
+planted() {
+    local outcome=$1 attempts=$2
+    shift 2
+    printf '%s\n' "$@" none none >"$PLANTED_FAULTS"
+    run "$outcome" "step planted nextest --workspace --exclude hovercraft-sim --exclude hovercraft-model --features $ALL_BACK_ENDS \
+        --run-ignored only -E 'test(=quickstart::with_planted_faults)'"
+    [ "$(wc -l <"$PLANTED_FAULTS")" -eq $(($# + 2 - attempts)) ] || fail "not $attempts attempts with the faults $*"
+}
+
+# A second attempt would pass. The stall in the same attempt does not earn one.
+planted fails 1 'loss and stall'
+said 'linearizable: false'
+planted passes 2 stall
+said 'Repeated after a missed time limit'
+said 'a planted stall'
+
+# The runner alone: a crash is final, a time limit is not missed for ever, and a test's skips are passed on.
+runner() { printf 'step runner deploy/testing/runner.sh sh -c %q' "echo >>$work/attempts; $1"; }
+# shellcheck disable=SC2016
+late='printf "late\tslow\n" >>"$HOVERCRAFT_TEST_NOTES"'
+run fails "$(runner "$late; kill -SEGV \$\$")"
+[ "$(wc -l <"$work/attempts")" -eq 1 ] || fail 'a crash was repeated'
+run fails "$(runner "$late")"
+said 'in each of 3 attempts'
+run passes "$(runner "${late/late/skipped}")"
+said 'Skipped:'
+
+python_file() {
+    mkdir -p "$(dirname "$work/$1")"
+    printf '%b\n' "$2" >"$work/$1"
+    printf 'step python deploy/python.sh %q' "$work/$1"
+}
+run fails "$(python_file unused.py 'import os')"
+said F401
+run fails "$(python_file untyped.py 'def twice(x):\n    return 2 * x')"
+said no-untyped-def
+run passes "$(python_file tests/untyped.py 'def twice(x):\n    return 2 * x')"
+printf 'a lost write failed the run at once, and a stall was repeated and listed\n'
