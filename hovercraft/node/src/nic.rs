@@ -17,6 +17,7 @@ use tracing::{info, warn};
 
 use crate::admin::metrics::describe;
 use crate::handle::Handle;
+use crate::network::{PEER, UNKNOWN};
 
 /// The names of the checks in `health`.
 const LINK: &str = "link";
@@ -134,12 +135,16 @@ impl Watcher {
 
     fn of_kernel(&mut self, handle: &Handle, now: Instant) -> Vec<Problem> {
         let plan = handle.plan();
-        // A node that knows a leader receives heartbeats or acknowledgements. They come through the NIC if no member is local.
-        let others = || plan.group.members.iter().filter(|member| member.id != plan.member.id);
+        // A follower receives heartbeats, and a leader with followers their answers. They come through the NIC if no member is local.
         let expects_packets = || {
-            handle.boards().network.read().get("leader") != 0
-                && others().next().is_some()
-                && others().all(|member| interface_of(member.data.ip()).is_none())
+            let numbers = handle.boards().network.read();
+            let own = plan.member.id;
+            let depths = numbers.iter().filter(|(name, _)| *name == PEER[0]).enumerate();
+            let mut followers = depths.filter(|(place, _)| *place != own.place());
+            let mut others = plan.group.members.iter().filter(|member| member.id != own);
+            (![0, u64::from(own.number())].contains(&numbers.get("leader"))
+                || followers.any(|(_, (_, depth))| depth != UNKNOWN))
+                && others.all(|member| interface_of(member.data.ip()).is_none())
         };
         let patience = 2 * plan.group.timing.election_max + Duration::from_secs(2);
         if let Some(kernel) = handle.boards().kernel.get() {

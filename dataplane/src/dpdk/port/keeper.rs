@@ -99,15 +99,20 @@ impl Shared {
 
     /// The driver's totals; while the port is stopped or removed, which may take long, those that were told last.
     pub(super) fn stats(&self) -> PortStats {
-        if let Some(_held) = self.control_now() {
-            let now = self.gate.port().and_then(|port| ffi::stats(port).ok());
-            let before = *self.before.lock().unwrap_or_else(PoisonError::into_inner);
-            // A driver that fails to answer has not reset its counters.
-            if now.is_some() || self.gate.port().is_none() {
-                *self.told_stats() = now.unwrap_or_default().and(before);
-            }
-        }
+        self.read_stats();
         *self.told_stats()
+    }
+
+    /// Returns whether the driver answered. Some have no counters.
+    fn read_stats(&self) -> bool {
+        let Some(_held) = self.control_now() else { return false };
+        let now = self.gate.port().and_then(|port| ffi::stats(port).ok());
+        let before = *self.before.lock().unwrap_or_else(PoisonError::into_inner);
+        // A driver that fails to answer has not reset its counters.
+        if now.is_some() || self.gate.port().is_none() {
+            *self.told_stats() = now.unwrap_or_default().and(before);
+        }
+        now.is_some()
     }
 
     /// The same without a call to a NIC's driver, which can wait for firmware or for a physical function for seconds.
@@ -128,8 +133,9 @@ impl Shared {
             accepted: load(&it.passed),
         };
         let transmitted = self.transmitted.iter().map(totals).collect();
-        let sample =
-            Sample { delivered: load(&self.received.passed), transmitted, device: self.stats() };
+        let delivered = load(&self.received.passed);
+        let is_stale = !self.read_stats();
+        let sample = Sample { delivered, transmitted, device: *self.told_stats(), is_stale };
         if self.is_up.load(Ordering::Relaxed) {
             monitor.observe(now, sample);
         } else {

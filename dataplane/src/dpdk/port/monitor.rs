@@ -18,6 +18,9 @@ const LOST_MIN: u64 = 5;
 /// Windows in which packets left and none arrived. An idle host announces itself in fewer.
 const UNANSWERED_WINDOWS: u32 = 6;
 
+/// Windows without a sent packet after which the earlier ones are forgotten. An idle host repeats its IGMP reports less often.
+const IDLE_WINDOWS: u32 = 30;
+
 /// A queue that does not work.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
@@ -43,6 +46,8 @@ pub(super) struct Sample {
     pub(super) delivered: u64,
     pub(super) transmitted: Vec<Transmitted>,
     pub(super) device: PortStats,
+    /// The driver did not answer, so `device` is an older reading.
+    pub(super) is_stale: bool,
 }
 
 impl Sample {
@@ -76,6 +81,7 @@ pub(super) struct Monitor {
     best: Option<Sample>,
     undelivered: u32,
     unanswered: u32,
+    idle: u32,
     suspicions: Vec<Suspicion>,
 }
 
@@ -114,12 +120,19 @@ impl Monitor {
         }
         self.undelivered =
             self.undelivered.saturating_add((after.arrived() > before.arrived()).into());
-        self.unanswered =
-            self.unanswered.saturating_add((after.accepted() > before.accepted()).into());
+        if after.accepted() > before.accepted() {
+            (self.unanswered, self.idle) = (self.unanswered.saturating_add(1), 0);
+        } else {
+            self.idle = self.idle.saturating_add(1);
+        }
+        if self.idle >= IDLE_WINDOWS && self.unanswered < UNANSWERED_WINDOWS {
+            self.unanswered = 0;
+        }
     }
 
     fn judge_transmit(&mut self, before: &Sample, after: &Sample) {
         self.suspicions.resize(after.transmitted.len(), Suspicion::default());
+        let is_counted = !before.is_stale && !after.is_stale;
         let lost = after.unsent() - before.unsent();
         let sent_none = after.device.sent == before.device.sent;
         let queues = before.transmitted.iter().zip(&after.transmitted);
@@ -129,7 +142,8 @@ impl Monitor {
             if offered == 0 {
                 continue;
             }
-            *suspicion = if accepted == 0 || sent_none || lost == i128::from(accepted) {
+            let is_lost = is_counted && (sent_none || lost == i128::from(accepted));
+            *suspicion = if accepted == 0 || is_lost {
                 Suspicion {
                     windows: suspicion.windows.saturating_add(1),
                     lost: suspicion.lost.saturating_add(offered),
@@ -225,9 +239,22 @@ mod tests {
             sample.device.sent += 1;
         };
         assert_eq!(bench.run(4, unanswered), (vec![], false), "announcements get no answer");
-        assert_eq!(bench.run(60, |_, _| {}), (vec![], false), "an idle port is not stalled");
-        assert_eq!(bench.run(4, unanswered).0, [Stall::NothingReceived]);
+        for _ in 0..20 {
+            assert_eq!(bench.run(130, |_, _| {}), (vec![], false), "an idle port is not stalled");
+            assert_eq!(bench.run(1, unanswered), (vec![], false), "IGMP reports get no answer");
+        }
+        assert_eq!(bench.run(8, unanswered).0, [Stall::NothingReceived]);
         assert_eq!(bench.run(2, serve).0, []);
+    }
+
+    #[test]
+    fn a_driver_without_counters_is_no_stall() {
+        let uncounted = |sample: &mut Sample, _| {
+            accept(sample, 0, 7);
+            sample.delivered += 5;
+            sample.is_stale = true;
+        };
+        assert_eq!(Bench::new().run(60, uncounted), (vec![], false));
     }
 
     #[test]
