@@ -46,7 +46,9 @@ impl Filter {
         // It is usually there already. If it is not, attaching fails below.
         let _exists = tc::qdisc_add_clsact(interface);
         let (handle, reserved) = reserve(interface_number(interface)?)?;
-        remove_leftovers(interface, handle)?;
+        for direction in [TcAttachType::Ingress, TcAttachType::Egress] {
+            remove(interface, direction, handle)?;
+        }
         let mut loaded =
             Ebpf::load(include_bytes_aligned!("trampoline.bpf.o")).map_err(|error| told(&error))?;
         let map = loaded.map_mut("target").ok_or(io::ErrorKind::NotFound)?;
@@ -64,6 +66,12 @@ impl Filter {
         let attached =
             others.into_iter().fold(attach(best), |result, next| result.or_else(|_| attach(next)));
         attached.map_err(|error| told(&error))?;
+        // The older ingress qdisc takes the place of clsact. It accepts an egress filter, and runs it on ingress.
+        if direction == TcAttachType::Egress && remove(interface, TcAttachType::Ingress, handle)? {
+            return Err(io::Error::other(format!(
+                "{interface} has an ingress qdisc, which runs no egress filter; move its filters to a clsact qdisc"
+            )));
+        }
         Ok(Self { _trampoline: loaded, _handle: reserved })
     }
 }
@@ -81,13 +89,12 @@ fn reserve(interface: u32) -> io::Result<(TcHandle, UnixDatagram)> {
     Err(io::Error::other(format!("the interface has {FILTERS_MAX} of our filters already")))
 }
 
-fn remove_leftovers(interface: &str, handle: TcHandle) -> io::Result<()> {
-    for direction in [TcAttachType::Ingress, TcAttachType::Egress] {
-        for priority in FIRST.into_iter().chain(LAST) {
-            let filter =
-                SchedClassifierLink::attached(interface, direction, priority, handle, None)?;
-            let _none_there = filter.detach();
-        }
+/// Removes the filters with this handle, and returns whether there was one.
+fn remove(interface: &str, direction: TcAttachType, handle: TcHandle) -> io::Result<bool> {
+    let mut found = false;
+    for priority in FIRST.into_iter().chain(LAST) {
+        let filter = SchedClassifierLink::attached(interface, direction, priority, handle, None)?;
+        found |= filter.detach().is_ok();
     }
-    Ok(())
+    Ok(found)
 }

@@ -27,7 +27,10 @@ pub fn interface_of(address: IpAddr) -> Option<String> {
         return Some("lo".to_owned());
     }
     let mut all = ffi::addresses().ok()?.into_iter();
-    all.find(|(_, own)| IpAddr::V4(*own) == address).map(|(name, _)| name)
+    let (mut label, _) = all.find(|(_, own)| IpAddr::V4(*own) == address)?;
+    // An alias is listed under its label, such as `eth0:1`.
+    label.truncate(label.find(':').unwrap_or(label.len()));
+    Some(label)
 }
 
 /// The interface by which the kernel sends to `to`.
@@ -84,11 +87,12 @@ fn ends_at_nic(driver: &str, bus: &str) -> bool {
     is_device || ["802.1Q VLAN Support", "bonding", "hv_netvsc", "team"].contains(&driver)
 }
 
-/// Whether the interface sends its frames unchanged through one of its ports, as a bond or a bridge does.
+/// Whether packets from this interface's addresses leave unchanged through another interface. That holds for a bond or a bridge,
+/// and for a routed address on loopback or on a dummy interface.
 #[cfg(feature = "xdp")]
-pub(crate) fn has_ports(socket: BorrowedFd<'_>, name: &str) -> bool {
-    let masters = ["bonding", "bridge", "hv_netvsc", "openvswitch", "team"];
-    ffi::driver(socket, name).is_ok_and(|(driver, _)| masters.contains(&driver.as_str()))
+pub(crate) fn sends_through_others(socket: BorrowedFd<'_>, name: &str) -> bool {
+    let drivers = ["bonding", "bridge", "dummy", "hv_netvsc", "openvswitch", "team", "vrf"];
+    name == "lo" || ffi::driver(socket, name).is_ok_and(|(it, _)| drivers.contains(&it.as_str()))
 }
 
 /// Whether its packets have Ethernet's header, and leave this machine.

@@ -16,7 +16,7 @@ use crate::net::MacAddress;
 use crate::net::beside_kernel::{Headers, Heard};
 use crate::not_before::{BURST, NotBefore, Short};
 use crate::pieces::Joiner;
-use crate::udp::path::{Interface, has_ports, interface};
+use crate::udp::path::{Interface, interface, sends_through_others};
 use crate::udp::{Udp, UdpConfig, interface_of};
 
 /// Queues of a card that are read, at most; what comes to others goes by the kernel.
@@ -234,7 +234,7 @@ fn find(kernel: &Udp, card: &Refusals) -> Result<(u32, Interface), XdpError> {
     let own = kernel.own().ip();
     match interface_of(own) {
         // A NIC strips VLAN tags before XDP, so the program cannot tell a VLAN's packets from the NIC's own.
-        Some(owner) if owner != *name && !has_ports(kernel.as_fd(), &owner) => {
+        Some(owner) if owner != *name && !sends_through_others(kernel.as_fd(), &owner) => {
             let cause = io::Error::other(format!("{own} is an address of {owner}"));
             Err(card.of("use it", OTHER_INTERFACE)(cause))
         }

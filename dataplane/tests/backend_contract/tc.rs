@@ -18,18 +18,16 @@ const OWN: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 const ACCEPT: u64 = 0;
 const DROP: u64 = 2;
 
-fn object() -> &'static Object {
+const INGRESS: &[(&str, Hook)] = &[("filter", Hook::Ingress)];
+
+fn object(functions: &'static [(&'static str, Hook)]) -> &'static Object {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/backend_contract/filter.bpf.in");
     let mut clang = Command::new("clang");
     clang.args(["-O2", "-g", "-target", "bpf", "-mcpu=v3", "-c", "-o", "-", "-x", "c", source]);
     let output =
         clang.arg(format!("-I/usr/include/{}-linux-gnu", std::env::consts::ARCH)).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Box::leak(Box::new(Object {
-        bytes: output.stdout.leak(),
-        functions: &[("filter", Hook::Ingress)],
-        words: 2,
-    }))
+    Box::leak(Box::new(Object { bytes: output.stdout.leak(), functions, words: 2 }))
 }
 
 /// Whether one of so many datagrams from the second host reaches the first.
@@ -49,7 +47,7 @@ fn only_a_program_that_is_attached_first_runs_before_one_that_ends_the_chain() {
         Ok(bridged) => bridged,
         Err(why) => return skipped("the order of tc programs", &why),
     };
-    let (host, object) = (bridged.host(0), object());
+    let (host, object) = (bridged.host(0), object(INGRESS));
     let other = host.inside(|| Program::attach_first(object, OWN.into())).unwrap();
     other.shared()[0].store(ACCEPT, Relaxed);
     let last = host.inside(|| Program::attach(object, OWN.into())).unwrap();
@@ -67,7 +65,7 @@ fn only_a_program_that_is_attached_first_runs_before_one_that_ends_the_chain() {
 fn b1_the_program_of_a_killed_process_stops_and_its_filter_is_reused() {
     const CHILD: &str = "HOVERCRAFT_TEST_DROPS_ALL";
     if std::env::var_os(CHILD).is_some() {
-        let program = Program::attach(object(), OWN.into()).unwrap();
+        let program = Program::attach(object(INGRESS), OWN.into()).unwrap();
         program.shared()[0].store(DROP, Relaxed);
         println!("attached");
         // Until it is killed, or the test has ended.
@@ -95,4 +93,28 @@ fn b1_the_program_of_a_killed_process_stops_and_its_filter_is_reused() {
     let show = || Command::new("tc").args(["filter", "show", "dev", "net", "ingress"]).output();
     let filters = String::from_utf8(bridged.host(0).inside(show).unwrap().stdout).unwrap();
     assert!(filters.matches("handle 0x4843").count() <= 1, "{filters}");
+}
+
+#[test]
+fn an_egress_program_never_runs_on_an_ingress_qdisc() {
+    let bridged = match Bridged::new(2) {
+        Ok(bridged) => bridged,
+        Err(why) => return skipped("tc programs beside an ingress qdisc", &why),
+    };
+    let (host, object) = (bridged.host(0), object(&[("filter", Hook::Egress)]));
+    let tc = |arguments: &str| {
+        let output = host.inside(|| Command::new("tc").args(arguments.split(' ')).output());
+        assert!(output.unwrap().status.success(), "tc {arguments}");
+    };
+    let attach = || host.inside(|| Program::attach(object, OWN.into()));
+    tc("qdisc add dev net ingress");
+    // tcx needs no qdisc.
+    let program = attach().unwrap_or_else(|error| {
+        assert!(error.to_string().contains("has an ingress qdisc"), "{error}");
+        tc("qdisc delete dev net ingress");
+        attach().unwrap()
+    });
+    program.shared()[0].store(DROP, Relaxed);
+    assert!(arrives(&bridged, 300));
+    host.inside(|| drop(program));
 }
