@@ -18,7 +18,7 @@
 #
 # With an IOMMU (intel_iommu=on or amd_iommu=on) VFIO confines the card to the memory that the node gave it, and whole
 # groups of devices move together. Where there is none, as in most virtual machines, use --driver uio_pci_generic.
-# --no-iommu needs a kernel with CONFIG_VFIO_NOIOMMU, which Debian's lack. No NIC is unbound unless all else has succeeded.
+# --no-iommu needs a kernel with CONFIG_VFIO_NOIOMMU, which Debian's lack. No NIC is unbound after a failed step.
 #
 # Each change is written to /var/lib/hovercraft-host/state, with what was before, and then made, and then looked at.
 # Files stay over a reboot; the rest is gone with it and wants `apply` again. A card's addresses are gone once it was

@@ -20,7 +20,9 @@ files=()
 for file; do files+=("$(realpath "$file")"); done
 cd "$here/.."
 if [ $# -eq 0 ]; then
-    mapfile -t files < <(git ls-files --cached --others --exclude-standard -- '*.py' '*.pyi' "${exempt[@]/#/:!}")
+    # Without git, because a checkout can be a tarball. A virtual environment is not ours.
+    all=$(find . -type d \( -name '.?*' -o -name target -o -name build -o -name venv \) -prune -o -type f \( -name '*.py' -o -name '*.pyi' \) -printf '%P\n')
+    mapfile -t files < <(grep -vxFf <(printf '%s\n' "${exempt[@]}") <<<"$all")
 fi
 if [ "${#files[@]}" -eq 0 ]; then
     printf 'no Python files to check\n'

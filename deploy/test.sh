@@ -233,6 +233,9 @@ if [ "$size" = long ]; then
     export FUZZ_RUNS=1000000 FUZZ_SEED=$seed HOVERCRAFT_TESTS=long
     # For the page that nodes show.
     command -v chromium >/dev/null || install chromium
+    command -v curl >/dev/null || install curl
+    command -v git >/dev/null || install git
+    command -v sysctl >/dev/null || install procps
 fi
 step 'sources' cargo fetch --quiet --locked --target host-tuple
 [ "$size" = quick ] || in_background timeless

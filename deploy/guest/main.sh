@@ -11,7 +11,7 @@ nics=()
 for device in /sys/bus/pci/devices/*; do
     [[ $(<"$device/class") != 0x02* ]] || nics+=("$device")
 done
-modprobe -a virtio_net "$(<"${nics[0]}/modalias")"
+modprobe virtio_net
 for device in "${nics[@]}"; do [ -e "$device/driver" ] || modprobe "$(<"$device/modalias")"; done
 for number in "${!nics[@]}"; do ip link set "$(interface_of "${nics[number]}")" name "nic$number"; done
 for number in "${!nics[@]}"; do ip link set "nic$number" name "eth$number"; done

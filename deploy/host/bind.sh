@@ -62,5 +62,5 @@ network_cards() {
         say '  no NIC is unbound, because of the problems above'
         return
     fi
-    for device in "${devices[@]}"; do take_device "$device"; done
+    for device in "${devices[@]}"; do [ "$problems" -gt 0 ] || take_device "$device"; done
 }
