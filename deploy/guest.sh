@@ -134,6 +134,7 @@ done
 
 cp "$here/guest/main.sh" /bin/busybox "$work/control/"
 printf 'cd %q\n%s\n' "$PWD" "$(printf '%q ' "$@")" >"$work/control/command.sh"
+[ ! -t 1 ] || touch "$work/control/terminal"
 make_initramfs "$modules" "$work" "$init"
 arguments="console=ttyS0 loglevel=1 panic=-1 net.ifnames=0 ${iommu:+intel_iommu=on iommu=pt}"
 # These make emulation faster.

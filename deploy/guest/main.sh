@@ -20,8 +20,15 @@ ip address add 10.1.0.1/24 dev eth0
 ip link set eth0 up
 
 touch /.guest/booted
-bash /.guest/command.sh </dev/null
-echo $? >/.guest/status
+if [ -e /.guest/terminal ]; then
+    bash /.guest/command.sh </dev/null
+    echo $? >/.guest/status
+else
+    # The console is always a terminal. The command must not take it for one when the host's output is a file or a pipe.
+    : >/run/output
+    { bash /.guest/command.sh </dev/null >>/run/output 2>&1; echo $? >/.guest/status; } &
+    tail -n +1 -f -s 0.2 --pid $! /run/output
+fi
 sync
 echo 0 >/proc/sys/kernel/printk
 exec /.guest/busybox poweroff -f
