@@ -74,7 +74,8 @@ fn a_rate_that_no_machine_has_is_not_reported() {
     };
     let begin = std::time::Instant::now();
     let output = run(&json);
-    testing::timely!(begin.elapsed() < Duration::from_secs(5), "{:?}", begin.elapsed());
+    // A debug build counts the ten million unsent requests in seconds. Sending them would take minutes.
+    testing::timely!(begin.elapsed() < Duration::from_secs(30), "{:?}", begin.elapsed());
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     let report: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
     let total = |name: &str| report["total"][name].as_f64().unwrap();

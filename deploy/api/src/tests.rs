@@ -69,7 +69,7 @@ fn breaking_changes_are_found() {
 fn compatible_changes_are_accepted() {
     let changes = [
         ("inner", "moved"),
-        ("Id(u8)", "Id { high: u8, low: u8 }"),
+        ("Id(u8);", "Id { high: u8, low: u8 }"),
         ("(id: Id)", "(renamed: Id)"),
         ("pub fn new", "#[must_use] #[deprecated] pub const fn new"),
         ("pub retries: u8,", "pub retries: u8, pub timeout: u8,"),

@@ -146,8 +146,8 @@ fn allocates_nothing(mode: &str, threads: &str) {
         if after == before {
             return;
         }
-        let grown: Vec<u64> = after.iter().zip(&before).map(|(now, then)| now - then).collect();
-        eprintln!("{mode}, {threads}: allocations by thread in {REQUESTS} requests: {grown:?}");
+        // A count can also fall: after a stall, another thread takes the network half over.
+        eprintln!("{mode}, {threads}: allocations by thread went from {before:?} to {after:?}");
         before = after;
     }
     panic!("{mode}, {threads}: a warm node allocates");
