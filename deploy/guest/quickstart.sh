@@ -17,4 +17,5 @@ modprobe -a bridge veth fuse
 
 # Nodes that poll would starve each other: the four emulated processors share the real ones.
 [[ " $* " == *' --idle'* ]] || set -- "$@" --idle sleep
+[[ " $* " == *' --rate'* ]] || set -- "$@" --rate 50
 exec "$programs/hovercraft-lab" run --nodes "$nodes" --pci "$(IFS=, && echo "${addresses[*]}")" --client-nic "eth$((nodes + 1))" "$@"
