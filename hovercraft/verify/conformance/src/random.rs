@@ -77,7 +77,7 @@ pub fn differ(
     other.start(SWITCH, &setup)?;
     let (mut source, mut tally) = (Source::new(seed), Tally::default());
     for number in 0..packets {
-        let (class, packet) = source.next();
+        let (class, packet) = if number == 0 { source.first() } else { source.next() };
         *tally.packets.entry(class).or_default() += 1;
         let wanted = one.take(&packet)?;
         let left = other.take(&packet)?;
@@ -116,6 +116,12 @@ impl Source {
 
     fn one_in(&mut self, many: u32) -> bool {
         self.random.random_range(0..many) == 0
+    }
+
+    /// An order that claims the switch. If the foreign cluster came first, it would keep the switch until it is silent for a
+    /// second, which happens in real time and never in the software switch's virtual time.
+    fn first(&self) -> (&'static str, Datagram) {
+        ("order", datagram(node(self.reign.leader), self.reign.order()))
     }
 
     fn next(&mut self) -> (&'static str, Datagram) {
