@@ -69,7 +69,7 @@ fn a_link_that_goes_down_stops_nobody() {
             sender.queue.send(receiver.own, &[1; 1_000], &[]);
         }
         sender.queue.flush();
-        assert!(begin.elapsed() < Duration::from_secs(5));
+        testing::timely!(begin.elapsed() < Duration::from_secs(5), "{:?}", begin.elapsed());
         asked += 5_000;
         let BackendCounters { sent, dropped_send, .. } = sender.queue.counters();
         assert_eq!(sent + dropped_send, asked, "D2");

@@ -62,7 +62,8 @@ fn leaves_nothing(lab: &Lab) {
         || aya::programs::loaded_programs().flatten().any(|one| ids.contains(&one.id()));
     assert!(is_loaded(), "{said}");
     node.signal(libc::SIGKILL).unwrap();
-    let looks = (0..500).inspect(|_| std::thread::sleep(Duration::from_millis(10)));
+    // A kernel worker frees them, which takes seconds on a busy machine.
+    let looks = (0..6_000).inspect(|_| std::thread::sleep(Duration::from_millis(10)));
     assert!({ looks }.any(|_| !is_loaded()));
 }
 
