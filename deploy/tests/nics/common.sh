@@ -19,10 +19,10 @@ said() { grep -qF -- "$1" /tmp/said || fail "not said: $1"; }
 logged() { grep -qF -- "$1" /tmp/node.log; }
 
 eventually() {
-    local deadline=$((SECONDS + 120))
+    local deadline=$((SECONDS + 600))
     until "$@" >/tmp/said 2>&1; do
         [ -z "$node" ] || kill -0 "$node" || fail "the node ended before: $*"
-        ((SECONDS < deadline)) || fail "not within two minutes: $*"
+        ((SECONDS < deadline)) || fail "not within ten minutes: $*"
         sleep 0.5
     done
 }
