@@ -92,19 +92,25 @@ fn the_switch_in_xdp_aggregates_while_its_process_stands_still() {
             .unwrap()
     };
     let (_, switch) = lab.view.aggregator().unwrap();
+    let in_use = || {
+        let status = |node| lab.view.status(node).ok();
+        lab.view.nodes().filter_map(status).any(|status| !status.more["aggregator"].is_null())
+    };
     let aggregates = |_| {
+        // Only the process can configure the switch. A leader that gave the switch up retries after a pause that doubles.
+        let serves = |_| {
+            run(&lab, "lancet", LOAD);
+            in_use()
+        };
+        assert!(in_use() || (0..120).any(serves), "no leader uses the switch");
         switch.signal(libc::SIGSTOP).unwrap();
         let before = heard();
         run(&lab, "lancet", LOAD);
         let after = heard();
         switch.signal(libc::SIGCONT).unwrap();
-        let did = after > before + 10;
-        if !did {
-            // A leader that was held up, or a new one, needs the process to take the switch up again.
-            run(&lab, "lancet", LOAD);
-        }
-        did
+        after > before + 10
     };
+    // A stalled leader gives the switch up, and that attempt shows nothing.
     assert!((0..5).any(aggregates));
     lab.down().unwrap();
 }
