@@ -31,7 +31,7 @@ mapfile -t crates < <(cargo metadata --locked --no-deps --format-version 1 |
 
 json=$(mktemp -d)
 trap 'rm -rf "$json"' EXIT
-RUSTDOC=$here/api/rustdoc-json.sh RUSTDOCFLAGS='--cap-lints allow' document --quiet --workspace --lib "${features[@]}"
+RUSTDOC=$here/api/rustdoc-json.sh RUSTDOCFLAGS='-D warnings' document --quiet --workspace --lib "${features[@]}"
 for crate in "${crates[@]}"; do mv "$target/doc/$crate.json" "$json/"; done
 cargo build --quiet --locked -p api-check
 "$target/debug/api-check" "$action" "$json" deploy/api/released

@@ -184,6 +184,17 @@ need_cargo_tool() {
     command -v "$1" >/dev/null || cargo install --quiet --locked --debug --root "$target/tools" "$1@$2"
 }
 
+# Building cargo-deny takes five CPU-minutes, so conda-forge's build is used where micromamba is installed.
+need_cargo_deny() {
+    local prefix=$target/tools/cargo-deny version=0.19.0
+    PATH=$PATH:$prefix/bin
+    if ! command -v cargo-deny >/dev/null && command -v micromamba >/dev/null; then
+        micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "cargo-deny=$version" ||
+            printf 'micromamba has no cargo-deny %s: building it\n' "$version"
+    fi
+    need_cargo_tool cargo-deny "$version"
+}
+
 # root_step NAME COMMAND...: a step that needs root, for network namespaces.
 root_step() {
     if [ "$(id -u)" -eq 0 ]; then
@@ -204,7 +215,7 @@ guest_step() {
 
 # What computes and never looks at a clock.
 timeless() {
-    step 'dependencies, their checker' need_cargo_tool cargo-deny 0.20.2
+    step 'dependencies, their checker' need_cargo_deny
     step 'dependencies' dependencies
     step 'simulator and model, built' cargo build --locked --profile proof "${proofs[@]}" --bins --tests
     step 'tests of simulator and model' cargo test --locked --profile proof "${proofs[@]}" --no-fail-fast
@@ -248,8 +259,7 @@ if [ "$size" = quick ]; then
     step 'unit tests and scripts' quick_tests
 else
     step 'lint without DPDK' cargo clippy --locked --workspace -- -D warnings
-    step 'documentation' documentation
-    step 'released API' deploy/api.sh
+    step 'released API, and links in its documentation' deploy/api.sh
     step 'tests, built' build_tests
     step 'tests' tests
     step 'test gate' deploy/tests/gate.sh
@@ -263,6 +273,7 @@ else
 fi
 
 if [ "$size" = long ]; then
+    step 'documentation as HTML' documentation
     step 'overload' cargo xtask load
     step 'programs, as users build them' cargo build --locked --release "${features[@]}" -p hovercraft-node -p lancet-rs \
         -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-bench
