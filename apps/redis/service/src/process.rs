@@ -14,6 +14,7 @@ use std::{env, thread};
 
 use redis_machine::wire::SOCKET;
 use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::io::Errno;
 use tracing::{debug, info};
 
 use crate::{ServerError, end};
@@ -101,10 +102,22 @@ static PARENT: LazyLock<Sender<Order>> = LazyLock::new(|| {
     orders
 });
 
+/// The server loads only a module that is executable, which with `vm.memfd_noexec=1` a memfd is only on request.
+fn executable_memfd<T>(create: impl Fn(MemfdFlags) -> Result<T, Errno>) -> io::Result<T> {
+    match create(MemfdFlags::CLOEXEC | MemfdFlags::EXEC) {
+        // Kernels before 6.3 do not know the flag.
+        Err(Errno::INVAL) => Ok(create(MemfdFlags::CLOEXEC)?),
+        Err(Errno::ACCESS) => Err(io::Error::other(
+            "it needs an executable memfd, which the kernel denies; set the sysctl vm.memfd_noexec to 0 or 1",
+        )),
+        created => Ok(created?),
+    }
+}
+
 impl Process {
     pub(crate) fn start(program: &Path, folder: &Path) -> io::Result<Self> {
         let mut library =
-            File::from(memfd_create("hovercraft-redis-machine", MemfdFlags::CLOEXEC)?);
+            File::from(executable_memfd(|flags| memfd_create("hovercraft-redis-machine", flags))?);
         library.write_all(MACHINE)?;
         let (log, output) = io::pipe()?;
         let mut command = Command::new(program);
@@ -204,4 +217,25 @@ fn describe(status: Option<ExitStatus>, last_words: &str) -> String {
         None => "has ended".to_owned(),
     };
     format!("{how}; its last words: {last_words}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_memfd_is_executable_where_the_kernel_allows_the_flag() {
+        assert_eq!(executable_memfd(Ok).unwrap(), MemfdFlags::CLOEXEC | MemfdFlags::EXEC);
+        let rejecting = |error| {
+            executable_memfd(
+                |flags| if flags.contains(MemfdFlags::EXEC) { Err(error) } else { Ok(flags) },
+            )
+        };
+        assert_eq!(rejecting(Errno::INVAL).unwrap(), MemfdFlags::CLOEXEC);
+        assert!(rejecting(Errno::ACCESS).unwrap_err().to_string().contains("vm.memfd_noexec"));
+        assert_eq!(
+            rejecting(Errno::MFILE).unwrap_err().raw_os_error(),
+            Some(Errno::MFILE.raw_os_error())
+        );
+    }
 }
