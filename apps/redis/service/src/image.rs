@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::{env, panic};
 
 use r2p2::service::Snapshot;
 use redis_machine::wire::{DIGEST, FORK, MAGIC, RDB_FILE, SAVE, STATE_FILE};
@@ -58,11 +59,18 @@ impl Image {
 }
 
 impl Snapshot for Image {
-    /// Panics when the copy fails: a reader has no other way to say so (R3).
+    /// `read` cannot return an error, and a short snapshot must not pass for a whole one (R3). So a failure is logged, and unwinds the
+    /// calling thread with the [`io::Error`] as its payload. It is no bug, and prints no panic message.
     fn read(&mut self, buffer: &mut [u8]) -> usize {
         self.next(buffer).unwrap_or_else(|error| {
-            error!("redis-server gave no snapshot, for which it needs memory and room in TMPDIR: {error}");
-            panic!("redis-server gave no snapshot: {error}")
+            let what = if self.wanted == DIGEST { "digest" } else { "snapshot" };
+            let message = format!(
+                "the Redis {what} failed: {error}. It needs memory for a fork of the server, and space in {}; \
+                free some, or set TMPDIR to another directory",
+                env::temp_dir().display()
+            );
+            error!("{message}");
+            panic::resume_unwind(Box::new(io::Error::new(error.kind(), message)))
         })
     }
 
