@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod commands;
+mod determinism;
 mod door;
 mod replicas;
 mod servers;

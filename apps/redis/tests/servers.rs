@@ -14,10 +14,10 @@ use crate::replicas::Log;
 use crate::support::{Client, Running, eventually, server};
 
 /// Redis alone, in a folder of its own.
-struct Plain(Child, PathBuf);
+pub(crate) struct Plain(Child, PathBuf);
 
 impl Plain {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let folder = std::env::temp_dir().join(format!("plain-redis-{}", rand::random::<u64>()));
         fs::create_dir(&folder).unwrap();
         let mut command = Command::new("redis-server");
@@ -28,7 +28,7 @@ impl Plain {
         Self(command.spawn().unwrap(), folder)
     }
 
-    fn client(&self) -> Client<UnixStream> {
+    pub(crate) fn client(&self) -> Client<UnixStream> {
         Client(eventually(|| UnixStream::connect(self.1.join("socket")).ok()), Vec::new())
     }
 }

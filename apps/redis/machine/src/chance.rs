@@ -115,7 +115,7 @@ pub(crate) fn pop(server: &Server, words: &[&[u8]], resp3: bool) -> Value {
     let mut drawn = members(server, words[1], count, false);
     let removal: Vec<&[u8]> =
         [b"srem", words[1]].into_iter().chain(drawn.iter().map(Value::bytes)).collect();
-    hooks::as_pop(|| server.ask(&removal));
+    hooks::renaming_event("srem", "spop", || server.ask(&removal));
     match words.len() {
         2 => drawn.pop().unwrap_or(Value::Null),
         _ => Value::Many(if resp3 { b'~' } else { b'*' }, drawn),

@@ -126,6 +126,13 @@ pub fn unsupported(what: &str, why: &str) -> String {
     format!("ERR {what} is not supported behind the replicated log: {why}")
 }
 
+/// Compares a keyword as the server does: in any case, and up to a zero byte.
+pub(crate) fn is_option(word: &[u8], option: &str) -> bool {
+    word.split_at_checked(option.len()).is_some_and(|(front, rest)| {
+        front.eq_ignore_ascii_case(option.as_bytes()) && matches!(rest, [] | [0, ..])
+    })
+}
+
 /// Of `XREAD` and `XREADGROUP`: the time after `BLOCK`, and how many words stand before the keys.
 pub(crate) fn stream_options<'a>(words: &[&'a [u8]]) -> (Option<&'a [u8]>, usize) {
     let (mut at, mut block) = (1, None);

@@ -13,7 +13,7 @@ use crate::machine::Machine;
 use crate::resp::{Value, integer};
 use crate::server::{Filter, Server};
 use crate::wire::{self, Place};
-use crate::{Bytes, Client, budget, chance, key, preload};
+use crate::{Bytes, Client, budget, chance, key, lexical, preload};
 
 /// Stand-ins for commands of scripts, by what the server has to know to keep them from scripts that only read.
 const READ: &str = "hc.read";
@@ -72,7 +72,7 @@ thread_local! {
     static CALLER: Cell<Caller> = const { Cell::new(Caller::Node) };
     /// What the next stand-in stands for.
     static DIVERTED: Cell<Option<&'static Command>> = const { Cell::new(None) };
-    static POPS: Cell<bool> = const { Cell::new(false) };
+    static RENAMED: Cell<Option<(&'static str, &'static str)>> = const { Cell::new(None) };
 }
 
 pub(crate) fn commands(server: &Server) -> &'static Commands {
@@ -91,11 +91,16 @@ pub(crate) fn called_by<T>(caller: Caller, work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Subscribers hear of this `SREM` as of the `SPOP` that it is.
-pub(crate) fn as_pop(removal: impl FnOnce() -> Value) {
-    POPS.set(true);
-    removal();
-    POPS.set(false);
+/// Runs a command in place of the client's. Subscribers get its event `from` under the name `to`.
+pub(crate) fn renaming_event(
+    from: &'static str,
+    to: &'static str,
+    command: impl FnOnce() -> Value,
+) -> Value {
+    RENAMED.set(Some((from, to)));
+    let reply = command();
+    RENAMED.set(None);
+    reply
 }
 
 pub(crate) fn tell(event: Event) {
@@ -117,7 +122,8 @@ pub(crate) fn key_changed(server: &Server, class: i32, event: &[u8], name: &[u8]
         bytes.push(server.db());
         bytes.extend_from_slice(name);
         chance::changed(&bytes[key.clone()], event);
-        bytes.extend_from_slice(if POPS.get() && event == b"srem" { b"spop" } else { event });
+        let renamed = RENAMED.get().filter(|(from, _)| from.as_bytes() == event);
+        bytes.extend_from_slice(renamed.map_or(event, |(_, to)| to.as_bytes()));
         list.push(Event::Key { name: key.end..bytes.len(), key, class });
     });
 }
@@ -146,7 +152,9 @@ pub(crate) fn filter(filter: &mut Filter) {
             DIVERTED.set(diverted(filter, script == Caller::WritingScript));
             match DIVERTED.get().map(|command| command.name.as_str()) {
                 None => {}
-                Some("spop" | "sort") => filter.replace(0, WRITE),
+                Some("spop" | "sort" | "zremrangebylex" | "zrangestore") => {
+                    filter.replace(0, WRITE)
+                }
                 Some("publish" | "spublish") => filter.replace(0, PUBLISH),
                 Some(_) => filter.replace(0, READ),
             }
@@ -191,7 +199,8 @@ fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
     let is_ours = command.refusal.is_some()
         || channels::is_answered(&command.name)
         || chance::draws_too_many(&command.name, Some(filter.word(2)))
-        || (may_write && (command.is_unsteady || ties()));
+        || (may_write && (command.is_unsteady || ties()))
+        || (may_write && lexical::has_range(&command.name, filter.words()));
     (is_ours && command.is_for_scripts && command.takes(filter.len())).then_some(command)
 }
 
@@ -231,6 +240,9 @@ fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
         Some(refusal) => Value::error(refusal),
         None if channels::is_answered(&command.name) => {
             CHANNELS.with_borrow(|channels| channels.answer(&command.name, &words))
+        }
+        None if lexical::has_range(&command.name, words.iter().copied()) => {
+            lexical::execute(server, &command.name, &words, server.speaks_resp3())
         }
         None => {
             let reply = chance::steady(server, &command.name, &words, server.speaks_resp3());

@@ -19,6 +19,7 @@ pub mod codec;
 pub mod commands;
 mod glob;
 mod hooks;
+mod lexical;
 mod machine;
 #[doc(hidden)]
 pub mod preload;

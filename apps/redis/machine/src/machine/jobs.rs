@@ -11,7 +11,7 @@ use crate::hooks::{self, Caller};
 use crate::resp::{self, OK, integer};
 use crate::server::{Server, Type};
 use crate::wire::{COMMAND_MAX, Finished, Job, Said, Task};
-use crate::{Bytes, chance, key};
+use crate::{Bytes, chance, key, lexical};
 
 impl Machine {
     pub(super) fn job<'a>(
@@ -173,6 +173,9 @@ impl Machine {
                 budget::begin_anew(server);
             }
             "spop" => chance::pop(server, words, resp3).put(out, resp3),
+            "zremrangebylex" | "zrangestore" => {
+                lexical::execute(server, name, words, resp3).put(out, resp3)
+            }
             "sort" if chance::has_option(words, "store") && chance::may_tie(words) => {
                 chance::steady(server, name, words, resp3).put(out, resp3)
             }
