@@ -127,7 +127,9 @@ impl Connection {
     }
 
     pub(crate) fn wants(&self) -> EventFlags {
+        // A client may write its whole pipeline before it reads: if it had to wait here too, neither side would go on.
         let is_ahead = self.input.waiting() > INPUT_AHEAD
+            && !self.conversation.waits_for_reader()
             && matches!(self.conversation.phase, Phase::Ready | Phase::Sent);
         let mut wants = EventFlags::empty();
         wants.set(EventFlags::IN, !self.has_ended && !is_ahead);

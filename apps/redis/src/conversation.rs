@@ -11,7 +11,12 @@ use crate::input::{Input, ROOM};
 mod local;
 
 /// A job takes no further command above so many bytes.
-const JOB_BYTES: usize = 32 << 10;
+pub(crate) const JOB_BYTES: usize = 32 << 10;
+
+/// Nodes cannot postpone a read that a write follows, however long its reply is. So a job takes no write after more reads than this,
+/// and each such read weighs so much in a request of writes.
+const READS_BEFORE_WRITE: usize = 32;
+const READ_BEFORE_WRITE_WEIGHT: usize = 4;
 
 /// No job is begun while so many bytes wait to be sent.
 pub(crate) const OUTPUT_FULL: usize = 4 << 20;
@@ -29,6 +34,8 @@ pub(crate) struct House {
     pub(crate) password: Option<Vec<u8>>,
     /// Members of the cluster.
     pub(crate) nodes: usize,
+    /// [`JOB_BYTES`], or less where requests are short: a job that does not fit one travels as writes.
+    pub(crate) job_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -60,6 +67,11 @@ struct Steps {
     count: usize,
     weight: usize,
     writes: bool,
+    /// Commands that only read, and how many of them a write follows.
+    reads: usize,
+    reads_before_write: usize,
+    /// They are what the nodes have postponed of a job.
+    is_remainder: bool,
     /// What follows depends on their outcome.
     ends_job: bool,
 }
@@ -71,8 +83,16 @@ impl Steps {
         self.count += 1;
         self.weight +=
             if name.starts_with("eval") || name.starts_with("fcall") { SCRIPT_WEIGHT } else { 1 };
-        self.writes |= command.writes(words);
+        if command.writes(words) {
+            self.note_write();
+        } else {
+            self.reads += 1;
+        }
         self.ends_job |= command.blocks(words) || name.ends_with("subscribe");
+    }
+
+    fn note_write(&mut self) {
+        (self.writes, self.reads_before_write) = (true, self.reads);
     }
 }
 
@@ -119,7 +139,7 @@ impl Conversation {
     pub(crate) fn advance(&mut self, input: &mut Input, house: &House) -> bool {
         let (mut words, mut starves) = (Vec::new(), false);
         while !(self.is_over || self.job.ends_job || self.question.is_some())
-            && self.job.bytes.len() < JOB_BYTES
+            && self.job.bytes.len() < house.job_bytes
             && self.output.len() < OUTPUT_FULL
         {
             let rest = &input.bytes[input.at..];
@@ -213,6 +233,9 @@ impl Conversation {
             }
         };
         let (name, only_listens) = (command.name.as_str(), self.is_subscribed && !self.resp3);
+        if self.job.reads > READS_BEFORE_WRITE && self.adds_write(command, words) {
+            return false;
+        }
         let leaves = matches!(name, "quit" | "reset");
         if self.is_stranger(house) && !leaves && !matches!(name, "auth" | "hello") {
             self.refuse("NOAUTH Authentication required.");
@@ -238,6 +261,16 @@ impl Conversation {
         true
     }
 
+    fn adds_write(&self, command: &Command, words: &[&[u8]]) -> bool {
+        match &self.transaction {
+            Some((queued, _)) => {
+                matches!(command.name.as_str(), "exec" | "discard")
+                    && (queued.writes || self.watches)
+            }
+            None => command.writes(words),
+        }
+    }
+
     fn transact(&mut self, command: &Command, words: &[&[u8]], frame: &[u8]) {
         match (command.name.as_str(), &mut self.transaction) {
             ("multi", None) => {
@@ -255,7 +288,10 @@ impl Conversation {
                 resp::put_number(&mut self.job.bytes, b'#', queued.count);
                 self.job.bytes.extend_from_slice(&queued.bytes);
                 self.job.weight += queued.weight;
-                self.job.writes |= mem::take(&mut self.watches) || queued.writes;
+                self.job.reads += queued.reads;
+                if mem::take(&mut self.watches) || queued.writes {
+                    self.job.note_write();
+                }
                 self.job.ends_job |= queued.ends_job;
                 self.transaction = None;
             }
@@ -277,7 +313,7 @@ impl Conversation {
         self.transaction = None;
         if mem::take(&mut self.watches) {
             resp::put_strings(&mut self.job.bytes, &["discard"]);
-            self.job.writes = true;
+            self.job.note_write();
         }
         self.lines().extend_from_slice(reply);
     }
@@ -289,7 +325,16 @@ impl Conversation {
 
     /// Bytes of its job that are not sent, and its weight.
     pub(crate) fn size(&self) -> (usize, usize) {
-        (self.job.bytes.len() - self.sent, self.job.weight)
+        let Steps { bytes, weight, writes, reads_before_write, .. } = &self.job;
+        (
+            bytes.len() - self.sent,
+            if *writes { reads_before_write * READ_BEFORE_WRITE_WEIGHT } else { *weight },
+        )
+    }
+
+    /// Whether the rest of its job waits until the client has read more of its replies.
+    pub(crate) fn waits_for_reader(&self) -> bool {
+        self.job.is_remainder && self.output.len() >= OUTPUT_FULL
     }
 
     /// Its job, or the next `max` bytes of it.
@@ -302,9 +347,15 @@ impl Conversation {
         Job { client: self.id, task, db: self.db, resp3: self.resp3, steps }
     }
 
-    pub(crate) fn finished(&mut self, finished: &Finished<'_>) {
+    /// The last `postponed` bytes of the job were not executed. Returns whether any were.
+    pub(crate) fn finished(&mut self, finished: &Finished<'_>, postponed: usize) -> bool {
         (self.db, self.is_subscribed) = (finished.db, finished.is_subscribed);
-        if self.sent < self.job.bytes.len() {
+        let executed = self.job.bytes.len().saturating_sub(postponed);
+        if postponed > 0 {
+            self.job.bytes.drain(..executed);
+            (self.job.writes, self.job.is_remainder) = (false, true);
+            (self.phase, self.sent) = (Phase::Ready, 0);
+        } else if self.sent < self.job.bytes.len() {
             self.phase = Phase::Ready;
         } else {
             self.drop_job();
@@ -318,6 +369,14 @@ impl Conversation {
             self.output.extend_from_slice(finished.replies);
         }
         after.iter().for_each(|(number, news, bytes)| self.mail(*number, *news, bytes));
+        executed > 0
+    }
+
+    /// Its job, which only reads, gets no reply and is to be sent again.
+    pub(crate) fn resend(&mut self) {
+        let Self { db, is_subscribed, .. } = *self;
+        let nothing = Finished { db, is_subscribed, is_blocked: false, mail: 0, replies: &[] };
+        self.finished(&nothing, self.job.bytes.len());
     }
 
     fn drop_job(&mut self) {

@@ -18,7 +18,7 @@ use socket2::SockRef;
 use stdio::eprintln;
 
 use crate::connection::{self, Connection, Connections};
-use crate::conversation::{House, Phase};
+use crate::conversation::{House, JOB_BYTES, Phase};
 use crate::link::Link;
 
 /// What epoll says instead of a client's number.
@@ -34,7 +34,7 @@ const MAIL_READ: usize = 1 << 20;
 const GATHER: Duration = Duration::from_millis(1);
 const OPEN_FREELY: usize = 2;
 const WRITES_MAX: usize = 32;
-/// A request is full at so many bytes; one of reads also at this weight, so that they spread over the nodes.
+/// A request is full at so many bytes; also at this weight, so that reads spread over the nodes, and writes carry few of them.
 const REQUEST_BYTES: usize = 32 << 10;
 const READ_WEIGHT: usize = 256;
 
@@ -75,6 +75,25 @@ struct Queue {
     bytes: usize,
     weight: usize,
     sent_at: Instant,
+}
+
+/// Puts a client into the queue for its kind of job, if it has a job to send.
+fn enqueue(
+    queues: &mut [Queue; 2],
+    one: &mut Connection,
+    steps_max: usize,
+    push: fn(&mut VecDeque<u64>, u64),
+) {
+    let talk = &one.conversation;
+    if talk.phase == Phase::Ready
+        && !talk.waits_for_reader()
+        && !core::mem::replace(&mut one.is_queued, true)
+    {
+        let (queue, (bytes, weight)) =
+            (&mut queues[usize::from(talk.writes(steps_max))], talk.size());
+        push(&mut queue.clients, talk.id);
+        (queue.bytes, queue.weight) = (queue.bytes + bytes, queue.weight + weight);
+    }
 }
 
 /// Serves Redis clients.
@@ -129,6 +148,7 @@ impl Door {
                 commands,
                 password: settings.password,
                 nodes: link.client.servers().len(),
+                job_bytes: JOB_BYTES.min(link.steps_max / 2),
             },
             listener,
             epoll,
@@ -262,13 +282,8 @@ impl Door {
             } else {
                 self.listeners.remove(&id)
             };
-            if talk.phase == Phase::Ready && !core::mem::replace(&mut one.is_queued, true) {
-                let (queue, (bytes, weight)) =
-                    (&mut self.queues[usize::from(talk.writes(self.link.steps_max))], talk.size());
-                queue.clients.push_back(id);
-                (queue.bytes, queue.weight) = (queue.bytes + bytes, queue.weight + weight);
-            }
-            if let Some(question) = talk.question.take() {
+            enqueue(&mut self.queues, one, self.link.steps_max, VecDeque::push_back);
+            if let Some(question) = one.conversation.question.take() {
                 self.stirred.extend(connection::answer(&mut self.connections, id, &question));
                 self.stirred.push(id);
             } else if one.is_done() {
@@ -307,7 +322,7 @@ impl Door {
         if !self.link.has_room() || open >= open_max {
             None
         } else if !queue.clients.is_empty() {
-            let is_full = queue.bytes >= REQUEST_BYTES || (!writes && queue.weight >= READ_WEIGHT);
+            let is_full = queue.bytes >= REQUEST_BYTES || queue.weight >= READ_WEIGHT;
             Some(if open < OPEN_FREELY || is_full { now } else { queue.sent_at + GATHER })
         } else if writes {
             (open == 0).then(|| if self.mail_read > MAIL_READ { now } else { queue.sent_at + BEAT })
@@ -326,8 +341,8 @@ impl Door {
         let (mut cargo, mut weights) = (self.link.cargo(), 0);
         while let Some(one) = queue.clients.front().and_then(|id| self.connections.get_mut(id)) {
             let (bytes, weight) = one.conversation.size();
-            let is_full = cargo.bytes.len() + bytes > REQUEST_BYTES.min(max)
-                || (!writes && weights >= READ_WEIGHT);
+            let is_full =
+                cargo.bytes.len() + bytes > REQUEST_BYTES.min(max) || weights >= READ_WEIGHT;
             if is_full && !cargo.clients.is_empty() {
                 break;
             }
@@ -346,7 +361,8 @@ impl Door {
 
     fn receive(&mut self, now: Instant) {
         let Self { link, connections, stirred, mail_at, mail_read, lacks_mail, .. } = self;
-        let received = link.receive(now, |clients, mut jobs, next_mail| {
+        let mut unserved = Vec::new();
+        let received = link.receive(now, |clients, postponed, mut jobs, next_mail| {
             // The mail stands behind the jobs, and some of it is older than they are.
             let mut rest = jobs;
             clients.iter().try_for_each(|_| Finished::take(&mut rest).map(drop))?;
@@ -364,11 +380,25 @@ impl Door {
                 }
             }
             stirred.extend(clients);
-            clients.iter().try_for_each(|id| {
-                connections.get_mut(id)?.conversation.finished(&Finished::take(&mut jobs)?);
+            clients.iter().enumerate().try_for_each(|(position, id)| {
+                let left = postponed.get(&position).copied().unwrap_or(0);
+                let talk = &mut connections.get_mut(id)?.conversation;
+                if !talk.finished(&Finished::take(&mut jobs)?, left) {
+                    unserved.push(*id);
+                }
                 Some(())
             })
         });
+        for id in link.released.drain(..) {
+            connections.get_mut(&id).into_iter().for_each(|one| one.conversation.resend());
+            stirred.push(id);
+            unserved.push(id);
+        }
+        // They go first, so that no client with long replies can starve them.
+        for id in unserved.iter().rev() {
+            let Some(one) = connections.get_mut(id) else { continue };
+            enqueue(&mut self.queues, one, link.steps_max, VecDeque::push_front);
+        }
         self.house.nodes = self.link.client.servers().len();
         match received {
             Ok(()) if self.is_cut_off && self.link.is_known => {

@@ -1,6 +1,6 @@
 //! The door's side of the cluster: requests under way, each asked again until its whole reply is here (D2).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, ensure};
@@ -9,7 +9,8 @@ use hovercraft_config::Cluster;
 use r2p2::refusal::Reason;
 use redis_machine::codec::Coded;
 use redis_machine::commands::Commands;
-use redis_machine::wire::{Ask, Head, OVERHEAD, Piece, Said};
+use redis_machine::extension::{self, CONTINUE_READ, Postponed};
+use redis_machine::wire::{Ask, Head, Job, OVERHEAD, Piece, Said};
 
 use crate::Settings;
 
@@ -22,10 +23,25 @@ const WINDOW: u64 = 1_024;
 /// The table of commands has to fit.
 const REPLY_MIN: usize = 64 << 10;
 
+/// Versions of a long reply that are collected at a time, and the bytes that a request needs to list them.
+const VERSIONS_MAX: usize = 12;
+const VERSIONS_BYTES: usize = 1 + 20 * VERSIONS_MAX;
+
+const STRANGE_REPLY: &str = "a reply of the cluster is not understood";
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Stage {
+    /// It is sent as its [`Ask`] says.
+    Asking,
+    /// A read that fetches its long reply.
+    LongRead,
+}
+
 /// A request under way.
 #[derive(Debug)]
 struct Flight {
     ask: Ask,
+    stage: Stage,
     /// Of a write; 0 for a read.
     number: u64,
     cargo: Cargo,
@@ -58,6 +74,10 @@ pub(crate) struct Link {
     before: u64,
     timeout: Duration,
     flights: BTreeMap<u64, Flight>,
+    /// Reads that wait to fetch a long reply, with their tags. One fetches at a time, which bounds the memory here and on the nodes.
+    long_reads: VecDeque<(u64, Flight)>,
+    /// Clients whose read was taken out of its request, and has to be sent again.
+    pub(crate) released: Vec<u64>,
     tags: u64,
     /// Why a request last failed, since one was answered.
     trouble: Option<CallError>,
@@ -91,11 +111,13 @@ impl Link {
         let mut link = Self {
             client,
             head,
-            steps_max: request_max.min(256 << 10) - OVERHEAD,
+            steps_max: request_max.min(256 << 10) - OVERHEAD - VERSIONS_BYTES,
             is_known: false,
             before: 0,
             timeout: settings.timeout,
             flights: BTreeMap::new(),
+            long_reads: VecDeque::new(),
+            released: Vec::new(),
             tags: 0,
             trouble: None,
             spare: Vec::new(),
@@ -113,6 +135,8 @@ impl Link {
                 Head { door: rand::random(), reply_max: self.head.reply_max, ..Head::default() };
         }
         self.flights.clear();
+        self.long_reads.clear();
+        self.released.clear();
         let mut cargo = self.cargo();
         self.before.put(&mut cargo.bytes);
         self.start(Ask::Hello, false, cargo, now);
@@ -138,7 +162,8 @@ impl Link {
     }
 
     pub(crate) fn asks_for_mail(&self) -> bool {
-        self.flights.values().any(|flight| flight.cargo.clients.is_empty())
+        let waiting = self.long_reads.iter().map(|(_, flight)| flight);
+        self.flights.values().chain(waiting).any(|flight| flight.cargo.clients.is_empty())
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -153,6 +178,7 @@ impl Link {
             self.tags,
             Flight {
                 ask,
+                stage: Stage::Asking,
                 number,
                 cargo,
                 since: now,
@@ -171,12 +197,18 @@ impl Link {
         {
             let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
             self.request.clear();
-            Head {
+            let head = Head {
                 number: if flight.number == 0 { tag } else { flight.number },
                 wall_us: wall.as_micros().try_into().unwrap_or(0),
                 ..self.head
+            };
+            match flight.stage {
+                Stage::Asking => extension::put_request(&head, flight.ask as u8, &mut self.request),
+                Stage::LongRead => {
+                    extension::put_request(&head, CONTINUE_READ, &mut self.request);
+                    flight.received().put(&mut self.request);
+                }
             }
-            .ask(flight.ask, &mut self.request);
             self.request.extend_from_slice(&flight.cargo.bytes);
             let reads = flight.ask == Ask::Fetch || (flight.ask == Ask::Jobs && flight.number == 0);
             let submitted = self.client.submit(
@@ -201,56 +233,31 @@ impl Link {
         .min()
     }
 
-    /// Hands each whole reply to `landed`, with the clients of its jobs and the number of the next mail. An error says why the door has
-    /// to [`Self::begin_anew`].
+    /// Hands each whole reply to `landed`, with the clients of its jobs, what is postponed of these, and the number of the next mail. An
+    /// error says why the door has to [`Self::begin_anew`].
     pub(crate) fn receive(
         &mut self,
         now: Instant,
-        mut landed: impl FnMut(&[u64], &[u8], &mut u64) -> Option<()>,
+        mut landed: impl FnMut(&[u64], &Postponed, &[u8], &mut u64) -> Option<()>,
     ) -> Result<(), String> {
-        const STRANGE: &str = "a reply of the cluster is not understood";
         self.client.turn();
         while let Some(completion) = self.client.next_completion() {
             let Some(flight) = self.flights.get_mut(&completion.tag) else { continue };
             flight.due = Some(now + PAUSE * flight.tries.min(1));
             flight.tries += 1;
-            let answer = match completion.result {
-                Ok(answer) => answer,
+            match completion.result {
+                Ok(answer) => self.on_reply(completion.tag, &answer.body, now, &mut landed)?,
                 Err(error @ CallError::Refused(Reason::TooLarge | Reason::ReplyTooLong)) => {
                     return Err(format!(
                         "{error}: has the door's cluster.ron the cluster's limits?"
                     ));
                 }
-                Err(error) => {
-                    self.trouble = Some(error);
-                    continue;
-                }
-            };
-            let (mut reply, whole) = (&answer.body[..], &mut Vec::new());
-            match Said::take(&mut reply).ok_or(STRANGE)? {
-                Said::Done => {}
-                Said::Long => {
-                    let Some(all) = flight.add(Piece::take(&mut reply).ok_or(STRANGE)?, now) else { continue };
-                    *whole = all;
-                    reply = whole.get(1..).ok_or(STRANGE)?;
-                }
-                Said::AsWrite if flight.number == 0 => {
-                    self.head.number += 1;
-                    (flight.number, flight.tries) = (self.head.number, 0);
-                    // Behind the writes of this turn: they may say that the client is gone for whom this one would pop.
-                    flight.due = Some(now + Duration::from_nanos(1));
-                    continue;
-                }
-                Said::AsWrite | Said::Later => continue,
-                Said::Forgotten => return Err("the cluster has forgotten this door: it was cut off for long, or the cluster began anew".to_owned()),
-                Said::Refused if flight.ask == Ask::Hello && now < flight.since + self.timeout / 2 => continue,
-                Said::Refused => return Err(String::from_utf8_lossy(reply).into_owned()),
+                Err(error) => self.trouble = Some(error),
             }
-            landed(&flight.cargo.clients, reply, &mut self.head.mail).ok_or(STRANGE)?;
-            (self.is_known, self.trouble) = (true, None);
-            flight.cargo.bytes.clear();
-            flight.cargo.clients.clear();
-            self.spare.extend(self.flights.remove(&completion.tag).map(|flight| flight.cargo));
+        }
+        if !self.long_reads.is_empty() && !self.fetches_long_read() {
+            let next = self.long_reads.pop_front();
+            self.flights.extend(next.map(|(tag, flight)| (tag, Flight { since: now, ..flight })));
         }
         if self.flights.values().all(|flight| now < flight.since + self.timeout) {
             return Ok(());
@@ -263,11 +270,83 @@ impl Link {
             ),
         })
     }
+
+    fn on_reply(
+        &mut self,
+        tag: u64,
+        answer: &[u8],
+        now: Instant,
+        landed: &mut impl FnMut(&[u64], &Postponed, &[u8], &mut u64) -> Option<()>,
+    ) -> Result<(), String> {
+        let Some(flight) = self.flights.get_mut(&tag) else { return Ok(()) };
+        let mut reply = answer;
+        let (mut said, mut postponed) = extension::take_reply(&mut reply).ok_or(STRANGE_REPLY)?;
+        let whole;
+        if said == Said::Long {
+            let Some(all) = flight.add(Piece::take(&mut reply).ok_or(STRANGE_REPLY)?, now) else {
+                if flight.number == 0 && flight.stage == Stage::Asking {
+                    self.queue_long_read(tag);
+                }
+                return Ok(());
+            };
+            whole = all;
+            reply = &whole;
+            (said, postponed) = extension::take_reply(&mut reply).ok_or(STRANGE_REPLY)?;
+        }
+        match (said, flight.stage) {
+            (Said::Done, _) => {}
+            // A node of an older release refuses to continue a read.
+            (Said::AsWrite, _) | (Said::Refused, Stage::LongRead) if flight.number == 0 => {
+                self.head.number += 1;
+                (flight.number, flight.stage, flight.tries) = (self.head.number, Stage::Asking, 0);
+                flight.pieces.clear();
+                // Behind the writes of this turn: they may say that the client is gone for whom this one would pop.
+                flight.due = Some(now + Duration::from_nanos(1));
+                return Ok(());
+            }
+            (Said::AsWrite | Said::Later, _) => return Ok(()),
+            (Said::Forgotten, _) => return Err("the cluster has forgotten this door: it was cut off for long, or the cluster began anew".to_owned()),
+            (Said::Refused, _) if flight.ask == Ask::Hello && now < flight.since + self.timeout / 2 => return Ok(()),
+            (Said::Refused, _) => return Err(String::from_utf8_lossy(reply).into_owned()),
+            (Said::Long, _) => return Err(STRANGE_REPLY.to_owned()),
+        }
+        landed(&flight.cargo.clients, &postponed, reply, &mut self.head.mail)
+            .ok_or(STRANGE_REPLY)?;
+        (self.is_known, self.trouble) = (true, None);
+        flight.cargo.bytes.clear();
+        flight.cargo.clients.clear();
+        self.spare.extend(self.flights.remove(&tag).map(|flight| flight.cargo));
+        Ok(())
+    }
+
+    fn fetches_long_read(&self) -> bool {
+        self.flights.values().any(|flight| flight.stage == Stage::LongRead)
+    }
+
+    /// A read has got the first piece of a long reply. Only its first job was executed, and the others need not wait for it.
+    fn queue_long_read(&mut self, tag: u64) {
+        let Some(mut flight) = self.flights.remove(&tag) else { return };
+        let Cargo { bytes, clients } = &mut flight.cargo;
+        if clients.len() > 1 || !self.long_reads.is_empty() || self.fetches_long_read() {
+            flight.pieces.clear();
+        }
+        let mut others = &bytes[..];
+        if Job::take(&mut others).is_some() {
+            bytes.truncate(bytes.len() - others.len());
+            self.released.extend(clients.drain(1..));
+        }
+        flight.stage = Stage::LongRead;
+        self.long_reads.push_back((tag, flight));
+    }
 }
 
 impl Flight {
     /// The whole reply, if this was its last piece; else the next one is asked for.
     fn add(&mut self, piece: Piece, now: Instant) -> Option<Vec<u8>> {
+        if self.pieces.len() >= VERSIONS_MAX && !self.pieces.contains_key(&piece.hash) {
+            let shortest = self.received().into_iter().min_by_key(|(_, len)| *len);
+            self.pieces.retain(|hash, _| shortest.is_none_or(|(shortest, _)| shortest != *hash));
+        }
         let bytes = self.pieces.entry(piece.hash).or_default();
         if bytes.len() == piece.at {
             bytes.extend(piece.bytes);
@@ -275,11 +354,18 @@ impl Flight {
         if bytes.len() >= piece.len {
             return Some(core::mem::take(bytes));
         }
-        let has: BTreeMap<u64, usize> =
-            self.pieces.iter().map(|(hash, bytes)| (*hash, bytes.len())).collect();
-        self.cargo.bytes.clear();
-        has.put(&mut self.cargo.bytes);
-        (self.ask, self.since, self.due, self.tries) = (Ask::Fetch, now, Some(now), 0);
+        // A read keeps its jobs, for a node that has to execute it again.
+        if self.number > 0 {
+            self.ask = Ask::Fetch;
+            self.cargo.bytes.clear();
+            self.received().put(&mut self.cargo.bytes);
+        }
+        (self.since, self.due, self.tries) = (now, Some(now), 0);
         None
+    }
+
+    /// Bytes that have come of each version of a long reply.
+    fn received(&self) -> BTreeMap<u64, usize> {
+        self.pieces.iter().map(|(hash, bytes)| (*hash, bytes.len())).collect()
     }
 }

@@ -4,6 +4,7 @@
 mod commands;
 mod determinism;
 mod door;
+mod reads;
 mod replicas;
 mod servers;
 mod support;

@@ -2,6 +2,7 @@
 
 use r2p2::service::{Context, Reply, Service, Upcoming, state_hash};
 use redis_machine::codec::Coded;
+use redis_machine::extension;
 use redis_machine::resp::Value;
 use redis_machine::wire::{Ask, Finished, Head, Job, MORE_MAIL, Mail, Said, Task};
 use redis_service::Redis;
@@ -12,16 +13,18 @@ use crate::support::{encoded, shown};
 /// The date of log time zero.
 const BIRTH_US: u64 = 1_700_000_000_000_000;
 
-type Entry = (Context, Vec<u8>);
+pub(crate) type Entry = (Context, Vec<u8>);
 
 /// Entries as doors 0 and 1 would make them.
 #[derive(Default)]
 pub(crate) struct Log {
-    context: Context,
-    heads: [Head; 2],
+    pub(crate) context: Context,
+    pub(crate) heads: [Head; 2],
+    /// Requests are written as by a proxy of release 0.1.0.
+    pub(crate) is_old: bool,
 }
 
-fn apply(redis: &mut Redis, (context, request): &Entry, is_read: bool) -> Vec<u8> {
+pub(crate) fn apply(redis: &mut Redis, (context, request): &Entry, is_read: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     let reply = &mut Reply::new(&mut bytes, usize::MAX);
     if is_read {
@@ -50,11 +53,15 @@ impl Log {
     }
 
     /// Even clients are of one door, odd ones of the other. One without steps is gone.
-    fn entry(&mut self, client: usize, steps: &[u8], is_read: bool) -> Entry {
+    pub(crate) fn entry(&mut self, client: usize, steps: &[u8], is_read: bool) -> Entry {
         let (head, mut request) = (&mut self.heads[client % 2], Vec::new());
         head.number += u64::from(!is_read);
         head.floor = head.number;
-        head.ask(Ask::Jobs, &mut request);
+        if self.is_old {
+            head.ask(Ask::Jobs, &mut request);
+        } else {
+            extension::put_request(head, Ask::Jobs as u8, &mut request);
+        }
         Job {
             client: client as u64,
             task: if steps.is_empty() { Task::Reset } else { Task::Run },
@@ -68,13 +75,14 @@ impl Log {
     }
 
     /// The replies, then the mail.
-    fn read(&mut self, client: usize, mut reply: &[u8]) -> String {
-        let said = Said::take(&mut reply).unwrap();
+    pub(crate) fn read(&mut self, client: usize, mut reply: &[u8]) -> String {
+        let (said, postponed) = extension::take_reply(&mut reply).unwrap();
         let Some(Finished { mut replies, .. }) = Finished::take(&mut reply) else {
             return format!("{said:?}");
         };
         let mut all: Vec<String> =
             core::iter::from_fn(|| Value::take(&mut replies)).map(|value| shown(&value)).collect();
+        all.extend(postponed.values().map(|left| format!("{left} bytes left")));
         while let Some((number, mail)) = <(u64, Mail)>::take(&mut reply)
             && number != MORE_MAIL
         {
@@ -88,7 +96,13 @@ impl Log {
         all.join("; ")
     }
 
-    fn say(&mut self, redis: &mut Redis, client: usize, commands: &str, is_read: bool) -> String {
+    pub(crate) fn say(
+        &mut self,
+        redis: &mut Redis,
+        client: usize,
+        commands: &str,
+        is_read: bool,
+    ) -> String {
         let entry = self.entry(client, &encoded(commands), is_read);
         self.read(client, &apply(redis, &entry, is_read))
     }

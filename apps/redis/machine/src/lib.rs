@@ -9,6 +9,7 @@
 //! - M2. A read changes nothing. One that finds something due, such as a key's expiry, is sent back to come again as a write.
 //! - M3. A door's write is executed once, and its reply is kept until the door has it.
 //! - M4. No element is popped for a blocked client but in an entry of its own door, so none goes to a door that has died before.
+//! - M5. Only steps that change nothing are postponed to keep a reply short, so nodes need not agree on where a reply ends.
 #![deny(unsafe_code)]
 #![allow(unexpected_cfgs, reason = "`preloaded` is set for the shared library alone")]
 
@@ -17,6 +18,7 @@ mod chance;
 mod channels;
 pub mod codec;
 pub mod commands;
+pub mod extension;
 mod glob;
 mod hooks;
 mod lexical;

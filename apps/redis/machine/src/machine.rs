@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use crate::channels::CHANNELS;
 use crate::codec::{Coded, coded};
+use crate::extension::{self, Kind, PARTIAL, Postponed};
 use crate::hooks::{self, Events};
 use crate::server::Server;
-use crate::wire::{Ask, Head, Job, OVERHEAD, Piece, Place, Said, Task, VERSION};
+use crate::wire::{Ask, Head, Job, OVERHEAD, Piece, Place, Said, Task};
 use crate::{Bytes, Client, Key, chance};
 
 mod blocking;
@@ -18,12 +19,14 @@ mod effects;
 mod expiry;
 mod image;
 mod jobs;
+mod reads;
 mod settings;
 mod watches;
 
 use blocking::Waiters;
 use doors::Doors;
 use expiry::Expiry;
+use reads::LongReads;
 use watches::Watches;
 
 /// Room that a buffer keeps between two entries.
@@ -57,6 +60,24 @@ struct Kept {
 }
 coded!(Kept: hash, reply);
 
+impl Kept {
+    fn long(reply: Bytes) -> Self {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&reply);
+        Self { hash: hasher.finish(), reply }
+    }
+
+    /// Answers with the piece behind what the proxy has. Returns whether it is the last.
+    fn put_piece(&self, has: &BTreeMap<u64, usize>, reply_max: usize, out: &mut Bytes) -> bool {
+        let (hash, len) = (self.hash, self.reply.len());
+        let at = has.get(&hash).copied().unwrap_or(0).min(len);
+        let end = len.min(at.saturating_add(reply_max.saturating_sub(OVERHEAD)));
+        out.clear();
+        (Said::Long, Piece { hash, len, at, bytes: self.reply[at..end].to_vec() }).put(out);
+        end == len
+    }
+}
+
 /// The client whose job is in hand.
 #[derive(Clone, Copy, Debug, Default)]
 struct Turn {
@@ -76,9 +97,14 @@ pub(crate) struct Machine {
     published: i32,
     /// Requests and replies; this node's own.
     slow_reads: VecDeque<(Bytes, Bytes)>,
+    long_reads: LongReads,
     // The rest is of the entry in hand.
     log_us: u64,
     is_read: bool,
+    /// See [`crate::extension`].
+    is_extended: bool,
+    /// Length of the reply to the last step.
+    last_reply: Option<usize>,
     head: Head,
     turn: Turn,
     /// Messages for the client whose turn it is: they follow the reply that is being written.
@@ -122,14 +148,12 @@ impl Machine {
         out.clear();
         out.shrink_to(BUFFER);
         (self.log_us, self.is_read) = (place.log_us, place.is_read);
-        let asked = request
-            .split_off_first()
-            .filter(|&&version| version == VERSION)
-            .and_then(|_| Coded::take(&mut request));
-        let done = asked.ok_or(Said::Refused).and_then(|(ask, head): (Ask, Head)| {
-            self.head = head;
+        self.long_reads.drop_unused(place.log_us);
+        let asked = extension::take_request(&mut request).ok_or(Said::Refused);
+        let done = asked.and_then(|(kind, is_extended, head)| {
+            (self.head, self.is_extended, self.last_reply) = (head, is_extended, None);
             chance::seed(head.door ^ place.index.rotate_left(32));
-            self.answer(server, ask, request, &mut out)
+            self.answer(server, kind, request, &mut out)
         });
         if let Err(said) = done {
             out.clear();
@@ -144,16 +168,24 @@ impl Machine {
     fn answer(
         &mut self,
         server: &Server,
-        ask: Ask,
+        kind: Kind,
         mut rest: &[u8],
         out: &mut Bytes,
     ) -> Result<(), Said> {
         let head = self.head;
         Said::Done.put(out);
+        let ask = match kind {
+            Kind::Basic(ask) => ask,
+            Kind::ContinueRead => {
+                let received =
+                    Coded::take(&mut rest).filter(|_| self.is_read).ok_or(Said::Refused)?;
+                return self.read(server, rest, Some(&received), out);
+            }
+        };
         match ask {
             Ask::Commands => hooks::commands(server).put(out),
             Ask::Fetch => self.repeat(&Coded::take(&mut rest).ok_or(Said::Refused)?, out)?,
-            Ask::Jobs if self.is_read => self.read(server, rest, out)?,
+            Ask::Jobs if self.is_read => self.read(server, rest, None, out)?,
             _ if self.is_read => return Err(Said::AsWrite),
             Ask::Jobs => self.write(server, rest, out)?,
             Ask::Goodbye => self.forget_door(head.door),
@@ -164,17 +196,6 @@ impl Machine {
             }
         }
         Ok(())
-    }
-
-    fn read(&mut self, server: &Server, jobs: &[u8], out: &mut Bytes) -> Result<(), Said> {
-        self.state.doors.admit_read(&self.head, self.log_us)?;
-        let expires = self.expiry.is_due(self.time_us(self.log_us));
-        if expires || self.state.waiters.is_due(self.head.door, self.log_us) {
-            return Err(Said::AsWrite); // M2
-        }
-        self.jobs(server, jobs, out)?;
-        // Only what is kept can be fetched in pieces.
-        if out.len() > self.head.reply_max { Err(Said::AsWrite) } else { Ok(()) }
     }
 
     fn write(&mut self, server: &Server, jobs: &[u8], out: &mut Bytes) -> Result<(), Said> {
@@ -203,38 +224,46 @@ impl Machine {
             self.kept.insert((door, number), Kept { hash: 0, reply: out.clone() });
             return Ok(());
         }
-        let mut hasher = DefaultHasher::new();
-        hasher.write(out);
-        self.kept.insert((door, number), Kept { hash: hasher.finish(), reply: mem::take(out) });
+        self.kept.insert((door, number), Kept::long(mem::take(out)));
         self.repeat(&BTreeMap::new(), out)
     }
 
     fn jobs(&mut self, server: &Server, all: &[u8], out: &mut Bytes) -> Result<(), Said> {
-        let (mut jobs, mut words) = (all, Vec::new());
+        let (mut jobs, mut words, mut postponed) = (all, Vec::new(), Postponed::new());
+        let mut position = 0;
         while !jobs.is_empty() {
             let done =
                 self.job(server, Job::take(&mut jobs).ok_or(Said::Refused)?, &mut words, out);
             self.turn = Turn::default();
             self.own_messages.clear();
             self.ready.clear();
-            done?;
+            if let left @ 1.. = done? {
+                postponed.insert(position, left);
+            }
+            position += 1;
         }
-        self.state.doors.put_mail(&self.head, Job::all(all).map(|job| job.client), out);
+        let clients = Job::all(all).map(|job| job.client);
+        let limit = if all.is_empty() { self.reply_limit() } else { usize::MAX };
+        self.state.doors.put_mail(&self.head, clients, limit, out);
+        if !postponed.is_empty() {
+            // In place of `Said::Done`.
+            let mut front = vec![PARTIAL];
+            postponed.put(&mut front);
+            out.reserve_exact(front.len());
+            out.splice(..1, front);
+        }
         Ok(())
     }
 
     /// Answers with what is kept; of a long reply with the piece behind what the door has.
     fn repeat(&self, has: &BTreeMap<u64, usize>, out: &mut Bytes) -> Result<(), Said> {
         let Head { door, number, reply_max, .. } = self.head;
-        let Kept { hash, reply } = self.kept.get(&(door, number)).ok_or(Said::Forgotten)?;
-        out.clear();
-        if reply.len() <= reply_max {
-            out.extend_from_slice(reply);
-            return Ok(());
+        let kept = self.kept.get(&(door, number)).ok_or(Said::Forgotten)?;
+        if kept.reply.len() <= reply_max {
+            out.clone_from(&kept.reply);
+        } else {
+            kept.put_piece(has, reply_max, out);
         }
-        let at = has.get(hash).copied().unwrap_or(0).min(reply.len());
-        let bytes = reply[at..reply.len().min(at + reply_max.saturating_sub(OVERHEAD))].to_vec();
-        (Said::Long, Piece { hash: *hash, len: reply.len(), at, bytes }).put(out);
         Ok(())
     }
 

@@ -158,11 +158,13 @@ impl Doors {
     }
 
     /// Appends all mail that the door has not said it has; much of it only when that is all it asks for, or one of `clients` has some, which
-    /// stands before its replies. Else every request under way would bring a copy.
+    /// stands before its replies. Else every request under way would bring a copy. Mail that would take `out` beyond `limit` waits for the
+    /// next request, unless it is the first.
     pub(super) fn put_mail(
         &self,
         head: &Head,
         clients: impl Iterator<Item = u64>,
+        limit: usize,
         out: &mut Bytes,
     ) {
         let Some(door) = self.doors.get(&head.door) else { return };
@@ -171,18 +173,21 @@ impl Doors {
             let clients: BTreeSet<u64> = clients.collect();
             let mut receivers = unread().flat_map(|(_, mail)| &mail.clients);
             if !clients.is_empty() && !receivers.any(|one| clients.contains(one)) {
-                return (
-                    MORE_MAIL,
-                    Mail { news: News::Message, clients: Vec::new(), bytes: Vec::new() },
-                )
-                    .put(out);
+                return put_more_mail(out);
             }
         }
-        for (number, mail) in unread() {
+        for (position, (number, mail)) in unread().enumerate() {
+            if position > 0 && out.len() + mail.bytes.len() > limit {
+                return put_more_mail(out);
+            }
             number.put(out);
             mail.put(out);
         }
     }
+}
+
+fn put_more_mail(out: &mut Bytes) {
+    (MORE_MAIL, Mail { news: News::Message, clients: Vec::new(), bytes: Vec::new() }).put(out);
 }
 
 #[cfg(test)]

@@ -13,14 +13,25 @@ use crate::server::{Server, Type};
 use crate::wire::{COMMAND_MAX, Finished, Job, Said, Task};
 use crate::{Bytes, chance, key, lexical};
 
+/// How a job's steps ended.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum End {
+    Done,
+    /// The last one waits.
+    Blocked,
+    /// So many bytes of them were not executed (M5).
+    Postponed(usize),
+}
+
 impl Machine {
+    /// Returns how many bytes of its steps are postponed.
     pub(super) fn job<'a>(
         &mut self,
         server: &Server,
         job: Job<'a>,
         words: &mut Vec<&'a [u8]>,
         out: &mut Bytes,
-    ) -> Result<(), Said> {
+    ) -> Result<usize, Said> {
         let client = (self.head.door, job.client);
         self.turn = Turn { client, db: job.db, resp3: job.resp3 };
         if self.is_read && (job.task != Task::Run || self.state.parts.contains_key(&client)) {
@@ -31,45 +42,50 @@ impl Machine {
         }
         let (mail, mut replies) =
             (self.state.doors.next_mail(client.0), mem::take(&mut self.replies));
-        let is_blocked = match (self.state.parts.remove(&client), job.task) {
+        let end = match (self.state.parts.remove(&client), job.task) {
             (None, Task::Run | Task::Reset) => {
-                self.steps(server, job.steps, words, &mut replies)?
+                self.steps(server, job.steps, words, out.len(), &mut replies)?
             }
             (front, task) => {
                 let mut steps = front.unwrap_or_default();
                 steps.extend_from_slice(job.steps);
                 if task != Task::Part {
-                    self.steps(server, &steps, &mut Vec::new(), &mut replies)?
+                    self.steps(server, &steps, &mut Vec::new(), out.len(), &mut replies)?
                 } else if steps.len() <= 2 * COMMAND_MAX {
                     self.state.parts.insert(client, steps);
-                    false
+                    End::Done
                 } else {
                     return Err(Said::Refused);
                 }
             }
         };
         let is_subscribed = CHANNELS.with_borrow(|channels| channels.has(client));
+        let is_blocked = end == End::Blocked;
         Finished { db: self.turn.db, is_subscribed, is_blocked, mail, replies: &replies }.put(out);
         replies.clear();
         replies.shrink_to(BUFFER);
         self.replies = replies;
-        Ok(())
+        Ok(if let End::Postponed(left) = end { left } else { 0 })
     }
 
-    /// Whether the last one has blocked.
+    /// Earlier jobs have filled `used` bytes of the request's reply.
     fn steps<'a>(
         &mut self,
         server: &Server,
         mut steps: &'a [u8],
         words: &mut Vec<&'a [u8]>,
+        used: usize,
         out: &mut Bytes,
-    ) -> Result<bool, Said> {
+    ) -> Result<End, Said> {
         let mut is_blocked = false;
         while let Some(kind) = steps.first() {
+            let (left, at, db) = (steps.len(), out.len(), self.turn.db);
+            if self.postpones(server, steps, used + at) {
+                return Ok(End::Postponed(left));
+            }
             match kind {
                 b'*' => {
                     resp::words(&mut steps, words).ok_or(Said::Refused)?;
-                    let at = out.len();
                     let blocks =
                         self.command(server, words, out)?.filter(|command| command.blocks(words));
                     if let Some(command) = blocks.filter(|_| is_null(&out[at..])) {
@@ -92,13 +108,19 @@ impl Machine {
                     out.extend_from_slice(b"\r\n");
                 }
             }
-            if self.is_read && out.len() > self.head.reply_max {
+            if self.is_read && !self.is_extended && out.len() > self.head.reply_max {
                 return Err(Said::AsWrite);
+            }
+            let is_first = self.last_reply.replace(out.len() - at).is_none();
+            if self.is_read && !is_first && used + out.len() > self.reply_limit() {
+                out.truncate(at);
+                self.turn.db = db;
+                return Ok(End::Postponed(left));
             }
             self.serve_waiters(server);
             out.append(&mut self.own_messages);
         }
-        Ok(is_blocked)
+        Ok(if is_blocked { End::Blocked } else { End::Done })
     }
 
     fn transaction<'a>(

@@ -1,0 +1,57 @@
+//! Additions to [`crate::wire`] that nodes of release 0.1.0 can serve beside.
+//!
+//! An *extended* request writes its kind in two bytes where one would do. An older node decodes the same number and answers as it always
+//! has. A newer node knows by it that the proxy understands the replies below. An older node refuses the new kinds of request, none of
+//! which changes what digests cover.
+
+use std::collections::BTreeMap;
+
+use crate::codec::Coded;
+use crate::wire::{Ask, Head, Said, VERSION};
+
+/// A read that asks for more of its long reply. Then how many bytes the proxy has of each version of it, by hash, and the jobs again.
+pub const CONTINUE_READ: u8 = 0x40;
+
+/// A reply: [`Postponed`], then as after [`Said::Done`].
+pub(crate) const PARTIAL: u8 = 0x40;
+
+/// By the position of a job in its request: how many bytes at the end of its steps were not executed. They only read.
+pub type Postponed = BTreeMap<usize, usize>;
+
+/// The bit of LEB128 that announces another byte.
+const TWO_BYTES: u8 = 0x80;
+
+/// Begins an extended request. `kind` is an [`Ask`] or a constant of this module.
+pub fn put_request(head: &Head, kind: u8, out: &mut Vec<u8>) {
+    out.extend_from_slice(&[VERSION, kind | TWO_BYTES, 0]);
+    head.put(out);
+}
+
+/// Takes the front of a reply to an extended request.
+pub fn take_reply(bytes: &mut &[u8]) -> Option<(Said, Postponed)> {
+    if let [PARTIAL, rest @ ..] = *bytes {
+        *bytes = rest;
+        return Some((Said::Done, Coded::take(bytes)?));
+    }
+    Some((Said::take(bytes)?, Postponed::new()))
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Kind {
+    Basic(Ask),
+    ContinueRead,
+}
+
+/// Takes the front of any request: its kind, whether it is extended, and its head.
+pub(crate) fn take_request(bytes: &mut &[u8]) -> Option<(Kind, bool, Head)> {
+    bytes.split_off_first().filter(|&&version| version == VERSION)?;
+    let extended = match **bytes {
+        [kind @ TWO_BYTES..=u8::MAX, 0, ..] => Some(kind - TWO_BYTES),
+        _ => None,
+    };
+    let kind = match extended {
+        Some(CONTINUE_READ) => bytes.split_off(..2).map(|_| Kind::ContinueRead)?,
+        _ => Kind::Basic(Ask::take(bytes)?),
+    };
+    Some((kind, extended.is_some(), Head::take(bytes)?))
+}
