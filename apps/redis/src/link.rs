@@ -9,7 +9,7 @@ use hovercraft_config::Cluster;
 use r2p2::refusal::Reason;
 use redis_machine::codec::Coded;
 use redis_machine::commands::Commands;
-use redis_machine::extension::{self, CONTINUE_READ, Postponed};
+use redis_machine::extension::{self, CONTINUE_READ, Postponed, RECORD_SERVER};
 use redis_machine::wire::{Ask, Head, Job, OVERHEAD, Piece, Said};
 
 use crate::Settings;
@@ -35,6 +35,8 @@ enum Stage {
     Asking,
     /// A read that fetches its long reply.
     LongRead,
+    /// A hello that was answered with the name of a server, and has the cluster record that.
+    Recording,
 }
 
 /// A request under way.
@@ -204,6 +206,7 @@ impl Link {
             };
             match flight.stage {
                 Stage::Asking => extension::put_request(&head, flight.ask as u8, &mut self.request),
+                Stage::Recording => extension::put_request(&head, RECORD_SERVER, &mut self.request),
                 Stage::LongRead => {
                     extension::put_request(&head, CONTINUE_READ, &mut self.request);
                     flight.received().put(&mut self.request);
@@ -294,7 +297,14 @@ impl Link {
             (said, postponed) = extension::take_reply(&mut reply).ok_or(STRANGE_REPLY)?;
         }
         match (said, flight.stage) {
+            (Said::Done, Stage::Asking) if flight.ask == Ask::Hello && !reply.is_empty() => {
+                flight.cargo.bytes = reply.to_vec();
+                (flight.stage, flight.since, flight.due) = (Stage::Recording, now, Some(now));
+                return Ok(());
+            }
             (Said::Done, _) => {}
+            // A node of an older release has answered.
+            (Said::Refused, Stage::Recording) => reply = &[],
             // A node of an older release refuses to continue a read.
             (Said::AsWrite, _) | (Said::Refused, Stage::LongRead) if flight.number == 0 => {
                 self.head.number += 1;

@@ -11,7 +11,7 @@ use r2p2::service::{
     ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, state_hash,
 };
 use redis_machine::codec::Coded;
-use redis_machine::extension::CONTINUE_READ;
+use redis_machine::extension::{CONTINUE_READ, RECORD_SERVER};
 use redis_machine::wire::{Ask, Head, Said};
 use redis_service::Redis;
 
@@ -25,6 +25,8 @@ struct Seen {
     logged_reads: AtomicUsize,
     /// Writes whose reply had to be kept for fetching in pieces.
     long_writes: AtomicUsize,
+    /// Requests to record the server's version.
+    records: AtomicUsize,
 }
 
 /// Two replicas, which take turns at reads.
@@ -68,6 +70,7 @@ impl Service for Pair {
         let has_read = request.windows(7).any(|bytes| bytes == b"\r\nget\r\n");
         self.seen.logged_reads.fetch_add(has_read.into(), Relaxed);
         self.seen.long_writes.fetch_add((answer[0] == Said::Long as u8).into(), Relaxed);
+        self.seen.records.fetch_add((request[1] & 0x7f == RECORD_SERVER).into(), Relaxed);
         reply.write(&answer);
         Outcome::Done
     }
@@ -216,4 +219,11 @@ fn m5_a_write_postpones_only_steps_that_change_nothing() {
     // An older proxy is still told to send such a read as a write.
     log.is_old = true;
     assert_eq!(log.say(&mut new, 0, "get k; get k", true), "AsWrite");
+}
+
+#[test]
+fn a_proxy_has_the_server_recorded_before_its_first_command() {
+    let (server, seen) = Pair::start(true);
+    assert_eq!(Running::before(&server).client().ask("incr n"), ":1");
+    assert!(seen.records.load(Relaxed) > 0);
 }

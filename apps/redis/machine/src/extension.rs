@@ -12,6 +12,19 @@ use crate::wire::{Ask, Head, Said, VERSION};
 /// A read that asks for more of its long reply. Then how many bytes the proxy has of each version of it, by hash, and the jobs again.
 pub const CONTINUE_READ: u8 = 0x40;
 
+/// A write that records the flavour and version of the cluster's servers, unless one is recorded. Then that name, as the reply to an
+/// extended [`Ask::Hello`] gave it.
+pub const RECORD_SERVER: u8 = 0x41;
+
+/// The reply to [`RECORD_SERVER`] on a node that has another server. Then the recorded name. That node must not go on.
+pub const OTHER_SERVER: u8 = 0x41;
+
+/// A snapshot's state ends with the recorded name, its length in one byte, and this. An older node ignores all three.
+const SERVER_TAG: &[u8] = b"HCSERVER";
+
+/// Longest end of a state that [`recorded_server`] looks at.
+pub const SERVER_RECORD_MAX: usize = u8::MAX as usize + 1 + SERVER_TAG.len();
+
 /// A reply: [`Postponed`], then as after [`Said::Done`].
 pub(crate) const PARTIAL: u8 = 0x40;
 
@@ -36,10 +49,24 @@ pub fn take_reply(bytes: &mut &[u8]) -> Option<(Said, Postponed)> {
     Some((Said::take(bytes)?, Postponed::new()))
 }
 
+/// The server that the state of a snapshot belongs to, if it says so.
+#[must_use]
+pub fn recorded_server(state: &[u8]) -> Option<&[u8]> {
+    let (&len, front) = state.strip_suffix(SERVER_TAG)?.split_last()?;
+    front.get(front.len().checked_sub(len.into())?..)
+}
+
+pub(crate) fn put_recorded_server(name: &[u8], out: &mut Vec<u8>) {
+    if let Ok(len) = u8::try_from(name.len()) {
+        out.extend([name, &[len], SERVER_TAG].concat());
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     Basic(Ask),
     ContinueRead,
+    RecordServer,
 }
 
 /// Takes the front of any request: its kind, whether it is extended, and its head.
@@ -51,6 +78,7 @@ pub(crate) fn take_request(bytes: &mut &[u8]) -> Option<(Kind, bool, Head)> {
     };
     let kind = match extended {
         Some(CONTINUE_READ) => bytes.split_off(..2).map(|_| Kind::ContinueRead)?,
+        Some(RECORD_SERVER) => bytes.split_off(..2).map(|_| Kind::RecordServer)?,
         _ => Kind::Basic(Ask::take(bytes)?),
     };
     Some((kind, extended.is_some(), Head::take(bytes)?))

@@ -220,7 +220,7 @@ pub(crate) fn command(server: &Server, words: &[&[u8]]) {
                     None => Err("no place in the log".to_owned()),
                 },
                 (wire::CLOCK, _) => return server.reply(server.ask(&[b"time"]).at(1)),
-                (wire::BEGIN, _) => machine.begin(server),
+                (wire::BEGIN, name) => machine.begin(server, &name.concat()),
                 (wire::FORK, [folder]) => {
                     machine.fork(server, folder).map_err(|error| error.to_string())
                 }

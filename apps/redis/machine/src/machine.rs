@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::channels::CHANNELS;
 use crate::codec::{Coded, coded};
-use crate::extension::{self, Kind, PARTIAL, Postponed};
+use crate::extension::{self, Kind, OTHER_SERVER, PARTIAL, Postponed};
 use crate::hooks::{self, Events};
 use crate::server::Server;
 use crate::wire::{Ask, Head, Job, OVERHEAD, Piece, Place, Said, Task};
@@ -91,6 +91,10 @@ pub(crate) struct Machine {
     state: State,
     /// By door and number.
     kept: BTreeMap<(u64, u64), Kept>,
+    /// Flavour and version of this node's server.
+    own_server: Bytes,
+    /// Those of the cluster's servers. It stands in snapshots but not in digests, because older nodes do not have it.
+    recorded_server: Option<Bytes>,
     /// Follows from the server's data.
     expiry: Expiry,
     /// Follows from the settings: classes of events that are published.
@@ -176,6 +180,7 @@ impl Machine {
         Said::Done.put(out);
         let ask = match kind {
             Kind::Basic(ask) => ask,
+            Kind::RecordServer => return self.record_server(rest, out),
             Kind::ContinueRead => {
                 let received =
                     Coded::take(&mut rest).filter(|_| self.is_read).ok_or(Said::Refused)?;
@@ -193,7 +198,27 @@ impl Machine {
                 self.forget_door(u64::take(&mut rest).ok_or(Said::Refused)?);
                 self.forget_silent_doors();
                 self.state.doors.greet(&head, self.log_us)?;
+                if self.is_extended {
+                    out.extend_from_slice(
+                        self.recorded_server.as_ref().unwrap_or(&self.own_server),
+                    );
+                }
             }
+        }
+        Ok(())
+    }
+
+    fn record_server(&mut self, name: &[u8], out: &mut Bytes) -> Result<(), Said> {
+        if self.is_read || !(1..=u8::MAX.into()).contains(&name.len()) {
+            return Err(Said::Refused);
+        }
+        // A proxy that has outlived its cluster must not bring that one's version into the next.
+        if !self.state.doors.knows(self.head.door) {
+            return Err(Said::Forgotten);
+        }
+        let recorded = self.recorded_server.get_or_insert_with(|| name.to_vec());
+        if *recorded != self.own_server {
+            *out = [&[OTHER_SERVER], &recorded[..]].concat();
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ pub const COMMAND_MAX: usize = 128 << 20;
 pub const ENTRY: &str = "hc.entry";
 /// `hc.clock MICROSECONDS` sets the clock, and answers what the server makes of it.
 pub const CLOCK: &str = "hc.clock";
-/// `hc.begin` makes the server ready for entries, with the file [`STATE_FILE`] if there is one.
+/// `hc.begin NAME` makes the server ready for entries, with the file [`STATE_FILE`] if there is one. `NAME` is its flavour and version.
 pub const BEGIN: &str = "hc.begin";
 /// `hc.fork FOLDER` leaves a copy of the server, connected to [`SOCKET`] there. It waits for [`SAVE`] or [`DIGEST`], and answers a byte
 /// (1: it failed), a length of 8 bytes, and so many bytes.

@@ -1,12 +1,13 @@
 //! Snapshots: read from a copy of the server's process, and unpacked into a folder for a new server.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::{env, panic};
 
 use r2p2::service::Snapshot;
+use redis_machine::extension::{self, SERVER_RECORD_MAX};
 use redis_machine::wire::{DIGEST, FORK, MAGIC, RDB_FILE, SAVE, STATE_FILE};
 use tracing::error;
 
@@ -109,4 +110,16 @@ pub(crate) fn unpack(snapshot: &mut dyn Snapshot, offset: &mut u64) -> io::Resul
     file.write_all(&front)?;
     io::copy(&mut source, &mut file)?;
     Ok(Some(folder))
+}
+
+/// The flavour and version of the server that an unpacked snapshot belongs to, if it says so.
+pub(crate) fn recorded_server(folder: &Folder) -> io::Result<Option<String>> {
+    let mut file = match File::open(folder.path.join(STATE_FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened?,
+    };
+    let (len, mut end) = (file.metadata()?.len(), Vec::new());
+    file.seek(SeekFrom::Start(len.saturating_sub(SERVER_RECORD_MAX as u64)))?;
+    file.read_to_end(&mut end)?;
+    Ok(extension::recorded_server(&end).map(|name| String::from_utf8_lossy(name).into_owned()))
 }

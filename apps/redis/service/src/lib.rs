@@ -6,6 +6,7 @@
 //! - R1. A node whose server has ended says why, and ends. It answers nothing: the other nodes have executed the request.
 //! - R2. A server is reached by its node alone: its only socket loses its name once the node is connected. It ends with the node.
 //! - R3. A snapshot that is not whole never ends as if it were.
+//! - R4. A node whose server is not of the flavour and version that the log or a snapshot records says so, and ends.
 #![forbid(unsafe_code)]
 
 use std::cell::RefCell;
@@ -15,6 +16,7 @@ use std::path::{Path, PathBuf};
 use r2p2::service::{
     ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
 };
+use redis_machine::extension::OTHER_SERVER;
 use redis_machine::wire::Said;
 use thiserror::Error;
 use tracing::error;
@@ -46,6 +48,14 @@ pub enum ServerError {
     /// No place for its files.
     #[error("redis-server needs a folder with room for an RDB file in {}: {}; TMPDIR names another place", std::env::temp_dir().display(), .0)]
     Folder(io::Error),
+    /// The program, its flavour and version, and those that the cluster's state records.
+    #[error(
+        "{} is {}, but this cluster's data belongs to {recorded}, and different servers would make replicas differ. \
+        Put {recorded} first on this node's PATH, and start the node again. \
+        To move the whole cluster to another server, follow \"Upgrading the servers\" in docs/redis.md",
+        .0.display(), .1, recorded = .2
+    )]
+    OtherVersion(PathBuf, String, String),
 }
 
 /// A node's server.
@@ -71,7 +81,6 @@ impl Redis {
     ///
     /// [`ServerError`]
     pub fn start_program(program: &Path) -> Result<Self, ServerError> {
-        process::check_version(program)?;
         Folder::remove_abandoned();
         let server = Server::start(program, Folder::new().map_err(ServerError::Folder)?)?;
         Ok(Self { program: program.to_owned(), server: RefCell::new(server) })
@@ -86,6 +95,10 @@ impl Redis {
     fn complete(&self, entry: Upcoming<'_>, reply: &mut Reply<'_>) -> Outcome {
         let mut server = self.server.borrow_mut();
         let bytes = server.complete(entry);
+        if let [OTHER_SERVER, recorded @ ..] = bytes {
+            let recorded = String::from_utf8_lossy(recorded).into_owned();
+            end(&ServerError::OtherVersion(self.program.clone(), server.name.clone(), recorded));
+        }
         reply.write(bytes);
         if bytes.first() == Some(&(Said::Refused as u8)) { Outcome::Failed } else { Outcome::Done }
     }
@@ -123,7 +136,7 @@ impl Service for Redis {
         Box::new(image::Image::of(&mut self.server.borrow_mut()))
     }
 
-    /// Takes a snapshot of this service, or a bare RDB file.
+    /// Takes a snapshot of this service, or a bare RDB file. A snapshot of another server ends this process (R4).
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
         let mut offset = 0;
         let started = match image::unpack(snapshot, &mut offset) {
@@ -131,6 +144,10 @@ impl Service for Redis {
             Ok(Some(folder)) => Server::start(&self.program, folder),
             Err(error) => Err(ServerError::Folder(error)),
         };
+        if let Err(error @ ServerError::OtherVersion(..)) = &started {
+            // Asking the other nodes for the snapshot again would only cost them forks.
+            end(error);
+        }
         let server = started.inspect_err(|error| error!("a snapshot was not loaded: {error}"));
         *self.server.get_mut() = server.map_err(|_| RestoreError { offset })?;
         Ok(())

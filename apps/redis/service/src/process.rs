@@ -52,7 +52,8 @@ pub(crate) fn find() -> Option<PathBuf> {
     path::absolute(["redis-server", "valkey-server"].into_iter().find_map(named)?).ok()
 }
 
-pub(crate) fn check_version(program: &Path) -> Result<(), ServerError> {
+/// The flavour and version of a program that is recent enough: `Redis 7.0.15`.
+pub(crate) fn identify(program: &Path) -> Result<String, ServerError> {
     let failed = |why| ServerError::Failed(program.to_owned(), why);
     let output = Command::new(program)
         .arg("--version")
@@ -61,8 +62,10 @@ pub(crate) fn check_version(program: &Path) -> Result<(), ServerError> {
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     let version =
         said.split_whitespace().find_map(|word| word.strip_prefix("v=")).unwrap_or_default();
+    // Valkey 7.2 calls itself "Server".
+    let flavour = if said.contains("Redis server") { "Redis" } else { "Valkey" };
     match version.split('.').next().and_then(|major| major.parse::<u32>().ok()) {
-        Some(7..) => Ok(()),
+        Some(7..) => Ok(format!("{flavour} {version}")),
         Some(_) => Err(ServerError::TooOld(program.to_owned(), version.to_owned())),
         None => {
             Err(failed(format!("does not say its version ({}): {}", output.status, said.trim())))

@@ -11,8 +11,8 @@ use redis_machine::resp;
 use redis_machine::wire::{BEGIN, CLOCK, ENTRY, Place};
 
 use crate::folder::Folder;
-use crate::process::Process;
-use crate::{ServerError, end};
+use crate::process::{self, Process};
+use crate::{ServerError, end, image};
 
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
@@ -21,6 +21,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct Server {
+    /// Its flavour and version.
+    pub(crate) name: String,
     process: Process,
     socket: BufReader<UnixStream>,
     /// Entries that were sent, and whose replies are not read.
@@ -33,6 +35,12 @@ pub(crate) struct Server {
 impl Server {
     /// With what the folder holds.
     pub(crate) fn start(program: &Path, folder: Folder) -> Result<Self, ServerError> {
+        // At each start: a package upgrade may have replaced the program under a running node.
+        let name = process::identify(program)?;
+        let recorded = image::recorded_server(&folder).map_err(ServerError::Folder)?;
+        if let Some(recorded) = recorded.filter(|recorded| *recorded != name) {
+            return Err(ServerError::OtherVersion(program.to_owned(), name, recorded)); // R4
+        }
         let process = Process::start(program, &folder.path);
         let process = process.map_err(|error| {
             ServerError::Failed(program.to_owned(), format!("cannot be started: {error}"))
@@ -45,7 +53,8 @@ impl Server {
                 Err(_) => process.lives_for(LOOK_EVERY)?,
             }
         };
-        let mut server = Self { process, socket, begun: 0, bytes: Vec::new(), place: Vec::new() };
+        let mut server =
+            Self { name, process, socket, begun: 0, bytes: Vec::new(), place: Vec::new() };
         server.prepare().map_err(|error| server.process.blame(&error))?;
         drop(folder); // R2
         server.process.rely()?;
@@ -53,7 +62,8 @@ impl Server {
     }
 
     fn prepare(&mut self) -> io::Result<()> {
-        while let Err(error) = self.ask(BEGIN, b"") {
+        let name = self.name.clone();
+        while let Err(error) = self.ask(BEGIN, name.as_bytes()) {
             if !error.to_string().starts_with("-LOADING") {
                 return Err(error);
             }

@@ -1,12 +1,15 @@
 //! Failures that end a node or depend on its environment. Each test runs its node in a child process, and reads the log.
 #![cfg(test)]
 
+use std::os::unix::fs::PermissionsExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::process::Command;
 use std::{env, fmt, fs, io, thread};
 
-use r2p2::service::Service;
+use r2p2::service::{Context, Reply, Service, SnapshotBytes, state_hash};
+use redis_machine::extension::{self, RECORD_SERVER};
+use redis_machine::wire::{Ask, Head, MAGIC, Said};
 use redis_service::Redis;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
@@ -65,4 +68,74 @@ fn r3_a_failed_snapshot_is_an_error_with_a_remedy() {
     assert_eq!(status, Some(0), "{log}");
     assert!(log.contains("the Redis snapshot failed") && log.contains("set TMPDIR"), "{log}");
     assert!(!log.contains("panicked"), "{log}");
+}
+
+/// The installed server, which claims this flavour and version.
+fn server(flavour: &str, version: &str) -> Redis {
+    let program = env::temp_dir().join(format!("{flavour}-{version}"));
+    let script = format!(
+        "#!/bin/sh\n[ $1 = --version ] && exec echo {flavour} server v={version}\nexec redis-server \"$@\"\n"
+    );
+    fs::write(&program, script).unwrap();
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o700)).unwrap();
+    Redis::start_program(&program).unwrap()
+}
+
+fn execute(redis: &mut Redis, kind: u8, body: &[u8]) -> Vec<u8> {
+    let (mut request, mut reply) = (Vec::new(), Vec::new());
+    extension::put_request(&Head { door: 1, ..Head::default() }, kind, &mut request);
+    request.extend_from_slice(body);
+    redis.execute(&Context::default(), &request, &mut Reply::new(&mut reply, usize::MAX));
+    reply
+}
+
+/// What a proxy sends first, when a node with Redis 7.0.1 answers it.
+fn connect(redis: &mut Redis) {
+    execute(redis, Ask::Hello as u8, &[0]);
+    assert_eq!(execute(redis, RECORD_SERVER, b"Redis 7.0.1"), [Said::Done as u8]);
+}
+
+fn assert_refused((status, log): (Option<i32>, String), own: &str) {
+    assert_eq!(status, Some(1), "{log}");
+    let wanted = format!("is {own}, but this cluster's data belongs to Redis 7.0.1");
+    assert!(log.contains(&wanted) && log.contains("Put Redis 7.0.1 first"), "{log}");
+}
+
+#[test]
+fn r4_a_node_with_another_server_does_not_follow_the_log() {
+    assert_refused(in_child(|| connect(&mut server("Valkey", "7.0.1"))), "Valkey 7.0.1");
+}
+
+#[test]
+fn r4_a_node_with_another_server_does_not_take_a_snapshot() {
+    let ended = in_child(|| {
+        let [mut first, mut second] = [(); 2].map(|()| server("Redis", "7.0.1"));
+        connect(&mut first);
+        second.restore(&mut *first.snapshot()).unwrap();
+        server("Redis", "7.0.2").restore(&mut *second.snapshot()).unwrap();
+    });
+    assert_refused(ended, "Redis 7.0.2");
+}
+
+#[test]
+fn r4_the_record_is_in_no_digest_and_in_no_rdb_file() {
+    let (status, log) = in_child(|| {
+        let (mut old, mut new) = (server("Redis", "7.0.1"), server("Redis", "8.0.0"));
+        assert_eq!(execute(&mut old, Ask::Hello as u8, &[0]), b"\0Redis 7.0.1");
+        // As from release 0.1.0.
+        new.restore(&mut *old.snapshot()).unwrap();
+        connect(&mut old);
+        assert_eq!(state_hash(&old), state_hash(&new));
+
+        let mut bytes = vec![0; 1 << 16];
+        let len = old.snapshot().read(&mut bytes);
+        let (state_len, rest) =
+            bytes[..len].strip_prefix(&MAGIC).unwrap().split_first_chunk().unwrap();
+        let rdb = &rest[u64::from_be_bytes(*state_len).try_into().unwrap()..];
+        new.restore(&mut SnapshotBytes::new(rdb.to_vec())).unwrap();
+        // A proxy of the old cluster is still at work.
+        assert_eq!(execute(&mut new, RECORD_SERVER, b"Redis 7.0.1"), [Said::Forgotten as u8]);
+        assert_eq!(execute(&mut new, Ask::Hello as u8, &[0]), b"\0Redis 8.0.0");
+    });
+    assert_eq!(status, Some(0), "{log}");
 }

@@ -83,6 +83,10 @@ impl Doors {
         Ok(())
     }
 
+    pub(super) fn knows(&self, door: u64) -> bool {
+        self.doors.contains_key(&door)
+    }
+
     fn set_calendar(&mut self, log_us: u64) {
         let heard = self.doors.values().filter(|door| door.heard_us + HEARD_US > log_us);
         self.birth_us = self.birth_us.max(heard.map(|door| door.birth_us).min().unwrap_or(0));

@@ -15,7 +15,7 @@ use crate::hooks::{self, EVENTS};
 use crate::resp::{OK, Value};
 use crate::server::Server;
 use crate::wire::{DIGEST, MAGIC, RDB_FILE, SOCKET, STATE_FILE};
-use crate::{Bytes, DATABASES, budget, chance, preload};
+use crate::{Bytes, DATABASES, budget, chance, extension, preload};
 
 fn must(server: &Server, words: &[&[u8]]) -> Result<Value, String> {
     let reply = server.ask(words);
@@ -28,7 +28,8 @@ fn must(server: &Server, words: &[&[u8]]) -> Result<Value, String> {
 
 impl Machine {
     /// The server has read its RDB file, if there is one.
-    pub(crate) fn begin(&mut self, server: &Server) -> Result<(), String> {
+    pub(crate) fn begin(&mut self, server: &Server, name: &[u8]) -> Result<(), String> {
+        self.own_server = name.to_vec();
         must(server, &[b"debug", b"set-active-expire", b"0"])?;
         hooks::commands(server);
         budget::begin_anew(server);
@@ -37,10 +38,12 @@ impl Machine {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             read => read.map_err(|error| error.to_string())?,
         };
+        let mut rest = &bytes[..];
         let channels;
         (self.state, (channels, self.kept)) =
-            Coded::take(&mut &bytes[..]).ok_or("the snapshot's state is not understood")?;
+            Coded::take(&mut rest).ok_or("the snapshot's state is not understood")?;
         CHANNELS.set(channels);
+        self.recorded_server = extension::recorded_server(rest).map(<[u8]>::to_vec);
         for script in &self.state.scripts {
             must(server, &[b"script", b"load", script])?;
         }
@@ -93,6 +96,9 @@ impl Machine {
         let file = File::open(RDB_FILE).map_err(|error| error.to_string())?;
         let mut state = self.equal_state();
         self.kept.put(&mut state);
+        if let Some(name) = &self.recorded_server {
+            extension::put_recorded_server(name, &mut state);
+        }
         Ok(([&MAGIC[..], &(state.len() as u64).to_be_bytes(), &state].concat(), Some(file)))
     }
 
