@@ -3,8 +3,8 @@
 use std::mem;
 
 use redis_machine::commands::{Command, Commands, is_of_door, unsupported};
-use redis_machine::resp;
 use redis_machine::wire::{COMMAND_MAX, Finished, Job, News, Task};
+use redis_machine::{resp, rules};
 
 use crate::input::{Input, ROOM};
 
@@ -36,6 +36,23 @@ pub(crate) struct House {
     pub(crate) nodes: usize,
     /// [`JOB_BYTES`], or less where requests are short: a job that does not fit one travels as writes.
     pub(crate) job_bytes: usize,
+    /// A node of an older release answered when the proxy started.
+    pub(crate) has_old_node: bool,
+}
+
+impl House {
+    /// The command that these words are, or the error for the client.
+    fn check(&self, words: &[&[u8]]) -> Result<&Command, String> {
+        let command = self.commands.check(words)?;
+        if self.has_old_node && rules::are_set_by(&command.name, words) {
+            // Old nodes would refuse it now, and obey it when they replay their log after an upgrade.
+            return Err(format!(
+                "ERR {} needs newer nodes: upgrade all nodes, then restart this proxy",
+                rules::SETTING
+            ));
+        }
+        rules::refusal(&command.name, words.iter().copied()).map_or(Ok(command), Err)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -215,7 +232,7 @@ impl Conversation {
 
     /// Answers a command, queues it, or adds it to the job; false as [`Self::take`].
     fn sort(&mut self, frame: &[u8], words: &[&[u8]], house: &House) -> bool {
-        let command = match house.commands.check(words) {
+        let command = match house.check(words) {
             Ok(command) => command,
             Err(error) => {
                 // A web page that makes a browser send commands here.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use hovercraft_client::Options;
 use hovercraft_config::Cluster;
 use redis_machine::codec::Coded;
+use redis_machine::rules;
 use redis_machine::wire::{Ask, Finished, MORE_MAIL, Mail};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, Event, EventData, EventFlags};
@@ -149,6 +150,7 @@ impl Door {
                 password: settings.password,
                 nodes: link.client.servers().len(),
                 job_bytes: JOB_BYTES.min(link.steps_max / 2),
+                has_old_node: link.rules.is_none(),
             },
             listener,
             epoll,
@@ -178,6 +180,14 @@ impl Door {
     ///
     /// The system does not let it wait for its sockets.
     pub fn run(mut self, stop: &AtomicBool) -> io::Result<()> {
+        if self.link.rules.is_some_and(|in_force| in_force < rules::LATEST) {
+            eprintln!(
+                "hovercraft-redis: warning: scripts follow the rules of release 0.1.0, and can run far beyond their time limit; \
+                once no node runs that release, send CONFIG SET {} {}",
+                rules::SETTING,
+                rules::LATEST
+            );
+        }
         let (mut events, mut buffer) = (Vec::with_capacity(1_024), vec![0; 64 << 10]);
         while !stop.load(Ordering::Relaxed) {
             self.turn(&mut events, &mut buffer)?;

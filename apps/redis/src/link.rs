@@ -72,6 +72,8 @@ pub(crate) struct Link {
     pub(crate) steps_max: usize,
     /// Whether the cluster knows the door by its name.
     pub(crate) is_known: bool,
+    /// The cluster's rules when the proxy started; `None` when a node of an older release answered.
+    pub(crate) rules: Option<u8>,
     /// The last name that it knew.
     before: u64,
     timeout: Duration,
@@ -107,14 +109,15 @@ impl Link {
         const STRANGE: &str =
             "the nodes do not list their commands: do they run the service redis, of this release?";
         let answer = client.call(Kind::Read, &request).context(STRANGE)?;
-        let said =
-            <(Said, Commands)>::take(&mut &answer.body[..]).filter(|(said, _)| *said == Said::Done);
+        let mut reply = &answer.body[..];
+        let said = <(Said, Commands)>::take(&mut reply).filter(|(said, _)| *said == Said::Done);
         let (_, commands) = said.context(STRANGE)?;
         let mut link = Self {
             client,
             head,
             steps_max: request_max.min(256 << 10) - OVERHEAD - VERSIONS_BYTES,
             is_known: false,
+            rules: reply.first().copied(),
             before: 0,
             timeout: settings.timeout,
             flights: BTreeMap::new(),

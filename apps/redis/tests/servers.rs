@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use r2p2::service::{Service, SnapshotBytes};
+use redis_machine::rules;
 use redis_service::Redis;
 
 use crate::commands::{Draw, PLAIN};
@@ -99,4 +100,22 @@ fn what_fails_is_told_by_name() {
         assert!(error.contains(told), "{error}");
     }
     fs::remove_file(program).unwrap();
+}
+
+/// Redis 7.0 rejects `HEXPIRE`: there the hash is an ordinary one, and has to be let in.
+#[test]
+fn a_hash_comes_in_by_a_dump_or_by_restore_unless_its_fields_expire() {
+    let plain = Plain::start();
+    let mut client = plain.client();
+    for value in ["short".to_owned(), "long".repeat(100)] {
+        let said =
+            client.ask(&format!("del h; hset h f {value}; hexpire h 100000 fields 1 f; save"));
+        let expires = said.contains("*[:1]");
+        let dump = fs::read(plain.1.join("dump.rdb")).unwrap();
+        let restored = Redis::start().unwrap().restore(&mut SnapshotBytes::new(dump));
+        assert_eq!(restored.is_err(), expires);
+        let front = client.ask("eval return~redis.call('dump','h'):sub(1,1) 0");
+        let words = ["restore", "h", "0", &front].map(str::as_bytes);
+        assert_eq!(rules::refusal("restore", words.into_iter()).is_some(), expires);
+    }
 }

@@ -13,7 +13,7 @@ use crate::machine::Machine;
 use crate::resp::{Value, integer};
 use crate::server::{Filter, Server};
 use crate::wire::{self, Place};
-use crate::{Bytes, Client, budget, chance, key, lexical, preload};
+use crate::{Bytes, Client, budget, chance, key, lexical, preload, rules};
 
 /// Stand-ins for commands of scripts, by what the server has to know to keep them from scripts that only read.
 const READ: &str = "hc.read";
@@ -131,6 +131,7 @@ pub(crate) fn key_changed(server: &Server, class: i32, event: &[u8], name: &[u8]
 /// Before any command, and before the server reads the clock for it.
 pub(crate) fn filter(filter: &mut Filter) {
     drop_signs_of_zero(filter);
+    rules::replace_negative_offset(filter);
     let name = filter.word(0);
     chance::before(name, filter.words());
     match CALLER.get() {
@@ -200,7 +201,10 @@ fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
         || channels::is_answered(&command.name)
         || chance::draws_too_many(&command.name, Some(filter.word(2)))
         || (may_write && (command.is_unsteady || ties()))
-        || (may_write && lexical::has_range(&command.name, filter.words()));
+        || (may_write && lexical::has_range(&command.name, filter.words()))
+        || (may_write
+            && rules::are_latest()
+            && rules::refusal(&command.name, filter.words()).is_some());
     (is_ours && command.is_for_scripts && command.takes(filter.len())).then_some(command)
 }
 
@@ -236,7 +240,8 @@ fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
     let Some(command) = DIVERTED.take() else { return Value::error("ERR unknown command") };
     let mut words = words.to_vec();
     words[0] = command.name.as_bytes();
-    match &command.refusal {
+    match &command.refusal.clone().or_else(|| rules::refusal(&command.name, words.iter().copied()))
+    {
         Some(refusal) => Value::error(refusal),
         None if channels::is_answered(&command.name) => {
             CHANNELS.with_borrow(|channels| channels.answer(&command.name, &words))

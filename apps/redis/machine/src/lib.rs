@@ -27,6 +27,7 @@ mod machine;
 pub mod preload;
 mod ranked;
 pub mod resp;
+pub mod rules;
 mod server;
 pub mod wire;
 

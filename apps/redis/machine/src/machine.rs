@@ -11,7 +11,7 @@ use crate::extension::{self, Kind, OTHER_SERVER, PARTIAL, Postponed};
 use crate::hooks::{self, Events};
 use crate::server::Server;
 use crate::wire::{Ask, Head, Job, OVERHEAD, Piece, Place, Said, Task};
-use crate::{Bytes, Client, Key, chance};
+use crate::{Bytes, Client, Key, chance, rules};
 
 mod blocking;
 mod doors;
@@ -188,7 +188,11 @@ impl Machine {
             }
         };
         match ask {
-            Ask::Commands => hooks::commands(server).put(out),
+            Ask::Commands => {
+                hooks::commands(server).put(out);
+                // An older proxy ignores it, and an older node leaves it out.
+                out.push(rules::in_force());
+            }
             Ask::Fetch => self.repeat(&Coded::take(&mut rest).ok_or(Said::Refused)?, out)?,
             Ask::Jobs if self.is_read => self.read(server, rest, None, out)?,
             _ if self.is_read => return Err(Said::AsWrite),

@@ -1,7 +1,7 @@
 //! What a door and the machine say to each other, in bodies of requests and replies; and what a node says to its server.
 //!
 //! A request is [`VERSION`], an [`Ask`], a [`Head`], and what the ask has. A reply is a [`Said`] and what that has. Requests stand in logs
-//! on disk: a change of their form or meaning takes a new version.
+//! on disk: a change of their form or meaning takes a new version, unless [`crate::extension`] or [`crate::rules`] covers it.
 
 use crate::codec::{Coded, coded, put_bytes, take_bytes};
 
@@ -17,6 +17,8 @@ pub const ENTRY: &str = "hc.entry";
 pub const CLOCK: &str = "hc.clock";
 /// `hc.begin NAME` makes the server ready for entries, with the file [`STATE_FILE`] if there is one. `NAME` is its flavour and version.
 pub const BEGIN: &str = "hc.begin";
+/// The code of the error with which [`BEGIN`] rejects an RDB file.
+pub const UNSUPPORTED_DATA: &str = "UNSUPPORTED";
 /// `hc.fork FOLDER` leaves a copy of the server, connected to [`SOCKET`] there. It waits for [`SAVE`] or [`DIGEST`], and answers a byte
 /// (1: it failed), a length of 8 bytes, and so many bytes.
 pub const FORK: &str = "hc.fork";

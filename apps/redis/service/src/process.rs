@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{env, thread};
 
-use redis_machine::wire::SOCKET;
+use redis_machine::wire::{SOCKET, UNSUPPORTED_DATA};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::io::Errno;
 use tracing::{debug, info};
@@ -166,6 +166,9 @@ impl Process {
 
     /// Why a talk with it failed: mostly by its end, which is known a moment later.
     pub(crate) fn blame(&self, error: &io::Error) -> ServerError {
+        if let Some(why) = error.to_string().strip_prefix(&format!("-{UNSUPPORTED_DATA} ")) {
+            return ServerError::Failed(self.program.clone(), why.to_owned());
+        }
         let patience = if error.kind() == io::ErrorKind::Other { 0 } else { 5 };
         let ended = self.lives_for(Duration::from_secs(patience)).err();
         ended.unwrap_or_else(|| {

@@ -14,8 +14,8 @@ use crate::codec::{Coded, put_bytes};
 use crate::hooks::{self, EVENTS};
 use crate::resp::{OK, Value};
 use crate::server::Server;
-use crate::wire::{DIGEST, MAGIC, RDB_FILE, SOCKET, STATE_FILE};
-use crate::{Bytes, DATABASES, budget, chance, extension, preload};
+use crate::wire::{DIGEST, MAGIC, RDB_FILE, SOCKET, STATE_FILE, UNSUPPORTED_DATA};
+use crate::{Bytes, DATABASES, budget, chance, extension, preload, rules};
 
 fn must(server: &Server, words: &[&[u8]]) -> Result<Value, String> {
     let reply = server.ask(words);
@@ -23,6 +23,18 @@ fn must(server: &Server, words: &[&[u8]]) -> Result<Value, String> {
         Err(format!("{}: {}", words[0].escape_ascii(), reply.bytes().escape_ascii()))
     } else {
         Ok(reply)
+    }
+}
+
+/// Of an RDB file that comes from no cluster. A snapshot is not checked: it has to open, whatever an older release let in.
+fn check_import(server: &Server) -> Result<(), String> {
+    let keyspace = must(server, &[b"info", b"keyspace"])?;
+    match rules::expiring_hashes(&String::from_utf8_lossy(keyspace.bytes())) {
+        0 => Ok(()),
+        count => Err(format!(
+            "{UNSUPPORTED_DATA} found {count} hashes with expiring fields in the RDB file, and only whole keys expire by the log; \
+            remove those times with HPERSIST on a plain server, and save the file again"
+        )),
     }
 }
 
@@ -35,7 +47,7 @@ impl Machine {
         budget::begin_anew(server);
         EVENTS.take();
         let bytes = match fs::read(STATE_FILE) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return check_import(server),
             read => read.map_err(|error| error.to_string())?,
         };
         let mut rest = &bytes[..];
@@ -49,7 +61,11 @@ impl Machine {
         }
         for (name, value) in self.state.settings.clone() {
             let mut reply = Vec::new();
-            self.configure(server, &[&name, &value], &mut reply);
+            if name == rules::SETTING.as_bytes() {
+                self.set_rules(&[&name, &value], &mut reply);
+            } else {
+                self.configure(server, &[&name, &value], &mut reply);
+            }
             if reply != OK {
                 return Err(reply.escape_ascii().to_string());
             }

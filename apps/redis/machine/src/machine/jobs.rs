@@ -11,7 +11,7 @@ use crate::hooks::{self, Caller};
 use crate::resp::{self, OK, integer};
 use crate::server::{Server, Type};
 use crate::wire::{COMMAND_MAX, Finished, Job, Said, Task};
-use crate::{Bytes, chance, key, lexical};
+use crate::{Bytes, chance, key, lexical, rules};
 
 /// How a job's steps ended.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -163,6 +163,12 @@ impl Machine {
         if self.is_read && command.writes(words) {
             return Err(Said::AsWrite); // M2
         }
+        if rules::are_latest()
+            && let Some(error) = rules::refusal(&command.name, words.iter().copied())
+        {
+            resp::put_error(out, &error);
+            return Ok(None);
+        }
         server.select(self.turn.db);
         self.execute(server, &command.name, words, out);
         self.follow_events(server);
@@ -228,6 +234,10 @@ impl Machine {
                 });
             }
             "client|unblock" => self.unblock_other(&words[2..], out),
+            // In a request of an older proxy it is an unknown setting, as it was when old logs were written.
+            _ if self.is_extended && rules::are_set_by(name, words) => {
+                self.set_rules(&words[2..], out)
+            }
             "config|set" => self.configure(server, &words[2..], out),
             "config|get" => self.show_settings(server, words, out),
             "info" => self.info(server, words, out),

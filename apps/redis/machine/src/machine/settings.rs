@@ -2,10 +2,10 @@
 
 use super::Machine;
 use crate::channels::CHANNELS;
-use crate::commands::unsupported;
+use crate::commands::{is_option, unsupported};
 use crate::resp::{self, OK, Value, integer};
 use crate::server::Server;
-use crate::{Bytes, budget};
+use crate::{Bytes, budget, rules};
 
 const EVENTS: &[u8] = b"notify-keyspace-events";
 
@@ -89,6 +89,24 @@ impl Machine {
         }
     }
 
+    /// `CONFIG SET hovercraft-rules`.
+    pub(super) fn set_rules(&mut self, pair: &[&[u8]], out: &mut Bytes) {
+        let wanted = if let [_, value] = pair { integer(value) } else { None };
+        if wanted == Some(rules::LATEST.into()) {
+            self.state.settings.insert(rules::SETTING.into(), pair[1].to_vec());
+            rules::raise();
+        } else if wanted != Some(rules::in_force().into()) {
+            let (name, latest) = (rules::SETTING, rules::LATEST);
+            return resp::put_error(
+                out,
+                &format!(
+                    "ERR {name} can only be raised to {latest}, with no other setting in the command"
+                ),
+            );
+        }
+        out.extend_from_slice(OK);
+    }
+
     pub(super) fn script_limit_ms(&self) -> u64 {
         let set = self.state.settings.get(budget::SETTING.as_bytes());
         set.and_then(|value| integer(value)).map_or(budget::DEFAULT_MS, i64::unsigned_abs)
@@ -105,6 +123,11 @@ impl Machine {
                 {
                     pair[1] = Value::String(self.script_limit_ms().to_string().into());
                 }
+            }
+            // No pattern matches it: tools that copy all settings must not raise another cluster's rules.
+            if words[2..].iter().any(|word| is_option(word, rules::SETTING)) {
+                let pair = [rules::SETTING.to_owned(), rules::in_force().to_string()];
+                pairs.extend(pair.map(|text| Value::String(text.into())));
             }
         }
         reply.put(out, self.turn.resp3);

@@ -1,0 +1,133 @@
+//! Changes to how a logged command executes, where the old behaviour was deterministic too.
+//!
+//! Old logs and old nodes need the old behaviour, and nothing tells a service which release the other nodes run. So a cluster begins with
+//! rules 1, those of release 0.1.0, and an operator raises them with `CONFIG SET hovercraft-rules 2`. That is a write in the log, and
+//! stands in snapshots and digests as any setting does. An older node cannot load a snapshot that has it.
+//!
+//! With rules 2 a writing script's budget counts data, nodes apply [`refusal`] as proxies do, and a negative `LIMIT` offset in a sorted
+//! set selects nothing.
+
+use std::cell::Cell;
+
+use crate::commands::{is_option, unsupported};
+use crate::resp::integer;
+use crate::server::Filter;
+
+/// The name of the setting.
+pub const SETTING: &str = "hovercraft-rules";
+
+/// The newest rules.
+pub const LATEST: u8 = 2;
+
+/// Types of hashes with expiring fields in an RDB file or a `DUMP` payload: 22 to 25 in Redis, 22 in Valkey.
+const EXPIRING_HASHES: std::ops::RangeInclusive<u8> = 22..=25;
+
+thread_local! {
+    /// Follows from the settings. The command filter needs it while the machine is borrowed.
+    static IN_FORCE: Cell<u8> = const { Cell::new(1) };
+}
+
+pub(crate) fn in_force() -> u8 {
+    IN_FORCE.get()
+}
+
+pub(crate) fn are_latest() -> bool {
+    in_force() == LATEST
+}
+
+pub(crate) fn raise() {
+    IN_FORCE.set(LATEST);
+}
+
+/// Whether a command sets the rules.
+#[must_use]
+pub fn are_set_by(name: &str, words: &[&[u8]]) -> bool {
+    name == "config|set" && words.iter().skip(2).step_by(2).any(|word| is_option(word, SETTING))
+}
+
+/// The error for a command whose arguments would create data that each server drops by its own timer. A proxy always refuses it, which
+/// keeps it out of the log.
+#[must_use]
+pub fn refusal<'a>(name: &str, words: impl Iterator<Item = &'a [u8]>) -> Option<String> {
+    const BY_TIMER: &str = "each server would forget the ids by its own timer";
+    let mut arguments = words.skip(2);
+    match name {
+        "xadd" => {
+            is_idempotent(arguments).then(|| unsupported("XADD with IDMP or IDMPAUTO", BY_TIMER))
+        }
+        "xidmprecord" => Some(unsupported("'xidmprecord'", BY_TIMER)),
+        "restore" | "restore-asking" => {
+            EXPIRING_HASHES.contains(arguments.nth(1)?.first()?).then(|| {
+                unsupported(
+                    "RESTORE of a hash with expiring fields",
+                    "only whole keys expire by the log; copy the fields with HSET",
+                )
+            })
+        }
+        _ => None,
+    }
+}
+
+/// Whether the options of `XADD`, which end at the entry's id, ask for deduplication.
+fn is_idempotent<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> bool {
+    while let Some(word) = words.next() {
+        let is_any = |word, options: &[&str]| options.iter().any(|option| is_option(word, option));
+        if is_any(word, &["maxlen", "minid", "limit"]) {
+            if words.next().is_some_and(|next| is_any(next, &["~", "="])) {
+                words.next();
+            }
+        } else if !is_any(word, &["nomkstream", "keepref", "delref", "acked"]) {
+            return is_any(word, &["idmp", "idmpauto"]);
+        }
+    }
+    false
+}
+
+/// Valkey counts a negative offset from the end in one encoding of a sorted set, and the encoding differs between nodes (M1).
+pub(crate) fn replace_negative_offset(filter: &mut Filter) {
+    const RANGES: [&str; 6] = [
+        "zrange",
+        "zrangestore",
+        "zrangebyscore",
+        "zrevrangebyscore",
+        "zrangebylex",
+        "zrevrangebylex",
+    ];
+    if filter.len() < 7
+        || !are_latest()
+        || !RANGES.iter().any(|name| is_option(filter.word(0), name))
+    {
+        return;
+    }
+    for place in 5..filter.len() - 1 {
+        if is_option(filter.word(place - 1), "limit")
+            && integer(filter.word(place)).is_some_and(i64::is_negative)
+        {
+            filter.replace(place, "4294967296");
+        }
+    }
+}
+
+/// How many hashes have expiring fields, by the text of `INFO keyspace`.
+pub(crate) fn expiring_hashes(keyspace: &str) -> u64 {
+    let fields = keyspace.split([',', '\r', '\n']).filter_map(|field| field.split_once('='));
+    let counts =
+        fields.filter(|(name, _)| matches!(*name, "subexpiry" | "keys_with_volatile_items"));
+    counts.filter_map(|(_, count)| count.parse::<u64>().ok()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expiring_fields_are_found_in_the_info_of_redis_and_of_valkey() {
+        let redis = "# Keyspace\r\ndb0:keys=2,expires=1,avg_ttl=0,subexpiry=0\r\ndb3:keys=4,expires=0,avg_ttl=0,subexpiry=2\r\n";
+        assert_eq!(expiring_hashes(redis), 2);
+        assert_eq!(
+            expiring_hashes("db0:keys=2,expires=0,avg_ttl=0,keys_with_volatile_items=1\r\n"),
+            1
+        );
+        assert_eq!(expiring_hashes("db0:keys=2,expires=2,avg_ttl=7\r\n"), 0);
+    }
+}
