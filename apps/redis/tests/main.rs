@@ -6,5 +6,6 @@ mod determinism;
 mod door;
 mod reads;
 mod replicas;
+mod scripts;
 mod servers;
 mod support;

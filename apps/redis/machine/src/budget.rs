@@ -20,8 +20,12 @@ pub(crate) const DEFAULT_MS: u64 = 5_000;
 
 /// Instructions of Lua that a millisecond of the setting stands for, and that a command counts as, and a key or member that is sorted for it.
 const STEPS_PER_MS: u64 = 100_000;
-pub(crate) const COMMAND: u64 = 100;
+const COMMAND: u64 = 100;
 pub(crate) const ELEMENT: u64 = 20;
+
+/// Where data is counted: the steps for each argument of a command and each value in its reply, and the bytes that make one more.
+const VALUE: u64 = 20;
+const BYTES_PER_STEP: u64 = 8;
 
 /// Scripts and functions have an interpreter each.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +36,11 @@ pub(crate) enum Engine {
 
 thread_local! {
     static LEFT: Cell<u64> = const { Cell::new(u64::MAX) };
+    static COUNTS_DATA: Cell<bool> = const { Cell::new(false) };
+    /// The first command is the client's `EVAL` or `FCALL` itself, whose reply does not return to Lua.
+    static HAS_BEGUN: Cell<bool> = const { Cell::new(false) };
+    /// The next function that returns to Lua brings the reply to a command.
+    static AWAITS_REPLY: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether anything is left then.
@@ -40,14 +49,30 @@ pub(crate) fn spend(steps: u64) -> bool {
     LEFT.get() > 0
 }
 
-/// Runs a script within `limit_ms`; 0 is no limit.
-pub(crate) fn within(engine: Engine, limit_ms: u64, script: impl FnOnce()) {
+/// Counts an argument, or a value in a reply, of `len` bytes. Returns whether anything is left.
+pub(crate) fn spend_on_value(len: usize) -> bool {
+    !COUNTS_DATA.get() || spend(VALUE + len as u64 / BYTES_PER_STEP)
+}
+
+/// Counts a command of a script.
+pub(crate) fn spend_on_command<'a>(words: impl Iterator<Item = &'a [u8]>) {
+    spend(COMMAND);
+    if COUNTS_DATA.get() && HAS_BEGUN.replace(true) {
+        words.map(<[u8]>::len).all(spend_on_value);
+        AWAITS_REPLY.set(true);
+    }
+}
+
+/// Runs a script within `limit_ms`; 0 is no limit. With `counts_data` the arguments and replies of its commands count by their size.
+pub(crate) fn within(engine: Engine, limit_ms: u64, counts_data: bool, script: impl FnOnce()) {
     if limit_ms == 0 {
         return script();
     }
     LEFT.set(limit_ms.saturating_mul(STEPS_PER_MS));
+    COUNTS_DATA.set(counts_data);
     ffi::counted(engine, script);
     LEFT.set(u64::MAX);
+    [&COUNTS_DATA, &HAS_BEGUN, &AWAITS_REPLY].into_iter().for_each(|flag| flag.set(false));
 }
 
 /// At the start, and after each command that may have replaced an interpreter. It leaves the data as they are.

@@ -149,7 +149,7 @@ pub(crate) fn filter(filter: &mut Filter) {
         Caller::Node if name == wire::FORK.as_bytes() => preload::set_clock(preload::EARLY_US),
         Caller::Node => {}
         script => {
-            budget::spend(budget::COMMAND);
+            budget::spend_on_command(filter.words());
             DIVERTED.set(diverted(filter, script == Caller::WritingScript));
             match DIVERTED.get().map(|command| command.name.as_str()) {
                 None => {}

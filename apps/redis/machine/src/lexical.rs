@@ -7,9 +7,9 @@
 use std::ops::Range;
 
 use crate::commands::is_option;
-use crate::hooks;
 use crate::resp::{Value, integer};
 use crate::server::{Server, Type};
+use crate::{budget, hooks};
 
 /// Members that are read from the server at a time.
 const PAGE: usize = 512;
@@ -110,8 +110,11 @@ impl<'a> Query<'a> {
                 _ => None,
             }
         });
+        let scanned = pages.flatten().inspect(|member| {
+            budget::spend_on_value(member.bytes().len());
+        });
         let mut members =
-            pages.flatten().enumerate().skip_while(|(_, member)| !has_begun(member)).peekable();
+            scanned.enumerate().skip_while(|(_, member)| !has_begun(member)).peekable();
         members.peek().filter(|(_, member)| goes_on(member))?;
         let mut found =
             members.skip(self.offset).take(self.limit).take_while(|(_, member)| goes_on(member));

@@ -8,13 +8,16 @@ use core::{mem, ptr};
 use std::cell::Cell;
 use std::sync::{LazyLock, OnceLock};
 
-use super::Engine;
+use super::{AWAITS_REPLY, COUNTS_DATA, Engine, spend_on_value};
 
 /// A `lua_State`.
 type State = *mut c_void;
-type Hook = unsafe extern "C" fn(State, *mut c_void);
+/// The second argument is a `lua_Debug`, which begins with the event.
+type Hook = unsafe extern "C" fn(State, *const c_int);
 type SetHook = unsafe extern "C" fn(State, Option<Hook>, c_int, c_int) -> c_int;
 type GetCount = unsafe extern "C" fn(State) -> c_int;
+type AtIndex<T> = unsafe extern "C" fn(State, c_int) -> T;
+type PushNil = unsafe extern "C" fn(State);
 type Allocate = unsafe extern "C" fn(*mut c_void, *mut c_void, usize, usize) -> *mut c_void;
 type GetAllocator = unsafe extern "C" fn(State, *mut *mut c_void) -> Allocate;
 type SetAllocator = unsafe extern "C" fn(State, Allocate, *mut c_void);
@@ -27,7 +30,18 @@ unsafe extern "C" {
     fn dlsym(library: isize, name: *const c_char) -> *mut c_void;
 }
 
-const BY_COUNT: c_int = 1 << 3;
+/// Events for a hook, and their masks.
+const RETURN: c_int = 1;
+const COUNT: c_int = 3;
+const BY_RETURN: c_int = 1 << RETURN;
+const BY_COUNT: c_int = 1 << COUNT;
+
+/// Types of values.
+const STRING: c_int = 4;
+const TABLE: c_int = 5;
+
+/// Tables within a reply are counted down to this depth. Each takes two of the 20 free slots that Lua gives a hook.
+const DEPTH_MAX: u8 = 8;
 
 /// Instructions between two calls of the hook.
 const STRIDE: u16 = 1_000;
@@ -42,6 +56,11 @@ struct Lua {
     set_top: SetTop,
     push_function: PushFunction,
     raise: Raise,
+    top: GetCount,
+    type_of: AtIndex<c_int>,
+    len_of: AtIndex<usize>,
+    next: AtIndex<c_int>,
+    push_nil: PushNil,
 }
 
 fn symbol(name: &CStr) -> Option<*mut c_void> {
@@ -62,6 +81,11 @@ static LUA: LazyLock<Option<Lua>> = LazyLock::new(|| {
                 c"lua_pushcclosure",
             )?),
             raise: mem::transmute::<*mut c_void, Raise>(symbol(c"luaL_error")?),
+            top: mem::transmute::<*mut c_void, GetCount>(symbol(c"lua_gettop")?),
+            type_of: mem::transmute::<*mut c_void, AtIndex<c_int>>(symbol(c"lua_type")?),
+            len_of: mem::transmute::<*mut c_void, AtIndex<usize>>(symbol(c"lua_objlen")?),
+            next: mem::transmute::<*mut c_void, AtIndex<c_int>>(symbol(c"lua_next")?),
+            push_nil: mem::transmute::<*mut c_void, PushNil>(symbol(c"lua_pushnil")?),
         })
     }
 });
@@ -126,7 +150,7 @@ pub(super) fn counted(engine: Engine, script: impl FnOnce()) {
         let own = (lua.allocator)(state, &raw mut context);
         COUNTED.set(Some((lua, state, own)));
         (lua.set_allocator)(state, allocate, context);
-        (lua.set_hook)(state, Some(on_stride), BY_COUNT, STRIDE.into());
+        (lua.set_hook)(state, Some(on_event), events(), STRIDE.into());
         script();
         (lua.set_hook)(state, None, 0, 0);
         (lua.set_allocator)(state, own, context);
@@ -144,20 +168,68 @@ unsafe extern "C" fn allocate(
     // SAFETY: only called within `counted`; a hook may be set at any time.
     unsafe {
         if (lua.hook_count)(state) > STRIDE.into() {
-            (lua.set_hook)(state, Some(on_stride), BY_COUNT, STRIDE.into());
+            (lua.set_hook)(state, Some(on_event), events(), STRIDE.into());
         }
         own(context, block, had, wants)
     }
 }
 
-unsafe extern "C" fn on_stride(state: State, _: *mut c_void) {
-    if let (Some(lua), false) = (&*LUA, super::spend(STRIDE.into())) {
+fn events() -> c_int {
+    if COUNTS_DATA.get() { BY_COUNT | BY_RETURN } else { BY_COUNT }
+}
+
+unsafe extern "C" fn on_event(state: State, event: *const c_int) {
+    // SAFETY: Lua passes its record of the event.
+    let event = unsafe { event.read() };
+    if event == RETURN
+        && AWAITS_REPLY.take()
+        && let Some(lua) = &*LUA
+    {
+        // SAFETY: in this hook the function's results are on top of the stack, with room above them.
+        unsafe {
+            if (lua.top)(state) > 0 && !spend_on_top(lua, state, DEPTH_MAX) {
+                // The next instruction stops the script.
+                (lua.set_hook)(state, Some(on_event), BY_COUNT, 1);
+            }
+        }
+    } else if event == COUNT
+        && !super::spend(STRIDE.into())
+        && let Some(lua) = &*LUA
+    {
         // SAFETY: a hook may raise an error; the jump leaves this frame alone, which has nothing to drop. The text has no `%`.
         unsafe {
             // At every instruction from now on: no `pcall` lets the script go on.
-            (lua.set_hook)(state, Some(on_stride), BY_COUNT, 1);
+            (lua.set_hook)(state, Some(on_event), BY_COUNT, 1);
             (lua.raise)(state, STOPPED.as_ptr());
         }
+    }
+}
+
+/// Counts the value on top of the stack, and leaves the stack as it was. Returns whether any steps are left. The sum does not depend on
+/// the order within a table (M1).
+///
+/// # Safety
+///
+/// The stack has a value, and two free slots for each level of `depth`.
+unsafe fn spend_on_top(lua: &Lua, state: State, depth: u8) -> bool {
+    // SAFETY: by the contract; none of these calls allocates or raises an error.
+    unsafe {
+        let kind = (lua.type_of)(state, -1);
+        let mut is_left = spend_on_value(if kind == STRING { (lua.len_of)(state, -1) } else { 0 });
+        if kind != TABLE || depth == 0 {
+            return is_left;
+        }
+        let table = (lua.top)(state);
+        (lua.push_nil)(state);
+        while is_left && (lua.next)(state, table) != 0 {
+            // In RESP3 the members of a set and the fields of a map are keys.
+            let is_named = (lua.type_of)(state, -2) == STRING;
+            is_left = (!is_named || spend_on_value((lua.len_of)(state, -2)))
+                && spend_on_top(lua, state, depth - 1);
+            (lua.set_top)(state, table + 1);
+        }
+        (lua.set_top)(state, table);
+        is_left
     }
 }
 

@@ -274,7 +274,9 @@ impl Machine {
             server.call(&[b"eval", b"math.randomseed(ARGV[1])", b"0", seed.as_bytes()], false, out);
             out.truncate(at);
         }
-        budget::within(engine, limit_ms, || {
+        // Where a script that cannot write is stopped makes no difference to the state.
+        let counts_data = caller == Caller::ReadingScript || rules::are_latest();
+        budget::within(engine, limit_ms, counts_data, || {
             hooks::called_by(caller, || server.call(words, self.turn.resp3, out))
         });
     }
