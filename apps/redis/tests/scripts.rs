@@ -68,11 +68,18 @@ fn with_rules_1_only_a_script_that_cannot_write_counts_data() {
     on_both(&mut log, &mut nodes, &format!("{DATA}; zadd z 1 b 2 a"));
     // The counts of release 0.1.0: old logs have to replay to the same state.
     assert_eq!(rounds(&mut log, &mut nodes, "", "redis.call('get','text')"), [545; 2]);
-    assert_eq!(
-        rounds(&mut log, &mut nodes, "", "redis.call('zrangebylex','z','-','+')"),
-        [539; 2]
-    );
+    assert_eq!(rounds(&mut log, &mut nodes, "", "redis.call('zrangebylex','z','-','+')"), [539; 2]);
     let script = "for~i=1,20~do~redis.call('lrange','list',0,-1)~end 0";
     assert_eq!(on_both(&mut log, &mut nodes, &format!("eval {script}")), "nil");
     assert!(on_both(&mut log, &mut nodes, &format!("eval_ro {script}")).contains("Script stopped"));
+}
+
+/// Redis 7.0 has no `os`, and both nodes give the same error.
+#[test]
+fn m1_os_clock_is_the_same_on_every_node() {
+    let (mut log, mut nodes) = Log::begin::<2>();
+    let script = "local~n=0~while~os.clock()<0.01~do~n=n+1~end~redis.call('set','k',n..os.clock())~return~redis.call('get','k')";
+    let reply = on_both(&mut log, &mut nodes, &format!("eval {script} 0"));
+    assert!(reply.contains("0.01") || reply.contains("global variable 'os'"), "{reply}");
+    assert_eq!(state_hash(&nodes[0]), state_hash(&nodes[1]));
 }

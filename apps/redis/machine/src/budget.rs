@@ -36,6 +36,8 @@ pub(crate) enum Engine {
 
 thread_local! {
     static LEFT: Cell<u64> = const { Cell::new(u64::MAX) };
+    /// Steps of the running script, for its clock.
+    static SPENT: Cell<Option<u64>> = const { Cell::new(None) };
     static COUNTS_DATA: Cell<bool> = const { Cell::new(false) };
     /// The first command is the client's `EVAL` or `FCALL` itself, whose reply does not return to Lua.
     static HAS_BEGUN: Cell<bool> = const { Cell::new(false) };
@@ -45,8 +47,17 @@ thread_local! {
 
 /// Whether anything is left then.
 pub(crate) fn spend(steps: u64) -> bool {
+    SPENT.set(SPENT.get().map(|spent| spent.saturating_add(steps)));
     LEFT.set(LEFT.get().saturating_sub(steps));
     LEFT.get() > 0
+}
+
+/// Lua's `os.clock`: the microseconds that the running script's steps stand for. Each call adds one, so that a script that waits for
+/// the clock ends even where no instructions are counted.
+pub(crate) fn script_clock_us() -> u64 {
+    const STEPS_PER_US: u64 = STEPS_PER_MS / 1_000;
+    SPENT.set(SPENT.get().map(|spent| spent.saturating_add(STEPS_PER_US)));
+    SPENT.get().unwrap_or(0) / STEPS_PER_US
 }
 
 /// Counts an argument, or a value in a reply, of `len` bytes. Returns whether anything is left.
@@ -65,12 +76,15 @@ pub(crate) fn spend_on_command<'a>(words: impl Iterator<Item = &'a [u8]>) {
 
 /// Runs a script within `limit_ms`; 0 is no limit. With `counts_data` the arguments and replies of its commands count by their size.
 pub(crate) fn within(engine: Engine, limit_ms: u64, counts_data: bool, script: impl FnOnce()) {
+    SPENT.set(Some(0));
     if limit_ms == 0 {
-        return script();
+        script();
+    } else {
+        LEFT.set(limit_ms.saturating_mul(STEPS_PER_MS));
+        COUNTS_DATA.set(counts_data);
+        ffi::counted(engine, script);
     }
-    LEFT.set(limit_ms.saturating_mul(STEPS_PER_MS));
-    COUNTS_DATA.set(counts_data);
-    ffi::counted(engine, script);
+    SPENT.set(None);
     LEFT.set(u64::MAX);
     [&COUNTS_DATA, &HAS_BEGUN, &AWAITS_REPLY].into_iter().for_each(|flag| flag.set(false));
 }

@@ -4,6 +4,6 @@
 mod ffi;
 
 pub(crate) use ffi::{EARLY_US, end_with, in_copy, set_clock};
-pub use ffi::{fopen, fopen64, gettimeofday};
+pub use ffi::{clock, fopen, fopen64, gettimeofday};
 
 pub use crate::server::on_load;

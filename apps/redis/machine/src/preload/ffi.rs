@@ -2,7 +2,7 @@
 //!
 //! They have libc's names in the shared library alone: a program that links this crate keeps its clock.
 
-use core::ffi::{CStr, c_char, c_int, c_ulong, c_void};
+use core::ffi::{CStr, c_char, c_int, c_long, c_ulong, c_void};
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::{mem, ptr};
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -55,6 +55,12 @@ pub unsafe extern "C" fn gettimeofday(time: *mut [u64; 2], zone: *mut [c_int; 2]
         }
     }
     0
+}
+
+/// Processor time in microseconds. Only Lua's `os.clock` calls it, in Redis 7.4 and later and in Valkey: it gets the script's steps.
+#[cfg_attr(preloaded, unsafe(no_mangle))]
+pub extern "C" fn clock() -> c_long {
+    crate::budget::script_clock_us().try_into().unwrap_or(c_long::MAX)
 }
 
 /// Gives all servers one seed for their tables: only then is a cursor of `SCAN` from one node good on the next. And keeps them from
@@ -122,4 +128,23 @@ pub(crate) fn in_copy(kept: BorrowedFd<'_>, work: impl FnOnce()) -> io::Result<(
     nice(10);
     work();
     _exit(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::clock;
+    use crate::budget::{Engine, spend, within};
+
+    #[test]
+    fn the_clock_of_a_script_follows_its_steps_and_begins_at_zero() {
+        for limit_ms in [0, 5] {
+            let mut times = Vec::new();
+            within(Engine::Scripts, limit_ms, false, || {
+                times.extend([clock(), clock()]);
+                spend(100_000);
+                times.push(clock());
+            });
+            assert_eq!((times, clock()), (vec![1, 2, 1_003], 0));
+        }
+    }
 }
