@@ -85,6 +85,30 @@ impl Folder {
         self.shared.direct.store(false, Ordering::Relaxed);
     }
 
+    /// Whether the file system is in memory, so that a power cut loses everything.
+    #[must_use]
+    pub fn is_volatile(&self) -> bool {
+        const TMPFS: i128 = 0x0102_1994;
+        const RAMFS: i128 = 0x8584_58f6;
+        let about = rustix::fs::fstatfs(&self.shared.folder);
+        about.is_ok_and(|about| [TMPFS, RAMFS].contains(&about.f_type.into()))
+    }
+
+    /// Drops the files from the page cache, so that the next read comes from the disk.
+    ///
+    /// # Errors
+    ///
+    /// What the system refuses.
+    pub fn drop_cached(&mut self) -> Result<(), StorageError> {
+        for (name, _) in self.list()? {
+            let failed = StorageError::io("read", Some(name));
+            let file = self.file(name, Use::Read).map_err(&failed)?;
+            rustix::fs::fadvise(file, 0, None, Advice::DontNeed)
+                .map_err(|error| failed(error.into()))?;
+        }
+        Ok(())
+    }
+
     /// Bytes that can still be written.
     ///
     /// # Errors

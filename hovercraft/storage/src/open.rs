@@ -20,6 +20,7 @@ use crate::identity::Identity;
 use crate::keeper::Keeper;
 use crate::ledger::Ledger;
 use crate::record::Standing;
+use crate::sector::BLOCK;
 use crate::snapshots::{Saver, read_snapshot};
 use crate::survey::{Survey, survey};
 use crate::writer::Writer;
@@ -62,14 +63,19 @@ pub fn open<F: Files>(mut files: F, new: &Identity) -> Result<Opened<F>, Storage
 
 /// O1.
 fn create<F: Files>(files: &mut F, identity: &Identity) -> Result<(), StorageError> {
-    files.remove(Name::Log(0))?;
-    files.sync_folder()?;
+    for number in [1, 0] {
+        files.remove(Name::Log(number))?;
+        files.sync_folder()?;
+    }
     files.create(Name::NewIdentity)?;
     files.write(Name::NewIdentity, 0, identity.to_text().as_bytes())?;
     files.sync(Name::NewIdentity)?;
     files.sync_folder()?;
     let mut running = Running::new(files, &Survey::empty(identity.clone()), Standing::default(), 0);
     running.keeper.step()?;
+    if identity.file_bytes == BLOCK as u64 {
+        running.keeper.step()?; // The first write fills the first file.
+    }
     running.writer.seal();
     running.flush()?;
     files.rename(Name::NewIdentity, Name::Identity)?;
@@ -182,7 +188,10 @@ impl<F: Files> Running<F> {
 
     /// Where nobody can wait for room.
     fn flush(&mut self) -> Result<(), StorageError> {
-        let full = || StorageError::io("write", None)(io::ErrorKind::StorageFull.into());
+        let advice = "the disk is full. Enlarge the volume or remove other files. Or save the data on another volume with \
+                      `hovercraft-node recover` (docs/recovery.md)";
+        let full =
+            || StorageError::io("write", None)(io::Error::new(io::ErrorKind::StorageFull, advice));
         self.writer.flush()?.map(drop).ok_or_else(full)
     }
 }

@@ -160,7 +160,10 @@ impl Standing {
 
     /// The records from which a reader knows all this.
     pub(crate) fn restate(&self, out: &mut Vec<u8>) {
-        Stored::Mark { starts: self.starts, last: self.last }.write(out);
+        // The second mark promises W4 of the writer. Earlier releases write one, and read both.
+        let mark = Stored::Mark { starts: self.starts, last: self.last };
+        mark.write(out);
+        mark.write(out);
         Stored::Membership(&self.membership).write(out);
         Stored::Vote(self.term, self.vote).write(out);
         Stored::Committed(self.committed).write(out);

@@ -2,6 +2,8 @@
 //!
 //! Invariant: one has its name only when all its bytes are durable, and the one before goes only when that name is (design HC15a).
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
 use hovercraft::snapshot::{SnapshotError, SnapshotHead};
 use planted::Plant;
 use r2p2::service::Snapshot;
@@ -30,7 +32,7 @@ pub enum Saved {
     Written(u64),
     /// The one on disk covers as much, or the caller gave it up.
     Unwanted,
-    /// The disk has no room for it.
+    /// The disk has no room for it, or the service's reader unwound with an I/O error.
     NoRoom,
 }
 
@@ -83,7 +85,14 @@ impl<F: Files> Saver<F> {
     ) -> Result<Saved, StorageError> {
         self.files.create(Name::NewSnapshot)?;
         let (mut piece, mut written, mut synced) = (vec![0; PIECE], 0, 0);
-        while let len @ 1.. = bytes.read(&mut piece) {
+        loop {
+            let len = match catch_unwind(AssertUnwindSafe(|| bytes.read(&mut piece))) {
+                Ok(0) => break,
+                Ok(len) => len,
+                // `Snapshot::read` has no other way to say that the service lacks room for its snapshot.
+                Err(cause) if cause.is::<std::io::Error>() => return Ok(Saved::NoRoom),
+                Err(panic) => resume_unwind(panic),
+            };
             if !go_on() {
                 return Ok(Saved::Unwanted);
             }

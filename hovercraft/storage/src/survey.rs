@@ -3,6 +3,8 @@
 //! Invariants:
 //! - V1. The log reaches back to the newest snapshot, or to nothing: else a file is missing.
 //! - V2. Entries behind a snapshot count only if the log has the snapshot's own last entry (Raft, section 7).
+//! - V3. The log ends before the end of its last file (W4 of the writer): else the newest files are missing. Earlier releases could
+//!   fill their last file, so this holds only behind a double mark.
 
 use core::ops::Range;
 
@@ -56,6 +58,9 @@ pub struct Survey {
     pub(crate) marks: Vec<(u64, LogIndex)>,
     /// V2.
     pub(crate) joins_snapshot: bool,
+    /// V3: whether the last record was a mark, and whether the last mark was the second of two.
+    after_mark: bool,
+    double_mark: bool,
     /// Entries read.
     entries: u64,
     /// Of the first so many entries those from this index on were cut off; both rise.
@@ -104,6 +109,8 @@ impl Survey {
             numbers: 0..0,
             marks: Vec::new(),
             joins_snapshot: true,
+            after_mark: false,
+            double_mark: false,
             entries: 0,
             cuts: Vec::new(),
         }
@@ -114,6 +121,18 @@ impl Survey {
     pub fn end(&self) -> Place {
         let (file, offset) = self.identity.locate(self.position);
         Place { file, offset }
+    }
+
+    /// Whether the log ends exactly with its last file. Newer files may be missing then.
+    #[must_use]
+    pub fn fills_last_file(&self) -> bool {
+        !self.numbers.is_empty() && self.position / self.identity.file_bytes == self.numbers.end
+    }
+
+    /// The last entry that a replay reaches: the log's, or the snapshot's if the log does not continue it.
+    #[must_use]
+    pub fn last(&self) -> Point {
+        if self.joins_snapshot { self.standing.last.max(self.covered()) } else { self.covered() }
     }
 
     /// The last entry that the snapshot covers.
@@ -147,6 +166,11 @@ impl Survey {
                 .damaged(self.position, "the log has no beginning: is a file missing?")
                 .into());
         }
+        if self.double_mark && self.fills_last_file() {
+            let what =
+                "it is missing, and the file before it is full: the newest entries may be lost";
+            return Err(self.damaged(self.position, what).into()); // V3
+        }
         if self.membership.is_none() {
             // A birth from a snapshot that came no further.
             (self.snapshot, self.joins_snapshot) = (None, true);
@@ -178,8 +202,11 @@ impl Survey {
 
     /// `first_of`: the file whose reader meets this record first. Only a mark that stands there lets older files go.
     fn follow(&mut self, first_of: Option<u64>, record: &Stored<'_>) -> Result<(), &'static str> {
+        let is_mark = matches!(record, Stored::Mark { .. });
+        let after_mark = core::mem::replace(&mut self.after_mark, is_mark);
         match *record {
             Stored::Mark { last, .. } => {
+                self.double_mark = after_mark;
                 if self.marks.is_empty() {
                     self.begin_behind(last)?;
                 } else if last != self.standing.last {

@@ -4,6 +4,7 @@
 //! - W1. Nothing is reported before it was synced, and after a sync that failed nothing ever is (design HC15c).
 //! - W2. A batch that goes on behind a snapshot waits until that is durable.
 //! - W3. The first batch that begins in a file, and the first of a start, restate all but the entries.
+//! - W4. A write fills a file only when the next file exists. So a reader notices when the newest files are missing.
 
 use hovercraft::disk::{Record, Write};
 use planted::Plant;
@@ -187,6 +188,9 @@ impl<F: Files> Writer<F> {
                 begins: *written == 0,
                 ends: len == rest.len(),
             };
+            if extent.end() / self.identity.file_bytes >= self.ledger.books().numbers.end {
+                return Ok(false); // W4
+            }
             extent.write(&self.identity, &rest[..len], &mut self.sectors);
             match self.files.write(name, offset, &self.sectors) {
                 // Where files are copied on write, nothing can be set aside.

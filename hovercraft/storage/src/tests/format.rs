@@ -42,15 +42,9 @@ fn a_batch_is_these_bytes() {
     let mut file = vec![0; FILE];
     disk.read(Name::parse("000000000000.log").unwrap(), 0, &mut file).unwrap();
     assert_eq!(file[2 * BLOCK..3 * BLOCK], block);
-    let mark = [
-        &[1, 0, 0, 0, 24][..],
-        &number(1),
-        &[0; 16],
-        &[2, 0, 0, 0, 0],
-        &[3, 0, 0, 0, 8],
-        &[0; 8],
-        &[4, 0, 0, 0, 8],
-    ];
+    let one_mark = [&[1, 0, 0, 0, 24][..], &number(1), &[0; 16]].concat();
+    let mark =
+        [&one_mark[..], &one_mark, &[2, 0, 0, 0, 0], &[3, 0, 0, 0, 8], &[0; 8], &[4, 0, 0, 0, 8]];
     assert!(file[BLOCK..].starts_with(&mark.concat()), "the first start");
     let standing = Standing {
         starts: 1,
