@@ -24,6 +24,7 @@ use r2p2::service::{ChangesState, Context, Outcome, Reply, Service};
 use raft_core::ids::LogIndex;
 
 use crate::command::{AnswerTo, Command, Completion, Execute, Install, Tell, Told};
+use crate::limits::Limits;
 use crate::spans::Spans;
 use crate::table::Slot;
 use crate::totals::Refusals;
@@ -35,6 +36,7 @@ mod counters;
 mod finished;
 pub(crate) mod kept;
 mod leaving;
+mod long_replies;
 mod snapshots;
 mod timing;
 
@@ -43,6 +45,7 @@ pub use counters::ApplicationCounters;
 use finished::Finished;
 use kept::{KeptReplies, KeptResult};
 use leaving::{Leaving, Until};
+use long_replies::LongReplies;
 use snapshots::Handed;
 use timing::Begun;
 
@@ -75,6 +78,7 @@ pub struct Application<S> {
     service: S,
     settings: ApplicationSettings,
     kept: KeptReplies,
+    long_replies: LongReplies,
     reply: Vec<u8>,
     /// Of the last entry.
     done: Done,
@@ -112,6 +116,7 @@ impl<S: Service + 'static> Application<S> {
         Self {
             service,
             kept: KeptReplies::default(),
+            long_replies: LongReplies::default(),
             reply: Vec::with_capacity(64 << 10),
             done: Done::Nothing,
             pool: Pool::new(2 * settings.long_answer_bytes),
@@ -197,6 +202,12 @@ impl<S: Service + 'static> Application<S> {
         self.trace = trace;
     }
 
+    /// Follows the limits in force. From the first call on, it also keeps replies above `reply_keep_max`, up to `replies_bytes_max`.
+    pub fn set_limits(&mut self, limits: &Limits) {
+        (self.settings.answer_ttl, self.settings.reply_max) = (limits.answer_ttl, limits.reply_max);
+        self.long_replies.budget = usize::try_from(limits.replies_bytes_max).unwrap_or(usize::MAX);
+    }
+
     /// Tells these middleboxes what is finished here from now on (HC10); nobody before.
     pub fn set_middleboxes(&mut self, boxes: Vec<SocketAddr>) {
         self.finished = Finished::new(boxes);
@@ -213,6 +224,7 @@ impl<S: Service + 'static> Application<S> {
     #[inline]
     pub fn end_turn(&mut self, now: Instant, transmit: &mut Transmit<'_>) {
         self.pool.trim(now);
+        self.long_replies.trim(now);
         self.counters.feedback_sent += self.finished.tell(now, transmit);
     }
 
@@ -334,6 +346,9 @@ impl<S: Service + 'static> Application<S> {
     fn keep(&mut self, slot: Slot, execute: &Execute, ended: Ended) {
         let keep_max = execute.reply_keep_max as usize;
         let kept = self.kept.at(slot);
+        if kept.result == KeptResult::NotKept {
+            self.long_replies.release(slot);
+        }
         kept.index = execute.index;
         kept.reported = execute.reported_index();
         if let Ended::Reply(outcome) = ended
@@ -349,10 +364,11 @@ impl<S: Service + 'static> Application<S> {
         kept.result = match ended {
             Ended::Refused(Reason::ReplyTooLong) => KeptResult::TooLong,
             Ended::Refused(_) => KeptResult::Failed,
-            Ended::Reply(_) if self.reply.len() > keep_max => {
+            Ended::Reply(outcome) if self.reply.len() > keep_max => {
                 if keep_max == 0 {
                     kept.bytes = Vec::new();
                 }
+                self.long_replies.keep(slot, execute.index, outcome, &self.reply);
                 KeptResult::NotKept
             }
             Ended::Reply(outcome) => {
@@ -373,6 +389,7 @@ impl<S: Service + 'static> Application<S> {
         self.applied = tell.index;
         self.log_time_us = tell.stamp_us;
         if let Told::Opened { session, window, expiry_ms, keep } = tell.what {
+            self.long_replies.release(keep);
             let kept = self.kept.at(keep);
             kept.index = tell.index;
             kept.reported = tell.index.to_wire();

@@ -127,8 +127,8 @@ pub enum FoundError {
     Snapshot,
     /// The hashes in the log are under a key that this node cannot unwrap (HC6b).
     #[error(
-        "it was written under the cluster key with check value {0}, which this node has not got: add that key as the second line of key_file \
-         (a cluster that was born without one keeps to that), or move the folder aside while a majority of the others serves"
+        "it was written under the cluster key with check value {0}, which this node has not got: add that key as the second line of \
+         key_file, or move the folder aside while a majority of the others serves"
     )]
     Key(KeyCheck),
 }

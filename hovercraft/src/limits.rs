@@ -29,7 +29,7 @@ pub struct Limits {
     pub sessions_max: u32,
     /// Numbers above a session's floor that may be in use.
     pub session_window: u32,
-    /// Longest reply that is kept for repetitions, in bytes.
+    /// Longest reply that snapshots keep for repetitions, in bytes. Each node keeps longer ones by itself.
     pub reply_keep_max: u32,
     /// Bytes of kept replies: as many of the longest as fit in here are kept, for any number of sessions and ids (HC12).
     pub replies_bytes_max: u64,
@@ -94,6 +94,42 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// Has the largest value of each size that [`Self::cover`] compares. It is no valid set.
+    pub(crate) const LARGEST: Self = Self {
+        unordered_expiry: Duration::ZERO,
+        packet_life: Duration::ZERO,
+        answer_ttl: Duration::ZERO,
+        plain_window: Duration::ZERO,
+        copies_within: Duration::ZERO,
+        session_expiry: Duration::ZERO,
+        plain_ids_max: u32::MAX,
+        sessions_max: u32::MAX,
+        session_window: u32::MAX,
+        reply_keep_max: u32::MAX,
+        replies_bytes_max: u64::MAX,
+        request_max: 0,
+        reply_max: 0,
+    };
+
+    /// These limits, raised until they cover `other`.
+    pub(crate) fn with_sizes_of(&self, other: &Self) -> Self {
+        Self {
+            plain_ids_max: self.plain_ids_max.max(other.plain_ids_max),
+            sessions_max: self.sessions_max.max(other.sessions_max),
+            session_window: self.session_window.max(other.session_window),
+            reply_keep_max: self.reply_keep_max.max(other.reply_keep_max),
+            replies_bytes_max: self.replies_bytes_max.max(other.replies_bytes_max),
+            ..*self
+        }
+    }
+
+    /// These limits for a cluster that has `in_force`. A cluster whose plain clients repeat requests keeps that rule.
+    #[must_use]
+    pub fn under_rules_of(&self, in_force: &Self) -> Self {
+        let repeat = in_force.copies_within.is_zero();
+        Self { copies_within: if repeat { Duration::ZERO } else { self.copies_within }, ..*self }
+    }
+
     /// How many replies are kept, whatever their lengths: what is beyond counts as too long (HC7d).
     #[must_use]
     pub fn replies_max(&self) -> u64 {

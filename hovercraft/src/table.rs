@@ -15,7 +15,7 @@
 //! - T5. Two tables fed with the same entries have the same [`Table::image`], whatever their seeds.
 //!
 //! Cost: an entry costs one look-up, and one step for each number, id or session that it lets go. At most 64 bytes for a plain
-//! id, 16 for a number of a session; memory for all of them is taken when first used.
+//! id, 24 for a number of a session; memory for all of them is taken when first used.
 
 use core::hash::Hasher;
 use core::time::Duration;
@@ -48,7 +48,7 @@ pub use slots::Slot;
 
 use plain::{PlainId, PlainKey, PlainWindow};
 use sessions::Sessions;
-use slots::Slots;
+use slots::{Slots, fingerprint};
 
 /// The replicated table of sessions, numbers and plain ids.
 #[derive(Clone, Debug)]
@@ -85,6 +85,11 @@ impl Frozen {
     pub(crate) fn index_at(&self, place: usize) -> Option<LogIndex> {
         let number = u32::try_from(place).ok().filter(|_| place < self.0.slots())?;
         Some(self.0.slots.index(Slot::from_u32(number)))
+    }
+
+    /// The fingerprint of the body whose reply is in the slot; zero = not known.
+    pub(crate) fn fingerprint(&self, slot: Slot) -> u64 {
+        self.0.slots.fingerprint(slot)
     }
 }
 
@@ -158,6 +163,16 @@ impl Table {
         self.sessions
             .held(session)
             .is_none_or(|held| number >= held.floor() && held.slot_of(number).is_none())
+    }
+
+    /// HC7f: whether the slot holds the reply to another body than the one with this hash.
+    pub(crate) fn is_of_other_body(&self, slot: Slot, hash: u64) -> bool {
+        ![0, fingerprint(hash)].contains(&self.slots.fingerprint(slot))
+    }
+
+    /// Fingerprints are no part of the image: a snapshot has them beside the replies.
+    pub(crate) fn restore_fingerprint(&mut self, slot: Slot, fingerprint: u64) {
+        self.slots.set_fingerprint(slot, fingerprint);
     }
 
     /// Index of the last entry with this id and body that was executed without a session, if it is remembered.
@@ -269,7 +284,9 @@ impl Table {
             #[inline(always)]
             move |index, request: &Request| {
                 session.raise_floor(request.floor(), slots);
-                session.keep_new(request.id.number, window, || slots.take(index))
+                session.keep_new(request.id.number, window, || {
+                    slots.take(index, fingerprint(request.hash))
+                })
             },
         )
     }
@@ -315,7 +332,7 @@ impl Table {
         if full || session == 0 {
             return Decision::Refused(Reason::Overload);
         }
-        let slot = self.slots.take(index);
+        let slot = self.slots.take(index, 0);
         self.keep_plain(asked, slot, session);
         self.sessions.open(session, self.log_time_us);
         Decision::Opened { session, slot }
@@ -332,7 +349,7 @@ impl Table {
         if self.plain.len() >= places(limits.plain_ids_max) {
             return Decision::Refused(Reason::Overload);
         }
-        let slot = self.slots.take(index);
+        let slot = self.slots.take(index, 0);
         self.keep_plain(asked, slot, 0);
         Decision::Execute { slot }
     }
@@ -389,7 +406,7 @@ impl Table {
                 Decision::Closed
             }
             EntryKind::Write | EntryKind::Open | EntryKind::Read => {
-                let slot = self.slots.take(index);
+                let slot = self.slots.take(index, fingerprint(asked.hash));
                 session.keep(number, slot);
                 Decision::Execute { slot }
             }

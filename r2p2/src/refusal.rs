@@ -49,6 +49,11 @@ pub enum Reason {
 }
 
 impl Refusal {
+    /// The session's own cluster has ordered the request and refused it. Only this proves that the request was not executed: a
+    /// cluster that never had the session says [`Reason::UnknownSession`] too, but without the 1.
+    pub const UNKNOWN_SESSION_IN_LOG: Self =
+        Self { reason: Reason::UnknownSession, retry_after_us: 1 };
+
     /// A refusal without a hint.
     #[must_use]
     pub const fn new(reason: Reason) -> Self {

@@ -124,9 +124,17 @@ impl<S: Service + 'static> Application<S> {
             }
             KeptResult::Failed => self.send_refusal(to, Reason::Failed, transmit),
             KeptResult::TooLong => self.send_refusal(to, Reason::ReplyTooLong, transmit),
-            // A plain client has no word for it: silence, on every node alike (HC7d).
-            KeptResult::NotKept if to.plain => {}
-            KeptResult::NotKept => self.send_refusal(to, Reason::NotKept, transmit),
+            KeptResult::NotKept => match self.long_replies.get(slot, index) {
+                Some(long) => {
+                    self.reply.clear();
+                    self.reply.extend_from_slice(&long.bytes);
+                    self.counters.reply_bytes_copied += long.bytes.len() as u64;
+                    self.send(now, to, until, Ended::Reply(long.outcome), executed, transmit);
+                }
+                // The plain protocol cannot say that a reply is lost (HC7d).
+                None if to.plain => {}
+                None => self.send_refusal(to, Reason::NotKept, transmit),
+            },
         }
     }
 
@@ -181,7 +189,11 @@ impl<S: Service + 'static> Application<S> {
         self.refusals.count(reason);
         let (none, nobody) = (LogIndex::ZERO, NodeId::default());
         self.trace.record_more(Phase::Refused, none, &to.id(), nobody, reason as u16);
-        let packet = AnswerForm::new(&to.id(), to.plain).refusal(Refusal::new(reason));
+        let refusal = match reason {
+            Reason::UnknownSession => Refusal::UNKNOWN_SESSION_IN_LOG,
+            reason => Refusal::new(reason),
+        };
+        let packet = AnswerForm::new(&to.id(), to.plain).refusal(refusal);
         transmit(to.client.socket(), &packet, &[]);
     }
 

@@ -88,6 +88,7 @@ impl<S: Service + 'static> Application<S> {
         let kept = core::mem::replace(&mut self.kept, kept);
         let service = core::mem::replace(&mut self.service, service);
         self.handed.replaced = Some(Replaced { _kept: kept, _service: service });
+        self.long_replies.clear();
         self.applied = install.index;
         self.log_time_us = install.stamp_us;
         self.counters.snapshots_applied += 1;

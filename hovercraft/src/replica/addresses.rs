@@ -117,7 +117,7 @@ impl Replica {
         let listed = |addresses: &[MemberAddress]| {
             addresses.iter().find(|address| address.id == id).map(|address| address.data)
         };
-        if self.senders.is_as_filed(self.core.configuration().epoch, id) {
+        if self.senders.is_as_filed(self.core.configuration().epoch, id) || self.have_all_moved() {
             return listed(&self.settings.group.addresses);
         }
         let of_log = || listed(&newest_configuration(&self.core).data.addresses);

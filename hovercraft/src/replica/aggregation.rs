@@ -364,7 +364,9 @@ impl Replica {
 
     fn give_order(&mut self, now: Instant) {
         let core = &self.core;
-        let Some(configuration) = aggregated(core) else { return };
+        let Some(configuration) = aggregated(core).filter(|_| !self.have_all_moved()) else {
+            return;
+        };
         let Some(place) = configuration.voters.iter().position(|voter| *voter == self.me()) else {
             return;
         };

@@ -146,7 +146,9 @@ impl Replica {
         }
         self.counters.strangers += 1;
         self.noticed.stranger = Some(ClientAddress::from(arrival.from).without_key().socket());
-        if verdict == Verdict::Refuse && (!arrival.group || self.leads()) {
+        // Clusters may share client keys. Older clients take a signed refusal of a first attempt as proof that it was not executed.
+        let misleads = !flags.repeats && ClientAddress::from(arrival.from).key().is_some();
+        if verdict == Verdict::Refuse && !misleads && (!arrival.group || self.leads()) {
             let form = AnswerForm::Extended { session, number };
             self.refuse(form, arrival.from, Reason::UnknownSession);
         }

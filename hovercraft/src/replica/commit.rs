@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use planted::Plant;
 use r2p2::Instant;
+use r2p2::refusal::Reason;
 use raft_core::entry::Payload;
 use raft_core::ids::{LogIndex, Term};
 
@@ -49,7 +50,8 @@ impl Replica {
             match entry.payload {
                 Payload::NoOp => self.record(index, None, Decided::Executed),
                 Payload::Configuration => {
-                    self.adopt_limits(index);
+                    // HC7a: the limits at an entry's index decide for it.
+                    self.adopt_limits(core.configuration_at(index).data.limits);
                     self.record(index, None, Decided::Executed);
                 }
                 Payload::Command(request) => {
@@ -84,13 +86,6 @@ impl Replica {
         age_us > micros(self.limits.answer_ttl)
     }
 
-    /// HC7a: the limits at an entry's index decide for it.
-    fn adopt_limits(&mut self, index: LogIndex) {
-        let core = &self.core;
-        let configuration = core.configuration_at(index);
-        self.limits = configuration.data.limits;
-    }
-
     /// Decides one entry and queues what the application half has to do for it, if anything.
     fn decide(&mut self, index: LogIndex, request: &Request, answers: bool) {
         let meta = self.meta.get_mut(index).expect("an unapplied entry has its meta");
@@ -118,9 +113,10 @@ impl Replica {
                 self.table.access = body.map(|body| self.store.body(body)[..].into());
                 return self.follow_access();
             }
+            Decision::Dropped if request.plain => return self.noticed.copies_dropped += 1,
             Decision::ExecuteRead | Decision::Dropped => return,
             decision => {
-                let what = self.tell_of(decision);
+                let what = self.tell_of(decision, request);
                 let tell = Tell { index, stamp_us: request.stamp_us, what, answer };
                 return self.give(index, Command::Tell(tell), asked_again);
             }
@@ -140,7 +136,7 @@ impl Replica {
     }
 
     /// What the application half is told of a decision that executes nothing.
-    fn tell_of(&mut self, decision: Decision) -> Told {
+    fn tell_of(&mut self, decision: Decision, request: &Request) -> Told {
         match decision {
             Decision::Opened { session, slot } => {
                 let expiry = self.limits.session_expiry.as_millis();
@@ -152,6 +148,11 @@ impl Replica {
                 }
             }
             Decision::Closed => Told::Closed,
+            // HC7f: two clients share this session. The refusal makes this one open its own.
+            Decision::Repetition(kept) if self.table.is_of_other_body(kept.slot, request.hash) => {
+                self.noticed.shared_sessions += 1;
+                Told::Refused(Reason::UnknownSession)
+            }
             Decision::Repetition(kept) => {
                 self.counters.repetitions_applied += 1;
                 Told::Repetition { slot: kept.slot, first: kept.index }

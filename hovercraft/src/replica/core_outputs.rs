@@ -231,6 +231,7 @@ impl Replica {
         self.repliers.reset();
         self.roster.reset();
         self.leavers.reset();
+        self.suspects.forget_rollbacks();
         self.find_newest_access();
         self.parked.clear();
         self.report_applied(self.me(), self.applied);

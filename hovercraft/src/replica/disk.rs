@@ -18,7 +18,7 @@ use planted::Plant;
 use r2p2::Instant;
 use r2p2::buffer::Body;
 use raft_core::entry::Payload;
-use raft_core::ids::{LogIndex, Seq};
+use raft_core::ids::{LogIndex, Seq, Term};
 use raft_core::output::Persist;
 
 use super::{Life, Replica};
@@ -104,6 +104,20 @@ impl Replica {
     /// [`NoSnapshot`]: not now, or nothing is applied behind `covered`.
     pub fn checkpoint(&mut self, covered: LogIndex) -> Result<(), NoSnapshot> {
         self.begin_snapshot(CHECKPOINT, covered.next())
+    }
+
+    /// The term and index of the last entry. Of two logs, the one with the greater pair holds every committed entry of the other.
+    #[must_use]
+    pub fn log_end(&self) -> (Term, LogIndex) {
+        let last = self.core.last_index();
+        (self.core.term_at(last).unwrap_or(Term::ZERO), last)
+    }
+
+    /// The entries that were not handed to the application yet, with their bodies, for a recovery. It works in memory mode too.
+    #[must_use]
+    pub fn unapplied_entries(&self) -> Vec<Record> {
+        let indexes = self.handed.next().to_wire()..=self.core.last_index().to_wire();
+        indexes.map(|index| self.logged(LogIndex::from_wire(index))).collect()
     }
 
     /// D1: this life belongs to a cluster now, or was told so by another configuration.

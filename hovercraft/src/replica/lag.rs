@@ -75,6 +75,10 @@ impl Replica {
     /// HC12: a node whose log is full of entries that it has not applied, or whose application stands still, is a poor candidate. If it
     /// leads, it hands over to a voter that is further.
     pub(super) fn check_stall(&mut self, now: Instant) {
+        let diverged = self.has_diverged();
+        if diverged && self.leads() {
+            self.step_aside(now);
+        }
         let (applied, disk_trouble) = (self.applied, self.has_disk_trouble(now));
         let core = &mut self.core;
         let (room, reserve) = core.room();
@@ -89,7 +93,7 @@ impl Replica {
         };
         let stands_still = self.still.look(now, applied, due, timeout);
         let is_full = (room <= reserve || refuses || stands_still) && applied < core.commit();
-        core.set_campaign_delay(is_full || disk_trouble);
+        core.set_campaign_delay(is_full || disk_trouble || diverged);
         if !is_leader(core) || !is_full || core.is_transferring() {
             return;
         }

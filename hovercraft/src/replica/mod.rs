@@ -28,6 +28,8 @@
 //! | `lag.rs` | HC1d bodies let go, HC4 applied indexes told, HC12 a log full of what is not applied |
 //! | `snapshots.rs` | HC1d, HC3b snapshots given, got and taken over |
 //! | `standing.rs` | HC11 birth, lives, who may vote |
+//! | `suspects.rs` | HC18 members that diverged, were rolled back or were copied |
+//! | `reconfigure.rs` | HC7a limits changed through the log |
 //! | `usual.rs` | the same as `client.rs`, by fewer steps, where nothing is in the way |
 //! | `deaf_leader.rs` | requests that reach followers and not their leader |
 //! | `disk.rs` | HC1c, HC11d, HC15 what is durable before a message rests on it; full and slow disks |
@@ -93,12 +95,14 @@ mod numbers;
 mod ordering;
 mod planted_bugs;
 mod protocol_state;
+mod reconfigure;
 mod releases;
 mod repetitions;
 mod settings;
 mod snapshots;
 mod standing;
 mod status;
+mod suspects;
 mod turn;
 mod unreplicated;
 mod usual;
@@ -123,10 +127,13 @@ pub use leave::Leaving;
 pub use multicast_watch::FanOut;
 pub use numbers::Gauges;
 pub use protocol_state::ProtocolState;
+pub use reconfigure::ReconfigureError;
 pub use releases::{NotNewer, Rules};
 pub use settings::{Mode, Settings};
 use snapshots::Snapshots;
 pub use status::{Queue, Role, Standing, Status};
+use suspects::Suspects;
+pub use suspects::{Conflict, Suspicions};
 
 /// Raft over this crate's entries and configurations.
 pub type Core = Raft<Request, GroupConfig>;
@@ -149,6 +156,10 @@ struct Noticed {
     other_durability: Option<NodeId>,
     /// Who leads another cluster, and takes this node's address for a member's; and that cluster's id.
     other_leader: Option<(NodeId, u64)>,
+    /// Plain requests that were taken for the network's copy of an earlier one (HC7c).
+    copies_dropped: u64,
+    /// Writes that reused the session and number of another body (HC7f).
+    shared_sessions: u64,
 }
 
 /// What a replica is in the life that it has.
@@ -171,6 +182,7 @@ pub struct Replica {
     gate: Gate,
     birth: Birth,
     life: Life,
+    is_founder: bool,
     /// Whether usual requests take it (`usual.rs`).
     short_way: bool,
     /// Replies are short, and there is no aggregator (`light.rs`).
@@ -244,6 +256,7 @@ pub struct Replica {
     configuration_bytes: Vec<u8>,
     audit: VecDeque<AuditEntry>,
     noticed: Noticed,
+    suspects: Suspects,
     outbox: Outbox,
     counters: Counters,
     refusals: Refusals,
@@ -266,6 +279,7 @@ impl Replica {
             } else {
                 Life::Joining
             },
+            is_founder: false,
             short_way: true,
             may_be_light: false,
             core: standing::no_member(&settings, now),
@@ -315,6 +329,7 @@ impl Replica {
             configuration_bytes: Vec::new(),
             audit: VecDeque::new(),
             noticed: Noticed::default(),
+            suspects: Suspects::default(),
             outbox: Outbox::new(OUTBOX_BYTES, 2 * commands),
             counters: Counters::default(),
             refusals: Refusals::default(),
@@ -375,10 +390,10 @@ impl Replica {
         &self.counters
     }
 
-    /// Whether it takes no part any more: it misses a body that nobody has (HC1d), or was let go (HC11e).
+    /// Whether it takes no part any more: it misses a body that nobody has (HC1d), was let go (HC11e), or contradicts its leader (HC18a).
     #[inline]
     fn is_silenced(&self) -> bool {
-        self.lost_body.is_some() || self.leavers.is_granted()
+        self.lost_body.is_some() || self.leavers.is_granted() || self.suspects.conflict.is_some()
     }
 
     fn leads(&self) -> bool {

@@ -10,6 +10,7 @@
 //! - E3. A way is called narrow when members are heard and none of their long packets, though they were asked for some for a while.
 //! - E2. What a node fetches because it was away, or because packets were lost, is no sign: only requests ordered just now count, and they have to
 //!   come for a while.
+//! - E4. A node that gets a copy of each request needs no multicast.
 
 use core::time::Duration;
 
@@ -41,6 +42,8 @@ pub(super) struct MulticastWatch {
     asked: Signs,
     long: Signs,
     way: FanOut,
+    /// The group has no multicast address.
+    pub(super) is_unused: bool,
 }
 
 /// How the last request came that a client sent to all nodes.
@@ -94,7 +97,10 @@ impl MulticastWatch {
     pub(super) fn came(&mut self, by_group: bool, as_copy: bool) {
         self.way = match (by_group, as_copy) {
             (true, _) => FanOut::Multicast,
-            (false, true) => FanOut::Unicast,
+            (false, true) => {
+                self.hear(); // E4
+                FanOut::Unicast
+            }
             (false, false) => self.way,
         };
     }
@@ -116,7 +122,15 @@ impl MulticastWatch {
     }
 
     pub(super) fn is_deaf(&self) -> bool {
-        self.missed.say(MISSED, MISSED_FOR) || self.asked.say(ASKED, ASKED_FOR)
+        let is_asked = self.way != FanOut::Unicast && self.asked.say(ASKED, ASKED_FOR);
+        !self.is_unused && (is_asked || self.missed.say(MISSED, MISSED_FOR))
+    }
+}
+
+impl super::Replica {
+    /// The group has no multicast address, so none is missed.
+    pub fn expect_no_multicast(&mut self) {
+        self.deaf_leader.multicast_watch.is_unused = true;
     }
 }
 
@@ -189,6 +203,18 @@ mod tests {
             multicast_watch.get(None);
         };
         assert!(!after(long, answered).is_narrow(), "they have none");
+    }
+
+    #[test]
+    fn e4_unicast_clients_raise_no_alarm() {
+        let idle_client = |watch: &mut MulticastWatch, now| watch.asked(now);
+        let mut watch = MulticastWatch::default();
+        watch.came(false, true);
+        (0..9).for_each(|second| idle_client(&mut watch, Duration::from_secs(second)));
+        assert!(!watch.is_deaf());
+        let without_group =
+            MulticastWatch { is_unused: true, ..after(Duration::from_secs(9), idle_client) };
+        assert!(!without_group.is_deaf());
     }
 
     #[test]

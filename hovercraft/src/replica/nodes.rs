@@ -59,6 +59,9 @@ impl Replica {
             }
             return self.counters.other_cluster += 1;
         }
+        if self.is_from_wrong_address(head, from) {
+            return self.note_wrong_address(now, head.sender.id, from);
+        }
         self.heard.hear(head.log_time_us);
         self.senders.at_hand = Some((head.sender.id, from));
         match *message {
@@ -167,6 +170,9 @@ impl Replica {
             self.roster.heard(now, head.sender);
             let (newest, opened) = core.newest_round();
             self.hear_room(head);
+            if self.disk.is_some() {
+                self.watch_for_rollback(now, head.sender, &message);
+            }
             if round == newest {
                 self.record_span(Span::RoundTrip(head.sender.id), opened);
             }
@@ -325,6 +331,9 @@ impl Replica {
         configuration: Option<&Configuration<GroupConfig>>,
     ) {
         if self.disk.is_some() {
+            if self.stops_at_conflict(from, &append, entries) {
+                return;
+            }
             entries = &entries[..self.disk_takes(entries)];
             append.count = u16::try_from(entries.len()).unwrap_or(u16::MAX);
         }

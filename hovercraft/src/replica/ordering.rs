@@ -96,7 +96,8 @@ impl Replica {
         match self.judge(now, &key, &origin) {
             Judged::Orderable => return true,
             Judged::Applied(kept) => self.answer_from_kept(kept, asker),
-            Judged::Forgotten | Judged::Copy => {}
+            Judged::Forgotten => {}
+            Judged::Copy => self.noticed.copies_dropped += 1,
             Judged::Full => {
                 self.counters.refused_plain_full += 1;
                 self.refuse_asker(&asker, self.reason_of_full(now, &origin));
@@ -194,8 +195,12 @@ impl Replica {
                 set.insert(member.id);
             }
         }
-        self.eligible = (stands, set);
-        set
+        self.eligible = (stands, self.suspects.trusted_of(set));
+        self.eligible.1
+    }
+
+    pub(super) fn forget_eligible(&mut self) {
+        self.eligible.0 = (LogIndex::ZERO, u64::MAX);
     }
 
     /// A node says how far it applied, in this term of this leader.

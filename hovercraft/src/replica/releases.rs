@@ -7,13 +7,12 @@
 //! - Y3. No life that does not understand the rules in force is taken in: it could not go on from this log.
 
 use r2p2::Instant;
-use raft_core::entry::Configuration;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet};
 use thiserror::Error;
 
 use super::{Core, Life, Replica, is_leader};
 use crate::limits::Limits;
-use crate::wire::{GroupConfig, Head, PROTOCOL, configuration};
+use crate::wire::{Head, PROTOCOL, configuration};
 
 const NODES: usize = NodeId::MAX_NODES as usize;
 
@@ -125,13 +124,7 @@ impl Replica {
             return Err(NotNewer::Busy);
         }
         self.all_understand(configuration::protocol_of(&limits))?;
-        let data = GroupConfig { limits, ..newest.data.clone() };
-        let next = Configuration { data, ..newest.clone() };
-        let core = &mut self.core;
-        core.propose_configuration(now, next).map_err(|_| NotNewer::Busy)?;
-        self.counters.configurations_proposed += 1;
-        core.end_burst(now);
-        self.drain_core(now, now);
+        self.reconfigure(now, |data| data.limits = limits).map_err(|_| NotNewer::Busy)?;
         Ok(true)
     }
 

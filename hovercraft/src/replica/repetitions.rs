@@ -78,7 +78,10 @@ impl Replica {
                     }
                     return self.note(index, asker);
                 }
-                Some((_, Named::Copy)) => return self.pool.give_back(request.body),
+                Some((_, Named::Copy)) => {
+                    self.noticed.copies_dropped += 1;
+                    return self.pool.give_back(request.body);
+                }
                 Some((_, Named::Another)) | None => {}
             }
             if self.store.is_waiting(at) {
@@ -164,7 +167,8 @@ impl Replica {
         match self.judge(now, key, origin) {
             Judged::Orderable => return false,
             // Where nobody else has got it the leader tells, who alone knows the time.
-            Judged::Copy => return self.leads() || !alone,
+            Judged::Copy if alone && !self.leads() => return false,
+            Judged::Copy => self.noticed.copies_dropped += 1,
             Judged::Applied(kept) => {
                 let own_session = key.id.session != 0 && !group;
                 if !self.leads() && !own_session {
@@ -189,6 +193,10 @@ impl Replica {
         let stamp_us = self.log_time_us(now);
         match self.table.lookup(&self.asked(now, key, origin), stamp_us, &self.limits) {
             Known::Applied(_) if planted::is(Plant::R32) || planted::is(Plant::Hc7aFirst) => {
+                Judged::Orderable
+            }
+            // HC7f: it is refused when it is applied.
+            Known::Applied(kept) if self.table.is_of_other_body(kept.slot, key.hash) => {
                 Judged::Orderable
             }
             Known::Applied(kept) => Judged::Applied(kept),

@@ -10,7 +10,6 @@ use raft_core::progress::Progress;
 use super::{Replica, is_leader};
 use crate::command::{Command, Install};
 use crate::disk::CHECKPOINT;
-use crate::limits::Limits;
 use crate::log_time::LastStamp;
 use crate::snapshot::fetch::Fetch;
 use crate::snapshot::serve::{Admitted, Serve};
@@ -76,12 +75,6 @@ impl Replica {
     /// Bytes of it that follow those taken before. To be asked for whenever there is room for them.
     pub fn take_snapshot_part(&mut self) -> Option<Part> {
         self.snapshots.fetch.take_part()
-    }
-
-    /// The limits under which a snapshot is built (see [`crate::snapshot::build()`]).
-    #[must_use]
-    pub fn snapshot_limits(&self) -> Limits {
-        self.core.configuration().data.limits
     }
 
     /// What was built of a whole snapshot. Taken over as soon as the ring to the application half has room.
@@ -182,6 +175,7 @@ impl Replica {
         let refusal = match self.snapshots.serve.on_request(now, from, request) {
             Admitted::Noted => return,
             Admitted::Busy => NoSnapshot::Busy,
+            Admitted::New if self.has_diverged() => NoSnapshot::Busy,
             Admitted::New => match self.begin_snapshot(request.stream, request.needs) {
                 Ok(()) => {
                     self.counters.snapshots_given += 1;
@@ -410,7 +404,7 @@ impl Replica {
         let stamped = head.stamp_us > 0;
         let stamp = LastStamp { stamp_us: head.stamp_us, appended_at: now, term };
         self.meta.restart(index, if stamped { stamp } else { LastStamp::default() });
-        self.limits = configuration.data.limits;
+        self.adopt_limits(configuration.data.limits);
         self.follow_configuration(now);
         self.heard.hear(head.stamp_us);
         self.parked.clear();

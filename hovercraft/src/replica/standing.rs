@@ -220,6 +220,7 @@ impl Replica {
         let me = Member { id: self.settings.me, incarnation: self.settings.incarnation };
         let (config, seed) = (self.settings.raft.clone(), self.settings.seed);
         self.cluster_id = cluster_id;
+        self.is_founder = birth.is_voter(me);
         self.keys.hash_key = hash_key_at_birth(&self.settings, cluster_id);
         self.core = Core::new(me, config, birth, start, seed, now);
         self.life = Life::Member;

@@ -170,6 +170,12 @@ impl Replica {
         self.birth.origin()
     }
 
+    /// Whether this incarnation was one of the cluster's first members.
+    #[must_use]
+    pub fn is_founder(&self) -> bool {
+        self.is_founder
+    }
+
     /// As it is now.
     #[must_use]
     pub fn status(&self) -> Status {

@@ -29,11 +29,11 @@ impl Replica {
             return None;
         }
         if let Some((head, said)) = wire::parse_aggregate(arrival.bytes, self.encoder.key()) {
-            return self.hear_member(&head).map(|()| self.on_aggregate(now, &said));
+            return self.hear_member(&head, arrival).map(|()| self.on_aggregate(now, &said));
         }
         if self.leads() {
             let (head, ack) = wire::parse_ack(arrival.bytes, self.encoder.key())?;
-            self.hear_member(&head)?;
+            self.hear_member(&head, arrival)?;
             if self.take_steady_ack(now, &head, ack).is_none() {
                 self.on_any_ack(now, &head, ack);
             }
@@ -57,7 +57,7 @@ impl Replica {
         if append.term != self.core.term() || append.previous_index > self.core.last_index() {
             return None;
         }
-        self.hear_member(&head)?;
+        self.hear_member(&head, arrival)?;
         self.heard.hear_leader(append.term, head.log_time_us);
         self.senders.hear_leader(&head, arrival.from, &append);
         self.mark_inline(entries);
@@ -188,8 +188,9 @@ impl Replica {
 
     /// What every message tells, if it is another member's.
     #[inline(always)]
-    fn hear_member(&mut self, head: &Head) -> Option<()> {
-        (head.sender.id != self.settings.me && head.cluster_id == self.cluster_id).then(|| {
+    fn hear_member(&mut self, head: &Head, arrival: &Arrival<'_>) -> Option<()> {
+        let is_member = head.sender.id != self.settings.me && head.cluster_id == self.cluster_id;
+        (is_member && !self.is_from_wrong_address(head, arrival.from)).then(|| {
             self.senders.protocols.hear(head);
             self.heard.hear(head.log_time_us);
         })

@@ -41,8 +41,8 @@ impl Beginning {
             return Err(SnapshotError::Unreadable(reader.read));
         }
         let limits = point.configuration.data.limits;
-        let table = reader.table(&limits, 0)?;
-        reader.kept(&table, &limits, |_, _| ())?;
+        let mut table = reader.table(&limits, 0)?;
+        reader.kept(&mut table, &limits, |_, _| ())?;
         reader.service(|bytes| service.restore(bytes))?;
         let (hash, whole) = reader.hash()?;
         if !whole {

@@ -111,9 +111,9 @@ fn read<S: Service + Send + 'static>(
     if !own.cover(limits) {
         return Err(SnapshotError::Limits);
     }
-    let table = reader.table(limits, seed)?;
+    let mut table = reader.table(limits, seed)?;
     let mut kept = KeptReplies::default();
-    reader.kept(&table, limits, |slot, one| *kept.at(slot) = one)?;
+    reader.kept(&mut table, limits, |slot, one| *kept.at(slot) = one)?;
     reader.service(|bytes| service.restore(bytes))?;
     let (_, whole) = reader.hash()?;
     if !whole {

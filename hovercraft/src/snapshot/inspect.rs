@@ -56,9 +56,9 @@ pub fn inspect(stream: &mut dyn Snapshot) -> Result<Summary, SnapshotError> {
     let mut reader = Reader::new(stream);
     let head = reader.head()?;
     let limits = head.point.configuration.data.limits;
-    let table = reader.table(&limits, 0)?;
+    let mut table = reader.table(&limits, 0)?;
     let mut kept_replies = 0;
-    reader.kept(&table, &limits, |_, _| kept_replies += 1)?;
+    reader.kept(&mut table, &limits, |_, _| kept_replies += 1)?;
     let service_bytes = reader.service(|service| {
         let mut piece = vec![0; BLOCK];
         while service.read(&mut piece) > 0 {}

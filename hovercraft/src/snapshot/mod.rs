@@ -14,10 +14,12 @@
 //! ```text
 //! "HCSNAP01" · head: length 4, then cluster id 8 · known in term 8 · index 8 · term 8 · last stamp 8 · configuration
 //! table: length 8, then as in `table::image`
-//! kept replies: for each 1 · slot 4 · index 8 · reported 8 · result 1 · session 8 · length 4 · bytes; then 0
+//! kept replies: for each 1 · slot 4 · index 8 · reported 8 · result 1 · detail 8 · length 4 · bytes; then 0
 //! service: blocks, each length 4 and bytes; then length 0
 //! hash 8: SipHash-1-3 with key zero of everything before it
 //! ```
+//!
+//! The detail is the session of an opening, 1 for a reply that failed or was too long, and otherwise the fingerprint of the request's body or 0.
 //!
 //! What a panic of the service has left begins with `"HCSNAP02" · index 8` instead, of the entry over which it panicked; its tables are empty.
 //!

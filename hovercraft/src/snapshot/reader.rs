@@ -16,6 +16,13 @@ use crate::wire::configuration::CONFIGURATION_MAX;
 /// A head is never longer.
 const HEAD_MAX: usize = 5 * 8 + CONFIGURATION_MAX;
 
+/// The longest reply that a snapshot may have in this slot.
+pub(super) fn kept_len_max(slot: Slot, limits: &Limits) -> u64 {
+    let most = if Table::keeps_reply(slot, limits) { limits.reply_keep_max } else { 0 };
+    // The answer to an opening is kept everywhere.
+    u64::from(most).max(OPENING_REPLY_LEN as u64)
+}
+
 /// Counts and hashes what it reads.
 pub(super) struct Reader<'a> {
     stream: &'a mut dyn Snapshot,
@@ -51,14 +58,15 @@ impl<'a> Reader<'a> {
         Ok(Table::restore(&image, limits, seed)?)
     }
 
-    /// P2. Hands each kept reply to `keep`.
+    /// P2. Hands each kept reply to `keep`, and gives the table the fingerprints of their bodies.
     pub(super) fn kept(
         &mut self,
-        table: &Table,
+        table: &mut Table,
         limits: &Limits,
         mut keep: impl FnMut(Slot, Kept),
     ) -> Result<(), SnapshotError> {
         let used = table.slot_indexes().zip(0..).filter(|(index, _)| *index > LogIndex::ZERO);
+        let mut fingerprints = Vec::new();
         for (index, number) in used {
             let named = self.array()? == [1] && u32::from_be_bytes(self.array()?) == number;
             self.check(named)?;
@@ -71,10 +79,14 @@ impl<'a> Reader<'a> {
             let result = result.ok_or(SnapshotError::Unreadable(self.read))?;
             self.check(said == index.to_wire())?;
             let slot = Slot::from_u32(number);
-            let most = if Table::keeps_reply(slot, limits) { limits.reply_keep_max } else { 0 };
-            // The answer to an opening is kept everywhere.
-            let bytes = self.bytes(len.into(), u64::from(most).max(OPENING_REPLY_LEN as u64))?;
+            let bytes = self.bytes(len.into(), kept_len_max(slot, limits))?;
+            if more > 1 && !matches!(result, KeptResult::Opened(_)) {
+                fingerprints.push((slot, more));
+            }
             keep(slot, Kept { index, reported, result, bytes });
+        }
+        for (slot, fingerprint) in fingerprints {
+            table.restore_fingerprint(slot, fingerprint);
         }
         let ended = self.array()? == [0];
         self.check(ended)

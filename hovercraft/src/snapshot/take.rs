@@ -8,8 +8,9 @@ use r2p2::service::{NextPiece, Pieces, Snapshot};
 use raft_core::ids::LogIndex;
 use siphasher::sip::SipHasher13;
 
+use super::reader::kept_len_max;
 use super::{BLOCK, SnapshotHead};
-use crate::application::kept::KeptReplies;
+use crate::application::kept::{KeptReplies, KeptResult};
 use crate::table::{Frozen, Slot, Table};
 
 /// The network half's part: goes through the ring to the application half, which is at its index by then (P1).
@@ -129,9 +130,20 @@ impl Parts {
             return;
         }
         let number = u32::try_from(next).unwrap_or(u32::MAX);
-        let kept = self.kept.get(Slot::from_u32(number)).filter(|kept| kept.index == index);
+        let slot = Slot::from_u32(number);
+        let kept = self.kept.get(slot).filter(|kept| kept.index == index);
         let kept = kept.expect("P2: every entry up to the index was handed over before");
-        let (result, number_of_it) = kept.result.to_wire();
+        // The limits may have been lowered since the reply was kept.
+        let limits = &self.head.point.configuration.data.limits;
+        let (result, bytes) = if kept.bytes.len() as u64 <= kept_len_max(slot, limits) {
+            (kept.result, &kept.bytes[..])
+        } else {
+            (KeptResult::NotKept, &[][..])
+        };
+        let (result, mut number_of_it) = result.to_wire();
+        if number_of_it == 0 {
+            number_of_it = self.table.as_ref().map_or(0, |table| table.fingerprint(slot));
+        }
         let out = piece;
         out.push(1);
         out.extend(number.to_be_bytes());
@@ -139,8 +151,8 @@ impl Parts {
         out.extend(kept.reported.to_be_bytes());
         out.push(result);
         out.extend(u64::to_be_bytes(number_of_it));
-        out.extend(u32::try_from(kept.bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
-        out.extend(&kept.bytes);
+        out.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
+        out.extend(bytes);
     }
 
     fn stage_service(&mut self, piece: &mut Vec<u8>) {

@@ -13,13 +13,19 @@ pub struct Slot(u32);
 /// replies.
 #[derive(Clone, Debug)]
 pub(super) struct Slots {
-    /// Log index of the entry whose reply is there; zero = free.
-    indexes: Pages<LogIndex, PAGE>,
+    /// Log index of the entry whose reply is there, zero = free; and the [`fingerprint`] of its body, zero = not known.
+    indexes: Pages<(LogIndex, u64), PAGE>,
     free: FreeSlots,
 }
 
 /// Slots of a page: with as many as the default limits allow there are a thousand pages.
 const PAGE: usize = 4_096;
+
+/// What a slot keeps of a body's hash. It is never 0 or 1, which have other meanings in a snapshot.
+#[inline(always)]
+pub(super) fn fingerprint(hash: u64) -> u64 {
+    hash | 2
+}
 
 impl Slot {
     /// Its place in an array.
@@ -40,20 +46,20 @@ impl Slot {
 impl Slots {
     /// A slot for the entry at `index`.
     #[inline(always)]
-    pub(super) fn take(&mut self, index: LogIndex) -> Slot {
+    pub(super) fn take(&mut self, index: LogIndex, fingerprint: u64) -> Slot {
         assert!(index != LogIndex::ZERO, "an entry has an index");
         if let Some(slot) = self.free.take() {
-            *self.indexes.at(slot.place()) = index;
+            *self.indexes.at(slot.place()) = (index, fingerprint);
             return slot;
         }
-        self.add(index)
+        self.add(index, fingerprint)
     }
 
     #[cold]
-    fn add(&mut self, index: LogIndex) -> Slot {
+    fn add(&mut self, index: LogIndex, fingerprint: u64) -> Slot {
         let number = u32::try_from(self.indexes.len());
         let slot = Slot(number.unwrap_or_else(|_| panic!("limits allow fewer than 2^32 slots")));
-        self.indexes.push(index);
+        self.indexes.push((index, fingerprint));
         // Giving slots back never allocates.
         self.free.make_room(self.indexes.len());
         slot
@@ -61,13 +67,21 @@ impl Slots {
 
     #[inline(always)]
     pub(super) fn give_back(&mut self, slot: Slot) {
-        let index = core::mem::replace(self.indexes.at(slot.place()), LogIndex::ZERO);
+        let index = core::mem::replace(&mut self.indexes.at(slot.place()).0, LogIndex::ZERO);
         assert!(index != LogIndex::ZERO, "T4: the slot was free");
         self.free.put(slot);
     }
 
     pub(super) fn index(&self, slot: Slot) -> LogIndex {
-        *self.indexes.get(slot.place())
+        self.indexes.get(slot.place()).0
+    }
+
+    pub(super) fn fingerprint(&self, slot: Slot) -> u64 {
+        self.indexes.get(slot.place()).1
+    }
+
+    pub(super) fn set_fingerprint(&mut self, slot: Slot, fingerprint: u64) {
+        self.indexes.at(slot.place()).1 = fingerprint;
     }
 
     /// In use and free.
@@ -76,14 +90,14 @@ impl Slots {
     }
 
     pub(super) fn indexes(&self) -> impl Iterator<Item = LogIndex> {
-        self.indexes.iter().copied()
+        self.indexes.iter().map(|(index, _)| *index)
     }
 
     /// As [`Self::indexes`] were.
     pub(super) fn restore(indexes: impl Iterator<Item = LogIndex>) -> Self {
         let mut slots = Self::default();
         for (index, number) in indexes.zip(0..) {
-            slots.indexes.push(index);
+            slots.indexes.push((index, 0));
             slots.free.make_room(slots.len());
             if index == LogIndex::ZERO {
                 slots.free.put(Slot(number));

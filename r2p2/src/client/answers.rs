@@ -11,6 +11,7 @@ use crate::fragment::low_16;
 use crate::header::MessageKind;
 use crate::opening::OpeningReply;
 use crate::packet::Packet;
+use crate::random::Random;
 use crate::reassembly::{Arrived, Progress, Response};
 use crate::refusal::{PLAIN_DROP, Reason, Refusal};
 use crate::signed::KeyId;
@@ -19,6 +20,7 @@ use crate::table::Place;
 use super::Client;
 use super::config::{Event, Mode};
 use super::link::{Link, Session};
+use super::numbers::Numbers;
 
 impl Client {
     /// Takes a datagram that came from `from`. Whatever it holds is harmless (HC13).
@@ -221,7 +223,7 @@ impl Client {
             // A repetition met the answer under way: that one is whole, or will be asked for.
             Reason::NotKept if self.is_heard(place) => return Err(DropReason::SecondAnswer),
             Reason::UnknownSession if self.config.mode == Mode::Session && !open.closes => {
-                self.lose_session(place);
+                self.lose_session(place, refusal == Refusal::UNKNOWN_SESSION_IN_LOG);
             }
             // Also of a closing: a session that nobody knows is closed.
             reason => self.end(place, |tag, number| Event::Refused { tag, number, reason }),
@@ -267,10 +269,10 @@ impl Client {
     }
 
     /// The cluster does not know the session. What was refused after a repetition has an unknown outcome: the session may have ended
-    /// between the copies.
-    fn lose_session(&mut self, refused: Place) {
+    /// between the copies. So has what was refused without proof: the refusal may be another cluster's.
+    fn lose_session(&mut self, refused: Place, is_proven: bool) {
         let reason = Reason::UnknownSession;
-        let once = self.requests.get(refused).tries == 1;
+        let once = is_proven && self.requests.get(refused).tries == 1;
         self.end_only(refused, |tag, number| match once {
             true => Event::Refused { tag, number, reason },
             false => Event::Unknown { tag, number },
@@ -294,6 +296,23 @@ impl Client {
             self.closed();
         } else {
             self.open_session();
+        }
+    }
+
+    /// This endpoint is a copy of one that lives on, as after `fork`. It leaves the session and the open requests to the original, and
+    /// opens a session of its own. `seed` must not be derived from anything that was copied.
+    pub fn separate(&mut self, now: Instant, seed: u64) {
+        self.set_now(now);
+        self.random = Random::new(seed);
+        let mut list = 0;
+        while let Some(place) = self.requests.any(&mut list) {
+            // The original also sends those that have not left yet.
+            self.end_only(place, |tag, number| Event::Unknown { tag, number });
+        }
+        match self.config.mode {
+            Mode::Session if self.closing => self.closed(),
+            Mode::Session => self.open_session(),
+            mode => self.numbers = Numbers::new(mode, self.random.next()),
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Such a one hears no leader, and stands for election. It is believed to have moved only when its words come from where the hearer's own file,
 //! or a name in it, puts it: nothing that was recorded leads anywhere else (HC13). A leader then has the log say so.
+//!
+//! A node whose file puts every member elsewhere may run on a copy of its directory. It sends nothing to the addresses in its log (HC18c).
 
 use core::net::SocketAddr;
 
@@ -9,11 +11,21 @@ use raft_core::entry::Configuration;
 use raft_core::ids::{LogIndex, Member, NodeId};
 
 use crate::replica::Replica;
+use crate::replica::addresses::newest_configuration;
 use crate::wire::{GroupConfig, MemberAddress};
 
 impl Replica {
     fn in_file(&self, id: NodeId) -> Option<MemberAddress> {
         self.settings.group.addresses.iter().copied().find(|one| one.id == id)
+    }
+
+    /// Whether this node came back from its directory, and its file has no member at the address in the log.
+    #[must_use]
+    pub fn have_all_moved(&self) -> bool {
+        let has_moved =
+            |one: &MemberAddress| self.in_file(one.id).is_none_or(|now| now.data != one.data);
+        self.found_to > LogIndex::ZERO
+            && newest_configuration(&self.core).data.addresses.iter().all(has_moved)
     }
 
     /// Where the file has a member that is not looked for there.
@@ -36,9 +48,10 @@ impl Replica {
     /// The configuration that says where they are, this leader too; none when the one in force does.
     pub(in crate::replica) fn with_moved(&self) -> Option<Configuration<GroupConfig>> {
         let in_force = Some(self.core.configuration()).filter(|_| self.disk.is_some())?;
+        let all = self.have_all_moved();
         let moved = |one: &MemberAddress| {
             let is_back = one.id == self.settings.me && self.found_to > LogIndex::ZERO;
-            let believed = is_back || self.senders.is_as_filed(in_force.epoch, one.id);
+            let believed = all || is_back || self.senders.is_as_filed(in_force.epoch, one.id);
             self.in_file(one.id).filter(|filed| believed && filed.data != one.data)
         };
         in_force.data.addresses.iter().find_map(moved)?;

@@ -312,10 +312,13 @@ fn is_routine(text: &str) -> bool {
 
 impl Node {
     fn new(id: u8, lives: u8, shape: &Shape, now: Duration) -> Self {
+        let settings = shape.replica(id, lives);
+        let mut application = Application::new(Recorder::default(), shape.application());
+        application.set_limits(&settings.group.limits);
         Self {
             id,
-            replica: Replica::new(shape.replica(id, lives), now),
-            application: Application::new(Recorder::default(), shape.application()),
+            replica: Replica::new(settings, now),
+            application,
             commands: VecDeque::new(),
             held: false,
             alive: true,

@@ -301,7 +301,7 @@ fn look(cluster: &mut Cluster, words: &[&str]) {
             }
         }
         ["counters", id, ref wanted @ ..] => {
-            let counters = *cluster.node(node(id)).replica.counters();
+            let counters: Vec<_> = cluster.node(node(id)).replica.totals().collect();
             let mut line = id.to_owned();
             for name in wanted {
                 let found = counters.iter().find(|counter| counter.0 == *name);

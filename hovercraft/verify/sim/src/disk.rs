@@ -65,6 +65,16 @@ struct Work {
 pub type Saved = (Point, Vec<u8>);
 
 impl Disk {
+    /// A copy of a stopped node's disk, as a snapshot of its volume would be. It has promised nothing.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        Self {
+            files: self.files.copy(),
+            identity: self.identity.clone(),
+            ..Self::new(self.knobs, 0)
+        }
+    }
+
     /// An empty one.
     #[must_use]
     pub fn new(knobs: DiskKnobs, seed: u64) -> Self {

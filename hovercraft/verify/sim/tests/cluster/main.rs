@@ -3,6 +3,7 @@
 
 mod closed;
 mod contacts;
+mod disasters;
 mod hazards;
 mod keys;
 mod laggards;

@@ -11,11 +11,11 @@ use hovercraft_sim::history;
 use hovercraft_sim::knobs::Knobs;
 use raft_core::ids::NodeId;
 
-const fn ms(ms: u64) -> Duration {
+pub(crate) const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-fn with_disks(seed: u64, nodes: u8, mode: Mode, blocks: u64) -> Cluster {
+pub(crate) fn with_disks(seed: u64, nodes: u8, mode: Mode, blocks: u64) -> Cluster {
     let disk = Some(DiskKnobs { latency: ms(1), snapshot_after: blocks * 4_096 });
     let mut cluster =
         Cluster::new(Knobs { disk, ..Knobs::usual(seed, nodes, mode) }, Weather::CALM);
@@ -25,7 +25,7 @@ fn with_disks(seed: u64, nodes: u8, mode: Mode, blocks: u64) -> Cluster {
 }
 
 /// Everything that was answered stands there, executed once.
-fn judge(mut cluster: Cluster, case: &str) {
+pub(crate) fn judge(mut cluster: Cluster, case: &str) {
     cluster.clients[0].stopping = true;
     let waits = |cluster: &Cluster| !cluster.clients[0].is_idle();
     assert!(cluster.run_while(ms(10_000), waits).unwrap(), "{case}");
