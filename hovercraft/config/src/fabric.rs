@@ -61,6 +61,14 @@ impl Check<'_> {
             let remedy = "it cannot check a MAC (HC13): on a fabric that you trust take key_file out, else take fabric out and run hovercraft-switch";
             return Err(self.error("fabric", Problem::NotServed { found, remedy }));
         }
+        if let Some(group) = groups.iter().find(|group| {
+            group.middlebox.is_some() && group.datagram_max() < hovercraft::wire::PACKET_MAX
+        }) {
+            let found =
+                format!("a programmable middlebox and an `mtu` below 1500 in group {}", group.name);
+            let remedy = "it drops the pieces of long requests: take `mtu` out, or take fabric out and run hovercraft-switch";
+            return Err(self.error("fabric", Problem::NotServed { found, remedy }));
+        }
         let mac = self.interface("fabric.mac", &settings.mac)?;
         let (mut hosts, mut taken, mut macs) = (Vec::new(), Vec::new(), Vec::new());
         for (place, host) in settings.hosts.iter().enumerate() {

@@ -89,6 +89,7 @@ extends! {
         stop_wait: Span,
     }
     adds {
+        require_data_dir: bool,
         xdp: XdpFile,
     }
 }

@@ -41,6 +41,9 @@ fn remedy(error: &io::Error) -> &'static str {
         io::ErrorKind::NotFound => {
             "copy it from a node that has it, for all need the same; the first one is made with `openssl rand -hex 32`"
         }
+        io::ErrorKind::FileTooLarge | io::ErrorKind::IsADirectory => {
+            "a key file has one or two lines of 64 hex digits"
+        }
         _ => "let the user read it who runs this",
     }
 }

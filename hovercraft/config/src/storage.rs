@@ -25,6 +25,8 @@ pub struct Storage {
     pub data_dir: Option<String>,
     /// Bytes of log after which a snapshot takes its place, or as many as the last snapshot has.
     pub snapshot_after: u64,
+    /// The node refuses to start when its directory does not exist, instead of creating it.
+    pub require_data_dir: bool,
 }
 
 impl Cluster {
@@ -84,6 +86,13 @@ impl Check<'_> {
         }
         let snapshot_after = self.bytes(&after, settings.snapshot_after, SNAPSHOT_AFTER, PLAIN)?;
         let data_dir = settings.data_dir.clone().filter(|_| durability == Durability::Disk);
-        Ok((durability, Storage { data_dir, snapshot_after }))
+        Ok((
+            durability,
+            Storage {
+                data_dir,
+                snapshot_after,
+                require_data_dir: settings.require_data_dir.unwrap_or(false),
+            },
+        ))
     }
 }

@@ -8,18 +8,27 @@
 //! - X2. Within quotes and comments nothing is changed but their quotes.
 
 use std::borrow::Cow;
-use std::io;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE, WINDOWS_1252};
+
+/// Bytes of the longest file that is read.
+const LEN_MAX: u64 = 1 << 20;
 
 /// Reads a file of text: UTF-8, UTF-16, or what Windows writes in Western Europe; lines end with `\n`.
 ///
 /// # Errors
 ///
-/// When it cannot be read.
+/// When it cannot be read, or is longer than 1 MiB.
 pub fn read(path: &Path) -> io::Result<String> {
-    std::fs::read(path).map(|bytes| decode(&bytes))
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(LEN_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > LEN_MAX {
+        let why = "it is longer than 1 MiB, the limit for such a file";
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+    }
+    Ok(decode(&bytes))
 }
 
 /// The text of these bytes.
