@@ -40,6 +40,12 @@ pub fn load(
         (true, Progress::Text) => Progress::None,
         (_, progress) => progress,
     };
+    let is_unreplicated = plan.cluster.groups[plan.group].mode == Mode::Unreplicated;
+    if is_unreplicated && !plan.plain && progress == Progress::Text {
+        eprint!(
+            "lancet: note: without --plain, requests carry an extension at which the original R2P2 server aborts\n"
+        );
+    }
     let measures = match run(plan, arguments.history.as_deref(), progress, stop, connect) {
         Ok(measures) => measures,
         Err(error) => {

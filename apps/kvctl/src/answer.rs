@@ -47,7 +47,7 @@ impl Outcome {
         let mut outcome = match response {
             Response::Done => Self::done(None, json!({"ok": true})),
             Response::Value(value) => {
-                Self::done(Some(text(value)), json!({"ok": true, "value": text(value)}))
+                Self::done(Some(text(value)), with_bytes(json!({"ok": true}), "value", value))
             }
             Response::Integer(number) => {
                 Self::done(Some(number.to_string()), json!({"ok": true, "number": number}))
@@ -70,7 +70,7 @@ impl Outcome {
             pairs.iter().map(|(key, value)| format!("{}\t{}", text(key), text(value))).collect();
         let list: Vec<Value> = pairs
             .iter()
-            .map(|(key, value)| json!({"key": text(key), "value": text(value)}))
+            .map(|(key, value)| with_bytes(with_bytes(json!({}), "key", key), "value", value))
             .collect();
         let output = (!lines.is_empty()).then(|| lines.join("\n"));
         Self::done(output, json!({"ok": true, "pairs": list, "more": more}))
@@ -131,6 +131,16 @@ impl Outcome {
 #[must_use]
 pub fn collected(pairs: Pairs<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
     pairs.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).collect()
+}
+
+/// Adds bytes as text. Bytes that are not UTF-8 are also added unchanged, in hex digits, as `<name>_hex`.
+fn with_bytes(mut json: Value, name: &str, bytes: &[u8]) -> Value {
+    json[name] = text(bytes).into();
+    if str::from_utf8(bytes).is_err() {
+        json[format!("{name}_hex")] =
+            bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into();
+    }
+    json
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -223,5 +233,14 @@ mod tests {
     #[test]
     fn strange_bytes_are_no_answer() {
         assert_eq!(Outcome::of_reply(b"what", 1), Err(ResponseError));
+    }
+
+    #[test]
+    fn json_keeps_bytes_that_are_not_utf_8() {
+        let outcome = Outcome::pairs(&[(b"k".to_vec(), vec![0xff, 1])], false);
+        assert_eq!(
+            outcome.json["pairs"],
+            json!([{"key": "k", "value": "\u{fffd}\u{1}", "value_hex": "ff01"}])
+        );
     }
 }

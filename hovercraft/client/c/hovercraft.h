@@ -19,6 +19,12 @@
 extern "C" {
 #endif
 
+/*
+ * Requests that are open at the same time may be executed in any order.
+ *
+ * After fork, a client opens a session of its own in the child. Requests that were open end there as unknown, and
+ * hovercraft_fd gives another descriptor.
+ */
 typedef struct hovercraft_client hovercraft_client;
 
 /* 0 in a field, or NULL for all of it, is the default. This struct never grows: see hovercraft_connect_with. */
@@ -50,6 +56,9 @@ typedef struct {
     size_t length;
     const char *why;    /* in words, when there is no reply; else NULL */
 } hovercraft_outcome;
+
+/* 1 if an outcome of HOVERCRAFT_UNKNOWN is known after all: the write was executed, and its reply is lost. Else 0. */
+int hovercraft_reply_lost(const hovercraft_outcome *outcome);
 
 /* Opens a session. NULL when that fails: `why`, of `size` bytes, then says why, cut where it is too long. */
 hovercraft_client *hovercraft_connect(const char *config, const hovercraft_options *options, char *why, size_t size);

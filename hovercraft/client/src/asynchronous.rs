@@ -24,7 +24,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::thread;
 
 use dataplane::backend::Instant;
@@ -35,6 +35,7 @@ use hovercraft_config::Cluster;
 
 use crate::client::{Answer, Client, Completion, Kind};
 use crate::error::{CallError, ConnectError, SubmitError};
+use crate::ffi::Process;
 use crate::options::Options;
 
 /// How long the thread waits for packets and calls when nothing else is due.
@@ -64,6 +65,10 @@ struct Call {
 struct Inbox {
     calls: Mutex<Vec<Call>>,
     waker: Waker,
+    process: Process,
+    /// The thread does not exist after `fork`: a child connects again, with this.
+    settings: (Cluster, Options),
+    child: OnceLock<AsyncClient>,
 }
 
 impl Drop for Inbox {
@@ -84,7 +89,13 @@ impl AsyncClient {
         let (cluster, options) = (cluster.clone(), *options);
         let body = move || match connect(&cluster, &options) {
             Ok((client, waker)) => {
-                let inbox = Arc::new(Inbox { calls: Mutex::default(), waker });
+                let inbox = Arc::new(Inbox {
+                    calls: Mutex::default(),
+                    waker,
+                    process: Process::current(),
+                    settings: (cluster, options),
+                    child: OnceLock::new(),
+                });
                 let desk = Desk::new(client, Arc::downgrade(&inbox), options.request_timeout);
                 // Who waited for it may be gone: then the last clone goes with the message.
                 let _ = connected.send(Ok(Self { inbox }));
@@ -106,7 +117,18 @@ impl AsyncClient {
     /// [`CallError`]; [`CallError::may_have_been_executed`] says what may be concluded from it.
     pub async fn call(&self, kind: Kind, body: &[u8]) -> Result<Answer, CallError> {
         let (ended, end) = oneshot::channel();
-        self.inbox.take(Call { kind, body: body.to_vec(), ended });
+        let mut inbox = &self.inbox;
+        while inbox.process.has_forked() {
+            if inbox.child.get().is_none() {
+                let (cluster, options) = &inbox.settings;
+                let connected =
+                    Self::connect(cluster, options).await.map_err(|_| CallError::NotSent)?;
+                // Of two tasks that connect at once, one closes its session again.
+                let _ = inbox.child.set(connected);
+            }
+            inbox = &inbox.child.get().ok_or(CallError::NotSent)?.inbox;
+        }
+        inbox.take(Call { kind, body: body.to_vec(), ended });
         // The thread ends before its calls only by a panic.
         end.await.unwrap_or(Err(CallError::Unknown))
     }

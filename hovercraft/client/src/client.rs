@@ -17,8 +17,14 @@ use r2p2::header::Policy;
 use r2p2::service::Outcome;
 
 use crate::error::{CallError, ConnectError, SubmitError};
+use crate::ffi::Process;
 use crate::options::Options;
 use crate::setup::{endpoint_config, group, open_socket, own_key};
+
+mod fork;
+mod opening;
+
+use fork::{Reopen, system_seed};
 
 /// Longest wait in one go, so that a clock that was wrong about a deadline costs little.
 const WAIT_MAX: Duration = Duration::from_millis(100);
@@ -94,6 +100,9 @@ pub struct Client<Q = Udp> {
     closed: bool,
     /// Taken from the endpoint and not yet given out.
     ready: VecDeque<Completion>,
+    process: Process,
+    /// None for a queue that the caller opened.
+    reopen: Option<Box<Reopen<Q>>>,
 }
 
 impl Client {
@@ -105,7 +114,18 @@ impl Client {
     pub fn connect(cluster: &Cluster, options: &Options) -> Result<Self, ConnectError> {
         let queue = Self::socket(cluster, options)?;
         let address = queue.own();
-        Self::on(queue, address, cluster, options)
+        let mut client = Self::on(queue, address, cluster, options)?;
+        let open = |group: &Group, options: &Options| {
+            open_socket(group, options)
+                .map(|socket| (socket.own(), socket))
+                .map(|(own, socket)| (socket, own))
+        };
+        client.reopen = Some(Box::new(Reopen {
+            open,
+            group: group(cluster, options)?.clone(),
+            options: *options,
+        }));
+        Ok(client)
     }
 
     /// The socket that [`Self::connect`] would bind.
@@ -151,7 +171,7 @@ impl<Q: Queue> Client<Q> {
         let opens = config.mode == Numbering::Session;
         let (everybody, shares) = (config.group, config.mode != Numbering::Plain);
         let untagged = options.plain && group.mode == Mode::Unreplicated;
-        let seed = options.seed.unwrap_or_else(rand::random);
+        let seed = system_seed() ^ options.seed.unwrap_or(0);
         let mut endpoint = Endpoint::new(config, seed, queue.now())?;
         if opens && let Some(key) = own_key(cluster, group)? {
             endpoint.set_key(key);
@@ -172,6 +192,8 @@ impl<Q: Queue> Client<Q> {
             session,
             closed,
             ready,
+            process: Process::current(),
+            reopen: None,
         };
         if opens {
             client.open_session(options.connect_timeout, group, stopped)?;
@@ -186,6 +208,7 @@ impl<Q: Queue> Client<Q> {
     ///
     /// [`CallError`]; [`CallError::may_have_been_executed`] says what may be concluded from it.
     pub fn call(&mut self, kind: Kind, body: &[u8]) -> Result<Answer, CallError> {
+        self.follow_fork();
         let number = self.submit_within(self.timeout, kind, body)?;
         self.flush();
         let mut before = self.ready.len();
@@ -207,6 +230,7 @@ impl<Q: Queue> Client<Q> {
     ///
     /// [`SubmitError`]: it was not taken.
     pub fn submit(&mut self, kind: Kind, body: &[u8], tag: u64) -> Result<u64, SubmitError> {
+        self.follow_fork();
         self.submit_at(self.now(), kind, body, tag)
     }
 
@@ -222,6 +246,7 @@ impl<Q: Queue> Client<Q> {
         body: &[u8],
         tag: u64,
     ) -> Result<u64, SubmitError> {
+        self.follow_fork();
         let (len, max) = (body.len(), self.request_max);
         if len > max {
             return Err(SubmitError::TooLarge { len, max });
@@ -242,6 +267,7 @@ impl<Q: Queue> Client<Q> {
 
     /// Hands what was submitted, and what is due, to the network. Does not wait.
     pub fn flush(&mut self) {
+        self.follow_fork();
         while let Some(packet) = self.endpoint.poll_transmit() {
             // A packet that could not be sent is like one that was lost: counted, and repeated.
             let to = if packet.copies.is_empty() { &[packet.to] } else { packet.copies };
@@ -267,6 +293,7 @@ impl<Q: Queue> Client<Q> {
     /// [`Self::turn`] that gives `take` every completion, those that waited first.
     #[inline]
     pub fn turn_with(&mut self, mut take: impl FnMut(Completion)) {
+        self.follow_fork();
         self.ready.drain(..).for_each(&mut take);
         let Self { endpoint, queue, .. } = self;
         for _ in 0..BURSTS {
@@ -296,6 +323,7 @@ impl<Q: Queue> Client<Q> {
 
     /// Waits for a completion, at most for `timeout`; gives all there are.
     pub fn poll(&mut self, timeout: Duration) -> impl Iterator<Item = Completion> + '_ {
+        self.follow_fork();
         let until = self.queue.now() + timeout;
         self.turn();
         while self.ready.is_empty() {
@@ -323,7 +351,8 @@ impl<Q: Queue> Client<Q> {
     /// a session asks every few seconds who the members are: it should take its turns though no request is open.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        self.endpoint.deadline()
+        let is_due = !self.ready.is_empty() || self.process.has_forked();
+        if is_due { Some(self.now()) } else { self.endpoint.deadline() }
     }
 
     /// The time, by the clock of the options.
@@ -371,6 +400,9 @@ impl<Q: Queue> Client<Q> {
     /// Waits until the open requests have ended, and closes the session; gives up after `timeout`, and the session is
     /// then left to expire. Whether it was closed.
     pub fn close(mut self, timeout: Duration) -> bool {
+        if self.process.has_forked() {
+            return true; // The session is the parent's.
+        }
         let until = self.queue.now() + timeout;
         self.endpoint.close(self.queue.now());
         self.turn();
@@ -378,40 +410,6 @@ impl<Q: Queue> Client<Q> {
             self.turn_or_wait(until.saturating_sub(self.queue.now()));
         }
         self.closed
-    }
-
-    fn open_session(
-        &mut self,
-        timeout: Duration,
-        group: &Group,
-        stopped: &dyn Fn() -> bool,
-    ) -> Result<(), ConnectError> {
-        let until = self.queue.now() + timeout;
-        self.turn();
-        while self.session == 0 {
-            let left = until.saturating_sub(self.queue.now());
-            if left.is_zero() || stopped() {
-                return Err(match self.endpoint.opening_refusal() {
-                    Some(reason) => ConnectError::Refused { after: timeout, reason },
-                    None => self.silence(timeout, group),
-                });
-            }
-            self.turn_or_wait(left);
-        }
-        Ok(())
-    }
-
-    /// Why there is no session, by what came meanwhile.
-    fn silence(&self, waited: Duration, group: &Group) -> ConnectError {
-        let counters = self.endpoint.counters();
-        // Who refuses has heard the group.
-        let only_members = counters.members_learned > 0 && counters.backed_off == 0;
-        match group.multicast.filter(|_| only_members && group.mode == Mode::Hovercraft) {
-            Some(group) => {
-                ConnectError::GroupSilent { waited, group, members: self.servers().to_vec() }
-            }
-            None => ConnectError::NoAnswer(waited),
-        }
     }
 
     /// Submits as soon as there is room: it comes with the end of other requests, or with a new session.

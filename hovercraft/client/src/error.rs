@@ -80,7 +80,7 @@ fn opening_text(reason: Reason) -> &'static str {
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum CallError {
     /// Refused, in a way that repeating does not change. [`Self::may_have_been_executed`] says what that proves.
-    #[error("refused: {}", reason_text(*.0))]
+    #[error("{}{}", if *.0 == Reason::NotKept { "" } else { "refused: " }, reason_text(*.0))]
     Refused(Reason),
     /// No word within the time-out: it may have been executed, or may yet be.
     #[error("no answer in time")]
@@ -111,11 +111,17 @@ pub enum SubmitError {
 }
 
 impl CallError {
+    /// Whether the write is known to have been executed, and only its reply is lost.
+    #[must_use]
+    pub fn is_reply_lost(&self) -> bool {
+        *self == Self::Refused(Reason::NotKept)
+    }
+
     /// Whether a write that ended so may have been executed, or may yet be.
     ///
     /// A refusal speaks of one packet and not of the request (HC10), unless the reason was decided from the request
-    /// itself or when it was applied: too large, no read, or of a session that had expired (HC7b; said only of a request
-    /// that went out once: of several copies the first may have been executed before the session expired).
+    /// itself or when it was applied: too large, no read, or of a session that had expired (HC7b; said only by the session's
+    /// own cluster, and of a request that went out once: of several copies the first may have been executed before the session expired).
     #[must_use]
     pub fn may_have_been_executed(&self) -> bool {
         match self {
@@ -142,7 +148,7 @@ pub fn reason_text(reason: Reason) -> &'static str {
         }
         Reason::TooLarge => "the request is longer than the cluster takes",
         Reason::NoLeader => "the node that was asked knows no leader",
-        Reason::NotKept => "it was done, but its reply is not kept",
+        Reason::NotKept => "executed, reply lost",
         Reason::Failed => "the service failed or stopped",
         Reason::DiskFull => {
             "the cluster's disks are full; it goes on by itself when they have room"

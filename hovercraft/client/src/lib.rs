@@ -42,11 +42,13 @@
 //! - U2. What is not known is said to be unknown: a time-out, and a refusal that may speak of one copy of several, is
 //!   never reported as "not executed" ([`CallError::may_have_been_executed`]).
 //! - U3. A request is sent when it is submitted and flushed, or not taken: none waits unseen for room in the window.
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod asynchronous;
 mod client;
 mod error;
+#[allow(unsafe_code, reason = "the fork handler; see its header")]
+mod ffi;
 mod options;
 mod setup;
 #[cfg(feature = "test-server")]
@@ -56,4 +58,5 @@ pub use asynchronous::AsyncClient;
 pub use client::{Answer, Client, Completion, Kind};
 pub use error::{CallError, ConnectError, SubmitError, reason_text};
 pub use options::Options;
+pub use r2p2::refusal::Reason;
 pub use r2p2::service::Outcome;

@@ -26,7 +26,7 @@ pub struct Options {
     pub retry_max: Duration,
     /// Requests open at a time, 1 to 32,768; a session's window may allow fewer.
     pub open_max: usize,
-    /// Seed of nonces, first numbers and jitter; a random one if `None`.
+    /// Mixed into the system's randomness, from which nonces, first numbers and jitter come. Equal seeds never share a session.
     pub seed: Option<u64>,
     /// Address of this machine to send from; the one that leads to the cluster if `None`.
     pub from: Option<IpAddr>,

@@ -237,7 +237,7 @@ impl Serving {
         if request.flags.opens {
             self.open(request);
         } else if session != 0 && !self.sessions.contains(&session) {
-            self.server.refuse(to, form, Refusal::new(Reason::UnknownSession));
+            self.server.refuse(to, form, Refusal::UNKNOWN_SESSION_IN_LOG);
         } else if request.flags.closes {
             self.sessions.remove(&session);
             self.faults.closed.fetch_add(1, Relaxed);

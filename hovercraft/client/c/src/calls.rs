@@ -89,7 +89,8 @@ impl Calls {
         &self.given
     }
 
-    pub(crate) fn fd(&self) -> RawFd {
+    pub(crate) fn fd(&mut self) -> RawFd {
+        self.client.follow_fork();
         self.client.as_fd().as_raw_fd()
     }
 

@@ -10,7 +10,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use hovercraft_client::Kind;
+use hovercraft_client::{Kind, Reason, reason_text};
 
 use crate::calls::{Calls, End, Ended, Submitted};
 use crate::options::{RawOptions, Settings};
@@ -243,9 +243,9 @@ pub(crate) unsafe extern "C" fn hovercraft_poll(
 ///
 /// `client` is valid.
 #[unsafe(no_mangle)]
-pub(crate) unsafe extern "C" fn hovercraft_fd(client: *const Calls) -> c_int {
+pub(crate) unsafe extern "C" fn hovercraft_fd(client: *mut Calls) -> c_int {
     // SAFETY: as the caller has it.
-    unsafe { client.as_ref() }.map_or(-1, Calls::fd)
+    unsafe { client.as_mut() }.map_or(-1, Calls::fd)
 }
 
 /// See `hovercraft.h`.
@@ -259,4 +259,16 @@ pub(crate) unsafe extern "C" fn hovercraft_due_ms(client: *const Calls) -> u32 {
     let due = unsafe { client.as_ref() }.map_or(Duration::MAX, Calls::due);
     // Rounded up: a loop that comes too early comes twice.
     u32::try_from(due.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
+}
+
+/// # Safety
+///
+/// `outcome` is null, or was filled by the last call on its client.
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn hovercraft_reply_lost(outcome: *const RawOutcome) -> c_int {
+    // SAFETY: as the caller promises.
+    let why = unsafe { outcome.as_ref() }.map(|outcome| outcome.why).filter(|why| !why.is_null());
+    // SAFETY: the client keeps this string until its next call.
+    let why = why.map(|why| unsafe { CStr::from_ptr(why) }.to_bytes());
+    (why == Some(reason_text(Reason::NotKept).as_bytes())).into()
 }

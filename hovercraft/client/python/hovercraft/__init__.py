@@ -7,7 +7,9 @@
         answers = await asyncio.gather(*(client.write(b"add 1") for _ in range(1000)))
 
 A call that ends without an answer raises what may be concluded from that: `NotExecuted`, `Unknown` (it may have been executed, or may yet be),
-or `Failed` (executed, and the service says that it failed).
+or `Failed` (executed, and the service says that it failed). `ReplyLost` is an `Unknown` that was executed.
+
+Calls that are open at the same time may be executed in any order. After `fork` a client opens a session of its own.
 """
 
 from __future__ import annotations
@@ -16,15 +18,19 @@ import asyncio
 import ctypes
 import os
 import threading
+import warnings
+import weakref
 from collections import deque
 from dataclasses import dataclass
-from typing import Any, Deque, Dict, Optional, Tuple, Union
+from typing import Any, Callable, Deque, Dict, Optional, Tuple, Union
 
 from . import _library
 
-__all__ = ["Answer", "AsyncClient", "Client", "ConnectError", "Failed", "NotExecuted", "Unknown"]
+__all__ = ["Answer", "AsyncClient", "Client", "ConnectError", "Failed", "NotExecuted", "ReplyLost", "Unknown"]
 
 _OUTCOMES = 256
+
+_Body = Union[bytes, bytearray, memoryview]
 
 
 @dataclass(frozen=True)
@@ -47,6 +53,10 @@ class Unknown(Exception):
     """The request may have been executed, or may yet be."""
 
 
+class ReplyLost(Unknown):
+    """The request was executed, and its reply is lost."""
+
+
 class Failed(Exception):
     """The request was executed, and the service says that it failed; `answer` says more."""
 
@@ -64,7 +74,18 @@ def _ended(outcome: _library.Outcome) -> _Ended:
         answer = Answer(body, outcome.index)
         return answer if outcome.end == _library.DONE else Failed(answer)
     why = (outcome.why or b"").decode()
+    if why == "executed, reply lost":
+        return ReplyLost(why)
     return Unknown(why) if outcome.end == _library.UNKNOWN else NotExecuted(why)
+
+
+def _bytes(body: _Body) -> bytes:
+    if isinstance(body, bytes):
+        return body
+    try:
+        return bytes(memoryview(body))
+    except TypeError:
+        raise TypeError(f"a request must be bytes-like, not {type(body).__name__}") from None
 
 
 class _Session:
@@ -77,11 +98,13 @@ class _Session:
         connect_timeout: float,
         request_timeout: float,
     ) -> None:
+        self.client: Optional[int] = None
+        self.pid = os.getpid()
         self.library = _library.load()
         milliseconds = (max(1, round(1000 * seconds)) for seconds in (connect_timeout, request_timeout))
         options = _library.Options(group, *milliseconds, 0)
         why = ctypes.create_string_buffer(1024)
-        self.client: Optional[int] = self.library.hovercraft_connect(
+        self.client = self.library.hovercraft_connect(
             os.fsencode(config), ctypes.byref(options), why, len(why)
         )
         if not self.client:
@@ -89,8 +112,18 @@ class _Session:
 
     def close(self) -> None:
         client, self.client = self.client, None
-        if client:
+        # A child leaves its parent's client alone: another thread may have been in a call at the fork.
+        if client and not self.is_inherited():
             self.library.hovercraft_close(client)
+
+    def is_inherited(self) -> bool:
+        return self.pid != os.getpid()
+
+    def close_dropped(self) -> None:
+        is_own = self.client and not self.is_inherited()
+        self.close()
+        if is_own:
+            warnings.warn("a hovercraft client was not closed", ResourceWarning, stacklevel=2)
 
     def opened(self) -> int:
         if not self.client:
@@ -122,20 +155,29 @@ class Client(_Connecting):
     def _begin(self) -> None:
         self._session = _Session(*self._arguments)
         self._one_at_a_time = threading.Lock()
+        weakref.finalize(self, self._session.close_dropped).atexit = False
 
-    def write(self, body: bytes) -> Answer:
+    def write(self, body: _Body) -> Answer:
         """Has every node execute a request, once."""
         return self._call(_library.WRITE, body)
 
-    def read(self, body: bytes) -> Answer:
+    def read(self, body: _Body) -> Answer:
         """Has one node execute a request that changes nothing."""
         return self._call(_library.READ, body)
 
     def close(self) -> None:
+        if self._session.is_inherited():
+            self._one_at_a_time = threading.Lock()
         with self._one_at_a_time:
             self._session.close()
 
-    def _call(self, kind: int, body: bytes) -> Answer:
+    def _call(self, kind: int, body: _Body) -> Answer:
+        body = _bytes(body)
+        if self._session.is_inherited() and self._session.client:
+            try:
+                self._begin()
+            except ConnectError as error:
+                raise NotExecuted(str(error)) from error
         outcome = _library.Outcome()
         with self._one_at_a_time:
             self._session.library.hovercraft_call(
@@ -154,12 +196,48 @@ class Client(_Connecting):
         self.close()
 
 
+def _weakly(method: Callable[[], None]) -> Callable[[], None]:
+    """A callback that does not keep its client alive."""
+    reference = weakref.WeakMethod(method)
+
+    def call() -> None:
+        bound = reference()
+        if bound is not None:
+            bound()
+
+    return call
+
+
+def _close_dropped(loop: asyncio.AbstractEventLoop, session: _Session) -> None:
+    def close() -> None:
+        loop.remove_reader(session.library.hovercraft_fd(session.client))
+        # Closing waits for the cluster, and the loop must not.
+        threading.Thread(target=session.close_dropped).start()
+
+    if not session.client or session.is_inherited():
+        return
+    if loop.is_closed():
+        session.close_dropped()
+    else:
+        loop.call_soon_threadsafe(close)
+
+
+@dataclass
+class _Call:
+    future: "asyncio.Future[Answer]"
+    deadline: float
+    submitted: bool = False
+
+
 class AsyncClient(_Connecting):
     """Calls for asyncio, thousands at a time, in one session; for the event loop in which it was entered."""
 
     def _begin(self) -> None:
         self._session: Optional[_Session] = None
-        self._open: Dict[int, "asyncio.Future[Answer]"] = {}
+        # In the order of their deadlines.
+        self._open: Dict[int, _Call] = {}
+        self._reopening: Optional["asyncio.Future[AsyncClient]"] = None
+        self._wake = _weakly(self._turn)
         self._waiting: Deque[Tuple[int, int, bytes]] = deque()
         self._outcomes = (_library.Outcome * _OUTCOMES)()
         self._tag = 0
@@ -171,52 +249,69 @@ class AsyncClient(_Connecting):
         # Who waits for a cluster holds up nobody else.
         session = await self._loop.run_in_executor(None, _Session, *self._arguments)
         self._session = session
-        self._loop.add_reader(session.library.hovercraft_fd(session.client), self._turn)
+        self._loop.add_reader(session.library.hovercraft_fd(session.client), self._wake)
+        weakref.finalize(self, _close_dropped, self._loop, session).atexit = False
         self._turn()
         return self
 
     async def __aexit__(self, *_: Any) -> None:
         await self.close()
 
-    async def write(self, body: bytes) -> Answer:
+    async def write(self, body: _Body) -> Answer:
         """Has every node execute a request, once. A call that is cancelled may be executed all the same."""
         return await self._call(_library.WRITE, body)
 
-    async def read(self, body: bytes) -> Answer:
+    async def read(self, body: _Body) -> Answer:
         """Has one node execute a request that changes nothing."""
         return await self._call(_library.READ, body)
 
     async def close(self) -> None:
-        """Closes the session; calls that are open end as unknown."""
-        session, self._session = self._session, None
-        if session is None:
+        """Closes the session; calls that were sent end as unknown."""
+        session, self._session, self._reopening = self._session, None, None
+        if session is None or session.is_inherited():
             return
         self._loop.remove_reader(session.library.hovercraft_fd(session.client))
         if self._timer is not None:
             self._timer.cancel()
-        for future in self._open.values():
-            if not future.done():
-                future.set_exception(Unknown("the client was closed"))
-        self._open.clear()
+        for tag in list(self._open):
+            self._give_up(tag, "the client was closed")
+        self._waiting.clear()
         await self._loop.run_in_executor(None, session.close)
 
-    async def _call(self, kind: int, body: bytes) -> Answer:
+    async def _call(self, kind: int, body: _Body) -> Answer:
+        body = _bytes(body)
+        deadline = asyncio.get_running_loop().time() + self._arguments[3]
+        if self._session is not None and self._session.is_inherited():
+            self._begin()
+            self._reopening = asyncio.ensure_future(self.__aenter__())
+        if self._session is None and self._reopening is not None:
+            await self._reopened(self._reopening)
         if self._session is None:
             raise NotExecuted("the client is closed")
         self._tag += 1
         tag, future = self._tag, self._loop.create_future()
-        self._open[tag] = future
+        self._open[tag] = _Call(future, deadline)
         self._waiting.append((tag, kind, body))
         if not self._due:
             # Whatever else is called in this turn of the loop leaves with it.
             self._due = True
-            self._loop.call_soon(self._turn)
+            self._loop.call_soon(self._wake)
         return await future
+
+    async def _reopened(self, reopening: "asyncio.Future[AsyncClient]") -> None:
+        try:
+            await asyncio.wait_for(asyncio.shield(reopening), self._arguments[3])
+        except asyncio.TimeoutError:
+            raise NotExecuted("no session in time") from None
+        except ConnectError as error:
+            if self._reopening is reopening:
+                self._reopening = asyncio.ensure_future(self.__aenter__())
+            raise NotExecuted(str(error)) from error
 
     def _turn(self) -> None:
         self._due = False
         session = self._session
-        if session is None or session.client is None:
+        if session is None or session.client is None or session.is_inherited():
             return
         self._submit(session)
         count = _OUTCOMES
@@ -230,16 +325,32 @@ class AsyncClient(_Connecting):
         if self._timer is not None:
             self._timer.cancel()
         due = session.library.hovercraft_due_ms(session.client) / 1000
-        self._timer = self._loop.call_later(min(due, 1.0), self._turn)
+        self._timer = self._loop.call_later(min(due, self._expire(), 1.0), self._wake)
+
+    def _expire(self) -> float:
+        """Ends the calls whose deadline has passed; returns the seconds until the next one."""
+        now, late, left = self._loop.time(), [], float("inf")
+        for tag, call in self._open.items():
+            if call.deadline > now:
+                left = call.deadline - now
+                break
+            late.append(tag)
+        for tag in late:
+            self._give_up(tag, "no answer in time")
+        return left
+
+    def _give_up(self, tag: int, why: str) -> None:
+        self._end(tag, Unknown(why) if self._open[tag].submitted else NotExecuted(f"not sent: {why}"))
 
     def _submit(self, session: _Session) -> None:
         while self._waiting:
             tag, kind, body = self._waiting[0]
-            future = self._open.get(tag)
-            if future is not None and not future.cancelled():
+            call = self._open.get(tag)
+            if call is not None and not call.future.cancelled():
                 taken = session.library.hovercraft_submit(session.client, kind, body, len(body), tag)
                 if taken == _library.FULL:
                     return
+                call.submitted = True
                 if taken == _library.TOO_LONG:
                     self._end(tag, NotExecuted("the request is longer than the cluster takes"))
             else:
@@ -247,9 +358,10 @@ class AsyncClient(_Connecting):
             self._waiting.popleft()
 
     def _end(self, tag: int, ended: _Ended) -> None:
-        future = self._open.pop(tag, None)
-        if future is None or future.done():
+        call = self._open.pop(tag, None)
+        if call is None or call.future.done():
             return
+        future = call.future
         if isinstance(ended, Exception):
             future.set_exception(ended)
         else:

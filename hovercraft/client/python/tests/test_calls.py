@@ -1,14 +1,75 @@
 """What ends how, on the counter of the cluster that CLUSTER names."""
 
 import asyncio
+import gc
+import multiprocessing
 import os
 import time
 import unittest
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 import hovercraft
 
 CONFIG = os.environ["CLUSTER"]
+
+
+def in_children(work) -> None:
+    """Runs work in eight forked processes at once."""
+    children = [multiprocessing.get_context("fork").Process(target=work) for _ in range(8)]
+    for child in children:
+        child.start()
+    for child in children:
+        child.join()
+        assert child.exitcode == 0
+
+
+def descriptors() -> int:
+    return len(os.listdir("/proc/self/fd"))
+
+
+class Forked(unittest.TestCase):
+    def assert_adds_eight(self, client, work) -> None:
+        before = int(client.read(b"read").body)
+        in_children(work)
+        self.assertEqual(int(client.write(b"add 1").body), before + 9)
+
+    def test_children_that_connect_get_sessions_of_their_own(self) -> None:
+        def work() -> None:
+            with hovercraft.Client(CONFIG, connect_timeout=30, request_timeout=30) as own:
+                own.write(b"add 1")
+
+        with hovercraft.Client(CONFIG, connect_timeout=30, request_timeout=30) as client:
+            self.assert_adds_eight(client, work)
+
+    def test_children_may_use_and_close_the_parents_client(self) -> None:
+        def work() -> None:
+            client.write(b"add 1")
+            client.close()
+
+        with hovercraft.Client(CONFIG, connect_timeout=30, request_timeout=30) as client:
+            self.assert_adds_eight(client, work)
+
+    def test_children_may_use_the_parents_client_of_the_c_library(self) -> None:
+        def work() -> None:
+            library, handle = client._session.library, client._session.client
+            assert library.hovercraft_call(handle, 0, b"add 1", 5, None) == 0
+            library.hovercraft_close(handle)
+
+        with hovercraft.Client(CONFIG, connect_timeout=30, request_timeout=30) as client:
+            self.assert_adds_eight(client, work)
+
+    def test_children_may_use_the_parents_asynchronous_client(self) -> None:
+        async def add() -> None:
+            await inherited.write(b"add 1")
+            await inherited.close()
+
+        loop = asyncio.new_event_loop()
+        inherited = loop.run_until_complete(hovercraft.AsyncClient(CONFIG, connect_timeout=30, request_timeout=30).__aenter__())
+        with hovercraft.Client(CONFIG, connect_timeout=30, request_timeout=30) as client:
+            self.assert_adds_eight(client, lambda: asyncio.run(add()))
+        loop.run_until_complete(add())
+        loop.close()
 
 
 class Blocking(unittest.TestCase):
@@ -36,6 +97,12 @@ class Blocking(unittest.TestCase):
                 sums = list(threads.map(lambda _: int(client.write(b"add 1").body), range(400)))
             self.assertEqual(sorted(sums), list(range(before + 1, before + 401)))
 
+    def test_a_dropped_client_is_closed(self) -> None:
+        before = descriptors()
+        with self.assertWarns(ResourceWarning):
+            hovercraft.Client(CONFIG, connect_timeout=30, request_timeout=30).write(bytearray(b"add 1"))
+        self.assertLessEqual(descriptors(), before)
+
     def test_no_session_says_why(self) -> None:
         with self.assertRaisesRegex(hovercraft.ConnectError, "nowhere.ron"):
             hovercraft.Client("nowhere.ron")
@@ -58,6 +125,33 @@ class Asynchronous(unittest.IsolatedAsyncioTestCase):
                 await client.write(bytes(64 << 20))
         with self.assertRaisesRegex(hovercraft.NotExecuted, "closed"):
             await client.write(b"add 1")
+
+    async def test_any_bytes_are_taken_and_other_types_reach_the_caller(self) -> None:
+        async with hovercraft.AsyncClient(CONFIG, connect_timeout=30, request_timeout=30) as client:
+            with self.assertRaisesRegex(TypeError, "not str"):
+                await client.write("add 1")
+            first = await client.write(bytearray(b"add 1"))
+            second = await client.write(memoryview(b"add 1"))
+            self.assertEqual(int(second.body), int(first.body) + 1)
+
+    async def test_a_call_that_waits_for_a_session_ends_by_its_deadline(self) -> None:
+        async with hovercraft.AsyncClient(CONFIG, connect_timeout=30, request_timeout=0.1) as client:
+            # As in a long outage, when the library has no session.
+            client._session.library.hovercraft_submit = lambda *_: hovercraft._library.FULL
+            with self.assertRaisesRegex(hovercraft.NotExecuted, "not sent"):
+                await asyncio.wait_for(client.write(b"add 1"), 30)
+
+    async def test_a_dropped_client_is_closed(self) -> None:
+        client = await hovercraft.AsyncClient(CONFIG, connect_timeout=30, request_timeout=30).__aenter__()
+        await client.write(b"add 1")
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            del client
+            gc.collect()
+            end = time.monotonic() + 30
+            while not any("was not closed" in str(one.message) for one in caught):
+                self.assertLess(time.monotonic(), end)
+                await asyncio.sleep(0.01)
 
     async def test_a_silent_cluster_holds_up_nobody_else(self) -> None:
         begin = time.monotonic()

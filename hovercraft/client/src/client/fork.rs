@@ -1,0 +1,52 @@
+//! A client that is used after `fork` gets a socket and a session of its own (design HC7f).
+
+use core::net::SocketAddr;
+
+use dataplane::backend::Queue;
+use dataplane::coalesce::Coalescing;
+use hovercraft_config::Group;
+use rand::TryRng as _;
+use rand::rngs::SysRng;
+
+use super::Client;
+use crate::error::ConnectError;
+use crate::ffi::Process;
+use crate::options::Options;
+
+type Open<Q> = fn(&Group, &Options) -> Result<(Q, SocketAddr), ConnectError>;
+
+/// How to open another socket.
+#[derive(Debug)]
+pub(super) struct Reopen<Q> {
+    pub(super) open: Open<Q>,
+    pub(super) group: Group,
+    pub(super) options: Options,
+}
+
+/// Random bits from the kernel. A generator in this process would give every child the same ones.
+#[expect(clippy::expect_used, reason = "without randomness two clients could share a session")]
+pub(super) fn system_seed() -> u64 {
+    SysRng.try_next_u64().expect("the system gives random bytes")
+}
+
+impl<Q: Queue> Client<Q> {
+    /// In a child process, leaves socket and session to the parent. Requests that were open end as unknown here. All calls that send
+    /// or receive do this; call it before you poll the file descriptor yourself, which changes.
+    #[inline]
+    pub fn follow_fork(&mut self) {
+        if self.process.has_forked() {
+            self.separate();
+        }
+    }
+
+    #[cold]
+    fn separate(&mut self) {
+        self.process = Process::current();
+        // On a shared socket each process reads some of the other's answers. Retries make up for them.
+        let opened = self.reopen.as_ref().map(|it| (it.open)(&it.group, &it.options));
+        if let Some(Ok((queue, address))) = opened {
+            (self.queue, self.address) = (Coalescing::new(queue), address);
+        }
+        self.endpoint.separate(self.queue.now(), system_seed());
+    }
+}

@@ -1,0 +1,45 @@
+//! Waiting for the first session.
+
+use core::time::Duration;
+
+use dataplane::backend::Queue;
+use hovercraft_config::{Group, Mode};
+
+use super::Client;
+use crate::error::ConnectError;
+
+impl<Q: Queue> Client<Q> {
+    pub(super) fn open_session(
+        &mut self,
+        timeout: Duration,
+        group: &Group,
+        stopped: &dyn Fn() -> bool,
+    ) -> Result<(), ConnectError> {
+        let until = self.queue.now() + timeout;
+        self.turn();
+        while self.session == 0 {
+            let left = until.saturating_sub(self.queue.now());
+            if left.is_zero() || stopped() {
+                return Err(match self.endpoint.opening_refusal() {
+                    Some(reason) => ConnectError::Refused { after: timeout, reason },
+                    None => self.silence(timeout, group),
+                });
+            }
+            self.turn_or_wait(left);
+        }
+        Ok(())
+    }
+
+    /// Why there is no session, by what came meanwhile.
+    fn silence(&self, waited: Duration, group: &Group) -> ConnectError {
+        let counters = self.endpoint.counters();
+        // Who refuses has heard the group.
+        let only_members = counters.members_learned > 0 && counters.backed_off == 0;
+        match group.multicast.filter(|_| only_members && group.mode == Mode::Hovercraft) {
+            Some(group) => {
+                ConnectError::GroupSilent { waited, group, members: self.servers().to_vec() }
+            }
+            None => ConnectError::NoAnswer(waited),
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Tells a process from its parent without a system call.
+
+use std::sync::Once;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+static FORKS: AtomicU64 = AtomicU64::new(0);
+
+extern "C" fn in_child() {
+    FORKS.fetch_add(1, Ordering::Relaxed);
+}
+
+/// A process, as far as `fork` is concerned.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Process(u64);
+
+impl Process {
+    /// This one.
+    pub(crate) fn current() -> Self {
+        static REGISTERED: Once = Once::new();
+        REGISTERED.call_once(|| {
+            // SAFETY: the handler only changes an atomic, which is allowed in the child of a threaded process.
+            let status = unsafe { libc::pthread_atfork(None, None, Some(in_child)) };
+            assert_eq!(status, 0, "no memory for a fork handler");
+        });
+        Self(FORKS.load(Ordering::Relaxed))
+    }
+
+    /// Whether the caller runs in a child of it.
+    #[inline]
+    pub(crate) fn has_forked(self) -> bool {
+        FORKS.load(Ordering::Relaxed) != self.0
+    }
+}
