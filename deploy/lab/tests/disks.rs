@@ -74,12 +74,18 @@ fn hc15d_full_disks_refuse_writes_by_name_serve_reads_elect_and_heal() {
     until("writes are refused", || put(&lab.view).1.contains("disks are full"));
     let (well, health) = ask(&lab.view, "hovercraft-ctl", &["health"]);
     assert!(!well && health.contains("is full"), "{health}");
+    assert!(health.contains("enlarge that file system"), "{health}");
     lab.restart(leader).unwrap();
     let get = || ask(&lab.view, "kvctl", &["--timeout", "1", "get", "k"]).1;
     until("reads go on", || get().contains("kept"));
     until("reads are refused", || get().contains("disks are full"));
     lab.view.tell_disks("room", &[1, 2, 3]).unwrap();
     until("it heals", || put(&lab.view).0);
+    until("health agrees", || {
+        let health = ask(&lab.view, "hovercraft-ctl", &["health"]).1;
+        health.matches("(voter): well").count() == 3 && !health.contains("is full")
+    });
+    assert!(get().contains("kept"));
     lab.down().unwrap();
 }
 

@@ -2,7 +2,7 @@
 
 use core::net::SocketAddr;
 use core::time::Duration;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dataplane::backend::{Arrival, BackendCounters, Instant, Queue};
@@ -57,11 +57,13 @@ pub(crate) struct Signing<Q> {
     in_force: Arc<InForce>,
     seen: u64,
     signer: Signer,
+    /// This node's state differs from the majority's: clients get nothing from it.
+    muted: Arc<AtomicBool>,
 }
 
 impl<Q: Queue> Signing<Q> {
-    pub(crate) fn new(queue: Q, in_force: Arc<InForce>) -> Self {
-        Self { queue, in_force, seen: 0, signer: Signer::default() }
+    pub(crate) fn new(queue: Q, in_force: Arc<InForce>, muted: Arc<AtomicBool>) -> Self {
+        Self { queue, in_force, seen: 0, signer: Signer::default(), muted }
     }
 
     #[inline(never)]
@@ -87,7 +89,9 @@ impl<Q: Queue> Queue for Signing<Q> {
 
     #[inline]
     fn send(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
-        if to.is_ipv4() {
+        if self.muted.load(Ordering::Relaxed) {
+            true
+        } else if to.is_ipv4() {
             self.queue.send(to, head, tail)
         } else {
             self.send_signed(to, head, tail)

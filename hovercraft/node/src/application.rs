@@ -113,7 +113,8 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
     pub(crate) fn turn_telling(&mut self, works: impl Fn()) -> Turn {
         let begin = self.queue.now();
         let mut stop = false;
-        let (application, queue, snapshots) = (&self.application, &self.queue, &mut self.snapshots);
+        let (application, queue, snapshots) =
+            (&mut self.application, &self.queue, &mut self.snapshots);
         let (reply_max, at_index) = (self.reply_max, &mut self.at_index);
         let mut wants = None;
         let asked = self.mailbox.take(|question| {
@@ -126,6 +127,10 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
                 }
                 ApplicationQuestion::Snapshot(operator, to) => {
                     snapshots.expect(operator);
+                    let _ = to.try_send(());
+                }
+                ApplicationQuestion::Limits(limits, to) => {
+                    application.set_limits(&limits);
                     let _ = to.try_send(());
                 }
                 question => answer(application, queue, reply_max, question),
@@ -291,6 +296,7 @@ fn answer<S: Service + 'static, Q: Queue>(
             let _ = to.try_send(StateView { applied: application.applied(), snapshot, reply });
         }
         ApplicationQuestion::AtIndex(..)
+        | ApplicationQuestion::Limits(..)
         | ApplicationQuestion::Snapshot(..)
         | ApplicationQuestion::Stop => {}
     }

@@ -103,6 +103,7 @@ packets for this node come by shared rings (AF_XDP) while all else stays the ker
 such as -l 2-3: the first core is the network thread's, the second the application's.
 
 `doctor` as the first word looks whether this machine is ready for a node (`doctor --help`).
+`recover` as the first word writes a backup from the data directories of stopped nodes (`recover --help`).
 
 Exit codes: 0 ended by a signal, or nothing wrong with the configuration; 1 could not start or go on; \
 2 wrong command line or configuration.

@@ -10,6 +10,7 @@ use crate::{cli, ctl, doctor, switch};
 pub fn commands() -> Vec<Command> {
     let node = cli::described(NodeArgs::command(), "hovercraft-node", cli::USAGE, cli::BEHIND);
     let node = back_ends(node).subcommand(doctor::command("hovercraft-node"));
+    let node = node.subcommand(crate::recovery::directories::command("hovercraft-node"));
     vec![node, ctl::command(), back_ends(switch::command())]
 }
 

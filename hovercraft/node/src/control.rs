@@ -133,7 +133,7 @@ fn cut_short(node: &Node, signals: &Signals, most: Duration) -> Option<Ended> {
 }
 
 /// Takes the cluster keys from their file again; on any error the node goes on under those that it has.
-fn reload(handle: &Handle) {
+pub(crate) fn reload(handle: &Handle) {
     info!("asked to read the key file again");
     // What came of it is in the log.
     let _ = handle.reload_keys();
@@ -225,12 +225,13 @@ impl Watch {
         if !handle.is_serving() && !self.told_stopped {
             self.told_stopped = true;
             let remedy = if handle.boards().disk.is_some() {
-                "mend the service and start them again: their folders have your data, and the request is executed anew"
+                "fix the service and start them again, or skip the entry (docs/recovery.md): their directories have your data"
             } else {
                 "restart none of them, for their memory has your data: first `hovercraft-ctl snapshot save FILE --after-panic`, then mend \
                  the service, stop all nodes, and start each with --restore FILE"
             };
             error!(
+                entry = handle.plan().execution.entry(),
                 "the service panicked and its state does not survive that: this node executes nothing any more and \
                  answers no entry; the same request ends the other nodes alike. If it did, {remedy}"
             );

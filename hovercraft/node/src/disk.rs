@@ -7,28 +7,39 @@
 //! ```
 
 use core::time::Duration;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use dataplane::udp::Waker;
 use hovercraft::application::Application;
-use hovercraft::outbox::Output;
+use hovercraft::disk::{Found, FoundError};
 use hovercraft::replica::Replica;
+use hovercraft::wire::{ClusterKeys, KeyCheck};
 use hovercraft_config::Mode;
 use hovercraft_storage::{Folder, Identity, Opened, Owner, StorageError};
 use r2p2::service::Service;
-use tracing::info;
+use tracing::{info, warn};
 
+use crate::execution;
 use crate::plan::Plan;
 use crate::predecessor::take;
+use crate::recovery::skip_advice;
+use crate::replay::Replay;
 use crate::start_error::StartError;
 
+mod copies;
 mod meter;
 mod port;
 mod threads;
 
 pub(crate) use meter::{DiskReport, Meter};
 pub(crate) use port::DiskPort;
+
+const NOT_MOUNTED: &str = "the directory does not exist, and `require_data_dir` is set: is its volume mounted? For a new node, or \
+    one whose data is lost, create the directory";
+
+const BORN_WITHOUT_KEY: &str = "its cluster has no cluster key, and cannot get one in place. Take `key_file` out of cluster.ron to start \
+    it again. To add a key, save a backup and restore it into empty directories (docs/recovery.md)";
 
 /// A node's folder, locked and read.
 #[derive(Debug)]
@@ -52,6 +63,10 @@ impl Disk {
             service: group.service.clone(),
         };
         let new = Identity::new(owner, plan.replica.incarnation, group.node.storage.snapshot_after);
+        if group.node.storage.require_data_dir && !path.exists() {
+            let cause = StorageError::Unusable(NOT_MOUNTED.to_owned());
+            return Err(StartError::Storage { path, cause });
+        }
         let folder = take(|| Folder::take(&path));
         match folder.and_then(|folder| hovercraft_storage::open(folder, &new)) {
             Ok(opened) => {
@@ -91,22 +106,20 @@ impl Disk {
         let found = opened.found(make, plan.replica.seed).map_err(failed)?;
         let (survey, folder) = (opened.survey.clone(), opened.files.clone());
         if let Some(found) = found {
-            let (now, committed) = (now(), survey.standing.committed);
-            let unusable = |error: hovercraft::disk::FoundError| {
-                failed(StorageError::Unusable(error.to_string()))
-            };
-            replica.resume(now, found).map_err(unusable)?;
-            execute(now, replica, application);
-            let replayed = survey.replay(&folder, |one| {
-                replica
-                    .found(now, committed, (one.index, one.entry), one.bytes)
-                    .map(|()| execute(now, replica, application))
-            });
-            replayed.map_err(failed)?;
-            replica.found_all().map_err(unusable)?;
+            let replay = Replay { now: now(), replica, application };
+            replay_log(plan, (&path, &opened), found, replay).map_err(failed)?;
+            if let Some(why) = copies::original(plan, replica) {
+                return Err(failed(StorageError::Unusable(why)));
+            }
         }
         replica.keep_on_disk(survey.standing.starts);
         let running = opened.start(plan.group.node.storage.snapshot_after).map_err(failed)?;
+        if folder.is_volatile() {
+            warn!(folder = %path.display(), "this file system is in memory: a power cut loses the log, despite `durability: disk`");
+        }
+        if survey.fills_last_file() {
+            warn!(next = %survey.end().file, "the log fills its last file exactly: if newer files were removed, their entries are lost");
+        }
         if survey.torn > 0 {
             let end = survey.end();
             info!(file = %end.file, offset = end.offset, bytes = survey.torn, "the last write was torn, as by a power cut: the log is cut there");
@@ -121,27 +134,44 @@ impl Disk {
             "{}",
             if survey.membership.is_some() { "going on from the folder" } else { "the folder has no cluster yet" }
         );
-        let meter = Meter::new(
+        let mut meter = Meter::new(
             path,
             running.ledger.clone(),
             plan.group.timing,
             (survey.torn > 0, folder.is_direct()),
         );
+        meter.is_volatile = folder.is_volatile();
         Ok(threads::start(running, folder, meter, wake)?)
     }
 }
 
-/// What was committed before is executed again; nobody is answered (HC3b).
-fn execute<S: Service + Send + 'static>(
-    now: Duration,
-    replica: &mut Replica,
-    application: &mut Application<S>,
-) {
-    while let Some(output) = replica.poll_output() {
-        if let Output::Command(command) = output {
-            application.handle(now, 0, command, &mut |_, _, _| {});
-            drop(application.take_replaced());
-            replica.completed(now, application.take_completion());
-        }
+/// Executes the entries that are known to be committed, and keeps the rest in the log.
+fn replay_log<S: Service + Send + 'static>(
+    plan: &Plan,
+    (path, Opened { files, survey }): (&Path, &Opened<Folder>),
+    found: Found,
+    mut replay: Replay<'_, S>,
+) -> Result<(), StorageError> {
+    let unusable = |error: FoundError| {
+        let had_no_key = error == FoundError::Key(KeyCheck::of(ClusterKeys::NONE.first()));
+        StorageError::Unusable(if had_no_key {
+            BORN_WITHOUT_KEY.to_owned()
+        } else {
+            error.to_string()
+        })
+    };
+    if let Some(index) = execution::interrupted_at(path) {
+        warn!(
+            "the last process ended while executing entry {index}. If that entry ends it again: {}",
+            skip_advice(index)
+        );
     }
+    if let Err(error) = plan.execution.begin_replay(path, survey.last().index.to_wire()) {
+        warn!(%error, "cannot write the file `executing`: an entry that ends the process will not be named");
+    }
+    replay.resume(found).map_err(unusable)?;
+    let committed = survey.standing.committed;
+    survey.replay(files, |one| replay.entry(committed, (one.index, one.entry), one.bytes))?;
+    plan.execution.end_replay();
+    replay.replica.found_all().map_err(unusable)
 }

@@ -15,12 +15,14 @@ use rtrb::RingBuffer;
 use crate::access::Signing;
 use crate::application::ApplicationHalf;
 use crate::disk::{Disk, DiskPort};
+use crate::divergence::Divergences;
 use crate::ends::{Ends, Make};
 use crate::handle::{Boards, Handle};
 use crate::link::{Shared, mailbox};
 use crate::network::Network;
 use crate::nic::Problems;
 use crate::plan::Plan;
+use crate::recovery::running::Extender;
 use crate::start_error::StartError;
 use crate::{snapshot_io, snapshots};
 
@@ -39,7 +41,8 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
 ) -> Result<Halves<S, Q>, StartError> {
     let (mut replica, mut application, disk) =
         beginning(&mut plan, &make, &|| ends.network.now(), ends.wake_network.clone())?;
-    let wake = ends.wake_network.clone();
+    let (wake, extender) = (ends.wake_network.clone(), Extender::new(Arc::clone(&make)));
+    let divergence = Divergences::default();
     let (mut snapshots, snapshot_io) =
         snapshot_io::start(make, plan.replica.seed, wake).map_err(StartError::Thread)?;
     let shared = Arc::new(Shared::default());
@@ -85,7 +88,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         meter
     });
     let mut application = ApplicationHalf::new(
-        Signing::new(ends.application, network.access()),
+        Signing::new(ends.application, network.access(), divergence.muted()),
         application,
         consumer,
         Arc::clone(&shared),
@@ -108,6 +111,8 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         access: network.access(),
         kernel: OnceLock::new(),
         nic: Problems::default(),
+        divergence,
+        extender,
     };
     let handle = Handle::new(ask_network, ask_application, shared, boards, plan);
     Ok(Halves { network, application, handle })
@@ -121,10 +126,14 @@ fn beginning<S: Service + Send + 'static>(
     wake: Option<Waker>,
 ) -> Result<(Replica, Application<S>, Option<DiskPort>), StartError> {
     let mut application = Application::new(make(), plan.application);
+    application.set_limits(&plan.group.limits);
     let disk = Disk::open(plan)?;
     let origin =
         plan.restore.as_ref().map(|file| snapshots::origin(file, plan, make())).transpose()?;
     let mut replica = Replica::new(plan.replica.clone(), now());
+    if plan.group.multicast.is_none() {
+        replica.expect_no_multicast();
+    }
     if !plan.access.is_open() {
         replica.set_first_access(plan.access.clone());
     }

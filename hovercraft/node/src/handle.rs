@@ -18,11 +18,13 @@ use thiserror::Error;
 use crate::access::InForce;
 use crate::board::Board;
 use crate::disk::Meter;
+use crate::divergence::Divergences;
 use crate::kernel::Kernel;
 use crate::link::{Asks, Shared};
 use crate::nic::Problems;
 use crate::plan::Plan;
 use crate::questions::{ApplicationQuestion, AuditPage, HalfTotals, NetworkQuestion, View};
+use crate::recovery::running::Extender;
 use crate::report::{NodeStatus, QueueStatus, RulesStatus, Totals};
 use crate::words;
 
@@ -64,6 +66,10 @@ pub(crate) struct Boards {
     pub(crate) kernel: OnceLock<Kernel>,
     /// What is wrong with the NIC.
     pub(crate) nic: Problems,
+    /// Whether the members' states differ.
+    pub(crate) divergence: Divergences,
+    /// For a recovery.
+    pub(crate) extender: Extender,
 }
 
 /// Why a question has no answer.

@@ -29,11 +29,22 @@ impl Check {
 }
 
 impl Handle {
-    /// Whether its threads turn.
+    /// Whether the network thread turns. The application thread does not count: all members execute a slow request together, and
+    /// restarting all of them would lose a state that is in memory.
     pub(crate) fn live_checks(&self) -> Vec<Check> {
+        let mut checks = self.thread_checks();
+        checks.retain(|check| check.name != "application-thread");
+        checks
+    }
+
+    fn thread_checks(&self) -> Vec<Check> {
         let check = |(name, age): (&'static str, Duration)| {
             Check::new(name, age <= self.pause_max() + STUCK_AFTER, || {
-                format!("no turn for {:.1} s: stuck, or ended", age.as_secs_f64())
+                let age = age.as_secs_f64();
+                match self.plan().execution.entry().filter(|_| name != "network-thread") {
+                    Some(index) => format!("no turn for {age:.1} s: executing entry {index}"),
+                    None => format!("no turn for {age:.1} s: stuck, or ended"),
+                }
             })
         };
         self.threads().into_iter().map(check).collect()
@@ -66,7 +77,7 @@ impl Handle {
         let alone = role == Role::Alone;
         let behind = get("commit").saturating_sub(get("applied"));
         let in_system_max = self.plan().group.node.resources.in_system_max as u64;
-        let mut checks = self.live_checks();
+        let mut checks = self.thread_checks();
         checks.extend([
             Check::new("born", role != Role::Joining, || {
                 "in no cluster yet: it waits for the other members, or for a majority of them"
@@ -107,6 +118,23 @@ impl Handle {
                 format!("requests are refused: {} of the log are free", get("log_room"))
             }),
         ]);
+        checks.extend(self.data_checks(get("log_conflicts") != 0));
+        checks
+    }
+
+    /// Whether its state and its disk can be relied on.
+    fn data_checks(&self, has_conflict: bool) -> Vec<Check> {
+        let mut checks = vec![Check::new("diverged", !self.boards().divergence.is_muted(), || {
+            "its state differs from the majority's, so it answers no client".to_owned()
+        })];
+        if let Some(disk) = &self.boards().disk {
+            checks.extend([
+                Check::new("history", !has_conflict, || {
+                    "it has stopped, because the leader's log contradicts entries that it has committed: a disk went back in time".to_owned()
+                }),
+                Check::new("disk-room", disk.report().full == 0, || "its disk is full".to_owned()),
+            ]);
+        }
         checks
     }
 

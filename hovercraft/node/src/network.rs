@@ -27,7 +27,7 @@ use crate::deputy::Deputy;
 use crate::disk::DiskPort;
 use crate::link::{Mailbox, Shared, Turn};
 use crate::questions::{AUDIT_PAGE, AuditPage, HalfTotals, MembersView, NetworkQuestion, View};
-use crate::report::Namesake;
+use crate::recovery::running::Tail;
 use crate::snapshot_io::SnapshotPort;
 
 /// Places for node ids.
@@ -285,24 +285,7 @@ fn destinations(
 fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: NetworkQuestion) {
     match question {
         NetworkQuestion::View(to) => {
-            let _ = to.try_send(View {
-                status: replica.status(),
-                rules: replica.rules(),
-                counters: *replica.counters(),
-                other_version: replica.other_version(),
-                stranger: replica.stranger(),
-                namesake: replica.namesake(now).map(|(id, member, other)| Namesake {
-                    node: id.number(),
-                    member,
-                    other,
-                }),
-                applicant: replica.applicant(),
-                other_mode: replica.other_mode(),
-                other_durability: replica.other_durability(),
-                other_leader: replica.other_leader(),
-                origin: replica.origin(),
-                other_origin: replica.other_origin(),
-            });
+            let _ = to.try_send(View::of(replica, now));
         }
         NetworkQuestion::Totals(to) => {
             let totals = replica.totals().collect();
@@ -339,6 +322,22 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         }
         NetworkQuestion::Snapshot(to) => {
             let _ = to.try_send(replica.save_snapshot());
+        }
+        NetworkQuestion::Tail(to) => {
+            let _ = to.try_send(Tail {
+                term: replica.status().term,
+                entries: replica.unapplied_entries(),
+            });
+        }
+        NetworkQuestion::Limits(limits, to) => {
+            let _ = to.try_send(replica.change_limits(now, &limits));
+        }
+        NetworkQuestion::AdminAddress(id, admin, to) => {
+            let _ = to.try_send(replica.change_admin_address(now, id, admin));
+        }
+        NetworkQuestion::Diverged(members, to) => {
+            replica.set_diverged(members);
+            let _ = to.try_send(());
         }
         NetworkQuestion::Stop => {}
     }

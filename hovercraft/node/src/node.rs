@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use crate::admin::Admin;
 use crate::ends::{Ends, Make};
+use crate::execution::Watched;
 use crate::halves::{Halves, halves};
 use crate::handle::Handle;
 use crate::kernel::Kernel;
@@ -62,10 +63,23 @@ impl Node {
         plan: Plan,
         make: impl Fn() -> S + Send + Sync + 'static,
     ) -> Result<Self, StartError> {
-        let service: Make<S> = Arc::new(make);
         let address = plan.member.admin;
         let listener = listen(address).map_err(|cause| StartError::Admin { address, cause })?;
-        let mut node = match plan.dpdk.clone() {
+        let execution = Arc::clone(&plan.execution);
+        // A replay can take long, or never end.
+        let (admin, stage) = Admin::before_start(listener, Arc::clone(&execution))?;
+        let service = Arc::new(move || Watched::new(make(), &execution, &[]));
+        let mut node = Self::start_back_end(plan, service)?;
+        stage.open(node.handle())?;
+        node.admin = Some(admin);
+        Ok(node)
+    }
+
+    fn start_back_end<S: Service + Send + 'static>(
+        plan: Plan,
+        service: Make<S>,
+    ) -> Result<Self, StartError> {
+        Ok(match plan.dpdk.clone() {
             None => match plan.card.clone() {
                 None => Self::start_on_udp(plan, service)?,
                 Some(card) => Self::start_on_xdp(plan, service, &card)?,
@@ -87,9 +101,7 @@ impl Node {
             }
             #[cfg(not(feature = "dpdk"))]
             Some(_) => return Err(StartError::NoDpdk),
-        };
-        node.admin = Some(Admin::start(listener, node.handle())?);
-        Ok(node)
+        })
     }
 
     fn start_on_udp<S: Service + Send + 'static>(
@@ -271,9 +283,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.stop_threads();
-        if let Some(admin) = self.admin.take() {
-            admin.stop();
-        }
+        self.admin = None;
         if let Some(stopped) = self.capture.take().map(Capture::stop) {
             match stopped {
                 Ok(CaptureTotals { written, dropped, past_limit }) => {

@@ -5,6 +5,7 @@
 
 use core::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use dataplane::udp::{UdpConfig, interface_of};
 use hovercraft::access::AccessList;
@@ -15,6 +16,7 @@ use hovercraft_config::{Cluster, ConfigError, Group, Member, Threads, Warning};
 use raft_core::config::{Config as RaftConfig, ConfigError as RaftError};
 use thiserror::Error;
 
+use crate::execution::Execution;
 use crate::settings;
 use crate::start_error::ADMIN_ON_DPDK;
 
@@ -39,6 +41,8 @@ pub struct Plan {
     pub(crate) card: Option<String>,
     /// What a cluster begins with that is born with this node.
     pub(crate) restore: Option<PathBuf>,
+    /// Which entry its service executes.
+    pub(crate) execution: Arc<Execution>,
 }
 
 /// Where a node on DPDK finds its port.
@@ -143,6 +147,7 @@ impl Plan {
             dpdk: None,
             card: None,
             restore: None,
+            execution: Arc::default(),
             cluster,
             group,
             member,

@@ -7,14 +7,18 @@ use crossbeam::channel::Sender;
 use dataplane::backend::Queue;
 use hovercraft::access::AccessList;
 use hovercraft::audit::AuditEntry;
+use hovercraft::limits::Limits;
 use hovercraft::members::{ChangeError, MemberChange, MemberState};
-use hovercraft::replica::{AccessError, Counters, Leaving, NotNewer, Rules, Status};
+use hovercraft::replica::{
+    AccessError, Counters, Leaving, NotNewer, ReconfigureError, Replica, Rules, Status, Suspicions,
+};
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::{ClusterKeys, MemberAddress, NoSnapshot};
 use r2p2::service::Snapshot;
-use raft_core::ids::{LogIndex, NodeId};
+use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
 
 use crate::board::queue_totals;
+use crate::recovery::running::Tail;
 use crate::report::Namesake;
 
 /// Entries of an audit that are copied in one turn.
@@ -47,6 +51,14 @@ pub(crate) enum NetworkQuestion {
     MemberChange(MemberChange, Sender<Result<(), ChangeError>>),
     /// Take a snapshot for the operator; whether it is under way.
     Snapshot(Sender<Result<(), NoSnapshot>>),
+    /// The entries that are not applied, for a recovery.
+    Tail(Sender<Tail>),
+    /// These limits from now on; whether they are in force.
+    Limits(Box<Limits>, Sender<Result<bool, ReconfigureError>>),
+    /// A member answers at another admin address.
+    AdminAddress(NodeId, SocketAddr, Sender<Result<(), ReconfigureError>>),
+    /// The states of these members differ from the majority's.
+    Diverged(NodeSet, Sender<()>),
     /// End the thread.
     Stop,
 }
@@ -82,6 +94,40 @@ pub(crate) struct View {
     pub(crate) origin: u64,
     /// Who would begin with another one.
     pub(crate) other_origin: Option<(NodeId, u64)>,
+    /// Whether this incarnation was one of the cluster's first members.
+    pub(crate) is_founder: bool,
+    /// The limits in force.
+    pub(crate) limits: Limits,
+    /// Term and index of the last entry.
+    pub(crate) log_end: (Term, LogIndex),
+    pub(crate) suspicions: Suspicions,
+}
+
+impl View {
+    pub(crate) fn of(replica: &Replica, now: Duration) -> Self {
+        Self {
+            status: replica.status(),
+            rules: replica.rules(),
+            counters: *replica.counters(),
+            other_version: replica.other_version(),
+            stranger: replica.stranger(),
+            namesake: replica.namesake(now).map(|(id, member, other)| Namesake {
+                node: id.number(),
+                member,
+                other,
+            }),
+            applicant: replica.applicant(),
+            other_mode: replica.other_mode(),
+            other_durability: replica.other_durability(),
+            other_leader: replica.other_leader(),
+            origin: replica.origin(),
+            other_origin: replica.other_origin(),
+            is_founder: replica.is_founder(),
+            limits: replica.limits(),
+            log_end: replica.log_end(),
+            suspicions: replica.suspicions(now),
+        }
+    }
 }
 
 /// What happened how often on one thread: in its half, and in its queue.
@@ -116,6 +162,8 @@ pub(crate) enum ApplicationQuestion {
     State(Option<Vec<u8>>, Sender<StateView>),
     /// The state at an index of the log is wanted, or no more; answered once that is known here.
     AtIndex(Wanted, Sender<()>),
+    /// These limits are in force; answered once that is known here.
+    Limits(Box<Limits>, Sender<()>),
     /// The next snapshot for an operator goes there; answered once that is known here.
     Snapshot(Sender<Box<Taken>>, Sender<()>),
     /// End the thread.

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use dataplane::udp::BufferSizes;
+use hovercraft::snapshot::Taken;
 use hovercraft_config::{Cluster, Group, Resources, cluster_file};
 use kv::Kv;
 use r2p2::service::Service;
@@ -16,13 +17,15 @@ use tracing::{error, info, warn};
 
 use crate::cli::{self, BackEnd, CliError, NodeArgs};
 use crate::control::{self, Ended};
+use crate::ctl::snapshot::Output;
 use crate::ffi::Signals;
 use crate::node::{Node, Wire};
 use crate::plan::{self, DpdkOptions, Plan, PlanError};
+use crate::recovery::directories::{self, Recovery};
 use crate::start_error::StartError;
 use crate::stepped::{AnyQueue, Attendant, StepError, Stepped};
 use crate::threads::Started;
-use crate::{doctor, logs, notify, stepped, words};
+use crate::{doctor, logs, notify, starting, stepped, words};
 
 /// Exit code when a node could not start or go on.
 const FAILED: u8 = 1;
@@ -35,6 +38,9 @@ type Starter = Box<dyn Fn(Plan) -> Result<Node, StartError>>;
 /// Makes one that is stepped.
 type Stepper = Box<dyn Fn(Plan, [AnyQueue; 2]) -> Result<(Stepped, Attendant), StartError>>;
 
+/// Executes the log of a stopped node.
+type Recoverer = Box<dyn Fn(&Recovery, &Plan) -> Result<Taken, String>>;
+
 /// Services by the name that `service` has in cluster.ron.
 #[derive(Default)]
 pub struct Services {
@@ -46,6 +52,7 @@ struct Known {
     name: &'static str,
     starter: Starter,
     stepper: Stepper,
+    recoverer: Recoverer,
 }
 
 impl Services {
@@ -63,7 +70,9 @@ impl Services {
         make: impl Fn(&Group) -> S + Send + Sync + 'static,
     ) -> Self {
         let make = Arc::new(make);
-        let again = Arc::clone(&make);
+        let (again, offline) = (Arc::clone(&make), Arc::clone(&make));
+        let recoverer: Recoverer =
+            Box::new(move |recovery, plan| recovery.execute(plan, &|| offline(&plan.group)));
         let starter = move |plan: Plan| {
             let (make, group) = (Arc::clone(&make), plan.group.clone());
             Node::start(plan, move || make(&group))
@@ -72,7 +81,12 @@ impl Services {
             let (make, group) = (Arc::clone(&again), plan.group.clone());
             stepped::start(plan, Arc::new(move || make(&group)), queues)
         };
-        self.known.push(Known { name, starter: Box::new(starter), stepper: Box::new(stepper) });
+        self.known.push(Known {
+            name,
+            starter: Box::new(starter),
+            stepper: Box::new(stepper),
+            recoverer,
+        });
         self
     }
 
@@ -141,6 +155,13 @@ pub fn follow(
     if typed.next_if(|word| word == "doctor").is_some() {
         return doctor::main(program, typed);
     }
+    if typed.next_if(|word| word == "recover").is_some() {
+        let words: Vec<OsString> = typed.collect();
+        return match cli::read(program, directories::USAGE, directories::BEHIND, &words) {
+            Ok(args) => recover(services, args),
+            Err(error) => stdio::shown(&error, WRONG),
+        };
+    }
     let (back_end, args) = match cli::parse(program, typed) {
         Ok(read) => read,
         Err(error) => return not_followed(&error),
@@ -154,6 +175,31 @@ pub fn follow(
         plan(services, &args, back_end).map(|(starter, plan)| serve(starter, plan))
     };
     outcome.unwrap_or_else(|error| refuse(&error))
+}
+
+/// `recover`: writes a backup, and says what it lacks.
+fn recover(services: &Services, args: directories::Args) -> ExitCode {
+    let run = || -> Result<String, (u8, String)> {
+        logs::init("warn", false).map_err(|error| (WRONG, error.to_string()))?;
+        let output = Output::hold(&args.output)?;
+        let recovery = Recovery::new(args).map_err(|why| (FAILED, why))?;
+        let plan = recovery.plan().map_err(|why| (WRONG, why))?;
+        let known =
+            services.find(&plan.cluster, &plan.group).map_err(|why| (WRONG, why.to_string()))?;
+        let mut taken = (known.recoverer)(&recovery, &plan).map_err(|why| (FAILED, why))?;
+        let caveats = recovery.caveats(&taken).join("\n");
+        Ok(format!("{}{caveats}\n", output.write(&mut taken)?))
+    };
+    match run() {
+        Ok(report) => {
+            stdio::print!("{report}");
+            ExitCode::SUCCESS
+        }
+        Err((code, why)) => {
+            eprintln!("nothing was saved: {why}");
+            ExitCode::from(code)
+        }
+    }
 }
 
 /// Prints the effective configuration, after a look at everything that a node would look at.
@@ -211,10 +257,15 @@ fn serve(starter: &Starter, plan: Plan) -> ExitCode {
     }
     logs::log_start(&plan);
     let wanted = plan.group.node.resources;
-    let node = match starter(plan) {
+    let execution = Arc::clone(&plan.execution);
+    let (node, reload) = starting::watched(&execution, Some(&signals), || starter(plan));
+    let node = match node {
         Ok(node) => node,
         Err(error) => return fail(&error),
     };
+    if reload {
+        control::reload(&node.handle());
+    }
     match node.wire() {
         Wire::Udp(buffers) => {
             log_buffers(*buffers, &wanted);

@@ -148,6 +148,13 @@ fn incarnation(start: SystemTime, random: u64) -> Incarnation {
     Incarnation::from_wire(number.max(1))
 }
 
+/// How long ago an incarnation began, by the wall clock.
+pub(crate) fn age_of(incarnation: u64) -> Option<Duration> {
+    let began =
+        SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(incarnation >> RANDOM_BITS))?;
+    began.elapsed().ok()
+}
+
 fn mode(mode: Mode) -> replica::Mode {
     match mode {
         Mode::Unreplicated => replica::Mode::Unreplicated,

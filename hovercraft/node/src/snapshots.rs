@@ -51,6 +51,8 @@ pub(crate) enum NotSaved {
     Behind,
     #[error("the application thread did not come to it within {PATIENCE:?}; ask another node")]
     Late,
+    #[error("the state of this node differs from the majority's; ask another node")]
+    Diverged,
     #[error(transparent)]
     Ask(#[from] AskError),
 }
@@ -62,6 +64,9 @@ impl Handle {
     ///
     /// [`NotSaved`].
     pub(crate) fn snapshot(&self, after_panic: bool) -> Result<Saved<'_>, NotSaved> {
+        if self.boards().divergence.is_muted() {
+            return Err(NotSaved::Diverged);
+        }
         let one = match self.saving().try_lock() {
             Ok(one) => one,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),

@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod compare;
 mod contacts;
+mod disasters;
 mod disk;
 mod doctor;
 #[cfg(feature = "dpdk")]

@@ -1,9 +1,8 @@
 //! As much of HTTP/1.1 as the admin endpoint needs: a request without a body, an answer, the connection closed.
 
 use core::time::Duration;
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, BufWriter, Write};
 use std::net::TcpStream;
-use std::time::Instant;
 
 /// What answers requests.
 pub(crate) trait Respond: Send + Sync + 'static {
@@ -147,33 +146,28 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Reads one request and answers it. A peer that went away is no concern of ours.
-pub(super) fn answer(mut stream: TcpStream, routes: &impl Respond) {
-    let _ = exchange(&mut stream, routes);
+/// Answers the request with this head. A peer that went away is no concern of ours.
+pub(super) fn answer(mut stream: TcpStream, head: &[u8], routes: &impl Respond) {
+    let _ = exchange(&mut stream, head, routes);
 }
 
-/// Tells a connection too many to come later.
-pub(super) fn refuse(mut stream: TcpStream) {
-    let answer = Answer::text(Status::ServiceUnavailable, "too many connections; try again");
-    let _ = stream.set_write_timeout(Some(Duration::from_millis(10)));
-    let _ = write(&mut stream, &answer);
+/// Whether the request is for `/livez` or `/readyz`, whose answers are short and wait for nothing.
+pub(super) fn is_probe(head: &[u8]) -> bool {
+    let request = str::from_utf8(head).map(Request::parse);
+    matches!(request, Ok(Ok(Request { path: "/livez" | "/readyz", .. })))
 }
 
-fn exchange(stream: &mut TcpStream, routes: &impl Respond) -> io::Result<()> {
+fn exchange(stream: &mut TcpStream, head: &[u8], routes: &impl Respond) -> io::Result<()> {
     stream.set_write_timeout(Some(PATIENCE))?;
-    let mut head = Vec::new();
-    let refused = match read_head(stream, &mut head)? {
-        Ok(()) => match str::from_utf8(&head).map(Request::parse) {
-            Ok(Ok(request)) => {
-                stream.set_write_timeout(Some(patience_of(request.path)))?;
-                let mut out = BufWriter::with_capacity(64 << 10, &mut *stream);
-                routes.answer(&request, &mut out)?;
-                return out.flush();
-            }
-            Ok(Err(refused)) => refused,
-            Err(_) => Answer::text(Status::BadRequest, "the head is no text"),
-        },
-        Err(refused) => refused,
+    let refused = match str::from_utf8(head).map(Request::parse) {
+        Ok(Ok(request)) => {
+            stream.set_write_timeout(Some(patience_of(request.path)))?;
+            let mut out = BufWriter::with_capacity(64 << 10, &mut *stream);
+            routes.answer(&request, &mut out)?;
+            return out.flush();
+        }
+        Ok(Err(refused)) => refused,
+        Err(_) => Answer::text(Status::BadRequest, "the head is no text"),
     };
     write(stream, &refused)
 }
@@ -181,38 +175,6 @@ fn exchange(stream: &mut TcpStream, routes: &impl Respond) -> io::Result<()> {
 /// Who writes a backup to a disk takes nothing for a while now and then.
 fn patience_of(path: &str) -> Duration {
     if path == "/snapshot" { Duration::from_secs(15) } else { PATIENCE }
-}
-
-/// Reads up to the empty line, which is left out; the inner error is for the peer.
-fn read_head(stream: &mut TcpStream, head: &mut Vec<u8>) -> io::Result<Result<(), Answer>> {
-    let end = Instant::now() + PATIENCE;
-    let mut piece = [0; 1_024];
-    loop {
-        let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            let text = "the request did not come in time";
-            return Ok(Err(Answer::text(Status::RequestTimeout, text)));
-        }
-        stream.set_read_timeout(Some(left))?;
-        let len = match stream.read(&mut piece) {
-            Ok(len) => len,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
-            Err(error) => return Err(error),
-        };
-        if len == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let searched = head.len().saturating_sub(3);
-        head.extend_from_slice(&piece[..len]);
-        let found = head[searched..].windows(4).position(|bytes| bytes == b"\r\n\r\n");
-        if let Some(place) = found {
-            head.truncate(searched + place);
-            return Ok(Ok(()));
-        }
-        if head.len() > HEAD_MAX {
-            return Ok(Err(Answer::text(Status::HeadTooLarge, "the head is longer than 16 KiB")));
-        }
-    }
 }
 
 /// Writes a whole answer.

@@ -89,6 +89,7 @@ impl Collector for Snapshot {
             .iter()
             .try_for_each(|kernel| kernel.encode(&mut encoder))?;
         self.handle.boards().nic.encode(&mut encoder)?;
+        self.handle.boards().divergence.encode(&mut encoder)?;
         self.others(&mut encoder)
     }
 }

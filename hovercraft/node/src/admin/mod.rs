@@ -9,7 +9,7 @@
 //! | `GET /state[?query=HEX]` | `evidence::state::NodeState`; with the service's answer to the query |
 //! | `GET /trace?request=R[,R…]`, `?index=I`, `?last=N` | [`crate::report::NodeTrace`]: the last steps of these requests here |
 //! | `GET /config` | the effective cluster.ron |
-//! | `GET /livez[?verbose]` | 200 when both threads turn, else 503 and which does not |
+//! | `GET /livez[?verbose]` | 200 while the node starts or its network thread turns, else 503 |
 //! | `GET /readyz[?verbose]` | 200 when clients are served here, else 503 and why not |
 //! | `GET /hash?index=I` | `StateHash` after the entry at index I; 409: past it; 503: not yet there, or not now |
 //! | `GET /noticed` | `Noticed`: a birth, and whether the members' states are equal |
@@ -18,7 +18,10 @@
 //! | `POST /transfer[?to=N]` | [`crate::report::TransferStarted`]; with a cluster key only under a MAC (see [`command_mac`]) |
 //! | `POST /upgrade` | the rules of this release decide from now on: [`crate::report::Upgraded`], from the leader, under a MAC as above; 409: a member runs an earlier one |
 //! | `POST /reload` | reads the key file again: [`crate::report::KeysReloaded`], or 409 with what is wrong; under a MAC as above |
-//! | `POST /snapshot[?after-panic]` | the state as bytes (`hovercraft::snapshot`), under a MAC as above; 503: not now, or not here; with the word also what a panic of the service has left |
+//! | `GET /limits` | the limits in force |
+//! | `POST /limits/apply?limits=HEX` | these limits from now on, under a MAC as above; 503: ask again, or the leader; 409: no |
+//! | `POST /compared?cluster=ID&result=HEX` | records a comparison of states, under a MAC as above |
+//! | `POST /snapshot[?after-panic&whole-log]` | the state as bytes (`hovercraft::snapshot`), under a MAC as above; 503: not now, or not here; `after-panic`: also what a panic of the service has left; `whole-log`: with the entries that are not known to be committed |
 //! | `GET /clients` | who is let in: `who`, `key` (its id), `may`; none: everybody |
 //! | `POST /clients/apply?list=HEX` | these from now on, sealed under the key of the MAC (`hovercraft::access`); 503: ask again, or the leader; 409: no |
 //! | `GET /members` | [`crate::report::Members`] |
@@ -34,6 +37,7 @@
 //! - A3. What changes something needs, when the cluster has a key, a MAC over a challenge that is used once (HC13): under that key, or
 //!   a client's that may operate. What only looks is open until clients have keys; then it needs any key, or its password (HC16e).
 
+mod accept;
 mod challenges;
 pub(crate) mod clients;
 mod hashes;
@@ -45,12 +49,15 @@ pub(crate) mod metrics;
 mod names;
 mod noticed;
 mod overview;
+mod reconfigure;
 pub(crate) mod rights;
 pub(crate) mod routes;
 mod snapshot;
+mod stage;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod upkeep;
 mod waiting;
 
 use core::time::Duration;
@@ -62,30 +69,24 @@ use std::thread::{self, JoinHandle};
 
 use hovercraft::wire::MacKey;
 
-use self::challenges::Challenges;
-use self::hashes::Hashing;
 use self::http::Respond;
-use self::noticed::Notices;
-use self::overview::Overview;
-use self::routes::Routes;
+use self::stage::Stage;
+use crate::execution::Execution;
 use crate::handle::Handle;
 
 pub use self::challenges::CHALLENGE_LIFE;
 pub(crate) use self::hashes::StateHash;
-pub(crate) use self::noticed::Noticed;
-
-/// Connections served at a time; one more is told to come later.
-const CONNECTIONS_MAX: usize = 8;
+pub(crate) use self::noticed::{LogEnd, Noticed};
 
 /// Bytes of a MAC.
 const MAC_LEN: usize = 16;
 
-/// The endpoint of one node.
+/// The endpoint of one node. Dropping it ends it; requests under way are answered.
 #[derive(Debug)]
 pub(crate) struct Admin {
     address: SocketAddr,
     ending: Arc<AtomicBool>,
-    thread: JoinHandle<()>,
+    thread: Option<JoinHandle<()>>,
 }
 
 impl Admin {
@@ -95,12 +96,20 @@ impl Admin {
     ///
     /// What the system says: no address, no thread.
     pub(crate) fn start(listener: TcpListener, handle: Handle) -> io::Result<Self> {
-        let (challenges, hashing) = (Challenges::default(), Hashing::default());
-        let notices = Notices::start(handle.clone())?;
-        Self::serve(
-            listener,
-            Routes { handle, challenges, hashing, notices, overview: Overview::default() },
-        )
+        Self::serve(listener, routes::Routes::new(handle)?)
+    }
+
+    /// Serves `listener` for a node that is starting.
+    ///
+    /// # Errors
+    ///
+    /// What the system says: no address, no thread.
+    pub(crate) fn before_start(
+        listener: TcpListener,
+        execution: Arc<Execution>,
+    ) -> io::Result<(Self, Arc<Stage>)> {
+        let stage = Arc::new(Stage::new(execution));
+        Ok((Self::serve_shared(listener, Arc::clone(&stage))?, stage))
     }
 
     /// Serves `listener` with answers of any kind.
@@ -109,22 +118,28 @@ impl Admin {
     ///
     /// What the system says: no address, no thread.
     pub(crate) fn serve(listener: TcpListener, routes: impl Respond) -> io::Result<Self> {
-        let address = listener.local_addr()?;
-        let ending = Arc::new(AtomicBool::new(false));
-        let ends = Arc::clone(&ending);
-        let routes = Arc::new(routes);
-        let thread = thread::Builder::new().name("hc-admin".to_owned());
-        let thread = thread.spawn(move || serve(&listener, &routes, &ends))?;
-        Ok(Self { address, ending, thread })
+        Self::serve_shared(listener, Arc::new(routes))
     }
 
-    /// Ends it; connections under way are answered.
-    pub(crate) fn stop(self) {
+    fn serve_shared(listener: TcpListener, routes: Arc<impl Respond>) -> io::Result<Self> {
+        let address = listener.local_addr()?;
+        listener.set_nonblocking(true)?;
+        let ending = Arc::new(AtomicBool::new(false));
+        let ends = Arc::clone(&ending);
+        let thread = thread::Builder::new().name("hc-admin".to_owned());
+        let thread = thread.spawn(move || accept::serve(&listener, routes, &ends))?;
+        Ok(Self { address, ending, thread: Some(thread) })
+    }
+}
+
+impl Drop for Admin {
+    fn drop(&mut self) {
         self.ending.store(true, Ordering::Release);
         // A connection of our own ends the wait for one.
-        if TcpStream::connect_timeout(&self.address, Duration::from_secs(1)).is_ok() {
+        let woken = TcpStream::connect_timeout(&self.address, Duration::from_secs(1)).is_ok();
+        if let Some(thread) = self.thread.take().filter(|_| woken) {
             // It has nothing to say.
-            let _ = self.thread.join();
+            let _ = thread.join();
         }
     }
 }
@@ -137,31 +152,4 @@ pub fn command_mac(key: &MacKey, challenge: &[u8; 16], path: &str) -> [u8; MAC_L
     bytes.extend_from_slice(challenge);
     bytes.extend_from_slice(path.as_bytes());
     key.mac(&bytes)
-}
-
-fn serve<R: Respond>(listener: &TcpListener, routes: &Arc<R>, ending: &AtomicBool) {
-    let open = Arc::new(());
-    for stream in listener.incoming() {
-        if ending.load(Ordering::Acquire) {
-            return;
-        }
-        let Ok(stream) = stream else {
-            // Out of files, or the like: others may be about to give some back.
-            thread::sleep(Duration::from_millis(10));
-            continue;
-        };
-        if Arc::strong_count(&open) > CONNECTIONS_MAX {
-            http::refuse(stream);
-            continue;
-        }
-        let (routes, open) = (Arc::clone(routes), Arc::clone(&open));
-        let thread = thread::Builder::new().name("hc-admin-answer".to_owned());
-        let answered = thread.spawn(move || {
-            http::answer(stream, &*routes);
-            drop(open);
-        });
-        if let Err(error) = answered {
-            tracing::warn!(%error, "cannot start a thread for an admin request");
-        }
-    }
 }

@@ -2,7 +2,7 @@
 //! whether the members' states are equal, and who has the number of another. What a node that waits for its cluster finds out is in its log.
 //!
 //! A thread of its own looks once a second. A leader compares the states of all members after [`FIRST`], then every [`EVERY`], and so seldom that
-//! hashing takes no more than one [`SHARE`]th of the time.
+//! hashing takes no more than one [`SHARE`]th of the time. While states differ, [`FIRST`] takes the place of [`EVERY`].
 
 use core::time::Duration;
 use std::io;
@@ -14,14 +14,18 @@ use std::time::Instant;
 use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
 use serde::{Deserialize, Serialize};
-use tracing::{error, info, warn};
+use tracing::warn;
 
 use super::names::Names;
+use super::upkeep::Upkeep;
 use super::waiting::Waiting;
 use crate::ctl::compare::{Comparison, Verdict, compare};
 use crate::disk::DiskReport;
+use crate::divergence::Divergence;
 use crate::handle::Handle;
+use crate::limits::Values;
 use crate::nic::Problem;
+use crate::questions::View;
 use crate::report::Namesake;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -40,7 +44,7 @@ const HASHING_MAX: Duration = Duration::from_secs(120);
 pub(crate) struct Noticed {
     /// The birth of its cluster, if this life of the node was there.
     pub(crate) born: Option<Born>,
-    /// How the members' states compared last, while this node leads.
+    /// The comparison in which states differed, or else the last one while this node leads.
     pub(crate) states: Option<Compared>,
     /// Two nodes with one number, while this node leads and hears both.
     pub(crate) namesake: Option<Namesake>,
@@ -49,6 +53,24 @@ pub(crate) struct Noticed {
     /// What is wrong with its NIC. Earlier releases do not send it.
     #[serde(default)]
     pub(crate) nic: Vec<Problem>,
+    /// The alarm that states differ. Earlier releases send none of the fields from here on.
+    pub(crate) divergence: Option<Divergence>,
+    /// The limits in force.
+    pub(crate) limits: Option<Values>,
+    /// Where its log ends.
+    pub(crate) log_end: Option<LogEnd>,
+    /// Followers that lack entries which they acknowledged to this leader.
+    #[serde(default)]
+    pub(crate) rolled_back: Vec<u8>,
+    /// A member that has just spoken from an address at which this node does not know it.
+    pub(crate) wrong_address: Option<(u8, SocketAddr)>,
+}
+
+/// The last entry of a log. The greater one of two is the more advanced.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+pub(crate) struct LogEnd {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -90,8 +112,9 @@ impl Notices {
             handle,
             notes: Arc::clone(&notes),
             births: 0,
-            next: None,
+            compared: None,
             names: Names::default(),
+            upkeep: Upkeep::default(),
             waiting: Waiting::default(),
         };
         let thread = thread::Builder::new().name("hc-notices".to_owned());
@@ -100,23 +123,44 @@ impl Notices {
     }
 
     pub(super) fn read(&self, handle: &Handle) -> Noticed {
-        let namesake = handle.view().ok().and_then(|view| view.namesake);
+        let (view, open) = (handle.view().ok(), handle.boards().divergence.open());
+        let suspicions = view.as_ref().map(|view| view.suspicions).unwrap_or_default();
         let notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
         let born = notes.born.as_ref();
         let born =
             born.map(|(at, born)| Born { seconds_ago: at.elapsed().as_secs(), ..born.clone() });
-        let states = notes.states.as_ref().map(|(at, comparison)| Compared {
-            seconds_ago: at.elapsed().as_secs(),
-            comparison: comparison.clone(),
-        });
+        let differed = open.as_ref().map(|(at, open)| (*at, open.comparison.clone()));
+        let last = notes.states.clone().filter(|(_, last)| last.verdict != Verdict::Different);
+        let states = differed.or(last);
+        let states = states
+            .map(|(at, comparison)| Compared { seconds_ago: at.elapsed().as_secs(), comparison });
         Noticed {
-            born,
+            born: born.or_else(|| born_on_disk(handle, view.as_ref()?)),
             states,
-            namesake,
+            divergence: open.map(|(_, open)| open),
+            limits: view.as_ref().map(|view| view.limits.into()),
+            log_end: view.as_ref().map(|view| LogEnd {
+                term: view.log_end.0.to_wire(),
+                index: view.log_end.1.to_wire(),
+            }),
+            rolled_back: suspicions.rolled_back.iter().map(|id| id.number()).collect(),
+            wrong_address: suspicions.wrong_address.map(|(id, from)| (id.number(), from)),
+            namesake: view.and_then(|view| view.namesake),
             disk: handle.boards().disk.as_ref().map(|disk| disk.report()),
             nic: handle.boards().nic.all().clone(),
         }
     }
+}
+
+/// The birth that an earlier process on this directory took part in. The incarnation begins with the time at which the directory was made.
+fn born_on_disk(handle: &Handle, view: &View) -> Option<Born> {
+    handle.boards().disk.as_ref().filter(|_| view.is_founder)?;
+    let age = crate::settings::age_of(view.status.incarnation)?;
+    Some(Born {
+        cluster_id: format!("{:016x}", view.status.cluster_id),
+        empty: view.origin == 0,
+        seconds_ago: age.as_secs(),
+    })
 }
 
 /// What the thread has.
@@ -124,10 +168,11 @@ struct Looks {
     handle: Handle,
     notes: Arc<Mutex<Notes>>,
     births: u64,
-    /// The next comparison, while this node leads.
-    next: Option<Instant>,
+    /// While this node leads: when it last compared, or was elected, and the least pause after that.
+    compared: Option<(Instant, Duration)>,
     waiting: Waiting,
     names: Names,
+    upkeep: Upkeep,
 }
 
 impl Looks {
@@ -143,16 +188,20 @@ impl Looks {
             } else {
                 self.waiting = Waiting::default();
             }
+            self.upkeep.look(&self.handle);
             self.names.look(&self.handle, board.get("role"));
             if board.get("role") != Role::Leader as u64 {
-                self.next = None;
+                self.compared = None;
                 self.note().states = None;
                 continue;
             }
             let now = Instant::now();
-            if *self.next.get_or_insert(now + FIRST) <= now {
+            let (since, pause) = *self.compared.get_or_insert((now, FIRST));
+            let is_settled =
+                self.note().states.is_some() && self.handle.boards().divergence.open().is_none();
+            if now >= since + pause.max(if is_settled { EVERY } else { FIRST }) {
                 self.compare();
-                self.next = Some(Instant::now() + EVERY.max(now.elapsed() * SHARE));
+                self.compared = Some((Instant::now(), now.elapsed() * SHARE));
             }
         }
     }
@@ -174,31 +223,19 @@ impl Looks {
         let members: Vec<(u8, SocketAddr)> =
             known.members.iter().map(|member| (member.id, member.admin)).collect();
         let own = self.handle.plan().member.admin;
-        let compared = compare(own, &members, "&background", PATIENCE, HASHING_MAX);
+        let keys = self.handle.keys_in_force();
+        let compared =
+            compare(own, &members, "&background", (PATIENCE, HASHING_MAX), keys.as_ref());
         let Ok(comparison) = compared else { return };
-        let before = self.note().states.replace((Instant::now(), comparison.clone()));
-        tell(&comparison, before.map(|(_, comparison)| comparison.verdict));
-    }
-}
-
-/// Writes down what is news.
-fn tell(comparison: &Comparison, before: Option<Verdict>) {
-    let Comparison { verdict, index, .. } = comparison;
-    match verdict {
-        _ if before == Some(*verdict) => {}
-        Verdict::Different => error!(
-            index,
-            "THE MEMBERS' STATES DIFFER at this index: {}. {}",
-            comparison.sides(),
-            comparison.remedy()
-        ),
-        Verdict::Reordered => warn!(
-            index,
-            "the members' states have the same bytes in another order: the service's snapshot has no fixed order, and states cannot be compared"
-        ),
-        Verdict::Equal if before == Some(Verdict::Different) => {
-            info!(index, "the members' states are equal again");
+        let (verdict, index) = (comparison.verdict, comparison.index);
+        let before = self.note().states.replace((Instant::now(), comparison));
+        if verdict == Verdict::Reordered
+            && before.is_none_or(|(_, before)| before.verdict != verdict)
+        {
+            warn!(
+                index,
+                "the members' states have the same bytes in another order: the service's snapshot has no fixed order, and states cannot be compared"
+            );
         }
-        Verdict::Equal | Verdict::Unknown => {}
     }
 }

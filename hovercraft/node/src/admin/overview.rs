@@ -47,6 +47,8 @@ struct Members<'a> {
     /// Who answers.
     node: u8,
     members: Vec<Row>,
+    /// Who differs from whom, while the members' states differ.
+    states_differ: Option<String>,
 }
 
 /// The page itself: one file, which asks nobody but this node.
@@ -70,6 +72,11 @@ impl Overview {
             mode: group.mode_name().0,
             node: handle.plan().member.id.number(),
             members: rows(before.as_ref(), &sample),
+            states_differ: handle
+                .boards()
+                .divergence
+                .open()
+                .map(|(_, open)| open.comparison.sides()),
         });
         *last = Some(Look { sample, body: said.body.clone() });
         said

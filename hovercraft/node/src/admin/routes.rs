@@ -22,6 +22,38 @@ use crate::keys::ReloadError;
 use crate::traces::{REQUESTS_MAX, Wanted};
 use crate::{hex, traces};
 
+/// Paths that change nothing.
+const LOOKS: [&str; 17] = [
+    "/",
+    "/cluster",
+    "/cluster/requests",
+    "/status",
+    "/audit",
+    "/state",
+    "/config",
+    "/livez",
+    "/readyz",
+    "/metrics",
+    "/trace",
+    "/challenge",
+    "/hash",
+    "/noticed",
+    "/clients",
+    "/members",
+    "/limits",
+];
+
+/// Paths of commands, apart from those below `/members/`.
+const COMMANDS: [&str; 7] = [
+    "/transfer",
+    "/reload",
+    "/snapshot",
+    "/upgrade",
+    "/clients/apply",
+    "/limits/apply",
+    "/compared",
+];
+
 /// What a node can be asked.
 #[derive(Debug)]
 pub(super) struct Routes {
@@ -34,32 +66,10 @@ pub(super) struct Routes {
 
 impl Respond for Routes {
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
-        let known = matches!(request.path, "/" | "/cluster" | "/cluster/requests")
-            || matches!(request.path, "/status" | "/audit" | "/state" | "/config" | "/livez")
-            || matches!(
-                request.path,
-                "/readyz"
-                    | "/metrics"
-                    | "/trace"
-                    | "/challenge"
-                    | "/transfer"
-                    | "/reload"
-                    | "/snapshot"
-                    | "/hash"
-                    | "/noticed"
-                    | "/upgrade"
-                    | "/clients"
-                    | "/clients/apply"
-            );
         let change = request.path.strip_prefix("/members/");
-        let known = known
-            || request.path == "/members"
+        let commands = COMMANDS.contains(&request.path)
             || change.is_some_and(|what| members::WHAT.contains(&what));
-        let commands = matches!(
-            request.path,
-            "/transfer" | "/reload" | "/snapshot" | "/upgrade" | "/clients/apply"
-        );
-        let commands = commands || change.is_some();
+        let known = commands || LOOKS.contains(&request.path);
         let method = if commands { "POST" } else { "GET" };
         if known
             && !commands
@@ -83,7 +93,10 @@ impl Respond for Routes {
             "/snapshot" => return self.snapshot(request, out),
             "/status" => self.handle.status().map_or_else(unavailable, |status| json(&status)),
             "/state" => self.state(request).unwrap_or_else(|refused| refused),
-            "/config" => Answer::text(Status::Ok, self.handle.plan().cluster.to_ron().trim_end()),
+            "/config" => self.config(),
+            "/limits" => self.limits(),
+            "/limits/apply" => self.apply_limits(request).unwrap_or_else(|refused| refused),
+            "/compared" => self.compared(request).unwrap_or_else(|refused| refused),
             "/livez" => health("livez", &self.handle.live_checks(), request),
             "/readyz" => health("readyz", &self.handle.ready_checks(), request),
             "/metrics" => metrics::answer(&self.handle),
@@ -107,6 +120,12 @@ impl Respond for Routes {
 }
 
 impl Routes {
+    pub(super) fn new(handle: Handle) -> io::Result<Self> {
+        let (challenges, hashing) = (Challenges::default(), Hashing::default());
+        let notices = Notices::start(handle.clone())?;
+        Ok(Self { handle, challenges, hashing, notices, overview: Overview::default() })
+    }
+
     /// What the rings hold of the requests asked for.
     fn trace(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         let bad = |text: &str| Answer::text(Status::BadRequest, text);

@@ -8,18 +8,34 @@ use r2p2::service::Snapshot as _;
 use super::http::{Answer, Content, Request, Status, write, write_head};
 use super::routes::Routes;
 use crate::ffi;
+use crate::questions::NetworkQuestion;
+use crate::snapshots::Saved;
 
 impl Routes {
+    fn take(&self, request: &Request<'_>) -> Result<Saved<'_>, String> {
+        let handle = &self.handle;
+        let tail = request.has("whole-log").then(|| handle.ask_network(NetworkQuestion::Tail));
+        let tail = tail.transpose().map_err(|error| error.to_string())?;
+        let mut saved =
+            handle.snapshot(request.has("after-panic")).map_err(|why| why.to_string())?;
+        let head = saved.taken.head();
+        if let Some(tail) =
+            tail.filter(|tail| head.panicked.is_none() && tail.reaches_past(head.point.index))
+        {
+            *saved.taken =
+                handle.boards().extender.extend(handle.plan(), &mut saved.taken, &tail)?;
+        }
+        Ok(saved)
+    }
+
     /// Read on this connection's thread, as fast as the asker takes it.
     pub(super) fn snapshot(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
         if let Err(refused) = self.authorize(request) {
             return write(out, &refused);
         }
-        let mut saved = match self.handle.snapshot(request.has("after-panic")) {
+        let mut saved = match self.take(request) {
             Ok(saved) => saved,
-            Err(why) => {
-                return write(out, &Answer::text(Status::ServiceUnavailable, &why.to_string()));
-            }
+            Err(why) => return write(out, &Answer::text(Status::ServiceUnavailable, &why)),
         };
         tracing::info!("a snapshot is being saved for the operator");
         // This connection's thread has nothing else to do.

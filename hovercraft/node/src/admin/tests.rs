@@ -133,25 +133,21 @@ fn no_bytes_harm_it() {
 }
 
 #[test]
-fn silent_connections_hold_only_their_share() {
+fn idle_connections_cannot_crowd_out_probes_or_tools() {
     let (_node, address) = node("");
-    let silent: Vec<TcpStream> =
-        (0..CONNECTIONS_MAX).map(|_| TcpStream::connect(address).unwrap()).collect();
-    // The last of them is being served when one more is refused.
-    let begin = std::time::Instant::now();
-    let refused = loop {
-        match get(address, "/livez") {
-            Err(answer) if answer.starts_with("503: too many connections") => break true,
-            _ if begin.elapsed() > Duration::from_secs(1) => break false,
-            _ => {}
+    let mut idle = Vec::new();
+    for _ in 0..(accept::WAITING_MAX + 64) / accept::WORKERS_MAX {
+        idle.extend((0..accept::WORKERS_MAX).map(|_| TcpStream::connect(address).unwrap()));
+        for path in ["/challenge", "/metrics"] {
+            get(address, path).unwrap();
         }
-    };
-    assert!(refused);
-    // After the time for a request they are let go.
-    while get(address, "/livez").is_err() {
-        assert!(begin.elapsed() < PATIENCE);
+        let probed = get(address, "/livez");
+        assert!(!matches!(&probed, Err(why) if !why.contains("no turn")), "{probed:?}");
     }
-    drop(silent);
+    // The oldest were displaced, and the newest time out.
+    let mut newest = String::new();
+    idle.last_mut().unwrap().read_to_string(&mut newest).unwrap();
+    assert!(newest.starts_with("HTTP/1.1 408 "), "{newest}");
 }
 
 #[test]

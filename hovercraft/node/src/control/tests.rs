@@ -60,6 +60,10 @@ fn view(role: Role, leader: Option<u8>) -> View {
         queues: Vec::new(),
     };
     View {
+        is_founder: false,
+        limits: hovercraft::limits::Limits::default(),
+        log_end: Default::default(),
+        suspicions: hovercraft::replica::Suspicions::default(),
         status,
         rules: None,
         counters: Counters::default(),

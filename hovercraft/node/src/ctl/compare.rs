@@ -11,12 +11,16 @@ use std::net::SocketAddr;
 use std::thread;
 
 use clap::Args;
+use hovercraft::wire::ClusterKeys;
+use hovercraft_config::Durability;
 use serde::{Deserialize, Serialize};
 use stdio::eprintln;
 
+use super::command::command;
 use super::survey::survey;
 use super::{AdminError, Context, NO_LEADER, Patience, REFUSED, SOME_SILENT, ask_each, get, say};
 use crate::admin::StateHash;
+use crate::hex;
 use crate::report::NodeStatus;
 
 /// How often another index is named.
@@ -94,18 +98,19 @@ pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
         return NO_LEADER;
     };
     let members: Vec<_> = best.members.iter().map(|member| (member.id, member.admin)).collect();
-    let compared = match compare(leader, &members, "", cli.timeout, args.time()) {
-        Ok(compared) => compared,
-        Err(error) => {
-            eprintln!("the leader does not say how far the log is: {error}");
-            return NO_LEADER;
-        }
-    };
+    let compared =
+        match compare(leader, &members, "", (cli.timeout, args.time()), cli.keys.as_ref()) {
+            Ok(compared) => compared,
+            Err(error) => {
+                eprintln!("the leader does not say how far the log is: {error}");
+                return NO_LEADER;
+            }
+        };
     if args.json {
         let text = serde_json::to_string(&compared).unwrap_or_else(|error| error.to_string());
         say(&format!("{text}\n"));
     } else {
-        say(&compared.text());
+        say(&compared.text(cli.group.durability == Durability::Disk));
     }
     match compared.verdict {
         Verdict::Different => REFUSED,
@@ -114,7 +119,7 @@ pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
     }
 }
 
-/// Compares the members' states; `more` are more words of the question.
+/// Compares the members' states, and tells them the result if `keys` may operate. `more` are more words of the question.
 ///
 /// # Errors
 ///
@@ -123,8 +128,8 @@ pub(crate) fn compare(
     leader: SocketAddr,
     members: &[(u8, SocketAddr)],
     more: &str,
-    timeout: Duration,
-    hashing: Duration,
+    (timeout, hashing): (Duration, Duration),
+    keys: Option<&ClusterKeys>,
 ) -> Result<Comparison, AdminError> {
     let status = || -> Result<NodeStatus, AdminError> {
         serde_json::from_slice(&get(leader, "/status", timeout)?)
@@ -163,7 +168,14 @@ pub(crate) fn compare(
         let is_beyond =
             answers.iter().all(Result::is_err) && committed().is_ok_and(|now| now < index);
         if tried == TRIES || !(is_beyond || answers.iter().any(late)) {
-            return Ok(judge(index, members, answers));
+            let comparison = judge(index, members, answers);
+            let path = comparison.path(&cluster_id);
+            // Earlier releases, and members that are away, miss it. The leader compares again.
+            ask_each(&asked, |&(&(_, admin), silent)| match silent {
+                Some(_) => Ok(Vec::new()),
+                None => command(admin, timeout, keys, &path),
+            });
+            return Ok(comparison);
         }
         (before, ahead) = (committed()?, if is_beyond { 1 } else { ahead * 3 });
     }
@@ -214,24 +226,36 @@ impl Comparison {
         sides.collect::<Vec<_>>().join(" differ from ")
     }
 
+    /// The command that tells a member of this cluster.
+    fn path(&self, cluster_id: &str) -> String {
+        let mut short = self.clone();
+        short.missing.iter_mut().for_each(|one| one.why.clear());
+        let result = hex::digits(&serde_json::to_vec(&short).unwrap_or_default());
+        format!("/compared?cluster={cluster_id}&result={result}")
+    }
+
     /// What to do about states that differ.
-    pub(crate) fn remedy(&self) -> String {
+    pub(crate) fn remedy(&self, on_disk: bool) -> String {
         match self.states.as_slice() {
             // Most agree, and one does not: its memory, or its program.
             [most, alone] if most.nodes.len() > 1 && alone.nodes.len() == 1 => {
                 let node = alone.nodes[0];
+                let restart = match on_disk {
+                    true => "Stop that node alone, move its data directory aside and keep it, and start it on an empty one",
+                    false => "Restart that node alone",
+                };
                 format!(
-                    "is the program of node {node} the others'? Restart that node alone: it gets the state of the others. If they differ again, the \
-                     service follows something else than the log (a clock, randomness, an order that differs)"
+                    "is the program of node {node} the others'? {restart}: it gets the state of the others. Then run `hovercraft-ctl compare`. \
+                     If they differ again, the service is not deterministic (a clock, randomness, an order that differs)"
                 )
             }
-            _ => "the service follows something else than the log (a clock, randomness, an order that differs), and answers depend on who gives \
-                  them: mend it, save the state that you trust (`hovercraft-ctl snapshot save FILE --node N`), and begin anew with --restore"
+            _ => "the service is not deterministic (a clock, randomness, an order that differs), and answers depend on who gives them. Fix \
+                  it, save the state that you trust (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/recovery.md)"
                 .to_owned(),
         }
     }
 
-    fn text(&self) -> String {
+    fn text(&self, on_disk: bool) -> String {
         let mut text = format!("index {}\n", self.index);
         for SharedState { state_hash, bytes, nodes, .. } in &self.states {
             text.push_str(&format!("state {state_hash}, {bytes} bytes: {}\n", names(nodes)));
@@ -243,7 +267,9 @@ impl Comparison {
             Verdict::Equal => "equal\n".to_owned(),
             Verdict::Unknown => "nothing to compare: fewer than two answered\n".to_owned(),
             Verdict::Reordered => format!("the same bytes in another order\n    {REORDERED}\n"),
-            Verdict::Different => format!("DIFFERENT: {}\n    {}\n", self.sides(), self.remedy()),
+            Verdict::Different => {
+                format!("DIFFERENT: {}\n    {}\n", self.sides(), self.remedy(on_disk))
+            }
         });
         text
     }
@@ -287,9 +313,9 @@ mod tests {
         let one = verdict(&[c, a, a, None]);
         assert_eq!(one.verdict, Verdict::Different);
         assert_eq!(one.sides(), "nodes 2, 3 differ from node 1");
-        assert!(one.remedy().contains("Restart that node alone"));
-        assert!(one.text().contains("node 4: not compared: its version is too old to say"));
+        assert!(one.remedy(false).contains("Restart that node alone"));
+        assert!(one.text(false).contains("node 4: not compared: its version is too old to say"));
         let each = verdict(&[a, c]);
-        assert!(!each.remedy().contains("estart"), "nobody is known to be right");
+        assert!(!each.remedy(false).contains("estart"), "nobody is known to be right");
     }
 }

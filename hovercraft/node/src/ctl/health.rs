@@ -1,5 +1,6 @@
 //! `hovercraft-ctl health`: what is wrong with each member and with the cluster, and what to do about it.
 
+mod data;
 mod disks;
 mod network;
 mod news;
@@ -8,6 +9,7 @@ mod releases;
 use core::time::Duration;
 use std::net::SocketAddr;
 
+use hovercraft_config::Durability;
 use serde::Serialize;
 
 use super::survey::{Survey, survey};
@@ -28,6 +30,12 @@ pub(super) struct Finding {
     pub(super) remedy: String,
 }
 
+impl Finding {
+    fn new(check: &str, trouble: &str, remedy: &str) -> Self {
+        Self { check: check.to_owned(), trouble: trouble.to_owned(), remedy: remedy.to_owned() }
+    }
+}
+
 /// A member's verdict.
 #[derive(Debug, Serialize)]
 pub(super) struct Verdict {
@@ -44,9 +52,14 @@ pub(super) struct Verdict {
     noticed: Option<Noticed>,
 }
 
-#[cfg(test)]
 impl Verdict {
+    /// Whether one of these checks has failed.
+    fn has(&self, checks: &[&str]) -> bool {
+        self.findings.iter().any(|finding| checks.contains(&finding.check.as_str()))
+    }
+
     /// Of a member that says this, and of which nothing is found yet.
+    #[cfg(test)]
     fn of(status: NodeStatus) -> Self {
         Self {
             id: status.id,
@@ -127,19 +140,32 @@ pub(super) fn look(cli: &Context<'_>, seen: &Survey) -> Health {
     news::other_keys(&mut members);
     network::find_deaf(&mut members);
     network::find_narrow(&mut members);
+    data::outdated_directories(seen, &mut members);
+    let on_disk = disks::are_used(&members) || cli.group.durability == Durability::Disk;
     let serves = best.is_some_and(|best| majority(best, &members, None).is_ok());
-    if !serves && !disks::are_used(&members) {
+    if !serves && !on_disk {
         news::keep_memories(&mut members);
     }
+    let blocking = if serves { None } else { data::blocking_entry(&mut members, on_disk) };
     releases::too_early(&mut members);
-    let mut cluster = judge(cli, seen, &members);
-    cluster.extend(disks::findings(&members));
+    let mut cluster = judge(cli, seen, &members, on_disk);
+    if let Some(blocking) = blocking {
+        // Their advice is for members that are gone.
+        cluster.retain(|finding| finding.check != "quorum");
+        cluster
+            .iter_mut()
+            .filter(|finding| finding.check == "leader")
+            .for_each(|finding| "see `entry`".clone_into(&mut finding.remedy));
+        cluster.push(blocking);
+    }
+    cluster.extend(disks::findings(&members).chain(data::wrong_address(&members)));
     Health {
         healthy: cluster.is_empty() && members.iter().all(|member| member.well),
         leader: seen.leader().map(|(_, said)| said.node),
         cluster,
         notes: news::notes(&members)
             .into_iter()
+            .chain(data::notes(cli, &members))
             .chain(super::clients::difference(cli, seen))
             .collect(),
         members,
@@ -183,12 +209,21 @@ fn verdict(id: u8, admin: SocketAddr, said: Said, best: Option<&Members>) -> Ver
     } else {
         for (name, trouble) in failed(&said.ready).into_iter().chain(failed(&said.live)) {
             let finding = Finding { remedy: remedy(&name).to_owned(), check: name, trouble };
-            if findings.iter().all(|known: &Finding| known.check != finding.check) {
+            // A full disk is a finding of the cluster.
+            if finding.check != "disk-room"
+                && findings.iter().all(|known: &Finding| known.check != finding.check)
+            {
                 findings.push(finding);
             }
         }
     }
-    if answers && let Err(error) = &said.status {
+    let is_busy = findings
+        .iter()
+        .any(|found| ["replay", "application-thread"].contains(&found.check.as_str()));
+    if answers
+        && !is_busy
+        && let Err(error) = &said.status
+    {
         let remedy = "its threads answer nothing: its log says why; restart it".to_owned();
         findings.push(Finding { check: "status".to_owned(), trouble: error.to_string(), remedy });
     }
@@ -243,7 +278,11 @@ fn remedy(check: &str) -> &'static str {
         "member" => {
             "it comes back by itself when a leader hears it; if it was removed, stop it or `members add` it"
         }
-        "leader" => "see what is said of the cluster",
+        "leader" | "diverged" => "see what is said of the cluster",
+        "replay" => {
+            "wait; if it stays at one entry while the others serve, stop it, move its data directory aside, and start it on an empty one"
+        }
+        "history" => super::remedies::HISTORY,
         "caught-up" => "wait; if it stays, look at its machine and network",
         "service" => "the others serve: restart this node, and it gets the state from them",
         "bodies" => {
@@ -258,7 +297,7 @@ fn remedy(check: &str) -> &'static str {
 }
 
 /// What is wrong with them together.
-fn judge(cli: &Context<'_>, seen: &Survey, members: &[Verdict]) -> Vec<Finding> {
+fn judge(cli: &Context<'_>, seen: &Survey, members: &[Verdict], on_disk: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut find = |check: &str, trouble: String, remedy: &str| {
         findings.push(Finding { check: check.to_owned(), trouble, remedy: remedy.to_owned() });
@@ -269,7 +308,7 @@ fn judge(cli: &Context<'_>, seen: &Survey, members: &[Verdict]) -> Vec<Finding> 
         return findings;
     }
     let leader = seen.leader();
-    if leader.is_none() && seen.is_answered() {
+    if leader.is_none() && (seen.is_answered() || members.iter().any(|one| one.answers)) {
         let remedy = "a majority of the voters must run and reach each other: see each member";
         find("leader", "nobody leads".to_owned(), remedy);
     } else if leader.is_none() {
@@ -278,13 +317,13 @@ fn judge(cli: &Context<'_>, seen: &Survey, members: &[Verdict]) -> Vec<Finding> 
     }
     if let Some(best) = seen.best() {
         if let Err(trouble) = majority(best, members, None) {
-            let (trouble, remedy) = news::no_majority(trouble, members);
-            find("quorum", trouble, remedy);
+            let (trouble, remedy) = news::no_majority(trouble, members, on_disk);
+            find("quorum", trouble, &remedy);
         }
-        if let Some((trouble, remedy)) = news::states(seen, members) {
+        if let Some((trouble, remedy)) = news::states(members, on_disk) {
             find("states", trouble, &remedy);
         }
-        let sessions_max = cli.group.limits.sessions_max;
+        let sessions_max = data::limits_in_force(members).unwrap_or(cli.group.limits).sessions_max;
         if let Some((trouble, remedy)) = news::full_sessions(members, sessions_max) {
             find("sessions", trouble, remedy);
         }
@@ -326,7 +365,9 @@ pub(super) fn majority(
             let part = matches!(status.role.as_str(), "leader" | "follower" | "candidate");
             status.incarnation == incarnation && status.serving && part
         };
-        members.iter().any(|member| member.status.as_ref().is_some_and(own))
+        members
+            .iter()
+            .any(|member| member.status.as_ref().is_some_and(own) && !member.has(&data::UNCOUNTED))
     };
     let standings = [("voters", ["voter", "entering"]), ("old voters", ["voter", "leaving"])];
     for (name, standings) in standings {

@@ -20,8 +20,10 @@ pub(crate) mod compare;
 mod drain;
 mod health;
 mod keys;
+mod limits;
 mod members;
-mod snapshot;
+pub(crate) mod remedies;
+pub(crate) mod snapshot;
 mod status;
 mod storage;
 mod survey;
@@ -112,6 +114,9 @@ enum Command {
     /// Who may read, write and operate
     #[command(subcommand)]
     Clients(clients::ClientsCommand),
+    /// The limits in force, and changes of them
+    #[command(subcommand)]
+    Limits(limits::LimitsCommand),
     /// Backups of the state
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -248,6 +253,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Compare(args) => compare::run(cli, args),
         Command::Members(command) => members::run(cli, command),
         Command::Clients(command) => clients::run(cli, command),
+        Command::Limits(command) => limits::run(cli, command),
         Command::Snapshot(command) => snapshot::run(cli, command),
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
@@ -293,7 +299,7 @@ fn ask_all<T: Send>(
 }
 
 /// Asks each at once; in their order.
-fn ask_each<I: Sync, T: Send>(
+pub(crate) fn ask_each<I: Sync, T: Send>(
     whom: &[I],
     ask: impl Fn(&I) -> Result<T, AdminError> + Sync,
 ) -> Vec<Result<T, AdminError>> {
@@ -306,8 +312,8 @@ fn ask_each<I: Sync, T: Send>(
 }
 
 /// Columns that hold words; numbers stand to the right.
-const WORDS: [&str; 9] =
-    ["who", "may", "role", "address", "standing", "leads", "answers", "data", "admin"];
+const WORDS: [&str; 10] =
+    ["limit", "who", "may", "role", "address", "standing", "leads", "answers", "data", "admin"];
 
 /// Lines with columns in line; the first one has the headings.
 fn aligned(lines: &[Vec<String>]) -> String {

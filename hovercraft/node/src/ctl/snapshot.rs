@@ -2,32 +2,33 @@
 //! holds.
 
 mod place;
+mod sources;
 
 use core::time::Duration;
 use std::fs::File;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Subcommand;
-use hovercraft::snapshot::{SnapshotError, SnapshotHead, Summary, inspect};
+use hovercraft::snapshot::{BLOCK_LEN, SnapshotError, SnapshotHead, Summary, inspect};
+use r2p2::service::Snapshot;
 use raft_core::entry::Configuration;
 use serde_json::{Value, json};
 use stdio::{eprint, eprintln};
 
 use self::place::{Kept, Place};
+use self::sources::Sources;
 use super::command::command_into;
-use super::health::LAG_MAX;
-use super::survey::{Survey, survey};
-use super::{AdminError, Context, NO_LEADER, Patience, REFUSED, WRONG, say};
+use super::{AdminError, Context, Patience, REFUSED, WRONG, say};
 use crate::snapshots::FileBytes;
 
 /// What to do.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum SnapshotCommand {
-    /// Saves the state to a file, from a follower if one answers. An older one of the same cluster is replaced once the new one is whole;
+    /// Saves the state to a file, from a follower if one answers; without a leader, the whole of the most advanced log. An older one of the same cluster is replaced once the new one is whole;
     /// any other snapshot that stood there is kept beside it, which is said
     Save {
         /// Where to; `-` is standard output, where the bytes go once they are whole: they wait in a file without a name below $TMPDIR, and
@@ -67,6 +68,8 @@ struct Done {
     node: Option<u8>,
     summary: Summary,
     kept: Option<Kept>,
+    /// What it may lack.
+    caveat: Option<String>,
 }
 
 /// Returns the exit code.
@@ -91,13 +94,15 @@ pub(super) fn show(file: &Path, json: bool) -> u8 {
     };
     let bytes = bytes.map_err(|error| unreadable(file, error));
     let summary = bytes.and_then(|bytes| read(bytes, file));
-    tell(summary.map(|summary| Done { node: None, summary, kept: None }), json, |text| {
-        _ = say(text)
-    })
+    tell(
+        summary.map(|summary| Done { node: None, summary, kept: None, caveat: None }),
+        json,
+        |text| _ = say(text),
+    )
 }
 
 fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
-    let Done { node, summary, kept } = match done {
+    let Done { node, summary, kept, caveat } = match done {
         Ok(done) => done,
         Err((code, why)) => {
             eprintln!("{why}");
@@ -107,8 +112,12 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
     if let Some(kept) = &kept {
         eprintln!("{}", kept_text(kept, &summary.head));
     }
+    caveat.iter().for_each(|caveat| eprintln!("{caveat}"));
     if json {
         let mut report = report(node, &summary);
+        if let Some(caveat) = caveat {
+            report["caveat"] = caveat.into();
+        }
         if let Some(kept) = &kept {
             report["kept"] = kept_report(kept);
         }
@@ -132,31 +141,25 @@ fn save(
         return Err((WRONG, text.to_owned()));
     }
     let mut place = if is_passed_on { Place::nameless() } else { Place::hold(file) }?;
-    let seen = survey(cli.group, cli.timeout);
-    let sources = sources(&seen, node);
-    if sources.is_empty() {
-        let why = match node {
-            Some(node) => format!("node {node} does not answer; leave --node out to ask any other"),
-            None => "no member of a cluster answers: see `hovercraft-ctl health`".to_owned(),
-        };
-        return Err((NO_LEADER, why));
-    }
+    let sources = Sources::find(cli, node)?;
     let mut refusals = Vec::new();
     // What a panic has left is taken where no service stands any more.
-    let paths =
-        if after_panic { &["/snapshot", "/snapshot?after-panic"][..] } else { &["/snapshot"] };
-    for path in paths {
+    for after_panic in [false].into_iter().chain(after_panic.then_some(true)) {
         refusals.clear();
-        for &(id, at) in &sources {
-            match fetch(cli, at, path, &mut place, end) {
-                Ok(summary) => {
+        for source in &sources.ordered {
+            let id = source.id;
+            let fetched = fetch(cli, source.admin, sources.path(after_panic), &mut place, end);
+            match fetched.and_then(|summary| {
+                Ok((sources.judge(&summary.head).map_err(Trouble::There)?, summary))
+            }) {
+                Ok((caveat, summary)) => {
                     let kept = if is_passed_on {
                         place.pass_on().map(|()| None)
                     } else {
                         place.keep(&summary.head)
                     };
                     let kept = kept.map_err(|why| (REFUSED, why))?;
-                    return Ok(Done { node: Some(id), summary, kept });
+                    return Ok(Done { node: Some(id), summary, kept, caveat });
                 }
                 // Another node's bytes have no more room here.
                 Err(Trouble::Here(why)) => {
@@ -169,19 +172,37 @@ fn save(
     Err((REFUSED, format!("nothing was saved: {}", refusals.join("; "))))
 }
 
-/// Whom to ask, in this order: those that follow with the least lag first, then the leader, for it has enough to do, and last who
-/// lags or has said nothing to it: what that one has may be old.
-fn sources(seen: &Survey, node: Option<u8>) -> Vec<(u8, SocketAddr)> {
-    let Some(best) = seen.best() else { return Vec::new() };
-    let answers = best.members.iter().filter(|member| seen.own_word(member).is_some());
-    let wanted = answers.filter(|member| node.is_none_or(|node| member.id == node));
-    let mut sources: Vec<_> = wanted.collect();
-    sources.sort_by_key(|member| {
-        let leads = best.leader == Some(member.id);
-        let is_old = !leads && member.lag.is_none_or(|lag| lag > LAG_MAX);
-        (is_old, leads, !member.votes(), member.lag)
-    });
-    sources.into_iter().map(|member| (member.id, member.admin)).collect()
+/// The file of a backup that is made in this process.
+pub(crate) struct Output(Place);
+
+impl Output {
+    pub(crate) fn hold(file: &Path) -> Result<Self, Failure> {
+        if file == Path::new("-") {
+            return Err((WRONG, "-: name a file".to_owned()));
+        }
+        Place::hold(file).map(Self)
+    }
+
+    /// Writes it whole or not at all. Returns what `snapshot show` says of it.
+    pub(crate) fn write(mut self, snapshot: &mut dyn Snapshot) -> Result<String, Failure> {
+        let part = self.0.part().to_owned();
+        let here = |error: io::Error| (REFUSED, format!("{}: {error}", part.display()));
+        let (file, mut block) = (self.0.begin().map_err(here)?, vec![0; BLOCK_LEN]);
+        while let len @ 1.. = snapshot.read(&mut block) {
+            file.write_all(&block[..len]).map_err(here)?;
+        }
+        let summary = read(self.0.whole().map_err(here)?, &part)?;
+        if !summary.whole {
+            return Err((
+                REFUSED,
+                format!("{}: it reads differently than it was written", part.display()),
+            ));
+        }
+        if let Some(kept) = self.0.keep(&summary.head).map_err(|why| (REFUSED, why))? {
+            eprintln!("{}", kept_text(&kept, &summary.head));
+        }
+        Ok(text(None, &summary))
+    }
 }
 
 /// Whose fault it is that nothing came.

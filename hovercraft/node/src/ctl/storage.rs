@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use stdio::eprintln;
 
 use super::{REFUSED, say};
+use crate::execution;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum StorageCommand {
@@ -27,12 +28,13 @@ pub(super) enum StorageCommand {
 pub(super) fn run(command: &StorageCommand, json: bool) -> u8 {
     let (StorageCommand::Show { dir } | StorageCommand::Verify { dir }) = command;
     let verifies = matches!(command, StorageCommand::Verify { .. });
+    let interrupted = execution::interrupted_at(dir);
     match read(dir, verifies) {
         Ok(survey) => {
             say(&if json {
-                format!("{}\n", as_json(&survey, verifies))
+                format!("{}\n", as_json(&survey, verifies, interrupted))
             } else {
-                in_words(&survey, verifies)
+                in_words(&survey, verifies, interrupted)
             });
             return if survey.damage.is_some() { REFUSED } else { 0 };
         }
@@ -48,7 +50,10 @@ pub(super) fn run(command: &StorageCommand, json: bool) -> u8 {
 }
 
 fn read(dir: &Path, verifies: bool) -> Result<Survey, StorageError> {
-    let folder = Folder::look_at(dir)?;
+    let mut folder = Folder::look_at(dir)?;
+    if verifies {
+        folder.drop_cached()?;
+    }
     let mut survey = hovercraft_storage::survey(&folder)?;
     if verifies && survey.damage.is_none() {
         match survey.verify_snapshot(&folder) {
@@ -59,7 +64,7 @@ fn read(dir: &Path, verifies: bool) -> Result<Survey, StorageError> {
     Ok(survey)
 }
 
-fn as_json(survey: &Survey, verified: bool) -> Value {
+fn as_json(survey: &Survey, verified: bool, interrupted: Option<u64>) -> Value {
     let (owner, standing, end) = (&survey.identity.owner, &survey.standing, survey.end());
     let snapshots = survey.snapshot.iter().map(|&(point, bytes)| {
         let (file, index, term) = (Name::Snapshot(point).to_string(), point.index.to_wire(), point.term.to_wire());
@@ -90,10 +95,12 @@ fn as_json(survey: &Survey, verified: bool) -> Value {
         "end": {"file": end.file.to_string(), "offset": end.offset},
         "torn_bytes": survey.torn,
         "damage": damage,
+        "fills_last_file": survey.fills_last_file(),
+        "interrupted_at": interrupted,
     })
 }
 
-fn in_words(survey: &Survey, verified: bool) -> String {
+fn in_words(survey: &Survey, verified: bool, interrupted: Option<u64>) -> String {
     let (owner, standing, end) = (&survey.identity.owner, &survey.standing, survey.end());
     let id = survey
         .membership
@@ -135,6 +142,16 @@ fn in_words(survey: &Survey, verified: bool) -> String {
         lines.push((
             "torn",
             format!("{at}, as by a power cut; nothing to do, the node cuts it off"),
+        ));
+    }
+    if let Some(index) = interrupted {
+        lines
+            .push(("interrupted", format!("the last process ended while executing entry {index}")));
+    }
+    if survey.damage.is_none() && survey.fills_last_file() {
+        lines.push((
+            "warning",
+            format!("the last file is full: if {} was removed, entries are lost", end.file),
         ));
     }
     match &survey.damage {

@@ -35,7 +35,27 @@ pub(crate) fn survey(group: &Group, timeout: Duration) -> Survey {
             next.remove(address);
         }
     }
+    follow_answers(&mut answers);
     Survey { answers }
+}
+
+/// A member's admin address is where it answered. The log may still have an older one.
+fn follow_answers(answers: &mut [(SocketAddr, Result<Members, AdminError>)]) {
+    let answered = answers
+        .iter()
+        .filter_map(|(at, said)| Some((said.as_ref().ok()?.incarnation.clone(), *at)));
+    let answered: Vec<(String, SocketAddr)> = answered.collect();
+    for member in answers
+        .iter_mut()
+        .filter_map(|(_, said)| said.as_mut().ok())
+        .flat_map(|said| &mut said.members)
+    {
+        let places = answered.iter().filter(|(incarnation, _)| *incarnation == member.incarnation);
+        let places: Vec<SocketAddr> = places.map(|(_, at)| *at).collect();
+        if let Some(&at) = places.first().filter(|_| !places.contains(&member.admin)) {
+            member.admin = at;
+        }
+    }
 }
 
 fn ask(address: SocketAddr, timeout: Duration) -> Result<Members, AdminError> {
@@ -44,12 +64,12 @@ fn ask(address: SocketAddr, timeout: Duration) -> Result<Members, AdminError> {
 }
 
 impl Survey {
-    fn said(&self) -> impl Iterator<Item = (SocketAddr, &Members)> {
+    pub(super) fn said(&self) -> impl Iterator<Item = (SocketAddr, &Members)> {
         self.answers.iter().filter_map(|(at, said)| Some((*at, said.as_ref().ok()?)))
     }
 
     /// The leader of the highest term, and where it was asked.
-    pub(super) fn leader(&self) -> Option<(SocketAddr, &Members)> {
+    pub(crate) fn leader(&self) -> Option<(SocketAddr, &Members)> {
         self.said().filter(|(_, said)| said.leads()).max_by_key(|(_, said)| said.term)
     }
 

@@ -23,6 +23,8 @@ const SLOW: usize = 5;
 /// Of one folder.
 #[derive(Debug)]
 pub(crate) struct Meter {
+    /// The file system is in memory.
+    pub(super) is_volatile: bool,
     pub(super) path: PathBuf,
     ledger: Ledger,
     timing: Timing,
@@ -56,6 +58,9 @@ pub(crate) struct DiskReport {
     pub(crate) wanted_bytes: u64,
     /// The longest sync of the last minute, if the disk counts as slow.
     pub(crate) slow_ms: Option<u64>,
+    /// Its file system is in memory. Earlier releases do not send it.
+    #[serde(default)]
+    pub(crate) volatile: bool,
 }
 
 impl Meter {
@@ -67,7 +72,17 @@ impl Meter {
     ) -> Self {
         let seconds = Histogram::new(exponential_buckets(16e-6, 2.0, 19));
         let entries = Histogram::new(exponential_buckets(1.0, 2.0, 13));
-        Self { path, ledger, timing, torn, direct, seconds, entries, numbers: Mutex::default() }
+        Self {
+            is_volatile: false,
+            path,
+            ledger,
+            timing,
+            torn,
+            direct,
+            seconds,
+            entries,
+            numbers: Mutex::default(),
+        }
     }
 
     fn numbers(&self) -> MutexGuard<'_, Numbers> {
@@ -127,6 +142,7 @@ impl Meter {
             .filter(|&longest| longest >= self.timing.election_max || of_late.count() == SLOW);
         DiskReport {
             folder: self.path.display().to_string(),
+            volatile: self.is_volatile,
             full: self.ledger.room() as u8,
             free_bytes: numbers.free,
             wanted_bytes: self.ledger.usage().wanted,

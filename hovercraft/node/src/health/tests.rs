@@ -68,7 +68,7 @@ fn ask(node: &Node, path: &str) -> Result<String, String> {
 }
 
 #[test]
-fn a_stuck_application_fails_livez_by_name_within_seconds_and_metrics_still_answer() {
+fn a_stuck_application_fails_readyz_by_name_and_livez_and_metrics_still_answer() {
     // One thread is relieved of the network half, which goes on as if it had always had its own.
     let (stuck, turning) = ("application-thread", "[+]network-thread ok\n");
     for threads in ["split", "inline"] {
@@ -79,16 +79,15 @@ fn a_stuck_application_fails_livez_by_name_within_seconds_and_metrics_still_answ
         let trouble = loop {
             // Sends, and repeats what was lost.
             assert_eq!(client.poll(Duration::from_millis(1)).count(), 0);
-            let Err(trouble) = ask(&node, "/livez?verbose") else {
-                assert!(begin.elapsed() < NOTICED_WITHIN, "{threads}: nobody notices");
-                continue;
-            };
-            break trouble;
+            match ask(&node, "/readyz?verbose") {
+                Err(trouble) if trouble.contains(&format!("[-]{stuck}")) => break trouble,
+                _ => assert!(begin.elapsed() < NOTICED_WITHIN, "{threads}: nobody notices"),
+            }
         };
         assert!(begin.elapsed() >= STUCK_AFTER, "{threads}: too early");
         let line = format!("{turning}[-]{stuck} failed: no turn for ");
-        assert!(trouble.starts_with(&line) && trouble.ends_with("livez check failed"), "{trouble}");
-        assert!(ask(&node, "/readyz").unwrap_err().contains(stuck));
+        assert!(trouble.starts_with(&line) && trouble.contains("executing entry 1"), "{trouble}");
+        assert_eq!(ask(&node, "/livez"), Ok("ok\n".to_owned()));
         let metrics = ask(&node, "/metrics").unwrap();
         assert!(metrics.contains("\nhovercraft_proposals_ordered_total 1\n"), "{metrics}");
         go_on.send(()).unwrap();
@@ -96,7 +95,7 @@ fn a_stuck_application_fails_livez_by_name_within_seconds_and_metrics_still_answ
         assert!(answered.result.is_ok(), "{threads}");
         // The answer leaves within the long turn; the thread shows life with its next one.
         let begin = Wall::now();
-        while let Err(trouble) = ask(&node, "/livez") {
+        while let Err(trouble) = ask(&node, "/readyz") {
             assert!(begin.elapsed() < NOTICED_WITHIN, "{threads}: {trouble}");
         }
     }
@@ -130,7 +129,14 @@ fn who_is_in_no_cluster_is_not_ready_and_says_why() {
     assert!(lines[5].starts_with("[-]leader failed: no leader is known"), "{shown}");
     assert_eq!(
         lines[7..],
-        ["[+]service ok", "[+]bodies ok", "[+]hash-key ok", "[+]room ok", "readyz check failed"]
+        [
+            "[+]service ok",
+            "[+]bodies ok",
+            "[+]hash-key ok",
+            "[+]room ok",
+            "[+]diverged ok",
+            "readyz check failed"
+        ]
     );
     let short = ask(&node, "/readyz").unwrap_err();
     assert!(!short.contains("ok") && short.contains("[-]born failed"), "{short}");

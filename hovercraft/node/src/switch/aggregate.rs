@@ -146,7 +146,7 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
     stop.store(true, Ordering::Release);
     let whole = threads.into_iter().map(JoinHandle::join).all(|end| end.is_ok());
     if let Some(admin) = admin {
-        admin.stop();
+        drop(admin);
     }
     info!("ended");
     if whole { Ok(()) } else { Err(AggregateError::Broken) }

@@ -121,7 +121,7 @@ pub(super) fn run(eal: &[String], args: &SwitchArgs) -> Result<(), SwitchError> 
     stop.store(true, Ordering::Release);
     let joined = thread.join();
     if let Some(admin) = admin {
-        admin.stop();
+        drop(admin);
     }
     if !whole || joined.is_err() {
         return Err(SwitchError::Broken);

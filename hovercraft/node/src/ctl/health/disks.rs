@@ -9,7 +9,7 @@ use crate::disk::DiskReport;
 /// A disk is filling when it has less left than so many times what the next snapshot and its log take.
 const FILLING: u64 = 3;
 
-fn report(member: &Verdict) -> Option<&DiskReport> {
+pub(super) fn report(member: &Verdict) -> Option<&DiskReport> {
     member.noticed.as_ref()?.disk.as_ref()
 }
 
@@ -38,7 +38,8 @@ fn of(id: u8, disk: &DiskReport) -> impl Iterator<Item = Finding> {
         (
             "disk-room",
             room,
-            "make room on that file system, but remove nothing from the folder; the node goes on by itself",
+            "enlarge that file system or remove other files, but nothing from the folder; the node goes on by itself. If neither is \
+             possible, restore a backup into empty directories and then delete data (docs/recovery.md)",
         ),
         (
             "disk-speed",

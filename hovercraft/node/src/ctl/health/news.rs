@@ -3,7 +3,8 @@
 
 use super::super::compare::{Verdict as States, names};
 use super::super::keys::{KeyedNode, without_our_key};
-use super::{Finding, Survey, Verdict, disks, network, releases};
+use super::{Finding, Verdict, data, network, releases};
+use crate::ctl::remedies::LOST_MAJORITY;
 use crate::report::Namesake;
 
 /// How long it is said that a cluster was born empty, in seconds.
@@ -61,8 +62,8 @@ pub(super) fn full_sessions(
     (open >= u64::from(sessions_max)).then(|| {
         (
             format!("{open} sessions are open, as many as may be: new clients are refused"),
-            "close clients that are not needed; those of killed ones are forgotten after `limits.session_expiry`. A cluster that is born anew \
-             takes `limits.sessions_max` from the file",
+            "close clients that are not needed; those of killed ones are forgotten after `limits.session_expiry`. Or raise \
+             `limits.sessions_max` in cluster.ron, and run `hovercraft-ctl limits apply`",
         )
     })
 }
@@ -74,35 +75,48 @@ pub(super) fn namesake(members: &[Verdict]) -> Option<(String, &'static str)> {
 }
 
 /// Trouble and remedy when no majority serves.
-pub(super) fn no_majority(trouble: String, members: &[Verdict]) -> (String, &'static str) {
+pub(super) fn no_majority(trouble: String, members: &[Verdict], on_disk: bool) -> (String, String) {
     let ended = |member: &&Verdict| member.findings.iter().any(|found| found.check == "service");
     let panicked: Vec<u8> = members.iter().filter(ended).map(|member| member.id).collect();
-    if disks::are_used(members) {
-        let remedy = "start the voters again, with a mended service if that has panicked: their folders have your data. If most folders are lost, \
-                      save what one that remembers has (`hovercraft-ctl snapshot save`), and begin anew with --restore";
-        return (trouble, remedy);
+    if on_disk && !panicked.is_empty() {
+        let remedy = "fix the service and restart the nodes: their directories have your data. Or skip the entry that their logs name \
+                      (docs/recovery.md)";
+        return (
+            format!("{trouble}, for the service has panicked on {}", names(&panicked)),
+            remedy.to_owned(),
+        );
     }
     if panicked.is_empty() {
-        let remedy = "bring voters back before anything else: see each member. If most were started again without their memory, none comes back: \
-                      save what one that remembers has (`hovercraft-ctl snapshot save`), and begin anew with --restore";
-        return (trouble, remedy);
+        let first = match on_disk {
+            _ if members.iter().any(|member| member.has(&data::UNCOUNTED)) => {
+                "follow the advice for each member. If no majority is left,"
+            }
+            true => {
+                "start the voters again: their directories have your data. If most directories are lost,"
+            }
+            false => {
+                "bring voters back before anything else: see each member. If most were started again without their memory, none comes back:"
+            }
+        };
+        return (trouble, format!("{first} {LOST_MAJORITY}"));
     }
     (
         format!("{trouble}, for the service has panicked on {}", names(&panicked)),
         "restart none of them: their memory has your data. First `hovercraft-ctl snapshot save FILE --after-panic`; then mend the service (the \
-         nodes' logs have the panic); then stop all nodes, and start each with a copy of that file and --restore FILE",
+         nodes' logs have the panic); then stop all nodes, and start each with a copy of that file and --restore FILE".to_owned(),
     )
 }
 
-/// Trouble and remedy when the leader has found that states differ.
-pub(super) fn states(seen: &Survey, members: &[Verdict]) -> Option<(String, String)> {
-    let leader = seen.leader()?.1.node;
-    let leader = members.iter().find(|member| member.id == leader)?;
-    let found = leader.noticed.as_ref()?.states.as_ref()?;
-    let comparison = &found.comparison;
-    let (index, ago) = (comparison.index, span(found.seconds_ago));
-    let trouble = format!("at index {index}, {ago} ago, {}", comparison.sides());
-    (comparison.verdict == States::Different).then(|| (trouble, comparison.remedy()))
+/// Trouble and remedy while any member reports that states differ.
+pub(super) fn states(members: &[Verdict], on_disk: bool) -> Option<(String, String)> {
+    let compared = members.iter().filter_map(|member| member.noticed.as_ref()?.states.as_ref());
+    let differed = compared.filter(|found| found.comparison.verdict == States::Different);
+    let found = differed.max_by_key(|found| found.comparison.index)?;
+    let (comparison, ago) = (&found.comparison, span(found.seconds_ago));
+    Some((
+        format!("at index {}, {ago} ago, {}", comparison.index, comparison.sides()),
+        comparison.remedy(on_disk),
+    ))
 }
 
 /// A birth is news for a while: the last good backup is of before it.
@@ -112,8 +126,8 @@ pub(super) fn notes(members: &[Verdict]) -> Vec<String> {
     let newest = empty.min_by_key(|born| born.seconds_ago);
     let note = newest.map(|born| {
         format!(
-            "cluster {} was born EMPTY {} ago. If it lived before, all its members have lost their memory, and your data is in the last backup of \
-             before: begin anew with --restore",
+            "cluster {} was born EMPTY {} ago. If it lived before, all its members have lost their data: mount their volumes and restart them, or \
+             restore the last backup of before with --restore (docs/recovery.md)",
             born.cluster_id,
             span(born.seconds_ago)
         )

@@ -1,0 +1,162 @@
+//! Accepts connections and reads their requests on one thread, so that idle connections occupy no worker.
+//!
+//! Probes are answered on this thread too, so that busy workers cannot fail them.
+
+use core::time::Duration;
+use std::collections::VecDeque;
+use std::io::{self, Read as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Instant;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use super::http::{self, Answer, HEAD_MAX, PATIENCE, Respond, Status};
+
+/// Requests that are answered at a time, probes apart. One more is told to come later.
+pub(super) const WORKERS_MAX: usize = 16;
+
+/// Connections that have not sent a whole request yet. A new one displaces the oldest.
+pub(super) const WAITING_MAX: usize = 256;
+
+/// A connection whose request is incomplete.
+struct Waiting {
+    stream: TcpStream,
+    head: Vec<u8>,
+    deadline: Instant,
+}
+
+enum Progress {
+    Incomplete,
+    /// The head is there, without the empty line that ends it.
+    Complete,
+    Refused(Answer),
+    Closed,
+}
+
+impl Waiting {
+    fn read(&mut self) -> Progress {
+        let mut piece = [0; 4_096];
+        loop {
+            let len = match self.stream.read(&mut piece) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Ok(0) | Err(_) => return Progress::Closed,
+                Ok(len) => len,
+            };
+            let searched = self.head.len().saturating_sub(3);
+            self.head.extend_from_slice(&piece[..len]);
+            let end = self.head[searched..].windows(4).position(|bytes| bytes == b"\r\n\r\n");
+            let len = end.map_or(self.head.len(), |end| searched + end);
+            if len > HEAD_MAX {
+                return Progress::Refused(Answer::text(
+                    Status::HeadTooLarge,
+                    "the head is longer than 16 KiB",
+                ));
+            }
+            if end.is_some() {
+                self.head.truncate(len);
+                return Progress::Complete;
+            }
+        }
+        if Instant::now() < self.deadline {
+            return Progress::Incomplete;
+        }
+        Progress::Refused(Answer::text(Status::RequestTimeout, "the request did not come in time"))
+    }
+}
+
+struct Acceptor<R> {
+    routes: Arc<R>,
+    /// Oldest first.
+    waiting: VecDeque<Waiting>,
+    /// Each worker holds a clone.
+    workers: Arc<()>,
+}
+
+/// Serves a non-blocking listener until `ending` is set and a connection comes.
+pub(super) fn serve<R: Respond>(listener: &TcpListener, routes: Arc<R>, ending: &AtomicBool) {
+    let mut acceptor = Acceptor { routes, waiting: VecDeque::new(), workers: Arc::new(()) };
+    loop {
+        let due = acceptor.wait(listener);
+        if ending.load(Ordering::Acquire) {
+            return;
+        }
+        for (connection, is_due) in core::mem::take(&mut acceptor.waiting).into_iter().zip(due) {
+            if is_due {
+                acceptor.advance(connection);
+            } else {
+                acceptor.waiting.push_back(connection);
+            }
+        }
+        // Few at a time, so that a connection is read several times before a flood displaces it.
+        for _ in 0..WAITING_MAX / 16 {
+            match listener.accept() {
+                Ok((stream, _)) => acceptor.admit(stream),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                // Out of file descriptors, or the like.
+                Err(_) if acceptor.waiting.pop_front().is_some() => {}
+                Err(_) => thread::sleep(Duration::from_millis(10)),
+            }
+        }
+    }
+}
+
+impl<R: Respond> Acceptor<R> {
+    /// Sleeps until there is something to do. Returns for each waiting connection whether it is readable or late.
+    fn wait(&self, listener: &TcpListener) -> Vec<bool> {
+        let streams = self.waiting.iter().map(|one| PollFd::new(&one.stream, PollFlags::IN));
+        let mut files: Vec<_> = streams.chain([PollFd::new(listener, PollFlags::IN)]).collect();
+        let left = self
+            .waiting
+            .front()
+            .map(|first| first.deadline.saturating_duration_since(Instant::now()));
+        // An interrupted wait is an early one.
+        let _ = poll(&mut files, left.and_then(|left| Timespec::try_from(left).ok()).as_ref());
+        let now = Instant::now();
+        let due = self.waiting.iter().zip(&files);
+        due.map(|(one, file)| !file.revents().is_empty() || one.deadline <= now).collect()
+    }
+
+    fn admit(&mut self, stream: TcpStream) {
+        if stream.set_nonblocking(true).is_ok() {
+            self.advance(Waiting { stream, head: Vec::new(), deadline: Instant::now() + PATIENCE });
+        }
+        if self.waiting.len() > WAITING_MAX {
+            self.waiting.pop_front();
+        }
+    }
+
+    fn advance(&mut self, mut connection: Waiting) {
+        match connection.read() {
+            Progress::Incomplete => self.waiting.push_back(connection),
+            Progress::Complete => self.dispatch(connection),
+            // The socket's buffer is empty, so a short answer does not block.
+            Progress::Refused(answer) => _ = http::write(&mut connection.stream, &answer),
+            Progress::Closed => {}
+        }
+    }
+
+    fn dispatch(&self, Waiting { mut stream, head, .. }: Waiting) {
+        if http::is_probe(&head) {
+            return http::answer(stream, &head, &*self.routes);
+        }
+        if Arc::strong_count(&self.workers) > WORKERS_MAX {
+            let answer =
+                Answer::text(Status::ServiceUnavailable, "too many connections; try again");
+            let _ = http::write(&mut stream, &answer);
+            return;
+        }
+        let (routes, worker) = (Arc::clone(&self.routes), Arc::clone(&self.workers));
+        let started = thread::Builder::new().name("hc-admin-answer".to_owned()).spawn(move || {
+            if stream.set_nonblocking(false).is_ok() {
+                http::answer(stream, &head, &*routes);
+            }
+            drop(worker);
+        });
+        if let Err(error) = started {
+            tracing::warn!(%error, "cannot start a thread for an admin request");
+        }
+    }
+}

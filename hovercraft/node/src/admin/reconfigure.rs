@@ -1,0 +1,64 @@
+//! `GET /limits`, `POST /limits/apply` and `POST /compared`.
+
+use hovercraft::limits::Limits;
+use hovercraft::replica::ReconfigureError;
+use serde::de::DeserializeOwned;
+
+use super::http::{Answer, Request, Status};
+use super::routes::{Routes, json, unavailable};
+use crate::hex;
+use crate::limits::{Values, difference};
+use crate::questions::NetworkQuestion;
+
+/// A field of the query that holds JSON in hexadecimal digits.
+fn decode<T: DeserializeOwned>(request: &Request<'_>, name: &str) -> Result<T, Answer> {
+    let value = request
+        .field(name)
+        .and_then(hex::bytes)
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    value.ok_or_else(|| {
+        Answer::text(Status::BadRequest, &format!("{name} must be JSON in hexadecimal digits"))
+    })
+}
+
+impl Routes {
+    pub(super) fn limits(&self) -> Answer {
+        self.handle.view().map_or_else(unavailable, |view| json(&Values::from(view.limits)))
+    }
+
+    /// The node's file, and a comment where the limits in force differ from it.
+    pub(super) fn config(&self) -> Answer {
+        let plan = self.handle.plan();
+        let note =
+            self.handle.view().ok().and_then(|view| difference(&view.limits, &plan.group.limits));
+        let note = note
+            .map_or_else(String::new, |note| format!("\n// Group {}: {note}.", plan.group.name));
+        Answer::text(Status::Ok, &format!("{}{note}", plan.cluster.to_ron().trim_end()))
+    }
+
+    pub(super) fn apply_limits(&self, request: &Request<'_>) -> Result<Answer, Answer> {
+        self.authorize(request)?;
+        let wanted = Box::new(Limits::from(decode::<Values>(request, "limits")?));
+        let asked = self.handle.ask_network(|answer| NetworkQuestion::Limits(wanted, answer));
+        let later = |text: &str| Answer::text(Status::ServiceUnavailable, text);
+        match asked.map_err(unavailable)? {
+            Ok(true) => Ok(self.limits()),
+            Ok(false) => Err(later("the limits are in the log and not in force yet")),
+            Err(why @ (ReconfigureError::NotLeader | ReconfigureError::Busy)) => {
+                Err(later(&why.to_string()))
+            }
+            Err(why) => Err(Answer::text(Status::Conflict, &why.to_string())),
+        }
+    }
+
+    pub(super) fn compared(&self, request: &Request<'_>) -> Result<Answer, Answer> {
+        self.authorize(request)?;
+        let comparison = decode(request, "result")?;
+        let own = format!("{:016x}", self.handle.view().map_err(unavailable)?.status.cluster_id);
+        if request.field("cluster") != Some(&own) {
+            return Err(Answer::text(Status::Conflict, "this node is in another cluster"));
+        }
+        self.handle.record_comparison(&comparison).map_err(unavailable)?;
+        Ok(Answer::text(Status::Ok, "recorded"))
+    }
+}

@@ -1,0 +1,73 @@
+//! What the admin endpoint answers while its node starts: reading a log can take long, and replaying it may never end.
+
+use core::time::Duration;
+use std::io::{self, Write};
+use std::sync::{Arc, OnceLock};
+use std::thread;
+use std::time::Instant;
+
+use super::http::{Answer, Request, Respond, Status, write};
+use super::routes::{Routes, health};
+use crate::execution::Execution;
+use crate::handle::Handle;
+use crate::health::Check;
+
+/// A request that is no probe waits this long for a start to finish.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// The routes of a node, once it has started.
+#[derive(Debug)]
+pub(crate) struct Stage {
+    execution: Arc<Execution>,
+    began: Instant,
+    routes: OnceLock<Routes>,
+}
+
+impl Stage {
+    pub(super) fn new(execution: Arc<Execution>) -> Self {
+        Self { execution, began: Instant::now(), routes: OnceLock::new() }
+    }
+
+    /// The node has started.
+    pub(crate) fn open(&self, handle: Handle) -> io::Result<()> {
+        let _ = self.routes.set(Routes::new(handle)?);
+        Ok(())
+    }
+
+    fn progress(&self) -> String {
+        let time = format!("starting for {:.1} s", self.began.elapsed().as_secs_f64());
+        match (self.execution.replay_end(), self.execution.entry()) {
+            (Some(last), Some(index)) => {
+                format!("{time}, replaying its log up to {last}: executing entry {index}")
+            }
+            (Some(last), None) => format!("{time}, replaying its log up to {last}"),
+            (None, _) => time,
+        }
+    }
+}
+
+impl Respond for Stage {
+    fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
+        let end = Instant::now() + PATIENCE;
+        let answer = loop {
+            if let Some(routes) = self.routes.get() {
+                return routes.answer(request, out);
+            }
+            match request.path {
+                "/livez" => break health("livez", &[], request),
+                "/readyz" => {
+                    break health(
+                        "readyz",
+                        &[Check::new("replay", false, || self.progress())],
+                        request,
+                    );
+                }
+                _ if Instant::now() >= end => {
+                    break Answer::text(Status::ServiceUnavailable, &self.progress());
+                }
+                _ => thread::sleep(Duration::from_millis(5)),
+            }
+        };
+        write(out, &answer)
+    }
+}

@@ -1,0 +1,126 @@
+//! Findings about the members' data: directories that are outdated or copied, entries that do not finish, limits that are not in force.
+
+use super::{Context, Finding, Survey, Verdict, disks};
+use crate::ctl::remedies::{self, FRESH_DIRECTORY};
+use crate::limits::difference;
+use crate::recovery::skip_advice;
+use crate::report::Members;
+
+/// Checks after which a member counts for no majority.
+pub(super) const UNCOUNTED: [&str; 3] = ["history", "rolled-back", "replaced"];
+
+/// Checks that only follow from those, and whose advice is to wait.
+const CONSEQUENCES: [&str; 4] = ["caught-up", "lag", "leader", "member"];
+
+/// Names the members whose directory went back in time, or was replaced.
+pub(super) fn outdated_directories(seen: &Survey, members: &mut [Verdict]) {
+    let noticed = members.iter().filter_map(|member| member.noticed.as_ref());
+    let rolled_back: Vec<u8> = noticed.flat_map(|noticed| noticed.rolled_back.clone()).collect();
+    let newest = newest_configuration(seen, members);
+    let remedy =
+        if seen.leader().is_some() { FRESH_DIRECTORY } else { "see what is said of the cluster" };
+    for member in members {
+        let finding = |check: &str, trouble: &str| Finding::new(check, trouble, remedy);
+        if newest.as_ref().is_some_and(|(said, cluster)| is_replaced(member, said, cluster)) {
+            member.findings.push(finding("replaced", remedies::REPLACED_TROUBLE));
+        } else if rolled_back.contains(&member.id) && is_voting_life(member) {
+            member.findings.push(finding("rolled-back", remedies::ROLLED_BACK_TROUBLE));
+        }
+        if member.has(&UNCOUNTED) {
+            member.findings.retain(|finding| !CONSEQUENCES.contains(&finding.check.as_str()));
+            member.well = false;
+        }
+    }
+}
+
+fn is_voting_life(member: &Verdict) -> bool {
+    member.status.as_ref().is_some_and(|status| status.standing == "voter")
+}
+
+/// The members as the leader knows them, or else the node with the most advanced log; and the id of that cluster.
+fn newest_configuration<'a>(
+    seen: &'a Survey,
+    members: &[Verdict],
+) -> Option<(&'a Members, String)> {
+    let leads = |member: &Verdict| seen.leader().is_some_and(|(at, _)| at == member.admin);
+    let best = members
+        .iter()
+        .max_by_key(|one| (leads(one), one.noticed.as_ref().and_then(|noticed| noticed.log_end)))?;
+    let (_, said) = seen.said().find(|(at, _)| *at == best.admin)?;
+    Some((said, best.status.as_ref()?.cluster_id.clone()))
+}
+
+fn is_replaced(member: &Verdict, newest: &Members, cluster: &str) -> bool {
+    let Some(status) = member.status.as_ref().filter(|status| status.cluster_id == cluster) else {
+        return false;
+    };
+    let mut lives = newest.lives(member.id).peekable();
+    disks::report(member).is_some()
+        && is_voting_life(member)
+        && lives.peek().is_some()
+        && lives.all(|life| life.incarnation != status.incarnation)
+}
+
+/// The entry that a member has been executing for long.
+fn slow_entry(member: &Verdict) -> Option<u64> {
+    member
+        .findings
+        .iter()
+        .find_map(|finding| finding.trouble.rsplit_once("executing entry ")?.1.parse().ok())
+}
+
+/// Where no majority serves because of one entry: advice for the members, and the finding of the cluster.
+pub(super) fn blocking_entry(members: &mut [Verdict], on_disk: bool) -> Option<Finding> {
+    let index = members.iter().filter_map(slow_entry).max()?;
+    for member in members.iter_mut().filter(|member| slow_entry(member).is_some()) {
+        let slow = member
+            .findings
+            .iter_mut()
+            .filter(|finding| finding.trouble.contains("executing entry "));
+        slow.for_each(|finding| {
+            "do not restart it: see what is said of the cluster".clone_into(&mut finding.remedy)
+        });
+    }
+    let otherwise = match on_disk {
+        true => format!("a restart executes it again: {}", skip_advice(index)),
+        false => "the state cannot be saved: stop all nodes, and start each with `--restore` and the last backup".to_owned(),
+    };
+    let remedy = format!(
+        "wait if the index rises, or the request is only slow. If it never finishes, {otherwise}"
+    );
+    Some(Finding::new(
+        "entry",
+        &format!("no majority serves, and the service is executing entry {index}"),
+        &remedy,
+    ))
+}
+
+/// A member speaks from an address that another one does not know.
+pub(super) fn wrong_address(members: &[Verdict]) -> Option<Finding> {
+    let heard = |member: &Verdict| Some((member.id, member.noticed.as_ref()?.wrong_address?));
+    let (hearer, (id, from)) = members.iter().find_map(heard)?;
+    let trouble = format!(
+        "node {hearer} ignores packets of node {id} from {from}, an address that neither its log nor its file has"
+    );
+    Some(Finding::new("address", &trouble, remedies::ADDRESS))
+}
+
+/// The limits of the leader, if its release tells them.
+pub(super) fn limits_in_force(members: &[Verdict]) -> Option<hovercraft::limits::Limits> {
+    let leads =
+        |member: &&Verdict| member.status.as_ref().is_some_and(|status| status.role == "leader");
+    members.iter().find(leads)?.noticed.as_ref()?.limits.map(Into::into)
+}
+
+pub(super) fn notes(cli: &Context<'_>, members: &[Verdict]) -> Vec<String> {
+    let limits =
+        limits_in_force(members).and_then(|in_force| difference(&in_force, &cli.group.limits));
+    let volatile = members.iter().filter_map(|member| {
+        let folder = &disks::report(member).filter(|disk| disk.volatile)?.folder;
+        Some(format!(
+            "the directory of node {} ({folder}) is in memory: a power cut loses its log",
+            member.id
+        ))
+    });
+    limits.into_iter().chain(volatile).collect()
+}

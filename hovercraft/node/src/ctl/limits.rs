@@ -1,0 +1,127 @@
+//! `hovercraft-ctl limits`: the limits in force, and how they are changed through the log (design HC7a).
+
+use core::net::SocketAddr;
+use core::time::Duration;
+use std::thread;
+use std::time::Instant;
+
+use clap::Subcommand;
+use hovercraft::limits::Limits;
+use serde_json::json;
+use stdio::eprintln;
+
+use super::command::command;
+use super::survey::survey;
+use super::{AdminError, Context, LATE, NO_LEADER, Patience, REFUSED, aligned, ask_each, get, say};
+use crate::hex;
+use crate::limits::{Values, changes, named};
+
+/// How long a change may take, and the pause between two attempts.
+const USUAL: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum LimitsCommand {
+    /// The limits in force, beside those of cluster.ron
+    Show,
+    /// Puts the limits of cluster.ron in force on all members, without a restart
+    Apply {
+        #[command(flatten)]
+        patience: Patience,
+    },
+}
+
+/// An exit code with its reason.
+type Failure = (u8, String);
+
+/// Returns the exit code.
+pub(super) fn run(cli: &Context<'_>, what: &LimitsCommand) -> u8 {
+    let done = match what {
+        LimitsCommand::Show => show(cli),
+        LimitsCommand::Apply { patience } => apply(cli, Instant::now() + patience.or(USUAL)),
+    };
+    match done {
+        Ok(text) => {
+            say(&text);
+            0
+        }
+        Err((code, why)) => {
+            eprintln!("{why}");
+            code
+        }
+    }
+}
+
+fn in_force_at(at: SocketAddr, timeout: Duration) -> Result<Limits, AdminError> {
+    let values: Result<Values, _> = serde_json::from_slice(&get(at, "/limits", timeout)?);
+    values.map(Limits::from).map_err(|_| AdminError::Strange("limits of another version"))
+}
+
+fn explain(node: u8, error: &AdminError) -> Failure {
+    match error {
+        AdminError::Refused { status: 404, .. } => {
+            (REFUSED, format!("node {node} runs an earlier release: upgrade all members first"))
+        }
+        error => (REFUSED, format!("node {node}: {error}")),
+    }
+}
+
+fn nobody_leads() -> Failure {
+    (NO_LEADER, "no member says that it leads; see `hovercraft-ctl health`".to_owned())
+}
+
+fn show(cli: &Context<'_>) -> Result<String, Failure> {
+    let seen = survey(cli.group, cli.timeout);
+    let (at, leader) = seen.leader().ok_or_else(nobody_leads)?;
+    let in_force = in_force_at(at, cli.timeout).map_err(|error| explain(leader.node, &error))?;
+    let of_file = cli.group.limits.under_rules_of(&in_force);
+    if cli.json {
+        return Ok(format!(
+            "{}\n",
+            json!({"in_force": Values::from(in_force), "file": Values::from(of_file)})
+        ));
+    }
+    let rows = named(&in_force).into_iter().zip(named(&of_file));
+    let rows = rows.map(|((name, old), (_, new))| vec![name.to_owned(), old, new]);
+    let headings = ["limit", "in force", "cluster.ron"].map(str::to_owned).to_vec();
+    Ok(aligned(&core::iter::once(headings).chain(rows).collect::<Vec<_>>()))
+}
+
+fn apply(cli: &Context<'_>, end: Instant) -> Result<String, Failure> {
+    let seen = survey(cli.group, cli.timeout);
+    let (at, leader) = seen.leader().ok_or_else(nobody_leads)?;
+    let before = in_force_at(at, cli.timeout).map_err(|error| explain(leader.node, &error))?;
+    // An earlier release cannot catch up by a snapshot that has higher limits than its log.
+    let answers = ask_each(&leader.members, |member| in_force_at(member.admin, cli.timeout));
+    for (member, answer) in leader.members.iter().zip(answers) {
+        if let Err(error @ AdminError::Refused { status: 404, .. }) = answer {
+            return Err(explain(member.id, &error));
+        }
+    }
+    let wanted = serde_json::to_vec(&Values::from(cli.group.limits)).unwrap_or_default();
+    let path = format!("/limits/apply?limits={}", hex::digits(&wanted));
+    let mut leader = (at, leader.node);
+    while let Err(error) = command(leader.0, cli.timeout, cli.keys.as_ref(), &path) {
+        if !matches!(error, AdminError::Refused { status: 503, .. } | AdminError::Silent(_)) {
+            return Err(explain(leader.1, &error));
+        }
+        if Instant::now() >= end {
+            return Err((
+                LATE,
+                format!("{error}; `hovercraft-ctl limits show` says what is in force"),
+            ));
+        }
+        thread::sleep(PAUSE);
+        leader =
+            survey(cli.group, cli.timeout).leader().map_or(leader, |(at, said)| (at, said.node));
+    }
+    let changes = changes(&before, &cli.group.limits);
+    if cli.json {
+        let changed =
+            changes.iter().map(|(name, old, new)| json!({"limit": name, "from": old, "to": new}));
+        return Ok(format!("{}\n", json!({"changed": changed.collect::<Vec<_>>()})));
+    }
+    let lines: String =
+        changes.iter().map(|(name, old, new)| format!("{name}: {old} -> {new}\n")).collect();
+    Ok(format!("{lines}the limits of {} are in force\n", cli.file.display()))
+}

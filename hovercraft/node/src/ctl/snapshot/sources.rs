@@ -1,0 +1,195 @@
+//! Which members a backup may come from, and what it has to hold.
+
+use core::cmp::Reverse;
+use core::net::SocketAddr;
+
+use hovercraft::snapshot::SnapshotHead;
+use raft_core::ids::{Incarnation, Member, NodeId};
+use serde::de::DeserializeOwned;
+
+use super::Failure;
+use crate::admin::{LogEnd, Noticed};
+use crate::ctl::health::LAG_MAX;
+use crate::ctl::survey::{Survey, survey};
+use crate::ctl::{Context, NO_LEADER, REFUSED, ask_each, get, names};
+use crate::recovery::completeness;
+use crate::report::{Members, NodeStatus};
+
+/// A node that answers and belongs to a cluster.
+pub(super) struct Source {
+    pub(super) id: u8,
+    pub(super) admin: SocketAddr,
+    incarnation: String,
+    status: Option<NodeStatus>,
+    noticed: Noticed,
+}
+
+/// Whom to ask, in this order, and what for.
+pub(super) struct Sources {
+    pub(super) ordered: Vec<Source>,
+    wanted: Wanted,
+    /// The operator has named the node, so what it lacks is reported and not refused.
+    is_named: bool,
+}
+
+enum Wanted {
+    /// A leader had committed this index when the command began.
+    Committed(u64),
+    /// Nobody leads: everything that these survivors hold, whose most advanced log ends here.
+    WholeLog(Vec<Member>, u64),
+}
+
+impl Source {
+    fn ask(cli: &Context<'_>, admin: SocketAddr, said: &Members) -> Self {
+        fn json<T: DeserializeOwned>(cli: &Context<'_>, at: SocketAddr, path: &str) -> Option<T> {
+            serde_json::from_slice(&get(at, path, cli.timeout).ok()?).ok()
+        }
+        let (status, noticed) = (json(cli, admin, "/status"), json(cli, admin, "/noticed"));
+        Self {
+            id: said.node,
+            admin,
+            incarnation: said.incarnation.clone(),
+            status,
+            noticed: noticed.unwrap_or_default(),
+        }
+    }
+
+    /// Earlier releases do not tell the term of their last entry.
+    fn end(&self, by_term: bool) -> LogEnd {
+        let end = self.noticed.log_end.filter(|_| by_term);
+        end.unwrap_or(LogEnd {
+            term: 0,
+            index: self.status.as_ref().map_or(0, |status| status.last),
+        })
+    }
+
+    fn member(&self) -> Option<Member> {
+        let incarnation = Incarnation::from_wire(u64::from_str_radix(&self.incarnation, 16).ok()?);
+        Some(Member { id: NodeId::new(self.id)?, incarnation })
+    }
+}
+
+impl Sources {
+    pub(super) fn find(cli: &Context<'_>, node: Option<u8>) -> Result<Self, Failure> {
+        let seen = survey(cli.group, cli.timeout);
+        let in_cluster: Vec<_> = seen.said().filter(|(_, said)| !said.members.is_empty()).collect();
+        let all = ask_each(&in_cluster, |&(admin, said)| Ok(Source::ask(cli, admin, said)));
+        let mut ordered: Vec<Source> = all.into_iter().flatten().collect();
+        let divergence = ordered.iter().filter_map(|one| one.noticed.divergence.clone());
+        let divergence = divergence.max_by_key(|open| open.comparison.index);
+        let wanted = match seen.leader() {
+            Some((_, leader)) => order_behind_leader(&mut ordered, &seen, leader, node.is_some()),
+            None => order_by_log(&mut ordered, node)?,
+        };
+        ordered.retain(|one| node.is_none_or(|node| one.id == node));
+        if ordered.is_empty() {
+            let why = match node {
+                Some(node) => {
+                    format!("node {node} does not answer; leave --node out to ask any other")
+                }
+                None => "no member of a cluster answers: see `hovercraft-ctl health`".to_owned(),
+            };
+            return Err((NO_LEADER, why));
+        }
+        if let Some(open) = divergence {
+            let sides = open.comparison.sides();
+            if open.outvoted.is_empty() && node.is_none() {
+                return Err((
+                    REFUSED,
+                    format!("the members' states differ ({sides}): choose one with --node"),
+                ));
+            }
+            ordered.retain(|one| !open.outvoted.contains(&one.id));
+            if ordered.is_empty() {
+                let outvoted = names(&open.outvoted);
+                return Err((
+                    REFUSED,
+                    format!(
+                        "the state of {outvoted} differs from the majority's; ask another node"
+                    ),
+                ));
+            }
+        }
+        Ok(Self { ordered, wanted, is_named: node.is_some() })
+    }
+
+    /// The request for a snapshot.
+    pub(super) fn path(&self, after_panic: bool) -> &'static str {
+        match self.wanted {
+            _ if after_panic => "/snapshot?after-panic",
+            Wanted::Committed(_) => "/snapshot",
+            Wanted::WholeLog(..) => "/snapshot?whole-log",
+        }
+    }
+
+    /// What the operator must know about this snapshot. An error if another member should be asked instead.
+    pub(super) fn judge(&self, head: &SnapshotHead) -> Result<Option<String>, String> {
+        let index = head.point.index.to_wire();
+        match &self.wanted {
+            _ if head.panicked.is_some() => Ok(None),
+            Wanted::Committed(commit) if index >= *commit => Ok(None),
+            Wanted::Committed(commit) => {
+                let why = format!(
+                    "its state ends at index {index}, and the cluster has committed {commit}"
+                );
+                if self.is_named {
+                    Ok(Some(format!("WRITES ARE MISSING: {why}")))
+                } else {
+                    Err(why)
+                }
+            }
+            Wanted::WholeLog(_, last) if index < *last => Ok(Some(format!(
+                "WRITES MAY BE MISSING: nobody leads, this backup ends at index {index}, and a survivor's log at {last}. For data \
+                 directories, `hovercraft-node recover` keeps the rest"
+            ))),
+            Wanted::WholeLog(survivors, _) => Ok(Some(format!(
+                "nobody leads, so this backup has the whole of the most advanced log; {}",
+                completeness(head, survivors)
+            ))),
+        }
+    }
+}
+
+/// Followers with the least lag come first, then the leader, which has enough to do, and last those that lag or are silent.
+fn order_behind_leader(
+    sources: &mut Vec<Source>,
+    seen: &Survey,
+    leader: &Members,
+    keep_all: bool,
+) -> Wanted {
+    let own = sources.iter().find(|one| one.incarnation == leader.incarnation);
+    let commit = own.and_then(|own| own.status.as_ref()).map_or(0, |status| status.commit);
+    let listed = |one: &Source| {
+        leader
+            .lives(one.id)
+            .find(|life| life.incarnation == one.incarnation && seen.own_word(life).is_some())
+    };
+    sources.retain(|one| keep_all || listed(one).is_some());
+    sources.sort_by_key(|one| {
+        let (leads, life) = (one.id == leader.node, listed(one));
+        let lag = life.and_then(|life| life.lag);
+        (
+            !leads && lag.is_none_or(|lag| lag > LAG_MAX),
+            leads,
+            life.is_none_or(|life| !life.votes()),
+            lag,
+        )
+    });
+    Wanted::Committed(commit)
+}
+
+/// The most advanced log comes first.
+fn order_by_log(sources: &mut [Source], node: Option<u8>) -> Result<Wanted, Failure> {
+    let mut clusters = sources.iter().filter_map(|one| Some(&one.status.as_ref()?.cluster_id));
+    if node.is_none() && clusters.next().is_some_and(|first| clusters.any(|other| other != first)) {
+        return Err((
+            REFUSED,
+            "the nodes belong to different clusters: choose one with --node".to_owned(),
+        ));
+    }
+    let by_term = sources.iter().all(|one| one.noticed.log_end.is_some());
+    sources.sort_by_key(|one| Reverse(one.end(by_term)));
+    let read = sources.iter().filter(|one| node.is_none_or(|node| one.id == node));
+    let last = sources.first().map_or(0, |first| first.end(by_term).index);
+    Ok(Wanted::WholeLog(read.filter_map(Source::member).collect(), last))
+}

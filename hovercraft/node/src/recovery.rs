@@ -1,0 +1,39 @@
+//! Backups of everything that the survivors of a disaster hold, including entries that they do not know to be committed.
+//!
+//! The most advanced log is executed to its end on a separate instance of the service. Nodes and directories are not changed.
+//! `directories.rs` does it for stopped nodes, `running.rs` inside a running one.
+
+pub(crate) mod directories;
+pub(crate) mod running;
+
+use hovercraft::snapshot::SnapshotHead;
+use raft_core::ids::{Member, NodeSet};
+
+use crate::ctl::names;
+
+/// What to do about an entry that hangs or kills the service on all nodes.
+pub(crate) fn skip_advice(index: u64) -> String {
+    format!(
+        "stop all nodes, run `hovercraft-node recover --skip {index} --output FILE DIRECTORY...` on their data directories, move the \
+         directories aside, and start each node with `--restore FILE` (docs/recovery.md)"
+    )
+}
+
+/// Says whether acknowledged writes can be missing from the end of the most advanced log among `survivors`.
+pub(crate) fn completeness(head: &SnapshotHead, survivors: &[Member]) -> String {
+    let configuration = &head.point.configuration;
+    let voters = configuration.voters.iter().chain(&configuration.outgoing);
+    let lost = voters.filter(|voter| !survivors.contains(voter));
+    let lost = lost.fold(NodeSet::EMPTY, |set, voter| set.or(NodeSet::only(voter.id)));
+    if !configuration.is_quorum(lost) {
+        return "no acknowledged write is missing: every majority includes one of the survivors"
+            .to_owned();
+    }
+    let lost: Vec<u8> = lost.iter().map(|id| id.number()).collect();
+    format!(
+        "WRITES MAY BE MISSING: {} form a majority and were not read. Whatever only they acknowledged is not in this backup, which \
+         ends at index {}",
+        names(&lost),
+        head.point.index.to_wire()
+    )
+}

@@ -1,0 +1,62 @@
+//! Executes a stored log on a replica that talks to nobody: at a start, and for a recovery.
+
+use core::time::Duration;
+
+use hovercraft::application::Application;
+use hovercraft::disk::{Found, FoundError};
+use hovercraft::entry::ENTRY_LEN;
+use hovercraft::outbox::Output;
+use hovercraft::replica::Replica;
+use hovercraft::snapshot::Taken;
+use r2p2::service::Service;
+use raft_core::ids::LogIndex;
+
+/// Two fresh halves. They answer nobody (HC3b).
+pub(crate) struct Replay<'a, S> {
+    pub(crate) now: Duration,
+    pub(crate) replica: &'a mut Replica,
+    pub(crate) application: &'a mut Application<S>,
+}
+
+impl<S: Service + Send + 'static> Replay<'_, S> {
+    /// Takes the snapshot over, if there is one.
+    pub(crate) fn resume(&mut self, found: Found) -> Result<(), FoundError> {
+        self.replica.resume(self.now, found).map(|()| self.execute())
+    }
+
+    /// Appends the next entry, and executes it if it is at or below `committed`.
+    pub(crate) fn entry(
+        &mut self,
+        committed: LogIndex,
+        entry: (LogIndex, &[u8; ENTRY_LEN]),
+        bytes: &[u8],
+    ) -> Result<(), FoundError> {
+        self.replica.found(self.now, committed, entry, bytes).map(|()| self.execute())
+    }
+
+    /// The state after the entries that were executed.
+    pub(crate) fn snapshot(&mut self) -> Result<Taken, String> {
+        if self.application.is_stopped() {
+            let index = self.application.applied().to_wire();
+            return Err(format!(
+                "the service panics at entry {index}. Fix the service, or: {}",
+                crate::recovery::skip_advice(index)
+            ));
+        }
+        self.replica.save_snapshot().map_err(|_| "the log has no entry to save")?;
+        self.execute();
+        self.application
+            .take_snapshot()
+            .ok_or_else(|| "the service panics in `snapshot`".to_owned())
+    }
+
+    fn execute(&mut self) {
+        while let Some(output) = self.replica.poll_output() {
+            if let Output::Command(command) = output {
+                self.application.handle(self.now, 0, command, &mut |_, _, _| {});
+                drop(self.application.take_replaced());
+                self.replica.completed(self.now, self.application.take_completion());
+            }
+        }
+    }
+}

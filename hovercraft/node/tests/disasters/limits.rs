@@ -1,0 +1,62 @@
+//! Limits that are changed in a running cluster.
+
+use hovercraft_client::{CallError, Kind, Reason};
+use kv::Request;
+
+use super::in_both_modes;
+use super::site::{Site, encoded, value_of};
+use crate::support::wait_for;
+
+in_both_modes!(limits_are_changed_through_the_log);
+
+fn apply(site: &Site) -> String {
+    let (code, out, err) = site.ctl(&["limits", "apply", "--timeout", "60s"]);
+    assert_eq!(code, Some(0), "{out}{err}");
+    out
+}
+
+fn limits_are_changed_through_the_log(on_disk: bool) {
+    let mut site = Site::new(3, on_disk, r#"limits: (sessions_max: 2, request_max: "1KiB")"#);
+    site.start(&[1, 2, 3]);
+    site.write(1);
+    site.healthy();
+    site.write(1);
+    site.advises(0, "sessions", "`hovercraft-ctl limits apply`");
+    site.stop(&[3]);
+    site.edit("sessions_max: 2", "sessions_max: 50");
+    assert!(apply(&site).contains("sessions_max: 2 -> 50"));
+
+    site.edit(r#""1KiB""#, r#""64KiB""#);
+    let notes = site.health()["notes"].to_string();
+    assert!(
+        notes.contains("limits.request_max is 1KiB in force and 64KiB in cluster.ron"),
+        "{notes}"
+    );
+    let (mut client, long) = (site.files.client(), [7; 20_000]);
+    let put = encoded(Request::Put { key: b"long", value: &long });
+    assert_eq!(client.call(Kind::Write, &put), Err(CallError::Refused(Reason::TooLarge)));
+    apply(&site);
+    wait_for("a long request", || client.call(Kind::Write, &put).ok());
+    let shown: serde_json::Value =
+        serde_json::from_str(&site.ctl(&["limits", "show", "--json"]).1).unwrap();
+    assert_eq!(
+        (&shown["in_force"]["request_max"], &shown["in_force"]),
+        (&65_536.into(), &shown["file"])
+    );
+    assert!(site.files.get(1, "/config").contains("limits.request_max is 64KiB in force and 1KiB"));
+
+    site.edit("sessions_max: 50", "sessions_max: 1");
+    let (code, _, err) = site.ctl(&["limits", "apply"]);
+    assert!(code == Some(1) && err.contains("limits.sessions_max must be at least"), "{err}");
+    site.edit("sessions_max: 1", "sessions_max: 40");
+    apply(&site);
+
+    site.start(&[3]);
+    site.assert_whole();
+    if on_disk {
+        site.stop(&[1, 2, 3]);
+        site.start(&[1, 2, 3]);
+        site.assert_whole();
+    }
+    assert_eq!(value_of(&mut site.files.client(), "long").unwrap(), long);
+}

@@ -1,0 +1,28 @@
+//! Disasters, and the advice of `hovercraft-ctl health` and docs/recovery.md: each ends in a healthy cluster with all acknowledged writes.
+
+mod copies;
+mod disks;
+mod limits;
+mod majority;
+mod members;
+mod page;
+mod service;
+mod site;
+
+/// Defines a module with two tests, which run a scenario in memory and on disk.
+macro_rules! in_both_modes {
+    ($($scenario:ident),*) => {$(
+        mod $scenario {
+            #[test]
+            fn in_memory() {
+                super::$scenario(false);
+            }
+
+            #[test]
+            fn on_disk() {
+                super::$scenario(true);
+            }
+        }
+    )*};
+}
+use in_both_modes;

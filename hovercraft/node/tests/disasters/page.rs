@@ -1,0 +1,44 @@
+//! The commands of docs/recovery.md.
+
+const PAGE: &str = include_str!("../../../../docs/recovery.md");
+
+/// Defines a variant for each block of commands: its section, and its place there.
+macro_rules! steps {
+    ($($name:ident = $section:literal $place:literal,)*) => {
+        /// A variant that no scenario uses is dead code, which fails the lint.
+        #[derive(Clone, Copy, Debug)]
+        pub(super) enum Step { $($name,)* }
+
+        const BLOCKS: &[(&str, usize)] = &[$(($section, $place),)*];
+    };
+}
+
+steps! {
+    EmptyDirectory = "Replace one node's directory" 0,
+    StartRestored = "Restore a backup" 0,
+    SaveSurvivors = "The majority is lost" 0,
+    RecoverSurvivors = "The majority is lost" 1,
+    ShowInterrupted = "A request hangs or kills the service" 0,
+    Skip = "A request hangs or kills the service" 1,
+    UpTo = "A request hangs or kills the service" 2,
+    SaveAfterPanic = "A request hangs or kills the service" 3,
+    Compare = "States differ" 0,
+    SaveTrusted = "States differ" 1,
+    RecoverHistory = "A disk went back in time" 0,
+    Verify = "Files are damaged or missing" 0,
+    RecoverCopies = "A copy of a cluster" 0,
+    SaveForNewCluster = "A change that needs a new cluster" 0,
+}
+
+impl Step {
+    pub(super) fn command(self) -> &'static str {
+        let (title, place) = BLOCKS[self as usize];
+        let section = PAGE.split("\n## ").find(|section| section.starts_with(title)).unwrap();
+        section.split("```sh\n").nth(place + 1).unwrap().split("```").next().unwrap()
+    }
+}
+
+#[test]
+fn every_command_of_the_page_is_a_step() {
+    assert_eq!(PAGE.matches("```sh").count(), BLOCKS.len());
+}
