@@ -57,6 +57,7 @@ spec:
   template:
     metadata:
       labels: { app: hovercraft }
+      # The alert rules need a scrape job of their own instead: docs/containers.md.
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9000"
@@ -72,17 +73,12 @@ spec:
       containers:
         - name: node
           image: hovercraft
+          imagePullPolicy: IfNotPresent
           command: [/bin/sh, -c, 'exec hovercraft-node --udp -- --config /etc/hovercraft/cluster.ron --id $((${HOSTNAME##*-} + 1))']
           ports:
             - { name: data, containerPort: 8000, protocol: UDP }
             - { name: admin, containerPort: 9000 }
-          startupProbe:
-            httpGet: { path: /livez, port: admin }
-            failureThreshold: 60
-            periodSeconds: 1
-          livenessProbe:
-            httpGet: { path: /livez, port: admin }
-            periodSeconds: 5
+          # No liveness or startup probe: all members would fail it together, and the restart would lose a state that is in memory.
           readinessProbe:
             httpGet: { path: /readyz, port: admin }
             periodSeconds: 2

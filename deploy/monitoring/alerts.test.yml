@@ -226,3 +226,24 @@ tests:
               description: >-
                 See who else writes there, and what `dmesg` says. Give the folder a disk of its own.
               docs: docs/health.md, check disk-speed
+
+  - name: states differ, and a disk went back in time
+    interval: 1m
+    input_series:
+      - series: 'hovercraft_states_differ{job="hovercraft", instance="one:9000"}'
+        values: 0 0 1 1
+      - series: 'hovercraft_states_differ{job="hovercraft", instance="two:9000"}'
+        values: 0 0 1 1
+      - series: 'hovercraft_events_total{job="hovercraft", instance="one:9000", event="rollbacks"}'
+        values: 0 0 1 1
+      - series: 'hovercraft_events_total{job="hovercraft", instance="two:9000", event="log_conflicts"}'
+        values: 0 0 1 1
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="HovercraftStatesDiffer"}', value: 1}
+          - {labels: '{alertname="HovercraftDiskWentBack"}', value: 2}

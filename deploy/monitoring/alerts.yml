@@ -92,6 +92,26 @@ groups:
             --after-panic`, as docs/operating.md says.
           docs: docs/health.md, check service
 
+      - alert: HovercraftStatesDiffer
+        expr: max by (job) (hovercraft_states_differ) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: The states of the members of {{ $labels.job }} differ.
+          description: "`hovercraft-ctl health` names the members and the remedy."
+          docs: docs/health.md, check states
+
+      - alert: HovercraftDiskWentBack
+        expr: |
+          hovercraft_events_total{event="log_conflicts"} > 0
+          or increase(hovercraft_events_total{event="rollbacks"}[15m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: Member {{ $labels.instance }} of {{ $labels.job }} has noticed that a member's disk went back in time.
+          description: Remove no data directory before you have read what `hovercraft-ctl health` says.
+          docs: docs/health.md, check history
+
       - alert: HovercraftBodyLost
         expr: hovercraft_body_lost == 1
         labels:

@@ -13,6 +13,7 @@ spec:
       containers:
         - name: node
           image: hovercraft-dpdk
+          imagePullPolicy: IfNotPresent
           command:
             - /bin/sh
             - -c
