@@ -146,20 +146,21 @@ torment() {
         --json "$target/torment-$2${3:+-$3}.json"
 }
 
-# The release before this one, built from the history; then both in one cluster (design HC14).
-earlier=799bbda
+# build_earlier COMMIT: builds a release from the history.
 build_earlier() {
-    local source=$target/earlier/source
+    local earlier=$1 source=$target/earlier/$1/source
     git cat-file -e "$earlier^{commit}" || missing "the history lacks $earlier: git fetch --unshallow"
     rm -rf "$source"
     mkdir -p "$source"
     git archive "$earlier" | tar -x -C "$source"
-    (cd "$source" && CARGO_TARGET_DIR="$target/earlier" cargo build --locked --release -p hovercraft-node -p kvctl)
+    (cd "$source" && CARGO_TARGET_DIR="$target/earlier/$earlier" cargo build --locked --release -p hovercraft-node -p kvctl)
 }
+# upgrade_from COMMIT DURABILITY
+upgrade_from() { deploy/tests/upgrade.sh "$target/earlier/$1/release" "$target/release" "$2"; }
+# two_releases COMMIT SEED: faults in a cluster of that release and this one (design HC14).
 two_releases() {
-    deploy/tests/upgrade.sh "$target/earlier/release" "$target/release"
-    "$target/release/hovercraft-lab" --name "releases-$$" torment --minutes 60 --seed "$1" --wire udp \
-        --node-program "$target/earlier/release/hovercraft-node" --other-node-program "$target/release/hovercraft-node"
+    "$target/release/hovercraft-lab" --name "releases-$$" torment --minutes 60 --seed "$2" --wire udp \
+        --node-program "$target/earlier/$1/release/hovercraft-node" --other-node-program "$target/release/hovercraft-node"
 }
 
 firewall() {
@@ -294,8 +295,12 @@ if [ "$size" = long ]; then
     step 'containers' deploy/tests/containers.sh "$target/release"
     step 'manifests' deploy/tests/manifests.sh
     step 'alerts' deploy/tests/alerts.sh "$target/release"
-    step 'the release before, built' build_earlier
-    root_step 'two releases in one cluster' two_releases "$seed"
+    for release in 799bbda 6af5a31; do
+        step "release $release, built" build_earlier "$release"
+        root_step "upgrade from $release" upgrade_from "$release" memory
+    done
+    root_step 'upgrade from 6af5a31 on disk' upgrade_from 6af5a31 disk
+    root_step 'two releases in one cluster' two_releases 799bbda "$seed"
     step 'simulator' cargo xtask sim --from "$seed" --minutes 15
     step 'planted bugs' cargo xtask plant --seeds 3000
     step 'model' cargo xtask model

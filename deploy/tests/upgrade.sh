@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Upgrades a cluster while it serves, as docs/operating.md, "Upgrading", says: node by node, under writes by clients of both releases, each of which leads for
-# a while; then one node goes back, all are upgraded, and the new rules begin. Nothing that was acknowledged may be lost.
+# Upgrades a cluster node by node as docs/operating.md says, while clients of both releases write. Each release leads for a while, and one node
+# is downgraded. No acknowledged write may be lost. At the end, the new release restores a backup of the earlier one.
 #
-#   deploy/tests/upgrade.sh EARLIER [NEW]
+#   deploy/tests/upgrade.sh EARLIER [NEW [DURABILITY]]
 #
-# Folders of programs; NEW is the release build if not given. Needs root, for network namespaces.
+# Directories of programs; NEW is the release build if not given. DURABILITY is memory or disk. Needs root, for network namespaces.
 set -euo pipefail
 
 [ $# -ge 1 ] || { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0" >&2; exit 2; }
-earlier=$(readlink -f "$1") new=$(readlink -f "${2:-target/release}") name=upgrade-$$
+earlier=$(readlink -f "$1") new=$(readlink -f "${2:-target/release}") durability=${3:-memory} name=upgrade-$$
 lab() { "$new/hovercraft-lab" --name "$name" "$@"; }
 ctl() { lab exec -- "$new/hovercraft-ctl" --config cluster.ron "$@"; }
 
@@ -45,7 +45,9 @@ node() {
 
 work=$(mktemp -d)
 trap 'touch "$work/stop"; lab down >/dev/null 2>&1 || true; wait; rm -rf "$work"' EXIT
-lab up --wire udp --node-program "$earlier/hovercraft-node" >/dev/null
+lab up --wire udp --durability "$durability" --node-program "$earlier/hovercraft-node" >/dev/null
+lab exec -- "$earlier/kvctl" --config cluster.ron put saved yes >/dev/null
+lab exec -- "$earlier/hovercraft-ctl" --config cluster.ron snapshot save "$work/earlier.snapshot" >/dev/null
 load "$earlier" earlier >"$work/earlier" &
 load "$new" new >"$work/new" &
 
@@ -56,17 +58,32 @@ for leader in 1 2 1; do
 done
 node 2 "$new"
 node 1 "$earlier"
-grep -q 'nodes 1, 3 to go' "$work/health" || fail "health does not say who is to go: $(cat "$work/health")"
-! ctl upgrade 2>/dev/null || fail 'the new rules began while nodes of the earlier release took part'
+protocols=$(ctl status --json | jq '[.[].protocol | numbers] | unique | length')
+[ "$protocols" -ge 1 ] || fail 'status names no protocol version'
+if [ "$protocols" -gt 1 ]; then
+    grep -q 'nodes 1, 3 to go' "$work/health" || fail "health does not say who is to go: $(cat "$work/health")"
+    ! ctl upgrade 2>/dev/null || fail 'the new rules began while nodes of the earlier release took part'
+fi
 node 1 "$new"
 node 3 "$new"
-grep -q 'hovercraft-ctl upgrade' "$work/health" || fail "health does not say what is left: $(cat "$work/health")"
-ctl upgrade >/dev/null
+if [ "$protocols" -gt 1 ]; then
+    grep -q 'hovercraft-ctl upgrade' "$work/health" || fail "health does not say what is left: $(cat "$work/health")"
+    ctl upgrade >/dev/null
+fi
 sleep 1
 well
 
 touch "$work/stop"
 wait
+ctl compare >/dev/null || fail 'the states differ'
+if [ "$durability" = disk ]; then
+    # With no other node to get the state from, each has to read what both releases wrote.
+    lab power-cut >/dev/null
+    for id in 1 2 3; do
+        lab restart --node "$id" --node-program "$new/hovercraft-node" >/dev/null
+    done
+    well
+fi
 for client in earlier new; do
     acknowledged=$(cat "$work/$client")
     there=$(lab exec -- "$new/kvctl" --config cluster.ron --json get "$client" | jq -r '.value | tonumber')
@@ -74,3 +91,11 @@ for client in earlier new; do
     [ "$there" -ge "$acknowledged" ] || fail "$client client: $acknowledged writes acknowledged, $there there"
     printf '%s client: %d writes acknowledged, %d there\n' "$client" "$acknowledged" "$there"
 done
+
+lab down >/dev/null
+printf '#!/usr/bin/env bash\nexec %q "$@" --restore %q\n' "$new/hovercraft-node" "$work/earlier.snapshot" >"$work/restoring"
+chmod +x "$work/restoring"
+lab up --wire udp --durability "$durability" --node-program "$work/restoring" >/dev/null
+saved=$(lab exec -- "$new/kvctl" --config cluster.ron --json get saved | jq -r .value)
+[ "$saved" = yes ] || fail 'the backup of the earlier release was not restored'
+printf 'the backup of the earlier release was restored\n'
