@@ -65,14 +65,22 @@ struct Work {
 pub type Saved = (Point, Vec<u8>);
 
 impl Disk {
-    /// A copy of a stopped node's disk, as a snapshot of its volume would be. It has promised nothing.
+    /// A copy of a stopped node's disk, as a snapshot of its volume would be.
     #[must_use]
     pub fn copy(&self) -> Self {
         Self {
             files: self.files.copy(),
             identity: self.identity.clone(),
+            promises: self.promises.clone(),
             ..Self::new(self.knobs, 0)
         }
+    }
+
+    /// Puts an older copy in the place of a stopped node's disk. What was durable once still justifies the node's past acknowledgements.
+    pub fn roll_back(&mut self, older: Self) {
+        let highest = self.promises.highest;
+        *self = older;
+        self.promises.highest = highest;
     }
 
     /// An empty one.

@@ -14,7 +14,7 @@ use super::Disk;
 use crate::checks::book::digest;
 use crate::checks::{Found, Violation};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Promises {
     synced: Log,
     /// The batch under way: found whole, or not at all.

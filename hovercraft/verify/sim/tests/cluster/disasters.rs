@@ -16,13 +16,13 @@ fn suspicions(cluster: &Cluster, node: u8) -> Suspicions {
 }
 
 /// Stops a node, and copies its disk.
-fn copy_of(cluster: &mut Cluster, node: u8) -> Option<Disk> {
+fn copy_of(cluster: &mut Cluster, node: u8) -> Disk {
     cluster.crash(node);
-    cluster.nodes[usize::from(node - 1)].disk.as_ref().map(Disk::copy)
+    cluster.nodes[usize::from(node - 1)].disk.as_ref().unwrap().copy()
 }
 
-fn restart_on(cluster: &mut Cluster, node: u8, disk: Option<Disk>) {
-    cluster.nodes[usize::from(node - 1)].disk = disk;
+fn restart_on(cluster: &mut Cluster, node: u8, older: Disk) {
+    cluster.nodes[usize::from(node - 1)].disk.as_mut().unwrap().roll_back(older);
     cluster.restart(node);
 }
 
@@ -44,7 +44,7 @@ fn hc18b_a_rolled_back_follower_is_named_and_no_other() {
         assert_eq!(suspicions(&cluster, leader), Suspicions::default(), "seed {seed}");
         cluster.crash(victim);
         restart_on(&mut cluster, victim, older);
-        run_unchecked(&mut cluster, 1_000);
+        cluster.run_until(cluster.now + ms(1_000)).unwrap();
         let named: Vec<NodeId> = suspicions(&cluster, leader).rolled_back.iter().collect();
         assert_eq!(named, [NodeId::new(victim).unwrap()], "seed {seed}");
     }
@@ -67,12 +67,8 @@ fn hc18a_two_histories_are_not_both_served() {
         cluster.restart(1);
         run_unchecked(&mut cluster, 2_000);
         let stopped = [1, 2, 3].map(|node| suspicions(&cluster, node).conflict.is_some());
-        // Either side may win the election. The other one stops, or is cut back if it has committed nothing.
-        let leader = cluster.leader().map(|leader| usize::from(leader - 1));
-        assert!(
-            stopped[0] || leader == Some(0) || stopped[1] || stopped[2],
-            "seed {seed}: {stopped:?}, {leader:?}"
-        );
+        // Either side may win the election. The other one stops.
+        assert!(stopped.contains(&true), "seed {seed}: the leader is {:?}", cluster.leader());
     }
 }
 
