@@ -88,7 +88,12 @@ fn show(cli: &Context<'_>) -> Result<String, Failure> {
 }
 
 fn apply(cli: &Context<'_>, end: Instant) -> Result<String, Failure> {
-    let seen = survey(cli.group, cli.timeout);
+    let mut seen = survey(cli.group, cli.timeout);
+    // An election may be in progress.
+    while seen.leader().is_none() && seen.is_answered() && Instant::now() < end {
+        thread::sleep(PAUSE);
+        seen = survey(cli.group, cli.timeout);
+    }
     let (at, leader) = seen.leader().ok_or_else(nobody_leads)?;
     let before = in_force_at(at, cli.timeout).map_err(|error| explain(leader.node, &error))?;
     // An earlier release cannot catch up by a snapshot that has higher limits than its log.

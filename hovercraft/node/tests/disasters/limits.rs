@@ -22,7 +22,8 @@ fn limits_are_changed_through_the_log(on_disk: bool) {
     site.healthy();
     site.write(1);
     site.advises(0, "sessions", "`hovercraft-ctl limits apply`");
-    site.stop(&[3]);
+    let stopped = site.leader();
+    site.stop(&[stopped]);
     site.edit("sessions_max: 2", "sessions_max: 50");
     assert!(apply(&site).contains("sessions_max: 2 -> 50"));
 
@@ -37,13 +38,17 @@ fn limits_are_changed_through_the_log(on_disk: bool) {
     assert_eq!(client.call(Kind::Write, &put), Err(CallError::Refused(Reason::TooLarge)));
     apply(&site);
     wait_for("a long request", || client.call(Kind::Write, &put).ok());
-    let shown: serde_json::Value =
-        serde_json::from_str(&site.ctl(&["limits", "show", "--json"]).1).unwrap();
+    let shown: serde_json::Value = wait_for("the limits in force", || {
+        serde_json::from_str(&site.ctl(&["limits", "show", "--json"]).1).ok()
+    });
     assert_eq!(
         (&shown["in_force"]["request_max"], &shown["in_force"]),
         (&65_536.into(), &shown["file"])
     );
-    assert!(site.files.get(1, "/config").contains("limits.request_max is 64KiB in force and 1KiB"));
+    wait_for("the limits in a node's configuration", || {
+        let config = site.files.get(stopped % 3 + 1, "/config");
+        config.contains("limits.request_max is 64KiB in force and 1KiB").then_some(())
+    });
 
     site.edit("sessions_max: 50", "sessions_max: 1");
     let (code, _, err) = site.ctl(&["limits", "apply"]);
@@ -51,7 +56,7 @@ fn limits_are_changed_through_the_log(on_disk: bool) {
     site.edit("sessions_max: 1", "sessions_max: 40");
     apply(&site);
 
-    site.start(&[3]);
+    site.start(&[stopped]);
     site.assert_whole();
     if on_disk {
         site.stop(&[1, 2, 3]);

@@ -15,7 +15,6 @@ in_both_modes!(
     a_waiting_change_is_completed,
     a_node_with_another_multicast_group_gets_the_right_one,
     a_node_of_another_cluster_is_stopped,
-    a_stopping_node_ends_when_the_others_are_back,
     an_overloaded_cluster_gets_less_load
 );
 
@@ -123,9 +122,11 @@ fn a_waiting_change_is_completed(on_disk: bool) {
 
 fn a_node_with_another_multicast_group_gets_the_right_one(on_disk: bool) {
     let mut site = Site::serving(on_disk, &[]);
-    site.edit(".7:8200", ".8:8200");
-    site.restart(3);
-    site.edit(".8:8200", ".7:8200");
+    let other = site.files.directory.join("other.ron");
+    let text = fs::read_to_string(&site.files.config).unwrap();
+    fs::write(&other, text.replace(".7:8200", ".8:8200")).unwrap();
+    site.stop(&[3]);
+    site.nodes.insert(3, site.spawn(3, &other));
     site.advises(3, "multicast", ".7:8200\"` into its cluster.ron, and start it again");
     site.restart(3);
     site.assert_whole();
@@ -147,14 +148,16 @@ fn a_node_of_another_cluster_is_stopped(on_disk: bool) {
     site.assert_whole();
 }
 
-fn a_stopping_node_ends_when_the_others_are_back(on_disk: bool) {
-    let mut site = Site::new(3, on_disk, r#"stop_wait: "5min""#);
+/// On disk a node ends without waiting.
+#[test]
+fn a_stopping_node_ends_when_the_others_are_back() {
+    let mut site = Site::new(3, false, r#"stop_wait: "5min""#);
     site.start(&[1, 2, 3]);
     site.write(3);
     site.healthy();
     site.stop(&[3]);
     site.write(3);
-    site.nodes[&2].signal("TERM");
+    site.nodes[&2].signal("-TERM");
     site.advises(2, "stays", "wait: it ends when the others can do without it");
     site.start(&[3]);
     assert_eq!(site.nodes.get_mut(&2).unwrap().end(), Some(0));
