@@ -73,7 +73,7 @@ pub struct Attendant {
     watch: Watch,
     span: Span,
     /// Taken when it ends.
-    _admin: Admin,
+    admin: Option<Admin>,
 }
 
 trait Turns {
@@ -106,6 +106,13 @@ impl Attendant {
     }
 }
 
+impl Drop for Attendant {
+    fn drop(&mut self) {
+        // The admin endpoint ends first, because it uses the node.
+        drop(self.admin.take());
+    }
+}
+
 /// Logs of this process go to standard error, those of each node in a span `node` with its number.
 pub fn log_to_stderr() {
     let read = logs::init("info", false);
@@ -132,7 +139,7 @@ pub(crate) fn start<S: Service + Send + 'static>(
         TcpListener::bind(address).map_err(|cause| StartError::Admin { address, cause })?;
     let ends = Ends { network, application, wake_network: None, wake_application: None };
     let Halves { network, application, handle } = halves(plan, make, ends.coalescing())?;
-    let _admin = Admin::start(listener, handle.clone())?;
+    let admin = Some(Admin::start(listener, handle.clone())?);
     let stepped = Stepped(Box::new(Both { network, application }));
-    Ok((stepped, Attendant { handle, watch: Watch::new(Instant::now()), span, _admin }))
+    Ok((stepped, Attendant { handle, watch: Watch::new(Instant::now()), span, admin }))
 }
