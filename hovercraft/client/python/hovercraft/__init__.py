@@ -21,8 +21,9 @@ import threading
 import warnings
 import weakref
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Callable, Deque, Dict, Optional, Tuple, Union
+from typing import Any, Optional, Union
 
 from . import _library
 
@@ -98,7 +99,7 @@ class _Session:
         connect_timeout: float,
         request_timeout: float,
     ) -> None:
-        self.client: Optional[int] = None
+        self.client: int | None = None
         self.pid = os.getpid()
         self.library = _library.load()
         milliseconds = (max(1, round(1000 * seconds)) for seconds in (connect_timeout, request_timeout))
@@ -224,7 +225,7 @@ def _close_dropped(loop: asyncio.AbstractEventLoop, session: _Session) -> None:
 
 @dataclass
 class _Call:
-    future: "asyncio.Future[Answer]"
+    future: asyncio.Future[Answer]
     deadline: float
     submitted: bool = False
 
@@ -235,10 +236,10 @@ class AsyncClient(_Connecting):
     def _begin(self) -> None:
         self._session: Optional[_Session] = None
         # In the order of their deadlines.
-        self._open: Dict[int, _Call] = {}
-        self._reopening: Optional["asyncio.Future[AsyncClient]"] = None
+        self._open: dict[int, _Call] = {}
+        self._reopening: asyncio.Future[AsyncClient] | None = None
         self._wake = _weakly(self._turn)
-        self._waiting: Deque[Tuple[int, int, bytes]] = deque()
+        self._waiting: deque[tuple[int, int, bytes]] = deque()
         self._outcomes = (_library.Outcome * _OUTCOMES)()
         self._tag = 0
         self._timer: Optional[asyncio.TimerHandle] = None
@@ -298,7 +299,7 @@ class AsyncClient(_Connecting):
             self._loop.call_soon(self._wake)
         return await future
 
-    async def _reopened(self, reopening: "asyncio.Future[AsyncClient]") -> None:
+    async def _reopened(self, reopening: asyncio.Future[AsyncClient]) -> None:
         try:
             await asyncio.wait_for(asyncio.shield(reopening), self._arguments[3])
         except asyncio.TimeoutError:

@@ -65,7 +65,8 @@ class Forked(unittest.TestCase):
             await inherited.close()
 
         loop = asyncio.new_event_loop()
-        inherited = loop.run_until_complete(hovercraft.AsyncClient(CONFIG, connect_timeout=30, request_timeout=30).__aenter__())
+        inherited = hovercraft.AsyncClient(CONFIG, connect_timeout=30, request_timeout=30)
+        loop.run_until_complete(inherited.__aenter__())
         with hovercraft.Client(CONFIG, connect_timeout=30, request_timeout=30) as client:
             self.assert_adds_eight(client, lambda: asyncio.run(add()))
         loop.run_until_complete(add())
