@@ -29,7 +29,7 @@ pub struct Limits {
     pub sessions_max: u32,
     /// Numbers above a session's floor that may be in use.
     pub session_window: u32,
-    /// Longest reply that snapshots keep for repetitions, in bytes. Each node keeps longer ones by itself.
+    /// Longest reply that snapshots keep for retries, in bytes. Each node keeps longer ones by itself.
     pub reply_keep_max: u32,
     /// Bytes of kept replies: as many of the longest as fit in here are kept, for any number of sessions and ids (HC12).
     pub replies_bytes_max: u64,

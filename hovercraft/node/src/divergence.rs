@@ -1,6 +1,6 @@
 //! The alarm that the members' states differ (design HC18d).
 //!
-//! Whoever compares states tells every member the result. Each member keeps the alarm, so it outlasts a change of leader. It ends
+//! The program that compares states tells every member the result. Each member keeps the alarm, so it outlasts a change of leader. It ends
 //! when a comparison that includes the suspects finds equal states.
 
 use core::fmt;

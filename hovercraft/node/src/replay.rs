@@ -1,4 +1,4 @@
-//! Executes a stored log on a replica that talks to nobody: at a start, and for a recovery.
+//! Executes a stored log on a replica that sends nothing: at a start, and for a recovery.
 
 use core::time::Duration;
 
@@ -11,7 +11,7 @@ use hovercraft::snapshot::Taken;
 use r2p2::service::Service;
 use raft_core::ids::LogIndex;
 
-/// Two fresh halves. They answer nobody (HC3b).
+/// Two fresh halves. They answer no client (HC3b).
 pub(crate) struct Replay<'a, S> {
     pub(crate) now: Duration,
     pub(crate) replica: &'a mut Replica,

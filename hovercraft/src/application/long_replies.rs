@@ -1,4 +1,4 @@
-//! Replies above `reply_keep_max`, kept for repetitions within a budget of bytes (design HC7d).
+//! Replies above `reply_keep_max`, kept for retries within a budget of bytes (design HC7d).
 //!
 //! They are no part of the replicated state: a snapshot has none of them. A reply goes when its slot is reused, which the client's
 //! acknowledgement allows. Slots are reused lowest first, so the highest ones are the most likely to be stale and are evicted first.

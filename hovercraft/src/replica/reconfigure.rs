@@ -23,7 +23,7 @@ pub enum ReconfigureError {
     #[error("this node does not lead")]
     NotLeader,
     /// One configuration at a time.
-    #[error("another change is under way")]
+    #[error("another change is in progress")]
     Busy,
     /// The limits contradict each other.
     #[error(transparent)]

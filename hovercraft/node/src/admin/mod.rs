@@ -81,7 +81,7 @@ pub(crate) use self::noticed::{LogEnd, Noticed};
 /// Bytes of a MAC.
 const MAC_LEN: usize = 16;
 
-/// The endpoint of one node. Dropping it ends it; requests under way are answered.
+/// The endpoint of one node. Dropping it ends it; requests in flight are answered.
 #[derive(Debug)]
 pub(crate) struct Admin {
     address: SocketAddr,

@@ -152,7 +152,7 @@ impl Notices {
     }
 }
 
-/// The birth that an earlier process on this directory took part in. The incarnation begins with the time at which the directory was made.
+/// The bootstrap that an earlier process on this directory took part in. The incarnation begins with the time at which the directory was made.
 fn born_on_disk(handle: &Handle, view: &View) -> Option<Born> {
     handle.boards().disk.as_ref().filter(|_| view.is_founder)?;
     let age = crate::settings::age_of(view.status.incarnation)?;

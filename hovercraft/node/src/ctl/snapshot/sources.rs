@@ -35,7 +35,7 @@ pub(super) struct Sources {
 enum Wanted {
     /// A leader had committed this index when the command began.
     Committed(u64),
-    /// Nobody leads: everything that these survivors hold, whose most advanced log ends here.
+    /// No node leads: everything that these survivors hold, whose most advanced log ends here.
     WholeLog(Vec<Member>, u64),
 }
 
@@ -143,7 +143,7 @@ impl Sources {
                  directories, `hovercraft-node recover` keeps the rest"
             ))),
             Wanted::WholeLog(survivors, _) => Ok(Some(format!(
-                "nobody leads, so this backup has the whole of the most advanced log; {}",
+                "no node leads, so this backup has the whole of the most advanced log; {}",
                 completeness(head, survivors)
             ))),
         }
