@@ -34,7 +34,7 @@ fn allocations(server: &TestServer, workload: &str, requests: u64) -> u64 {
     );
     let plan = Plan::new(&Arguments::try_parse_from(line.split_whitespace()).unwrap()).unwrap();
     let clock = Clock::start();
-    let options = Options { clock, ..Options::default() };
+    let options = Options { clock, open_max: 256, ..Options::default() };
     let tick = Duration::from_millis(1);
     let before = measure::allocations();
     let connections = Connections::open(&plan.cluster, &options, (7, 0), 2, tick).unwrap();
@@ -49,7 +49,7 @@ fn allocations(server: &TestServer, workload: &str, requests: u64) -> u64 {
         recorder: None,
         epoch_ns: 0,
     };
-    // The first third of a second is silent: more requests are open then than in any later stall of the machine.
+    // The first third of a second is silent, which fills both windows. So no later stall of the machine makes the buffers grow.
     let start = clock.now();
     let measures = thread::scope(|scope| {
         scope.spawn(|| {
@@ -69,7 +69,7 @@ fn more_requests_take_no_more_allocations() {
     for workload in ["kv", "stss_0_24_8"] {
         let (few, many) =
             (allocations(&server, workload, 2_000), allocations(&server, workload, 8_000));
-        // One allocation per request would make 6000 more; a longer stall makes some.
+        // One allocation per request would make 6000 more.
         assert!(many < few + 300, "{workload}: {few} for 2000 requests, {many} for 8000");
         assert!(few > 0, "the counter counts");
     }
