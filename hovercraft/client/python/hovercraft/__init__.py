@@ -101,6 +101,7 @@ class _Session:
     ) -> None:
         self.client: int | None = None
         self.pid = os.getpid()
+        self.one_at_a_time = threading.Lock()
         self.library = _library.load()
         milliseconds = (max(1, round(1000 * seconds)) for seconds in (connect_timeout, request_timeout))
         options = _library.Options(group, *milliseconds, 0)
@@ -154,9 +155,9 @@ class Client(_Connecting):
     """Calls that block. Threads may share it, and then wait for each other: one each is faster."""
 
     def _begin(self) -> None:
-        self._session = _Session(*self._arguments)
-        self._one_at_a_time = threading.Lock()
-        weakref.finalize(self, self._session.close_dropped).atexit = False
+        session = _Session(*self._arguments)
+        weakref.finalize(self, session.close_dropped).atexit = False
+        self._session = session
 
     def write(self, body: _Body) -> Answer:
         """Has every node execute a request, once."""
@@ -167,10 +168,10 @@ class Client(_Connecting):
         return self._call(_library.READ, body)
 
     def close(self) -> None:
-        if self._session.is_inherited():
-            self._one_at_a_time = threading.Lock()
-        with self._one_at_a_time:
-            self._session.close()
+        session = self._session
+        # The lock of an inherited session may be held by a thread that the child does not have.
+        with threading.Lock() if session.is_inherited() else session.one_at_a_time:
+            session.close()
 
     def _call(self, kind: int, body: _Body) -> Answer:
         body = _bytes(body)
@@ -180,10 +181,12 @@ class Client(_Connecting):
             except ConnectError as error:
                 raise NotExecuted(str(error)) from error
         outcome = _library.Outcome()
-        with self._one_at_a_time:
-            self._session.library.hovercraft_call(
-                self._session.opened(), kind, body, len(body), ctypes.byref(outcome)
-            )
+        # After a fork, another thread may replace the session meanwhile.
+        session = self._session
+        session.opened()  # A closed session of the parent may be locked for good.
+        with session.one_at_a_time:
+            client = session.opened()
+            session.library.hovercraft_call(client, kind, body, len(body), ctypes.byref(outcome))
             # The library keeps what it points to until the next call.
             ended = _ended(outcome)
         if isinstance(ended, Exception):
