@@ -117,6 +117,13 @@ impl Replica {
                 sessions,
                 "that many sessions are open",
             ),
+            (
+                "request_max",
+                wanted.request_max,
+                old.request_max,
+                u64::MAX,
+                "clients may retry a request of that length",
+            ),
             ("plain_ids_max", plain_ids_max, old.plain_ids_max, ids, "that many ids are in use"),
         ];
         for (field, new, old, used, reason) in floors {

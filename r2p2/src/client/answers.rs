@@ -225,6 +225,10 @@ impl Client {
             Reason::UnknownSession if self.config.mode == Mode::Session && !open.closes => {
                 self.lose_session(place, refusal == Refusal::UNKNOWN_SESSION_IN_LOG);
             }
+            // The limit can be raised, and a node that has not learned of it may refuse a retry of what was executed.
+            Reason::TooLarge if open.tries > 1 => {
+                self.end(place, |tag, number| Event::Unknown { tag, number });
+            }
             // Also of a closing: a session that nobody knows is closed.
             reason => self.end(place, |tag, number| Event::Refused { tag, number, reason }),
         }

@@ -39,6 +39,7 @@ impl Routes {
     pub(super) fn apply_limits(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         self.authorize(request)?;
         let wanted = Box::new(Limits::from(decode::<Values>(request, "limits")?));
+        self.check_buffers(&wanted)?;
         let asked = self.handle.ask_network(|answer| NetworkQuestion::Limits(wanted, answer));
         let later = |text: &str| Answer::text(Status::ServiceUnavailable, text);
         match asked.map_err(unavailable)? {
@@ -48,6 +49,26 @@ impl Routes {
                 Err(later(&why.to_string()))
             }
             Err(why) => Err(Answer::text(Status::Conflict, &why.to_string())),
+        }
+    }
+
+    /// A running node keeps the buffers that it started with.
+    fn check_buffers(&self, wanted: &Limits) -> Result<(), Answer> {
+        let resources = &self.handle.plan().group.node.resources;
+        let (request, reply) = (wanted.request_max as usize, wanted.reply_max as usize);
+        let buffers = [
+            ("body_bytes", resources.body_bytes, 2 * request),
+            ("unordered_bytes", resources.unordered_bytes, request),
+            ("kept_replies_bytes", resources.kept_replies_bytes, reply),
+        ];
+        match buffers.into_iter().find(|(_, size, needed)| size < needed) {
+            None => Ok(()),
+            Some((name, _, needed)) => {
+                let why = format!(
+                    "these limits need resources.{name} of {needed} bytes: raise it and restart the nodes one by one first"
+                );
+                Err(Answer::text(Status::Conflict, &why))
+            }
         }
     }
 

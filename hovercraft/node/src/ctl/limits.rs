@@ -99,8 +99,19 @@ fn apply(cli: &Context<'_>, end: Instant) -> Result<String, Failure> {
     // An earlier release cannot catch up by a snapshot that has higher limits than its log.
     let answers = ask_each(&leader.members, |member| in_force_at(member.admin, cli.timeout));
     for (member, answer) in leader.members.iter().zip(answers) {
-        if let Err(error @ AdminError::Refused { status: 404, .. }) = answer {
-            return Err(explain(member.id, &error));
+        match answer {
+            Err(error @ AdminError::Refused { status: 404, .. }) => {
+                return Err(explain(member.id, &error));
+            }
+            // Under lower limits, an earlier release writes snapshots that no node can read.
+            Err(error) if !cli.group.limits.cover(&before) => {
+                let (code, why) = explain(member.id, &error);
+                return Err((
+                    code,
+                    format!("{why}; every member must answer before a limit is lowered"),
+                ));
+            }
+            _ => {}
         }
     }
     let wanted = serde_json::to_vec(&Values::from(cli.group.limits)).unwrap_or_default();
