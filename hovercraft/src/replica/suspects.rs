@@ -109,7 +109,7 @@ impl Replica {
         }
     }
 
-    /// S1: whether this append has stopped the node.
+    /// S1: whether this append contradicts what is committed, or an earlier one has stopped the node.
     pub(super) fn stops_at_conflict(
         &mut self,
         leader: Member,
@@ -118,6 +118,12 @@ impl Replica {
     ) -> bool {
         if self.suspects.conflict.is_none() && append.term >= self.core.term() {
             let index = self.conflict_with(append, entries);
+            // Without a key, a stranger's packet must not stop a node.
+            let is_member = || newest_configuration(&self.core).names(leader);
+            if index.is_some() && self.settings.keys.is_none() && !is_member() {
+                self.counters.unexpected_packets += 1;
+                return true;
+            }
             self.suspects.conflict = index.map(|index| Conflict { leader: leader.id, index });
         }
         self.suspects.conflict.is_some()
