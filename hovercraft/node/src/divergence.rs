@@ -69,7 +69,15 @@ impl Alarm {
             |open: &Divergence| comparison.missing.iter().any(|one| open.suspects(one.node));
         match comparison.verdict {
             Verdict::Different => {
-                self.open = Some((Instant::now(), Divergence::new(comparison, voters)))
+                let mut new = Divergence::new(comparison, voters);
+                // A member that missed this comparison has not withdrawn its vote.
+                if new.outvoted.is_empty()
+                    && !comparison.missing.is_empty()
+                    && let Some((_, open)) = self.open.take()
+                {
+                    new.outvoted = open.outvoted;
+                }
+                self.open = Some((Instant::now(), new));
             }
             Verdict::Equal | Verdict::Reordered => {
                 _ = self.open.take_if(|(_, open)| !lacks_suspect(open))
@@ -180,6 +188,11 @@ mod tests {
             after(compared(11, &[&[1, 3]], &[2]), &three),
             Some(vec![2]),
             "the suspect is away"
+        );
+        assert_eq!(
+            after(compared(11, &[&[1], &[2]], &[3]), &three),
+            Some(vec![2]),
+            "a witness is away"
         );
         assert_eq!(after(compared(12, &[&[1, 2]], &[3]), &three), None);
         assert_eq!(

@@ -25,7 +25,11 @@ pub(crate) fn completeness(head: &SnapshotHead, survivors: &[Member]) -> String 
     let voters = configuration.voters.iter().chain(&configuration.outgoing);
     let lost = voters.filter(|voter| !survivors.contains(voter));
     let lost = lost.fold(NodeSet::EMPTY, |set, voter| set.or(NodeSet::only(voter.id)));
-    if !configuration.is_quorum(lost) {
+    // Nodes that never saw a joint configuration commit with a majority of the old voters alone.
+    let is_lost = |voters: &[Member]| {
+        2 * voters.iter().filter(|voter| !survivors.contains(voter)).count() > voters.len()
+    };
+    if !is_lost(&configuration.voters) && !is_lost(&configuration.outgoing) {
         return "no acknowledged write is missing: every majority includes one of the survivors"
             .to_owned();
     }

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use stdio::{eprint, eprintln};
 
 use self::place::{Kept, Place};
-use self::sources::Sources;
+use self::sources::{Source, Sources};
 use super::command::command_into;
 use super::{AdminError, Context, Patience, REFUSED, WRONG, say};
 use crate::snapshots::FileBytes;
@@ -140,26 +140,64 @@ fn save(
         let text = "-: standard output is a terminal: send it to a file or a program";
         return Err((WRONG, text.to_owned()));
     }
-    let mut place = if is_passed_on { Place::nameless() } else { Place::hold(file) }?;
+    let hold = || if is_passed_on { Place::nameless() } else { Place::hold(file) };
+    let deliver = |place: Place, head: &SnapshotHead| {
+        let kept = if is_passed_on { place.pass_on().map(|()| None) } else { place.keep(head) };
+        kept.map_err(|why| (REFUSED, why))
+    };
+    let mut place = hold()?;
     let sources = Sources::find(cli, node)?;
+    let (source, mut done) = fetch_applied(cli, &sources, after_panic, &mut place, end)?;
+    if !sources.has_unapplied(source, &done.summary.head) {
+        return Ok(Done { kept: deliver(place, &done.summary.head)?, ..done });
+    }
+    // An entry that ended the other nodes can end this one, so what it has applied is saved first.
+    let mut fallback = None;
+    if is_passed_on {
+        fallback = Some(place);
+    } else {
+        done.kept = deliver(place, &done.summary.head)?;
+    }
+    let (id, applied) = (source.id, done.summary.head.point.index.to_wire());
+    eprintln!(
+        "fetched the state up to index {applied}; node {id} now executes the rest of its log"
+    );
+    let mut place = hold()?;
+    match fetch(cli, source.admin, "/snapshot?whole-log", &mut place, end) {
+        Ok(summary) => {
+            done.caveat = sources.judge(&summary.head).map_err(|why| (REFUSED, why))?;
+            done.kept = done.kept.or(deliver(place, &summary.head)?);
+            done.summary = summary;
+        }
+        Err(Trouble::Here(why) | Trouble::There(why)) => {
+            eprintln!("the rest of the log of node {id} was not saved: {why}");
+            if let Some(place) = fallback {
+                deliver(place, &done.summary.head)?;
+            }
+        }
+    }
+    Ok(done)
+}
+
+/// Fetches the applied state of the first source that gives it.
+fn fetch_applied<'a>(
+    cli: &Context<'_>,
+    sources: &'a Sources,
+    after_panic: bool,
+    place: &mut Place,
+    end: Instant,
+) -> Result<(&'a Source, Done), Failure> {
     let mut refusals = Vec::new();
     // What a panic has left is taken where no service stands any more.
-    for after_panic in [false].into_iter().chain(after_panic.then_some(true)) {
+    for path in ["/snapshot"].into_iter().chain(after_panic.then_some("/snapshot?after-panic")) {
         refusals.clear();
         for source in &sources.ordered {
             let id = source.id;
-            let fetched = fetch(cli, source.admin, sources.path(after_panic), &mut place, end);
-            match fetched.and_then(|summary| {
+            match fetch(cli, source.admin, path, place, end).and_then(|summary| {
                 Ok((sources.judge(&summary.head).map_err(Trouble::There)?, summary))
             }) {
                 Ok((caveat, summary)) => {
-                    let kept = if is_passed_on {
-                        place.pass_on().map(|()| None)
-                    } else {
-                        place.keep(&summary.head)
-                    };
-                    let kept = kept.map_err(|why| (REFUSED, why))?;
-                    return Ok(Done { node: Some(id), summary, kept, caveat });
+                    return Ok((source, Done { node: Some(id), summary, kept: None, caveat }));
                 }
                 // Another node's bytes have no more room here.
                 Err(Trouble::Here(why)) => {

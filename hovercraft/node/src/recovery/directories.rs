@@ -1,7 +1,7 @@
 //! `hovercraft-node recover`: a backup from the data directories of stopped nodes.
 
 use core::time::Duration;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{CommandFactory as _, Parser};
@@ -123,7 +123,15 @@ impl Recovery {
     /// Reads the directories and chooses one.
     pub(crate) fn new(args: Args) -> Result<Self, String> {
         let mut survivors = Vec::new();
+        let output = path::absolute(&args.output).ok();
+        let output = output.and_then(|file| file.parent()?.canonicalize().ok());
         for path in &args.directories {
+            if output.is_some() && path.canonicalize().ok() == output {
+                return Err(format!(
+                    "--output is in {}: name a file outside the data directories",
+                    path.display()
+                ));
+            }
             match Survivor::read(path) {
                 Ok(Some(one)) => survivors.push(one),
                 Ok(None) => eprintln!("{}: its node never joined a cluster", path.display()),
@@ -247,6 +255,16 @@ impl Recovery {
         let whole = self.survivors.iter().filter(|one| one.opened.survey.damage.is_none());
         let whole: Vec<Member> = whole.map(Survivor::member).collect();
         let mut lines = vec![format!("executed the log of {}", self.chosen().path.display())];
+        let covered = self.chosen().opened.survey.snapshot.unwrap_or_default().0.index;
+        let older = self.survivors[1..].iter().filter(|one| {
+            covered > LogIndex::ZERO && one.opened.survey.standing.committed <= covered
+        });
+        lines.extend(older.map(|one| {
+            format!(
+                "{} ends before that log begins, so they were not compared. If a disk went back in time, recover it separately",
+                one.path.display()
+            )
+        }));
         lines.extend(
             self.args.skip.iter().map(|index| format!("SKIPPED the request at index {index}")),
         );

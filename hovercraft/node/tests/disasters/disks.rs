@@ -64,9 +64,9 @@ fn a_node_whose_history_was_overwritten_stops_and_keeps_it() {
     site.stop(&[1, 2]);
     put_back(&site, 2, "older");
     site.start(&[2, 3]);
-    // With a higher term node 1 would win an election, and the other two would stop instead.
-    wait_for("the same term", || {
-        let has_come = term(&site, site.leader()) >= lost_term;
+    // Otherwise node 1 could win an election, and the other two would stop instead.
+    wait_for("a higher term", || {
+        let has_come = term(&site, site.leader()) > lost_term;
         has_come.then_some(()).or_else(|| site.ctl(&["transfer"]).0.and(None))
     });
     let first_history = site.written.clone();
@@ -81,6 +81,8 @@ fn a_node_whose_history_was_overwritten_stops_and_keeps_it() {
     site.renew(1);
     site.assert_whole();
     site.written = first_history;
+    let file = |name| site.files.directory.join(name);
+    fs::rename(file("history.snapshot"), file("rescue.snapshot")).unwrap();
     site.restore();
     site.assert_whole();
 }

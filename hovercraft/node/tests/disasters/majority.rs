@@ -1,8 +1,13 @@
 //! A majority is down, or lost for good.
 
+use core::time::Duration;
+
+use hovercraft_client::Kind;
+use kv::Request;
+
 use super::in_both_modes;
 use super::page::Step;
-use super::site::Site;
+use super::site::{Site, encoded};
 use crate::support::wait_for;
 
 in_both_modes!(the_most_advanced_survivor_is_saved);
@@ -53,6 +58,8 @@ fn stopped_directories_are_recovered_to_the_end_of_their_log() {
     let said = site.run(Step::RecoverSurvivors, 0, &[("DIRS", &format!("data/1 data/{leader}"))]);
     assert!(said.contains(&format!("executed the log of data/{leader}")), "{said}");
     assert!(said.contains("WRITES MAY BE MISSING"), "{said}");
+    let (code, _, err) = site.attempt(Step::RecoverSurvivors, 0, &[("DIRS", "data/1 .")]);
+    assert!(code == Some(1) && err.contains("outside the data directories"), "{err}");
     site.restore();
     site.assert_whole();
     let (code, _, err) = site.attempt(Step::RecoverSurvivors, 0, &[("DIRS", "data/1")]);
@@ -70,4 +77,26 @@ fn voters_with_directories_are_started_again() {
     site.assert_whole();
     let notes = site.health()["notes"].to_string();
     assert!(notes.contains("was born EMPTY"), "the note outlasts a restart: {notes}");
+}
+
+#[test]
+fn a_fatal_entry_in_the_last_survivors_log_does_not_cost_its_state() {
+    // The request has to reach the leader before that notices its lost majority.
+    let (mut site, leader) = wait_for("a survivor with an uncommitted entry", || {
+        let mut site = Site::serving(false, &[1, 2, 3]);
+        let (mut client, leader) = (site.files.client(), site.leader());
+        site.nodes.retain(|&id, _| id == leader);
+        let abort = encoded(Request::Put { key: b"fault", value: b"abort" });
+        let before = site.files.status(leader)?.last;
+        client.submit(Kind::Write, &abort, 0).unwrap();
+        assert_eq!(client.poll(Duration::from_millis(100)).count(), 0);
+        let after =
+            wait_for("no leader", || site.files.status(leader).filter(|it| it.role != "leader"));
+        (after.last > before).then_some((site, leader))
+    });
+    let said = site.run(Step::SaveSurvivors, 0, &[]);
+    assert!(said.contains("was not saved") && said.contains("WRITES MAY BE MISSING"), "{said}");
+    assert_eq!(site.nodes.get_mut(&leader).unwrap().end(), None);
+    site.restore();
+    site.assert_whole();
 }

@@ -37,7 +37,7 @@ fn an_entry_that_hangs_every_replay_is_named_and_skipped() {
     site.trigger("hang");
     let index = index_in(&site.advises(0, "entry", "hovercraft-node recover --skip"));
     ALL.into_iter().for_each(|id| assert_live(&site, id));
-    // Another entry moves the commit mark on disk past the first, so the next start hangs in its replay.
+    // Later entries move the commit mark on disk past the first, so the next start hangs in its replay.
     let put = super::site::encoded(kv::Request::Put { key: b"later", value: b"1" });
     let has_mark = |site: &Site| {
         let ends: Vec<_> = ALL
@@ -47,7 +47,7 @@ fn an_entry_that_hangs_every_replay_is_named_and_skipped() {
             })
             .collect();
         ends.iter().all(|noticed| {
-            noticed["log_end"]["index"].as_u64().unwrap() > index.parse::<u64>().unwrap() + 1
+            noticed["log_end"]["index"].as_u64().unwrap() > index.parse::<u64>().unwrap() + 3
         })
     };
     wait_for("later entries", || {

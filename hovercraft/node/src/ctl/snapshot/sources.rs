@@ -36,7 +36,9 @@ enum Wanted {
     /// A leader had committed this index when the command began.
     Committed(u64),
     /// No node leads: everything that these survivors hold, whose most advanced log ends here.
-    WholeLog(Vec<Member>, u64),
+    WholeLog(Vec<Member>, LogEnd),
+    /// No node leads, and the logs cannot be ranked, because a node does not tell the term of its last entry.
+    LongestLog,
 }
 
 impl Source {
@@ -113,18 +115,17 @@ impl Sources {
         Ok(Self { ordered, wanted, is_named: node.is_some() })
     }
 
-    /// The request for a snapshot.
-    pub(super) fn path(&self, after_panic: bool) -> &'static str {
-        match self.wanted {
-            _ if after_panic => "/snapshot?after-panic",
-            Wanted::Committed(_) => "/snapshot",
-            Wanted::WholeLog(..) => "/snapshot?whole-log",
-        }
+    /// Whether this source's log has entries after its snapshot that the backup needs.
+    pub(super) fn has_unapplied(&self, source: &Source, head: &SnapshotHead) -> bool {
+        !matches!(self.wanted, Wanted::Committed(_))
+            && head.panicked.is_none()
+            && source.noticed.log_end.is_some_and(|end| end.index > head.point.index.to_wire())
     }
 
     /// What the operator must know about this snapshot. An error if another member should be asked instead.
     pub(super) fn judge(&self, head: &SnapshotHead) -> Result<Option<String>, String> {
         let index = head.point.index.to_wire();
+        let end = LogEnd { term: head.point.term.to_wire(), index };
         match &self.wanted {
             _ if head.panicked.is_some() => Ok(None),
             Wanted::Committed(commit) if index >= *commit => Ok(None),
@@ -138,9 +139,14 @@ impl Sources {
                     Err(why)
                 }
             }
-            Wanted::WholeLog(_, last) if index < *last => Ok(Some(format!(
-                "WRITES MAY BE MISSING: nobody leads, this backup ends at index {index}, and a survivor's log at {last}. For data \
-                 directories, `hovercraft-node recover` keeps the rest"
+            Wanted::LongestLog => Ok(Some(format!(
+                "WRITES MAY BE MISSING: no node leads, this backup ends at index {index}, and a survivor does not tell how advanced \
+                 its log is. For data directories, `hovercraft-node recover` keeps everything"
+            ))),
+            Wanted::WholeLog(_, last) if end < *last => Ok(Some(format!(
+                "WRITES MAY BE MISSING: no node leads, this backup ends at index {index} of term {}, and a survivor's log at index {} \
+                 of term {}. For data directories, `hovercraft-node recover` keeps the rest",
+                end.term, last.index, last.term
             ))),
             Wanted::WholeLog(survivors, _) => Ok(Some(format!(
                 "no node leads, so this backup has the whole of the most advanced log; {}",
@@ -190,6 +196,8 @@ fn order_by_log(sources: &mut [Source], node: Option<u8>) -> Result<Wanted, Fail
     let by_term = sources.iter().all(|one| one.noticed.log_end.is_some());
     sources.sort_by_key(|one| Reverse(one.end(by_term)));
     let read = sources.iter().filter(|one| node.is_none_or(|node| one.id == node));
-    let last = sources.first().map_or(0, |first| first.end(by_term).index);
-    Ok(Wanted::WholeLog(read.filter_map(Source::member).collect(), last))
+    Ok(match sources.first().filter(|_| by_term) {
+        Some(first) => Wanted::WholeLog(read.filter_map(Source::member).collect(), first.end(true)),
+        None => Wanted::LongestLog,
+    })
 }
