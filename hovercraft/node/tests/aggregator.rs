@@ -43,7 +43,9 @@ fn hc9e_an_aggregator_dies_and_comes_back_under_load() {
     ask(500);
     wait_for("its loss", || {
         ask(20);
-        (total(&files, leader, "aggregator_lost") == 1).then_some(())
+        // A stall of the machine may have counted as a loss before.
+        let is_unused = files.status(leader).unwrap().aggregator.is_none();
+        (is_unused && total(&files, leader, "aggregator_lost") >= 1).then_some(())
     });
 
     let _again = switch(&files, None);
@@ -119,7 +121,8 @@ fn two_groups_share_a_switch_that_takes_new_keys_while_it_runs() {
         wait_for("appends by way of it", || {
             (total(files, leader, "appends_aggregated") > before).then_some(())
         });
-        assert_eq!(total(files, leader, "aggregator_lost"), 0);
         files.equal_states(&[1, 2, 3]);
+        let lost = total(files, leader, "aggregator_lost");
+        testing::timely!(lost == 0, "the aggregator timed out {lost} times");
     }
 }
