@@ -80,7 +80,8 @@ build_tests() { cargo build --locked "${others[@]}" --tests --examples; }
 second_samples=(every_fault_is_what_it_says_on_{af_packet,vhost} hc12_warm_threads_allocate_nothing_{raft,unreplicated}
     the_leaders_packets_are_those_of_table_1_on_dpdk instructions_are_counted_and_compared cluster::raft_serves_in_both_thread_forms
     a_switch_killed_and_started_again what_is_told_of_a_cluster_is_printed_with_care
-    torments_of_3_5_and_7_nodes_are_survived hc9_hc10_so_is_one_with_an_aggregator_and_a_middlebox)
+    torments_of_3_5_and_7_nodes_are_survived hc9_hc10_so_is_one_with_an_aggregator_and_a_middlebox
+    disasters::links::{a_link_is_plugged,an_igmp_querier,multicast_is_replaced,a_slow_link,unused_xdp_rings})
 
 tests() {
     local name skipped=()
@@ -163,11 +164,6 @@ two_releases() {
         --node-program "$target/earlier/$1/release/hovercraft-node" --other-node-program "$target/release/hovercraft-node"
 }
 
-firewall() {
-    command -v nft >/dev/null || install nftables
-    deploy/tests/firewall.sh "$target/release"
-}
-
 # What others install, in plain Debian.
 packages() {
     command -v debootstrap >/dev/null || install debootstrap
@@ -234,6 +230,7 @@ need_dpdk
 command -v valgrind >/dev/null || install valgrind
 command -v jq >/dev/null || install jq
 command -v redis-server >/dev/null || install redis-server
+[ "$(id -u)" -ne 0 ] || command -v nft >/dev/null || install nftables
 if ! command -v shellcheck >/dev/null && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
     install shellcheck
 fi
@@ -289,7 +286,7 @@ if [ "$size" = long ]; then
     root_step 'torment with power cuts' torment "$seed" disk
     root_step 'torment of Redis' torment "$seed" disk redis
     step 'faults planted in BPF programs' deploy/tests/bpf-planted.sh
-    root_step 'firewall and NAT' firewall
+    root_step 'firewall and NAT' deploy/tests/firewall.sh "$target/release"
     root_step 'packages' packages
     step 'rolling restarts' deploy/tests/rolling.sh 100 "$target/release"
     step 'containers' deploy/tests/containers.sh "$target/release"

@@ -78,7 +78,7 @@ groups:
           summary: Member {{ $labels.peer }} of {{ $labels.job }} is {{ $value }} entries behind its leader {{ $labels.instance }}.
           description: >-
             Look at its machine and its network; `hovercraft-ctl top` shows whether it catches up. If snapshots reach it too late again and
-            again, raise `resources.log_entries`, or send less until it is back.
+            again, send less until it is back. Only then restart nodes with a larger `resources.log_entries`.
           docs: docs/health.md, check lag
 
       - alert: HovercraftServiceEnded

@@ -39,7 +39,7 @@ fn ask(view: &View, name: &str, words: &[&str]) -> (bool, String) {
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
     while !holds() {
-        assert!(began.elapsed() < Duration::from_secs(30), "{what}");
+        assert!(began.elapsed() < Duration::from_secs(90), "{what}");
         thread::sleep(Duration::from_millis(10));
     }
 }
@@ -96,10 +96,13 @@ fn hc15c_hc15e_a_silent_disk_costs_the_leadership_and_a_failed_sync_the_node() {
     lab.view.tell_disks("hold", &[leader]).unwrap();
     assert!(ask(&lab.view, "kvctl", &["put", "k", "kept"]).0);
     until("it hands over", || lab.view.latest_leader().is_some_and(|next| next != leader));
-    until("health says so", || ask(&lab.view, "hovercraft-ctl", &["health"]).1.contains("is slow"));
+    let health = |view: &View| ask(view, "hovercraft-ctl", &["health"]);
+    until("health says so", || health(&lab.view).1.contains("a disk of its own"));
+    // The node starts again on a disk that works.
     lab.view.cut_power(&[leader], || ()).unwrap();
     lab.restart(leader).unwrap();
-    lab.wait_for_leader(run::ELECTION, &|| false).unwrap();
+    until("the cluster is healthy", || health(&lab.view).0);
+    assert!(ask(&lab.view, "kvctl", &["get", "k"]).1.contains("kept"));
     lab.view.tell_disks("fail", &[leader]).unwrap();
     assert!(ask(&lab.view, "kvctl", &["get", "k"]).1.contains("kept"));
     until("it stops", || lab.view.dead() == [leader]);

@@ -149,7 +149,10 @@ impl Replica {
         question: &BodyQuestion,
         wanted: &Wanted,
     ) {
-        self.deaf_leader.multicast_watch.get(None);
+        // While a snapshot is awaited, a short answer does not explain why no long packets arrive.
+        if self.snapshots.fetch.is_idle() {
+            self.deaf_leader.multicast_watch.get(None);
+        }
         let core = &self.core;
         let key = BodyKey { id: wanted.id, hash: wanted.hash };
         if question.index <= core.commit() && self.recovery.is_asked(&key, question.number) {

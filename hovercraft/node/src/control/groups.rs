@@ -45,7 +45,8 @@ impl Groups {
         let was_narrow = core::mem::replace(&mut self.is_narrow, handle.is_narrow());
         if self.is_narrow && !was_narrow {
             warn!(
-                "this node hears the others, and none of their long packets, so it does not get what it lacks; {}",
+                "this node hears the others, and none of their long packets, so it does not get what it lacks; {}. Run \
+                 `hovercraft-ctl health` before you restart a node",
                 advice::MTU
             );
         }

@@ -139,9 +139,9 @@ pub(super) fn look(cli: &Context<'_>, seen: &Survey) -> Health {
     }
     news::other_keys(&mut members);
     network::find_deaf(&mut members);
-    network::find_narrow(&mut members);
-    data::outdated_directories(seen, &mut members);
     let on_disk = disks::are_used(&members) || cli.group.durability == Durability::Disk;
+    network::find_narrow(&mut members, on_disk);
+    data::outdated_directories(seen, &mut members);
     let serves = best.is_some_and(|best| majority(best, &members, None).is_ok());
     if !serves && !on_disk {
         news::keep_memories(&mut members);
@@ -244,8 +244,8 @@ fn verdict(id: u8, admin: SocketAddr, said: Said, best: Option<&Members>) -> Ver
         let trouble = format!(
             "the leader's log went round {overtaken} times while a snapshot was on its way here"
         );
-        let remedy = "raise `resources.log_entries` of all nodes above requests a second times seconds of the way, or send less \
-                      until it has caught up";
+        let remedy = "send less until it has caught up, and restart no other node before that. Then raise `resources.log_entries`, \
+                      one node at a time, above requests per second times the seconds that a snapshot takes";
         findings.push(Finding { check: "log".to_owned(), trouble, remedy: remedy.to_owned() });
     }
     let well = findings.is_empty();
@@ -287,6 +287,9 @@ fn remedy(check: &str) -> &'static str {
         "service" => "the others serve: restart this node, and it gets the state from them",
         "bodies" => {
             "see what the other nodes say before any is restarted; if only this one says so, restart it"
+        }
+        "hash-key" => {
+            "add the key that `hovercraft-ctl status` names as the second line of its `key_file`, and run `hovercraft-ctl reload`"
         }
         "stays" => {
             "wait: it ends when the others can do without it, or `stop_wait` is over; a second signal ends it at once"

@@ -11,6 +11,7 @@ use crate::support::{PATIENCE, wait_for};
 in_both_modes!(
     absent_members_are_started,
     a_node_with_another_key_gets_the_right_one,
+    a_key_that_was_dropped_too_early_is_put_back,
     a_namesake_is_stopped,
     a_waiting_change_is_completed,
     a_node_with_another_multicast_group_gets_the_right_one,
@@ -73,6 +74,37 @@ fn a_node_with_another_key_gets_the_right_one(on_disk: bool) {
     site.advises(3, "key", "copy the key file of the others to it");
     drop(stranger);
     site.start(&[3]);
+    site.assert_whole();
+}
+
+fn a_key_that_was_dropped_too_early_is_put_back(on_disk: bool) {
+    let (old, new) = ("09".repeat(32), "5a".repeat(32));
+    let mut site = Site::serving(on_disk, &[]);
+    let reload = |site: &Site, ids: &[&str], keys: String| {
+        fs::write(site.files.directory.join("cluster.key"), keys).unwrap();
+        for id in ids {
+            let (code, out, err) = site.ctl(&["reload", "--node", id, "--timeout", "60s"]);
+            assert_eq!(code, Some(0), "{out}{err}");
+        }
+    };
+    reload(&site, &["1", "2", "3"], format!("{old}\n{new}\n"));
+    // Node 3 still sends with the old key, so the hash key stays encrypted with it.
+    reload(&site, &["1", "2"], format!("{new}\n{old}\n"));
+    reload(&site, &[], format!("{new}\n"));
+    site.restart(2);
+    if on_disk {
+        site.logs(2, "add that key as the second line of key_file");
+        reload(&site, &["3"], format!("{new}\n{old}\n"));
+        site.restart(2);
+    } else {
+        wait_for("a node that lacks the old key", || {
+            // Node 2 does not hear node 3.
+            site.ctl(&["transfer", "--to", "1"]);
+            site.files.status(2)?.keys?.lacks
+        });
+        site.advises(2, "hash-key", "as the second line of its `key_file`");
+        reload(&site, &["2", "3"], format!("{new}\n{old}\n"));
+    }
     site.assert_whole();
 }
 

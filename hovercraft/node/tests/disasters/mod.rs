@@ -3,8 +3,10 @@
 mod copies;
 mod disks;
 mod limits;
+mod links;
 mod majority;
 mod members;
+mod network;
 mod page;
 mod service;
 mod site;

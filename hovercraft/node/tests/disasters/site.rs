@@ -11,9 +11,10 @@ use hovercraft_config::Cluster;
 use kv::{Request, Response};
 use serde_json::Value;
 
+use super::network::{Network, SUBNET};
 use super::page::Step;
 use crate::support::processes::{CTL, NODE, Process, ctl, log, log_of, said};
-use crate::support::{Files, TIMING, wait_for};
+use crate::support::{Files, PATIENCE, TIMING, wait_for};
 
 const START: &str = "hovercraft-node --udp -- --id \"$ID\"";
 
@@ -29,6 +30,8 @@ pub(super) struct Site {
     pub(super) faulty: Vec<u8>,
     /// Keys whose writes were acknowledged.
     pub(super) written: Vec<String>,
+    /// Without it, the nodes use loopback addresses.
+    network: Option<Network>,
 }
 
 pub(super) fn encoded(request: Request<'_>) -> Vec<u8> {
@@ -66,17 +69,35 @@ impl Site {
         assert!(faulty.exists(), "build it: cargo build -p hovercraft-node --example faulty");
         std::os::unix::fs::symlink(faulty, programs.join("hovercraft-node")).unwrap();
         std::os::unix::fs::symlink(CTL, programs.join("hovercraft-ctl")).unwrap();
-        Self { nodes: BTreeMap::new(), files, on_disk, faulty: Vec::new(), written: Vec::new() }
+        let (faulty, written) = (Vec::new(), Vec::new());
+        Self { nodes: BTreeMap::new(), files, on_disk, faulty, written, network: None }
+    }
+
+    /// Three nodes, each in its own network namespace. None runs yet.
+    pub(super) fn in_namespaces(on_disk: bool, fields: &str) -> Option<Self> {
+        let mut site = Self { network: Some(Network::enter()?), ..Self::new(3, on_disk, fields) };
+        let first = site.files.admin(1).ip().to_string();
+        site.edit(&format!("\"{}", first.strip_suffix(".1").unwrap()), &format!("\"{SUBNET}"));
+        Some(site)
+    }
+
+    pub(super) fn network(&self) -> &Network {
+        self.network.as_ref().unwrap()
     }
 
     /// Three nodes that serve, with some writes.
     pub(super) fn serving(on_disk: bool, faulty: &[u8]) -> Self {
         let mut site = Self::new(3, on_disk, "");
         site.faulty = faulty.to_vec();
-        site.start(&[1, 2, 3]);
-        site.write(5);
-        site.healthy();
+        site.serve();
         site
+    }
+
+    /// Starts three nodes, and writes some keys.
+    pub(super) fn serve(&mut self) {
+        self.start(&[1, 2, 3]);
+        self.write(5);
+        self.healthy();
     }
 
     pub(super) fn ids(&self) -> Vec<u8> {
@@ -100,7 +121,8 @@ impl Site {
     }
 
     fn shell(&self, script: &str, id: u8) -> Command {
-        let mut command = Command::new("sh");
+        let network = self.network.as_ref().filter(|_| id != 0);
+        let mut command = network.map_or_else(|| Command::new("sh"), |network| network.shell(id));
         let path = format!(
             "{}:{}",
             self.files.directory.join("bin").display(),
@@ -134,7 +156,7 @@ impl Site {
         self.spawn_by(START, id, config)
     }
 
-    fn spawn_by(&self, script: &str, id: u8, config: &Path) -> Process {
+    pub(super) fn spawn_by(&self, script: &str, id: u8, config: &Path) -> Process {
         let log =
             fs::File::options().create(true).append(true).open(log_of(&self.files, id)).unwrap();
         let mut command = self.shell(&format!("ulimit -c 0; exec {script}"), id);
@@ -189,6 +211,17 @@ impl Site {
         }
     }
 
+    /// Writes values of 8 kB, which need packets of full size.
+    pub(super) fn write_bulk(&mut self, count: usize) {
+        let mut client = self.files.client();
+        for number in 0..count {
+            let key = format!("bulk-{number}");
+            let put = encoded(Request::Put { key: key.as_bytes(), value: &[7; 8_000] });
+            wait_for("answer to a write", || client.call(Kind::Write, &put).ok());
+        }
+        self.write(1);
+    }
+
     /// Sends the request that triggers a fault, until a node has committed it. The client may get no answer.
     pub(super) fn trigger(&self, fault: &str) {
         let mut client = self.files.client_for(Duration::from_secs(3));
@@ -240,6 +273,12 @@ impl Site {
         wait_for(&format!("{text:?} in the log of node {id}"), || {
             log(&self.files, id).contains(text).then_some(())
         });
+    }
+
+    /// Waits until a node answers `/readyz` with success.
+    pub(super) fn ready(&self, id: u8) {
+        let ask = || hovercraft_node::ctl::get(self.files.admin(id), "/readyz", PATIENCE).ok();
+        wait_for(&format!("readiness of node {id}"), ask);
     }
 
     /// Waits until `health` finds nothing.

@@ -35,13 +35,19 @@ pub(super) fn find_deaf(members: &mut [Verdict]) {
 }
 
 /// Names members that hear others, and none of their long packets.
-pub(super) fn find_narrow(members: &mut [Verdict]) {
+pub(super) fn find_narrow(members: &mut [Verdict], on_disk: bool) {
+    let how = if on_disk {
+        "Then restart the other nodes one at a time, and this one last"
+    } else {
+        "Do not restart another node while this one is behind: the majority can be lost. Raise the link's MTU instead, or apply the \
+         setting through a backup (docs/recovery.md, \"A change that needs a new cluster\")"
+    };
     for member in members {
         if member.status.as_ref().is_some_and(|status| status.narrow) {
             member.findings.push(Finding {
                 check: "mtu".to_owned(),
                 trouble: "it hears the others, and none of their long packets: it does not get what it lacks".to_owned(),
-                remedy: advice::MTU.to_owned(),
+                remedy: format!("{}. {how}", advice::MTU),
             });
             member.well = false;
         }
@@ -80,7 +86,7 @@ mod tests {
     fn a_narrow_way_is_named_with_its_setting() {
         let narrow = NodeStatus { narrow: true, ..status(2, "follower", 10) };
         let mut members = [member(1, None, false), Verdict::of(narrow)];
-        find_narrow(&mut members);
+        find_narrow(&mut members, true);
         assert!(members[0].well && !members[1].well);
         assert!(members[1].findings[0].remedy.contains("`mtu`"));
     }

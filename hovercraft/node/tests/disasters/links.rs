@@ -1,0 +1,150 @@
+//! The advice of `health` for faulty networks. Node 3 has the fault.
+
+use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Instant;
+
+use super::in_both_modes;
+use super::page::Step;
+use super::site::Site;
+use crate::support::{PATIENCE, increment};
+
+in_both_modes!(
+    a_link_is_plugged_in_again,
+    a_small_mtu_is_configured,
+    an_igmp_querier_is_started,
+    multicast_is_replaced_by_unicast,
+    a_slow_link_is_repaired,
+    a_short_log_is_enlarged,
+    unused_xdp_rings_are_replaced_by_udp
+);
+
+/// Sends increments while `action` runs. They are too long to be part of an append.
+fn under_load(site: &Site, action: impl FnOnce()) {
+    let (is_done, start) = (AtomicBool::new(false), Instant::now());
+    let mut client = site.files.client();
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Relaxed) && start.elapsed() < PATIENCE {
+                increment(&mut client, &[b'k'; 200], 200);
+            }
+        });
+        action();
+        is_done.store(true, Relaxed);
+    });
+}
+
+/// Restarts one node after the other, so that they read cluster.ron again.
+fn restart_all(site: &mut Site) {
+    for id in [1, 2, 3] {
+        site.restart(id);
+        site.ready(id);
+    }
+}
+
+fn a_link_is_plugged_in_again(on_disk: bool) {
+    let Some(mut site) = Site::in_namespaces(on_disk, "") else { return };
+    let admin = site.network().add_admin_link(3);
+    site.edit("10.77.0.3:9200", &format!("{admin}:9200"));
+    site.serve();
+    site.network().on_switch("ip link set port3 down");
+    assert!(site.advises(3, "link", "Check the cable").contains("eth0 is down"));
+    site.write(3);
+    site.network().on_switch("ip link set port3 up");
+    site.assert_whole();
+}
+
+fn a_small_mtu_is_configured(on_disk: bool) {
+    let Some(mut site) = Site::in_namespaces(on_disk, "") else { return };
+    site.serve();
+    site.stop(&[3]);
+    site.network().drop_packets(3, "ip length > 1200");
+    site.write_bulk(5);
+    site.start(&[3]);
+    let how = if on_disk { "restart the other nodes one at a time" } else { "through a backup" };
+    site.advises(3, "mtu", how);
+    site.edit("idle:", "mtu: 1200, idle:");
+    if on_disk {
+        restart_all(&mut site);
+    } else {
+        site.run(Step::SaveForNewCluster, 0, &[]);
+        site.restore();
+    }
+    site.write_bulk(5);
+    site.assert_whole();
+}
+
+/// Without a querier, the bridge knows no listener, and does not flood the port of node 3.
+fn lose_multicast(on_disk: bool, advice: &str) -> Option<Site> {
+    // With `auto`, a client may change to unicast by itself.
+    let mut site = Site::in_namespaces(on_disk, "fan_out: multicast")?;
+    site.network().on_switch("ip link set port3 type bridge_slave mcast_flood off");
+    site.start(&[1, 2, 3]);
+    site.write(3);
+    under_load(&site, || drop(site.advises(3, "multicast", advice)));
+    Some(site)
+}
+
+fn an_igmp_querier_is_started(on_disk: bool) {
+    let Some(mut site) = lose_multicast(on_disk, "IGMP querier") else { return };
+    site.network().on_switch(
+        "ip link set switch type bridge mcast_query_response_interval 50 mcast_startup_query_interval 100 mcast_snooping 1
+         ip link set switch type bridge mcast_querier 1",
+    );
+    under_load(&site, || site.healthy());
+    assert_eq!(site.files.status(3).unwrap().fan_out.as_deref(), Some("multicast"));
+    site.assert_whole();
+}
+
+fn multicast_is_replaced_by_unicast(on_disk: bool) {
+    let Some(mut site) = lose_multicast(on_disk, "write `fan_out: unicast`") else { return };
+    site.edit("fan_out: multicast", "fan_out: unicast");
+    restart_all(&mut site);
+    site.assert_whole();
+    assert_eq!(site.files.status(3).unwrap().fan_out.as_deref(), Some("unicast"));
+}
+
+fn a_slow_link_is_repaired(on_disk: bool) {
+    let Some(mut site) = Site::in_namespaces(on_disk, "") else { return };
+    site.serve();
+    site.network().drop_packets(3, "limit rate over 5 kbytes/second");
+    under_load(&site, || drop(site.advises(3, "lag", "look at its machine and network")));
+    site.write(3);
+    site.network().stop_dropping(3);
+    site.assert_whole();
+}
+
+fn a_short_log_is_enlarged(on_disk: bool) {
+    let resources = "resources: (log_entries: 1024, log_reserve: 64, in_system_max: 256)";
+    let Some(mut site) = Site::in_namespaces(on_disk, resources) else {
+        return;
+    };
+    site.serve();
+    site.write_bulk(60);
+    site.stop(&[3]);
+    site.network().drop_packets(3, "ip length > 1000 limit rate over 200 kbytes/second");
+    increment(&mut site.files.client(), b"load", 2_000);
+    site.start(&[3]);
+    under_load(&site, || drop(site.advises(3, "log", "send less until it has caught up")));
+    site.assert_whole();
+    site.edit("log_entries: 1024", "log_entries: 65536");
+    restart_all(&mut site);
+    site.assert_whole();
+}
+
+fn unused_xdp_rings_are_replaced_by_udp(on_disk: bool) {
+    let Some(mut site) = Site::in_namespaces(on_disk, "fan_out: unicast") else { return };
+    // The address belongs to one interface, and the packets use another.
+    site.network().on_node(
+        3,
+        "ip link add eth1 up type veth peer name unused; ip link set unused up
+         ip address flush dev eth0; ip address add 10.77.0.3/32 dev eth1; ip route add 10.77.0.0/24 dev eth0",
+    );
+    site.start(&[1, 2]);
+    let on_xdp = site.spawn_by("hovercraft-node --xdp -- --id 3", 3, &site.files.config);
+    site.nodes.insert(3, on_xdp);
+    site.write(3);
+    site.advises(3, "nic-queue", "start the node with --udp");
+    site.restart(3);
+    site.assert_whole();
+}
