@@ -86,11 +86,12 @@ fn load(name: &str, silent: u64, more: &str) -> (Output, Seen, String) {
 #[test]
 fn a_published_server_is_loaded_with_policy_0_and_no_repetitions() {
     for workload in ["stss_0_10_10", "stssr_0_10_10_0.5", "stss_0_3000_10"] {
-        let more = format!("--plain --timeout 300ms --retry-after 10ms --workload {workload}");
+        // A request that a stall delays for longer than the timeout is never sent.
+        let more = format!("--plain --timeout 2s --retry-after 10ms --workload {workload}");
         let (output, seen, _) = load("served", 10, &more);
         let error = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(0), "{workload}: {error}");
-        assert!(seen.requests > 100, "{workload}: {seen:?}");
+        testing::timely!(seen.requests > 100, "{workload}: {} requests", seen.requests);
     }
 }
 
@@ -100,7 +101,7 @@ fn nothing_answered_is_an_error_that_says_what_to_look_at() {
         load("silent", 1, "--plain --timeout 200ms --workload stss_0_10_10");
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{error}");
-    assert!(seen.requests > 100);
+    testing::timely!(seen.requests > 100, "{} requests", seen.requests);
     let last = error.lines().last().unwrap();
     assert!(last.starts_with("lancet: nothing was answered: "), "{error}");
     assert!(last.contains(&address) && last.contains("R2P2"), "{error}");

@@ -114,12 +114,12 @@ fn service_time_is_about_what_was_asked_and_capped() {
         });
         spans.min().unwrap()
     };
-    // The calibration is the fastest of its runs and so is this; the machine may be busy.
+    // The calibration is the fastest of its runs and so is this; the machine's speed may change in between.
     let span = fastest(2_000);
-    assert!(span > Duration::from_micros(1_000), "{span:?}");
-    assert!(span < Duration::from_micros(20_000), "{span:?}");
+    testing::timely!(span > Duration::from_micros(1_000), "{span:?}");
+    testing::timely!(span < Duration::from_micros(20_000), "{span:?}");
     let capped = fastest(u64::MAX >> 1);
-    assert!(capped < Duration::from_secs(2), "{capped:?}");
+    testing::timely!(capped < Duration::from_secs(2), "{capped:?}");
 }
 
 #[test]

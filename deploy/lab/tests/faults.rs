@@ -15,6 +15,7 @@ use hovercraft_lab::evidence::{Auditor, read_history};
 use hovercraft_lab::faults::{Cut, Way};
 use hovercraft_lab::load::{self, Load};
 use hovercraft_lab::wire::Wire;
+use testing::timely;
 
 /// How long anything may take that is to come by itself.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -69,7 +70,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the leader applies more, and whether this node does.
+    /// Whether the leader applies more, and whether this node does. A stall, or the election that it causes, changes the result.
     fn progress(&self, node: u8) -> (bool, bool) {
         // What was under way has arrived.
         thread::sleep(WATCH / 6);
@@ -90,9 +91,9 @@ fn one_way(cluster: &mut Cluster) {
     let (leader, deaf) = (cluster.leader, cluster.followers[0]);
     cluster.partition(format!("{leader}>{deaf}"), false);
     let before = (cluster.way(leader, deaf), cluster.way(deaf, leader));
-    assert_eq!(cluster.progress(deaf), (true, false), "{leader} leads, {deaf} is deaf");
+    timely!(cluster.progress(deaf) == (true, false), "{leader} leads, {deaf} is deaf");
     let after = (cluster.way(leader, deaf), cluster.way(deaf, leader));
-    assert!(after.0.cut_frames > before.0.cut_frames, "{after:?}");
+    timely!(after.0.cut_frames > before.0.cut_frames, "{after:?}");
     assert_eq!(after.0.passed_frames, before.0.passed_frames, "in force when the command returned");
     assert_eq!(after.1.cut_frames, 0, "one way");
     cluster.heal();
@@ -104,10 +105,10 @@ fn partial(cluster: &mut Cluster) {
     let (leader, follower, other) = (cluster.leader, cluster.followers[0], cluster.followers[1]);
     let before = cluster.way(leader, other);
     cluster.partition(format!("{leader}-{follower}"), false);
-    assert_eq!(cluster.progress(other), (true, true), "a majority is left");
-    assert!(cluster.way(follower, leader).cut_frames > 0);
+    timely!(cluster.progress(other) == (true, true), "a majority is left");
+    timely!(cluster.way(follower, leader).cut_frames > 0, "the follower sends");
     assert_eq!(cluster.way(leader, other).cut_frames, before.cut_frames);
-    assert!(cluster.way(leader, other).passed_frames > before.passed_frames);
+    timely!(cluster.way(leader, other).passed_frames > before.passed_frames, "the leader sends");
     cluster.heal();
     cluster.look_who_leads();
 }
@@ -117,10 +118,10 @@ fn part_of_a_multicast(cluster: &mut Cluster) {
     let (leader, left_out) = (cluster.leader, cluster.followers[0]);
     cluster.partition(format!("clients>{left_out}"), true);
     let before = cluster.way(0, left_out);
-    assert_eq!(cluster.progress(left_out), (true, true), "bodies are recovered");
+    timely!(cluster.progress(left_out) == (true, true), "bodies are recovered");
     let after = cluster.way(0, left_out);
     assert_eq!(after.cut, Cut::Groups);
-    assert!(after.cut_frames > before.cut_frames + 20, "{after:?}");
+    timely!(after.cut_frames > before.cut_frames + 20, "{after:?}");
     assert_eq!(cluster.way(0, leader).cut_frames, 0);
     cluster.heal();
 }
@@ -129,16 +130,16 @@ fn part_of_a_multicast(cluster: &mut Cluster) {
 fn clients_or_nodes_only(cluster: &mut Cluster) {
     let apart = cluster.followers[0];
     cluster.partition(format!("{apart}-clients"), false);
-    assert_eq!(cluster.progress(apart), (true, true), "nodes still talk to it");
-    assert!(cluster.way(0, apart).cut_frames > 0);
+    timely!(cluster.progress(apart) == (true, true), "nodes still talk to it");
+    timely!(cluster.way(0, apart).cut_frames > 0, "clients send");
     cluster.heal();
     cluster.look_who_leads();
     let (leader, apart) = (cluster.leader, cluster.followers[0]);
     cluster.partition(format!("{apart}-nodes"), false);
     let before = cluster.way(0, apart);
-    assert_eq!(cluster.progress(apart), (true, false), "clients alone bring it no order");
-    assert!(cluster.way(leader, apart).cut_frames > 0);
-    assert!(cluster.way(0, apart).passed_frames > before.passed_frames, "clients reach it");
+    timely!(cluster.progress(apart) == (true, false), "clients alone bring it no order");
+    timely!(cluster.way(leader, apart).cut_frames > 0, "the leader sends");
+    timely!(cluster.way(0, apart).passed_frames > before.passed_frames, "clients reach it");
     cluster.heal();
     cluster.look_who_leads();
     cluster.catches_up(apart);
@@ -151,10 +152,18 @@ fn loss_and_delay(cluster: &mut Cluster) {
         let sum = |count: fn(&Way) -> u64| ways.iter().map(count).sum::<u64>();
         (sum(|way| way.lost_frames), sum(|way| way.passed_frames), sum(|way| way.delayed_frames))
     };
-    let before = sums(cluster);
+    let sums_when = |cluster: &Cluster, is_enough: &dyn Fn((u64, u64, u64)) -> bool| {
+        let begin = Instant::now();
+        while !is_enough(sums(cluster)) {
+            assert!(begin.elapsed() < PATIENCE, "too few frames: {:?}", sums(cluster));
+            thread::sleep(Duration::from_millis(20));
+        }
+        sums(cluster)
+    };
     cluster.act(&Action::Loss { per_mille: 100, links: Vec::new() });
-    thread::sleep(2 * WATCH);
-    let after = sums(cluster);
+    let before = sums(cluster);
+    // With so many frames, the bounds below are six standard deviations away.
+    let after = sums_when(cluster, &|now| now.0 + now.1 > before.0 + before.1 + 2_000);
     let (lost, passed) = (after.0 - before.0, after.1 - before.1);
     let share = 1_000 * lost / (lost + passed);
     assert!((60..140).contains(&share), "{share} per mille of {} were lost", lost + passed);
@@ -162,19 +171,18 @@ fn loss_and_delay(cluster: &mut Cluster) {
     cluster.heal();
     cluster.act(&Action::Delay { ms: 3.0, jitter_ms: 4.0, links: Vec::new() });
     let before = sums(cluster);
-    thread::sleep(WATCH);
-    let after = sums(cluster);
+    let after = sums_when(cluster, &|now| now.2 > before.2 + 500);
     assert_eq!(after.1, before.1, "nothing passes at once");
-    assert!(after.2 > before.2 + 100, "{after:?}");
     cluster.heal();
     cluster.look_who_leads();
 }
 
 /// A leader that is stopped for longer than its followers wait, and goes on in the belief that it leads.
 fn pause(cluster: &mut Cluster) {
-    let old = cluster.leader;
-    assert_eq!(cluster.act(&Action::Pause { node: Target::Leader }), format!("stopped node {old}"));
-    assert_eq!(cluster.lab.view.paused(), [old]);
+    let said = cluster.act(&Action::Pause { node: Target::Leader });
+    let [old] = cluster.lab.view.paused()[..] else { panic!("{said}") };
+    assert_eq!(said, format!("stopped node {old}"));
+    timely!(old == cluster.leader, "an election came before the pause");
     let begin = Instant::now();
     while cluster.lab.view.latest_leader().is_none_or(|leader| leader == old) {
         assert!(begin.elapsed() < PATIENCE, "nobody follows a stopped leader");
@@ -182,7 +190,7 @@ fn pause(cluster: &mut Cluster) {
     cluster.act(&Action::Resume { node: Target::Paused });
     assert!(cluster.lab.view.paused().is_empty());
     cluster.look_who_leads();
-    assert_ne!(cluster.leader, old);
+    timely!(cluster.leader != old, "another election followed the pause");
     cluster.catches_up(old);
 }
 

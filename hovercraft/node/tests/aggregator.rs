@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use hovercraft_config::Settings;
 use support::processes::{ctl, said, start, switch, switch_of};
-use support::{Files, TIMING, increment, wait_for};
+use support::{Files, STEADY_TIMING, increment, wait_for};
 
 /// A total of the node's.
 fn total(files: &Files, id: u8, name: &str) -> u64 {
@@ -19,7 +19,8 @@ fn total(files: &Files, id: u8, name: &str) -> u64 {
 
 #[test]
 fn hc9e_an_aggregator_dies_and_comes_back_under_load() {
-    let fields = format!("mode: \"hovercraft++\", switches: [\"SWITCH\"], idle: sleep, {TIMING}");
+    let fields =
+        format!("mode: \"hovercraft++\", switches: [\"SWITCH\"], idle: sleep, {STEADY_TIMING}");
     let files = Files::new(3, &fields);
     let mut aggregator = switch(&files, None);
     let _nodes = start(&files, &[1, 2, 3]);
@@ -73,7 +74,7 @@ fn write_keys(clusters: &[&Files], keys: [u8; 2]) {
 fn two_groups_share_a_switch_that_takes_new_keys_while_it_runs() {
     let fields = |name: &str, switch: &str| {
         let mode = format!("name: \"{name}\", mode: \"hovercraft++\", switches: [\"{switch}\"]");
-        format!("{mode}, idle: sleep, {TIMING}")
+        format!("{mode}, idle: sleep, {STEADY_TIMING}")
     };
     let one = Files::new(3, &fields("one", "SWITCH"));
     let at = one.cluster.groups[0].switches[0];

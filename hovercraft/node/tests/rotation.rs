@@ -12,11 +12,7 @@ use std::time::Instant;
 use hovercraft::wire::KeyCheck;
 use hovercraft_node::report::KeysStatus;
 use support::processes::{Process, ctl, log, said, start};
-use support::{Files, increment_once, wait_for};
-
-/// Elections take long enough to be seen as a gap, and a quarter of a machine to come unasked.
-const TIMING: &str =
-    "timing: (heartbeat: \"20ms\", election_min: \"1500ms\", election_max: \"2000ms\")";
+use support::{Files, STEADY_TIMING, increment_once, wait_for};
 
 /// The longest that a request may wait: below any election.
 const GAP_MAX: Duration = Duration::from_millis(1_000);
@@ -59,7 +55,7 @@ fn load(files: &Files, ends: &Arc<AtomicBool>, count: &Arc<AtomicU64>) -> thread
 
 #[test]
 fn hc6b_three_steps_under_load_leave_no_gap() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let nodes = start(&files, &[1, 2, 3]);
     files.leader(&[1, 2, 3]);
     let (ends, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
@@ -122,7 +118,7 @@ fn hc6b_three_steps_under_load_leave_no_gap() {
 
 #[test]
 fn hc13_a_key_file_that_cannot_be_taken_changes_nothing() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let nodes = start(&files, &[1, 2, 3]);
     files.leader(&[1, 2, 3]);
     let before = keys(&files, 1);

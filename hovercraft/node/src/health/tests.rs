@@ -67,37 +67,45 @@ fn ask(node: &Node, path: &str) -> Result<String, String> {
     }
 }
 
+/// Waits until a probe succeeds.
+fn passes(node: &Node, path: &str) {
+    let begin = Wall::now();
+    while let Err(trouble) = ask(node, path) {
+        assert!(begin.elapsed() < NOTICED_WITHIN, "{path}: {trouble}");
+    }
+}
+
 #[test]
 fn a_stuck_application_fails_readyz_by_name_and_livez_and_metrics_still_answer() {
     // One thread is relieved of the network half, which goes on as if it had always had its own.
-    let (stuck, turning) = ("application-thread", "[+]network-thread ok\n");
+    let line = "[+]network-thread ok\n[-]application-thread failed: no turn for ";
+    let entry = "executing entry 1";
     for threads in ["split", "inline"] {
         let (node, mut client, go_on) = waiting(threads);
-        assert_eq!(ask(&node, "/livez"), Ok("ok\n".to_owned()));
+        passes(&node, "/livez");
         client.submit(Kind::Write, b"wait", 0).unwrap();
         let begin = Wall::now();
         let trouble = loop {
             // Sends, and repeats what was lost.
             assert_eq!(client.poll(Duration::from_millis(1)).count(), 0);
             match ask(&node, "/readyz?verbose") {
-                Err(trouble) if trouble.contains(&format!("[-]{stuck}")) => break trouble,
+                Err(trouble) if trouble.starts_with(line) && trouble.contains(entry) => {
+                    break trouble;
+                }
                 _ => assert!(begin.elapsed() < NOTICED_WITHIN, "{threads}: nobody notices"),
             }
         };
-        assert!(begin.elapsed() >= STUCK_AFTER, "{threads}: too early");
-        let line = format!("{turning}[-]{stuck} failed: no turn for ");
-        assert!(trouble.starts_with(&line) && trouble.contains("executing entry 1"), "{trouble}");
-        assert_eq!(ask(&node, "/livez"), Ok("ok\n".to_owned()));
+        // The time counts from the thread's last turn, which can be before the request.
+        let seconds: f64 = trouble[line.len()..].split(' ').next().unwrap().parse().unwrap();
+        assert!(seconds >= STUCK_AFTER.as_secs_f64(), "{threads}: too early: {trouble}");
+        passes(&node, "/livez");
         let metrics = ask(&node, "/metrics").unwrap();
         assert!(metrics.contains("\nhovercraft_proposals_ordered_total 1\n"), "{metrics}");
         go_on.send(()).unwrap();
         let answered = client.poll(NOTICED_WITHIN).next().expect("an answer");
         assert!(answered.result.is_ok(), "{threads}");
         // The answer leaves within the long turn; the thread shows life with its next one.
-        let begin = Wall::now();
-        while let Err(trouble) = ask(&node, "/readyz") {
-            assert!(begin.elapsed() < NOTICED_WITHIN, "{threads}: {trouble}");
-        }
+        passes(&node, "/readyz");
     }
 }
 

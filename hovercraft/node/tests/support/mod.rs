@@ -23,9 +23,13 @@ use self::addresses::network_of_our_own;
 /// How long anything may take before a test gives up: the machine may be busy.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Timeouts that keep births and elections short, and yet bear a machine that is shared.
+/// A shared machine often stalls for longer than the default election timeout, and seldom for longer than this one.
 pub(crate) const TIMING: &str =
-    "timing: (heartbeat: \"20ms\", election_min: \"150ms\", election_max: \"250ms\")";
+    "timing: (heartbeat: \"20ms\", election_min: \"600ms\", election_max: \"800ms\")";
+
+/// For tests that rely on keeping their leader: a stall of the machine is shorter than these timeouts.
+pub(crate) const STEADY_TIMING: &str =
+    "timing: (heartbeat: \"20ms\", election_min: \"1500ms\", election_max: \"2000ms\")";
 
 /// A directory with a cluster.ron, which goes with the value.
 pub(crate) struct Files {
