@@ -5,9 +5,20 @@ mod addresses;
 
 use std::path::PathBuf;
 
+use hovercraft::limits::Limits;
+use hovercraft::snapshot::SnapshotHead;
+use hovercraft::wire::{self, GroupConfig, MemberAddress};
 use hovercraft_config::Cluster;
+use raft_core::SnapshotPoint;
+use raft_core::entry::Configuration;
+use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Term};
 
 use self::addresses::network_of_our_own;
+
+/// For clients without a session, which repeat a write only within the plain window. Under the default limits, a stall of the
+/// machine can outlast both a request and its repetitions.
+pub(crate) const PATIENT_LIMITS: &str =
+    "limits: (unordered_expiry: \"1s\", answer_ttl: \"1900ms\", plain_window: \"3s\")";
 
 /// A file in a directory of its own, which goes with the value.
 #[derive(Debug)]
@@ -58,4 +69,24 @@ pub(crate) fn cluster(nodes: u8, fields: &str) -> Cluster {
 pub(crate) fn read(text: &str) -> Cluster {
     let path = PathBuf::from("/nowhere/cluster.ron");
     Cluster::from_str_at(&path, text).unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// The head of a snapshot of term 1, with one voter.
+pub(crate) fn snapshot_head(cluster_id: u64, index: u64, panicked: bool) -> SnapshotHead {
+    let (id, at) = (NodeId::new(1).unwrap(), "10.0.0.1:8000".parse().unwrap());
+    let configuration = Configuration {
+        epoch: LogIndex::from_wire(2),
+        voters: vec![Member { id, incarnation: Incarnation::from_wire(7) }],
+        data: GroupConfig {
+            limits: Limits::default(),
+            addresses: vec![MemberAddress { id, data: at, admin: at }],
+            name: "test".into(),
+            wrapped_hash_key: wire::WrappedHashKey::default(),
+        },
+        outgoing: Vec::new(),
+        learners: Vec::new(),
+    };
+    let (term, index) = (Term::from_wire(1), LogIndex::from_wire(index));
+    let point = SnapshotPoint { known_in: term, index, term, configuration };
+    SnapshotHead { cluster_id, point, stamp_us: 0, panicked: panicked.then_some(index) }
 }

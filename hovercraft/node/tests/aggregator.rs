@@ -49,8 +49,8 @@ fn hc9e_an_aggregator_dies_and_comes_back_under_load() {
         (is_unused && total(&files, leader, "aggregator_lost") >= 1).then_some(())
     });
 
-    let _again = switch(&files, None);
     let used = total(&files, leader, "aggregator_used");
+    let _again = switch(&files, None);
     wait_for("its return", || {
         ask(20);
         (total(&files, leader, "aggregator_used") > used).then_some(())
@@ -101,9 +101,14 @@ fn two_groups_share_a_switch_that_takes_new_keys_while_it_runs() {
         ask();
         is_used().then_some(())
     });
-    for keys in [[9, 0x5A], [0x5A, 9]] {
+    for (round, keys) in (1..).zip([[9, 0x5A], [0x5A, 9]]) {
         write_keys(&clusters, keys);
         switch.signal("-HUP");
+        // It refuses the second pair of keys if it has missed the first.
+        wait_for("new keys in the switch", || {
+            let log = std::fs::read_to_string(one.directory.join("switch.log")).unwrap();
+            (log.matches("cluster keys taken from their file").count() >= round).then_some(())
+        });
         for (files, node) in
             clusters.iter().flat_map(|files| [(files, "1"), (files, "2"), (files, "3")])
         {
@@ -118,8 +123,8 @@ fn two_groups_share_a_switch_that_takes_new_keys_while_it_runs() {
     }
     for (files, leader) in clusters.iter().zip(leaders) {
         let before = total(files, leader, "appends_aggregated");
-        ask();
         wait_for("appends by way of it", || {
+            ask();
             (total(files, leader, "appends_aggregated") > before).then_some(())
         });
         files.equal_states(&[1, 2, 3]);

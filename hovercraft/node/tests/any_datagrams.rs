@@ -15,7 +15,7 @@ use hovercraft_client::{Client, Options};
 use hovercraft_node::Node;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use support::{Files, PATIENCE, TIMING, increment};
+use support::{Files, PATIENCE, TIMING, increment, wait_for};
 
 /// Datagrams of one burst; then the sender looks whether the nodes keep up.
 const BURST: u64 = 256;
@@ -109,8 +109,8 @@ fn counted(files: &Files, id: u8) -> u64 {
     counters.backend["received"] + counters.backend["dropped_receive"]
 }
 
-/// Sends all of them; the number sent to each node.
-fn attack(files: &Files, ids: &[u8], valid: &[Vec<u8>]) -> u64 {
+/// Sends all of them; the least count that each node must reach.
+fn attack(files: &Files, ids: &[u8], valid: &[Vec<u8>]) -> Vec<u64> {
     let socket = UdpSocket::bind((Ipv4Addr::new(127, 0, 0, 1), 0)).unwrap();
     let group = &files.cluster.groups[0];
     let mut targets: Vec<SocketAddr> =
@@ -118,22 +118,26 @@ fn attack(files: &Files, ids: &[u8], valid: &[Vec<u8>]) -> u64 {
     targets.extend(group.multicast);
     let mut random = StdRng::seed_from_u64(7);
     let mut bytes = Vec::new();
-    let (mut sent, before) = (0, counted(files, ids[0]));
+    let mut least: Vec<u64> = ids.iter().map(|&id| counted(files, id)).collect();
     for number in 1..=datagrams() {
         datagram(&mut random, valid, &mut bytes);
         let to = targets[random.random_range(0..targets.len())];
         // A group member and its own address each count as one; a full send buffer as none.
         let arrived = socket.send_to(&bytes, to).is_ok();
-        sent += u64::from(arrived && (to == targets[0] || to.ip().is_multicast()));
+        for (least, &target) in least.iter_mut().zip(&targets) {
+            *least += u64::from(arrived && (to == target || to.ip().is_multicast()));
+        }
         if number % (64 * BURST) == 0 {
             // A burst at a time: what the kernel has to drop tests the kernel.
             let begin = Instant::now();
-            while counted(files, ids[0]) < before + sent && begin.elapsed() < PATIENCE {
-                std::thread::sleep(Duration::from_millis(1));
+            for (&id, &least) in ids.iter().zip(&least) {
+                while counted(files, id) < least && begin.elapsed() < PATIENCE {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
             }
         }
     }
-    sent
+    least
 }
 
 fn admin_noise(files: &Files, id: u8) {
@@ -167,13 +171,11 @@ fn hc13_no_datagram_harms_a_serving_cluster_with_a_key() {
     let mut valid =
         overhear(files.cluster.groups[0].members[usize::from(dead) - 1].data, &mut client);
     valid.extend(client_packets(&files));
-    let before = counted(&files, living[0]);
-    let sent = attack(&files, &living, &valid);
+    let least = attack(&files, &living, &valid);
     living.iter().for_each(|&id| admin_noise(&files, id));
 
-    let counted = counted(&files, living[0]);
-    assert!(counted >= before + sent, "{sent} were sent and {} counted", counted - before);
-    for &id in &living {
+    for (&id, least) in living.iter().zip(least) {
+        wait_for("count of all that were sent", || (counted(&files, id) >= least).then_some(()));
         let replica = files.status(id).unwrap().counters.replica;
         let refused = ["bad_packets", "bad_mac"].map(|name| replica[name]);
         assert!(refused.iter().all(|&count| count > datagrams() / 100), "{refused:?}");

@@ -9,7 +9,7 @@ use std::process::Command;
 use hovercraft_client::Kind;
 use serde_json::Value;
 use support::processes::{CTL, ctl, said};
-use support::{Files, TIMING, increment, wait_for};
+use support::{Files, STEADY_TIMING, TIMING, increment, wait_for};
 
 fn json(config: &Path, args: &[&str]) -> (Value, String) {
     let (code, out, err) = said(&ctl(config, args));
@@ -28,7 +28,7 @@ fn names(folder: &Path) -> Vec<String> {
 /// All nodes lose their memory between two runs of an hourly job.
 #[test]
 fn the_last_backup_outlives_a_cluster_that_was_born_empty() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let folder = files.directory.join("backups");
     fs::create_dir(&folder).unwrap();
     let backup = folder.join("hourly");
@@ -45,6 +45,8 @@ fn the_last_backup_outlives_a_cluster_that_was_born_empty() {
 
     let _nodes = files.start_all();
     files.leader(&[1, 2, 3]);
+    // A node that has applied nothing gives no snapshot.
+    wait_for("a first entry", || (files.equal_states(&[1, 2, 3]) > 0).then_some(()));
     let (empty, err) = json(&files.config, &save);
     let kept = empty["kept"]["file"].as_str().unwrap();
     assert!(err.contains("another cluster") && err.contains(kept), "{err}");

@@ -11,13 +11,13 @@ use hovercraft_config::{Cluster, ClusterKey};
 use kv::{Request, Response};
 
 use crate::support::processes::{CTL, ctl, said, start};
-use crate::support::{Files, PATIENCE, TIMING, increment, increment_once, wait_for};
+use crate::support::{Files, PATIENCE, STEADY_TIMING, increment, increment_once, wait_for};
 
 const RIGHTS: [&str; 3] = ["read", "write", "operate"];
 
 /// With the files of three keys, each named as its right.
 fn files(fields: &str) -> Files {
-    let files = Files::new(3, &format!("{TIMING}, {fields}"));
+    let files = Files::new(3, &format!("{STEADY_TIMING}, {fields}"));
     for (byte, name) in (1..).zip(RIGHTS) {
         ClusterKey::new([byte; 32]).save_new(&files.directory.join(name)).unwrap();
     }
@@ -87,9 +87,12 @@ fn each_key_may_what_the_file_says_and_strangers_nothing() {
         assert!(!refused.may_have_been_executed() && refused.to_string().contains("only read"));
     }
     assert_eq!(increment(&mut writer, b"n", 500).last(), Some(&500));
-    assert!(!is_let_in(&files, None) && !is_let_in(&files, Some("cluster.key")));
-    let counted = files.status(1).unwrap().counters.replica;
-    assert!(counted["clients_without_key"] > 0 && counted["clients_wrong_key"] > 0);
+    // A stall can outlast an attempt to connect.
+    wait_for("count of both refusals", || {
+        assert!(!is_let_in(&files, None) && !is_let_in(&files, Some("cluster.key")));
+        let counted = files.status(1)?.counters.replica;
+        (counted["clients_without_key"] > 0 && counted["clients_wrong_key"] > 0).then_some(())
+    });
 
     let password = under(&files, "read", "clients password").1;
     for path in ["/", "/cluster", "/status", "/config", "/members", "/clients", "/trace?last=1"] {
@@ -144,7 +147,10 @@ fn a_living_cluster_is_closed_and_a_key_stays_gone_whatever_files_say() {
     })
     .2;
     assert!(why.contains("this node does not know"), "{why}");
-    assert!(said(&ctl(&files.config, &["health"])).1.contains("lets other clients in than"));
+    wait_for("word of the difference", || {
+        let (_, health, _) = said(&ctl(&files.config, &["health"]));
+        health.contains("lets other clients in than").then_some(())
+    });
 
     std::fs::write(&files.config, files.cluster.to_ron()).unwrap();
     assert!(said(&ctl(&files.config, &["clients", "apply"])).2.contains("say --open"));

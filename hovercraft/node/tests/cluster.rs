@@ -13,13 +13,18 @@ use r2p2::service::{
     ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes,
     SnapshotReader,
 };
-use support::{Files, PATIENCE, TIMING, increment, increment_once, wait_for};
+use support::{
+    Files, PATIENCE, PATIENT_LIMITS, STEADY_TIMING, increment, increment_once, wait_for,
+};
 
 /// Serves some hundred writes and a read; then all nodes have the same state and audit.
 fn serves(mode: &str, threads: &str, idle: &str) {
     let ids: &[u8] = if mode == "unreplicated" { &[1] } else { &[1, 2, 3] };
     let count = u8::try_from(ids.len()).unwrap();
-    let fields = format!("mode: {mode}, threads: {threads}, idle: {idle}, audit: true, {TIMING}");
+    let limits = if mode == "unreplicated" { PATIENT_LIMITS } else { "" };
+    let fields = format!(
+        "mode: {mode}, threads: {threads}, idle: {idle}, audit: true, {STEADY_TIMING}, {limits}"
+    );
     let files = Files::new(count, &fields);
     let nodes = files.start_all();
     let mut client = files.client();
@@ -77,7 +82,10 @@ fn hovercraft_serves_in_both_thread_forms_and_all_idle_policies() {
 
 #[test]
 fn cores_are_used_and_one_that_is_not_there_stops_the_start() {
-    let files = Files::new(1, "mode: unreplicated, threads: inline, idle: yield, cores: [0]");
+    let files = Files::new(
+        1,
+        &format!("mode: unreplicated, threads: inline, idle: yield, cores: [0], {PATIENT_LIMITS}"),
+    );
     let nodes = files.start_all();
     increment(&mut files.client(), b"n", 5);
     drop(nodes);
@@ -89,7 +97,7 @@ fn cores_are_used_and_one_that_is_not_there_stops_the_start() {
 
 #[test]
 fn a_node_that_is_dropped_frees_its_addresses() {
-    let files = Files::new(1, "mode: unreplicated, idle: sleep");
+    let files = Files::new(1, &format!("mode: unreplicated, idle: sleep, {PATIENT_LIMITS}"));
     for _ in 0..3 {
         let nodes = files.start_all();
         assert_eq!(increment_once(&mut files.client(), b"n"), 1, "a new, empty state");
@@ -102,7 +110,7 @@ fn a_node_that_is_dropped_frees_its_addresses() {
 
 #[test]
 fn leadership_moves_when_asked_and_nothing_is_lost() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let nodes = files.start_all();
     let mut client = files.client();
     let mut expected = 0;
@@ -169,13 +177,14 @@ impl Service for Fragile {
 #[test]
 fn a_panic_of_the_service_is_answered_and_ends_its_work_unless_it_survives() {
     for survives in [false, true] {
-        let files = Files::new(3, &format!("service: fragile, idle: sleep, {TIMING}"));
+        let files = Files::new(3, &format!("service: fragile, idle: sleep, {STEADY_TIMING}"));
         let start = |id| {
             let plan = Plan::new(files.cluster.clone(), None, Some(id)).unwrap();
             Node::start(plan, move || Fragile { survives, ..Fragile::default() }).unwrap()
         };
         let nodes: Vec<Node> = (1..=3).map(start).collect();
-        let mut client = files.client_for(Duration::from_secs(2));
+        // Longer than some stalls; the last request to a service that has ended waits it out.
+        let mut client = files.client_for(Duration::from_secs(5));
         let mut call = |request: &[u8]| client.call(Kind::Write, request);
         assert_eq!(*call(b"one").unwrap().body, 1_u64.to_be_bytes());
         let (failed, long) = (call(b"fail").unwrap(), call(b"long").unwrap_err());
@@ -238,8 +247,12 @@ impl Service for Besieged {
 fn on_one_thread_packets_do_not_pile_up_behind_a_slow_service() {
     // No other thread takes the network over so soon.
     let timing = "timing: (election_min: \"6s\", election_max: \"9s\")";
-    let files =
-        Files::new(1, &format!("mode: unreplicated, service: besieged, threads: inline, {timing}"));
+    let files = Files::new(
+        1,
+        &format!(
+            "mode: unreplicated, service: besieged, threads: inline, {timing}, {PATIENT_LIMITS}"
+        ),
+    );
     let (data, admin) = (files.cluster.groups[0].members[0].data, files.admin(1));
     let plan = Plan::new(files.cluster.clone(), None, Some(1)).unwrap();
     let _node = Node::start(plan, move || Besieged { data, admin, sent: 0 }).unwrap();

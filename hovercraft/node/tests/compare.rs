@@ -15,7 +15,7 @@ use r2p2::service::{
 };
 use serde_json::{Value, json};
 use support::processes::{ctl, said};
-use support::{Files, TIMING, increment, wait_for};
+use support::{Files, STEADY_TIMING, increment, wait_for};
 
 fn compare(config: &Path) -> (Option<i32>, Value) {
     let (code, out, err) = said(&ctl(config, &["compare", "--json"]));
@@ -23,13 +23,25 @@ fn compare(config: &Path) -> (Option<i32>, Value) {
     (code, read.unwrap_or_else(|error| panic!("{error}: {code:?} {out}{err}")))
 }
 
+/// A comparison in which all members took part. One that stalls can miss the index, or be busy with the leader's own comparison.
+fn compare_all(config: &Path) -> (Option<i32>, Value) {
+    wait_for("comparison of all members", || {
+        let (code, found) = compare(config);
+        let is_whole = found["missing"] == json!([]);
+        testing::timely!(is_whole, "a member is missing: {found}");
+        // States that differ are never compared again.
+        (is_whole || !["equal", "unknown"].iter().any(|&verdict| found["verdict"] == verdict))
+            .then_some((code, found))
+    })
+}
+
 #[test]
 fn nodes_that_follow_the_log_are_equal_under_load_and_without() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let mut nodes = files.start_all();
     let mut client = files.client();
     increment(&mut client, b"counter", 100);
-    let (code, idle) = compare(&files.config);
+    let (code, idle) = compare_all(&files.config);
     assert_eq!((code, &idle["verdict"]), (Some(0), &json!("equal")), "{idle}");
     assert_eq!(idle["states"][0]["nodes"], json!([1, 2, 3]));
     let ends = AtomicBool::new(false);
@@ -39,8 +51,9 @@ fn nodes_that_follow_the_log_are_equal_under_load_and_without() {
                 increment(&mut client, b"counter", 500);
             }
         });
+        wait_for("load", || (Some(files.status(1)?.commit) > idle["index"].as_u64()).then_some(()));
         for _ in 0..5 {
-            let (code, busy) = compare(&files.config);
+            let (code, busy) = compare_all(&files.config);
             assert_eq!((code, &busy["verdict"]), (Some(0), &json!("equal")), "{busy}");
             assert!(busy["index"].as_u64() > idle["index"].as_u64());
         }
@@ -81,14 +94,14 @@ impl Service for Clocked {
 
 #[test]
 fn a_service_that_reads_the_clock_is_found_out() {
-    let files = Files::new(3, &format!("service: clocked, idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("service: clocked, idle: sleep, {STEADY_TIMING}"));
     let start = |id| {
         let plan = Plan::new(files.cluster.clone(), None, Some(id)).unwrap();
         Node::start(plan, Clocked::default).unwrap()
     };
     let _nodes: Vec<Node> = (1..=3).map(start).collect();
     files.client().call(Kind::Write, b"now").unwrap();
-    let (code, found) = compare(&files.config);
+    let (code, found) = compare_all(&files.config);
     assert_eq!((code, &found["verdict"]), (Some(1), &json!("different")), "{found}");
     assert_eq!(found["states"].as_array().unwrap().len(), 3);
     let trouble = wait_for("word of it from the leader", || {

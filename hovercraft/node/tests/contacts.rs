@@ -12,7 +12,7 @@ use hovercraft_client::{Client, Options};
 use hovercraft_config::Cluster;
 use serde_json::Value;
 use support::processes::{Process, ctl, said, start};
-use support::{Files, PATIENCE, TIMING, increment, increment_once, wait_for};
+use support::{Files, PATIENCE, STEADY_TIMING, increment, increment_once, wait_for};
 
 fn data(files: &Files, id: u8) -> SocketAddr {
     let SocketAddr::V4(first) = files.cluster.groups[0].members[0].data else { unreachable!() };
@@ -98,7 +98,7 @@ impl Drop for Stop<'_> {
 
 #[test]
 fn a_client_and_an_operator_with_an_old_file_go_on_with_the_cluster() {
-    let files = Files::new(3, &format!("mode: raft, idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("mode: raft, idle: sleep, {STEADY_TIMING}"));
     let mut nodes: Vec<(u8, Process)> =
         [1, 2, 3].into_iter().zip(start(&files, &[1, 2, 3])).collect();
     files.leader(&[1, 2, 3]);
@@ -142,7 +142,7 @@ fn a_client_and_an_operator_with_an_old_file_go_on_with_the_cluster() {
 /// HC11a: no file of node 3 knows of the leader, and its log begins with configurations that do not either.
 #[test]
 fn hc11a_a_node_with_an_old_file_votes_again_under_a_leader_that_came_later() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let mut nodes: Vec<(u8, Process)> =
         [1, 2, 3].into_iter().zip(start(&files, &[1, 2, 3])).collect();
     files.leader(&[1, 2, 3]);

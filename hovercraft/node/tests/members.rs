@@ -8,12 +8,18 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use support::processes::{self, Process, said, start};
-use support::{Files, TIMING, increment, wait_for};
+use support::{Files, STEADY_TIMING, increment, wait_for};
 
 /// Exit code, output and complaints.
 fn ctl(config: &Path, args: &[&str]) -> (i32, String, String) {
     let (code, out, err) = said(&processes::ctl(config, args));
     (code.unwrap(), out, err)
+}
+
+/// As [`ctl`], for a change that runs into its `--timeout`. Its last look at the members has only 100 ms, so that a stall makes it
+/// report that nobody leads; it is then given again.
+fn until_timeout(config: &Path, args: &[&str]) -> (i32, String, String) {
+    wait_for("answer from a leader", || Some(ctl(config, args)).filter(|(code, ..)| *code != 4))
 }
 
 fn json_of(config: &Path, args: &[&str]) -> (i32, Value) {
@@ -53,7 +59,7 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+        let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
         let text = std::fs::read_to_string(&files.config).unwrap();
         let third = files.admin(3).ip().to_string();
         let fourth = format!("{}4", third.strip_suffix('3').unwrap());
@@ -93,7 +99,7 @@ fn a_fourth_node_comes_votes_and_goes() {
 
     // Nobody is there yet: the wish waits, and the answer says what is missing.
     let late = [&["members", "add"], &fourth[..], &["--timeout", "600ms"]].concat();
-    let (code, out, err) = ctl(config, &late);
+    let (code, out, err) = until_timeout(config, &late);
     assert_eq!(code, 1, "{out}{err}");
     assert!(err.contains("start it at") && err.contains(data) && err.contains("again"), "{err}");
     let (code, health) = json_of(config, &["health", "--json"]);
@@ -147,8 +153,12 @@ fn a_replacement_that_took_too_long_is_asked_for_again() {
     drop(nodes.remove(1));
     let [data, admin] = [scene.place[0].as_str(), scene.place[1].as_str()];
     let replace = ["replace", "--id", "2", "--data", data, "--admin", admin];
-    let (code, out, err) =
-        ctl(config, &[&["members"], &replace[..], &["--timeout", "2s"]].concat());
+    // The change begins after an election and a silence of the old node, which can outlast the command.
+    let late = [&["members"], &replace[..], &["--timeout", "2s"]].concat();
+    let (code, out, err) = wait_for("a change that has begun", || {
+        Some(until_timeout(config, &late))
+            .filter(|(code, _, err)| !(*code == 1 && err.contains("not done")))
+    });
     assert!(code == 5 && err.contains("start it at") && err.contains(data), "{code} {out}{err}");
     let old = &files.cluster.groups[0].members[1];
     let text = std::fs::read_to_string(config).unwrap();
@@ -189,7 +199,7 @@ fn refusals_say_what_to_do() {
         ([&["replace", "--id", "2"], &free[..]].concat(), 1, "stop that process"),
         (vec!["promote", "--id", "16"], 2, "1..=15"),
     ] {
-        let (found, out, err) = ctl(config, &[&["members"], &args[..], &quick].concat());
+        let (found, out, err) = until_timeout(config, &[&["members"], &args[..], &quick].concat());
         assert!(found == code && err.contains(words), "{args:?}: {found} {out}{err}");
     }
     let text = std::fs::read_to_string(config).unwrap();

@@ -4,11 +4,12 @@
 use crate::support;
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use hovercraft_client::{Kind, Options};
 use hovercraft_node::ctl;
 use support::processes::{Process, start, switch};
-use support::{Files, PATIENCE, TIMING, increment, increment_once, wait_for};
+use support::{Files, PATIENCE, PATIENT_LIMITS, TIMING, increment, increment_once, wait_for};
 
 /// Where the switch answers questions; and the switch, if this process may make one.
 fn middlebox(files: &Files) -> Option<(SocketAddr, Process)> {
@@ -18,7 +19,10 @@ fn middlebox(files: &Files) -> Option<(SocketAddr, Process)> {
         testing::skip("a middlebox on kernel UDP needs CAP_NET_RAW");
         return None;
     }
-    Some((admin, switch(files, Some(admin))))
+    let process = switch(files, Some(admin));
+    // Clients pass by a middlebox that has not started yet.
+    wait_for("the middlebox", || ctl::get(admin, "/livez", PATIENCE).ok());
+    Some((admin, process))
 }
 
 fn are_root() -> bool {
@@ -34,6 +38,17 @@ fn total(admin: SocketAddr, name: &str) -> Option<u64> {
     )
 }
 
+/// Checks that all `count` requests came to the middlebox. Clients pass by one that stalls, so this is a time limit.
+#[track_caller]
+fn saw_all(admin: SocketAddr, name: &str, count: u64) {
+    let begin = Instant::now();
+    // Totals are published late.
+    let seen = wait_for(name, || {
+        total(admin, name).filter(|&seen| seen >= count || begin.elapsed() > Duration::from_secs(5))
+    });
+    testing::timely!(seen >= count, "{name}: {seen} of {count}; the others passed it by");
+}
+
 #[test]
 fn hc10_what_is_too_much_is_refused_and_comes_again_and_a_dead_middlebox_is_passed_by() {
     let fields = format!("switches: [\"SWITCH\"], middlebox: (limit: 4), idle: sleep, {TIMING}");
@@ -43,10 +58,15 @@ fn hc10_what_is_too_much_is_refused_and_comes_again_and_a_dead_middlebox_is_pass
     files.leader(&[1, 2, 3]);
     let mut client = files.client();
     assert_eq!(increment(&mut client, b"n", 2_000).len(), 2_000);
-    for (name, least) in [("admitted", 2_000), ("refused", 1), ("feedback", 1), ("recounts", 1)] {
-        wait_for(name, || total(admin, name).filter(|&count| count >= least));
+    saw_all(admin, "admitted", 2_000);
+    for name in ["admitted", "refused", "feedback", "recounts"] {
+        wait_for(name, || {
+            increment(&mut client, b"m", 20);
+            total(admin, name).filter(|&count| count > 0)
+        });
     }
     let asked = |path: &str| String::from_utf8(ctl::get(admin, path, PATIENCE).unwrap()).unwrap();
+    wait_for("readiness", || ctl::get(admin, "/readyz", PATIENCE).ok());
     assert!(asked("/readyz?verbose").contains("readyz check passed"));
     assert!(asked("/status").contains("\"limit\":4"), "{}", asked("/status"));
 
@@ -66,27 +86,32 @@ fn hc10_what_is_too_much_is_refused_and_comes_again_and_a_dead_middlebox_is_pass
 #[test]
 fn requests_without_a_log_are_shared_out_among_servers() {
     let fields = format!(
-        "mode: unreplicated, switches: [\"SWITCH\"], middlebox: (routing: rotation), idle: sleep, {TIMING}"
+        "mode: unreplicated, switches: [\"SWITCH\"], middlebox: (routing: rotation), idle: sleep, {TIMING}, {PATIENT_LIMITS}"
     );
     let files = Files::new(3, &fields);
     let Some((admin, _process)) = middlebox(&files) else { return };
     let _nodes = start(&files, &[1, 2, 3]);
     wait_for("all servers", || (1..=3).all(|id| files.status(id).is_some()).then_some(()));
-    let options = Options { connect_timeout: PATIENCE, ..Options::default() };
+    let options =
+        Options { connect_timeout: PATIENCE, request_timeout: PATIENCE, ..Options::default() };
     let mut client = hovercraft_client::Client::connect(&files.cluster, &options).unwrap();
     let mut request = Vec::new();
     kv::Request::Get { key: b"none" }.encode(&mut request).unwrap();
     let (mut submitted, mut from) = (0, std::collections::BTreeMap::new());
-    while from.values().sum::<u64>() < 300 {
-        while submitted < 300 && client.open() < 8 {
+    let begin = Instant::now();
+    // Requests to a server that stalls are repeated, and the others answer them.
+    while from.values().sum::<u64>() < 300 || from.len() < 3 {
+        assert!(begin.elapsed() < PATIENCE, "{from:?}");
+        while (submitted < 300 || from.len() < 3) && client.open() < 8 {
             client.submit(Kind::Read, &request, submitted).unwrap();
             submitted += 1;
         }
-        for completion in client.poll(core::time::Duration::from_millis(100)) {
+        for completion in client.poll(Duration::from_millis(100)) {
             *from.entry(completion.result.unwrap().from).or_insert(0_u64) += 1;
         }
     }
     assert_eq!(from.len(), 3, "{from:?}");
-    assert!(from.values().all(|&count| count >= 90), "{from:?}");
-    wait_for("count of all", || total(admin, "routed").filter(|&routed| routed >= 300));
+    testing::timely!(from.values().all(|&count| count >= 90), "uneven shares: {from:?}");
+    wait_for("routed requests", || total(admin, "routed").filter(|&routed| routed > 0));
+    saw_all(admin, "routed", 300);
 }

@@ -5,14 +5,14 @@ use crate::support;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use support::{Files, TIMING, increment};
+use support::{Files, STEADY_TIMING, increment};
 
 /// Where Debian has it.
 const BROWSER: &str = "chromium";
 
 #[test]
 fn every_node_shows_all_members_live() {
-    let files = Files::new(3, &format!("name: \"accounts\", idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("name: \"accounts\", idle: sleep, {STEADY_TIMING}"));
     let mut nodes = files.start_all();
     let mut client = files.client();
     let leader = files.leader(&[1, 2, 3]);
@@ -22,16 +22,21 @@ fn every_node_shows_all_members_live() {
 
     let cluster = |id| serde_json::from_str::<Value>(&files.get(id, "/cluster")).unwrap();
     assert_eq!(cluster(2)["members"].as_array().unwrap().len(), 3);
-    increment(&mut client, b"n", 200);
+    // A node gives the members half a second to answer, so a look during a stall lacks some.
     support::wait_for("rates since the look before", || {
+        increment(&mut client, b"n", 200);
         let shown = cluster(2);
         assert_eq!((&shown["group"], &shown["node"]), (&"accounts".into(), &2.into()));
         let members = shown["members"].as_array().unwrap();
-        assert_eq!(members[usize::from(leader) - 1]["role"], "leader");
+        let of_leader =
+            Some(&members[usize::from(leader) - 1]).filter(|one| one["answers"] == true)?;
+        assert_eq!(of_leader["role"], "leader");
         members.iter().all(|member| member["applied_per_s"].as_f64() > Some(0.0)).then_some(())
     });
-    let requests: Value = serde_json::from_str(&files.get(3, "/cluster/requests")).unwrap();
-    assert_eq!(requests["ways"].as_array().unwrap().len(), 16);
+    support::wait_for("the last 16 requests", || {
+        let requests: Value = serde_json::from_str(&files.get(3, "/cluster/requests")).unwrap();
+        (requests["ways"].as_array()?.len() == 16).then_some(())
+    });
 
     drop(nodes.remove(usize::from(leader % 3)));
     let dead = leader % 3 + 1;
@@ -55,10 +60,18 @@ fn in_a_browser(files: &Files, leader: u8, dead: u8) {
         browser.arg("--virtual-time-budget=4000").arg(format!("--window-size={width},900"));
         let profile = files.config.parent().unwrap().join(format!("browser-{width}"));
         browser.arg(format!("--user-data-dir={}", profile.display()));
-        let output = browser.arg(format!("http://{}/", files.admin(leader))).output().unwrap();
-        let page = String::from_utf8_lossy(&output.stdout);
+        browser.arg(format!("http://{}/", files.admin(leader)));
+        let silent = format!("No answer from node {dead}.");
+        let mut load = || String::from_utf8_lossy(&browser.output().unwrap().stdout).into_owned();
+        let mut page = load();
+        // A stall makes living members look silent, too.
+        for _ in 0..4 {
+            if !page.contains(&silent) || page.matches("<details>").count() != 16 {
+                page = load();
+            }
+        }
         assert!(page.contains("HovercRaft: accounts"), "{page}");
-        assert!(page.contains(&format!("No answer from node {dead}.")), "{page}");
+        assert!(page.contains(&silent), "{page}");
         assert!(page.contains(&format!("node {leader}<span>leader</span>")), "{page}");
         assert_eq!(page.matches("<details>").count(), 16, "{page}");
         // The page says so itself: no width makes it scroll sideways.

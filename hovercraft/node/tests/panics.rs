@@ -6,7 +6,6 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use hovercraft_client::{CallError, Client, Kind};
 use hovercraft_node::Services;
@@ -17,7 +16,7 @@ use r2p2::service::{
 };
 use serde_json::Value;
 use support::processes::{Process, ctl, log, log_of, said};
-use support::{Files, TIMING, wait_for};
+use support::{Files, STEADY_TIMING, wait_for};
 
 /// Words for a node in a process of this very program, a line each.
 const WORDS: &str = "HOVERCRAFT_TEST_NODE";
@@ -88,9 +87,9 @@ fn write(client: &mut Client, number: u8) -> Result<u64, CallError> {
 
 #[test]
 fn what_a_panic_has_left_is_saved_and_a_cluster_goes_on_from_it() {
-    let files = Files::new(3, &format!("service: frail, idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("service: frail, idle: sleep, {STEADY_TIMING}"));
     let nodes: Vec<Process> = (1..=3).map(|id| start(&files, &files.config, id, &[])).collect();
-    let mut client = files.client_for(Duration::from_secs(5));
+    let mut client = files.client();
     for number in 1..=50 {
         write(&mut client, number).unwrap();
     }

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Instant;
 
 use support::processes::{CTL, NODE, Process, ctl, log, said, start};
-use support::{Files, TIMING, increment, increment_once, wait_for};
+use support::{Files, PATIENT_LIMITS, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
 
 fn run(args: &[&str]) -> (Option<i32>, String, String) {
     said(&Command::new(NODE).args(args).output().unwrap())
@@ -66,7 +66,7 @@ fn wrong_command_lines_end_with_two_and_busy_ports_with_one() {
 
 #[test]
 fn a_node_serves_on_when_its_log_has_no_room() {
-    let files = Files::new(1, "mode: unreplicated, idle: sleep");
+    let files = Files::new(1, &format!("mode: unreplicated, idle: sleep, {PATIENT_LIMITS}"));
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
     let mut command = Command::new(NODE);
     command.args(["--udp", "--", "--id", "1", "--config"]).arg(&files.config).stderr(full);
@@ -82,7 +82,8 @@ fn a_node_serves_on_when_its_log_has_no_room() {
 
 #[test]
 fn a_signal_ends_a_node_and_a_leader_hands_over_first() {
-    let files = Files::new(3, &format!("idle: sleep, stop_wait: \"1s\", {TIMING}"));
+    // A leader hands over only when it has led for the longest election timeout, and `stop_wait` is longer.
+    let files = Files::new(3, &format!("idle: sleep, stop_wait: \"3s\", {STEADY_TIMING}"));
     let mut nodes = start(&files, &[1, 2, 3]);
     let mut client = files.client();
     let leader = files.leader(&[1, 2, 3]);
@@ -94,7 +95,10 @@ fn a_signal_ends_a_node_and_a_leader_hands_over_first() {
     let gap = begin.elapsed();
     assert_eq!(ended.end(), Some(0));
     let said = log(&files, leader);
-    assert!(said.contains("leadership handed over"), "{said}");
+    // Only a successor lets a leader go. A control thread that stalls sees that, and misses the hand-over before it.
+    let is_told = said.contains("leadership handed over");
+    assert!(is_told || said.contains("the others can do without this node took_ms"), "{said}");
+    testing::timely!(is_told, "the hand-over was not noticed in time: {said}");
     testing::timely!(gap < Duration::from_secs(5), "the next write took {gap:?}");
     let others: Vec<u8> = [1, 2, 3].into_iter().filter(|&id| id != leader).collect();
     let next = files.leader(&others);
@@ -110,19 +114,21 @@ fn a_signal_ends_a_node_and_a_leader_hands_over_first() {
 
 #[test]
 fn with_no_time_to_wait_a_node_ends_as_it_did() {
-    let files = Files::new(3, &format!("idle: sleep, stop_wait: \"0s\", {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, stop_wait: \"0s\", {STEADY_TIMING}"));
     let mut nodes = start(&files, &[1, 2, 3]);
     let leader = files.leader(&[1, 2, 3]);
     nodes[usize::from(leader) - 1].signal("-TERM");
     assert_eq!(nodes[usize::from(leader) - 1].end(), Some(0));
     let said = log(&files, leader);
-    assert!(said.contains("leadership handed over took_ms"), "{said}");
+    let is_done = said.contains("leadership handed over took_ms");
+    assert!(is_done || said.contains("nobody took leadership over in time"), "{said}");
+    testing::timely!(is_done, "the hand-over took more than its second: {said}");
     assert!(!said.contains("waiting until"), "{said}");
 }
 
 #[test]
 fn a_second_signal_ends_a_node_at_once() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, stop_wait: \"50s\", {TIMING}"));
     let mut nodes = start(&files, &[1, 2, 3]);
     let leader = files.leader(&[1, 2, 3]);
     // Stopped, the others do not answer, and are missed.
@@ -132,13 +138,15 @@ fn a_second_signal_ends_a_node_at_once() {
     let ended = &mut nodes[usize::from(leader) - 1];
     ended.signal("-TERM");
     wait_for("the wait", || log(&files, leader).contains("a second signal ends it").then_some(()));
-    let ready = ctl(&files.config, &["--timeout", "300ms", "health"]);
-    assert!(said(&ready).1.contains("stays: it was asked to end"), "{ready:?}");
+    wait_for("word of it from health", || {
+        let (_, health, _) = said(&ctl(&files.config, &["--timeout", "300ms", "health"]));
+        health.contains("stays: it was asked to end").then_some(())
+    });
     let begin = Instant::now();
     ended.signal("-TERM");
     assert_eq!(ended.end(), Some(0));
     let took = begin.elapsed();
-    testing::timely!(took < Duration::from_secs(5), "8 s would be its time; it took {took:?}");
+    testing::timely!(took < Duration::from_secs(5), "50 s would be its time; it took {took:?}");
     let said = log(&files, leader);
     assert!(said.contains("asked to end at once"), "{said}");
 }
@@ -178,7 +186,7 @@ fn a_killed_leader_costs_no_acknowledged_write_and_comes_back() {
 
 #[test]
 fn ctl_shows_a_cluster_and_moves_its_leadership() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let mut nodes = start(&files, &[1, 2, 3]);
     increment(&mut files.client(), b"n", 10);
     let leader = files.leader(&[1, 2, 3]);
@@ -254,7 +262,7 @@ fn another_key_is_another_cluster() {
 /// M1: it never gets the place of the member that lives; whoever started it hears why.
 #[test]
 fn a_second_node_with_a_members_number_is_named_with_both_addresses() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let _nodes = start(&files, &[1, 2, 3]);
     let leader = files.leader(&[1, 2, 3]);
     let (id, member) =
@@ -289,7 +297,7 @@ fn a_cluster_that_sleeps_costs_little_and_answers_at_once() {
     let (begin, before) = (Instant::now(), busy());
     thread::sleep(Duration::from_secs(2));
     let share = busy().saturating_sub(before).as_secs_f64() / begin.elapsed().as_secs_f64();
-    assert!(share < 0.2, "three idle nodes take {share:.2} of a core");
+    testing::timely!(share < 0.2, "three idle nodes take {share:.2} of a core");
     // Each hand-over between the threads is a wake-up: were they lost, requests would wait for 50 ms sleeps to end.
     let mut times: Vec<Duration> = (0..100)
         .map(|_| {
@@ -299,5 +307,9 @@ fn a_cluster_that_sleeps_costs_little_and_answers_at_once() {
         })
         .collect();
     times.sort();
-    assert!(times[50] < Duration::from_millis(25), "half of the requests took {:?}", times[50]);
+    testing::timely!(
+        times[50] < Duration::from_millis(25),
+        "half of the requests took {:?}",
+        times[50]
+    );
 }

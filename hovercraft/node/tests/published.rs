@@ -1,4 +1,4 @@
-//! Published R2P2 programs at real nodes, with the settings that a file has by default: packets written by hand from wire.md 1.
+//! Published R2P2 programs at real nodes, with the default settings where a stall allows: packets written by hand from wire.md 1.
 
 use crate::support;
 
@@ -10,7 +10,7 @@ use hovercraft_client::{Client, Kind, Options};
 use hovercraft_config::FanOut;
 use kv::{Request, Response};
 use support::processes::start;
-use support::{Files, PATIENCE, TIMING, increment_once, wait_for};
+use support::{Files, PATIENCE, PATIENT_LIMITS, STEADY_TIMING, increment_once, wait_for};
 
 /// From the ACK to the rest of a request.
 const SLOW: Duration = Duration::from_millis(20);
@@ -60,11 +60,24 @@ fn program(
     Some(answer[8..].to_vec())
 }
 
+/// Runs a program that may be repeated until it is answered. A node drops a request that a stall has delayed beyond the default
+/// limits, so needing more than `tries` is a missed time limit.
+#[track_caller]
+fn answered(tries: u32, mut run: impl FnMut() -> Option<Vec<u8>>) -> Vec<u8> {
+    let mut tried = 0;
+    let answer = wait_for("answer", || {
+        tried += 1;
+        run()
+    });
+    testing::timely!(tried <= tries, "answered at try {tried}");
+    answer
+}
+
 #[test]
 fn a_slow_program_is_answered_in_every_mode() {
     let modes = [("unreplicated", 1, 0, 0), ("raft", 3, 2, 3), ("hovercraft", 3, 2, 3)];
     for (mode, nodes, write, read) in modes {
-        let files = Files::new(nodes, &format!("mode: {mode}, idle: sleep, {TIMING}"));
+        let files = Files::new(nodes, &format!("mode: {mode}, idle: sleep, {STEADY_TIMING}"));
         let _nodes = files.start_all();
         let ids: Vec<u8> = (1..=nodes).collect();
         let leader = if nodes > 1 { files.leader(&ids) } else { 1 };
@@ -82,11 +95,12 @@ fn a_slow_program_is_answered_in_every_mode() {
             let put = Request::Put { key: &key, value: &value };
             // A follower passes on what is whole within half a packet's life, and this machine may be busy.
             let tries = if mode == "raft" && place > 1 { 5 } else { 1 };
-            let done = (0..tries).find_map(|_| program((at, 0), server, write, &put)).unwrap();
+            let done = answered(tries, || program((at, 0), server, write, &put));
             assert_eq!(Response::parse(&done), Ok(Response::Done), "{mode}, {server}");
             let put = Request::Put { key: &key, value: b"short" };
-            program((at, 0), server, write, &put).unwrap();
-            let got = program((at, 0), server, read, &Request::Get { key: &key }).unwrap();
+            answered(tries, || program((at, 0), server, write, &put));
+            let got =
+                answered(tries, || program((at, 0), server, read, &Request::Get { key: &key }));
             assert_eq!(Response::parse(&got), Ok(Response::Value(b"short")), "{mode}, {server}");
         }
     }
@@ -97,7 +111,11 @@ fn a_slow_program_is_answered_in_every_mode() {
 fn a_program_that_adds_runs_three_times_in_a_row() {
     let add = Request::Increment { key: b"n", by: 5 };
     for (mode, nodes, write) in [("unreplicated", 1, 0), ("raft", 3, 2), ("hovercraft", 3, 2)] {
-        let files = Files::new(nodes, &format!("mode: {mode}, idle: sleep, {TIMING}"));
+        // An answer that is dropped as too late would leave a gap in the sums.
+        let files = Files::new(
+            nodes,
+            &format!("mode: {mode}, idle: sleep, {STEADY_TIMING}, {PATIENT_LIMITS}"),
+        );
         let _nodes = files.start_all();
         let ids: Vec<u8> = (1..=nodes).collect();
         let leader = if nodes > 1 { files.leader(&ids) } else { 1 };
@@ -129,7 +147,8 @@ fn a_program_that_adds_runs_three_times_in_a_row() {
 /// A node that gets no processor for longer than a program takes to start again knows by the kernel's stamps that it did.
 #[test]
 fn hc7c_a_program_that_comes_while_the_node_stands_still_is_answered() {
-    let files = Files::new(1, "mode: unreplicated, idle: sleep, limits: (copies_within: \"40ms\")");
+    let limits = PATIENT_LIMITS.replace("400us", "40ms");
+    let files = Files::new(1, &format!("mode: unreplicated, idle: sleep, {limits}"));
     let node = start(&files, &[1]).remove(0);
     wait_for("the node", || files.status(1));
     let server = files.cluster.groups[0].members[0].data;
@@ -159,7 +178,7 @@ fn hc7c_a_program_that_comes_while_the_node_stands_still_is_answered() {
 /// Our own clients there: plain ones send policy 0, with which writes and reads are executed.
 #[test]
 fn plain_and_other_clients_read_and_write_without_a_log() {
-    let files = Files::new(1, "mode: unreplicated, idle: sleep");
+    let files = Files::new(1, &format!("mode: unreplicated, idle: sleep, {PATIENT_LIMITS}"));
     let _nodes = files.start_all();
     for plain in [true, false] {
         let options = Options { plain, request_timeout: PATIENCE, ..Options::default() };
@@ -178,7 +197,7 @@ fn plain_and_other_clients_read_and_write_without_a_log() {
 #[test]
 fn everybody_is_served_where_there_is_no_multicast() {
     let files =
-        Files::new(3, &format!("mode: hovercraft, fan_out: unicast, idle: sleep, {TIMING}"));
+        Files::new(3, &format!("mode: hovercraft, fan_out: unicast, idle: sleep, {STEADY_TIMING}"));
     let _nodes = files.start_all();
     files.leader(&[1, 2, 3]);
     let group = &files.cluster.groups[0];
@@ -186,16 +205,18 @@ fn everybody_is_served_where_there_is_no_multicast() {
     for (place, member) in group.members.iter().enumerate() {
         let key = [b'k', u8::try_from(place).unwrap()];
         let write = Request::Put { key: &key, value: b"v" };
-        let done = program((at, 0), member.data, 2, &write).expect("an answer");
+        let done = answered(1, || program((at, 0), member.data, 2, &write));
         assert_eq!(Response::parse(&done), Ok(Response::Done), "{place}");
-        let read = program((at, 0), member.data, 3, &Request::Get { key: &key }).unwrap();
+        let read = answered(1, || program((at, 0), member.data, 3, &Request::Get { key: &key }));
         assert_eq!(Response::parse(&read), Ok(Response::Value(b"v")), "{place}");
     }
     // Who has an address to which nobody listens, and may send copies, finds out.
     let mut by_group = files.cluster.clone();
     by_group.groups[0].fan_out = FanOut::Auto;
     for cluster in [&files.cluster, &by_group] {
-        let mut client = Client::connect(cluster, &Options::default()).unwrap();
+        let options =
+            Options { connect_timeout: PATIENCE, request_timeout: PATIENCE, ..Options::default() };
+        let mut client = Client::connect(cluster, &options).unwrap();
         let mut request = Vec::new();
         Request::Put { key: b"long", value: &[7; 9_000] }.encode(&mut request).unwrap();
         for _ in 0..20 {

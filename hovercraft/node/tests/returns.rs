@@ -15,7 +15,7 @@ fn comes_back(mode: &str, threads: &str, log: &str, requests: u64) -> u64 {
     let mut nodes = files.start_all();
     let mut client = files.client();
     assert_eq!(increment(&mut client, b"n", 50).len(), 50);
-    let leader = files.status(1).and_then(|status| status.leader).unwrap();
+    let leader = files.leader(&[1, 2, 3]);
     let victim = leader % 3 + 1;
     drop(nodes.remove(usize::from(victim) - 1));
     assert_eq!(increment(&mut client, b"n", requests).len() as u64, requests);

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use hovercraft_node::ctl::{self, AdminError};
 use support::processes::{Process, log, start};
-use support::{Files, PATIENCE, TIMING, increment, increment_once, wait_for};
+use support::{Files, PATIENCE, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
 
 /// What whoever restarts nodes looks at.
 fn is_ready(files: &Files, id: u8) -> bool {
@@ -26,7 +26,7 @@ fn ready(files: &Files, id: u8) {
 
 /// Three nodes that count, with a count of 100.
 fn counting(fields: &str) -> (Files, Vec<Process>) {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}, {fields}"));
+    let files = Files::new(3, &format!("idle: sleep, {fields}"));
     let nodes = start(&files, &[1, 2, 3]);
     assert_eq!(increment(&mut files.client(), b"n", 100).len(), 100);
     (1..=3).for_each(|id| ready(&files, id));
@@ -36,7 +36,7 @@ fn counting(fields: &str) -> (Files, Vec<Process>) {
 #[test]
 fn each_node_is_killed_as_soon_as_the_one_before_is_ready() {
     for mode in ["mode: hovercraft", "mode: raft"] {
-        let (files, mut nodes) = counting(mode);
+        let (files, mut nodes) = counting(&format!("{mode}, {TIMING}"));
         for stop in 0..12 {
             let place = stop % 3;
             let id = u8::try_from(place).unwrap() + 1;
@@ -53,7 +53,7 @@ fn each_node_is_killed_as_soon_as_the_one_before_is_ready() {
 #[test]
 fn hc11e_all_nodes_are_asked_to_end_and_are_started_again_at_once() {
     for mode in ["mode: hovercraft", "mode: raft"] {
-        let (files, nodes) = counting(&format!("{mode}, stop_wait: \"50s\""));
+        let (files, nodes) = counting(&format!("{mode}, stop_wait: \"50s\", {TIMING}"));
         let cluster = files.status(1).unwrap().cluster_id;
         let again = nodes.into_iter().zip(1..).map(|(mut node, id)| {
             let files = &files;
@@ -82,7 +82,8 @@ fn hc11e_all_nodes_are_asked_to_end_and_are_started_again_at_once() {
 
 #[test]
 fn hc11e_a_node_that_waits_serves_on_and_says_so() {
-    let (files, mut nodes) = counting("stop_wait: \"3s\"");
+    // The checks of the waiting node, and some stalls, must fit into `stop_wait`.
+    let (files, mut nodes) = counting(&format!("stop_wait: \"6s\", {STEADY_TIMING}"));
     let leader = files.leader(&[1, 2, 3]);
     let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     nodes[usize::from(first) - 1].signal("-TERM");
@@ -97,7 +98,7 @@ fn hc11e_a_node_that_waits_serves_on_and_says_so() {
     assert!(ask("/livez").is_ok());
     assert_eq!(increment_once(&mut files.client(), b"n"), 101);
     assert_eq!(nodes[usize::from(second) - 1].end(), Some(0));
-    assert!(begin.elapsed() >= Duration::from_secs(3), "{:?}", begin.elapsed());
+    assert!(begin.elapsed() >= Duration::from_secs(6), "{:?}", begin.elapsed());
     let said = log(&files, second);
     assert!(said.contains("waiting until that node is back and votes"), "{said}");
     assert!(said.contains("`stop_wait` is over"), "{said}");

@@ -85,6 +85,7 @@ fn hc6b_three_steps_under_load_leave_no_gap() {
     for (node, id) in nodes.iter().zip(1..) {
         node.signal("-HUP");
         wait_for("new first key", || (keys(&files, id).sends == new).then_some(()));
+        wait_for("message under a second key", || (total(&files, "second_key") > 0).then_some(()));
         thread::sleep(Duration::from_millis(100));
     }
     wait_for("hash key under the new one", || {
@@ -121,6 +122,9 @@ fn hc13_a_key_file_that_cannot_be_taken_changes_nothing() {
     let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let nodes = start(&files, &[1, 2, 3]);
     files.leader(&[1, 2, 3]);
+    // The status of the keys changes until the node has applied the start of the log.
+    increment_once(&mut files.client(), b"n");
+    files.equal_states(&[1, 2, 3]);
     let before = keys(&files, 1);
     let path = files.directory.join("cluster.key");
     let refused = |text: &str, complaint: &str| {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use hovercraft_node::{Node, Plan};
 use kv::Kv;
 use serde_json::Value;
-use support::{Files, TIMING, increment, increment_once, wait_for};
+use support::{Files, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
 
 /// Exit code, output and complaints.
 fn snapshot(config: &Path, args: &[&str]) -> (i32, String, String) {
@@ -31,7 +31,7 @@ fn json_of(config: &Path, args: &[&str]) -> Value {
 
 #[test]
 fn a_backup_is_whole_or_not_there() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
     let nodes = files.start_all();
     let leader = files.leader(&[1, 2, 3]);
     let mut client = files.client();
@@ -134,7 +134,9 @@ fn hc11c_a_cluster_is_born_from_a_backup_that_all_its_first_members_have() {
     let leader = files.leader(&[1, 2, 3]);
     let status = files.status(leader).unwrap();
     assert_ne!(saved["cluster_id"], status.cluster_id);
-    assert!(status.commit > saved["index"].as_u64().unwrap(), "{status:?}");
+    wait_for("commit behind the backup", || {
+        files.status(leader).filter(|status| status.commit > saved["index"].as_u64().unwrap())
+    });
     let mut client = files.client();
     assert_eq!(increment_once(&mut client, b"counter"), 301);
     files.equal_states(&[1, 2, 3]);

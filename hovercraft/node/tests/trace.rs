@@ -7,7 +7,7 @@ use std::process::Command;
 
 use hovercraft_client::{Client, Kind, Options};
 use serde_json::Value;
-use support::{Files, TIMING, increment};
+use support::{Files, PATIENT_LIMITS, STEADY_TIMING, increment};
 
 /// Exit code, output and complaints of `hovercraft-ctl trace` with these arguments.
 fn trace(files: &Files, args: &[&str]) -> (Option<i32>, String, String) {
@@ -36,13 +36,8 @@ fn times(node: &Value) -> BTreeMap<&str, i64> {
     times
 }
 
-/// One write and one read; each node's part of their ways.
-fn follows_requests(mode: &str, threads: &str) {
-    let fields = format!("mode: {mode}, threads: {threads}, idle: sleep, {TIMING}");
-    let files = Files::new(3, &fields);
-    let _nodes = files.start_all();
-    increment(&mut files.client(), b"n", 50);
-    // A read that is repeated is ordered twice.
+/// A client that repeats no request during a stall: a request that is repeated may be ordered twice.
+fn seldom_repeating(files: &Files) -> Client {
     let seldom = support::PATIENCE / 10;
     let options = Options {
         retry_after: seldom,
@@ -51,7 +46,17 @@ fn follows_requests(mode: &str, threads: &str) {
         request_timeout: support::PATIENCE,
         ..Options::default()
     };
-    let mut client = Client::connect(&files.cluster, &options).unwrap();
+    Client::connect(&files.cluster, &options).unwrap()
+}
+
+/// One write and one read; each node's part of their ways.
+fn follows_requests(mode: &str, threads: &str) {
+    let fields =
+        format!("mode: {mode}, threads: {threads}, idle: sleep, {STEADY_TIMING}, {PATIENT_LIMITS}");
+    let files = Files::new(3, &fields);
+    let _nodes = files.start_all();
+    increment(&mut files.client(), b"n", 50);
+    let mut client = seldom_repeating(&files);
     increment(&mut client, b"n", 10);
     let leader = files.leader(&[1, 2, 3]);
     let mut request = Vec::new();
@@ -114,9 +119,10 @@ fn a_requests_way_is_followed_through_all_nodes() {
 
 #[test]
 fn it_is_shown_as_a_table_and_for_perfetto_and_who_is_silent_is_named() {
-    let files = Files::new(3, &format!("idle: sleep, {TIMING}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}, {PATIENT_LIMITS}"));
     let mut nodes = files.start_all();
-    increment(&mut files.client(), b"n", 20);
+    increment(&mut files.client(), b"n", 19);
+    increment(&mut seldom_repeating(&files), b"n", 1);
     let leader = files.leader(&[1, 2, 3]);
     let applied = files.equal_states(&[1, 2, 3]).to_string();
     let chrome = files.directory.join("chrome.json");
@@ -152,7 +158,10 @@ fn it_is_shown_as_a_table_and_for_perfetto_and_who_is_silent_is_named() {
 
 #[test]
 fn a_trace_that_is_off_says_so() {
-    let files = Files::new(1, "mode: unreplicated, idle: sleep, trace: (events: 0)");
+    let files = Files::new(
+        1,
+        &format!("mode: unreplicated, idle: sleep, trace: (events: 0), {PATIENT_LIMITS}"),
+    );
     let _nodes = files.start_all();
     increment(&mut files.client(), b"n", 1);
     let (code, _, err) = trace(&files, &["--last", "1"]);

@@ -58,7 +58,8 @@ fn a_request_is_taken_apart() {
 
 #[test]
 fn every_path_answers_and_others_are_refused() {
-    let (node, address) = node("audit: true");
+    // With a short election timeout, a stall makes a second thread take the network half over.
+    let (node, address) = node("audit: true, timing: (election_min: \"6s\", election_max: \"9s\")");
     let status = get(address, "/status").unwrap();
     let status: crate::report::NodeStatus = serde_json::from_str(&status).unwrap();
     assert_eq!(

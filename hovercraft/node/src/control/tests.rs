@@ -13,7 +13,7 @@ use raft_core::ids::{LogIndex, NodeId, Term};
 use super::*;
 use crate::plan::Plan;
 use crate::report::Totals;
-use crate::testing::cluster;
+use crate::testing::{PATIENT_LIMITS, cluster};
 
 /// What is logged during `work`.
 fn logged(work: impl FnOnce()) -> String {
@@ -175,11 +175,15 @@ fn a_change_of_the_members_is_no_loss_and_a_reply_too_long_is_told_once() {
 
 /// Does not come back from a request until it may.
 #[derive(Clone)]
-struct Stuck(Arc<AtomicBool>);
+struct Stuck {
+    has_begun: Arc<AtomicBool>,
+    may_go: Arc<AtomicBool>,
+}
 
 impl Service for Stuck {
     fn execute(&mut self, _: &Context, _: &[u8], _: &mut Reply<'_>) -> Outcome {
-        while !self.0.load(Ordering::Relaxed) {
+        self.has_begun.store(true, Ordering::Relaxed);
+        while !self.may_go.load(Ordering::Relaxed) {
             thread::sleep(Duration::from_millis(1));
         }
         Outcome::Done
@@ -196,14 +200,17 @@ impl Service for Stuck {
 
 #[test]
 fn a_service_that_does_not_come_back_keeps_no_process_alive() {
-    let cluster = cluster(1, "mode: unreplicated, idle: sleep");
+    let cluster = cluster(1, &format!("mode: unreplicated, idle: sleep, {PATIENT_LIMITS}"));
     let may_go = Arc::new(AtomicBool::new(false));
     let plan = Plan::new(cluster.clone(), None, Some(1)).unwrap();
-    let service = Stuck(Arc::clone(&may_go));
+    let has_begun = Arc::new(AtomicBool::new(false));
+    let service = Stuck { has_begun: Arc::clone(&has_begun), may_go: Arc::clone(&may_go) };
     let node = Node::start(plan, move || service.clone()).unwrap();
     let mut client = Client::connect(&cluster, &Options::default()).unwrap();
     client.submit(Kind::Write, b"stay", 0).unwrap();
-    client.poll(Duration::from_millis(500)).count();
+    while !has_begun.load(Ordering::Relaxed) {
+        assert_eq!(client.poll(Duration::from_millis(10)).count(), 0, "it was never executed");
+    }
     let signals = Signals::block().unwrap();
     let cut = cut_short(&node, &signals, Duration::from_millis(200));
     assert_eq!(cut, Some(Ended::Broken));

@@ -14,7 +14,7 @@ use crate::ends::Ends;
 use crate::halves::{Halves, halves};
 use crate::node::Node;
 use crate::plan::Plan;
-use crate::testing::{read, text};
+use crate::testing::{PATIENT_LIMITS, read, text};
 
 /// How long a stuck thread may go unnoticed on a busy machine.
 const NOTICED_WITHIN: Duration = Duration::from_secs(10);
@@ -49,7 +49,9 @@ fn once(service: Waiting) -> impl Fn() -> Waiting + Send + Sync {
 }
 
 fn waiting(threads: &str) -> (Node, Client, Sender<()>) {
-    let fields = format!("mode: unreplicated, idle: sleep, service: waiting, threads: {threads}");
+    let fields = format!(
+        "mode: unreplicated, idle: sleep, service: waiting, threads: {threads}, {PATIENT_LIMITS}"
+    );
     let cluster = read(&text(1, &fields));
     let plan = Plan::new(cluster.clone(), None, Some(1)).unwrap();
     let (go_on, waits) = channel();

@@ -31,6 +31,11 @@ pub(crate) const TIMING: &str =
 pub(crate) const STEADY_TIMING: &str =
     "timing: (heartbeat: \"20ms\", election_min: \"1500ms\", election_max: \"2000ms\")";
 
+/// For clients without a session, which repeat a request for a short time or never. Under the default limits, a request or an answer
+/// that waits for 400 ms is dropped, and a stall of the machine can be longer. `copies_within` has its default value.
+pub(crate) const PATIENT_LIMITS: &str = "limits: (unordered_expiry: \"1s\", answer_ttl: \"1900ms\", \
+                                         plain_window: \"3s\", copies_within: \"400us\")";
+
 /// A directory with a cluster.ron, which goes with the value.
 pub(crate) struct Files {
     pub(crate) directory: PathBuf,

@@ -1,5 +1,6 @@
 use core::time::Duration;
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use hovercraft_client::{Client, Kind, Options};
 use kv::Kv;
@@ -10,7 +11,7 @@ use super::super::tests::get;
 use super::*;
 use crate::node::Node;
 use crate::plan::Plan;
-use crate::testing::cluster;
+use crate::testing::{PATIENT_LIMITS, cluster};
 
 /// A write takes at least this long.
 const SLOW: Duration = Duration::from_millis(4);
@@ -95,7 +96,7 @@ fn read_back(samples: &BTreeMap<String, f64>, name: &str, label: &str) -> Read {
 
 #[test]
 fn a_slow_service_is_seen_in_the_histograms() {
-    let cluster = cluster(1, "mode: unreplicated, idle: sleep");
+    let cluster = cluster(1, &format!("mode: unreplicated, idle: sleep, {PATIENT_LIMITS}"));
     let plan = Plan::new(cluster.clone(), None, Some(1)).unwrap();
     let address = plan.member.admin;
     let _node = Node::start(plan, SlowKv::default).unwrap();
@@ -106,20 +107,32 @@ fn a_slow_service_is_seen_in_the_histograms() {
     let apply = || read("apply_duration", "");
     let phase = |phase: &str| read("request_duration", &format!("phase=\"{phase}\""));
     assert_eq!((apply().count, apply().sum, phase("answered").count), (0, 0.0, 0));
-    let mut client = Client::connect(&cluster, &Options::default()).unwrap();
+    // A request that is repeated during a stall would be counted twice.
+    let seldom = Duration::from_secs(10);
+    let options =
+        Options { retry_after: seldom, request_timeout: 3 * seldom, ..Options::default() };
+    let mut client = Client::connect(&cluster, &options).unwrap();
+    // An execution is counted after its answer has left.
+    let counted = |count| {
+        let begin = Instant::now();
+        while phase("answered").count < count || apply().count < count {
+            assert!(begin.elapsed() < seldom, "fewer than {count} requests are counted");
+        }
+        apply()
+    };
     let mut body = Vec::new();
     kv::Request::Get { key: b"k" }.encode(&mut body).unwrap();
     for _ in 0..5 {
         client.call(Kind::Read, &body).unwrap();
     }
-    let quick = apply();
+    let quick = counted(5);
     assert_eq!(quick.count, 5);
     body.clear();
     kv::Request::Increment { key: b"n", by: 1 }.encode(&mut body).unwrap();
     for _ in 0..10 {
         client.call(Kind::Write, &body).unwrap();
     }
-    let slow = apply();
+    let slow = counted(15);
     let slower = slow.at_most(Duration::MAX.min(bound(BOUNDS - 1))) - quick.count;
     assert_eq!((slow.count, slower), (15, 10), "none takes seconds");
     assert!(slow.sum - quick.sum >= 10.0 * SLOW.as_secs_f64(), "{slow:?}");

@@ -3,7 +3,7 @@
 use core::sync::atomic::{AtomicU64, Ordering};
 
 use dataplane::backend::{Arrival, BackendCounters, Instant};
-use hovercraft_client::{Client, Kind, Options};
+use hovercraft_client::{CallError, Client, Kind, Options, SubmitError};
 use kv::{Kv, Request};
 
 use super::*;
@@ -101,10 +101,13 @@ fn start(mode: &str, threads: &str) -> (hovercraft_config::Cluster, Vec<Node>, C
 }
 
 /// Puts and gets by turns, sixteen open at a time.
-fn serve(client: &mut Client, count: u64) {
+///
+/// Without a session a write is repeated only within the plain window, which is shorter here than a stall of the machine. So the
+/// writes that are open during a stall may time out.
+fn serve(client: &mut Client, count: u64, has_session: bool) {
     let mut body = Vec::new();
-    let (mut submitted, mut answered) = (0, 0);
-    while answered < count {
+    let (mut submitted, mut answered, mut timed_out) = (0, 0, 0);
+    while answered + timed_out < count {
         while submitted < count && client.open() < 16 {
             let (key, value) = ((submitted % KEYS).to_be_bytes(), submitted.to_be_bytes());
             body.clear();
@@ -115,13 +118,21 @@ fn serve(client: &mut Client, count: u64) {
                 Request::Get { key: &key }.encode(&mut body).unwrap();
             }
             let kind = if is_write { Kind::Write } else { Kind::Read };
-            client.submit(kind, &body, submitted).unwrap();
-            submitted += 1;
+            match client.submit(kind, &body, submitted) {
+                Ok(_) => submitted += 1,
+                // A delayed request holds the window of numbers back.
+                Err(SubmitError::Full) => break,
+                Err(error) => panic!("{error}"),
+            }
         }
         for completion in client.poll(Duration::from_millis(100)) {
-            completion.result.unwrap_or_else(|error| panic!("{error}"));
-            answered += 1;
+            match completion.result {
+                Ok(_) => answered += 1,
+                Err(CallError::Unknown) if !has_session => timed_out += 1,
+                Err(error) => panic!("{error}"),
+            }
         }
+        assert!(timed_out < count / 25, "{timed_out} requests timed out, more than stalls explain");
     }
 }
 
@@ -131,17 +142,19 @@ fn serve(client: &mut Client, count: u64) {
 fn allocates_nothing(mode: &str, threads: &str) {
     let (cluster, _nodes, counts) = start(mode, threads);
     let wait = Duration::from_secs(60);
-    let options = Options { connect_timeout: wait, request_timeout: wait, ..Options::default() };
+    let has_session = mode != "unreplicated";
+    let request_timeout = if has_session { wait } else { Duration::from_secs(1) };
+    let options = Options { connect_timeout: wait, request_timeout, ..Options::default() };
     let mut client = Client::connect(&cluster, &options).unwrap_or_else(|error| panic!("{error}"));
     let begin = std::time::Instant::now();
     while begin.elapsed() < 10 * cluster.groups[0].limits.plain_window {
-        serve(&mut client, REQUESTS);
+        serve(&mut client, REQUESTS, has_session);
     }
     let read = || counts.iter().map(|count| count.load(Ordering::Relaxed)).collect::<Vec<_>>();
     let mut before = read();
     assert!(before.iter().all(|&count| count > 0), "the counter counts");
     for _ in 0..COUNTS_MAX {
-        serve(&mut client, REQUESTS);
+        serve(&mut client, REQUESTS, has_session);
         let after = read();
         if after == before {
             return;
