@@ -107,8 +107,9 @@ fn d2_writes_are_executed_once_and_in_order_though_packets_and_sessions_are_lost
 #[test]
 fn d3_a_cluster_that_is_down_is_named_and_the_door_goes_on_when_it_is_back() {
     let server = server();
+    // The timeout also applies while the cluster is up, where it has to outlast stalls of the machine.
     let door =
-        Running::with(&server, Settings { timeout: Duration::from_secs(1), ..Settings::default() });
+        Running::with(&server, Settings { timeout: Duration::from_secs(2), ..Settings::default() });
     let [mut writer, mut watcher, mut idle] = [(); 3].map(|()| door.client());
     assert_eq!([watcher.ask("watch k"), idle.ask("select 1; set k v")], ["+OK", "+OK; +OK"]);
     server.faults().silent.store(true, Relaxed);

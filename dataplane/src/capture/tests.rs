@@ -171,8 +171,12 @@ fn what_was_pushed_before_the_stop_is_written() {
                 pushed += 1;
             }
         };
+        // No more than the buffers hold, however late the writing thread starts.
+        let mut bursts = 0..3_000;
         while capture.totals().written == 0 {
-            push(20);
+            if bursts.next().is_some() {
+                push(20);
+            }
             thread::sleep(Duration::from_micros(10));
         }
         push(100);

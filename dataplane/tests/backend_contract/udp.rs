@@ -255,9 +255,11 @@ fn a_group_is_heard_again_when_its_interface_was_made_anew() {
         (member, Udp::open(UdpConfig::new(own)).unwrap())
     });
     let memberships = member.memberships().unwrap();
-    let mut is_heard = || {
+    // Only the wait for silence runs to its end, so the other one can outlast a stall.
+    let (long, short) = (Duration::from_secs(10), Duration::from_millis(200));
+    let mut is_heard = |within: Duration| {
         let begin = Instant::now();
-        while begin.elapsed() < Duration::from_millis(200) {
+        while begin.elapsed() < within {
             sender.send(group, b"x", b"");
             sender.flush();
             if member.receive(&mut |_| ()) > 0 {
@@ -266,13 +268,13 @@ fn a_group_is_heard_again_when_its_interface_was_made_anew() {
         }
         false
     };
-    assert!(is_heard());
+    assert!(is_heard(long));
     assert_eq!(memberships.renew().unwrap(), 0);
     namespace.ip("link delete one").unwrap();
-    assert!(!is_heard());
+    assert!(!is_heard(short));
     assert!(memberships.renew().is_err(), "there is no such interface");
     make();
-    assert!(!is_heard(), "the kernel has forgotten it");
+    assert!(!is_heard(short), "the kernel has forgotten it");
     assert_eq!((memberships.renew().unwrap(), memberships.renew().unwrap()), (1, 0));
-    assert!(is_heard());
+    assert!(is_heard(long));
 }

@@ -2,6 +2,8 @@
 
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
+use std::process::Command;
+use std::time::Instant;
 
 use dataplane::backend::Queue as _;
 use dataplane::clock::Clock;
@@ -172,6 +174,16 @@ fn x3_a_card_that_was_down_sends_nothing_old() {
     assert!(a.counters().dropped_send >= 3, "{:?}", a.counters());
     bridged.host(0).ip("link set net up").unwrap();
     std::thread::sleep(Duration::from_millis(300));
+    // A kernel worker tells the bridge, and can be late. Until then the bridge drops what it gets.
+    let forwards = || {
+        let show = || Command::new("bridge").args(["link", "show", "dev", "port1"]).output();
+        String::from_utf8_lossy(&bridged.outer.inside(show).unwrap().stdout).contains("forwarding")
+    };
+    let begin = Instant::now();
+    while !forwards() {
+        assert!(begin.elapsed() < Duration::from_secs(20), "the bridge does not forward");
+        std::thread::sleep(Duration::from_millis(10));
+    }
     pass(&mut a, &mut b, b"new");
     pass(&mut b, &mut a, b"new");
 }

@@ -29,8 +29,19 @@ pub(crate) fn address(number: u8) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::new(10, 9, 0, number), 8_000))
 }
 
-/// Host `number`, 10.9.0.number.
+/// Host `number`, 10.9.0.number. A packet that waits for its neighbour outlasts a stall of the machine.
 pub(crate) fn host(wire: &mut Wire, number: u8, pool: &Pool, config: PlugConfig) -> Host {
+    host_holding(wire, number, pool, config, Duration::from_secs(30))
+}
+
+/// As [`host`], but a packet waits for its neighbour for `hold_for`.
+pub(crate) fn host_holding(
+    wire: &mut Wire,
+    number: u8,
+    pool: &Pool,
+    config: PlugConfig,
+    hold_for: Duration,
+) -> Host {
     let plug = wire.plug_in(config).unwrap();
     let device = Device::Plugged(plug.clone());
     let config = DpdkConfig {
@@ -38,6 +49,7 @@ pub(crate) fn host(wire: &mut Wire, number: u8, pool: &Pool, config: PlugConfig)
         port: PortConfig { is_watched: false, ..PortConfig::new(device.clone()) },
         pools: Some(Pools { receive: pool.clone(), transmit: pool.clone() }),
         clock: Clock::start(),
+        hold_for,
         ..DpdkConfig::new(address(number), 24, device)
     };
     Host { queue: Dpdk::open(eal(), config).unwrap(), plug, own: address(number) }

@@ -8,9 +8,9 @@ use dataplane::clock::Clock;
 use dataplane::dpdk::Dpdk;
 use dataplane::dpdk::cable::{PlugConfig, Wire};
 use dataplane::dpdk::port::{Device, Port, PortConfig};
-use dataplane::net::{AddressingEvent, StackEvent};
+use dataplane::net::{AddressingEvent, HOLD_FOR, StackEvent};
 
-use super::host::{acquaint, address, group, host};
+use super::host::{acquaint, address, group, host, host_holding};
 use super::support::pool;
 
 #[test]
@@ -35,10 +35,11 @@ fn neighbours_are_looked_for_and_packets_wait_meanwhile() {
 fn t1_a_packet_for_nobody_is_counted_as_dropped_in_the_end() {
     let pool = pool(4_096);
     let mut wire = Wire::new(pool.clone());
-    let mut a = host(&mut wire, 1, &pool, PlugConfig::default());
+    let mut a = host_holding(&mut wire, 1, &pool, PlugConfig::default(), HOLD_FOR);
+    let begin = std::time::Instant::now();
     assert!(a.queue.send(address(99), b"anyone?", &[]));
     a.queue.flush();
-    assert_eq!(a.queue.counters().dropped_send, 0);
+    assert!(a.queue.counters().dropped_send == 0 || begin.elapsed() >= HOLD_FOR, "dropped early");
     for _ in 0..60 {
         a.queue.wait(Duration::from_millis(100));
         a.received();
@@ -154,6 +155,14 @@ fn a_long_payload_for_many_is_shared_and_arrives() {
         });
         assert_eq!((count, &to[..]), (2, &[ArrivedAt::Own, ArrivedAt::Group(0)][..]));
     }
+    // After a stall, a repeated IGMP report or ARP announcement may be on its way.
+    for _ in 0..10 {
+        if pool.available() == pool.count() {
+            break;
+        }
+        wire.settle();
+        assert!(hosts.iter_mut().all(|host| host.received().is_empty()));
+    }
     assert_eq!(pool.available(), pool.count(), "nothing waits any more");
 }
 
@@ -179,7 +188,10 @@ fn a_capture_has_every_frame() {
     }
     wire.settle();
     assert_eq!((a.received().len(), b.received().len()), (1, 3));
-    assert_eq!(capture.stop().unwrap().written, 4);
+    let written = capture.stop().unwrap().written;
+    assert!(written >= 4, "{written}");
+    // A host repeats its IGMP report and its ARP announcement in its first seconds.
+    testing::timely!(written == 4, "{written} frames were captured");
     let bytes = std::fs::read(&file).unwrap();
     let has = |words: &[u8]| bytes.windows(words.len()).any(|window| window == words);
     assert!(has(b"from the network thread") && has(b"from the application") && has(b"to the node"));

@@ -158,6 +158,12 @@ fn p2_nodes_and_switch_survive_each_others_death() {
     switch.kill();
     let _switch = Process::start("switch", &folder.0);
     println!("the switch's next life carries after {:?}", ask(&mut queue, address(2), b"three"));
-    let history = queue.port_history();
+    // The keeper's thread counts a return after it has opened the port.
+    let begin = Instant::now();
+    let mut history = queue.port_history();
+    while history.returns < history.losses && begin.elapsed() < Duration::from_secs(30) {
+        std::thread::sleep(Duration::from_millis(1));
+        history = queue.port_history();
+    }
     assert!(history.losses >= 1 && history.returns == history.losses, "{history:?}");
 }

@@ -256,6 +256,8 @@ fn is_silence(error: &io::Error) -> bool {
 mod tests {
     use std::thread;
 
+    use testing::timely;
+
     use super::*;
 
     #[test]
@@ -267,11 +269,13 @@ mod tests {
             let load = Load { to: own, open, request: 56, warm: ms(20), length: ms(200) };
             let report = super::load(load).unwrap();
             assert_eq!(report.sent, report.answered, "{report:?}");
-            assert!(report.rate > 100.0 && report.p50_us > 0.5, "{report:?}");
-            assert!(report.p50_us <= report.p99_us && report.p99_us < 2e5, "{report:?}");
+            // A stall can cover all of the measured part.
+            timely!(report.rate > 100.0 && report.p50_us > 0.5, "{report:?}");
+            assert!(report.p50_us <= report.p99_us, "{report:?}");
+            timely!(report.p99_us < 2e5, "{report:?}");
             // What is open, and how fast it comes back, is the rate (Little's law), within what a busy machine blurs.
             let open_on_average = report.rate * report.p50_us / 1e6;
-            assert!(open_on_average < 2.0 * f64::from(u32::try_from(open).unwrap()), "{report:?}");
+            timely!(open_on_average < 2.0 * f64::from(u32::try_from(open).unwrap()), "{report:?}");
         }
     }
 

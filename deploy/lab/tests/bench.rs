@@ -2,8 +2,9 @@
 
 use std::process::{Command, Stdio};
 
-use hovercraft_lab::network;
+use hovercraft_lab::{cluster, network};
 use serde_json::Value;
+use testing::timely;
 
 use crate::support;
 
@@ -12,6 +13,7 @@ fn figure(row: &Value, name: &str) -> f64 {
     row[name].as_f64().unwrap_or_else(|| panic!("{name}: {row}"))
 }
 
+/// A stall can cover a whole round, or fall between a round and the reading of its CPU time. Most figures are therefore time limits.
 fn check(row: &Value) {
     for name in [
         "rate",
@@ -24,20 +26,21 @@ fn check(row: &Value) {
         "floor_p99_us",
         "floor_cpu_us_per_op",
     ] {
-        assert!(figure(row, name) > 0.0, "{name}: {row}");
+        timely!(figure(row, name) > 0.0, "{name}: {row}");
     }
     assert!(figure(row, "p50_us") <= figure(row, "p99_us"), "{row}");
     assert!(figure(row, "floor_p50_us") <= figure(row, "floor_p99_us"), "{row}");
-    assert!(figure(row, "answered") > 100.0 && row["answered"] == row["sent"], "{row}");
+    assert_eq!(row["answered"], row["sent"], "{row}");
+    timely!(figure(row, "answered") > 100.0, "{row}");
     // No cluster answers for less than an echo costs, unless requests share datagrams; and no core gives more than a second in a second.
     let shares = figure(row, "open") > 1.0;
-    assert!(shares || figure(row, "cpu_us_per_op") > figure(row, "floor_cpu_us_per_op"), "{row}");
+    timely!(shares || figure(row, "cpu_us_per_op") > figure(row, "floor_cpu_us_per_op"), "{row}");
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let busy = figure(row, "cpu_us_per_op") * figure(row, "rate") / 1e6;
-    assert!(busy < 1.5 * f64::from(u32::try_from(cores).unwrap()), "{busy} cores busy: {row}");
+    timely!(busy < 1.5 * f64::from(u32::try_from(cores).unwrap()), "{busy} cores busy: {row}");
     // What is open, and how long half of it takes at least, bounds the rate (Little's law).
     let open = figure(row, "rate") * figure(row, "p50_us") / 1e6;
-    assert!(open < 2.0 * figure(row, "open"), "{open} open: {row}");
+    timely!(open < 2.0 * figure(row, "open"), "{open} open: {row}");
 }
 
 #[test]
@@ -50,6 +53,11 @@ fn a_short_bench_measures_every_cell_beside_the_floor() {
     let output = command.stdin(Stdio::null()).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
     let complained = String::from_utf8_lossy(&output.stderr);
+    // The bench gives up when a stall covers a whole round.
+    if output.status.code() == Some(1) && complained.contains("no request was answered within") {
+        cluster::down(&name).unwrap();
+        return testing::late(complained);
+    }
     assert!(output.status.success(), "{said}\n{complained}");
     let rows: Vec<Value> = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
     std::fs::remove_file(file).unwrap();

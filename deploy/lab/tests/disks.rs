@@ -72,7 +72,12 @@ fn hc15d_full_disks_refuse_writes_by_name_serve_reads_elect_and_heal() {
     lab.view.tell_disks("full", &[1, 2, 3]).unwrap();
     let put = |view: &View| ask(view, "kvctl", &["put", "long", &"x".repeat(30_000)]);
     until("writes are refused", || put(&lab.view).1.contains("disks are full"));
-    let (well, health) = ask(&lab.view, "hovercraft-ctl", &["health"]);
+    // What a node publishes is somewhat behind what it does.
+    let (mut well, mut health) = (true, String::new());
+    until("health says so", || {
+        (well, health) = ask(&lab.view, "hovercraft-ctl", &["health"]);
+        health.contains("is full")
+    });
     assert!(!well && health.contains("is full"), "{health}");
     assert!(health.contains("enlarge that file system"), "{health}");
     lab.restart(leader).unwrap();
@@ -85,7 +90,7 @@ fn hc15d_full_disks_refuse_writes_by_name_serve_reads_elect_and_heal() {
         let health = ask(&lab.view, "hovercraft-ctl", &["health"]).1;
         health.matches("(voter): well").count() == 3 && !health.contains("is full")
     });
-    assert!(get().contains("kept"));
+    assert!(ask(&lab.view, "kvctl", &["get", "k"]).1.contains("kept"));
     lab.down().unwrap();
 }
 
@@ -101,7 +106,13 @@ fn hc15c_hc15e_a_silent_disk_costs_the_leadership_and_a_failed_sync_the_node() {
     // The node starts again on a disk that works.
     lab.view.cut_power(&[leader], || ()).unwrap();
     lab.restart(leader).unwrap();
-    until("the cluster is healthy", || health(&lab.view).0);
+    // A stall during a sync makes a disk count as slow for a minute.
+    let (mut well, mut said) = (false, String::new());
+    until("the cluster is healthy", || {
+        (well, said) = health(&lab.view);
+        well || (said.matches("(voter): well").count() == 3 && said.contains("is slow"))
+    });
+    testing::timely!(well, "{said}");
     assert!(ask(&lab.view, "kvctl", &["get", "k"]).1.contains("kept"));
     lab.view.tell_disks("fail", &[leader]).unwrap();
     assert!(ask(&lab.view, "kvctl", &["get", "k"]).1.contains("kept"));

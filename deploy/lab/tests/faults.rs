@@ -179,7 +179,17 @@ fn loss_and_delay(cluster: &mut Cluster) {
 
 /// A leader that is stopped for longer than its followers wait, and goes on in the belief that it leads.
 fn pause(cluster: &mut Cluster) {
-    let said = cluster.act(&Action::Pause { node: Target::Leader });
+    // Nobody leads during an election.
+    let begin = Instant::now();
+    let said = loop {
+        match cluster.lab.act(&Action::Pause { node: Target::Leader }) {
+            Ok(done) => break done.words,
+            Err(why) => assert!(
+                why.to_string().contains("no node leads") && begin.elapsed() < PATIENCE,
+                "{why:#}"
+            ),
+        }
+    };
     let [old] = cluster.lab.view.paused()[..] else { panic!("{said}") };
     assert_eq!(said, format!("stopped node {old}"));
     timely!(old == cluster.leader, "an election came before the pause");
@@ -277,8 +287,14 @@ fn two_labs_side_by_side_have_faults_of_their_own() {
     put(&b);
     let (code, pid) = lab(&["--name", &a, "exec", "--", "sh", "-c", "echo $PPID; exit 7"]);
     assert_eq!((code, pid), (Some(7), format!("{}\n", std::process::id())), "nobody is between");
-    thread::sleep(WATCH / 2);
-    assert!(first.way(first.leader, first.followers[0]).cut_frames > 0);
+    // After an election, the old leader may have nothing to send that way.
+    let is_cut = || first.way(first.leader, first.followers[0]).cut_frames > 0;
+    let begin = Instant::now();
+    while !is_cut() && first.lab.view.latest_leader().is_none_or(|now| now == first.leader) {
+        assert!(begin.elapsed() < PATIENCE, "nothing is cut on {cut}");
+        thread::sleep(Duration::from_millis(20));
+    }
+    timely!(is_cut(), "an election came before the cut");
     let status = lab(&["--name", &a, "status", "--json"]).1;
     let ways = status.lines().last().unwrap();
     assert!(ways.starts_with(r#"{"ways":[{"#) && ways.contains(r#""cut":"all""#), "{status}");

@@ -1,6 +1,6 @@
 //! Real nodes with programs in the kernel: these do the work, and say so; under faults nothing is lost.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::{alone, in_full, program, real};
 use crate::torment::survives;
@@ -12,6 +12,7 @@ use hovercraft_lab::network::namespaces_possible;
 use hovercraft_lab::torment::draw::Kind;
 use hovercraft_lab::wire::Wire;
 
+const PATIENCE: Duration = Duration::from_secs(20);
 const LOAD: &str = "--open 2 --sessions 1 --phases run:500ms --workload stss_0_0_0";
 const OF_NODES: &[Part] = &[Part::Tc, Part::Quorum, Part::FastAck];
 
@@ -34,10 +35,26 @@ fn run(lab: &Lab, name: &str, arguments: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Waits until `hovercraft-ctl status` succeeds and contains `text`, which an election can delay. Returns its output.
+fn status_with(lab: &Lab, text: &str) -> String {
+    let begin = Instant::now();
+    loop {
+        let mut command = lab.client_command(program("hovercraft-ctl").as_os_str()).unwrap();
+        command.arg("--config").arg(lab.view.path.join("cluster.ron")).arg("status");
+        let output = command.stdout(std::process::Stdio::piped()).output().unwrap();
+        let status = String::from_utf8_lossy(&output.stdout);
+        if output.status.success() && status.contains(text) {
+            return status.into_owned();
+        }
+        assert!(begin.elapsed() < PATIENCE, "no {text:?} in {output:?}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
 fn loaded(plan: Plan) -> Lab {
     let plan = Plan { service: "synthetic".to_owned(), ..plan };
     let mut lab = Lab::up(&plan, &mut |line| eprintln!("{line}")).unwrap();
-    lab.wait_for_leader(Duration::from_secs(20), &|| false).unwrap();
+    lab.wait_for_leader(PATIENCE, &|| false).unwrap();
     run(&lab, "lancet", LOAD);
     lab
 }
@@ -72,10 +89,14 @@ fn the_kernel_does_what_is_left_to_it() {
     let _alone = alone();
     let Some(plan) = plan("kernel", Wire::Udp, OF_NODES) else { return };
     let lab = loaded(Plan { nodes: 5, unicast: true, ..plan });
-    let status = run(&lab, "hovercraft-ctl", "status");
-    assert!(status.contains("node 5: in the kernel: fast_ack, quorum, tc\n"), "{status}");
+    status_with(&lab, "node 5: in the kernel: fast_ack, quorum, tc\n");
+    let begin = Instant::now();
     for name in ["tc_copies", "acks_kept", "quorums", "fast_acks"] {
-        assert!(total(&lab, name) > 0, "{name}");
+        // A stall can take up the whole of one load.
+        while total(&lab, name) == 0 {
+            assert!(begin.elapsed() < PATIENCE, "{name}");
+            run(&lab, "lancet", LOAD);
+        }
     }
     leaves_nothing(&lab);
     lab.down().unwrap();
@@ -120,8 +141,7 @@ fn a_node_that_cannot_serves_and_says_so() {
     let _alone = alone();
     let Some(plan) = plan("fallback", Wire::Xdp, OF_NODES) else { return };
     let lab = loaded(plan);
-    let status = run(&lab, "hovercraft-ctl", "status");
-    assert!(status.contains("node 1: not in the kernel, its log says why: "), "{status}");
+    let status = status_with(&lab, "node 1: not in the kernel, its log says why: ");
     let log = std::fs::read_to_string(lab.view.path.join("node-1.log")).unwrap();
     assert!(log.contains("packets go past tc"), "{log}");
     let metrics = lab.view.ask(1, "GET", "/metrics").unwrap().body;

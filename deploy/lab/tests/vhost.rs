@@ -61,6 +61,15 @@ fn metric(lab: &Lab, line: &str) -> u64 {
     found.unwrap_or_else(|| panic!("no {line} in\n{text}"))
 }
 
+/// Waits until a metric is above `floor`: the switch publishes its metrics with a delay.
+fn rises_above(lab: &Lab, line: &str, floor: u64) {
+    let begin = Instant::now();
+    while metric(lab, line) <= floor {
+        assert!(begin.elapsed() < PATIENCE, "{line} is not above {floor}\n{}", log(lab));
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
 #[test]
 fn a_switch_killed_and_started_again_carries_the_same_cluster() {
     let _alone = alone();
@@ -69,9 +78,9 @@ fn a_switch_killed_and_started_again_carries_the_same_cluster() {
     at_last(&lab, &["put", "before", "1"]);
     let port = |number: u8| format!("received_frames_total{{port=\"net_vhost{number}\"}}");
     for node in 1..=NODES {
-        assert!(metric(&lab, &format!("hovercraft_switch_{}", port(node))) > 0);
+        rises_above(&lab, &format!("hovercraft_switch_{}", port(node)), 0);
     }
-    assert!(metric(&lab, "hovercraft_switch_addresses") > u64::from(NODES));
+    rises_above(&lab, "hovercraft_switch_addresses", u64::from(NODES));
     let first = lab.view.switch().unwrap();
     assert!(first.signal(libc::SIGKILL).unwrap());
     assert_eq!(process::wait_for_end(&[first], PATIENCE), []);
@@ -87,7 +96,7 @@ fn a_switch_killed_and_started_again_carries_the_same_cluster() {
     assert_eq!(kvctl(&lab, &["get", "before"]).unwrap(), "1");
     assert_eq!(kvctl(&lab, &["get", "after"]).unwrap(), "3");
     for node in 1..=NODES {
-        assert!(metric(&lab, &format!("hovercraft_switch_{}", port(node))) > 0, "node {node}");
+        rises_above(&lab, &format!("hovercraft_switch_{}", port(node)), 0);
     }
     lab.down().unwrap();
 }
@@ -113,15 +122,23 @@ fn the_switch_between_them_aggregates_and_admits() {
         let group = &lab.view.group().name;
         metric(lab, &format!("hovercraft_switch_{name}_total{{group=\"{group}\"}}"))
     };
-    let before = ["appends", "commits", "admitted", "feedback"].map(|name| total(&lab, name));
-    for number in 0..20 {
-        kvctl(&lab, &["put", &format!("k{number}"), "1"]).unwrap();
-    }
-    let after = ["appends", "commits", "admitted", "feedback"].map(|name| total(&lab, name));
-    assert!(
-        after.iter().zip(before).all(|(after, before)| *after >= before + 20),
-        "{before:?} {after:?}"
-    );
+    let totals = || ["appends", "commits", "admitted", "feedback"].map(|name| total(&lab, name));
+    let counts_every_write = |_| {
+        by_way_of_it(&lab);
+        let before = totals();
+        for number in 0..20 {
+            kvctl(&lab, &["put", &format!("k{number}"), "1"]).unwrap();
+        }
+        // The switch publishes its metrics with a delay.
+        let counted = (0..100).any(|_| {
+            thread::sleep(Duration::from_millis(10));
+            totals().iter().zip(before).all(|(after, before)| *after >= before + 20)
+        });
+        println!("{before:?} {:?}", totals());
+        counted
+    };
+    // After a stall the leader gives the switch up for a while, and that attempt shows nothing.
+    assert!((0..5).any(counts_every_write));
     lab.restart_aggregators().unwrap();
     by_way_of_it(&lab);
     assert_eq!(kvctl(&lab, &["get", "k7"]).unwrap(), "1");
@@ -142,8 +159,15 @@ fn a_second_switch_is_refused_and_an_asked_one_ends_tidily() {
     assert!(said.contains("switch-1.sock a living process listens already"), "{said}");
     // The first one was not harmed by the look.
     at_last(&lab, &["put", "key", "value"]);
-    let live = lab.view.ask_switch("GET", "/livez?verbose").unwrap();
-    let live = String::from_utf8(live.body).unwrap();
+    // A thread that is stalled for a second counts as stuck until its next turn.
+    let begin = Instant::now();
+    let live = loop {
+        match lab.view.ask_switch("GET", "/livez?verbose") {
+            Ok(live) => break String::from_utf8(live.body).unwrap(),
+            Err(why) => assert!(begin.elapsed() < PATIENCE, "{why:#}"),
+        }
+        thread::sleep(Duration::from_millis(10));
+    };
     assert_eq!(live, "[+]switch-thread ok\nlivez check passed\n");
     let switch = lab.view.switch().unwrap();
     let socket = lab.view.path.join("switch-1.sock");

@@ -125,7 +125,11 @@ mod tests {
                     (Gate::visitor(&gate), Arc::clone(&inside), Arc::clone(&stop));
                 std::thread::spawn(move || {
                     let mut entered = 0_u64;
-                    while !stop.load(Ordering::Relaxed) {
+                    let deadline = std::time::Instant::now() + core::time::Duration::from_secs(30);
+                    // A thread that starts late still gets its turn: the gate is open at the end.
+                    while !stop.load(Ordering::Relaxed)
+                        || (entered == 0 && std::time::Instant::now() < deadline)
+                    {
                         if let Some(_pass) = visitor.enter() {
                             inside.fetch_add(1, Ordering::Relaxed);
                             (0..500).for_each(|_| core::hint::spin_loop());
@@ -145,8 +149,6 @@ mod tests {
             gate.open(1);
             std::thread::yield_now();
         }
-        // Both have been in once at least before the end.
-        std::thread::sleep(core::time::Duration::from_millis(20));
         stop.store(true, Ordering::Relaxed);
         assert!(threads.into_iter().all(|thread| thread.join().unwrap() > 0));
     }

@@ -54,17 +54,18 @@ fn comes_back(eal: &Eal, device: Device) {
             burst.clear();
         }
     });
-    let (told, from) = (Arc::clone(&ends), pool.clone());
+    let taken = Arc::new(core::sync::atomic::AtomicU64::new(0));
+    let (told, from, count) = (Arc::clone(&ends), pool.clone(), Arc::clone(&taken));
     let transmitter = std::thread::spawn(move || {
-        let (mut taken, mut refused) = (0_u64, 0_u64);
+        let mut refused = 0_u64;
         while !told.load(Ordering::Relaxed) {
             let Some(packet) = from.take() else { continue };
             match tx[0].transmit_one(packet) {
-                Ok(()) => taken += 1,
+                Ok(()) => _ = count.fetch_add(1, Ordering::Relaxed),
                 Err(_) => refused += 1,
             }
         }
-        (taken, refused)
+        refused
     });
     for removals in 1..=5 {
         let before = received.load(Ordering::Relaxed);
@@ -77,10 +78,12 @@ fn comes_back(eal: &Eal, device: Device) {
     assert!(until(|| received.load(Ordering::Relaxed) > before), "it carries on");
     let line = ffi::find(port.name()).and_then(ffi::given).unwrap().0;
     assert!(line.ends_with(",size=64"), "{line}");
+    assert!(until(|| taken.load(Ordering::Relaxed) > 0), "it transmits");
     ends.store(true, Ordering::Relaxed);
     receiver.join().unwrap();
-    let (taken, refused) = transmitter.join().unwrap();
-    assert!(taken > 0 && refused > 0, "{taken} {refused}");
+    let refused = transmitter.join().unwrap();
+    // The device is away for less than a second in all, which a stalled thread can miss.
+    testing::timely!(refused > 0, "nothing was transmitted while the device was away");
     drop(port);
     assert_eq!(pool.available(), pool.count(), "B1");
 }

@@ -42,7 +42,8 @@ impl Wire {
 
     /// The kernel has its address on the device itself.
     fn straight() -> io::Result<Self> {
-        let wire = Self::new(config(1))?;
+        // A packet that waits for the kernel's ARP reply has to outlast a stall of the machine.
+        let wire = Self::new(StackConfig { hold_for: Duration::from_secs(10), ..config(1) })?;
         ip_command("link set lo up")?;
         ip_command("address add 10.0.0.2/24 dev tap")?;
         ip_command("link set tap up")?;
