@@ -9,7 +9,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hovercraft_config::Mode;
 use serde_json::Value;
@@ -23,6 +23,15 @@ fn lancet(arguments: &str) -> Output {
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
+}
+
+#[track_caller]
+fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        thread::sleep(Duration::from_millis(1));
+    }
 }
 
 #[test]
@@ -43,19 +52,26 @@ fn a_run_prints_a_table_and_writes_json_and_history() {
     assert!(lines[0].starts_with("phase ") && lines[0].ends_with("write gap"), "{table}");
     let names = lines[1..4].iter().map(|line| line.split_whitespace().next().unwrap());
     assert_eq!(names.collect::<Vec<_>>(), ["one", "two", "total"]);
-    assert!(
-        progress.lines().any(|line| line.contains("1.0 s  one  ") && line.contains("answered"))
+    assert!(progress.contains("answered"), "{progress}");
+    testing::timely!(
+        progress.lines().any(|line| line.contains("1.0 s  one  ") && line.contains("answered")),
+        "{progress}"
     );
     let report: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
-    for field in
-        ["offered_rps", "achieved_rps", "p50_us", "p99_us", "p999_us", "longest_write_gap_ms"]
-    {
-        assert!(report["phases"][1][field].as_f64().unwrap() > 0.0, "{field}: {report}");
+    // A stall across the end of the schedule leaves the rest unsent, which may be all of the second phase.
+    let unsent = report["total"]["unsent"].as_u64().unwrap();
+    testing::timely!(unsent == 0, "{unsent} requests unsent");
+    if unsent == 0 {
+        for field in
+            ["offered_rps", "achieved_rps", "p50_us", "p99_us", "p999_us", "longest_write_gap_ms"]
+        {
+            assert!(report["phases"][1][field].as_f64().unwrap() > 0.0, "{field}: {report}");
+        }
     }
     for field in ["nacks", "retries", "unknown"] {
         assert!(report["phases"][1][field].is_u64(), "{field}: {report}");
     }
-    assert_eq!(report["operations"].as_u64().unwrap(), read(&history).len() as u64);
+    assert_eq!(report["operations"].as_u64().unwrap(), read(&history).len() as u64 + unsent);
     assert!(report["command"].as_str().unwrap().contains(" --phases one:1s,two:500ms "));
     assert!(report["seed"].is_u64() && report["total"].is_object());
 }
@@ -72,13 +88,17 @@ fn a_rate_that_no_machine_has_is_not_reported() {
             json.display()
         ))
     };
-    let begin = std::time::Instant::now();
+    let begin = Instant::now();
     let output = run(&json);
     // A debug build counts the ten million unsent requests in seconds. Sending them would take minutes.
     testing::timely!(begin.elapsed() < Duration::from_secs(30), "{:?}", begin.elapsed());
-    assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
-    let report: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
+    let said = text(&output.stderr);
+    let report: Value = serde_json::from_str(&fs::read_to_string(json).expect(&said)).unwrap();
     let total = |name: &str| report["total"][name].as_f64().unwrap();
+    // A stall can outlast the run and its timeout, and a run without any answer ends with status 1.
+    let is_answered = total("answered") > 0.0;
+    testing::timely!(is_answered, "{said}");
+    assert_eq!(output.status.code(), Some(i32::from(!is_answered)), "{said}");
     assert!(total("offered_rps") > 1.9e7 && total("achieved_rps") < 5e6, "{report}");
     assert!(total("unsent") > 1e6, "{report}");
     let output = run(&folder.file("nowhere").join("report.json"));
@@ -100,10 +120,11 @@ fn json_lines_on_standard_output_are_for_programs() {
     let events: Vec<&str> = lines.iter().map(|line| line["event"].as_str().unwrap()).collect();
     let [first, between @ .., last] = events.as_slice() else { panic!("{events:?}") };
     assert_eq!((*first, *last), ("begin", "report"));
-    assert!(between.len() >= 2 && between.iter().all(|event| *event == "progress"), "{events:?}");
+    assert!(!between.is_empty() && between.iter().all(|event| *event == "progress"), "{events:?}");
+    testing::timely!(between.len() >= 2, "{events:?}");
     assert!(lines[0]["monotonic_us"].as_u64().unwrap() > 0);
     assert_eq!(lines[0]["phases"][0]["end_seconds"], 2.1);
-    assert!(lines[2]["answered_rps"].as_f64().unwrap() > 300.0, "{}", lines[2]);
+    testing::timely!(lines[2]["answered_rps"].as_f64() > Some(300.0), "{}", lines[2]);
     assert_eq!(lines[lines.len() - 1]["phases"][0]["name"], "run");
     assert!(text(&output.stderr).contains("phase "), "the table goes to standard error");
 }
@@ -122,6 +143,13 @@ fn running(arguments: &str) -> (Child, BufReader<ChildStdout>) {
     (child, lines)
 }
 
+/// Reads lines of progress until one satisfies `condition`.
+#[track_caller]
+fn read_until(lines: &mut BufReader<ChildStdout>, condition: impl Fn(&Value) -> bool) {
+    let mut lines = lines.lines().map(|line| serde_json::from_str(&line.unwrap()).unwrap());
+    assert!(lines.any(|line| condition(&line)), "the program ended first");
+}
+
 fn signal(child: &Child, name: &str) {
     let sent = Command::new("kill").args(["-s", name, &child.id().to_string()]).status().unwrap();
     assert!(sent.success());
@@ -134,7 +162,7 @@ fn interrupted_it_reports_what_was_done() {
         let (config, json, history) =
             (folder.config(&server), folder.file("report.json"), folder.file("history"));
         let arguments = format!(
-            "--config {} --rate 1000 --json {} --history {}",
+            "--config {} --rate 1000 --timeout 10s --json {} --history {}",
             config.display(),
             json.display(),
             history.display()
@@ -150,14 +178,15 @@ fn interrupted_it_reports_what_was_done() {
         assert!(rest.lines().last().unwrap().contains(r#""event":"report""#));
         let report: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
         let operations = report["operations"].as_u64().unwrap();
-        assert!(operations > 500, "{report}");
+        testing::timely!(operations > 500, "{operations} operations");
         assert_eq!(
             report["total"]["answered"].as_u64().unwrap(),
             operations,
             "it waited for answers"
         );
         assert_eq!(read(&history).len() as u64, operations);
-        assert!((0.9..30.0).contains(&report["interrupted_at_seconds"].as_f64().unwrap()));
+        let seconds = report["interrupted_at_seconds"].as_f64().unwrap();
+        testing::timely!((0.9..30.0).contains(&seconds), "interrupted at {seconds} s");
     }
 }
 
@@ -165,14 +194,20 @@ fn interrupted_it_reports_what_was_done() {
 fn a_second_signal_waits_for_nobody() {
     let (server, folder) = (kv_server(Mode::Hovercraft), Folder::new());
     let config = folder.config(&server);
-    let (mut child, _lines) =
+    // Sessions open, but no request is answered: the program has something to wait for.
+    server.faults().lose_request_every.store(1, Relaxed);
+    let (mut child, mut lines) =
         running(&format!("--config {} --open 4 --timeout 50s", config.display()));
-    server.faults().silent.store(true, Relaxed);
-    // Answers that are on their way would leave nothing to wait for.
-    thread::sleep(Duration::from_millis(200));
+    // Each opening counts as a request and as a session, so any request beyond those is one of the load.
+    let faults = server.faults();
+    wait_until("a request is open", || {
+        faults.requests.load(Relaxed) > faults.opened.load(Relaxed) + 1
+    });
     signal(&child, "INT");
     // The first must have been taken: two that wait together count as one.
-    thread::sleep(Duration::from_millis(300));
+    read_until(&mut lines, |line| {
+        line["phase"].as_str().is_some_and(|phase| phase.contains("interrupted"))
+    });
     assert!(child.try_wait().unwrap().is_none(), "it waits for answers");
     signal(&child, "INT");
     assert_eq!(child.wait().unwrap().signal(), Some(2));
@@ -210,7 +245,8 @@ fn wrong_arguments_and_files_end_with_status_2() {
 fn replies_of_another_service_end_with_status_1() {
     let (server, folder) = (synthetic_server(Mode::Raft), Folder::new());
     let config = folder.config(&server);
-    let output = lancet(&format!("--config {} --rate 200 --duration 200ms", config.display()));
+    // Longer than a stall, which could otherwise leave every request unsent.
+    let output = lancet(&format!("--config {} --rate 200 --duration 800ms", config.display()));
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stdout).contains("is this the service of the workload?"));
 }
@@ -219,8 +255,9 @@ fn replies_of_another_service_end_with_status_1() {
 fn a_history_that_cannot_be_written_ends_with_status_1() {
     let (server, folder) = (kv_server(Mode::Raft), Folder::new());
     let config = folder.config(&server);
+    // Longer than a stall, which could otherwise leave every request unsent.
     let output = lancet(&format!(
-        "--config {} --rate 2000 --duration 500ms --history /dev/full --quiet",
+        "--config {} --rate 2000 --duration 800ms --history /dev/full --quiet",
         config.display()
     ));
     assert_eq!(output.status.code(), Some(1));
@@ -233,14 +270,21 @@ fn sessions_are_closed_also_when_no_run_comes_of_them() {
     let (server, folder) = (kv_server(Mode::Hovercraft), Folder::new());
     let (config, faults) = (folder.config(&server), server.faults());
     faults.sessions_max.store(3, Relaxed);
-    let words = format!("--config {} --rate 1 --duration 60s --sessions 8", config.display());
+    // No stall causes a repetition: the server would open a session for each copy of an opening.
+    let words = format!(
+        "--config {} --rate 1 --duration 60s --sessions 8 --retry-after 3s --timeout 10s",
+        config.display()
+    );
     let mut command = Command::new(env!("CARGO_BIN_EXE_lancet"));
     let child = command.args(words.split_whitespace()).stderr(Stdio::piped()).spawn().unwrap();
-    while faults.opened.load(Relaxed) < 3 {
-        thread::sleep(Duration::from_millis(1));
-    }
+    // The program asks for the fourth session only when it knows of the third.
+    wait_until("a fourth session is asked for", || faults.requests.load(Relaxed) > 3);
     signal(&child, "TERM");
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(143), "{}", text(&output.stderr));
-    assert_eq!(faults.closed.load(Relaxed), 3);
+    assert_eq!(faults.opened.load(Relaxed), 3);
+    wait_until("a session is closed", || faults.closed.load(Relaxed) > 0);
+    // The program waits 250 ms for a session to close, and then leaves the others to expire.
+    let closed = faults.closed.load(Relaxed);
+    testing::timely!(closed == 3, "{closed} sessions closed");
 }

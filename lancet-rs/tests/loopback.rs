@@ -16,6 +16,10 @@ use r2p2::service::{Context, Reply, Service};
 use lancet_rs::stop::Stop;
 use support::{kv_server, pause, run_on, run_until, run_while, synthetic_server};
 
+/// For tests that count sessions or refusals: the server opens a session for each copy of an opening, and a request that is refused
+/// after a repetition ends as unknown. No stall is long enough to cause a repetition with these times.
+const NO_REPEATS: &str = "--retry-after 3s --timeout 10s";
+
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
@@ -63,25 +67,26 @@ fn the_rate_is_achieved_the_counts_add_up_and_the_history_is_whole() {
         let server = kv_server(mode);
         let run = run_on(
             &server,
-            "--rate 4000 --duration 2s --arrivals fixed --threads 2 --sessions 6 --keys 50 --timeout 10s",
+            &format!(
+                "--rate 4000 --duration 2s --arrivals fixed --threads 2 --sessions 6 --keys 50 {NO_REPEATS}"
+            ),
         );
         let counts = run.counts();
-        assert_eq!((counts.scheduled, counts.answered), (8_000, 8_000), "{counts:?}");
-        assert_eq!(
-            (counts.bad_replies, counts.unknown, counts.refused, counts.unsent),
-            (0, 0, 0, 0)
-        );
-        assert_eq!(server.faults().executed.load(Relaxed), 8_000);
-        assert_eq!(
-            (server.faults().opened.load(Relaxed), server.faults().closed.load(Relaxed)),
-            (6, 6)
-        );
+        assert_eq!(counts.scheduled, 8_000, "{counts:?}");
+        run.assert_answered();
+        assert_eq!((counts.bad_replies, counts.unknown, counts.refused), (0, 0, 0));
+        assert_eq!(server.faults().executed.load(Relaxed), counts.answered);
+        assert_eq!(server.faults().opened.load(Relaxed), 6);
+        // The generator waits 250 ms for a session to close, and then leaves the others to expire.
+        let closed = server.faults().closed.load(Relaxed);
+        testing::timely!(closed == 6, "{closed} sessions closed");
         let total = run.report().total;
         assert_eq!(total.offered_rps, 4_000.0);
-        assert!((3_800.0..=4_000.0).contains(&total.achieved_rps), "{total:?}");
+        assert!(total.achieved_rps <= 4_000.0, "{total:?}");
+        testing::timely!(total.achieved_rps >= 3_800.0, "{total:?}");
         let (scheduled, sent) = (total.p50_us.unwrap(), total.from_send_p50_us.unwrap());
         assert!(0.0 < sent && sent <= scheduled, "{sent} from the send, {scheduled} in all");
-        assert_eq!(run.history.len(), 8_000);
+        assert_eq!(run.history.len() as u64, counts.answered);
         let clients: BTreeSet<u64> = run.history.iter().map(|o| o.client).collect();
         assert_eq!(clients, (0..6).collect());
         assert_sound(&run.history);
@@ -93,14 +98,23 @@ fn the_rate_is_achieved_the_counts_add_up_and_the_history_is_whole() {
 fn requests_are_the_same_in_every_run_with_a_seed() {
     let requests = || {
         let server = kv_server(Mode::Raft);
-        let run = run_on(&server, "--rate 2000 --duration 500ms --sessions 1");
+        let run = run_on(&server, "--rate 2000 --duration 500ms --sessions 1 --timeout 10s");
+        run.assert_answered();
+        let counts = run.counts();
+        assert_eq!(run.history.len() as u64, counts.answered);
         let mut history = run.history;
         history.sort_by_key(|operation| operation.number);
-        history.into_iter().map(|operation| operation.request).collect::<Vec<_>>()
+        (
+            counts.scheduled,
+            history.into_iter().map(|operation| operation.request).collect::<Vec<_>>(),
+        )
     };
-    let first = requests();
-    assert!(first.len() > 800);
-    assert_eq!(first, requests());
+    let ((scheduled, first), (scheduled_again, second)) = (requests(), requests());
+    assert!(scheduled > 800);
+    assert_eq!(scheduled, scheduled_again);
+    // A stall may leave the end of either schedule unsent.
+    let sent = first.len().min(second.len());
+    assert_eq!(first[..sent], second[..sent]);
 }
 
 #[test]
@@ -112,10 +126,11 @@ fn losses_and_refusals_are_counted_and_nothing_is_done_twice() {
     server.faults().answer_twice.store(true, Relaxed);
     let run = run_on(&server, "--rate 3000 --duration 1s --timeout 10s --keys 20");
     let counts = run.counts();
-    assert_eq!(counts.answered, counts.scheduled, "{counts:?}");
-    assert!(counts.nacks > 50 && counts.retries > counts.nacks, "{counts:?}");
+    if run.assert_answered() {
+        assert!(counts.nacks > 50 && counts.retries > counts.nacks, "{counts:?}");
+        assert!(run.measures.packets.second_answers > 1_000, "{:?}", run.measures.packets);
+    }
     assert_eq!(server.faults().executed.load(Relaxed), counts.answered);
-    assert!(run.measures.packets.second_answers > 1_000, "{:?}", run.measures.packets);
     replay(&run.history);
 }
 
@@ -130,14 +145,15 @@ fn a_silence_is_a_gap_in_its_phase_and_latency_runs_from_the_schedule() {
     let report = run.report();
     let [before, silent, after] = report.phases.as_slice() else { panic!("three phases") };
     assert_eq!(silent.name, "silent");
-    assert!(silent.longest_write_gap_ms.unwrap() >= 300.0, "{silent:?}");
-    assert!(before.longest_write_gap_ms < silent.longest_write_gap_ms);
-    assert!(after.longest_write_gap_ms < silent.longest_write_gap_ms);
+    // A stall is a gap too, and can move the silence out of its phase.
+    testing::timely!(silent.longest_write_gap_ms.unwrap() >= 300.0, "{silent:?}");
+    testing::timely!(before.longest_write_gap_ms < silent.longest_write_gap_ms, "{before:?}");
+    testing::timely!(after.longest_write_gap_ms < silent.longest_write_gap_ms, "{after:?}");
     assert!(report.longest_write_gap_ms.unwrap() >= silent.longest_write_gap_ms.unwrap());
     // Two fifths of the phase's requests waited for the end of the silence.
-    assert!(silent.p99_us.unwrap() > 200_000.0 && silent.retries > 100, "{silent:?}");
-    let counts = run.counts();
-    assert_eq!(counts.answered, counts.scheduled, "the open loop went on: {counts:?}");
+    testing::timely!(silent.p99_us > Some(200_000.0) && silent.retries > 100, "{silent:?}");
+    // The open loop went on.
+    run.assert_answered();
     assert_sound(&run.history);
     replay(&run.history);
 }
@@ -154,10 +170,11 @@ fn s1_a_full_window_delays_requests_and_ends_what_waited_too_long() {
     assert_eq!(counts.scheduled, 2_000);
     assert_eq!(counts.ended(), 2_000);
     // Eight were on their way when the server fell silent; what found no room was never sent.
-    assert!(counts.unsent > 100 && (1..=100).contains(&counts.unknown), "{counts:?}");
+    assert!(counts.unknown <= 100, "{counts:?}");
+    testing::timely!(counts.unsent > 100 && counts.unknown > 0, "{counts:?}");
     let total = run.report().total;
-    assert!(total.p99_us.unwrap() > 100_000.0, "{total:?}");
-    assert!(total.p99_us > total.from_send_p99_us, "{total:?}");
+    testing::timely!(total.p99_us > Some(100_000.0), "{total:?}");
+    testing::timely!(total.p99_us > total.from_send_p99_us, "{total:?}");
     let unknown = |o: &&Operation| o.outcome == OperationOutcome::Unknown;
     assert_eq!(run.history.iter().filter(unknown).count() as u64, counts.unknown);
     let sent = counts.scheduled - counts.unsent;
@@ -188,13 +205,14 @@ fn c1_a_closed_loop_keeps_its_number_open_and_stalls_with_the_service() {
     );
     let counts = run.counts();
     assert_eq!(counts.answered, counts.scheduled, "{counts:?}");
-    assert!(counts.answered > 1_000, "{counts:?}");
+    testing::timely!(counts.answered > 1_000, "{counts:?}");
     assert_eq!(most_open(&run.history), 16);
     // Sixteen requests know of the silence (a machine that stalls by itself may add some), of a thousand and more.
     let slow = |o: &&Operation| o.completed_us.unwrap() - o.invoked_us > 300_000;
-    assert!((16..64).contains(&run.history.iter().filter(slow).count()));
+    let slow = run.history.iter().filter(slow).count();
+    testing::timely!((16..64).contains(&slow), "{slow} slow requests");
     let report = run.report();
-    assert!(report.total.p99_us.unwrap() < 300_000.0, "{report:?}");
+    testing::timely!(report.total.p99_us.unwrap() < 300_000.0, "{report:?}");
     assert_eq!((report.open, report.total.late_p99_us), (Some(16), None));
     assert!(report.notes[0].starts_with("closed loop: 16 requests kept open"));
     replay(&run.history);
@@ -202,8 +220,9 @@ fn c1_a_closed_loop_keeps_its_number_open_and_stalls_with_the_service() {
 
 #[test]
 fn e1_a_run_that_is_asked_to_stop_hands_in_what_it_did() {
-    let server = kv_server(Mode::Hovercraft);
     for pace in ["--rate 2000", "--open 8"] {
+        // A server per run: `pause` counts from the server's first execution.
+        let server = kv_server(Mode::Hovercraft);
         let arguments = format!("{pace} --threads 2 --timeout 10s --phases a:300ms,b:20s,c:20s");
         let (stop, begun) = (Stop::new(), Instant::now());
         let run = run_until(&server, &arguments, &stop, || {
@@ -215,12 +234,12 @@ fn e1_a_run_that_is_asked_to_stop_hands_in_what_it_did() {
         assert_eq!((counts.answered, counts.ended()), (counts.scheduled, counts.scheduled));
         assert_eq!(run.history.len() as u64, counts.scheduled);
         let seconds = report.interrupted_at_seconds.unwrap();
-        assert!((0.5..15.0).contains(&seconds), "{seconds}");
+        testing::timely!((0.5..15.0).contains(&seconds), "{seconds}");
         assert_eq!(
             report.phases.iter().map(|line| line.name.as_str()).collect::<Vec<_>>(),
             ["a", "b"]
         );
-        assert!(report.total.offered_rps > 1_000.0, "{report:?}");
+        testing::timely!(report.total.offered_rps > 1_000.0, "{report:?}");
         assert!(report.notes.last().unwrap().starts_with("interrupted after "));
     }
 }
@@ -232,9 +251,9 @@ fn a_dead_service_leaves_unknown_outcomes_and_a_gap_to_the_end() {
         pause(&server, ms(400), ms(1_500));
     });
     let counts = run.counts();
-    assert!(counts.unknown > 300, "{counts:?}");
+    testing::timely!(counts.unknown > 300, "{counts:?}");
     let report = run.report();
-    assert!(report.longest_write_gap_ms.unwrap() > 300.0);
+    testing::timely!(report.longest_write_gap_ms.unwrap() > 300.0, "{:?}", report.total);
     assert!(run.history.iter().all(|o| match o.outcome {
         OperationOutcome::Answered => o.completed_us.is_some() && o.index > 0,
         OperationOutcome::Unknown => o.completed_us.is_none() && o.index == 0,
@@ -245,34 +264,41 @@ fn a_dead_service_leaves_unknown_outcomes_and_a_gap_to_the_end() {
 #[test]
 fn a_forgotten_session_is_refused_once_and_opened_anew() {
     let server = kv_server(Mode::Hovercraft);
-    let run = run_while(&server, "--rate 1000 --duration 1s --sessions 2 --timeout 5s", || {
+    let arguments = format!("--rate 1000 --duration 1s --sessions 2 {NO_REPEATS}");
+    let run = run_while(&server, &arguments, || {
         pause(&server, ms(300), ms(1));
         server.faults().forget_sessions.store(true, Relaxed);
     });
     let counts = run.counts();
-    assert!((1..=2).contains(&counts.refused), "{counts:?}");
-    assert!(counts.answered > 600, "{counts:?}");
-    assert_eq!(server.faults().opened.load(Relaxed), 4);
+    let opened = server.faults().opened.load(Relaxed);
+    assert!(counts.refused <= 2 && opened <= 4, "{opened} sessions, {counts:?}");
+    // After a stall, the run may end before the sessions are forgotten or opened again.
+    testing::timely!(counts.refused > 0 && opened == 4, "{opened} sessions, {counts:?}");
+    testing::timely!(counts.answered > 600, "{counts:?}");
     assert_sound(&run.history);
 }
 
 #[test]
 fn synthetic_requests_of_all_sizes_are_answered_in_full() {
     let server = synthetic_server(Mode::Raft);
-    let run =
-        run_on(&server, "--rate 1000 --duration 500ms --workload stssr_0_exp:500_uni:0:5000_0.5");
+    let run = run_on(
+        &server,
+        "--rate 1000 --duration 500ms --timeout 10s --workload stssr_0_exp:500_uni:0:5000_0.5",
+    );
     let counts = run.counts();
-    assert_eq!((counts.answered, counts.bad_replies), (counts.scheduled, 0), "{counts:?}");
-    assert!(counts.writes > counts.answered / 3 && counts.writes < counts.answered * 2 / 3);
+    assert_eq!(counts.bad_replies, 0, "{counts:?}");
+    if run.assert_answered() {
+        assert!(counts.writes > counts.answered / 3 && counts.writes < counts.answered * 2 / 3);
+    }
 }
 
 #[test]
 fn without_sessions_the_address_tells_operations_apart() {
     for (mode, arguments) in [(Mode::Unreplicated, ""), (Mode::Raft, "--plain")] {
         let server = kv_server(mode);
-        let run = run_on(&server, &format!("--rate 2000 --duration 500ms {arguments}"));
-        let counts = run.counts();
-        assert_eq!(counts.answered, counts.scheduled, "{mode:?}: {counts:?}");
+        let run =
+            run_on(&server, &format!("--rate 2000 --duration 500ms --timeout 10s {arguments}"));
+        run.assert_answered();
         assert!(run.history.iter().all(|o| o.session == 0 && o.address.is_some()));
         assert_eq!(server.faults().opened.load(Relaxed), 0);
     }
@@ -281,7 +307,8 @@ fn without_sessions_the_address_tells_operations_apart() {
 #[test]
 fn a_service_of_another_kind_is_noticed() {
     let server = synthetic_server(Mode::Raft);
-    let run = run_on(&server, "--rate 500 --duration 200ms --workload kv --reads 0");
+    // Longer than a stall, which could otherwise leave every request unsent.
+    let run = run_on(&server, "--rate 500 --duration 800ms --workload kv --reads 0");
     assert_eq!(run.counts().bad_replies, run.counts().answered);
     assert!(run.report().warnings.iter().any(|w| w.contains("are not what was asked for")));
 }

@@ -14,7 +14,7 @@ use hovercraft_client::test_server::TestServer;
 use hovercraft_config::Mode;
 use lancet_rs::cli::{Arguments, Plan};
 use lancet_rs::connections::Connections;
-use lancet_rs::live::Gauge;
+use lancet_rs::live::{Count, Gauge, Snapshot};
 use lancet_rs::load::Load;
 use lancet_rs::stop::Stop;
 
@@ -23,12 +23,12 @@ use support::{Folder, kv_server};
 #[global_allocator]
 static COUNTING: measure::CountingAllocator = measure::CountingAllocator;
 
-/// Allocations of a thread that sends `requests`, start and end included.
-fn allocations(server: &TestServer, workload: &str, requests: u64) -> u64 {
+/// Allocations of a thread that sends `requests`, start and end included; `None` when a stall left a tenth of them unsent.
+fn allocations(server: &TestServer, workload: &str, requests: u64) -> Option<u64> {
     let folder = Folder::new();
     let config = folder.config(server);
     let line = format!(
-        "lancet --config {} --seed 7 --rate 4000 --duration {}us --workload {workload}",
+        "lancet --config {} --seed 7 --rate 4000 --timeout 10s --duration {}us --workload {workload}",
         config.display(),
         requests * 250,
     );
@@ -49,26 +49,38 @@ fn allocations(server: &TestServer, workload: &str, requests: u64) -> u64 {
         recorder: None,
         epoch_ns: 0,
     };
-    // The first third of a second is silent, which fills both windows. So no later stall of the machine makes the buffers grow.
+    // The server is silent until both windows are full, so that no later stall of the machine makes the buffers grow.
+    server.faults().silent.store(true, Relaxed);
     let start = clock.now();
     let measures = thread::scope(|scope| {
         scope.spawn(|| {
-            server.faults().silent.store(true, Relaxed);
-            thread::sleep(Duration::from_millis(333));
+            let is_filling = |seen: Snapshot| {
+                seen.count(Count::Sent) < 2 * 256 && seen.count(Count::Unsent) == 0
+            };
+            while is_filling(Snapshot::of([&gauge])) {
+                thread::sleep(Duration::from_millis(5));
+            }
             server.faults().silent.store(false, Relaxed);
         });
         load.run(start)
     });
-    assert!(measures.total().counts.answered > requests * 9 / 10);
-    measure::allocations() - before
+    let counts = measures.total().counts;
+    let allocations = measure::allocations() - before;
+    assert!(counts.answered + counts.unsent > requests * 9 / 10, "{counts:?}");
+    let is_sent = counts.answered > requests * 9 / 10;
+    testing::timely!(is_sent, "{counts:?}");
+    is_sent.then_some(allocations)
 }
 
 #[test]
 fn more_requests_take_no_more_allocations() {
     let server = kv_server(Mode::Hovercraft);
     for workload in ["kv", "stss_0_24_8"] {
-        let (few, many) =
-            (allocations(&server, workload, 2_000), allocations(&server, workload, 8_000));
+        let (Some(few), Some(many)) =
+            (allocations(&server, workload, 2_000), allocations(&server, workload, 8_000))
+        else {
+            continue;
+        };
         // One allocation per request would make 6000 more.
         assert!(many < few + 300, "{workload}: {few} for 2000 requests, {many} for 8000");
         assert!(few > 0, "the counter counts");

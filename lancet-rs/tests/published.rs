@@ -58,7 +58,7 @@ fn serve(socket: &UdpSocket, stop: &AtomicBool, silent: u64) -> Seen {
     seen
 }
 
-/// `lancet --plain` for half a second at such a server.
+/// `lancet --plain` at such a server. The run is longer than a stall, which could otherwise leave every request unsent.
 fn load(name: &str, silent: u64, more: &str) -> (Output, Seen, String) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = socket.local_addr().unwrap().to_string();
@@ -70,7 +70,7 @@ fn load(name: &str, silent: u64, more: &str) -> (Output, Seen, String) {
         format!("(groups: [(mode: unreplicated, service: synthetic, members: {members})])"),
     )
     .unwrap();
-    let line = format!("--config {} --rate 500 --duration 500ms {more}", file.display());
+    let line = format!("--config {} --rate 500 --duration 800ms {more}", file.display());
     let stop = AtomicBool::new(false);
     let (output, seen) = thread::scope(|scope| {
         let server = scope.spawn(|| serve(&socket, &stop, silent));

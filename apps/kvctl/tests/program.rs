@@ -6,10 +6,14 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use hovercraft_client::test_server::TestServer;
 use hovercraft_config::Mode;
 use kv::Kv;
+
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A server and the file that names it.
 struct Store {
@@ -94,7 +98,12 @@ fn a_conversation_in_every_mode() {
             assert_eq!(store.says(arguments), wanted, "{mode:?}: {arguments}");
         }
         let sessions = u64::from(mode != Mode::Unreplicated) * 16;
-        assert_eq!(store.server.faults().closed.load(Relaxed), sessions, "each session is closed");
+        // The program sends its closing, but waits only 200 ms for the server to take it.
+        let (closed, deadline) = (&store.server.faults().closed, Instant::now() + PATIENCE);
+        while closed.load(Relaxed) < sessions && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(1));
+        }
+        assert_eq!(closed.load(Relaxed), sessions, "each session is closed");
     }
 }
 
@@ -144,8 +153,18 @@ fn no_answer_ends_with_status_3_and_says_what_that_means() {
     store.server.faults().silent.store(false, Relaxed);
     // From now on every request is lost: the session opens, the write is not answered.
     store.server.faults().lose_request_every.store(1, Relaxed);
-    let write = store.says("put k v --timeout 0.2");
-    let read = store.says("get k --timeout 0.2 --json");
+    // The short timeout also applies to opening the session, which a stall can outlast.
+    let deadline = Instant::now() + PATIENCE;
+    let in_session = |arguments| loop {
+        let said = store.says(arguments);
+        let is_unopened =
+            [&said.output, &said.error].iter().any(|text| text.contains("nobody opened a session"));
+        if !is_unopened || Instant::now() > deadline {
+            break said;
+        }
+    };
+    let write = in_session("put k v --timeout 0.2");
+    let read = in_session("get k --timeout 0.2 --json");
     assert_eq!((write.status, read.status), (3, 3));
     assert_eq!(
         write.error,

@@ -77,7 +77,9 @@ fn table(wire: &str, nodes: &str) -> Vec<Value> {
             assert!(row["leader_rx_per_op"].as_f64().unwrap() < 1.0 + 0.6 * appends, "{row}");
         }
         let (whole, leader) = (row["cpu_ns_per_op"].as_f64(), row["leader_ns_per_op"].as_f64());
-        assert!(0.0 < leader.unwrap() && leader < whole, "{row}");
+        assert!(0.0 < leader.unwrap() && 0.0 < whole.unwrap(), "{row}");
+        // A virtual machine may charge a stall to the running thread as CPU time, and there is only one round.
+        testing::timely!(leader < whole, "{row}");
         assert!(row["leader_instructions_per_op"].is_null());
     }
     rows

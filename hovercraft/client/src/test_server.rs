@@ -202,9 +202,10 @@ impl Serving {
         let mut requests = Vec::new();
         while !stop.load(Relaxed) {
             let now = queue.now();
-            let (server, silent) = (&mut self.server, self.faults.silent.load(Relaxed));
+            let (server, silent) = (&mut self.server, &self.faults.silent);
             let received = queue.receive(&mut |packet| {
-                if !silent {
+                // Read per packet: one that is sent after the flag was set must never be heard.
+                if !silent.load(Relaxed) {
                     requests.extend(server.receive(now, now, packet.from, packet.bytes));
                 }
             });

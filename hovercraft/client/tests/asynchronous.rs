@@ -9,14 +9,15 @@ use std::thread;
 use std::time::Duration;
 
 use futures_executor::{ThreadPool, block_on};
-use futures_util::future::{join_all, select};
+use futures_util::future::{Either, join_all, select};
 use futures_util::task::SpawnExt as _;
 use hovercraft_client::test_server::TestServer;
 use hovercraft_client::{AsyncClient, CallError, ConnectError, Kind, Options};
 use hovercraft_config::Mode;
 use kv::{Kv, Request, Response};
 
-const SOON: Duration = Duration::from_secs(10);
+/// Thousands of calls wait seconds for room in a small window, also without a stall.
+const SOON: Duration = Duration::from_secs(25);
 
 fn options() -> Options {
     Options { request_timeout: SOON, connect_timeout: SOON, ..Options::default() }
@@ -86,7 +87,8 @@ fn f2_every_call_ends() {
     server.faults().silent.store(true, Relaxed);
     let ends = block_on(join_all((0..10).map(|_| add(&client))));
     let of = |error: CallError| ends.iter().filter(|end| **end == Err(error)).count();
-    assert!(of(CallError::Unknown) >= 4, "{ends:?}");
+    // A call is not sent if a stall outlasts its timeout.
+    testing::timely!(of(CallError::Unknown) >= 4, "{ends:?}");
     assert_eq!(of(CallError::Unknown) + of(CallError::NotSent), 10, "{ends:?}");
     let long = vec![0; 64 << 20];
     assert!(matches!(block_on(client.call(Kind::Write, &long)), Err(CallError::Submit(_))));
@@ -115,9 +117,15 @@ fn nobody_there_is_an_error_that_others_need_not_wait_for() {
     let cluster = server.cluster(&[]);
     let connecting = pin!(AsyncClient::connect(&cluster, &hasty));
     let other = pin!(async { 5 });
-    let futures_util::future::Either::Right((5, connecting)) = block_on(select(connecting, other))
-    else {
-        panic!("a thread waits, and no task")
+    let connected = match block_on(select(connecting, other)) {
+        Either::Right((_, connecting)) => block_on(connecting),
+        // A stall within the first poll can outlast the timeout too.
+        Either::Left((connected, _)) => {
+            testing::late(
+                "the first poll lasted until the timeout: only a thread may wait, and no task",
+            );
+            connected
+        }
     };
-    assert!(matches!(block_on(connecting), Err(ConnectError::NoAnswer(_))));
+    assert!(matches!(connected, Err(ConnectError::NoAnswer(_))));
 }

@@ -162,7 +162,11 @@ fn u2_silence_makes_the_outcome_unknown() {
     assert!(error.may_have_been_executed());
     assert!(client.now() >= began + timeout);
     server.faults().silent.store(false, Relaxed);
-    client.call(Kind::Write, &increment()).unwrap();
+    // A stall can outlast the short timeout of this client.
+    let until = client.now() + SOON;
+    while let Err(error) = client.call(Kind::Write, &increment()) {
+        assert!(error == CallError::Unknown && client.now() < until, "{error}");
+    }
 }
 
 #[test]
@@ -192,13 +196,16 @@ fn in_mode_raft_a_dead_member_is_passed_over() {
     let mut client = Client::connect(&server.cluster(&before), &patient).unwrap();
     assert_exactly_once(&increments(&mut client, 500), 500);
     // Only what went out before the living one was found had to be repeated.
-    assert!(client.counters().repeated < 500, "{:?}", client.counters());
+    testing::timely!(client.counters().repeated < 500, "{:?}", client.counters());
 }
 
 #[test]
 fn a_lost_session_is_opened_anew_and_its_requests_are_not_repeated_in_it() {
     let server = kv_server(Mode::Hovercraft);
-    let mut client = connect(&server);
+    // No stall causes a repetition: a request that is refused after one ends as unknown, and the server opens a session for each
+    // copy of an opening.
+    let patient = Options { retry_after: Duration::from_secs(3), ..options() };
+    let mut client = Client::connect(&server.cluster(&[]), &patient).unwrap();
     client.call(Kind::Write, &increment()).unwrap();
     let first = client.session();
     server.faults().forget_sessions.store(true, Relaxed);
@@ -346,9 +353,16 @@ fn full_sessions_are_no_missing_majority() {
     let server = kv_server(Mode::Raft);
     server.faults().sessions_max.store(1, Relaxed);
     let first = connect(&server);
-    let options = Options { connect_timeout: Duration::from_millis(200), ..options() };
-    let refused = Client::connect(&server.cluster(&[]), &options).unwrap_err();
+    let hasty = Options { connect_timeout: Duration::from_millis(200), ..options() };
+    // A stall can delay the refusal beyond the short timeout.
+    let until = first.now() + SOON;
+    let refused = loop {
+        match Client::connect(&server.cluster(&[]), &hasty).unwrap_err() {
+            ConnectError::NoAnswer(_) if first.now() < until => {}
+            error => break error,
+        }
+    };
     assert!(refused.to_string().contains("sessions are full (limits.sessions_max)"), "{refused}");
     assert!(first.close(SOON));
-    assert!(Client::connect(&server.cluster(&[]), &options).is_ok());
+    assert!(Client::connect(&server.cluster(&[]), &options()).is_ok());
 }

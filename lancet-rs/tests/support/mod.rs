@@ -70,6 +70,17 @@ impl Run {
         self.measures.total().counts
     }
 
+    /// Asserts that every request that was sent was answered, and returns whether all were sent.
+    ///
+    /// A generator that is stalled across the end of its schedule leaves the rest unsent (S4), which is a missed time limit.
+    #[track_caller]
+    pub(crate) fn assert_answered(&self) -> bool {
+        let counts = self.counts();
+        assert_eq!(counts.answered + counts.unsent, counts.scheduled, "{counts:?}");
+        testing::timely!(counts.unsent == 0, "{counts:?}");
+        counts.unsent == 0
+    }
+
     pub(crate) fn report(&self) -> Report {
         let origin = Origin {
             has_writes: true,

@@ -2,10 +2,11 @@
 #![allow(clippy::unwrap_used, reason = "functions that only tests call")]
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::thread;
 use std::time::Duration;
 
 const NUMBER: &str = "6000";
@@ -67,15 +68,32 @@ impl Counters {
         self.folder.join("cluster.ron")
     }
 
-    /// The leader, as one of its nodes knows it.
-    fn leader(&self) -> usize {
+    fn status(&self) -> io::Result<String> {
         let mut said = String::new();
-        let mut node = TcpStream::connect(format!("{}.1:9400", self.network)).unwrap();
-        node.set_read_timeout(Some(PATIENCE)).unwrap();
-        node.write_all(b"GET /status HTTP/1.0\r\n\r\n").unwrap();
-        node.read_to_string(&mut said).unwrap();
-        let (_, behind) = said.split_once("\"leader\":").unwrap_or_else(|| panic!("{said}"));
-        behind.trim_start().split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap()
+        let mut node = TcpStream::connect(format!("{}.1:9400", self.network))?;
+        node.set_read_timeout(Some(PATIENCE))?;
+        node.write_all(b"GET /status HTTP/1.0\r\n\r\n")?;
+        node.read_to_string(&mut said)?;
+        Ok(said)
+    }
+
+    /// The leader, as soon as the first node knows one. That node may still be starting, or an election may be under way.
+    fn leader(&self) -> usize {
+        let leader_in = |status: &str| {
+            let (_, behind) = status.split_once("\"leader\":")?;
+            let digits = behind.trim_start().split(|c: char| !c.is_ascii_digit()).next()?;
+            digits.parse::<usize>().ok().filter(|&id| id != 0)
+        };
+        let (pause, mut waited) = (Duration::from_millis(10), Duration::ZERO);
+        loop {
+            let status = self.status();
+            if let Some(leader) = status.as_deref().ok().and_then(leader_in) {
+                return leader;
+            }
+            assert!(waited < PATIENCE, "no leader: {status:?}");
+            thread::sleep(pause);
+            waited += pause;
+        }
     }
 
     /// Every addition is counted once, though the leader dies when half of them are.
