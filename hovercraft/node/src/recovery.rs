@@ -41,3 +41,27 @@ pub(crate) fn completeness(head: &SnapshotHead, survivors: &[Member]) -> String 
         head.point.index.to_wire()
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use raft_core::ids::{Incarnation, NodeId};
+
+    use super::*;
+    use crate::testing::snapshot_head;
+
+    fn members(ids: &[u8]) -> Vec<Member> {
+        let incarnation = Incarnation::from_wire(7);
+        ids.iter().map(|&id| Member { id: NodeId::new(id).unwrap(), incarnation }).collect()
+    }
+
+    #[test]
+    fn a_joint_configuration_is_complete_only_with_survivors_of_both_majorities() {
+        let mut head = snapshot_head(1, 10, false);
+        head.point.configuration.voters = members(&[3, 4, 5]);
+        head.point.configuration.outgoing = members(&[1, 2, 3]);
+        let is_complete = |ids| completeness(&head, &members(ids)).starts_with("no acknowledged");
+        assert!(is_complete(&[2, 3, 4]));
+        assert!(!is_complete(&[3, 4, 5]), "nodes 1 and 2 are an old majority");
+        assert!(!is_complete(&[1, 2, 3]), "nodes 4 and 5 are a new majority");
+    }
+}

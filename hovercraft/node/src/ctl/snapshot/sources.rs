@@ -201,3 +201,31 @@ fn order_by_log(sources: &mut [Source], node: Option<u8>) -> Result<Wanted, Fail
         None => Wanted::LongestLog,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::snapshot_head;
+
+    fn survivor(id: u8, term: u64, index: u64) -> Source {
+        Source {
+            id,
+            admin: "10.0.0.1:9000".parse().unwrap(),
+            incarnation: "7".to_owned(),
+            status: None,
+            noticed: Noticed { log_end: Some(LogEnd { term, index }), ..Noticed::default() },
+        }
+    }
+
+    #[test]
+    fn a_longer_log_of_an_older_term_is_not_the_most_advanced() {
+        let head = snapshot_head(1, 50, false);
+        let term = head.point.term.to_wire();
+        let mut ordered = vec![survivor(1, term, 50), survivor(2, term + 1, 20)];
+        let wanted = order_by_log(&mut ordered, None).unwrap();
+        assert_eq!(ordered[0].id, 2);
+        let sources = Sources { ordered, wanted, is_named: false };
+        let caveat = sources.judge(&head).unwrap().unwrap();
+        assert!(caveat.starts_with("WRITES MAY BE MISSING") && caveat.contains("index 20"));
+    }
+}

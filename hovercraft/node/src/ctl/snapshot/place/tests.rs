@@ -1,33 +1,10 @@
 use std::io::Write as _;
 use std::os::unix::fs::symlink;
 
-use hovercraft::limits::Limits;
-use hovercraft::wire::{self, GroupConfig, MemberAddress};
-use raft_core::SnapshotPoint;
-use raft_core::entry::Configuration;
-use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Term};
+use hovercraft::wire;
 
 use super::*;
-use crate::testing::Scratch;
-
-fn head(cluster_id: u64, index: u64, panicked: bool) -> SnapshotHead {
-    let (id, at) = (NodeId::new(1).unwrap(), "10.0.0.1:8000".parse().unwrap());
-    let configuration = Configuration {
-        epoch: LogIndex::from_wire(2),
-        voters: vec![Member { id, incarnation: Incarnation::from_wire(7) }],
-        data: GroupConfig {
-            limits: Limits::default(),
-            addresses: vec![MemberAddress { id, data: at, admin: at }],
-            name: "test".into(),
-            wrapped_hash_key: wire::WrappedHashKey::default(),
-        },
-        outgoing: Vec::new(),
-        learners: Vec::new(),
-    };
-    let (term, index) = (Term::from_wire(1), LogIndex::from_wire(index));
-    let point = SnapshotPoint { known_in: term, index, term, configuration };
-    SnapshotHead { cluster_id, point, stamp_us: 0, panicked: panicked.then_some(index) }
-}
+use crate::testing::{Scratch, snapshot_head as head};
 
 /// The front of a file, by the specification in `hovercraft::snapshot`.
 fn bytes(head: &SnapshotHead) -> Vec<u8> {
