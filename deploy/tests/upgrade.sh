@@ -35,11 +35,26 @@ well() {
     fail "not well after $try looks: $(cat "$work/health")"
 }
 
-# node N FOLDER: stops it as its operator would, and starts that release in its place.
-node() {
+health_says() {
+    local try
+    for try in {1..300}; do
+        ctl health >"$work/health" || true
+        ! grep -q "$1" "$work/health" || return 0
+        sleep 0.1
+    done
+    fail "health does not say \"$1\" after $try checks: $(cat "$work/health")"
+}
+
+# replace N FOLDER: stops a node as its operator would, and starts that release in its place.
+replace() {
     lab kill --node "$1" --signal TERM >/dev/null
     until lab status | grep -q "node $1 is dead"; do sleep 0.05; done
     lab restart --node "$1" --node-program "$2/hovercraft-node" >/dev/null
+}
+
+# node N FOLDER: the same, and waits for a healthy cluster.
+node() {
+    replace "$@"
     well
 }
 
@@ -69,6 +84,10 @@ node 3 "$new"
 if [ "$protocols" -gt 1 ]; then
     grep -q 'hovercraft-ctl upgrade' "$work/health" || fail "health does not say what is left: $(cat "$work/health")"
     ctl upgrade >/dev/null
+    # A node of the earlier release cannot follow any more. The advice is to start the new one.
+    replace 3 "$earlier"
+    health_says 'start the release of the others there'
+    node 3 "$new"
 fi
 sleep 1
 well
