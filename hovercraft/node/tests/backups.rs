@@ -46,7 +46,9 @@ fn the_last_backup_outlives_a_cluster_that_was_born_empty() {
     let _nodes = files.start_all();
     files.leader(&[1, 2, 3]);
     // A node that has applied nothing gives no snapshot.
-    wait_for("a first entry", || (files.equal_states(&[1, 2, 3]) > 0).then_some(()));
+    for id in [1, 2, 3] {
+        wait_for("a first entry", || files.status(id).filter(|status| status.applied > 0));
+    }
     let (empty, err) = json(&files.config, &save);
     let kept = empty["kept"]["file"].as_str().unwrap();
     assert!(err.contains("another cluster") && err.contains(kept), "{err}");
