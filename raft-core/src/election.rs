@@ -7,11 +7,13 @@
 //!   incarnations that the configuration in force names (HC11a).
 //! - I4. Asking whether an election would be won (pre-vote) moves nobody's term, vote or timer.
 //! - I5. The timer restarts when a leader of the term opens a round (HC9b), and with an own vote (Raft, 5.2). Who heard a
-//!   leader within the shortest election timeout votes for nobody, unless that leader hands over.
+//!   leader within the shortest election timeout votes for nobody, unless that leader hands over or is
+//!   reported dead (`succession.rs`).
 //!
 //! I2 and I3 give *Election Safety* (Raft, figure 3).
 
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::fmt::Debug;
 use core::time::Duration;
 
@@ -22,6 +24,7 @@ use crate::message::Message;
 use crate::output::Output;
 use crate::quorum;
 use crate::raft::Raft;
+use crate::succession::Rank;
 use planted::Plant;
 
 /// What a node does in its term.
@@ -54,6 +57,8 @@ pub(crate) struct Election {
     pub(crate) delayed: bool,
     /// Term or vote changed and was not handed over yet.
     pub(crate) unsaved: bool,
+    /// The best candidate known, after a hint that the leader is dead.
+    pub(crate) successor: Option<Rank>,
     /// When the leader of this term last opened a round.
     heard: Option<Instant>,
     timer_from: Instant,
@@ -85,11 +90,16 @@ impl Election {
             silent: false,
             delayed: false,
             unsaved: false,
+            successor: None,
             heard: None,
             timer_from: now,
             timeout: Duration::ZERO,
             random: seed,
         }
+    }
+
+    pub(crate) fn forget_leader_heard(&mut self) {
+        self.heard = None;
     }
 
     /// Uniform below `span` (splitmix64).
@@ -123,7 +133,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         let as_new = (last_term, last_index) >= (self.log.last_term(), self.log.last());
         if pre {
             // I4
-            let granted = !sticky && term > self.election.term && as_new;
+            let rank = Rank { log_end: (last_term, last_index), id: Reverse(from.id) };
+            let granted = !sticky && term > self.election.term && self.yields_to(rank) && as_new;
             let term = if granted { term } else { self.election.term };
             self.send(from.id, Message::Vote { term, pre, granted }, Seq::ZERO);
             return;
@@ -187,12 +198,20 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.restart_election_timer(now);
         self.election.role = Role::Follower;
         self.election.leader = None;
-        if !self.may_stand() {
-            return;
+        self.election.successor = None;
+        if self.may_stand() {
+            self.ask_for_pre_votes(now);
         }
-        self.counters.pre_votes_started += 1;
-        self.election.role = Role::PreCandidate;
-        self.election.votes.clear();
+    }
+
+    /// Starts a pre-vote, or repeats the one that is open.
+    pub(crate) fn ask_for_pre_votes(&mut self, now: Instant) {
+        if self.election.role != Role::PreCandidate {
+            self.counters.pre_votes_started += 1;
+            self.election.role = Role::PreCandidate;
+            self.election.leader = None;
+            self.election.votes.clear();
+        }
         if let Some(term) = self.election.term.next() {
             self.ask_for_votes(term, true, false, Seq::ZERO);
         }
@@ -279,6 +298,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.election.vote = None;
         self.election.unsaved = true;
         self.election.heard = None;
+        self.election.successor = None;
         self.commit.begin_term();
         if planted::is(Plant::Hc2bVerified) {
             self.commit.verify(self.log.last());
@@ -306,7 +326,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             Standing { voter: voter && heard, stands: stands && heard, named: named && heard };
     }
 
-    fn may_stand(&mut self) -> bool {
+    pub(crate) fn may_stand(&mut self) -> bool {
         if !self.election.standing.stands {
             return false; // HC11
         }
@@ -324,6 +344,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// The leader of this term has opened a round that was not heard of before (HC9b).
     pub(crate) fn heard_leader(&mut self, now: Instant) {
         self.election.heard = Some(now);
+        self.election.successor = None;
         self.restart_election_timer(now);
     }
 

@@ -95,6 +95,7 @@ pub mod raft;
 mod replicate;
 mod rounds;
 mod steady;
+mod succession;
 mod unison;
 mod view;
 

@@ -11,6 +11,7 @@ use crate::ids::{LogIndex, Member, Round, Term};
 use crate::log::Log;
 use crate::progress::Progress;
 use crate::raft::Raft;
+use crate::succession::Rank;
 
 /// A borrowed view that can be compared and hashed; by [`Raft::protocol_state`].
 #[derive(Debug, Eq, Hash, PartialEq)]
@@ -23,6 +24,7 @@ pub struct ProtocolState<'a, E: Copy, C> {
     votes: &'a [Member],
     standing: Standing,
     delayed: bool,
+    successor: Option<Rank>,
     log: LogState<'a, E>,
     configurations: &'a [Configuration<C>],
     adopted: Option<&'a Configuration<C>>,
@@ -79,6 +81,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             votes: &election.votes,
             standing: election.standing,
             delayed: election.delayed,
+            successor: election.successor,
             log: LogState(&self.log, index),
             configurations: self.configurations.as_slice(),
             adopted: self.adopted.as_ref(),

@@ -59,6 +59,9 @@ fn play(post: &mut Post, words: &[&str]) -> Option<String> {
         ["timeout", node] => post.timeout(place(node)),
         ["pass", span] => post.pass(ms(span.parse().unwrap())),
         ["tick", node] => post.step(place(node), |host, now| host.raft.tick(now)),
+        ["suspect", node] => post.step(place(node), |host, now| {
+            host.raft.suspect_leader(now, host.raft.term());
+        }),
         ["deliver", from, to] => post.deliver(place(from), place(to)),
         ["duplicate", from, to] => post.duplicate(place(from), place(to)),
         ["lose", from, to] => post.lose(place(from), place(to)),

@@ -31,6 +31,7 @@
 //! | `suspects.rs` | HC18 members that diverged, were rolled back or were copied |
 //! | `reconfigure.rs` | HC7a limits changed through the log |
 //! | `usual.rs` | the same as `client.rs`, by fewer steps, where nothing is in the way |
+//! | `succession.rs` | hints that the leader is dead |
 //! | `deaf_leader.rs` | requests that reach followers and not their leader |
 //! | `disk.rs` | HC1c, HC11d, HC15 what is durable before a message rests on it; full and slow disks |
 
@@ -102,6 +103,7 @@ mod settings;
 mod snapshots;
 mod standing;
 mod status;
+mod succession;
 mod suspects;
 mod turn;
 mod unreplicated;

@@ -16,6 +16,7 @@ use raft_core::ids::NodeId;
 use crate::checks::{Checks, Found, Violation};
 use crate::client::{Habits, SimClient};
 use crate::clock::TRUE_RATE;
+use crate::hints::Hints;
 use crate::knobs::Knobs;
 use crate::node::Node;
 use crate::random::Random;
@@ -51,6 +52,7 @@ pub struct Cluster {
     pub recorded: Option<Vec<Recorded>>,
     /// Who is to end, and to begin again.
     pub(crate) stops: Stops,
+    pub(crate) hints: Hints,
     /// Turns of the loop: a run that does not end is a finding.
     turns: u64,
 }
@@ -110,6 +112,7 @@ impl Cluster {
         });
         Self {
             checks: Checks::new(&knobs),
+            hints: Hints::new(knobs.seed),
             knobs,
             network,
             nodes,
@@ -211,6 +214,7 @@ impl Cluster {
             if let Some(switch) = &mut self.switch {
                 switch.tick(self.now, &mut self.network);
             }
+            self.step_hints();
             self.step_applications()?;
             self.step_nodes()?;
             self.step_stops()?;
@@ -379,8 +383,8 @@ impl Cluster {
         let wakes = sleeping.map(|node| node.paused_until);
         let clients = self.clients.iter().map(SimClient::deadline);
         let switch = self.switch.iter().filter_map(Switch::deadline);
-        let stops = self.stops.next_event();
-        nodes.chain(wakes).chain(clients).chain(switch).chain(stops).fold(network, Duration::min)
+        let planned = self.stops.next_event().into_iter().chain(self.hints.next_event());
+        nodes.chain(wakes).chain(clients).chain(switch).chain(planned).fold(network, Duration::min)
     }
 
     fn wake(&mut self) {

@@ -62,6 +62,8 @@ const STATES: &[(&str, Option<&str>)] = &[
     ("answered_too_late", Some("too_late")),
     ("reads_executed", Some("reads")),
     ("crashes", None),
+    ("true_hints", None),
+    ("false_hints", None),
     ("later_lives", None),
     ("power_cuts", None),
     ("resumed_from_disk", None),

@@ -27,6 +27,7 @@ pub mod courier;
 pub mod coverage;
 pub mod disk;
 pub mod faults;
+mod hints;
 pub mod history;
 pub mod kernel;
 pub mod knobs;

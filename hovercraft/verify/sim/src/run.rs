@@ -128,7 +128,9 @@ impl Run {
             if let Fault::Crash(Target::Node(node)) = planned.fault {
                 self.cluster.aim_at_kernel(node)?;
             }
+            let leader = self.cluster.leader();
             self.strike(planned.fault);
+            self.cluster.draw_hints(leader);
         }
         self.cluster.run_until(began + self.cluster.knobs.storm)?;
         self.tell("calm");

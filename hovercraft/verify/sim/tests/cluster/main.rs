@@ -5,6 +5,7 @@ mod closed;
 mod contacts;
 mod disasters;
 mod hazards;
+mod hints;
 mod keys;
 mod laggards;
 mod light;

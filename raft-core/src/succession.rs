@@ -1,0 +1,75 @@
+//! Fail-over on evidence (design HC19): a hint that the leader is dead starts a pre-vote before the election timer does.
+//!
+//! All followers get the hint at about the same time. To avoid a split vote they rank each other, and only the best
+//! one continues.
+//!
+//! Invariants:
+//! - D1. A hint changes no term, vote, entry or timer. An election still needs a majority that hears no leader (I5), or
+//!   has had the hint too.
+//! - D2. The ranking ends with the leader's next round, a new term or the node's own timeout. After a successor that
+//!   fails, the election is therefore an ordinary one.
+
+use core::cmp::Reverse;
+use core::fmt::Debug;
+
+use crate::Instant;
+use crate::election::Role;
+use crate::entry::Command;
+use crate::ids::{LogIndex, NodeId, Seq, Term};
+use crate::message::Message;
+use crate::raft::Raft;
+
+/// The more advanced log ranks higher, and among equal logs the lower id.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(crate) struct Rank {
+    pub(crate) log_end: (Term, LogIndex),
+    pub(crate) id: Reverse<NodeId>,
+}
+
+impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
+    /// There is evidence that the leader of `term` is dead. A false hint does not affect safety. Repeat a hint until the
+    /// term changes: each call sends the pre-vote again, and a late append of that leader cancels the calls before it.
+    ///
+    /// # Panics
+    ///
+    /// When outputs of the input before are left.
+    pub fn suspect_leader(&mut self, now: Instant, term: Term) {
+        self.assert_drained();
+        let follows = matches!(self.election.role, Role::Follower | Role::PreCandidate);
+        if term != self.election.term || !follows {
+            return;
+        }
+        self.election.forget_leader_heard();
+        let id = Reverse(self.me.id);
+        let has_yielded = self.election.successor.is_some_and(|best| best.id != id);
+        if has_yielded || self.election.delayed || !self.may_stand() {
+            return;
+        }
+        self.election.successor = Some(Rank { log_end: self.log_end(), id });
+        self.ask_for_pre_votes(now);
+        self.save_vote();
+    }
+
+    /// Whether the ranking lets this node grant a pre-vote. It then withdraws its own.
+    pub(crate) fn yields_to(&mut self, candidate: Rank) -> bool {
+        let Some(best) = self.election.successor else { return true };
+        if candidate >= best {
+            self.election.successor = Some(candidate);
+            self.election.role = Role::Follower;
+            return true;
+        }
+        // That node may have refused this one before it had the hint itself.
+        let term = self.election.term.next().filter(|_| self.election.role == Role::PreCandidate);
+        if let Some(term) = term {
+            let (last_term, last_index) = self.log_end();
+            let question =
+                Message::RequestVote { term, pre: true, transfer: false, last_index, last_term };
+            self.send(candidate.id.0, question, Seq::ZERO);
+        }
+        false
+    }
+
+    fn log_end(&self) -> (Term, LogIndex) {
+        (self.log.last_term(), self.log.last())
+    }
+}
