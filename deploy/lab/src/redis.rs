@@ -84,6 +84,7 @@ pub fn server_of(node: Identity) -> anyhow::Result<Identity> {
     let is_child = |pid: &u32| {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         status.contains(&format!("\nPPid:\t{}\n", node.pid))
+            && !status.starts_with("Name:\thc-companion\n")
     };
     let all = std::fs::read_dir("/proc")?
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());

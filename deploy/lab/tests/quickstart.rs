@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::{self, FAILOVER_MAX_MS, FAILOVER_MIN_MS};
+use crate::support::{self, FAILOVER_MAX_MS};
 use hovercraft_lab::process::{Identity, wait_for_end};
 use hovercraft_lab::state;
 use serde_json::Value;
@@ -89,7 +89,8 @@ fn kills_leader_and_loses_nothing(test: &str, wire: &str, arguments: &str) {
     }
     assert_eq!(json["linearizable"], true, "{arguments}: {json}");
     let failover = json["failover_ms"].as_f64().unwrap();
-    timely!((FAILOVER_MIN_MS..FAILOVER_MAX_MS).contains(&failover), "{arguments}: {json}");
+    assert!(failover > 0.0, "{arguments}: {json}");
+    timely!(failover < FAILOVER_MAX_MS, "{arguments}: {json}");
     assert!(json["operations"].as_u64().unwrap() > 2_000, "{arguments}: {json}");
 }
 

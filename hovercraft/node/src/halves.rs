@@ -111,6 +111,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         access: network.access(),
         kernel: OnceLock::new(),
         nic: Problems::default(),
+        is_leader_watched: false.into(),
         divergence,
         extender,
     };

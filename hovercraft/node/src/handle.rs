@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
@@ -66,6 +67,8 @@ pub(crate) struct Boards {
     pub(crate) kernel: OnceLock<Kernel>,
     /// What is wrong with the NIC.
     pub(crate) nic: Problems,
+    /// Whether a connection to the leader would report the death of its process.
+    pub(crate) is_leader_watched: AtomicBool,
     /// Whether the members' states differ.
     pub(crate) divergence: Divergences,
     /// For a recovery.
@@ -321,6 +324,11 @@ impl Handle {
         question: impl FnOnce(Sender<T>) -> NetworkQuestion,
     ) -> Result<T, AskError> {
         ask(&self.0.network, "network", question)
+    }
+
+    /// Sends what needs no answer. It is lost if the mailbox is full.
+    pub(crate) fn tell_network(&self, message: NetworkQuestion) {
+        self.0.network.put(message);
     }
 
     pub(crate) fn ask_application<T>(

@@ -35,6 +35,7 @@ pub mod bench;
 mod board;
 mod cli;
 mod commands;
+mod companion;
 mod control;
 
 pub mod ctl;
@@ -54,6 +55,7 @@ mod health;
 mod hex;
 mod kernel;
 mod keys;
+mod leader_watch;
 mod limits;
 mod link;
 mod logs;

@@ -316,6 +316,10 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
             let (status, committed) = (replica.status(), replica.is_configuration_committed());
             let _ = to.try_send(MembersView { status, members, wish, committed });
         }
+        NetworkQuestion::LeaderAdmin(to) => {
+            let _ = to.try_send(replica.leader_admin());
+        }
+        NetworkQuestion::SuspectLeader(term) => replica.suspect_leader(now, term),
         NetworkQuestion::Moved(to) => replica.moved(to),
         NetworkQuestion::MemberChange(wish, to) => {
             let _ = to.try_send(replica.wish(now, wish));

@@ -10,16 +10,18 @@ use dataplane::backend::Queue;
 use dataplane::capture::{Capture, CaptureTotals};
 use dataplane::udp::{BufferSizes, Memberships, Udp, Waker};
 use dataplane::xdp::{Xdp, XdpConfig, XdpOptions};
-use hovercraft_config::{Group, Idle, NodeConfig};
+use hovercraft_config::{Group, Idle, Mode, NodeConfig};
 use r2p2::service::Service;
 use tracing::{info, warn};
 
 use crate::admin::Admin;
+use crate::companion;
 use crate::ends::{Ends, Make};
 use crate::execution::Watched;
 use crate::halves::{Halves, halves};
 use crate::handle::Handle;
 use crate::kernel::Kernel;
+use crate::leader_watch::LeaderWatch;
 use crate::nic::Watcher;
 use crate::plan::Plan;
 use crate::predecessor::{listen, take};
@@ -37,6 +39,7 @@ pub struct Node {
     threads: Vec<JoinHandle<()>>,
     started: Vec<Started>,
     admin: Option<Admin>,
+    leader_watch: Option<LeaderWatch>,
     wire: Wire,
     capture: Option<Capture>,
     memberships: Option<Memberships>,
@@ -65,6 +68,10 @@ impl Node {
     ) -> Result<Self, StartError> {
         let address = plan.member.admin;
         let listener = listen(address).map_err(|cause| StartError::Admin { address, cause })?;
+        let is_replicated = plan.group.mode != Mode::Unreplicated;
+        if is_replicated && plan.owns_process {
+            companion::start(address);
+        }
         let execution = Arc::clone(&plan.execution);
         // A replay can take long, or never end.
         let (admin, stage) = Admin::before_start(listener, Arc::clone(&execution))?;
@@ -72,6 +79,9 @@ impl Node {
         let mut node = Self::start_back_end(plan, service)?;
         stage.open(node.handle())?;
         node.admin = Some(admin);
+        if is_replicated {
+            node.leader_watch = Some(LeaderWatch::start(node.handle())?);
+        }
         Ok(node)
     }
 
@@ -189,6 +199,7 @@ impl Node {
             threads: Vec::new(),
             started: Vec::new(),
             admin: None,
+            leader_watch: None,
             wire,
             capture: None,
             memberships: None,
@@ -282,6 +293,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
+        self.leader_watch = None;
         self.stop_threads();
         self.admin = None;
         if let Some(stopped) = self.capture.take().map(Capture::stop) {

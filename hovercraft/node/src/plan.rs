@@ -43,6 +43,8 @@ pub struct Plan {
     pub(crate) restore: Option<PathBuf>,
     /// Which entry its service executes.
     pub(crate) execution: Arc<Execution>,
+    /// The process ends with the node.
+    pub(crate) owns_process: bool,
 }
 
 /// Where a node on DPDK finds its port.
@@ -148,6 +150,7 @@ impl Plan {
             card: None,
             restore: None,
             execution: Arc::default(),
+            owns_process: false,
             cluster,
             group,
             member,

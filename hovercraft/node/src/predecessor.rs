@@ -1,7 +1,7 @@
 //! A start right after `kill -9`: what the killed process had is waited for.
 //!
-//! It keeps its addresses, its folder and its card until its last sync has ended and the kernel has taken its memory back, which may
-//! take seconds. Then all of them become free, one after the other.
+//! It keeps its addresses and its directory until its last sync has ended. It keeps its card until the kernel has taken its memory
+//! back, which may take seconds (`companion.rs`).
 
 use core::time::Duration;
 use std::io;
@@ -59,11 +59,25 @@ impl Refusal for StorageError {
 }
 
 /// Tries for a second, while another process has the thing.
-pub(crate) fn take<T, E: Refusal>(mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+pub(crate) fn take<T, E: Refusal>(attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    take_within(RELEASE, attempt)
+}
+
+/// Tries for as long as a killed process may take to end.
+pub(crate) fn outlast<T>(attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    take_within(DEATH, attempt)
+}
+
+fn take_within<T, E: Refusal>(
+    patience: Duration,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
     let began = Instant::now();
     loop {
         match attempt() {
-            Err(refusal) if refusal.is_taken() && began.elapsed() < RELEASE => thread::sleep(PAUSE),
+            Err(refusal) if refusal.is_taken() && began.elapsed() < patience => {
+                thread::sleep(PAUSE)
+            }
             taken => return taken,
         }
     }

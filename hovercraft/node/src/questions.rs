@@ -59,6 +59,10 @@ pub(crate) enum NetworkQuestion {
     AdminAddress(NodeId, SocketAddr, Sender<Result<(), ReconfigureError>>),
     /// The states of these members differ from the majority's.
     Diverged(NodeSet, Sender<()>),
+    /// The term and the admin address of the leader that this node follows.
+    LeaderAdmin(Sender<Option<(Term, SocketAddr)>>),
+    /// The leader of this term seems dead.
+    SuspectLeader(Term),
     /// End the thread.
     Stop,
 }

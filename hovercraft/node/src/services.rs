@@ -227,7 +227,7 @@ fn plan<'a>(
 ) -> Result<(&'a Starter, Plan), PlanError> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let plan = Plan::new(cluster, args.group.as_deref(), args.id)?;
-    let plan = plan.restoring(args.restore.clone());
+    let plan = Plan { owns_process: true, ..plan.restoring(args.restore.clone()) };
     let known = services.find(&plan.cluster, &plan.group)?;
     let plan = match back_end {
         BackEnd::Udp => plan,

@@ -13,6 +13,7 @@ mod disk;
 mod doctor;
 #[cfg(feature = "dpdk")]
 mod dpdk;
+mod failover;
 mod first_release;
 mod members;
 mod middlebox;

@@ -74,10 +74,6 @@ pub(crate) fn directory(name: &str) -> PathBuf {
 /// machine may be busy with other things.
 pub(crate) const FAILOVER_MAX_MS: f64 = 3_000.0;
 
-/// The shortest gap that a leader leaves who was really killed: election timeouts are 150 ms at least, from a message that is a
-/// heartbeat (40 ms) old at most. On a busy machine the last answers are sent and read late, by which the gap is shorter.
-pub(crate) const FAILOVER_MIN_MS: f64 = 50.0;
-
 /// Each cluster wants the machine for itself.
 pub(crate) fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());

@@ -4,7 +4,7 @@
 
 use core::time::Duration;
 use std::collections::VecDeque;
-use std::io::{self, Read as _};
+use std::io::{self, BufWriter, Read as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,13 +13,16 @@ use std::time::Instant;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::http::{self, Answer, HEAD_MAX, PATIENCE, Respond, Status};
+use super::http::{self, Answer, Content, HEAD_MAX, PATIENCE, Respond, Status};
 
 /// Requests that are answered at a time, probes apart. One more is told to come later.
 pub(super) const WORKERS_MAX: usize = 16;
 
 /// Connections that have not sent a whole request yet. A new one displaces the oldest.
 pub(super) const WAITING_MAX: usize = 256;
+
+/// Open connections of `GET /watch`. A new one displaces the oldest, whose follower then connects again.
+pub(super) const WATCHES_MAX: usize = 32;
 
 /// A connection whose request is incomplete.
 struct Waiting {
@@ -71,13 +74,16 @@ struct Acceptor<R> {
     routes: Arc<R>,
     /// Oldest first.
     waiting: VecDeque<Waiting>,
+    /// Oldest first. They only have to stay open for as long as this process lives.
+    watches: VecDeque<TcpStream>,
     /// Each worker holds a clone.
     workers: Arc<()>,
 }
 
 /// Serves a non-blocking listener until `ending` is set and a connection comes.
 pub(super) fn serve<R: Respond>(listener: &TcpListener, routes: Arc<R>, ending: &AtomicBool) {
-    let mut acceptor = Acceptor { routes, waiting: VecDeque::new(), workers: Arc::new(()) };
+    let (waiting, watches) = (VecDeque::new(), VecDeque::new());
+    let mut acceptor = Acceptor { routes, waiting, watches, workers: Arc::new(()) };
     loop {
         let due = acceptor.wait(listener);
         if ending.load(Ordering::Acquire) {
@@ -138,7 +144,21 @@ impl<R: Respond> Acceptor<R> {
         }
     }
 
-    fn dispatch(&self, Waiting { mut stream, head, .. }: Waiting) {
+    fn keep_watch(&mut self, stream: TcpStream) {
+        let is_open = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
+        self.watches.retain(|watch| watch.peek(&mut [0]).is_err_and(is_open));
+        if self.watches.len() == WATCHES_MAX {
+            self.watches.pop_front();
+        }
+        if http::write_head(&mut BufWriter::new(&stream), Status::Ok, Content::Text, &[]).is_ok() {
+            self.watches.push_back(stream);
+        }
+    }
+
+    fn dispatch(&mut self, Waiting { mut stream, head, .. }: Waiting) {
+        if http::is_watch(&head) {
+            return self.keep_watch(stream);
+        }
         if http::is_probe(&head) {
             return http::answer(stream, &head, &*self.routes);
         }

@@ -157,6 +157,12 @@ pub(super) fn is_probe(head: &[u8]) -> bool {
     matches!(request, Ok(Ok(Request { path: "/livez" | "/readyz", .. })))
 }
 
+/// Whether the request is `GET /watch`, whose connection stays open.
+pub(super) fn is_watch(head: &[u8]) -> bool {
+    let request = str::from_utf8(head).map(Request::parse);
+    matches!(request, Ok(Ok(Request { method: "GET", path: "/watch", .. })))
+}
+
 fn exchange(stream: &mut TcpStream, head: &[u8], routes: &impl Respond) -> io::Result<()> {
     stream.set_write_timeout(Some(PATIENCE))?;
     let refused = match str::from_utf8(head).map(Request::parse) {

@@ -4,6 +4,7 @@
 //! `hovercraft_events_total`, by its name.
 
 use core::fmt;
+use core::sync::atomic::Ordering::Relaxed;
 
 use hovercraft::replica::Role;
 use prometheus_client::collector::Collector;
@@ -89,6 +90,10 @@ impl Collector for Snapshot {
             .iter()
             .try_for_each(|kernel| kernel.encode(&mut encoder))?;
         self.handle.boards().nic.encode(&mut encoder)?;
+        let help = "1 while this follower would notice the death of the leader's process at once";
+        let is_watched = self.handle.boards().is_leader_watched.load(Relaxed);
+        describe(&mut encoder, "leader_watched", help, MetricType::Gauge)?
+            .encode_gauge(&u64::from(is_watched))?;
         self.handle.boards().divergence.encode(&mut encoder)?;
         self.others(&mut encoder)
     }

@@ -11,6 +11,7 @@
 //! | `GET /config` | the effective cluster.ron |
 //! | `GET /livez[?verbose]` | 200 while the node starts or its network thread turns, else 503 |
 //! | `GET /readyz[?verbose]` | 200 when clients are served here, else 503 and why not |
+//! | `GET /watch` | 200, and then nothing until the process ends: see `leader_watch.rs` |
 //! | `GET /hash?index=I` | `StateHash` after the entry at index I; 409: past it; 503: not yet there, or not now |
 //! | `GET /noticed` | `Noticed`: a birth, and whether the members' states are equal |
 //! | `GET /metrics` | totals, gauges and histograms, for Prometheus |
