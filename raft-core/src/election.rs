@@ -60,8 +60,8 @@ pub(crate) struct Election {
     /// The best candidate known, after a hint that the leader is dead.
     pub(crate) successor: Option<Rank>,
     /// When the leader of this term last opened a round.
-    heard: Option<Instant>,
-    timer_from: Instant,
+    pub(crate) heard: Option<Instant>,
+    pub(crate) timer_from: Instant,
     timeout: Duration,
     random: u64,
 }
@@ -98,10 +98,6 @@ impl Election {
         }
     }
 
-    pub(crate) fn forget_leader_heard(&mut self) {
-        self.heard = None;
-    }
-
     /// Uniform below `span` (splitmix64).
     fn random_below(&mut self, span: Duration) -> Duration {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -134,7 +130,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         if pre {
             // I4
             let rank = Rank { log_end: (last_term, last_index), id: Reverse(from.id) };
-            let granted = !sticky && term > self.election.term && self.yields_to(rank) && as_new;
+            let granted =
+                !sticky && term > self.election.term && self.yields_to(now, rank) && as_new;
             let term = if granted { term } else { self.election.term };
             self.send(from.id, Message::Vote { term, pre, granted }, Seq::ZERO);
             return;

@@ -6,8 +6,8 @@
 //! Invariants:
 //! - D1. A hint changes no term, vote, entry or timer. An election still needs a majority that hears no leader (I5), or
 //!   has had the hint too.
-//! - D2. The ranking ends with the leader's next round, a new term or the node's own timeout. After a successor that
-//!   fails, the election is therefore an ordinary one.
+//! - D2. The ranking ends with the leader's next round, with a new term, and when the shortest election timeout has
+//!   passed. After a successor that fails, the election is therefore an ordinary one.
 
 use core::cmp::Reverse;
 use core::fmt::Debug;
@@ -39,7 +39,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         if term != self.election.term || !follows {
             return;
         }
-        self.election.forget_leader_heard();
+        self.election.heard = None;
         let id = Reverse(self.me.id);
         let has_yielded = self.election.successor.is_some_and(|best| best.id != id);
         if has_yielded || self.election.delayed || !self.may_stand() {
@@ -51,8 +51,9 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Whether the ranking lets this node grant a pre-vote. It then withdraws its own.
-    pub(crate) fn yields_to(&mut self, candidate: Rank) -> bool {
-        let Some(best) = self.election.successor else { return true };
+    pub(crate) fn yields_to(&mut self, now: Instant, candidate: Rank) -> bool {
+        let is_early = now < self.election.timer_from + self.config.election_timeout_min; // D2
+        let Some(best) = self.election.successor.filter(|_| is_early) else { return true };
         if candidate >= best {
             self.election.successor = Some(candidate);
             self.election.role = Role::Follower;

@@ -10,7 +10,6 @@
 mod ffi;
 
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr as UnixAddr, UnixDatagram};
@@ -19,11 +18,12 @@ use std::{env, fs};
 
 use tracing::warn;
 
+use crate::plan::Plan;
 use crate::predecessor::outlast;
 
 /// Waits for the companion of the node that had this admin address before, and starts a new one.
-pub(crate) fn start(admin: SocketAddr) {
-    if let Err(error) = try_start(admin) {
+pub(crate) fn start(plan: &Plan) {
+    if let Err(error) = try_start(plan) {
         warn!(
             %error,
             "no companion process: if this node is killed while it leads, the fail-over waits until its memory is freed"
@@ -31,13 +31,19 @@ pub(crate) fn start(admin: SocketAddr) {
     }
 }
 
-fn try_start(admin: SocketAddr) -> io::Result<()> {
+fn try_start(plan: &Plan) -> io::Result<()> {
     // Valgrind aborts at this kind of `clone`.
     if env::var("LD_PRELOAD").is_ok_and(|libraries| libraries.contains("vgpreload")) {
         return Err(io::Error::other("Valgrind does not support it"));
     }
-    let name = UnixAddr::from_abstract_name(format!("hovercraft-companion/{admin}"))?;
+    let name = UnixAddr::from_abstract_name(format!("hovercraft-companion/{}", plan.member.admin))?;
     let name = outlast(|| UnixDatagram::bind_addr(&name))?;
+    // The kernel releases a mapped device after the name, and DPDK cannot try to start twice.
+    if plan.dpdk.is_some() {
+        outlast(
+            || if is_any_exiting()? { Err(io::ErrorKind::ResourceBusy.into()) } else { Ok(()) },
+        )?;
+    }
     let (reader, writer) = io::pipe()?;
     let mut others = open_files()?;
     others.retain(|file| ![name.as_raw_fd(), reader.as_raw_fd()].contains(file));
@@ -45,6 +51,17 @@ fn try_start(admin: SocketAddr) -> io::Result<()> {
     // The pipe must close with the process, and no sooner.
     core::mem::forget(writer);
     Ok(())
+}
+
+/// Whether a companion has given up its memory, and still has files to release.
+fn is_any_exiting() -> io::Result<bool> {
+    let processes = fs::read_dir("/proc")?.flatten();
+    let mut statuses = processes.flat_map(|entry| fs::read_to_string(entry.path().join("status")));
+    Ok(statuses.any(|status| {
+        status.starts_with("Name:\thc-companion\n")
+            && !status.contains("\nVmSize:")
+            && !status.contains("\nState:\tZ")
+    }))
 }
 
 fn open_files() -> io::Result<Vec<RawFd>> {

@@ -13,6 +13,7 @@ use std::time::Instant;
 
 use crossbeam::channel::{self, Receiver, Sender, TryRecvError};
 use raft_core::ids::Term;
+use socket2::{SockRef, TcpKeepalive};
 use tracing::{info, warn};
 
 use crate::handle::Handle;
@@ -23,6 +24,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// How long the leader may take to accept a connection, and to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Keeps firewalls from forgetting the idle connection.
+const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// Pauses between hints, and between attempts to connect, double from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
@@ -98,13 +102,14 @@ impl Watcher {
         while self.lasts(term) {
             match connect(address) {
                 Ok(stream) => {
-                    let opened = Instant::now();
                     self.wait_until_closed(term, &stream);
-                    closed = Some(Instant::now());
-                    if opened.elapsed() > pause {
-                        pause = FIRST_PAUSE;
-                        continue;
+                    let before = closed.replace(Instant::now());
+                    // A peer that closes every connection at once must not keep this thread busy.
+                    if before.is_some_and(|at| at.elapsed() < CHECK_EVERY) {
+                        self.pause(term, CHECK_EVERY);
                     }
+                    pause = FIRST_PAUSE;
+                    continue;
                 }
                 Err(error)
                     if error.kind() == ErrorKind::ConnectionRefused
@@ -152,6 +157,7 @@ impl Watcher {
 fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
+    SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
     stream.write_all(format!("GET /watch HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes())?;
     let (mut head, mut len) = ([0; HEAD_MAX], 0);
     while len < HEAD_MAX && !head[..len].ends_with(b"\r\n\r\n") {

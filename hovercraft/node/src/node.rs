@@ -70,7 +70,7 @@ impl Node {
         let listener = listen(address).map_err(|cause| StartError::Admin { address, cause })?;
         let is_replicated = plan.group.mode != Mode::Unreplicated;
         if is_replicated && plan.owns_process {
-            companion::start(address);
+            companion::start(&plan);
         }
         let execution = Arc::clone(&plan.execution);
         // A replay can take long, or never end.
