@@ -56,6 +56,9 @@ const NEWS: [&str; 7] =
 /// How long the threads may take to end.
 const END_MAX: Duration = Duration::from_secs(10);
 
+/// How long background threads may take to end.
+const RELEASE_MAX: Duration = Duration::from_secs(3);
+
 /// What a service manager waits beyond all that before it kills.
 const END_SPARE: Duration = Duration::from_secs(5);
 
@@ -102,8 +105,18 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
         return ended;
     }
     drop(node);
+    release(handle);
     info!("ended");
     Ended::Asked
+}
+
+/// Drops the last handle, which removes the node's tc filters. Background threads drop theirs when they notice the end.
+fn release(handle: Handle) {
+    let begin = Instant::now();
+    while handle.is_shared() && begin.elapsed() < RELEASE_MAX {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    drop(handle);
 }
 
 fn broken(handle: &Handle) -> Ended {

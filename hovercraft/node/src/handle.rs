@@ -117,6 +117,11 @@ impl Handle {
         &self.0.boards
     }
 
+    /// Whether a clone of this handle exists.
+    pub(crate) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
     /// The cluster keys in force; none in a cluster without.
     pub(crate) fn keys(&self) -> &Mutex<Option<ClusterKeys>> {
         &self.0.keys
