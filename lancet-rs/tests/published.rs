@@ -21,7 +21,7 @@ struct Seen {
 fn serve(socket: &UdpSocket, stop: &AtomicBool, silent: u64) -> Seen {
     socket.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
     let (mut seen, mut datagram) = (Seen::default(), [0; 1_472]);
-    let mut long: Vec<((u16, u16), Vec<u8>)> = Vec::new();
+    let mut long = Vec::new();
     while !stop.load(Relaxed) {
         let Ok((len, client)) = socket.recv_from(&mut datagram) else { continue };
         let (head, payload) = datagram[..len].split_at(8);
@@ -31,18 +31,23 @@ fn serve(socket: &UdpSocket, stop: &AtomicBool, silent: u64) -> Seen {
         let whole = match head[3] {
             0xC0 => payload.to_vec(),
             0x80 => {
-                long.push((id, payload.to_vec()));
+                long.push((id, vec![payload.to_vec()]));
                 let ack = [&[0xCC, 8, 0x31, 0xC0, head[4], head[5], 0, 1], &b"ACK"[..]].concat();
                 socket.send_to(&ack, client).unwrap();
                 continue;
             }
             last => {
                 let place = long.iter().position(|(known, _)| *known == id).unwrap();
-                long[place].1.extend_from_slice(payload);
+                long[place].1.push(payload.to_vec());
                 if last == 0 {
                     continue;
                 }
-                long.swap_remove(place).1
+                let packets = long.swap_remove(place).1;
+                // The socket's buffer overflows when this thread stalls.
+                if packets.len() <= usize::from(u16::from_be_bytes([head[6], head[7]])) {
+                    continue;
+                }
+                packets.concat()
             }
         };
         seen.requests += 1;
