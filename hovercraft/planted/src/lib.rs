@@ -159,6 +159,39 @@ impl Plant {
     }
 }
 
+/// More bugs that can be planted. [`Plant`] is frozen, so new ones are added here.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[non_exhaustive]
+#[repr(u8)]
+pub enum Bug {
+    /// A node that has a hint of the leader's death takes the lead without votes.
+    FalseHint = 200,
+    /// A node that has such a hint grants its vote whatever the candidate's log holds.
+    HintInPartition,
+    /// A cancelled request is reported as not executed, though it was.
+    RefusalOfExecuted,
+}
+
+impl Bug {
+    /// Whether this bug is active. Always false without the feature `on`.
+    #[inline(always)]
+    #[must_use]
+    pub fn is_planted(self) -> bool {
+        #[cfg(feature = "on")]
+        return ACTIVE.load(Ordering::Relaxed) == self as u8;
+        #[cfg(not(feature = "on"))]
+        false
+    }
+
+    /// Makes this the active bug of the process. `plant(None)` removes it.
+    #[cfg(feature = "on")]
+    pub fn plant(self) {
+        ACTIVE.store(self as u8, Ordering::Relaxed);
+    }
+}
+
+const _: () = assert!(Plant::ALL.len() <= Bug::FalseHint as usize);
+
 /// Nothing is planted.
 #[cfg(feature = "on")]
 const NONE: u8 = u8::MAX;
