@@ -17,7 +17,7 @@ use thiserror::Error;
 
 use crate::arrivals::{Gaps, Schedule};
 use crate::pace::Pace;
-use crate::phases::{PhaseError, Phases, parse_duration};
+use crate::phases::{PhaseError, Phases, parse_duration, parse_retry_after};
 use crate::progress::Progress;
 use crate::workload::quantity::probability;
 use crate::workload::{KvShape, Workload, WorkloadError};
@@ -98,9 +98,9 @@ pub struct Arguments {
     /// Give a request up after this time; its outcome is then unknown.
     #[arg(long, value_parser = parse_duration, default_value = "2s")]
     pub timeout: Duration,
-    /// Repeat a request for the first time after this silence; the time doubles with each try. With --plain nothing is repeated: new
-    /// requests then go to another server.
-    #[arg(long, value_parser = parse_duration, default_value = "50ms")]
+    /// Retry a request after this silence, and double the time with each try; `auto` follows the measured round trip. With --plain
+    /// nothing is retried: new requests then go to another server.
+    #[arg(long, value_parser = parse_retry_after, default_value = "auto")]
     pub retry_after: Duration,
     /// What a thread does while nothing is due.
     #[arg(long, value_enum, default_value_t = Idle::Wait)]

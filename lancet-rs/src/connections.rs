@@ -1,7 +1,7 @@
 //! One thread's connections to the cluster: a socket and a session each, waited for together; or one on another queue.
 //!
 //! Invariants:
-//! - X1. Every connection takes a turn at least once per `Connections::tick`, and at once when a packet is there.
+//! - X1. Every connection takes a turn at least once per `Connections::tick`, and at once when a packet is there or its deadline has come.
 //! - X2. Requests are spread over the connections in turn; one whose window is full is passed over.
 
 use core::net::SocketAddr;
@@ -66,6 +66,9 @@ pub struct Connections {
     next: usize,
     /// Clients that have something to hand to the network.
     unflushed: Vec<usize>,
+    /// Each client's deadline, and a time that none of them is before.
+    deadlines: Vec<Instant>,
+    earliest: Instant,
     tick: Duration,
     ticked_at: Instant,
     /// Of all clients, when last asked.
@@ -171,6 +174,8 @@ impl Connections {
 
     fn of(clients: Vec<AnyClient>, watch: Option<OwnedFd>, tick: Duration) -> Self {
         let mut connections = Self {
+            deadlines: vec![Instant::MAX; clients.len()],
+            earliest: Instant::MAX,
             clients,
             watch,
             events: Vec::with_capacity(READY_MAX),
@@ -231,6 +236,8 @@ impl Connections {
     pub fn flush(&mut self) {
         for place in self.unflushed.drain(..) {
             self.clients[place].flush();
+            self.deadlines[place] = self.clients[place].deadline().unwrap_or(Instant::MAX);
+            self.earliest = self.earliest.min(self.deadlines[place]);
         }
     }
 
@@ -244,14 +251,19 @@ impl Connections {
             self.ready.clear();
             self.ready.extend(0..self.clients.len());
         } else {
-            let next_tick = (self.ticked_at + self.tick).saturating_sub(now);
-            self.look(for_at_most.min(next_tick));
+            let next = (self.ticked_at + self.tick).min(self.earliest).saturating_sub(now);
+            self.look(for_at_most.min(next));
+            if self.earliest <= now {
+                self.add_due(now);
+            }
         }
         for place in self.ready.drain(..) {
             self.clients[place].turn_with(
                 #[inline(always)]
                 |completion| take(place, completion),
             );
+            self.deadlines[place] = self.clients[place].deadline().unwrap_or(Instant::MAX);
+            self.earliest = self.earliest.min(self.deadlines[place]);
         }
         ticks
     }
@@ -320,6 +332,18 @@ impl Connections {
 
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         self.clients.iter().map(AnyClient::address).collect()
+    }
+
+    /// Adds the clients whose deadline has come to `ready`.
+    fn add_due(&mut self, now: Instant) {
+        self.earliest = Instant::MAX;
+        for (place, &deadline) in self.deadlines.iter().enumerate() {
+            if deadline > now {
+                self.earliest = self.earliest.min(deadline);
+            } else if !self.ready.contains(&place) {
+                self.ready.push(place);
+            }
+        }
     }
 
     /// Fills `ready` with the clients that have a packet to read.

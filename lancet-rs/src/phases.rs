@@ -165,6 +165,11 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     }
 }
 
+/// A duration, or `auto`.
+pub(crate) fn parse_retry_after(text: &str) -> Result<Duration, DurationError> {
+    if text == "auto" { Ok(hovercraft_client::Options::RETRY_AUTO) } else { parse_duration(text) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

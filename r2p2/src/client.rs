@@ -9,7 +9,7 @@
 //! - C1. Every request taken ends in exactly one event of its own; a second answer is dropped and counted (HC3d).
 //! - C2. A request keeps its number over all its tries; one whose outcome was reported is never sent again, and only
 //!   then does the session's floor pass it (HC7b).
-//! - C3. A refusal for overload is no answer: the request backs off and is repeated (HC10); but for C5.
+//! - C3. A refusal for overload is no answer: the request backs off and is repeated (HC10), or cancelled (HC20c); but for C5.
 //! - C4. A request is never sent under another session than the one it was numbered for.
 //! - C5. A plain request is sent once, unless `tries_max` says otherwise: published servers know no repetitions, and ours take what
 //!   comes again for a new one. Without a session none is repeated later than plain window - packet life after its first try (HC7c),
@@ -20,8 +20,6 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::net::SocketAddr;
-use core::time::Duration;
 
 use crate::Instant;
 use crate::buffer::{Body, Pool};
@@ -37,12 +35,15 @@ use crate::table::Place;
 
 mod answers;
 mod config;
+mod congestion;
 mod contacts;
 mod fan_out;
 mod link;
+mod loss;
 mod middleboxes;
 mod numbers;
 mod requests;
+mod retries;
 mod signing;
 mod strangers;
 mod transmit;
@@ -54,9 +55,11 @@ pub use config::{
 pub use numbers::PLAIN_IDS;
 pub use transmit::Transmit;
 
+use congestion::Congestion;
 use contacts::Contacts;
 use fan_out::FanOut;
 use link::{Link, Opening};
+use loss::Loss;
 use middleboxes::Way;
 use numbers::Numbers;
 use requests::{Open, Requests};
@@ -88,6 +91,8 @@ pub struct Client {
     strangers: Strangers,
     fan_out: FanOut,
     way: Way,
+    loss: Loss,
+    congestion: Option<Congestion>,
     /// When a server last answered what was sent to one.
     heard_at: Instant,
     closing: bool,
@@ -136,6 +141,8 @@ impl Client {
             strangers: Strangers::new(now),
             fan_out: FanOut::default(),
             way: Way::new(now),
+            loss: Loss::new(config.retry_after),
+            congestion: None,
             heard_at: Instant::ZERO,
             closing: false,
             short_way: true,
@@ -212,6 +219,10 @@ impl Client {
         while let Some(place) = self.requests.poll_due(now) {
             self.on_due(place);
         }
+        self.detect_losses();
+        if self.congestion.is_some() {
+            self.follow_congestion();
+        }
     }
 
     /// When [`Self::tick`] next has something to do, at the latest; `None` when nothing is under way, and nothing to be asked.
@@ -226,6 +237,7 @@ impl Client {
             one.zip(other).map(|(one, other)| one.min(other)).or(one).or(other)
         };
         let own = first(self.requests.deadline(), first(opening, question));
+        let own = first(own, first(self.loss_deadline(), self.shed_deadline()));
         if self.long.is_empty() && self.reassembly.is_empty() {
             return own;
         }
@@ -311,84 +323,9 @@ impl Client {
         }
     }
 
-    fn on_due(&mut self, place: Place) {
-        let (now, patience) = (self.now, self.patience());
-        let form = self.form(place);
-        let open = self.requests.get(place);
-        let (sent_to, sent_at, refused) = (open.sent_to, open.sent_at, open.refused);
-        if open.give_up_at <= now {
-            self.check_way(sent_at);
-            self.end(place, |tag, number| Event::Unknown { tag, number });
-            return;
-        }
-        let (give_up_at, tries) = (open.give_up_at, open.tries);
-        let to = self.destination(open.policy, open.tries).0;
-        let sending = open.is_long(&form, self.trailer()) && self.long.is_sending(&form, to);
-        let heard = open.heard_at.map(|at| at + patience).filter(|&until| until > now);
-        if let Some(until) = heard {
-            self.requests.wait_until(place, until);
-        } else if sending {
-            self.requests.wait_until(place, now + self.config.retry_after);
-        } else {
-            let repeats = tries < self.config.tries_max && now <= open.repeat_until;
-            if !refused {
-                self.try_another(sent_to, sent_at);
-                self.check_way(sent_at);
-            }
-            if repeats {
-                self.requests.repeat(place);
-            } else {
-                self.requests.wait_until(place, give_up_at);
-            }
-        }
-    }
-
-    /// Whether a long answer is coming in.
-    fn is_heard(&self, place: Place) -> bool {
-        let heard_at = self.requests.get(place).heard_at;
-        heard_at.is_some_and(|at| at + self.patience() > self.now)
-    }
-
-    /// How long packets of an answer are waited and asked for before the request is repeated.
-    fn patience(&self) -> Duration {
-        self.config.reassembly.ask_after * u32::from(self.config.reassembly.ask_tries)
-    }
-
-    /// Time to the next try after `tries` of them.
-    fn pause(&mut self, tries: u32) -> Duration {
-        let doubled = 1u32.checked_shl(tries.saturating_sub(1)).unwrap_or(u32::MAX);
-        let pause = self.config.retry_after.saturating_mul(doubled).min(self.config.retry_max);
-        self.random.jitter(pause)
-    }
-
-    /// A server did not answer what was sent to it at `sent_at`: the next one is asked, unless another try did that.
-    fn try_another(&mut self, sent_to: Option<usize>, sent_at: Instant) {
-        let silent = self.heard_at <= sent_at && self.preferred_since <= sent_at;
-        if sent_to == Some(self.preferred) && silent {
-            self.preferred = (self.preferred + 1) % self.config.servers.len();
-            self.preferred_since = self.now;
-            self.contacts.hurry(self.now, self.config.retry_after);
-        }
-    }
-
-    /// `from` answered a request: it is asked from now on, if the request had gone to one server.
-    #[inline(always)]
-    fn heard_from(&mut self, from: SocketAddr, place: Place) {
-        let open = self.requests.get(place);
-        if open.sent_to.is_none() {
-            return self.everybody_answered(open.tries, open.sent_at);
-        }
-        self.heard_at = self.now;
-        if self.config.servers[self.preferred] != from
-            && let Some(server) = self.config.servers.iter().position(|&server| server == from)
-        {
-            self.preferred = server;
-            self.preferred_since = self.now;
-        }
-    }
-
     fn open_session(&mut self) {
         self.numbers.restart();
+        self.congestion = None;
         self.link = Link::Opening(Opening::new(self.random.next_nonzero(), self.now));
     }
 
@@ -435,7 +372,7 @@ impl Client {
         let form = self.form(place);
         let open = self.requests.get(place);
         if open.is_long(&form, self.trailer()) {
-            let to = self.destination(open.policy, open.tries).0;
+            let to = self.destination(open.policy, open.timed_tries()).0;
             self.long.forget(&form, to);
         }
     }

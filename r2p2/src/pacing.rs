@@ -7,6 +7,7 @@
 //!
 //! Invariants:
 //! - L1. At most `burst` packets leave within `gap`, of all messages together; messages take turns by bursts.
+//!   After [`LongSends::enable_feedback`], the burst follows the receivers' reports of loss, and short messages are not paced.
 //! - L2. Messages and bytes held are bounded. When full, the one kept longest makes room; else a new one is refused.
 //! - L3. Packets of an answer go to the client that it was made for and to nobody else.
 
@@ -22,12 +23,21 @@ use crate::request_id::ClientAddress;
 use crate::signed::{MAC_LEN, trailer_to};
 use crate::table::{Key, Mix, Place, Table};
 
+mod feedback;
+
+use feedback::Feedback;
+
 /// Messages with packets to send.
 const ACTIVE: usize = 0;
 /// Messages that may be asked for, oldest first.
 const KEPT: usize = 1;
 /// Messages to forget.
 const DONE: usize = 2;
+/// Messages with packets to send that are not paced.
+const UNPACED: usize = 3;
+
+/// With feedback, a message of up to this many packets leaves at once, like TCP's initial window (RFC 6928).
+const UNPACED_MAX: u16 = 10;
 
 /// Bounds of a [`LongSends`].
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +80,7 @@ pub struct LongSends {
     burst_at: Instant,
     /// Room for a MAC in every packet, whoever gets it.
     trailer: usize,
+    feedback: Option<Feedback>,
 }
 
 /// A message to one client under its request's id; requests have no client here.
@@ -145,12 +156,18 @@ impl LongSends {
         assert!(settings.burst > 0, "a burst of no packets sends nothing");
         Self {
             settings,
-            table: Table::new(settings.messages_max, 3, seed),
+            table: Table::new(settings.messages_max, 4, seed),
             bytes: 0,
             burst_left: settings.burst,
             burst_at: Instant::ZERO,
             trailer: 0,
+            feedback: None,
         }
+    }
+
+    /// From now on the size of a burst starts at [`Settings::burst`] and follows what the network carries.
+    pub fn enable_feedback(&mut self) {
+        self.feedback.get_or_insert(Feedback::new(self.settings.burst));
     }
 
     /// Sends the packets of a message from index `first` on, in place of an earlier message under its id. A plain answer that is under way
@@ -187,7 +204,11 @@ impl LongSends {
             left.insert(index);
         }
         self.bytes += body.len();
-        let list = if left.is_empty() { DONE } else { ACTIVE };
+        let list = match self.feedback {
+            _ if left.is_empty() => DONE,
+            Some(_) if packets <= UNPACED_MAX => UNPACED,
+            _ => ACTIVE,
+        };
         let send = Send { form, to, body, left, keep_until: now + self.settings.keep_for };
         self.table.insert(key, send, list).map(|_| ()).ok_or(Full)
     }
@@ -195,12 +216,8 @@ impl LongSends {
     /// The next packet that may leave now.
     pub fn poll(&mut self, now: Instant) -> Option<Paced<'_>> {
         self.clear(DONE, now);
-        if now >= self.burst_at + self.settings.gap {
-            self.burst_at = now;
-            self.burst_left = self.settings.burst;
-        }
-        let place = self.table.first(ACTIVE).filter(|_| self.burst_left > 0)?;
-        self.burst_left -= 1;
+        let unpaced = self.table.first(UNPACED);
+        let place = unpaced.or_else(|| self.take_turn(now))?;
         let plain = self.table.key(place).plain;
         let send = self.table.value_mut(place);
         let index = send.left.first()?;
@@ -208,7 +225,7 @@ impl LongSends {
         if send.left.is_empty() {
             send.keep_until = now + self.settings.keep_for;
             self.table.move_to_end(place, if plain { DONE } else { KEPT });
-        } else if self.burst_left == 0 {
+        } else if self.burst_left == 0 && unpaced.is_none() {
             self.table.move_to_end(place, ACTIVE);
         }
         let send = self.table.value(place);
@@ -218,6 +235,22 @@ impl LongSends {
             send.body.len(),
         )?;
         Some(Paced { to: send.to, head: fragment.head, payload: &send.body[fragment.range] })
+    }
+
+    /// The paced message that may send a packet now (L1).
+    fn take_turn(&mut self, now: Instant) -> Option<Place> {
+        if now >= self.burst_at + self.settings.gap {
+            self.burst_at = now;
+            self.burst_left =
+                self.feedback.as_mut().map_or(self.settings.burst, |it| it.burst(now));
+        }
+        let place = self.table.first(ACTIVE).filter(|_| self.burst_left > 0)?;
+        self.burst_left -= 1;
+        // The receivers of plain messages report no loss.
+        if let Some(feedback) = self.feedback.as_mut().filter(|_| !self.table.key(place).plain) {
+            feedback.sent(self.burst_left == 0);
+        }
+        Some(place)
     }
 
     /// `from` wants packets of the message with this id. They go to it alone: for an answer it is the client itself;
@@ -244,8 +277,10 @@ impl LongSends {
             .packets_before(self.trailer.max(trailer_to(from)), send.body.len())
             .unwrap_or(0);
         // HC13: an honest list names no packet twice.
-        for index in wanted.ranges(packets).flatten().take(packets.into()) {
-            send.left.insert(index);
+        let indexes = wanted.ranges(packets).flatten().take(packets.into());
+        let lost = indexes.filter(|&index| send.left.insert(index)).count();
+        if let Some(feedback) = self.feedback.as_mut().filter(|_| packets > UNPACED_MAX) {
+            feedback.lost(lost);
         }
         send.to = from;
         if idle && !send.left.is_empty() {
@@ -282,7 +317,8 @@ impl LongSends {
             if self.burst_left > 0 { self.burst_at } else { self.burst_at + self.settings.gap }
         });
         let kept = self.table.first(KEPT).map(|place| self.table.value(place).keep_until);
-        active.into_iter().chain(kept).min()
+        let unpaced = self.table.first(UNPACED).map(|_| Instant::ZERO);
+        active.into_iter().chain(kept).chain(unpaced).min()
     }
 
     /// Changes how long messages are kept: those whose last packet leaves from now on.

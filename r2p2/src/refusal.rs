@@ -54,6 +54,12 @@ impl Refusal {
     pub const UNKNOWN_SESSION_IN_LOG: Self =
         Self { reason: Reason::UnknownSession, retry_after_us: 1 };
 
+    /// The answer to a [cancellation](crate::cancel): the request was not executed, and never will be.
+    pub const NOT_EXECUTED: Self = Self { reason: Reason::Overload, retry_after_us: u32::MAX };
+
+    /// Not about a request: the sender has just become the leader. It has the number 0, which no request has.
+    pub const NEW_LEADER: Self = Self { reason: Reason::NoLeader, retry_after_us: 1 };
+
     /// A refusal without a hint.
     #[must_use]
     pub const fn new(reason: Reason) -> Self {

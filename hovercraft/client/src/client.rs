@@ -173,6 +173,9 @@ impl<Q: Queue> Client<Q> {
         let untagged = options.plain && group.mode == Mode::Unreplicated;
         let seed = system_seed() ^ options.seed.unwrap_or(0);
         let mut endpoint = Endpoint::new(config, seed, queue.now())?;
+        if options.retry_after == Options::RETRY_AUTO {
+            endpoint.enable_loss_detection();
+        }
         if opens && let Some(key) = own_key(cluster, group)? {
             endpoint.set_key(key);
         }

@@ -85,8 +85,8 @@ pub enum CallError {
     /// No word within the time-out: it may have been executed, or may yet be.
     #[error("no answer in time")]
     Unknown,
-    /// It never left this machine: it was not executed, and will not be.
-    #[error("not sent: the cluster gave no session, or no room in its window, in time")]
+    /// It was not executed, and will not be. It never left this machine, or an overloaded cluster refused it and confirmed that.
+    #[error("not sent or not admitted: the cluster is overloaded, or gave no session in time")]
     NotSent,
     /// It was not taken.
     #[error(transparent)]

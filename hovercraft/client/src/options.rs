@@ -19,8 +19,8 @@ pub struct Options {
     /// Time after which a request is given up; its outcome is then unknown. Keep it below half of the cluster's session
     /// expiry.
     pub request_timeout: Duration,
-    /// Silence after which a request is repeated for the first time; the time doubles with each try. A plain one is not: after so long
-    /// new ones go to another server.
+    /// Silence after which a request is retried for the first time; the time doubles with each try. A plain request is not retried:
+    /// after so long new ones go to another server. The default is [`Self::RETRY_AUTO`].
     pub retry_after: Duration,
     /// Longest time between two tries.
     pub retry_max: Duration,
@@ -36,6 +36,12 @@ pub struct Options {
     pub clock: Clock,
 }
 
+impl Options {
+    /// The value of [`Self::retry_after`] that derives retry times from measured round trips. As a duration it is the fallback timer of
+    /// 50 ms. The additional nanosecond tells it from an explicit 50 ms.
+    pub const RETRY_AUTO: Duration = Duration::from_nanos(50_000_001);
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self {
@@ -43,7 +49,7 @@ impl Default for Options {
             plain: false,
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_secs(5),
-            retry_after: Duration::from_millis(50),
+            retry_after: Self::RETRY_AUTO,
             retry_max: Duration::from_millis(500),
             open_max: 4_096,
             seed: None,

@@ -54,7 +54,12 @@ impl Client {
         };
         match taken {
             Ok(()) => self.way_leads_somewhere(),
-            Err(reason) => self.drops.count(reason),
+            Err(reason) => {
+                if reason == DropReason::SecondAnswer && is_first_packet(datagram) {
+                    self.on_second_answer();
+                }
+                self.drops.count(reason);
+            }
         }
     }
 
@@ -192,6 +197,11 @@ impl Client {
             None if packet.payload == PLAIN_DROP => Refusal::new(Reason::Overload),
             None => return Err(DropReason::Payload),
         };
+        if let Some(Extension { session, number: 0, .. }) = packet.extension
+            && refusal == Refusal::NEW_LEADER
+        {
+            return self.on_new_leader(from, session);
+        }
         let (number, request_id) = (packet.extension.map(|e| e.number), packet.header.request_id);
         if let Link::Opening(opening) = &self.link
             && number.map_or(low_16(opening.nonce) == request_id, |number| number == opening.nonce)
@@ -219,6 +229,9 @@ impl Client {
         // C5: a plain request that is not to be sent again has its outcome.
         let ends = self.config.mode == Mode::Plain && open.tries >= self.config.tries_max;
         match refusal.reason {
+            Reason::Overload if refusal == Refusal::NOT_EXECUTED && open.cancellation.is_some() => {
+                self.end(place, |tag, number| Event::NotSent { tag, number });
+            }
             Reason::Overload | Reason::NoLeader if !ends => self.back_off(place, refusal),
             // A repetition met the answer under way: that one is whole, or will be asked for.
             Reason::NotKept if self.is_heard(place) => return Err(DropReason::SecondAnswer),
@@ -245,9 +258,16 @@ impl Client {
         if refusal.reason == Reason::NoLeader {
             self.try_another(sent_to, sent_at);
         }
+        if let (Reason::Overload, Some(pause)) = (refusal.reason, refusal.retry_after()) {
+            self.on_congestion(place, pause);
+        }
         self.stop_sending(place);
-        let pause = self.pause_after(refusal, refusals);
-        self.requests.wait_until(place, self.now + pause);
+        let mut pause = self.pause_after(refusal, refusals);
+        if refusal.reason == Reason::NoLeader {
+            // An election takes a few round trips.
+            pause = self.loss.probe_timeout(refusals).map_or(pause, |soon| soon.min(pause));
+        }
+        self.requests.wait_until(place, (self.now + pause).min(self.cancel_at(place)));
     }
 
     fn opening_refused(&mut self, refusal: Refusal) {
@@ -343,4 +363,8 @@ impl Client {
             if answer { DropReason::SecondAnswer } else { DropReason::NotOpen }
         })
     }
+}
+
+fn is_first_packet(datagram: &[u8]) -> bool {
+    Packet::parse(datagram).is_ok_and(|packet| packet.header.place.index() == 0)
 }

@@ -161,7 +161,7 @@ pub enum Event {
         /// The request's number.
         number: u64,
     },
-    /// It never left: it was not and will not be executed.
+    /// It was not and will not be executed: it never left, or it was refused and the cluster confirmed its [cancellation](crate::cancel).
     NotSent {
         /// What `submit` was given.
         tag: u64,
@@ -189,7 +189,7 @@ pub struct ClientCounters {
     pub refused: u64,
     /// Requests whose outcome is unknown.
     pub unknown: u64,
-    /// Requests that never left.
+    /// Requests that never left, or were cancelled.
     pub not_sent: u64,
     /// Times that somebody asked for packets of a long request.
     pub asked_for_packets: u64,

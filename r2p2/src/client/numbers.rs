@@ -112,6 +112,33 @@ impl Numbers {
         }
     }
 
+    /// Session: the lowest number that has not ended.
+    #[inline]
+    pub(super) fn floor(&self) -> u64 {
+        self.floor
+    }
+
+    /// Session: the lowest number from `from` on that was given out and has not ended.
+    pub(super) fn open_from(&self, from: u64) -> Option<u64> {
+        let mut number = from.max(self.floor);
+        while number < self.next {
+            let ended = self.ended.get(Self::place(number).0)? >> (number % 64);
+            if ended & 1 == 0 {
+                return Some(number);
+            }
+            number += u64::from(ended.trailing_ones());
+        }
+        None
+    }
+
+    /// Session: gives out a number that ends at once. It may lie just beyond the window.
+    pub(super) fn skip(&mut self) -> u64 {
+        let number = self.next;
+        self.next += 1;
+        self.end(number);
+        number
+    }
+
     /// How far `number` is above the floor; 0 without a session.
     pub(super) fn above_floor(&self, number: u64) -> u16 {
         match self.mode {

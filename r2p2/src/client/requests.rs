@@ -43,6 +43,16 @@ pub(super) struct Open {
     pub(super) body: Body,
     /// How often it was sent.
     pub(super) tries: u32,
+    /// How many of its retries did not wait for the retry timer.
+    pub(super) early: u32,
+    /// It is in the list of those to be sent again.
+    pub(super) is_queued: bool,
+    /// It is there for an early retry.
+    pub(super) is_early: bool,
+    /// It waits for room in the congestion window.
+    pub(super) is_held: bool,
+    /// The number of its cancellation, once that was sent.
+    pub(super) cancellation: Option<u64>,
     /// How often it was refused.
     pub(super) refusals: u32,
     /// Its last try was: it waits to be sent again, and nobody is silent.
@@ -98,6 +108,11 @@ impl Open {
             closes: false,
             body,
             tries: 0,
+            early: 0,
+            is_queued: false,
+            is_early: false,
+            is_held: false,
+            cancellation: None,
             refusals: 0,
             refused: false,
             sent_at: Instant::ZERO,
@@ -108,6 +123,11 @@ impl Open {
             give_up_at,
             due: Instant::ZERO,
         }
+    }
+
+    /// Its tries without the early retries.
+    pub(super) fn timed_tries(&self) -> u32 {
+        self.tries - self.early
     }
 
     /// Whether it takes more packets than one.
@@ -179,7 +199,14 @@ impl Requests {
 
     /// It is to be sent again as soon as may be.
     pub(super) fn repeat(&mut self, place: Place) {
+        let open = self.table.value_mut(place);
+        (open.is_queued, open.is_held) = (true, false);
         self.table.move_to_end(place, REPEAT);
+    }
+
+    /// It waits for its timer as it did before an early retry.
+    pub(super) fn wait_on(&mut self, place: Place) {
+        self.wait_until(place, self.get(place).due);
     }
 
     /// It comes due at `at`, or when it is given up, if that is earlier.
@@ -187,6 +214,7 @@ impl Requests {
         let turned_to = self.turned_to;
         let open = self.table.value_mut(place);
         open.due = at.min(open.give_up_at);
+        (open.is_queued, open.is_early) = (false, false);
         let part = u64::from(!open.due.subsec_nanos().is_multiple_of(1_000_000));
         let tick = (ticks(open.due) + part).max(turned_to + 1);
         self.table.move_to_end(place, bucket(tick));

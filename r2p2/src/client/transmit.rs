@@ -38,6 +38,7 @@ impl Transmit<'_> {
 enum Tail {
     Opening,
     Question,
+    Cancellation,
     Asked(usize),
     Request(Place, usize),
 }
@@ -50,6 +51,7 @@ impl Client {
                 Tail::Opening if self.key.is_some() => &self.challenge[..],
                 Tail::Opening => &[],
                 Tail::Question => &QUESTION_PAYLOAD,
+                Tail::Cancellation => &crate::cancel::BODY,
                 Tail::Asked(len) => &self.asked[..len],
                 Tail::Request(place, len) => &self.requests.get(place).body[..len],
             };
@@ -71,7 +73,7 @@ impl Client {
     pub(super) fn form(&self, place: Place) -> Form {
         let open = self.requests.get(place);
         let policy = open.policy;
-        self.form_to(place, self.destination(policy, open.tries).0)
+        self.form_to(place, self.destination(policy, open.timed_tries()).0)
     }
 
     /// The same, to where it goes now.
@@ -103,7 +105,13 @@ impl Client {
         {
             return Some((to, Tail::Asked(len)));
         }
-        let (window, ready) = (self.link.window(), self.link.session().is_some());
+        if self.congestion.is_some() {
+            self.follow_congestion();
+            if let Some(to) = self.send_cancellation() {
+                return Some((to, Tail::Cancellation));
+            }
+        }
+        let (window, ready) = (self.send_window(), self.link.session().is_some());
         while let Some(place) =
             self.requests.to_send(|open| ready && self.numbers.is_within(open.number, window))
         {
@@ -162,13 +170,15 @@ impl Client {
     #[inline(never)]
     fn send_request(&mut self, place: Place) -> Option<(SocketAddr, usize)> {
         let open = self.requests.get(place);
-        let (to, server) = self.destination(open.policy, open.tries);
+        let (to, server) = self.destination(open.policy, open.timed_tries());
         let form = self.form_to(place, to);
         let (long, len, tries) = (open.is_long(&form, self.trailer()), open.body.len(), open.tries);
         let repeat_within = self.config.plain_window.saturating_sub(self.config.packet_life);
         let (now, plain) = (self.now, self.config.mode == Mode::Plain);
-        let pause = self.pause(tries + 1);
+        let pause = self.pause(open.timed_tries() + 1);
         let open = self.requests.get_mut(place);
+        let keeps_timer = open.is_early && !open.refused;
+        open.early += u32::from(open.is_early);
         if tries == 0 {
             self.counters.sent += 1;
             if self.config.mode != Mode::Session {
@@ -180,7 +190,11 @@ impl Client {
         open.tries += 1;
         (open.sent_at, open.sent_to, open.refused) = (now, server, false);
         open.wants_ack = long && plain;
-        self.requests.wait_until(place, now + pause);
+        if keeps_timer {
+            self.requests.wait_on(place);
+        } else {
+            self.requests.wait_until(place, now + pause);
+        }
         if long && !plain {
             let body = self.requests.get(place).body.clone();
             // No room: the time-out tries again.

@@ -37,7 +37,7 @@ impl Client {
     /// addresses. `send` gets addresses, head and tail.
     #[inline]
     pub fn transmit_run(&mut self, mut send: impl FnMut(&[SocketAddr], &[u8], &[u8])) {
-        let window = self.link.window();
+        let window = self.send_window();
         let next =
             |all: &Self| all.requests.to_send(|open| all.numbers.is_within(open.number, window));
         let is_free = self.signing.is_none() && self.reassembly.is_empty();
@@ -73,7 +73,7 @@ impl Client {
         self.counters.sent += 1;
         let open = self.requests.get_mut(place);
         (open.tries, open.sent_at, open.sent_to) = (1, self.now, server);
-        self.requests.wait_until(place, self.now + self.random.jitter(self.config.retry_after));
+        self.requests.wait_until(place, self.now + self.random.jitter(self.loss.timeout));
         Some(len)
     }
 
@@ -176,7 +176,10 @@ mod tests {
                 or_copies: true,
                 ..ClientConfig::new(Mode::Session, servers.to_vec())
             };
-            let short = Client::new(config, seed, Duration::ZERO).unwrap();
+            let mut short = Client::new(config, seed, Duration::ZERO).unwrap();
+            if seed % 2 == 1 {
+                short.enable_loss_detection();
+            }
             let (mut both, mut flying) =
                 ([Client { short_way: false, ..short.clone() }, short], vec![vec![0; 40]]);
             for now in (0..2_000).map(Duration::from_millis) {

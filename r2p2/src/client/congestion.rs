@@ -1,0 +1,189 @@
+//! What a client does when the cluster is overloaded (design HC20b, HC20c).
+//!
+//! A refusal that names a retry time starts a congestion window. It bounds how far above the floor a request may be sent, shrinks by a
+//! quarter per round trip with refusals, and grows by one per window of answers. So the excess waits at the client, where it costs the
+//! cluster nothing and where its outcome is certain.
+//!
+//! Invariants:
+//! - G1. While there is a window, a request is not sent if too little of its timeout is left. It ends as not sent.
+//! - G2. Once a request has ended so, the load is evidently more than the cluster can serve in time. Until that is over, unsent requests
+//!   wait only briefly, so that those which are sent have a low latency.
+//! - G3. A refused request that runs out of time is [cancelled](crate::cancel). Only the oldest open request is, because the
+//!   cancellation's floor also gives up all below it.
+
+use core::time::Duration;
+
+use super::link::Link;
+use super::{Client, EVERY_SERVER, Event};
+use crate::Instant;
+use crate::extension::Flags;
+use crate::fragment::Form;
+use crate::header::Policy;
+use crate::table::Place;
+
+/// In units of the retry time that refusals name: without a refusal for so long, the window doubles and G2 ends.
+const QUIET: u32 = 50;
+/// In the same units: how long an unsent request waits under G2.
+const BRIEFLY: u32 = 4;
+/// In the same units: the time that G1 and G3 keep in reserve.
+const RESERVE: u32 = 20;
+
+/// The state while the cluster refuses requests, and for a while after.
+#[derive(Clone, Debug)]
+pub(super) struct Congestion {
+    pub(super) window: u64,
+    /// The retry time of the last refusal.
+    pause: Duration,
+    /// When the window last shrank.
+    shrunk_at: Instant,
+    /// The count of answers when it last changed.
+    answered: u64,
+    /// When a request was last dropped unsent.
+    shed_at: Option<Instant>,
+    /// No request below this number is held back.
+    released: u64,
+    /// The request whose cancellation is to be sent.
+    cancels: Option<u64>,
+}
+
+impl Client {
+    /// Numbers above the floor that may be sent.
+    #[inline]
+    pub(super) fn send_window(&self) -> u64 {
+        let window = self.link.window();
+        self.congestion.as_ref().map_or(window, |congestion| congestion.window.min(window))
+    }
+
+    /// The request at `place` was refused for overload, with this retry time.
+    pub(super) fn on_congestion(&mut self, place: Place, pause: Duration) {
+        let open = self.requests.get(place);
+        if !matches!(self.link, Link::Open(_)) {
+            return;
+        }
+        let (now, answered) = (self.now, self.counters.answered);
+        let congestion = self.congestion.get_or_insert(Congestion {
+            window: u64::MAX,
+            pause,
+            shrunk_at: Instant::ZERO,
+            answered,
+            shed_at: None,
+            released: u64::MAX,
+            cancels: None,
+        });
+        congestion.pause = pause.min(self.config.retry_max);
+        if open.sent_at >= congestion.shrunk_at {
+            let admitted = congestion.window.min(open.number - self.numbers.floor() + 1);
+            congestion.window = (admitted * 3 / 4).max(1);
+            (congestion.shrunk_at, congestion.answered) = (now, answered);
+        }
+    }
+
+    /// The timer of a refused request has expired; false if it is simply to be sent again.
+    pub(super) fn holds_back(&mut self, place: Place) -> bool {
+        let (reserve, open) = (self.reserve(), self.requests.get(place));
+        let Some(congestion) = self.congestion.as_mut().filter(|_| !open.closes) else {
+            return false;
+        };
+        let above_floor = open.number - self.numbers.floor();
+        let is_late = self.now + reserve >= open.give_up_at;
+        let (number, give_up_at) = (open.number, open.give_up_at);
+        if is_late && above_floor == 0 {
+            congestion.cancels = Some(number);
+            self.requests.wait_until(place, self.now + congestion.pause);
+        } else if is_late || above_floor >= congestion.window {
+            congestion.released = congestion.released.min(number);
+            self.requests.get_mut(place).is_held = true;
+            self.requests.wait_until(place, give_up_at);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// The latest time for the timer of a refused request, so that it can still be cancelled.
+    pub(super) fn cancel_at(&self, place: Place) -> Instant {
+        match self.congestion {
+            Some(_) => self.requests.get(place).give_up_at.saturating_sub(self.reserve()),
+            None => Instant::MAX,
+        }
+    }
+
+    /// Before anything is sent: lets the window grow, drops what is too late, and releases what the window has room for.
+    #[inline(never)]
+    pub(super) fn follow_congestion(&mut self) {
+        while let Some(place) = self.requests.oldest_fresh()
+            && self.shed_deadline().is_some_and(|due| due <= self.now)
+        {
+            self.end(place, |tag, number| Event::NotSent { tag, number });
+            self.congestion.iter_mut().for_each(|congestion| congestion.shed_at = Some(self.now));
+        }
+        let Some(congestion) = &mut self.congestion else { return };
+        let quiet = congestion.pause * QUIET;
+        congestion.shed_at = congestion.shed_at.filter(|&at| self.now < at + quiet);
+        let is_quiet = self.now >= congestion.shrunk_at + quiet;
+        if self.counters.answered - congestion.answered >= congestion.window {
+            congestion.answered = self.counters.answered;
+            congestion.window += if is_quiet { congestion.window } else { 1 };
+        }
+        let is_over = is_quiet && self.requests.len() == 0;
+        let is_open = congestion.window >= self.link.window();
+        self.release_held();
+        let holds = self.congestion.as_ref().is_some_and(|one| one.released != u64::MAX);
+        if is_over || (is_open && is_quiet && !holds) {
+            self.congestion = None;
+        }
+    }
+
+    /// When the oldest unsent request is dropped (G1, G2).
+    pub(super) fn shed_deadline(&self) -> Option<Instant> {
+        let congestion = self.congestion.as_ref()?;
+        let open = self.requests.get(self.requests.oldest_fresh()?);
+        let late = open.give_up_at.saturating_sub(self.reserve());
+        let submitted = open.give_up_at.saturating_sub(self.config.give_up_after);
+        let brief = congestion.shed_at.map(|_| submitted + congestion.pause * BRIEFLY);
+        (!open.closes).then(|| brief.map_or(late, |brief| brief.min(late)))
+    }
+
+    /// Writes the head of the cancellation that is due; where it goes.
+    pub(super) fn send_cancellation(&mut self) -> Option<core::net::SocketAddr> {
+        let cancelled = self.congestion.as_mut()?.cancels.take()?;
+        let (place, session) = (self.requests.find(cancelled)?, self.link.session()?);
+        let numbers = &mut self.numbers;
+        let open = self.requests.get_mut(place);
+        let repeats = open.cancellation.is_some();
+        let number = *open.cancellation.get_or_insert_with(|| numbers.skip());
+        let above_floor = u16::try_from(number - (cancelled + 1)).ok()?;
+        let policy = Policy::ReplicatedRead;
+        let (to, _) = self.destination(policy, 0);
+        let flags = Flags { repeats, copies: to == EVERY_SERVER, ..Flags::NONE };
+        self.head = Form::Request { session, number, above_floor, policy, flags }.single();
+        Some(to)
+    }
+
+    fn release_held(&mut self) {
+        let end = self.numbers.floor().saturating_add(self.send_window());
+        while let Some(congestion) = &mut self.congestion {
+            let Some(number) = self.numbers.open_from(congestion.released) else {
+                return congestion.released = u64::MAX;
+            };
+            if number >= end {
+                return congestion.released = number;
+            }
+            congestion.released = number + 1;
+            let held = self.requests.find(number).filter(|&at| self.requests.get(at).is_held);
+            let Some(place) = held else { continue };
+            self.requests.get_mut(place).is_held = false;
+            if !self.holds_back(place) {
+                self.requests.repeat(place);
+            } else if self.requests.get(place).is_held {
+                return; // It is cancelled when it has become the oldest.
+            }
+        }
+    }
+
+    /// How much of a request's timeout it takes to have it answered or cancelled.
+    fn reserve(&self) -> Duration {
+        let pause = self.congestion.as_ref().map_or(Duration::ZERO, |congestion| congestion.pause);
+        (pause * RESERVE).max(self.loss.rtt.timeout(pause)).min(self.config.give_up_after / 4)
+    }
+}

@@ -1,0 +1,92 @@
+//! The retry timer, and the choice of the server to ask.
+
+use core::net::SocketAddr;
+use core::time::Duration;
+
+use super::{Client, Event};
+use crate::Instant;
+use crate::table::Place;
+
+impl Client {
+    pub(super) fn on_due(&mut self, place: Place) {
+        let (now, patience) = (self.now, self.patience());
+        let form = self.form(place);
+        let open = self.requests.get(place);
+        let (sent_to, sent_at, refused) = (open.sent_to, open.sent_at, open.refused);
+        if open.give_up_at <= now {
+            self.check_way(sent_at);
+            self.end(place, |tag, number| Event::Unknown { tag, number });
+            return;
+        }
+        if refused && self.holds_back(place) {
+            return;
+        }
+        let open = self.requests.get(place);
+        let (give_up_at, tries) = (open.give_up_at, open.tries);
+        let to = self.destination(open.policy, open.timed_tries()).0;
+        let sending = open.is_long(&form, self.trailer()) && self.long.is_sending(&form, to);
+        let heard = open.heard_at.map(|at| at + patience).filter(|&until| until > now);
+        if let Some(until) = heard {
+            self.requests.wait_until(place, until);
+        } else if sending {
+            self.requests.wait_until(place, now + self.config.retry_after);
+        } else {
+            let has_tries = tries < self.config.tries_max && open.cancellation.is_none();
+            let repeats = has_tries && now <= open.repeat_until;
+            if !refused {
+                self.try_another(sent_to, sent_at);
+                self.check_way(sent_at);
+            }
+            if repeats {
+                self.requests.repeat(place);
+            } else {
+                self.requests.wait_until(place, give_up_at);
+            }
+        }
+    }
+
+    /// Whether a long answer is coming in.
+    pub(super) fn is_heard(&self, place: Place) -> bool {
+        let heard_at = self.requests.get(place).heard_at;
+        heard_at.is_some_and(|at| at + self.patience() > self.now)
+    }
+
+    /// How long packets of an answer are waited and asked for before the request is repeated.
+    fn patience(&self) -> Duration {
+        self.config.reassembly.ask_after * u32::from(self.config.reassembly.ask_tries)
+    }
+
+    /// Time to the next try after `tries` of them.
+    pub(super) fn pause(&mut self, tries: u32) -> Duration {
+        let doubled = 1u32.checked_shl(tries.saturating_sub(1)).unwrap_or(u32::MAX);
+        let pause = self.loss.timeout.saturating_mul(doubled).min(self.config.retry_max);
+        self.random.jitter(pause)
+    }
+
+    /// A server did not answer what was sent to it at `sent_at`: the next one is asked, unless another try did that.
+    pub(super) fn try_another(&mut self, sent_to: Option<usize>, sent_at: Instant) {
+        let silent = self.heard_at <= sent_at && self.preferred_since <= sent_at;
+        if sent_to == Some(self.preferred) && silent {
+            self.preferred = (self.preferred + 1) % self.config.servers.len();
+            self.preferred_since = self.now;
+            self.contacts.hurry(self.now, self.config.retry_after);
+        }
+    }
+
+    /// `from` answered a request: it is asked from now on, if the request had gone to one server.
+    #[inline(always)]
+    pub(super) fn heard_from(&mut self, from: SocketAddr, place: Place) {
+        let open = self.requests.get(place);
+        self.loss.answered(self.now, open);
+        if open.sent_to.is_none() {
+            return self.everybody_answered(open.timed_tries(), open.sent_at);
+        }
+        self.heard_at = self.now;
+        if self.config.servers[self.preferred] != from
+            && let Some(server) = self.config.servers.iter().position(|&server| server == from)
+        {
+            self.preferred = server;
+            self.preferred_since = self.now;
+        }
+    }
+}
