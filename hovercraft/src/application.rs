@@ -88,6 +88,8 @@ pub struct Application<S> {
     applied: LogIndex,
     /// From here on the last long answer is forgotten.
     short_from: LogIndex,
+    /// Its length.
+    long_reply_bytes: u32,
     log_time_us: u64,
     heard_us: u64,
     commands: u32,
@@ -113,6 +115,8 @@ impl<S: Service + 'static> Application<S> {
             keep_for: settings.answer_ttl,
             ..pacing::Settings::default()
         };
+        let mut long = LongSends::new(long, settings.seed);
+        long.enable_feedback();
         Self {
             service,
             kept: KeptReplies::default(),
@@ -120,10 +124,11 @@ impl<S: Service + 'static> Application<S> {
             reply: Vec::with_capacity(64 << 10),
             done: Done::Nothing,
             pool: Pool::new(2 * settings.long_answer_bytes),
-            long: LongSends::new(long, settings.seed),
+            long,
             leaving: Leaving::default(),
             applied: LogIndex::ZERO,
             short_from: LogIndex::ZERO,
+            long_reply_bytes: 0,
             log_time_us: 0,
             heard_us: 0,
             commands: 0,

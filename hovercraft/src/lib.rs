@@ -11,6 +11,7 @@ mod assembly;
 pub mod audit;
 pub mod birth;
 pub mod command;
+mod congestion;
 mod copies;
 pub mod deputy;
 pub mod disk;

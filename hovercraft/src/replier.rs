@@ -15,6 +15,10 @@ use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet};
 
 use crate::entry::EntryKind;
 
+mod links;
+
+use links::Links;
+
 /// How a replier is chosen among those with room.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum ReplierPolicy {
@@ -79,6 +83,7 @@ pub struct Repliers {
     /// Of these candidates, those with the shortest queue, within the slack: a write is one more for each.
     shortest: Option<(NodeSet, NodeSet)>,
     favoured: Favoured,
+    links: Links,
 }
 
 impl Repliers {
@@ -102,6 +107,7 @@ impl Repliers {
             generation: 0,
             shortest: None,
             favoured: Favoured::Nothing,
+            links: Links::default(),
         }
     }
 
@@ -263,6 +269,9 @@ impl Repliers {
         };
         if is_favoured && eligible.contains(leader) && self.has_room(leader) {
             return Some(leader);
+        }
+        if self.links.matter() && kind == EntryKind::Write {
+            return self.choose_by_link(eligible, leader);
         }
         if self.spares_leader {
             self.set_spared(kind == EntryKind::Read);

@@ -139,6 +139,29 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
+    /// Sends each voter that lacks `index` the first append that it has not acknowledged, once more. Nothing else changes, so to the
+    /// follower this is like a duplicate. Returns how many appends that takes.
+    ///
+    /// # Panics
+    ///
+    /// When outputs of the input before are left.
+    pub fn retransmit(&mut self, index: LogIndex) -> u64 {
+        self.assert_drained();
+        self.leading.settle();
+        let mut appends = 0;
+        for at in 0..self.leading.followers.len() {
+            let progress = &self.leading.followers[at];
+            let next = if progress.keeps_up() { progress.matched.next() } else { progress.next };
+            let counts = progress.reachable && (progress.votes || progress.outgoing);
+            let is_in_log = next > self.log.base() && next <= self.disk.written();
+            if counts && progress.matched < index && is_in_log {
+                self.send_append(NodeSet::only(progress.member.id), self.append_from(next));
+                appends += 1;
+            }
+        }
+        appends
+    }
+
     /// An aggregator heard how far these lives of followers hold this leader's log. No answers to a round (HC9b).
     pub fn held(&mut self, heard: &[(Member, LogIndex)]) {
         let (last, now_at) = (self.log.last(), self.leading.round);

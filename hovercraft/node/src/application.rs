@@ -144,7 +144,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         }
         let done = self.execute(begin);
         if done > 0 {
-            self.shared.set_short_replies(self.application.replies_are_short());
+            self.shared.set_long_reply_bytes(self.application.long_reply_bytes());
         }
         if self.application.deadline().is_some_and(|deadline| deadline <= begin) {
             let heard_us = self.shared.heard_us();

@@ -115,7 +115,8 @@ impl Handle {
                     .to_owned()
             }),
             Check::new("room", get("overloaded") == 0, || {
-                format!("requests are refused: {} of the log are free", get("log_room"))
+                let waiting = get("last").saturating_sub(get("applied")) + get("unordered");
+                format!("overload: requests are refused, and {waiting} wait to be executed")
             }),
         ]);
         checks.extend(self.data_checks(get("log_conflicts") != 0));

@@ -56,7 +56,7 @@ struct Progress {
     taken: AtomicU64,
     applied: AtomicU64,
     stopped: AtomicBool,
-    short_replies: AtomicBool,
+    long_reply_bytes: AtomicU64,
 }
 
 impl Shared {
@@ -86,13 +86,13 @@ impl Shared {
         })
     }
 
-    /// The application half's replies are short of late, or not. A hint: it may be seen late.
-    pub(crate) fn set_short_replies(&self, short: bool) {
-        self.progress.short_replies.store(short, Ordering::Relaxed);
+    /// The length of the application half's recent long replies; zero if there are none. A hint: it may be seen late.
+    pub(crate) fn set_long_reply_bytes(&self, bytes: u32) {
+        self.progress.long_reply_bytes.store(bytes.into(), Ordering::Relaxed);
     }
 
-    pub(crate) fn replies_are_short(&self) -> bool {
-        self.progress.short_replies.load(Ordering::Relaxed)
+    pub(crate) fn long_reply_bytes(&self) -> u32 {
+        u32::try_from(self.progress.long_reply_bytes.load(Ordering::Relaxed)).unwrap_or(u32::MAX)
     }
 
     /// The network half has heard this log time.

@@ -156,7 +156,9 @@ impl<Q: Queue> Network<Q> {
         if let Some(completion) = self.shared.completion(&mut self.taken) {
             work += 1;
             self.replica.completed(now, completion);
-            let short = self.shared.replies_are_short();
+            let long_bytes = self.shared.long_reply_bytes();
+            let short = long_bytes == 0;
+            self.replica.set_long_reply_bytes(long_bytes);
             self.replica.set_short_replies(short);
             self.replica.set_answers_hold_up(!short && !self.apart);
         }

@@ -36,8 +36,8 @@ const AUDIT_MAX: u32 = 1 << 22;
 /// The same for each entry that a log takes, so that beside a small log the audit is small.
 const AUDIT_LOGS: u32 = 16;
 
-/// Bodies of the log that may be missed at a time.
-const WANTS_MAX: u32 = 1_024;
+/// Bodies of the log that may be missed at a time: those of all appends in flight. A congestion window bounds how many are asked for.
+const WANTS_MAX: u32 = 2_048;
 
 /// Heartbeats, elections, log.
 ///

@@ -34,7 +34,7 @@ use crate::ffi;
 use crate::sync::{AtomicU64, Ordering};
 
 /// Blocks and parts that may wait.
-const WAITING: usize = 4;
+const WAITING: usize = 16;
 /// Jobs that may wait: the snapshots only starts threads, so there are never so many.
 const JOBS: usize = 16;
 
@@ -282,7 +282,7 @@ impl<S: Service + Send + 'static> Worker<S> {
         let (finished, wake) = (self.finished.clone(), self.wake.clone());
         let (make, seed) = (Arc::clone(&self.make), self.seed);
         let body = move || {
-            let mut bytes = Parts { parts, part: Vec::new(), at: 0, read: 0 };
+            let mut bytes = Parts { parts, part: Vec::new(), at: 0, read: 0, wake: wake.clone() };
             // A service that panics over its part must not leave the network half waiting for ever.
             let building = AssertUnwindSafe(|| snapshot::build(make(), &mut bytes, &limits, seed));
             let built = catch_unwind(building).unwrap_or(Err(SnapshotError::Panicked));
@@ -305,6 +305,7 @@ struct Parts {
     part: Vec<u8>,
     at: usize,
     read: u64,
+    wake: Option<Waker>,
 }
 
 impl Snapshot for Parts {
@@ -313,6 +314,10 @@ impl Snapshot for Parts {
             // It ends with its sender: whole, or because it is wanted no more.
             let Ok(part) = self.parts.recv() else { return 0 };
             (self.part, self.at) = (part, 0);
+            // The network half may sleep with a full window, waiting for this room.
+            if let Some(wake) = self.wake.as_ref().filter(|_| self.parts.len() + 2 >= WAITING) {
+                wake.wake();
+            }
         }
         let rest = &self.part[self.at..];
         let len = rest.len().min(buffer.len());

@@ -44,6 +44,14 @@ impl<S: Service + 'static> Application<S> {
         self.applied >= self.short_from
     }
 
+    /// The length of the last long reply, or zero if [`Self::replies_are_short`]; for
+    /// [`Replica::set_long_reply_bytes`](crate::replica::Replica::set_long_reply_bytes).
+    #[inline]
+    #[must_use]
+    pub fn long_reply_bytes(&self) -> u32 {
+        if self.replies_are_short() { 0 } else { self.long_reply_bytes }
+    }
+
     /// The replier's answer to the entry that was done last (A2); whether there is one.
     #[inline]
     pub(super) fn answer_unasked(
@@ -153,6 +161,7 @@ impl<S: Service + 'static> Application<S> {
         };
         if self.reply.len() > SHORT_MAX {
             self.short_from = self.applied.plus(LONG_FOR);
+            self.long_reply_bytes = u32::try_from(self.reply.len()).unwrap_or(u32::MAX);
         }
         if self.reply.len() > signed::REPLY_MAX && to.client.key().is_some() {
             return self.send_refusal(to, Reason::ReplyTooLong, transmit);

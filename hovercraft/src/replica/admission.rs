@@ -31,7 +31,7 @@ impl Replica {
     }
 
     /// Requests unordered, or in the log behind `applied`.
-    fn waiting_behind(&self, applied: LogIndex) -> u64 {
+    pub(super) fn waiting_behind(&self, applied: LogIndex) -> u64 {
         if self.life == Life::Unreplicated {
             return self.outstanding.into();
         }

@@ -10,16 +10,13 @@ use super::addresses::newest_configuration;
 use super::nodes::{is_inline, key_of};
 use super::{Mode, Replica};
 use crate::entry::{EntryKind, Request};
-use crate::recovery::LostBody;
+use crate::recovery::{Ask, LostBody};
 use crate::store::{BodyKey, Origin};
 use crate::trace::Phase;
-use crate::wire::{BodyQuestion, Chunk, Head, PACKET_MAX, Wanted, body_hash};
+use crate::wire::{BodyQuestion, Chunk, Head, PACKET_MAX, WANTED_MAX, Wanted, body_hash};
 
 /// Committed entries beyond a missing body that make a snapshot the shorter way.
-const FAR: u64 = 64;
-
-/// Requests for bodies sent per turn, at most.
-const ASKS_PER_BURST: usize = 32;
+pub(super) const FAR: u64 = 64;
 
 impl Replica {
     /// Of the entries after `previous`, the bodies that are not here are asked for.
@@ -169,7 +166,11 @@ impl Replica {
             {
                 self.snapshots.fetch.want(now, question.index);
             }
-            return self.recovery.ask_next(now, &key, question.number);
+            // While a snapshot is on its way, there is no hurry.
+            if self.snapshots.fetch.is_idle() {
+                self.recovery.ask_next(now, &key, question.number);
+            }
+            return;
         }
         let (epoch, others) = self.others();
         let is_one = newest_configuration(core).names(head.sender)
@@ -184,22 +185,36 @@ impl Replica {
         }
     }
 
-    /// Sends due requests for missing bodies.
+    /// Sends due requests for missing bodies. First requests share a packet. A source answers "no body" under the question of the
+    /// first in a packet, so a retry goes alone (HC1d).
     pub(super) fn send_body_requests(&mut self, now: Instant) {
-        let core = &self.core;
-        let term = core.term();
+        if self.recovery.deadline().is_none_or(|due| due > now) {
+            return;
+        }
         let (epoch, peers) = self.others();
         let patience = self.limits.unordered_expiry + self.limits.packet_life;
-        let mut packet = [0; PACKET_MAX];
-        for _ in 0..ASKS_PER_BURST {
-            let Some(ask) = self.recovery.poll(now, peers, epoch, patience) else { return };
-            let head = self.head(now);
-            if core.leader().is_some() {
-                self.deaf_leader.multicast_watch.ask_for(now, ask.wanted.len as usize);
+        let mut next = self.recovery.poll(now, peers, epoch, patience);
+        while let Some(first) = next {
+            let (mut wanted, mut count) = ([first.wanted; WANTED_MAX], 1);
+            next = self.recovery.poll(now, peers, epoch, patience);
+            let shares = |ask: &Ask| first.is_first && ask.is_first && ask.to == first.to;
+            while let Some(ask) = next.filter(|ask| count < WANTED_MAX && shares(ask)) {
+                wanted[count] = ask.wanted;
+                count += 1;
+                next = self.recovery.poll(now, peers, epoch, patience);
             }
-            let question = BodyQuestion { term, index: ask.index, number: ask.question };
-            let len = self.encoder.body_request(&mut packet, &head, &question, [ask.wanted]);
-            self.outbox.to_nodes(NodeSet::only(ask.to), &packet[..len], Seq::ZERO);
+            self.send_body_request(now, &first, &wanted[..count]);
         }
+    }
+
+    fn send_body_request(&mut self, now: Instant, first: &Ask, wanted: &[Wanted]) {
+        if self.core.leader().is_some() {
+            self.deaf_leader.multicast_watch.ask_for(now, first.wanted.len as usize);
+        }
+        let question =
+            BodyQuestion { term: self.core.term(), index: first.index, number: first.question };
+        let (head, mut packet) = (self.head(now), [0; PACKET_MAX]);
+        let len = self.encoder.body_request(&mut packet, &head, &question, wanted.iter().copied());
+        self.outbox.to_nodes(NodeSet::only(first.to), &packet[..len], Seq::ZERO);
     }
 }

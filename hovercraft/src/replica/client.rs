@@ -270,12 +270,17 @@ impl Replica {
     }
 
     fn refuse(&mut self, form: AnswerForm, to: SocketAddr, reason: Reason) {
+        self.send_refusal(form, to, Refusal::new(reason));
+    }
+
+    pub(super) fn send_refusal(&mut self, form: AnswerForm, to: SocketAddr, refusal: Refusal) {
+        let reason = refusal.reason;
         self.refusals.count(reason);
         self.deaf_leader.declined = true;
         let id = id_of(&form, ClientAddress::from(to));
         let (nobody, detail) = (NodeId::default(), reason as u16);
         self.trace.record_more(Phase::Refused, LogIndex::ZERO, &id, nobody, detail);
-        self.outbox.to_client(to, &[&form.refusal(Refusal::new(reason))]);
+        self.outbox.to_client(to, &[&form.refusal(refusal)]);
     }
 }
 

@@ -103,11 +103,18 @@ impl Replica {
         self.unapplied.subtract(adds);
         let misread = self.planted_misreading(request, body);
         let request = misread.as_ref().unwrap_or(request);
+        let cancels = self.is_cancellation(request, body);
+        if let Some(to) =
+            answer.filter(|_| cancels).or(asked_again.as_deref().filter(|_| cancels).copied())
+        {
+            self.confirm_cancellation(request, &to);
+        }
         let decision = self.table.decide(index, request, &self.limits, self.cluster_id);
         let decision = planted_bugs::decision(decision, request, body);
         self.record(index, Some(request), decided(&decision));
         let (keep, read) = match decision {
             Decision::Execute { slot } => (Some(slot), false),
+            Decision::ExecuteRead if cancels => return,
             Decision::ExecuteRead if answer.is_some() || asked_again.is_some() => (None, true),
             Decision::Dropped if request.client == CLUSTER => {
                 self.table.access = body.map(|body| self.store.body(body)[..].into());

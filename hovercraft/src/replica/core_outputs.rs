@@ -77,6 +77,7 @@ impl Replica {
                 CoreOutput::BecameFollower { term, .. } => {
                     self.planted_at_new_role();
                     self.repliers.reset();
+                    self.tail_probe.reset();
                     self.enter_term(term);
                 }
                 CoreOutput::Committed(index) => {
@@ -237,11 +238,14 @@ impl Replica {
         self.report_applied(self.me(), self.applied);
         self.wants_configuration = self.core.configuration().epoch == LogIndex::ZERO;
         self.consider_rewrap(now);
+        self.tail_probe.reset();
+        self.announce_leadership();
     }
 
     pub(super) fn send_append(&mut self, now: Instant, to: NodeSet, append: Append, needs: Seq) {
         let len = self.write_append(now, Way::Direct, self.senders.protocols.are_fast(to), &append);
         self.outbox.written_to_nodes(to, len, needs);
+        self.repliers.sent(self.settings.me, len, to);
         if append.count > 0 {
             self.counters.appends_sent += u64::from(to.len());
         } else {

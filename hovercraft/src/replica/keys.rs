@@ -39,7 +39,7 @@ pub struct KeysStatus {
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     /// The other key under which packets are accepted.
-    second_mac: Option<MacKey>,
+    pub(super) second_mac: Option<MacKey>,
     /// Writes for those who understand the faster MAC.
     pub(super) fast: Encoder,
     /// When this leader tries to wrap the hash key anew; never = nothing to do (K3).

@@ -26,6 +26,12 @@ impl Replica {
         self.may_be_light = short && self.settings.aggregators.is_empty();
     }
 
+    /// What [`Application::long_reply_bytes`](crate::application::Application::long_reply_bytes) says (HC4d).
+    #[inline]
+    pub fn set_long_reply_bytes(&mut self, bytes: u32) {
+        self.repliers.set_reply_bytes(bytes);
+    }
+
     /// Which of the waiting requests this leader answers itself.
     #[inline]
     pub(super) fn favoured(&self) -> Favoured {

@@ -32,6 +32,10 @@
 //! | `reconfigure.rs` | HC7a limits changed through the log |
 //! | `usual.rs` | the same as `client.rs`, by fewer steps, where nothing is in the way |
 //! | `succession.rs` | hints that the leader is dead |
+//! | `announce.rs` | HC19d clients told of a new leader |
+//! | `overload.rs` | HC20 admission by queueing delay, cancellations |
+//! | `retransmit.rs` | HC21b the tail-loss probe |
+//! | `catch_up.rs` | HC21c writers slowed for a node that returns |
 //! | `deaf_leader.rs` | requests that reach followers and not their leader |
 //! | `disk.rs` | HC1c, HC11d, HC15 what is durable before a message rests on it; full and slow disks |
 
@@ -73,7 +77,9 @@ use crate::wire::{ClusterKeys, Encoder, GroupConfig, Head, PROTOCOL, Way};
 mod addresses;
 mod admission;
 mod aggregation;
+mod announce;
 mod bodies;
+mod catch_up;
 mod client;
 mod commit;
 mod contacts;
@@ -94,11 +100,13 @@ mod multicast_watch;
 mod nodes;
 mod numbers;
 mod ordering;
+mod overload;
 mod planted_bugs;
 mod protocol_state;
 mod reconfigure;
 mod releases;
 mod repetitions;
+mod retransmit;
 mod settings;
 mod snapshots;
 mod standing;
@@ -115,6 +123,7 @@ pub use addresses::AddressesVersion;
 use addresses::Senders;
 use admission::Admission;
 use aggregation::Aggregation;
+use catch_up::CatchUp;
 pub use client::Arrival;
 pub use counters::Counters;
 use deaf_leader::DeafLeader;
@@ -128,9 +137,11 @@ use leave::Leavers;
 pub use leave::Leaving;
 pub use multicast_watch::FanOut;
 pub use numbers::Gauges;
+use overload::Overload;
 pub use protocol_state::ProtocolState;
 pub use reconfigure::ReconfigureError;
 pub use releases::{NotNewer, Rules};
+use retransmit::TailProbe;
 pub use settings::{Mode, Settings};
 use snapshots::Snapshots;
 pub use status::{Queue, Role, Standing, Status};
@@ -142,8 +153,8 @@ pub type Core = Raft<Request, GroupConfig>;
 
 /// Bytes of packets between two drains of the outputs.
 const OUTBOX_BYTES: usize = 4 << 20;
-/// Chunks of bodies given to other nodes per turn: bounds what recovery costs a leader (HC6c).
-const CHUNKS_PER_TURN: u32 = 128;
+/// Chunks of bodies given to other nodes per turn: bounds what recovery costs a leader (HC6c). It is one full congestion window.
+const CHUNKS_PER_TURN: u32 = 512;
 
 /// Others who speak differently, each the last one, for the operator.
 #[derive(Clone, Copy, Debug, Default)]
@@ -245,6 +256,9 @@ pub struct Replica {
     /// Own time at which it last took the lead (HC7e).
     elected_at: Instant,
     chunks_left: u32,
+    tail_probe: TailProbe,
+    overload: Overload,
+    catch_up: CatchUp,
     aggregation: Aggregation,
     admission: Admission,
     /// Who lives, and what the operator wants.
@@ -320,6 +334,9 @@ impl Replica {
             wants_configuration: false,
             elected_at: now,
             chunks_left: CHUNKS_PER_TURN,
+            tail_probe: TailProbe::default(),
+            overload: Overload::default(),
+            catch_up: CatchUp::default(),
             aggregation: Aggregation::new(&settings, now),
             admission: Admission::default(),
             roster: Roster::new(settings.seed),

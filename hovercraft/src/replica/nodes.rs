@@ -30,6 +30,7 @@ impl Replica {
             Ok((ref head, ref message)) => self.on_node_message(now, arrival, head, message, false),
             Err(error) => match self.parse_by_second(bytes, error) {
                 Ok((head, message)) => self.on_node_message(now, arrival, &head, &message, true),
+                Err(WireError::Kind(_)) if self.receive_notice(now, arrival) => {}
                 Err(error) => self.count_wire_error(arrival.from, error),
             },
         }

@@ -84,7 +84,7 @@ impl Replica {
             caught_up: self.caught_up.into(),
             in_place: self.is_in_place().into(),
             leaving: (self.leaving() != Leaving::Stays).into(),
-            overloaded: self.is_overloaded().into(),
+            overloaded: (self.is_overloaded() || self.overload.is_reported()).into(),
             log_room: log_room as u64,
             log_reserve: log_reserve as u64,
             unordered: self.store.unordered().into(),
@@ -136,6 +136,10 @@ impl Replica {
             ("forwards_dropped", self.forwards.dropped),
             ("outbox_dropped", self.outbox.dropped),
             ("packet_bytes_copied", self.outbox.copied),
+            ("appends_retransmitted", self.tail_probe.retransmitted),
+            ("requests_cancelled", self.overload.cancelled),
+            ("snapshot_source_pending", self.catch_up.pending),
+            ("throttled_for_catch_up", self.catch_up.throttled),
         ])
     }
 

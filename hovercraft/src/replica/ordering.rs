@@ -54,7 +54,7 @@ impl Replica {
             let is_judged = self.gate.closed || origin.client.key().is_some();
             let kind = if is_judged { self.permitted(now, at) } else { Some(origin.kind) };
             let Some(kind) = kind else { continue };
-            if !self.append_entry(now, at, kind, eligible, stamp_us) {
+            if !self.may_append(now) || !self.append_entry(now, at, kind, eligible, stamp_us) {
                 break;
             }
         }

@@ -97,6 +97,10 @@ impl Replica {
         if passes_on {
             return self.forward(now, request, &key, asker);
         }
+        let costs = matches!(kind, EntryKind::Write | EntryKind::Read) && self.leads();
+        if costs && self.refuses_for_delay(now, &asker, &request.body) {
+            return self.pool.give_back(request.body);
+        }
         if let Some(at) = found {
             self.store.client_copy(at, origin, true);
             self.pool.give_back(request.body);

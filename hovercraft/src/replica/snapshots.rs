@@ -17,10 +17,12 @@ use crate::snapshot::{
     ApplicationPart, Beginning, Built, NetworkPart, OPERATORS, Part, SnapshotHead, Start, Unwanted,
 };
 use crate::table::{Known, Table};
-use crate::wire::{NoSnapshot, NodeMessage, PACKET_MAX, SnapshotChunk, SnapshotRequest};
+use crate::wire::{NoSnapshot, NodeMessage, Notice, PACKET_MAX, SnapshotChunk, SnapshotRequest};
 
-/// Chunks that leave together, and the pause after them: a hundred megabytes a second, between which requests have their turns.
-const BATCH: usize = 16;
+/// Chunks that leave in one turn, so that requests have their turns in between.
+const BATCH: usize = 64;
+/// Receivers of earlier releases have no congestion window. They get so many chunks at a time, with a pause after them.
+const PACED_BATCH: usize = 16;
 const PAUSE: Instant = Instant::from_micros(200);
 
 /// The snapshots that a node gives and gets.
@@ -174,6 +176,9 @@ impl Replica {
         }
         let refusal = match self.snapshots.serve.on_request(now, from, request) {
             Admitted::Noted => return,
+            Admitted::Pending => {
+                return self.send_notice(now, from.id, Notice::SnapshotPending(request.stream));
+            }
             Admitted::Busy => NoSnapshot::Busy,
             Admitted::New if self.has_diverged() => NoSnapshot::Busy,
             Admitted::New => match self.begin_snapshot(request.stream, request.needs) {
@@ -297,12 +302,11 @@ impl Replica {
             self.send_snapshot_requests(now);
         }
         self.snapshots.serve.expire(now);
-        if self.snapshots.serve.stream().is_none() || now < self.snapshots.chunks_due {
-            return;
-        }
+        let receiver = self.snapshots.serve.receiver().filter(|_| now >= self.snapshots.chunks_due);
+        let Some(is_paced) = receiver.map(|to| !self.understands_notices(to)) else { return };
         let head = self.head(now);
         let mut packet = [0; PACKET_MAX];
-        for _ in 0..BATCH {
+        for _ in 0..if is_paced { PACED_BATCH } else { BATCH } {
             let Some((to, stream, number, last, bytes)) = self.snapshots.serve.poll() else {
                 return;
             };
@@ -311,7 +315,7 @@ impl Replica {
             self.outbox.to_nodes(NodeSet::only(to), &packet[..len], Seq::ZERO);
             self.counters.snapshot_chunks_sent += 1;
         }
-        self.snapshots.chunks_due = now + PAUSE;
+        self.snapshots.chunks_due = if is_paced { now + PAUSE } else { now };
     }
 
     fn send_snapshot_requests(&mut self, now: Instant) {

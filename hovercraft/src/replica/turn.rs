@@ -20,6 +20,9 @@ impl Replica {
             self.order(now);
             self.send_ordered(now);
             self.drain_core(now, now);
+            if self.leads() {
+                self.time_commit();
+            }
             self.send_applied(now);
             self.release_bodies();
             self.check_stall(now);
@@ -31,6 +34,7 @@ impl Replica {
             }
             self.deaf_leader.end_burst(now);
         }
+        self.watch_queue(now);
         self.store.end_burst();
         self.make_room();
         self.pool.trim(now);
@@ -48,14 +52,18 @@ impl Replica {
         if self.settings.mode != Mode::Unreplicated {
             self.tick_birth(now);
         }
+        let round = self.core.newest_round().0;
         if self.life == Life::Member && self.core.deadline() <= now {
             self.core.tick(now);
             self.drain_core(now, now);
             self.send_snapshot_needed(now);
             self.check_members(now);
         }
+        self.probe_tail(now, self.core.newest_round().0 != round);
         self.check_leave(now);
         self.check_snapshots(now);
+        self.report_catch_up(now);
+        self.tick_throttle(now);
         if self.keys.rewrap_at <= now {
             self.drain_core(now, now);
         }
@@ -90,6 +98,8 @@ impl Replica {
         or(self.recovery.deadline());
         or((!self.parked.is_empty()).then_some(self.parked_check));
         or(self.applied_deadline());
+        or(self.tail_probe.deadline());
+        or(self.catch_up_deadline());
         or(self.snapshots_deadline());
         or(self.aggregator_deadline());
         or(self.admission_deadline());

@@ -35,6 +35,9 @@ impl Replica {
             self.pool.give_back(request.body);
             return self.refuse_asker(&asker, reason);
         }
+        if self.refuses_for_delay(now, &asker, &request.body) {
+            return self.pool.give_back(request.body);
+        }
         // HC8: what waited here, while this process stood still, may be a copy of what the window has forgotten since.
         if now.saturating_sub(request.age_from) >= self.limits.unordered_expiry {
             self.store.counters.unordered_expired += 1;

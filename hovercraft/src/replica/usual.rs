@@ -67,7 +67,8 @@ impl Replica {
             && body.len()
                 <= self.limits.request_max.min(self.settings.group.limits.request_max) as usize;
         // Refused, or passed on to the leader.
-        if !is_free || (leads && self.is_overloaded()) || (!leads && self.has_alone(group)) {
+        let is_busy = leads && (self.overload.is_limiting() || self.is_overloaded());
+        if !is_free || is_busy || (!leads && self.has_alone(group)) {
             return false;
         }
         let id = RequestId::new(client, session, number);
@@ -110,7 +111,8 @@ impl Replica {
         let (room, reserve) = self.core.room();
         // Who draws a replier in vain has changed something (U1).
         let draws = self.settings.replier_policy() == ReplierPolicy::Random;
-        if !self.short_way || draws || self.gate.closed || self.core.is_transferring() {
+        let is_held = self.core.is_transferring() || self.catch_up.is_throttling();
+        if !self.short_way || draws || self.gate.closed || is_held {
             return;
         }
         let (me, expiry, passed_us) =

@@ -188,7 +188,7 @@ impl Replica {
 
     /// What every message tells, if it is another member's.
     #[inline(always)]
-    fn hear_member(&mut self, head: &Head, arrival: &Arrival<'_>) -> Option<()> {
+    pub(super) fn hear_member(&mut self, head: &Head, arrival: &Arrival<'_>) -> Option<()> {
         let is_member = head.sender.id != self.settings.me && head.cluster_id == self.cluster_id;
         (is_member && !self.is_from_wrong_address(head, arrival.from)).then(|| {
             self.senders.protocols.hear(head);

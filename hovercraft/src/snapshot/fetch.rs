@@ -4,27 +4,26 @@
 //! - F1. Chunks go on in order, each once; at most a window of them is held.
 //! - F2. Of two streams nothing is put together: another source, or another try, begins with chunk 0.
 //! - F3. The leader is asked last: it has enough to do.
-
-use std::collections::VecDeque;
+//! - F4. A source is given up only after a silence that is as long as the transfer has taken, so an interruption costs no restart.
 
 use r2p2::Instant;
 use raft_core::ids::{LogIndex, NodeId, NodeSet};
 
-use crate::wire::{CHUNK_LEN, SnapshotRequest};
+use crate::wire::SnapshotRequest;
+
+mod chunks;
+
+use chunks::Chunks;
 
 /// Chunks under way or held.
 pub(crate) const WINDOW: usize = 512;
-/// Chunks that are handed on together, if the stream does not end before.
-const PART_CHUNKS: usize = 64;
-/// A chunk that later ones have overtaken is asked for again after this, once.
-const OVERTAKEN: Instant = Instant::from_millis(2);
-/// Any chunk is after this, when nothing came since: while a slow source gives what was asked, in order, more words only add to it.
-const AGAIN: Instant = Instant::from_millis(20);
 /// How long a source may give nothing: at first, and at most. It may take its time to take a snapshot, the longer the more it has to do.
 const PATIENCE: Instant = Instant::from_secs(1);
 const PATIENCE_MAX: Instant = Instant::from_secs(8);
-/// How often a source hears from one who has no room for more.
-const ALIVE_EVERY: Instant = Instant::from_millis(100);
+/// F4: the most that the time already spent adds to that.
+const INVESTED_MAX: Instant = Instant::from_secs(30);
+/// A source that says it is preparing gets this many times as long.
+const PREPARING: u32 = 120;
 /// Pause after everybody was asked in vain.
 const PAUSE: Instant = Instant::from_millis(100);
 
@@ -56,7 +55,7 @@ enum State {
     Idle,
     /// Nobody gave one; the next try comes then.
     Pausing(Instant),
-    Getting(Getting),
+    Getting(Box<Getting>),
     /// All of it has come and is being built.
     Building(u64),
 }
@@ -70,23 +69,20 @@ struct Getting {
     refused: bool,
     /// One of those tried said nothing.
     silent: bool,
-    /// Chunks below this were handed on.
-    have: u64,
-    /// From `have` on.
-    chunks: VecDeque<Chunk>,
-    /// Number of the last one, once known.
-    last: Option<u64>,
-    /// The highest one that came, plus one.
-    seen: u64,
-    heard: Instant,
-    next_ask: Instant,
+    chunks: Chunks,
+    began: Instant,
+    /// When the source last said that it is preparing.
+    pending_at: Instant,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Chunk {
-    bytes: Option<Vec<u8>>,
-    asked: Option<Instant>,
-    again: bool,
+impl Getting {
+    /// When the source is given up (F4).
+    fn given_up_at(&self, patience: Instant) -> Instant {
+        let heard = self.chunks.heard;
+        let alive = heard.max(self.pending_at);
+        let invested = alive.saturating_sub(self.began).min(INVESTED_MAX);
+        (alive + patience + invested).min(heard + patience * PREPARING)
+    }
 }
 
 impl Fetch {
@@ -129,7 +125,7 @@ impl Fetch {
     /// Chunks that have come of the stream under way.
     pub(crate) fn progress(&self) -> u64 {
         match &self.state {
-            State::Getting(getting) => getting.have,
+            State::Getting(getting) => getting.chunks.have,
             _ => 0,
         }
     }
@@ -144,7 +140,7 @@ impl Fetch {
         let (tried, silent) = match &self.state {
             State::Pausing(until) if *until <= now => (NodeSet::EMPTY, false),
             State::Getting(getting) if getting.refused => (getting.tried, getting.silent),
-            State::Getting(getting) if now >= getting.heard + self.patience => {
+            State::Getting(getting) if now >= getting.given_up_at(self.patience) => {
                 (getting.tried, true)
             }
             State::Getting(_) => return self.ask(now),
@@ -178,71 +174,29 @@ impl Fetch {
         let mut tried = tried;
         tried.insert(from);
         self.stream += 1;
-        self.state = State::Getting(Getting {
+        self.state = State::Getting(Box::new(Getting {
             stream: self.stream,
             from,
             tried,
             refused: false,
             silent,
-            have: 0,
-            chunks: VecDeque::with_capacity(WINDOW),
-            last: None,
-            seen: 0,
-            heard: now,
-            next_ask: now,
-        });
+            chunks: Chunks::new(now),
+            began: now,
+            pending_at: now,
+        }));
     }
 
-    /// Up to 64 chunks that were never asked for, or long ago.
     fn ask(&mut self, now: Instant) -> Option<(NodeId, SnapshotRequest)> {
         let needs = self.needs;
         let State::Getting(getting) = &mut self.state else { return None };
-        if now < getting.next_ask {
-            return None;
-        }
-        let seen = getting.seen;
-        // Whoever has said nothing yet may have nothing to give.
-        let window = if seen == 0 { 1 } else { WINDOW as u64 };
-        let end = getting.last.map_or(u64::MAX, |last| last + 1).min(getting.have + window);
-        let (mut first, mut bitmap) = (None, 0_u64);
-        for number in getting.have..end {
-            let place = usize::try_from(number - getting.have).unwrap_or(usize::MAX);
-            if getting.chunks.len() <= place {
-                getting.chunks.push_back(Chunk::default());
-            }
-            let chunk = &mut getting.chunks[place];
-            let overtaken = number + 64 < seen && !chunk.again;
-            let due = chunk.asked.is_none_or(|asked| {
-                let silent = now >= asked.max(getting.heard) + AGAIN;
-                silent || (overtaken && now >= asked + OVERTAKEN)
-            });
-            if chunk.bytes.is_some() || !due {
-                continue;
-            }
-            let first = *first.get_or_insert(number);
-            if number - first >= 64 {
-                break;
-            }
-            bitmap |= 1 << (number - first);
-            chunk.again = chunk.asked.is_some();
-            chunk.asked = Some(now);
-        }
-        let (stream, have) = (getting.stream, getting.have);
-        let Some(first) = first else {
-            let full = getting.chunks.len() as u64 == end - have;
-            if full && getting.chunks.iter().all(|chunk| chunk.bytes.is_some()) {
-                // What has come waits to be built: the silence is this node's own.
-                (getting.heard, getting.next_ask) = (now, now + ALIVE_EVERY);
-                if getting.last.is_some_and(|last| end == last + 1) {
-                    return None; // All of it is here.
-                }
-                let request = SnapshotRequest { stream, needs, have, first: have, bitmap: 0 };
-                return Some((getting.from, request));
-            }
-            getting.next_ask = now + OVERTAKEN;
-            return None;
-        };
+        let (first, bitmap) = getting.chunks.ask(now)?;
+        let (stream, have) = (getting.stream, getting.chunks.have);
         Some((getting.from, SnapshotRequest { stream, needs, have, first, bitmap }))
+    }
+
+    fn getting(&mut self, from: NodeId, stream: u64) -> Option<&mut Getting> {
+        let State::Getting(getting) = &mut self.state else { return None };
+        (getting.stream == stream && getting.from == from).then_some(getting)
     }
 
     /// A chunk came; whether it was wanted.
@@ -255,55 +209,33 @@ impl Fetch {
         last: bool,
         bytes: &[u8],
     ) -> bool {
-        let State::Getting(getting) = &mut self.state else { return false };
-        let Some(place) = number.checked_sub(getting.have) else { return false };
-        let place = usize::try_from(place).unwrap_or(usize::MAX);
-        if getting.stream != stream || getting.from != from || place >= getting.chunks.len() {
-            return false;
-        }
-        getting.heard = now;
-        getting.seen = getting.seen.max(number + 1);
-        let chunk = &mut getting.chunks[place];
-        let fresh = chunk.bytes.is_none();
-        if fresh {
-            chunk.bytes = Some(bytes.to_vec());
-            if last {
-                getting.last = Some(number);
-                // Those behind it were asked for before anybody knew.
-                getting.chunks.truncate(place + 1);
-            }
-        }
-        // More may be asked for with the next burst.
-        getting.next_ask = getting.next_ask.min(now);
-        fresh
+        let getting = self.getting(from, stream);
+        getting.is_some_and(|getting| getting.chunks.receive(now, number, last, bytes))
+    }
+
+    /// A source says that it is still preparing; whether it is the present one.
+    pub(crate) fn pending(&mut self, now: Instant, from: NodeId, stream: u64) -> bool {
+        let getting = self.getting(from, stream);
+        getting.map(|getting| getting.pending_at = now).is_some()
+    }
+
+    /// Whether all of it has arrived, and its state is being built.
+    pub(crate) fn is_building(&self) -> bool {
+        matches!(self.state, State::Building(_))
     }
 
     /// A source said no.
     pub(crate) fn refused(&mut self, now: Instant, from: NodeId, stream: u64) {
-        if let State::Getting(getting) = &mut self.state
-            && getting.stream == stream
-            && getting.from == from
-        {
+        if let Some(getting) = self.getting(from, stream) {
             getting.refused = true;
-            getting.next_ask = now;
+            getting.chunks.next_ask = now;
         }
     }
 
     /// Bytes that are to be built into a state; F1. Asked for whenever there is room for them.
     pub(crate) fn take_part(&mut self) -> Option<Part> {
         let State::Getting(getting) = &mut self.state else { return None };
-        let ready = getting.chunks.iter().take(PART_CHUNKS);
-        let ready = ready.take_while(|chunk| chunk.bytes.is_some()).count();
-        let end = getting.have + ready as u64;
-        let last = getting.last.is_some_and(|last| end == last + 1);
-        if ready < PART_CHUNKS && !last {
-            return None;
-        }
-        let mut bytes = Vec::with_capacity(ready * CHUNK_LEN);
-        for chunk in getting.chunks.drain(..ready) {
-            bytes.extend(chunk.bytes.unwrap_or_default());
-        }
-        getting.have = end;
+        let (bytes, last) = getting.chunks.take()?;
         let stream = getting.stream;
         if last {
             self.state = State::Building(stream);
@@ -332,7 +264,9 @@ impl Fetch {
         match &self.state {
             State::Idle | State::Building(_) => None,
             State::Pausing(until) => Some(*until),
-            State::Getting(getting) => Some(getting.next_ask.min(getting.heard + self.patience)),
+            State::Getting(getting) => {
+                Some(getting.chunks.next_ask.min(getting.given_up_at(self.patience)))
+            }
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! - V1. One snapshot is given at a time, and memory holds a window of it, whatever its length.
-//! - V2. Who does not ask for [`SILENCE_MAX`] has it no more, nor who takes nothing for [`STALLED_MAX`].
+//! - V2. A receiver that takes nothing for [`STALLED_MAX`] loses it, unless it waits for this node. After [`SILENCE_MAX`] another receiver
+//!   may take its place. Otherwise an unfinished transfer is kept for as long again as it has taken, so that it can resume.
 //! - V3. What was recorded begins none: the numbers of a life's streams rise (HC13).
 
 use std::collections::VecDeque;
@@ -50,6 +51,9 @@ struct Stream {
     heard: Instant,
     /// Chunks that the receiver has, and since when.
     have: (u64, Instant),
+    began: Instant,
+    /// The last chunk was sent.
+    is_sent: bool,
 }
 
 /// What a request means.
@@ -57,6 +61,8 @@ struct Stream {
 pub(crate) enum Admitted {
     /// Chunks of the one that is being given.
     Noted,
+    /// The same, but the receiver asks again for chunks that are not read yet.
+    Pending,
     /// A new one: to be begun, if it can be.
     New,
     /// Somebody else has one.
@@ -67,6 +73,11 @@ impl Serve {
     /// The number of the snapshot that is being given.
     pub(crate) fn stream(&self) -> Option<u64> {
         self.stream.as_ref().map(|stream| stream.number)
+    }
+
+    /// Who gets it.
+    pub(crate) fn receiver(&self) -> Option<NodeId> {
+        self.stream.as_ref().map(|stream| stream.to.id)
     }
 
     pub(crate) fn on_request(
@@ -85,7 +96,8 @@ impl Serve {
         if stream.to != from || stream.number != request.stream {
             // Nobody takes a snapshot away from one who asks for it, by whatever was recorded: another one is taken when this one's
             // receiver is gone.
-            let gone = now >= stream.heard + GONE_AFTER && stream.to.id == from.id;
+            let gone = now
+                >= stream.heard + if stream.to.id == from.id { GONE_AFTER } else { SILENCE_MAX };
             return if gone { begins } else { Admitted::Busy };
         }
         stream.heard = now;
@@ -98,10 +110,19 @@ impl Serve {
             stream.first += 1;
         }
         stream.wanted.retain(|&chunk| chunk >= request.have);
+        let mut repeats = false;
         for chunk in request.iter() {
-            if stream.wanted.len() < WINDOW && !stream.wanted.contains(&chunk) {
+            let is_wanted = stream.wanted.contains(&chunk);
+            repeats |= is_wanted;
+            if stream.wanted.len() < WINDOW && !is_wanted {
                 stream.wanted.push_back(chunk);
             }
+        }
+        let unread = stream.first + stream.blocks.len() as u64;
+        let waits = stream.wanted.front().is_some_and(|chunk| chunk / BLOCK_CHUNKS >= unread);
+        if repeats && waits && !stream.ended && stream.blocks.len() < BLOCKS {
+            stream.have.1 = now;
+            return Admitted::Pending;
         }
         Admitted::Noted
     }
@@ -117,6 +138,8 @@ impl Serve {
             wanted: request.iter().take(WINDOW).collect(),
             heard: now,
             have: (0, now),
+            began: now,
+            is_sent: false,
         };
         self.stream = Some(stream);
         self.begun.retain(|(life, _)| *life != to);
@@ -162,6 +185,7 @@ impl Serve {
                 continue;
             }
             let last = stream.ended && block + 1 == held && end == bytes.len();
+            stream.is_sent |= last;
             let (to, number) = (stream.to.id, stream.number);
             // Once more, for the borrow checker: the same bytes.
             return Some((to, number, chunk, last, &stream.blocks[place][from..end]));
@@ -187,6 +211,8 @@ impl Serve {
     /// When it ends (V2).
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let stream = self.stream.as_ref()?;
-        Some((stream.heard + SILENCE_MAX).min(stream.have.1 + STALLED_MAX))
+        let invested =
+            if stream.is_sent { Instant::ZERO } else { stream.heard.saturating_sub(stream.began) };
+        Some((stream.heard + SILENCE_MAX + invested).min(stream.have.1 + STALLED_MAX))
     }
 }

@@ -404,6 +404,7 @@ fn hc13_v3_a_recorded_request_begins_nothing_and_keeps_nothing_for_ever() {
     };
     assert_eq!(serve.on_request(begin, member(1), &request(7, 0)), Admitted::New);
     serve.begin(begin, member(1), &request(7, 0));
+    serve.block(7, vec![0; BLOCK_LEN], false);
     // Repeated again and again: somebody else has to wait for a minute, and no longer.
     let mut other = None;
     for second in 1..200 {

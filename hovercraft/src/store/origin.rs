@@ -35,7 +35,7 @@ pub struct Origin {
 
 impl BodyKey {
     /// The hash of bodies is keyed, so nobody can aim at one bucket (HC13); ids may be chosen freely.
-    pub(super) fn bucket(&self) -> u32 {
+    pub(crate) fn bucket(&self) -> u32 {
         let id = self.id.number ^ self.id.session.rotate_left(32) ^ u64::from(self.id.client.port);
         // The upper bits are those that all others have a part in.
         let [a, b, c, d, ..] = (self.hash ^ id).wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes();

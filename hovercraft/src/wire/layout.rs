@@ -141,6 +141,8 @@ pub(super) enum Kind {
     InSystem = 23,
     WantsLeave = 24,
     Leave = 25,
+    SnapshotPending = 26,
+    CatchingUp = 27,
 }
 
 const REQUEST: u8 = 5;
@@ -160,7 +162,7 @@ mod uses {
 }
 
 impl Kind {
-    const ALL: [Self; 25] = [
+    const ALL: [Self; 27] = [
         Self::RequestVote,
         Self::Vote,
         Self::Append,
@@ -186,6 +188,8 @@ impl Kind {
         Self::InSystem,
         Self::WantsLeave,
         Self::Leave,
+        Self::SnapshotPending,
+        Self::CatchingUp,
     ];
 
     /// The kind with this number.
@@ -206,7 +210,10 @@ impl Kind {
             Self::TimeoutNow | Self::Applied => (ONE_WAY, 0, TERM),
             Self::WantsLeave => (REQUEST, 0, TERM),
             Self::Leave => (REPLY, GRANTED, COUNT | EPOCH | TERM | ROUND),
-            Self::HeldByAll | Self::SnapshotNeeded => (ONE_WAY, 0, TERM | PREVIOUS_INDEX),
+            Self::SnapshotPending => (REPLY, 0, ROUND),
+            Self::HeldByAll | Self::SnapshotNeeded | Self::CatchingUp => {
+                (ONE_WAY, 0, TERM | PREVIOUS_INDEX)
+            }
             Self::RequestsWait => (ONE_WAY, 0, COUNT | TERM | ROUND),
             Self::Configure => (REQUEST, 0, COUNT | EPOCH | TERM | COMMIT | ROUND),
             Self::Configured => (REPLY, GRANTED, EPOCH | TERM | ROUND),

@@ -88,12 +88,14 @@ pub mod fast_mac;
 pub mod keys;
 mod layout;
 mod leave;
+mod notice;
 mod parse;
 mod slots;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use body::WANTED_MAX;
 pub use body::{
     BodyQuestion, CHUNK_LEN, Chunk, Forward, Wanted, WantedList, chunk_range, chunks_of,
 };
@@ -103,6 +105,8 @@ pub use entries::{Bodies, Entries};
 pub use keys::{BodyHashKey, ClusterKeys, KeyCheck, MacKey, WrappedHashKey, body_hash};
 pub use layout::SWITCH_NUMBERS;
 pub use leave::{Leave, Word};
+pub(crate) use notice::NOTICES;
+pub use notice::{Notice, parse_notice};
 pub use parse::parse;
 pub(crate) use parse::{parse_ack, parse_aggregate, parse_requests};
 pub use slots::{
@@ -118,8 +122,8 @@ pub const VERSION: u8 = 1;
 pub const FAST_VERSION: u8 = 2;
 
 /// What this release understands (design HC14): 1 is the first one, which says 0; 2 adds messages 24 and 25, and configurations that tell
-/// how late copies of a packet come; 3 adds entries that say who may do what, and [`FAST_VERSION`].
-pub const PROTOCOL: u16 = 3;
+/// how late copies of a packet come; 3 adds entries that say who may do what, and [`FAST_VERSION`]; 4 adds [`Notice`].
+pub const PROTOCOL: u16 = 4;
 
 /// Longest UDP payload, in bytes.
 pub const PACKET_MAX: usize = 1_472;

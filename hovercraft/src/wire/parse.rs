@@ -170,7 +170,7 @@ fn read_round(raw: &RawHead) -> Round {
 }
 
 #[inline(always)]
-fn read_head(raw: &RawHead) -> Result<Head, WireError> {
+pub(super) fn read_head(raw: &RawHead) -> Result<Head, WireError> {
     let way = read_way(raw)?;
     let id = NodeId::new(raw.sender).ok_or(WireError::Field(Field::Sender))?;
     let incarnation = Incarnation::from_wire(raw.incarnation.get());
@@ -193,6 +193,7 @@ fn read_message<'a>(
     let plain = raw.flags.get() & PLAIN != 0;
     Ok(match kind {
         Kind::Append => read_append(raw, tail)?,
+        Kind::SnapshotPending | Kind::CatchingUp => return Err(WireError::Kind(raw.kind)),
         Kind::Aggregate => NodeMessage::Aggregate(read_aggregate(raw, tail)?),
         Kind::Configure => NodeMessage::Configure(Configure::parse(raw, tail)?),
         Kind::InSystem => NodeMessage::InSystem(InSystem {

@@ -219,6 +219,7 @@ fn check_own(packet: &[u8], encoder: &Encoder) {
             let len = encoder.message(&mut again, &head, &message);
             assert_eq!(&again[..len], packet, "{message:?}");
         }
+        Err(_) if hovercraft::wire::parse_notice(packet, encoder.key()).is_some() => {}
         Err(error) => panic!("a replica's own message is refused: {error}: {packet:02x?}"),
     }
 }

@@ -284,7 +284,11 @@ impl Checks {
         packet: &[u8],
         mac: Option<&MacKey>,
     ) -> Found {
-        let (_, message) = parse(packet, mac).map_err(|error| {
+        let parsed = parse(packet, mac);
+        if parsed.is_err() && hovercraft::wire::parse_notice(packet, mac).is_some() {
+            return Ok(());
+        }
+        let (_, message) = parsed.map_err(|error| {
             Violation::new("wire", format!("n{} says what cannot be read: {error}", place + 1))
         })?;
         let speaker = Speaker { now, place, book: &self.book };

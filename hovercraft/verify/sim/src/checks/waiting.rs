@@ -26,6 +26,9 @@ impl Property for Waiting {
             let asked = matches!(request.kind, EntryKind::Write | EntryKind::Read);
             let body = view.replica.body_at(LogIndex::from_wire(index));
             let (true, Some(body)) = (asked, body) else { continue };
+            if body[..] == r2p2::cancel::BODY {
+                continue;
+            }
             let submitted = view.book.submitted_at(digest(body));
             holds("HC6d", submitted.is_some(), || {
                 format!("nobody ever sent the body of entry {index}, {:?}", request.id)
