@@ -133,7 +133,7 @@ impl SimClient {
         Ok(Self {
             endpoint,
             own,
-            client: Client::new(config.clone(), seed, now)?,
+            client: endpoint(config.clone(), seed, now)?,
             key: None,
             config,
             habits,
@@ -262,7 +262,7 @@ impl SimClient {
         if self.habits.mode != Mode::Plain {
             self.seed = self.random.draw();
         }
-        self.client = Client::new(self.config.clone(), self.seed, now)?;
+        self.client = endpoint(self.config.clone(), self.seed, now)?;
         if let Some(key) = self.key.clone() {
             self.client.set_key(key);
         }
@@ -382,12 +382,22 @@ impl SimClient {
                 Event::Unknown { tag, number } => {
                     self.finish(tag, number, (OperationOutcome::Unknown, None), 0, &[]);
                 }
+                // HC20c: the check of histories finds it if such a write was executed after all.
+                Event::NotSent { tag, number } if self.is_session_write(tag) => {
+                    self.finish(tag, number, (OperationOutcome::Refused, Some(now)), 0, &[]);
+                }
                 Event::NotSent { tag, .. } => {
                     self.open.remove(&tag);
                 }
                 Event::SessionLost { .. } | Event::Closed => {}
             }
         }
+    }
+
+    fn is_session_write(&self, tag: u64) -> bool {
+        self.open
+            .get(&tag)
+            .is_some_and(|open| open.session != 0 && open.kind == OperationKind::Write)
     }
 
     fn finish(
@@ -425,4 +435,17 @@ impl SimClient {
             reply: reply.to_vec(),
         });
     }
+}
+
+/// Every other client detects losses from round trips. The others have fixed timers.
+fn endpoint(
+    config: ClientConfig,
+    seed: u64,
+    now: Duration,
+) -> Result<Client, r2p2::client::ConfigError> {
+    let mut client = Client::new(config, seed, now)?;
+    if seed.count_ones() % 2 == 1 {
+        client.enable_loss_detection();
+    }
+    Ok(client)
 }

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! [`run::run`] runs one seed; [`shrink`] makes the faults of a failing one fewer; [`plants`] sees that planted bugs are found.
-//! [`load`] is no search for faults: it measures what queues do to clients. The binary is `cargo xtask sim`, `plant` and `load`.
+//! [`load`] is no search for faults: it measures what queues do to clients. [`timed`] checks progress where links and CPUs have
+//! their costs. The binary is `cargo xtask sim`, `plant`, `load` and `progress`.
 #![forbid(unsafe_code)]
 #![allow(
     clippy::expect_used,
@@ -41,3 +42,4 @@ pub mod run;
 pub mod shrink;
 mod stops;
 pub mod switch;
+pub mod timed;

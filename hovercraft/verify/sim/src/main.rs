@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
+use hovercraft::replica::Mode;
 use hovercraft_sim::batch::{Extent, Totals, run_all, run_those};
 use hovercraft_sim::coverage::APPLIED_TWICE;
 use hovercraft_sim::knobs::Knobs;
@@ -16,6 +17,7 @@ use hovercraft_sim::plants::{Planted, known_seeds, look_for};
 use hovercraft_sim::report::{self, Report};
 use hovercraft_sim::run::Outcome;
 use hovercraft_sim::shrink::shrink;
+use hovercraft_sim::timed::{Setup, cases};
 use planted::Plant;
 use stdio::{eprint, eprintln, println};
 
@@ -37,6 +39,18 @@ enum What {
     Plant(PlantArguments),
     /// Measures what clients see of servers that are asked for as much as they can serve, or more, in virtual time
     Load(LoadArguments),
+    /// Checks latency, throughput and catch-up under loss, overload and slow links, in virtual time
+    Progress(ProgressArguments),
+}
+
+#[derive(Debug, Parser)]
+struct ProgressArguments {
+    /// Decides arrivals and losses
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Only this case
+    #[arg(long, value_parser = cases::ALL.map(|(name, _)| name))]
+    case: Option<String>,
 }
 
 #[derive(Debug, Parser)]
@@ -129,6 +143,7 @@ fn program(arguments: Arguments) -> ExitCode {
         What::Run(arguments) => run(&arguments),
         What::Plant(arguments) => plant(&arguments),
         What::Load(arguments) => load(&arguments),
+        What::Progress(arguments) => Ok(progress(&arguments)),
     };
     match ended {
         Ok(true) => ExitCode::SUCCESS,
@@ -306,4 +321,20 @@ fn load(arguments: &LoadArguments) -> Result<bool> {
         std::fs::write(path, text).with_context(|| path.display().to_string())?;
     }
     Ok(all.iter().all(|study| study.holds))
+}
+
+fn progress(arguments: &ProgressArguments) -> bool {
+    let mut holds = true;
+    let is_wanted = |name: &str| arguments.case.as_ref().is_none_or(|case| case == name);
+    for (name, run) in cases::ALL.into_iter().filter(|(name, _)| is_wanted(name)) {
+        for (word, mode) in [("hovercraft", Mode::Hovercraft), ("raft", Mode::Raft)] {
+            let mut setup = Setup::default();
+            (setup.seed, setup.mode) = (arguments.seed, mode);
+            for figure in run(setup) {
+                println!("{name:<14} {word:<11} {figure}");
+                holds &= figure.holds();
+            }
+        }
+    }
+    holds
 }

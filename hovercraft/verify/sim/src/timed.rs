@@ -1,0 +1,241 @@
+//! A cluster in virtual time in which everything has a cost: links have a rate and finite queues, and nodes need CPU time.
+//!
+//! The fault simulator checks safety, on links without a rate and nodes that cost nothing. This one measures progress: latency,
+//! throughput and bytes sent. Replicas and clients are the real ones. [`cases`] has the scenarios and their bounds.
+//!
+//! ```text
+//!   host ── egress queue ──► switch ── ingress queue ──► receive queue ──► network thread ──► application thread
+//! ```
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+
+use hovercraft::replica::{Mode, Role, Standing};
+use hovercraft::replier::ReplierPolicy;
+
+pub mod cases;
+mod clients;
+mod network;
+mod server;
+mod service;
+
+use clients::Clients;
+pub use clients::{Outcomes, Workload};
+pub use network::Link;
+use network::Network;
+use server::Server;
+
+/// The CPU time of a node's network thread.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Costs {
+    /// Of one turn, whatever it finds.
+    pub turn: Duration,
+    /// Of each packet that is received or sent.
+    pub packet: Duration,
+    /// Of each 1,000 bytes in those packets.
+    pub kilobyte: Duration,
+}
+
+/// What is simulated.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Setup {
+    /// Decides arrivals and losses.
+    pub seed: u64,
+    /// `Raft` or `Hovercraft`.
+    pub mode: Mode,
+    /// Voters.
+    pub nodes: u8,
+    /// Who answers.
+    pub replier: ReplierPolicy,
+    /// Entries of the log, a power of two.
+    pub log_entries: u32,
+    /// Each node's link, in each direction. Those of clients have a hundred times its rate.
+    pub link: Link,
+    /// Each node's CPU.
+    pub costs: Costs,
+    /// Clients, each with a session.
+    pub clients: u16,
+    /// Bytes of the service's snapshot.
+    pub state_bytes: usize,
+    /// How long a source needs before it can read a snapshot.
+    pub snapshot_delay: Duration,
+}
+
+impl Default for Setup {
+    /// Three nodes on 10 Gbit/s, at roughly the costs of kernel UDP.
+    fn default() -> Self {
+        let ns = Duration::from_nanos;
+        Self {
+            seed: 1,
+            mode: Mode::Hovercraft,
+            nodes: 3,
+            replier: ReplierPolicy::Jbsq,
+            log_entries: 1 << 15,
+            link: Link {
+                bits_per_s: 10_000_000_000,
+                queue_bytes: 400_000,
+                delay: ns(15_000),
+                loss_per_mille: 0,
+            },
+            costs: Costs { turn: ns(3_000), packet: ns(2_000), kilobyte: ns(1_000) },
+            clients: 4,
+            state_bytes: 0,
+            snapshot_delay: Duration::ZERO,
+        }
+    }
+}
+
+/// A running cluster and its clients. Nodes are named by their place, from 0.
+pub struct World {
+    setup: Setup,
+    network: Network,
+    servers: Vec<Server>,
+    clients: Clients,
+    /// The tags of the requests that any node has executed.
+    executed: BTreeSet<u64>,
+    now: Duration,
+}
+
+impl World {
+    /// Starts the nodes, and runs until there is a leader and all sessions are open.
+    ///
+    /// # Panics
+    ///
+    /// If that takes ten seconds.
+    #[must_use]
+    pub fn new(setup: Setup) -> Self {
+        let servers = (0..setup.nodes).map(|place| Server::new(&setup, place, 0, Duration::ZERO));
+        let mut world = Self {
+            network: Network::new(&setup),
+            servers: servers.collect(),
+            clients: Clients::new(&setup),
+            executed: BTreeSet::new(),
+            now: Duration::ZERO,
+            setup,
+        };
+        let is_up = |world: &Self| world.leader().is_some() && world.clients.are_connected();
+        assert!(world.run_until(Duration::from_secs(10), is_up).is_some(), "the cluster serves");
+        world
+    }
+
+    /// Offers this load from now on.
+    pub fn offer(&mut self, workload: Option<Workload>) {
+        self.clients.offer(self.now, workload);
+    }
+
+    /// Lets time pass.
+    pub fn run(&mut self, time: Duration) {
+        let end = self.now + time;
+        loop {
+            let servers = self.servers.iter().map(Server::next_event);
+            let next = servers
+                .fold(self.network.next_event().min(self.clients.next_event()), Duration::min);
+            if next > end {
+                return self.now = end;
+            }
+            self.now = self.now.max(next);
+            while let Some(packet) = self.network.pop(self.now) {
+                match self.servers.get_mut(packet.to) {
+                    Some(server) => server.enqueue(self.now, packet),
+                    None => self.clients.receive(self.now, &packet),
+                }
+            }
+            for server in &mut self.servers {
+                server.step(self.now, &mut self.network, &mut self.executed);
+            }
+            self.clients.step(self.now, &mut self.network);
+        }
+    }
+
+    /// Runs until the condition holds; how long that took, if it was within `limit`.
+    pub fn run_until(
+        &mut self,
+        limit: Duration,
+        holds: impl Fn(&Self) -> bool,
+    ) -> Option<Duration> {
+        let began = self.now;
+        while !holds(self) {
+            if self.now >= began + limit {
+                return None;
+            }
+            self.run(Duration::from_millis(2));
+        }
+        Some(self.now.saturating_sub(began))
+    }
+
+    /// What has become of requests since the last call.
+    ///
+    /// # Panics
+    ///
+    /// If a request that was reported as not executed has been executed (HC20c).
+    pub fn take_outcomes(&mut self) -> Outcomes {
+        let wrong = self.clients.not_executed().iter().find(|tag| self.executed.contains(tag));
+        assert!(
+            wrong.is_none(),
+            "HC20c: request {wrong:?} was executed, and reported as not executed"
+        );
+        self.clients.take_outcomes()
+    }
+
+    /// The leader of the highest term.
+    #[must_use]
+    pub fn leader(&self) -> Option<usize> {
+        let all = self.servers.iter().enumerate().filter(|(_, server)| server.is_alive);
+        let leading = all.filter(|(_, server)| server.replica.gauges().role == Role::Leader as u64);
+        leading.max_by_key(|(_, server)| server.replica.gauges().term).map(|(place, _)| place)
+    }
+
+    /// The highest term.
+    #[must_use]
+    pub fn term(&self) -> u64 {
+        self.servers.iter().map(|server| server.replica.gauges().term).max().unwrap_or(0)
+    }
+
+    /// Whether this node votes, and is at most a few entries behind any other.
+    #[must_use]
+    pub fn has_caught_up(&self, place: usize) -> bool {
+        let status = self.servers[place].replica.status();
+        let applied = self.servers.iter().map(|server| server.replica.gauges().applied).max();
+        status.standing == Standing::Voter && Some(status.applied.to_wire() + 300) >= applied
+    }
+
+    /// A node's total of this name.
+    #[must_use]
+    pub fn total(&self, place: usize, name: &str) -> u64 {
+        let totals = self.servers[place].replica.totals();
+        totals.filter(|(other, _)| *other == name).map(|(_, total)| total).sum()
+    }
+
+    /// Bytes that have come through a node's link to it, with all headers.
+    #[must_use]
+    pub fn bytes_to(&self, place: usize) -> u64 {
+        self.network.bytes_to(place)
+    }
+
+    /// Every host loses so many of a thousand packets that come to it.
+    pub fn set_loss(&mut self, per_mille: u64) {
+        self.network.set_loss(per_mille);
+    }
+
+    /// Unplugs a node, or plugs it in again.
+    pub fn set_unplugged(&mut self, place: usize, is_unplugged: bool) {
+        self.network.set_unplugged(place, is_unplugged);
+    }
+
+    /// Ends a node's process. The others get the hint that its closed connections give (HC19).
+    pub fn kill(&mut self, place: usize) {
+        let led = self.leader() == Some(place);
+        self.servers[place].is_alive = false;
+        for server in self.servers.iter_mut().filter(|server| led && server.is_alive) {
+            server.suspect_leader(self.now);
+        }
+    }
+
+    /// Starts a node again, with an empty memory.
+    pub fn restart(&mut self, place: usize) {
+        let Server { place: number, lives, .. } = self.servers[place];
+        self.servers[place] = Server::new(&self.setup, number, lives + 1, self.now);
+    }
+}
