@@ -2,6 +2,7 @@
 
 use core::fmt::Debug;
 
+use crate::Instant;
 use crate::counters::Counters;
 use crate::election::Role;
 use crate::entry::{Command, Configuration, Entry};
@@ -72,6 +73,12 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     #[must_use]
     pub fn word_of_commit(&self) -> Option<LogIndex> {
         self.leader_commit()
+    }
+
+    /// When this term's leader last opened a round. `None` before its first one, and after [`Self::suspect_leader`].
+    #[must_use]
+    pub const fn leader_heard_at(&self) -> Option<Instant> {
+        self.election.heard
     }
 
     /// The newest round of this term's leader that this node has heard (HC9b).

@@ -42,6 +42,8 @@ pub(crate) fn queue_totals(queue: &impl Queue, tell: &mut dyn FnMut(&'static str
 pub(crate) struct Board {
     /// Nanoseconds of the node's clock at the begin of the last turn.
     beat: CachePadded<AtomicU64>,
+    /// The same for the leader's last heartbeat, or zero. Only the network thread sets it, in the turn in which it changes.
+    leader_heard: CachePadded<AtomicU64>,
     /// How many of the numbers, the first, are the back end's.
     backend: usize,
     names: Box<[&'static str]>,
@@ -74,6 +76,7 @@ impl Board {
         let lines = names.len().div_ceil(LINE);
         let board = Self {
             beat: CachePadded::default(),
+            leader_heard: CachePadded::default(),
             backend: first,
             names,
             numbers: (0..lines).map(|_| CachePadded::default()).collect(),
@@ -90,6 +93,12 @@ impl Board {
     /// The begin of the thread's last turn.
     pub(crate) fn last_beat(&self) -> Instant {
         Duration::from_nanos(self.beat.load(Ordering::Relaxed))
+    }
+
+    /// When the leader's last heartbeat arrived, while this node follows one and does not suspect it.
+    pub(crate) fn leader_heard(&self) -> Option<Instant> {
+        Some(Duration::from_nanos(self.leader_heard.load(Ordering::Relaxed)))
+            .filter(|at| !at.is_zero())
     }
 
     /// As they are now.
@@ -128,6 +137,7 @@ pub(crate) struct Publisher {
     /// Something happened since the last publication.
     stale: bool,
     has_slept: bool,
+    leader_heard: Option<Instant>,
 }
 
 impl Publisher {
@@ -138,6 +148,7 @@ impl Publisher {
             next_backend: Duration::ZERO,
             stale: true,
             has_slept: false,
+            leader_heard: None,
         }
     }
 
@@ -149,6 +160,15 @@ impl Publisher {
     /// The thread goes on, in the middle of a turn.
     pub(crate) fn beat(&self, now: Instant) {
         self.board.beat(now);
+    }
+
+    /// Sets [`Board::leader_heard`].
+    #[inline]
+    pub(crate) fn leader_heard(&mut self, at: Option<Instant>) {
+        if at != self.leader_heard {
+            self.leader_heard = at;
+            self.board.leader_heard.store(at.map_or(0, nanoseconds), Ordering::Relaxed);
+        }
     }
 
     /// At the end of a turn that began at `now`: publishes when it is time to.

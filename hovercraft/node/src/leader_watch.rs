@@ -1,8 +1,15 @@
-//! Detects the death of the leader's process (design HC19), on a thread of its own.
+//! Detects the death of the leader's process or host (design HC19), on a thread of its own.
 //!
 //! A follower keeps a connection to `GET /watch` of the leader's admin port. When a process dies, its kernel closes
 //! that connection, whatever back end carries the data. A proxy or a busy admin port may close it too. The evidence is
-//! therefore that the connection ends and a new one is refused. A silent host gives no evidence.
+//! therefore that the connection ends and a new one is refused.
+//!
+//! A silent host closes nothing. When heartbeats have stopped, the follower sends one byte on the connection as a probe.
+//! The kernel of a busy or stopped process acknowledges it, also when its accept queue is full. The evidence is that
+//! neither the acknowledgement nor a heartbeat arrives.
+
+#[allow(unsafe_code, reason = "reads `TCP_INFO`")]
+mod ffi;
 
 use core::time::Duration;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -13,6 +20,7 @@ use std::time::Instant;
 
 use crossbeam::channel::{self, Receiver, Sender, TryRecvError};
 use raft_core::ids::Term;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::{SockRef, TcpKeepalive};
 use tracing::{info, warn};
 
@@ -34,6 +42,15 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// A pause that only repeated failures reach.
 const WARN_AT: Duration = Duration::from_secs(1);
+
+/// A probe is sent after this share of `election_min` without a heartbeat, which is at least 1.5 heartbeat intervals.
+const PROBE_AFTER_PERCENT: u32 = 50;
+
+/// The shortest wait for its acknowledgement. The rest of `election_min` is left for ranking the candidates (HC19b).
+const PROBE_TIMEOUT_PERCENT: u32 = 35;
+
+/// Probes on one connection. Linux acknowledges only the first 16 segments without delay.
+const PROBES_MAX: u32 = 8;
 
 /// The longest head of an answer, in bytes.
 const HEAD_MAX: usize = 1_024;
@@ -85,6 +102,15 @@ impl Watcher {
         self.is_running() && self.handle.boards().network.read().get("term") <= term.to_wire()
     }
 
+    fn election_min(&self) -> Duration {
+        self.handle.plan().group.timing.election_min
+    }
+
+    /// The time of the last heartbeat, on the node's clock.
+    fn heard(&self) -> Option<Duration> {
+        self.handle.boards().network.leader_heard()
+    }
+
     /// Sleeps, unless the term ends first.
     fn pause(&self, term: Term, pause: Duration) {
         let end = Instant::now() + pause;
@@ -97,12 +123,15 @@ impl Watcher {
 
     /// Watches the leader of a term, until that term ends or the leader's address changes.
     fn watch(&self, term: Term, address: SocketAddr) {
-        let useful_for = self.handle.plan().group.timing.election_min;
+        let useful_for = self.election_min();
         let (mut closed, mut pause, mut has_warned) = (None::<Instant>, FIRST_PAUSE, false);
         while self.lasts(term) {
             match connect(address) {
                 Ok(stream) => {
-                    self.wait_until_closed(term, &stream);
+                    let is_watched = &self.handle.boards().is_leader_watched;
+                    is_watched.store(true, Relaxed);
+                    self.keep_open(term, &stream);
+                    is_watched.store(false, Relaxed);
                     let before = closed.replace(Instant::now());
                     // A peer that closes every connection at once must not keep this thread busy.
                     if before.is_some_and(|at| at.elapsed() < CHECK_EVERY) {
@@ -115,7 +144,7 @@ impl Watcher {
                     if error.kind() == ErrorKind::ConnectionRefused
                         && closed.take().is_some_and(|at| at.elapsed() < useful_for) =>
                 {
-                    self.give_hints(term, useful_for);
+                    self.give_hints(term, || NetworkQuestion::SuspectLeader(term));
                     info!(%address, term = term.to_wire(), "the leader's process has ended");
                 }
                 Err(_) if pause < WARN_AT => {}
@@ -132,28 +161,80 @@ impl Watcher {
         }
     }
 
-    fn wait_until_closed(&self, term: Term, mut stream: &TcpStream) {
-        let is_watched = &self.handle.boards().is_leader_watched;
-        is_watched.store(true, Relaxed);
-        let is_open = |error: io::Error| {
-            matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
+    /// Probes the leader's host once in each gap between heartbeats that is too long. Returns when the term or the
+    /// connection ends, or when the connection has to be replaced.
+    fn keep_open(&self, term: Term, stream: &TcpStream) {
+        let probe_after = self.election_min() * PROBE_AFTER_PERCENT / 100;
+        let (mut probed, mut probes) = (None, 0);
+        while self.lasts(term) {
+            let mut wait = probe_after;
+            if let Some(heard) = self.heard().filter(|&heard| Some(heard) != probed) {
+                // Heartbeats without an acknowledgement mean that the admin network has failed.
+                if probes == PROBES_MAX || (probes > 0 && !is_acknowledged(stream)) {
+                    // The heartbeat may be that of a new leader, whose term is published a little later.
+                    closes_within(stream, CHECK_EVERY);
+                    return;
+                }
+                wait = (heard + probe_after).saturating_sub(self.handle.plan().udp.clock.now());
+                if wait.is_zero() {
+                    (probed, probes) = (Some(heard), probes + 1);
+                    if self.is_silent(term, stream, heard) {
+                        info!(term = term.to_wire(), "the leader's host does not answer");
+                        self.give_hints(term, || NetworkQuestion::SuspectSilentLeader(term, heard));
+                    }
+                }
+            }
+            if closes_within(stream, wait.min(CHECK_EVERY)) {
+                return;
+            }
+        }
+    }
+
+    /// Sends a probe. Returns whether its timeout passes with no acknowledgement, and with no heartbeat after `heard`.
+    fn is_silent(&self, term: Term, mut stream: &TcpStream, heard: Duration) -> bool {
+        let Ok(state) = stream.write_all(b"\n").and_then(|()| ffi::tcp_state(stream)) else {
+            return false;
         };
-        while self.lasts(term) && stream.read(&mut [0]).is_err_and(is_open) {}
-        is_watched.store(false, Relaxed);
+        let timeout = self.election_min() * PROBE_TIMEOUT_PERCENT / 100;
+        let end = Instant::now() + timeout.max(state.round_trip_max);
+        loop {
+            // The clock is read first, so that a stall of this thread cannot hide an answer.
+            let left = end.saturating_duration_since(Instant::now());
+            if is_acknowledged(stream) || self.heard() != Some(heard) || !self.lasts(term) {
+                return false;
+            }
+            if left.is_zero() {
+                return true;
+            }
+            if closes_within(stream, left.min(CHECK_EVERY)) {
+                return false;
+            }
+        }
     }
 
     /// Repeats the hint, because a pre-vote can be lost, and the leader's last appends can arrive after it.
-    fn give_hints(&self, term: Term, useful_for: Duration) {
+    fn give_hints(&self, term: Term, hint: impl Fn() -> NetworkQuestion) {
         let mut pause = FIRST_PAUSE;
-        while self.lasts(term) && pause < useful_for {
-            self.handle.tell_network(NetworkQuestion::SuspectLeader(term));
+        while self.lasts(term) && pause < self.election_min() {
+            self.handle.tell_network(hint());
             self.pause(term, pause);
             pause *= 2;
         }
     }
 }
 
-/// Opens a watch. Reads from it time out after [`CHECK_EVERY`].
+/// Waits for the end of the connection. The leader sends nothing else, so whatever can be read ends the watch.
+fn closes_within(stream: &TcpStream, time: Duration) -> bool {
+    let timeout = Timespec::try_from(time).unwrap_or_default();
+    poll(&mut [PollFd::new(stream, PollFlags::IN)], Some(&timeout)).is_ok_and(|ready| ready > 0)
+}
+
+/// An error counts as an acknowledgement, because it is no evidence.
+fn is_acknowledged(stream: &TcpStream) -> bool {
+    ffi::tcp_state(stream).map_or(true, |state| state.is_acknowledged)
+}
+
+/// Opens a watch.
 fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -169,6 +250,5 @@ fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     if !head.starts_with(b"HTTP/1.1 200 ") {
         return Err(io::Error::other("it does not offer /watch, and may run an earlier release"));
     }
-    stream.set_read_timeout(Some(CHECK_EVERY))?;
     Ok(stream)
 }

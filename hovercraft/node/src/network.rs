@@ -194,6 +194,7 @@ impl<Q: Queue> Network<Q> {
             stop |= disk.has_failed();
         }
         let (queue, replica, busy) = (&self.queue, &self.replica, work > 0);
+        self.publisher.leader_heard(replica.leader_heard_at());
         self.publisher.turn(now, busy, |tell| queue_totals(queue, tell), || numbers(replica));
         let before = core::mem::replace(&mut self.traffic, self.replica.traffic());
         Turn { now, busy, requests: synced || before != self.traffic, stop }
@@ -322,6 +323,11 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
             let _ = to.try_send(replica.leader_admin());
         }
         NetworkQuestion::SuspectLeader(term) => replica.suspect_leader(now, term),
+        NetworkQuestion::SuspectSilentLeader(term, heard) => {
+            if replica.leader_heard_at().is_none_or(|at| at == heard) {
+                replica.suspect_leader(now, term);
+            }
+        }
         NetworkQuestion::Moved(to) => replica.moved(to),
         NetworkQuestion::MemberChange(wish, to) => {
             let _ = to.try_send(replica.wish(now, wish));

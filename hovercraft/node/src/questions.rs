@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use crossbeam::channel::Sender;
-use dataplane::backend::Queue;
+use dataplane::backend::{Instant, Queue};
 use hovercraft::access::AccessList;
 use hovercraft::audit::AuditEntry;
 use hovercraft::limits::Limits;
@@ -63,6 +63,8 @@ pub(crate) enum NetworkQuestion {
     LeaderAdmin(Sender<Option<(Term, SocketAddr)>>),
     /// The leader of this term seems dead.
     SuspectLeader(Term),
+    /// The same, unless the leader was heard again since this heartbeat.
+    SuspectSilentLeader(Term, Instant),
     /// End the thread.
     Stop,
 }

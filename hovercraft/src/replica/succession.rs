@@ -18,6 +18,13 @@ impl Replica {
         Some((core.term(), address.admin))
     }
 
+    /// When the leader's last heartbeat arrived. `None` before its first one, and after [`Self::suspect_leader`].
+    #[inline]
+    #[must_use]
+    pub fn leader_heard_at(&self) -> Option<Instant> {
+        self.core.leader_heard_at()
+    }
+
     /// There is evidence that the leader of `term` is dead. A false hint does not affect safety. Repeat a hint until the
     /// term changes.
     pub fn suspect_leader(&mut self, now: Instant, term: Term) {

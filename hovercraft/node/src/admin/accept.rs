@@ -12,6 +12,7 @@ use std::thread;
 use std::time::Instant;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use socket2::SockRef;
 
 use super::http::{self, Answer, Content, HEAD_MAX, PATIENCE, Respond, Status};
 
@@ -145,12 +146,17 @@ impl<R: Respond> Acceptor<R> {
     }
 
     fn keep_watch(&mut self, stream: TcpStream) {
-        let is_open = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
-        self.watches.retain(|watch| watch.peek(&mut [0]).is_err_and(is_open));
+        // A follower sends a few bytes, which only the kernel has to acknowledge.
+        self.watches.retain_mut(|watch| match watch.read(&mut [0; 64]) {
+            Ok(len) => len > 0,
+            Err(error) => error.kind() == io::ErrorKind::WouldBlock,
+        });
         if self.watches.len() == WATCHES_MAX {
             self.watches.pop_front();
         }
         if http::write_head(&mut BufWriter::new(&stream), Status::Ok, Content::Text, &[]).is_ok() {
+            // After a quick answer Linux would delay its next acknowledgement by 40 ms.
+            let _ = SockRef::from(&stream).set_tcp_quickack(true);
             self.watches.push_back(stream);
         }
     }

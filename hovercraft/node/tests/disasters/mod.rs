@@ -9,6 +9,7 @@ mod members;
 mod network;
 mod page;
 mod service;
+mod silence;
 mod site;
 
 /// Defines a module with two tests, which run a scenario in memory and on disk.
