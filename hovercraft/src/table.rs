@@ -38,6 +38,7 @@ mod index;
 #[cfg(test)]
 mod model;
 mod plain;
+mod plain_ring;
 mod sessions;
 mod slots;
 #[cfg(test)]

@@ -261,7 +261,8 @@ impl Default for TraceSettings {
 
 impl Default for LimitSettings {
     fn default() -> Self {
-        Self::from(&Limits::default())
+        // `Limits::default` has 262,144, as have clusters that an earlier release formed.
+        Self { plain_ids_max: 1 << 22, ..Self::from(&Limits::default()) }
     }
 }
 

@@ -50,7 +50,8 @@ fn a_short_file_has_every_default() {
     assert_eq!((group.name.as_str(), group.service.as_str()), ("g0", "kv"));
     assert_eq!((group.mode, group.replier), (Mode::Hovercraft, ReplierPolicy::Jbsq));
     assert_eq!(group.multicast, Some("239.255.71.1:8000".parse().unwrap()));
-    assert_eq!((group.bound, group.limits), (1_024, Limits::default()));
+    let limits = Limits { plain_ids_max: 4_194_304, ..Limits::default() };
+    assert_eq!((group.bound, group.limits), (1_024, limits));
     assert_eq!(group.timing.election_min, Duration::from_millis(150));
     assert_eq!(group.node.resources.log_entries, 262_144);
     assert_eq!((group.node.threads, group.node.idle), (Threads::Inline, Idle::Auto));

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use hovercraft::limits::Limits;
-use hovercraft_config::{Size, Span};
+use hovercraft_config::{LimitSettings, Size, Span};
 use serde::{Deserialize, Serialize};
 
 /// Defines [`Values`], and its conversions, from one list of the limits.
@@ -61,15 +61,38 @@ pub(crate) fn changes(in_force: &Limits, of_file: &Limits) -> Vec<(&'static str,
     both.filter(|(old, new)| old != new).map(|((name, old), (_, new))| (name, old, new)).collect()
 }
 
-/// Says how a file differs from the limits in force, if it does.
+/// The default of `plain_ids_max` before 0.2.0.
+const EARLIER_PLAIN_IDS_MAX: u32 = 262_144;
+
+/// Says how a file differs from the limits in force, if it does. A default that an upgrade has changed is no difference.
 pub(crate) fn difference(in_force: &Limits, of_file: &Limits) -> Option<String> {
+    let mut of_file = *of_file;
+    if in_force.plain_ids_max == EARLIER_PLAIN_IDS_MAX
+        && u64::from(of_file.plain_ids_max) == LimitSettings::default().plain_ids_max
+    {
+        of_file.plain_ids_max = EARLIER_PLAIN_IDS_MAX;
+    }
     let describe =
         |(name, old, new)| format!("limits.{name} is {old} in force and {new} in cluster.ron");
-    let changes: Vec<String> = changes(in_force, of_file).into_iter().map(describe).collect();
+    let changes: Vec<String> = changes(in_force, &of_file).into_iter().map(describe).collect();
     (!changes.is_empty()).then(|| {
         format!(
             "{}. `hovercraft-ctl limits apply` puts the file's values in force",
             changes.join("; ")
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_earlier_default_of_plain_ids_max_is_not_reported_but_can_be_raised() {
+        let with = |plain_ids_max| Limits { plain_ids_max, ..Limits::default() };
+        assert_eq!(difference(&with(262_144), &with(4_194_304)), None);
+        assert_eq!(changes(&with(262_144), &with(4_194_304)).len(), 1);
+        assert!(difference(&with(262_144), &with(1_000_000)).is_some());
+        assert!(difference(&with(1_000_000), &with(4_194_304)).is_some());
+    }
 }

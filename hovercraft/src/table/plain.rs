@@ -2,14 +2,17 @@
 //!
 //! Ids stand in the order of their stamps, which is the order in which they go. An id that a published client has used again stands here
 //! once for each use, and the last of them is found.
+//!
+//! Memory follows the request rate, not the limit. When the ring is full, new ids go into one of twice the size, and the full one is
+//! dropped when its ids have expired. No id is moved, because rehashing millions of them would take longer than an election timeout.
 
 use r2p2::request_id::ClientAddress;
 
-use super::index::{Index, hash_words};
+use super::index::hash_words;
+use super::plain_ring::Ring;
 use super::slots::{Slot, Slots};
 use super::{Asked, places};
 use crate::entry::EntryKind;
-use crate::pages::Pages;
 
 /// What tells ids apart. Of an opening the nonce alone, whatever address and body it comes with.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -33,36 +36,21 @@ pub(super) struct PlainId {
 
 #[derive(Clone, Debug)]
 pub(super) struct PlainWindow {
-    /// A ring: the id at a position stands at the position's lowest bits.
-    ids: Pages<PlainId, PAGE>,
-    /// Places of the ring less one: all bits set.
-    mask: u32,
-    /// Position of the oldest; positions count on from it, wrapping at [`POSITIONS`].
-    first: u32,
+    /// Rings that take no more ids, oldest first. None of them is empty.
+    draining: Vec<Ring>,
+    current: Ring,
+    /// Ids in all rings.
     len: usize,
-    index: Index,
     seed: u64,
 }
 
-/// More than there can be ids at a time.
-const POSITIONS: u32 = 1 << 31;
-
-/// Ids of a page.
-const PAGE: usize = 512;
-
-/// Ids for which memory is reserved at the start; the system gives it when first touched.
-const RESERVED_MAX: usize = 1 << 20;
+/// The largest first ring. Its memory is reserved at the start, and the system provides it when first touched.
+const FIRST_RING_MAX: usize = 1 << 18;
 
 impl PlainWindow {
     pub(super) fn new(ids_max: u32, seed: u64) -> Self {
-        Self::with_index(Index::new(places(ids_max)), seed)
-    }
-
-    fn with_index(index: Index, seed: u64) -> Self {
-        let capacity = index.capacity();
-        let mask = u32::try_from(capacity - 1).unwrap_or(u32::MAX);
-        let ids = Pages::with_capacity(capacity.min(RESERVED_MAX));
-        Self { ids, mask, first: 0, len: 0, index, seed }
+        let current = Ring::new(places(ids_max).min(FIRST_RING_MAX), true, seed);
+        Self { draining: Vec::new(), current, len: 0, seed }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -71,48 +59,42 @@ impl PlainWindow {
 
     /// The last use of an id that is in the window at `now_us`.
     pub(super) fn find(&self, key: &PlainKey, now_us: u64, window_us: u64) -> Option<&PlainId> {
-        let id = self.at(self.position_of(key)?);
+        let earlier = || self.draining.iter().rev().find_map(|ring| ring.find(key));
+        let id = self.current.find(key).or_else(earlier)?;
         (now_us.saturating_sub(id.stamp_us) <= window_us).then_some(id)
     }
 
     /// Adds an id, or another use of it.
     pub(super) fn insert(&mut self, id: PlainId) {
-        if self.len == self.index.capacity() {
+        if self.current.len() == self.current.capacity() {
             self.grow();
         }
-        let (hash, position) = (id.key.hash(self.seed), self.position(self.len));
-        match self.position_of(&id.key) {
-            Some(last) => self.index.replace(hash, last, position),
-            None => self.index.insert(hash, position),
-        }
-        self.put(id);
+        self.current.insert(id);
+        self.len += 1;
     }
 
-    fn position_of(&self, key: &PlainKey) -> Option<u32> {
-        self.index.find(key.hash(self.seed), |position| self.at(position).key == *key)
+    #[cold]
+    fn grow(&mut self) {
+        let larger = Ring::new(2 * self.current.capacity(), false, self.seed);
+        self.draining.push(core::mem::replace(&mut self.current, larger));
     }
 
     /// Stamp of the id that goes first.
     pub(super) fn oldest_us(&self) -> Option<u64> {
-        (self.len > 0).then(|| self.at(self.first).stamp_us)
+        self.draining.first().unwrap_or(&self.current).oldest_us()
     }
 
     /// Forgets the ids whose window is over.
     pub(super) fn expire(&mut self, now_us: u64, window_us: u64, slots: &mut Slots) {
-        while self.len > 0 {
-            let oldest = *self.at(self.first);
-            if now_us.saturating_sub(oldest.stamp_us) <= window_us {
+        loop {
+            let oldest = self.draining.first_mut().unwrap_or(&mut self.current);
+            self.len -= oldest.len();
+            oldest.expire(now_us, window_us, slots);
+            self.len += oldest.len();
+            if oldest.len() > 0 || self.draining.is_empty() {
                 return;
             }
-            // Unless the id was used again.
-            if self.position_of(&oldest.key) == Some(self.first) {
-                let Self { ids, mask, first, index, seed, .. } = self;
-                let hash_of = |position| ids.get(place(position, *mask)).key.hash(*seed);
-                index.remove(oldest.key.hash(*seed), *first, hash_of);
-            }
-            self.first = self.position(1);
-            self.len -= 1;
-            slots.give_back(oldest.slot);
+            self.draining.remove(0);
         }
     }
 
@@ -139,50 +121,23 @@ impl PlainWindow {
 
     /// The ids as they are now, to be read in order: none is found there.
     pub(super) fn freeze(&mut self) -> Self {
-        let Self { mask, first, len, seed, .. } = *self;
-        Self { ids: self.ids.share(), mask, first, len, index: Index::new(0), seed }
+        let draining = self.draining.iter_mut().map(Ring::freeze).collect();
+        Self { draining, current: self.current.freeze(), len: self.len, seed: self.seed }
     }
 
-    /// The window was widened by a configuration.
-    fn grow(&mut self) {
-        let mut wider = Self::with_index(Index::new(self.index.capacity() * 2), self.seed);
-        self.iter().for_each(|id| wider.insert(*id));
-        *self = wider;
-    }
-
-    /// Behind the newest.
-    fn put(&mut self, id: PlainId) {
-        let place = place(self.position(self.len), self.mask);
-        if place == self.ids.len() {
-            self.ids.push(id);
-        } else {
-            *self.ids.at(place) = id;
+    fn nth(&self, mut distance: usize) -> &PlainId {
+        for ring in &self.draining {
+            if distance < ring.len() {
+                return ring.nth(distance);
+            }
+            distance -= ring.len();
         }
-        self.len += 1;
+        self.current.nth(distance)
     }
-
-    /// Position of the id that is `distance` behind the oldest.
-    fn position(&self, distance: usize) -> u32 {
-        let distance = u32::try_from(distance).unwrap_or(u32::MAX);
-        self.first.wrapping_add(distance) % POSITIONS
-    }
-
-    fn nth(&self, distance: usize) -> &PlainId {
-        self.at(self.position(distance))
-    }
-
-    fn at(&self, position: u32) -> &PlainId {
-        self.ids.get(place(position, self.mask))
-    }
-}
-
-/// Where a position stands in a ring.
-fn place(position: u32, mask: u32) -> usize {
-    usize::try_from(position & mask).unwrap_or(usize::MAX)
 }
 
 impl PlainKey {
-    fn hash(&self, seed: u64) -> u64 {
+    pub(super) fn hash(&self, seed: u64) -> u64 {
         let [high, low] = self.ip_words();
         let form = u64::from(self.client.port) << 1 | u64::from(self.opening);
         hash_words(seed, [high, low, form, self.number, self.hash])
@@ -203,5 +158,53 @@ impl From<&Asked> for PlainKey {
         } else {
             Self { opening: false, client: asked.id.client, number, hash: asked.hash }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use raft_core::ids::LogIndex;
+
+    use super::*;
+
+    fn key(number: u64) -> PlainKey {
+        PlainKey { opening: false, client: ClientAddress::default(), number, hash: 0 }
+    }
+
+    #[test]
+    fn a_high_limit_takes_no_more_memory_at_the_start() {
+        assert_eq!(PlainWindow::new(1 << 24, 1).current.capacity(), 262_144);
+    }
+
+    /// Against a list, at a rate that rises and then stays level, with ids that are used again.
+    #[test]
+    fn ids_are_found_and_expire_in_order_while_the_window_grows() {
+        const WINDOW_US: u64 = 10;
+        let (mut window, mut slots) = (PlainWindow::new(4, 1), Slots::default());
+        let (mut list, mut count) = (VecDeque::<(u64, u64)>::new(), 0);
+        let mut most_rings = 0;
+        for now in 0..100 {
+            window.expire(now, WINDOW_US, &mut slots);
+            list.retain(|&(_, stamp_us)| now - stamp_us <= WINDOW_US);
+            for _ in 0..now.min(20) {
+                count += 1;
+                let (number, slot) =
+                    (count * count % 101, slots.take(LogIndex::from_wire(count), 0));
+                window.insert(PlainId { key: key(number), stamp_us: now, slot, session: 0 });
+                list.push_back((number, now));
+            }
+            for number in 0..101 {
+                let last = list.iter().rev().find(|id| id.0 == number).map(|id| id.1);
+                assert_eq!(window.find(&key(number), now, WINDOW_US).map(|id| id.stamp_us), last);
+            }
+            let frozen = window.freeze();
+            assert!(frozen.iter().map(|id| (id.key.number, id.stamp_us)).eq(list.iter().copied()));
+            assert_eq!(window.oldest_us(), list.front().map(|id| id.1));
+            most_rings = most_rings.max(window.draining.len() + 1);
+        }
+        assert!(most_rings > 2);
+        assert_eq!((window.draining.len(), window.current.capacity()), (0, 256));
     }
 }
