@@ -1,30 +1,46 @@
 #!/usr/bin/env bash
 # Builds the programs, and the container image `hovercraft` with them.
 #
-#   deploy/image.sh [NAME[:TAG]]      default: hovercraft
-#   deploy/image.sh --dpdk [NAME]     with DPDK, built on Debian 12; default: hovercraft-dpdk
+#   deploy/image.sh [--dpdk] [--plain] [NAME[:TAG]]
 #   docker compose -f deploy/containers/3.yml up --exit-code-from rates
+#
+#   --dpdk     with DPDK, built on Debian 12; the default name is then hovercraft-dpdk
+#   --plain    an ordinary release build instead of the profile-guided one of deploy/release.sh: quicker to build, slower to run
 #
 # HOVERCRAFT_PROGRAMS names a folder with programs that are built already.
 set -euo pipefail
 
 here=$(dirname "$(readlink -f "$0")")
-name=hovercraft features='' packages=''
-case ${1-} in
--h | --help)
-    sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
-    exit 0
-    ;;
---dpdk)
-    name=hovercraft-dpdk features=hovercraft-node/dpdk,lancet-rs/dpdk packages=librte-meta-all
-    shift
-    ;;
-esac
+name=hovercraft features='' packages='' plain='' tag='' release=(deploy/release.sh)
+for argument; do
+    case $argument in
+    -h | --help)
+        sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
+        exit 0
+        ;;
+    --dpdk)
+        name=hovercraft-dpdk features=hovercraft-node/dpdk,lancet-rs/dpdk packages=librte-meta-all
+        release+=(--dpdk)
+        ;;
+    --plain) plain=yes ;;
+    -*)
+        printf 'image.sh: %s is no option; see --help\n' "$argument" >&2
+        exit 2
+        ;;
+    *) tag=$argument ;;
+    esac
+done
 cd "$here/.."
-programs=${HOVERCRAFT_PROGRAMS-}
-if [ -z "$programs" ]; then
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+if [ -n "${HOVERCRAFT_PROGRAMS-}" ]; then
+    programs=$HOVERCRAFT_PROGRAMS
+elif [ -n "$plain" ]; then
     cargo build --locked --release --features "$features" -p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis
-    programs=$(realpath -m "${CARGO_TARGET_DIR:-target}")/release
+    programs=$target/release
+else
+    # Standard output is for the id of the image.
+    "${release[@]}" >&2
+    programs=$target/tuned/release
 fi
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
@@ -34,4 +50,4 @@ mkdir "$context/bin"
 for program in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis lancet kvctl; do
     strip -o "$context/bin/$program" "$programs/$program"
 done
-docker build --quiet --build-arg "PACKAGES=$packages" --tag "${1:-$name}" "$context"
+docker build --quiet --build-arg "PACKAGES=$packages" --tag "${tag:-$name}" "$context"

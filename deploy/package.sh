@@ -2,10 +2,11 @@
 # Builds what others install (docs/installing.md): hovercraft_VERSION_ARCHITECTURE.deb, and hovercraft-VERSION-linux-MACHINE.tar.gz with the
 # same files for every other Linux; libhovercraft-dev_VERSION_ARCHITECTURE.deb has the client for C.
 #
-#   deploy/package.sh [--output DIR] [--dpdk]
+#   deploy/package.sh [--output DIR] [--dpdk] [--plain]
 #
 #   --output DIR   where they go; target/package/out if not said otherwise
 #   --dpdk         hovercraft-dpdk_VERSION_ARCHITECTURE.deb as well: node and switch with DPDK, for the release of Debian that builds it
+#   --plain        an ordinary release build instead of the profile-guided one of deploy/release.sh: quicker to build, slower to run
 #
 # Programs run where glibc is 2.31 or newer: Debian 11, Ubuntu 20.04, RHEL 9 and later ones. For that they are linked with the C library of
 # Debian 11, which apt gets from this machine's own mirror. Where there is none they take this machine's glibc, and it is said.
@@ -17,7 +18,7 @@ here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/debian.sh
 . "$here/debian.sh"
 
-output='' dpdk=''
+output='' dpdk='' plain=''
 while [ $# -gt 0 ]; do
     case $1 in
     -h | --help)
@@ -36,6 +37,10 @@ while [ $# -gt 0 ]; do
         dpdk=yes
         shift
         ;;
+    --plain)
+        plain=yes
+        shift
+        ;;
     *)
         printf 'package.sh: %s is no option; see --help\n' "$1" >&2
         exit 2
@@ -52,10 +57,13 @@ output=${output:-$target/out}
 version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 architecture=$(dpkg --print-architecture) machine=$(uname -m)
 oldest=2.31
-# Whoever packs the same commit gets the same files.
+# With --plain, whoever packs the same commit gets the same files. A profile differs from run to run.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || stat -c %Y Cargo.toml)
 export SOURCE_DATE_EPOCH
 mkdir -p "$target" "$output"
+# Where a target directory has the programs.
+built=tuned/release
+[ -z "$plain" ] || built=release
 
 # The C library of Debian 11 to link with, in a folder of its own.
 get_sysroot() {
@@ -92,7 +100,14 @@ build() {
         printf 'package.sh: the C library of Debian 11 cannot be had here: these packages need a glibc as new as this machine has\n' >&2
         oldest=$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)
     fi
-    CARGO_TARGET_DIR=$target cargo build --locked --release -p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis -p manual -p hovercraft-c
+    # The profile does not cover these two.
+    local crates=(-p manual -p hovercraft-c)
+    if [ -n "$plain" ]; then
+        crates+=(-p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis)
+    else
+        CARGO_TARGET_DIR=$target deploy/release.sh
+    fi
+    CARGO_TARGET_DIR=$target cargo build --locked --release "${crates[@]}"
     deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis hovercraft-c >"$target/copyright"
     unset CC "$linker"
 }
@@ -109,7 +124,7 @@ stage() {
     rm -rf "$root" "$manual"
     "$target/release/manual" "$manual"
     for program in "${programs[@]}"; do
-        put 755 "$target/release/$program" "$root/usr/bin/$program"
+        put 755 "$target/$built/$program" "$root/usr/bin/$program"
         # Names of functions stay, for what a panic says.
         strip --strip-debug "$root/usr/bin/$program"
         put 644 "$manual/bash/$program.bash" "$root/usr/share/bash-completion/completions/$program"
@@ -195,12 +210,16 @@ libraries() {
 }
 
 if [ -n "$dpdk" ]; then
-    CARGO_TARGET_DIR=$target/dpdk cargo build --locked --release -p hovercraft-node --features hovercraft-node/dpdk \
-        --bin hovercraft-node --bin hovercraft-switch
+    if [ -n "$plain" ]; then
+        CARGO_TARGET_DIR=$target/dpdk cargo build --locked --release -p hovercraft-node --features hovercraft-node/dpdk \
+            --bin hovercraft-node --bin hovercraft-switch
+    else
+        CARGO_TARGET_DIR=$target/dpdk deploy/release.sh --dpdk
+    fi
     root=$target/root/hovercraft-dpdk
     rm -rf "$root"
     for program in hovercraft-node hovercraft-switch; do
-        put 755 "$target/dpdk/release/$program" "$root/usr/bin/$program-dpdk"
+        put 755 "$target/dpdk/$built/$program" "$root/usr/bin/$program-dpdk"
         strip --strip-debug "$root/usr/bin/$program-dpdk"
     done
     deploy/package/stage-dpdk.sh "$root"

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Builds the programs twice: once to see what they spend their time on, then laid out for that. Fewer instructions; no check less.
 #
-#   deploy/release.sh [--native] [--features FEATURES]
+#   deploy/release.sh [--native] [--dpdk | --features FEATURES]
 #
 #   --native      with all that this machine's processor can do: on an older one the programs end with "Illegal instruction"
+#   --dpdk        with DPDK in every program, so that the profile covers that back end too
 #   --features    for example hovercraft-node/dpdk,lancet-rs/dpdk
 #
 # The programs are in target/tuned/release then. Takes some twenty minutes on two cores. Needs the llvm-profdata of the compiler's LLVM:
@@ -19,6 +20,10 @@ while [ $# -gt 0 ]; do
         ;;
     --native)
         export RUSTFLAGS="${RUSTFLAGS:-} -Ctarget-cpu=native"
+        shift
+        ;;
+    --dpdk)
+        features=(--features 'hovercraft-bench/dpdk,hovercraft-lab/dpdk,hovercraft-node/dpdk,lancet-rs/dpdk')
         shift
         ;;
     --features)

@@ -1,4 +1,4 @@
-# HovercRaft's programs on Debian: deploy/image.sh builds them and this.
+# HovercRaft's programs on Debian: deploy/image.sh builds them, profile-guided by default, and this image.
 FROM debian:12-slim
 ARG PACKAGES
 RUN [ -z "$PACKAGES" ] || { apt-get update && apt-get install --yes --no-install-recommends $PACKAGES && rm -r /var/lib/apt/lists/*; }
