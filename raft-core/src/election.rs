@@ -25,7 +25,7 @@ use crate::output::Output;
 use crate::quorum;
 use crate::raft::Raft;
 use crate::succession::Rank;
-use planted::Plant;
+use planted::{Bug, Plant};
 
 /// What a node does in its term.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
@@ -126,10 +126,12 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         if sticky && term > self.election.term {
             self.counters.votes_refused_for_leader += 1;
         }
-        let as_new = (last_term, last_index) >= (self.log.last_term(), self.log.last());
+        let ignores_log = Bug::HintInPartition.is_planted() && self.suspects_leader();
+        let log_end = if ignores_log { self.log_end() } else { (last_term, last_index) };
+        let as_new = log_end >= self.log_end();
         if pre {
             // I4
-            let rank = Rank { log_end: (last_term, last_index), id: Reverse(from.id) };
+            let rank = Rank { log_end, id: Reverse(from.id) };
             let granted =
                 !sticky && term > self.election.term && self.yields_to(now, rank) && as_new;
             let term = if granted { term } else { self.election.term };
@@ -240,7 +242,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     }
 
     /// Opens a term and asks for votes. The own one counts once it is durable, by `persisted`.
-    fn campaign(&mut self, now: Instant, transfer: bool) {
+    pub(crate) fn campaign(&mut self, now: Instant, transfer: bool) {
         let Some(term) = self.election.term.next() else {
             return;
         };

@@ -12,6 +12,8 @@
 use core::cmp::Reverse;
 use core::fmt::Debug;
 
+use planted::Bug;
+
 use crate::Instant;
 use crate::election::Role;
 use crate::entry::Command;
@@ -46,8 +48,18 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             return;
         }
         self.election.successor = Some(Rank { log_end: self.log_end(), id });
+        if Bug::FalseHint.is_planted() {
+            self.campaign(now, false);
+            return self.become_leader(now);
+        }
         self.ask_for_pre_votes(now);
         self.save_vote();
+    }
+
+    /// Whether this node has acted on a hint that no round of the leader, new term or election timeout has ended yet.
+    #[must_use]
+    pub const fn suspects_leader(&self) -> bool {
+        self.election.successor.is_some()
     }
 
     /// Whether the ranking lets this node grant a pre-vote. It then withdraws its own.
@@ -70,7 +82,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         false
     }
 
-    fn log_end(&self) -> (Term, LogIndex) {
+    pub(crate) fn log_end(&self) -> (Term, LogIndex) {
         (self.log.last_term(), self.log.last())
     }
 }

@@ -166,7 +166,7 @@ impl Plant {
 pub enum Bug {
     /// A node that has a hint of the leader's death takes the lead without votes.
     FalseHint = 200,
-    /// A node that has such a hint grants its vote whatever the candidate's log holds.
+    /// A node that has such a hint ranks candidates by id alone, and so votes for one that was cut off and lacks entries.
     HintInPartition,
     /// A cancelled request is reported as not executed, though it was.
     RefusalOfExecuted,

@@ -9,7 +9,7 @@ use hovercraft::replica::Role;
 use crate::beginning;
 use crate::checks::Violation;
 use crate::machine::{
-    ANSWER, ASK, ASK_SWITCH, EXPIRY, Event, Machine, NodeIndex, QUORUM, SILENCE, TIMER, TURN,
+    ANSWER, ASK, ASK_SWITCH, EXPIRY, Event, HINT, Machine, NodeIndex, QUORUM, SILENCE, TIMER, TURN,
 };
 use crate::node::{Node, SWITCH};
 use crate::packets::PacketId;
@@ -243,7 +243,7 @@ impl Explorer {
             }
         }
         for slot in 0..self.scope.shape.nodes {
-            for event in [TIMER, QUORUM, ASK, ASK_SWITCH, SILENCE, ANSWER, TURN, EXPIRY] {
+            for event in [TIMER, QUORUM, ASK, ASK_SWITCH, SILENCE, ANSWER, TURN, EXPIRY, HINT] {
                 if !self.is_due(state.node(usize::from(slot)), event) {
                     continue;
                 }
@@ -270,6 +270,7 @@ impl Explorer {
                 (stands && view.term < self.begins.0 + self.scope.terms)
                     || (view.leads() && view.round < self.round_max(view.term))
             }
+            HINT => self.scope.has_hints() && self.is_due(node, TIMER) && stands,
             ANSWER => {
                 self.machine.node(node).kernel.as_ref().is_some_and(|one| one.deputy.is_looking())
             }

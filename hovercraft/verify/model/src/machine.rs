@@ -9,7 +9,7 @@ use hovercraft::application::Application;
 
 use crate::Map;
 use crate::checks::{self, Step, Violation};
-use crate::node::{Input, Node};
+use crate::node::{Input, Node, Sent};
 use crate::packets::{PacketId, Packets};
 use crate::service::{Executed, Recorder};
 use crate::view::{self, View};
@@ -36,6 +36,8 @@ pub const ANSWER: Event = u32::MAX - 5;
 pub const TURN: Event = u32::MAX - 6;
 /// Its bodies expire.
 pub const EXPIRY: Event = u32::MAX - 7;
+/// It gets a hint that the leader is dead.
+pub const HINT: Event = u32::MAX - 8;
 
 /// What came of an event.
 #[derive(Clone, Debug)]
@@ -167,7 +169,7 @@ impl Machine {
     fn find_out(&mut self, index: NodeIndex, event: Event) -> Outcome {
         let id = self.view(index).id;
         let mut node = self.node(index).clone();
-        let sent = match node.step(input(&self.packets, event)) {
+        let sent = match step(&mut node, &self.packets, event) {
             Ok(sent) => sent.to_nodes,
             Err(what) => {
                 let violation = Violation { rule: "the node's own assertions", what };
@@ -209,12 +211,12 @@ impl Machine {
         let id = self.view(known).id;
         let newest = u32::try_from(self.packets.len()).unwrap_or(u32::MAX);
         let tried = (newest.saturating_sub(AUDIT_LOOKED_AT)..newest).rev();
-        let tried = tried.chain([TIMER, QUORUM, ASK_SWITCH, SILENCE]);
+        let tried = tried.chain([TIMER, QUORUM, ASK_SWITCH, SILENCE, HINT]);
         let tried = tried.filter(|&event| self.by_event.contains_key(&key(known, event)));
         let tried: Vec<_> = tried.take(AUDIT_EVENTS).collect();
         for event in tried {
             let mut node = other.clone();
-            let Ok(sent) = node.step(input(&self.packets, event)) else { continue };
+            let Ok(sent) = step(&mut node, &self.packets, event) else { continue };
             let sent = self.take_up(id, sent.to_nodes);
             let outcome = self.outcomes.get(self.by_event[&key(known, event)] as usize);
             if outcome.is_some_and(|outcome| outcome.violation.is_some()) {
@@ -244,6 +246,7 @@ pub fn name(event: Event) -> Option<&'static str> {
         ANSWER => Some("its kernel goes on with the packet that it has looked at"),
         TURN => Some("it takes a turn"),
         EXPIRY => Some("the bodies that wait expire"),
+        HINT => Some("it gets a hint that the leader is dead"),
         ASK => Some("it asks for a body"),
         ASK_SWITCH => Some("it asks the switch again"),
         SILENCE => Some("its switch was silent, or left alone, for long enough"),
@@ -251,7 +254,16 @@ pub fn name(event: Event) -> Option<&'static str> {
     }
 }
 
+/// Lets an event happen to a node. The error is the message of a failed assertion.
+pub(crate) fn step(node: &mut Node, packets: &Packets, event: Event) -> Result<Sent, String> {
+    if event == HINT { node.suspect_leader() } else { node.step(input(packets, event)) }
+}
+
 /// An event as the node is told of it.
+///
+/// # Panics
+///
+/// For [`HINT`], which is [`Node::suspect_leader`] and no [`Input`].
 #[must_use]
 pub fn input(packets: &Packets, event: Event) -> Input<'_> {
     match event {

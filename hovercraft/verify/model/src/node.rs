@@ -1,9 +1,10 @@
 //! One node of the model: both halves of the real one, and what happens to it.
 //!
 //! Its clock moves when a timer is due, and only then; a question for a vote arrives when the voter has not heard its leader for
-//! the shortest election timeout. Bursts end, and leaders are elected, at the moment at which the scope began: there log time is
+//! the shortest election timeout, or at once if the voter has a hint that the leader is dead. Bursts end, and leaders are elected, at the moment at which the scope began: there log time is
 //! counted, which so stands still, and nothing expires. Thus no clock enters a state.
 
+use core::any::Any;
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -145,6 +146,13 @@ impl Node {
             }
             let due = self.replica.core().map_or(self.now, Core::deadline).max(self.now);
             match input {
+                // Early enough for the ranking of candidates (HC19b).
+                Input::Packet(packet)
+                    if packet.asks_for_vote
+                        && self.replica.core().is_some_and(Core::suspects_leader) =>
+                {
+                    self.receive(self.began, packet);
+                }
                 Input::Packet(packet) if packet.asks_for_vote => {
                     self.receive(self.now + TIMEOUT_MIN, packet);
                 }
@@ -175,11 +183,20 @@ impl Node {
             self.lend();
             sent
         }))
-        .map_err(|panic| {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
-            text.unwrap_or_else(|| "a panic without a message".to_owned())
-        })
+        .map_err(|panic| message_of(&*panic))
+    }
+
+    /// Gives the node a hint that the leader of its term is dead, whether that is true or not (HC19).
+    ///
+    /// # Errors
+    ///
+    /// The message of an assertion of the node's own that did not hold.
+    pub fn suspect_leader(&mut self) -> Result<Sent, String> {
+        catch_unwind(AssertUnwindSafe(|| {
+            self.replica.suspect_leader(self.began, self.replica.status().term);
+            self.finish(self.began)
+        }))
+        .map_err(|panic| message_of(&*panic))
     }
 
     /// What it asks leaves; that it asked is only a time.
@@ -247,6 +264,12 @@ impl Node {
         }
         commands
     }
+}
+
+fn message_of(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().cloned();
+    let text = text.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
+    text.unwrap_or_else(|| "a panic without a message".to_owned())
 }
 
 /// What the nodes of a scope are told at their start.

@@ -5,7 +5,7 @@ use hovercraft::aggregator::Aggregator;
 use crate::beginning;
 use crate::checks::{self, Leaders, Record, Step, Violation, World};
 use crate::explore::Move;
-use crate::machine::input;
+use crate::machine;
 use crate::node::{Node, SWITCH, Sent};
 use crate::packets::{PacketId, Packets};
 use crate::scope::Scope;
@@ -94,9 +94,8 @@ impl Player<'_> {
             self.lines.push(format!("{number:4}. n{id} would have: {what}; nobody sent it"));
             return None;
         }
-        let input = input(self.packets, event);
         let wrong = |what| Some(Violation { rule: "the node's own assertions", what });
-        let sent = match self.nodes[place].step(input) {
+        let sent = match machine::step(&mut self.nodes[place], self.packets, event) {
             Ok(sent) => sent,
             Err(panic) => {
                 self.lines.push(format!("{number:4}. n{id}: {what}"));
@@ -120,7 +119,7 @@ impl Player<'_> {
     ) -> Option<Violation> {
         let after = &self.views[place];
         let sent: Vec<_> = sent.iter().map(|&packet| self.packets.get(packet)).collect();
-        let got = crate::machine::name(event).is_none().then(|| self.packets.get(event));
+        let got = machine::name(event).is_none().then(|| self.packets.get(event));
         let step = Step { got, before, after, sent: &sent };
         let world = World {
             nodes: &self.views.iter().collect::<Vec<_>>(),
@@ -155,12 +154,11 @@ impl Player<'_> {
 
     fn words_of(&self, event: u32) -> String {
         let packet = || format!("gets {}", words::packet(self.packets.get(event)));
-        crate::machine::name(event).map_or_else(packet, str::to_owned)
+        machine::name(event).map_or_else(packet, str::to_owned)
     }
 
     fn is_of_switch(&self, event: u32) -> bool {
-        crate::machine::name(event).is_none()
-            && self.packets.get(event).incoming.from == switch::address()
+        machine::name(event).is_none() && self.packets.get(event).incoming.from == switch::address()
     }
 
     /// What a switch said is said by a real one, from its start on, if one would say it.
@@ -179,7 +177,7 @@ impl Player<'_> {
 
     /// A packet arrives only when somebody sent it on this way.
     fn can_happen(&mut self, event: u32) -> bool {
-        crate::machine::name(event).is_some()
+        machine::name(event).is_some()
             || self.sent.contains(&event)
             || self.packets.get(event).incoming.from == crate::scope::client()
             || self.is_of_switch(event) && self.play_switch(event)

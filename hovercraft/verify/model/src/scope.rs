@@ -228,6 +228,14 @@ pub const ALL: &[Scope] = &[
         restart: true,
         ..LED
     },
+    Scope {
+        name: "hint",
+        what: "hints that the leader is dead, true or false: one request, a change of leader",
+        requests: &[A],
+        waiting: true,
+        terms: 1,
+        ..LED
+    },
 ];
 
 /// Address of the client.
@@ -246,6 +254,11 @@ impl Scope {
     /// Packets in the ring of each node's deputy, where nodes have one (HC17).
     pub(crate) fn kernel_ring(&self) -> Option<usize> {
         self.name.strip_prefix("kernel").map(|rest| if rest == "-full" { 1 } else { 2 })
+    }
+
+    /// Whether followers get hints that their leader is dead (HC19).
+    pub(crate) fn has_hints(&self) -> bool {
+        self.name == "hint"
     }
 
     /// The packet of a request.

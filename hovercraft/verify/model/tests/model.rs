@@ -111,3 +111,30 @@ fn planted_bugs_are_found_and_seen_again() {
         assert_eq!(played.violation, None, "{}", plant.name());
     }
 }
+
+#[cfg(feature = "planted")]
+#[test]
+fn planted_bugs_in_the_handling_of_hints_are_found_and_seen_again() {
+    use planted::Bug;
+
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let scope = Scope::find("hint").unwrap();
+    for (bug, rule) in
+        [(Bug::FalseHint, "election safety"), (Bug::HintInPartition, "leader completeness")]
+    {
+        bug.plant();
+        let mut explorer = Explorer::new(scope, bounds(1_500_000));
+        let end = explorer.run();
+        let End::Violated { violation, path } = end else {
+            planted::plant(None);
+            panic!("{bug:?} is not found: {end:?}, {:?}", explorer.counts());
+        };
+        println!("{bug:?}: {violation:?} after {} events, {:?}", path.len(), explorer.counts());
+        let with_bug = replay(scope, &mut explorer.machine.packets, &path, &[]);
+        planted::plant(None);
+        assert_eq!(violation.rule, rule, "{bug:?}");
+        assert_eq!(with_bug.violation, Some(violation), "{bug:?}");
+        let without_bug = replay(scope, &mut explorer.machine.packets, &path, &[]);
+        assert_eq!(without_bug.violation, None, "{bug:?}");
+    }
+}
