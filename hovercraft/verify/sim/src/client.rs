@@ -133,7 +133,7 @@ impl SimClient {
         Ok(Self {
             endpoint,
             own,
-            client: endpoint(config.clone(), seed, now)?,
+            client: new_client(config.clone(), seed, now)?,
             key: None,
             config,
             habits,
@@ -262,7 +262,7 @@ impl SimClient {
         if self.habits.mode != Mode::Plain {
             self.seed = self.random.draw();
         }
-        self.client = endpoint(self.config.clone(), self.seed, now)?;
+        self.client = new_client(self.config.clone(), self.seed, now)?;
         if let Some(key) = self.key.clone() {
             self.client.set_key(key);
         }
@@ -438,7 +438,7 @@ impl SimClient {
 }
 
 /// Every other client detects losses from round trips. The others have fixed timers.
-fn endpoint(
+fn new_client(
     config: ClientConfig,
     seed: u64,
     now: Duration,
