@@ -7,7 +7,7 @@
 //!     cluster: lancet --open N ──> nodes
 //! ```
 //!
-//! Other systems take their turn like clusters (`beside`). With disks the floor is theirs (`disk`).
+//! Other systems take their turn like clusters (`beside`). With disks the floor is theirs (`disk`). `bench --failures` is in [`failures`].
 //!
 //! Invariants:
 //! - B1. Floor and cluster are measured in turn, in short rounds, and medians over the rounds are shown: what else the
@@ -18,7 +18,9 @@
 
 mod beside;
 mod disk;
+pub mod failures;
 mod meter;
+mod options;
 pub mod redis;
 mod row;
 
@@ -38,8 +40,9 @@ use crate::floor::FloorReport;
 use crate::process::Identity;
 use crate::run::ELECTION;
 use beside::Members;
-pub use beside::{Load, System, load};
+pub use beside::{Load, System, load, load_with};
 use meter::{Metered, meter};
+pub use options::Options;
 use row::{Round, Sample};
 pub use row::{Row, headline, table};
 
@@ -86,6 +89,30 @@ impl Plan {
     }
 }
 
+/// The concurrency of a closed loop.
+#[derive(Clone, Copy, Debug)]
+struct Concurrency {
+    /// Requests in flight.
+    open: u32,
+    /// Sessions or connections that share them.
+    clients: u32,
+}
+
+impl Concurrency {
+    /// Independent clients with one request each.
+    fn clients(clients: u32) -> Self {
+        Self { open: clients, clients }
+    }
+
+    /// The `mode` column of its row.
+    fn label(self, mode: &str) -> String {
+        match self.clients {
+            1 => mode.to_owned(),
+            clients => format!("{mode}, {clients} clients"),
+        }
+    }
+}
+
 /// What `lancet` reports of a closed loop, as far as it is read here.
 #[derive(Debug, Deserialize)]
 struct LoadReport {
@@ -118,35 +145,53 @@ pub fn run(
     say: &mut dyn FnMut(&str),
     interrupted: &dyn Fn() -> bool,
 ) -> anyhow::Result<Vec<Row>> {
+    run_with(plan, &Options::default(), say, interrupted)
+}
+
+/// Like [`run`], with one more row per cluster for each of [`Options::clients`].
+///
+/// # Errors
+///
+/// Those of [`run`].
+pub fn run_with(
+    plan: &Plan,
+    options: &Options,
+    say: &mut dyn FnMut(&str),
+    interrupted: &dyn Fn() -> bool,
+) -> anyhow::Result<Vec<Row>> {
+    let single = plan.open.iter().map(|&open| Concurrency { open, clients: 1 });
+    let loads: Vec<Concurrency> =
+        single.chain(options.clients.iter().copied().map(Concurrency::clients)).collect();
     let mut rows = Vec::new();
     for (place, cluster) in &plan.clusters {
         let mode = cluster.mode_word();
         say(&format!("{place}, {mode}: {} rounds of {:?}", plan.rounds, plan.length));
         let mut lab = Lab::up(cluster, say)?;
         let measured = Cluster::new(plan, &mut lab, interrupted)
-            .and_then(|cluster| cells(plan, &cluster, say, interrupted));
+            .and_then(|cluster| cells(plan, &loads, &cluster, say, interrupted));
         if interrupted() {
             lab.down()?;
             bail!("interrupted; everything was taken down");
         }
         let cells = measured.with_context(|| format!("{place}, {mode}"))?;
         lab.down()?;
-        for (open, rounds) in plan.open.iter().zip(&cells) {
+        for (load, rounds) in loads.iter().zip(&cells) {
+            let (mode, open) = (load.label(mode), load.open);
             say(&format!(
                 "{place}, {mode}, {open} open: the leader takes {:.2} us/op",
                 row::leader_us_per_op(rounds)
             ));
+            rows.push(Row::new(place, &mode, open, rounds));
         }
-        let cells = plan.open.iter().zip(cells);
-        rows.extend(cells.map(|(&open, rounds)| Row::new(place, mode, open, &rounds)));
     }
     for &system in &plan.beside {
         let title = system.title();
         say(&format!("loopback, {title}: {} rounds of {:?}", plan.rounds, plan.length));
-        let measured =
-            Peers::new(plan, system).and_then(|peers| cells(plan, &peers, say, interrupted));
-        let cells = plan.open.iter().zip(measured.with_context(|| title.to_owned())?);
-        rows.extend(cells.map(|(&open, rounds)| Row::new("loopback", title, open, &rounds)));
+        let measured = Peers::new(plan, system)
+            .and_then(|peers| cells(plan, &loads, &peers, say, interrupted));
+        for (load, rounds) in loads.iter().zip(measured.with_context(|| title.to_owned())?) {
+            rows.push(Row::new("loopback", &load.label(title), load.open, &rounds));
+        }
     }
     Ok(rows)
 }
@@ -156,20 +201,22 @@ trait Measured {
     /// One round of the echo.
     fn floor(&self, open: u32) -> anyhow::Result<Sample>;
     /// One round of the members.
-    fn load(&self, open: u32) -> anyhow::Result<Sample>;
+    fn load(&self, load: Concurrency) -> anyhow::Result<Sample>;
 }
 
 /// The rounds of each number of open requests.
 fn cells(
     plan: &Plan,
+    loads: &[Concurrency],
     measured: &dyn Measured,
     say: &mut dyn FnMut(&str),
     interrupted: &dyn Fn() -> bool,
 ) -> anyhow::Result<Vec<Vec<Round>>> {
-    let mut cells: Vec<Vec<Round>> = plan.open.iter().map(|_| Vec::new()).collect();
+    let mut cells: Vec<Vec<Round>> = loads.iter().map(|_| Vec::new()).collect();
     let disks = plan.disks().map(disk::DiskFloor::new).transpose()?;
     for _ in 0..plan.rounds {
-        for (&open, rounds) in plan.open.iter().zip(&mut cells) {
+        for (&load, rounds) in loads.iter().zip(&mut cells) {
+            let open = load.open;
             let mut whole = |what: &str, measure: &dyn Fn() -> anyhow::Result<Sample>| {
                 for _ in 0..TRIES {
                     ensure!(!interrupted(), "interrupted");
@@ -187,7 +234,7 @@ fn cells(
                     .as_ref()
                     .map_or_else(|| measured.floor(open), |disks| disks.measure(plan, open))
             })?;
-            let cluster = whole("the cluster", &|| measured.load(open))?;
+            let cluster = whole("the cluster", &|| measured.load(load))?;
             rounds.push(Round { floor, cluster });
         }
     }
@@ -221,7 +268,7 @@ impl Measured for Cluster<'_> {
         floor(self.plan, command, to, open, (&self.lab.view.path, self.echo))
     }
 
-    fn load(&self, open: u32) -> anyhow::Result<Sample> {
+    fn load(&self, Concurrency { open, clients }: Concurrency) -> anyhow::Result<Sample> {
         let Self { plan, lab, .. } = self;
         let program = &plan.load_program;
         ensure!(
@@ -231,7 +278,8 @@ impl Measured for Cluster<'_> {
         );
         let mut command = lab.client_command(program.as_os_str())?;
         command.arg("--config").arg(lab.view.path.join("cluster.ron"));
-        command.args(["--open", &open.to_string(), "--sessions", "1", "--progress", "json"]);
+        command.args(["--open", &open.to_string(), "--sessions", &clients.to_string()]);
+        command.args(["--progress", "json"]);
         let phases = format!("warm:{}ms,run:{}ms", WARM.as_millis(), plan.length.as_millis());
         // Heads of 24 and 8 bytes belong to the sizes.
         let workload = format!("stss_0_{}_{}", plan.request - 24, plan.reply - 8);
@@ -277,12 +325,13 @@ impl Measured for Peers<'_> {
         floor(self.plan, command, self.echo_at, open, (&self.members.directory, self.echo))
     }
 
-    fn load(&self, open: u32) -> anyhow::Result<Sample> {
+    fn load(&self, Concurrency { open, clients }: Concurrency) -> anyhow::Result<Sample> {
         let Self { plan, members, .. } = self;
         let mut command = Command::new(std::env::current_exe()?);
         command.args([LOAD_BESIDE, members.system.word(), &members.leader.to_string()]);
         command.args([open, plan.request].map(|number| number.to_string()));
         command.args([WARM, plan.length].map(|length| length.as_millis().to_string()));
+        command.args(["--connections", &clients.to_string()]);
         let log = members.directory.join("load.log");
         let Metered { report, servers, client, .. } =
             meter::<FloorReport>(&mut command, &log, &self.servers)?;

@@ -87,7 +87,7 @@ fn look(view: &View, node: u8, goal: u64) -> anyhow::Result<()> {
 }
 
 /// What a node is to its cluster, by its own word.
-fn standing(status: &Status) -> &str {
+pub(crate) fn standing(status: &Status) -> &str {
     let said = status.more.get("standing").and_then(|standing| standing.as_str());
     said.unwrap_or(match status.role.as_str() {
         "leader" | "follower" => "voter",

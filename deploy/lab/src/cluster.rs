@@ -22,7 +22,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use hovercraft_config::{Cluster, ClusterKey, Group, Mode};
+use hovercraft_config::{Cluster, ClusterKey, Group, Mode, TimingSettings};
 use stdio::eprintln;
 
 use crate::admin::{self, Answer, Status};
@@ -174,12 +174,14 @@ impl Lab {
     ///
     /// When a lab of this name was left running on purpose, or anything cannot be started; nothing is left then.
     pub fn up(plan: &Plan, say: &mut dyn FnMut(&str)) -> anyhow::Result<Self> {
-        Self::up_on(plan, &Nics::default(), say)
+        Self::up_on(plan, &Nics::default(), None, say)
     }
 
+    /// `timing` replaces the default heartbeat and election timeouts.
     pub(crate) fn up_on(
         plan: &Plan,
         nics: &Nics,
+        timing: Option<TimingSettings>,
         say: &mut dyn FnMut(&str),
     ) -> anyhow::Result<Self> {
         nics.check(plan)?;
@@ -204,7 +206,7 @@ impl Lab {
         let (network, reasons) = wire::choose(plan)?;
         crate::kernel::check(&plan.in_kernel, network)?;
         reasons.iter().for_each(|reason| say(reason));
-        let settings = plan.settings(network);
+        let settings = plan.settings(network, timing);
         let file = directory.file("cluster.ron");
         let faults = plan.faults.or_else(|| (network == Network::Vhost).then_some(0));
         let mut state = State::new(network, plan, faults);

@@ -3,6 +3,7 @@
 //! `lancet` prints one JSON object per second on standard output; that is read on a thread and handed over by a channel, so
 //! that the one who waits sees signals and the moment to kill a leader, too.
 
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::net::IpAddr;
@@ -13,6 +14,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Lab;
@@ -195,6 +197,23 @@ impl Load {
         Ok(Self { child, events: read_events(out), began: None, log, report, history })
     }
 
+    /// Starts `lancet` with these arguments, and records no history. `name` keeps the files of concurrent loads apart.
+    pub(crate) fn start_unrecorded(
+        lab: &Lab,
+        program: &Path,
+        name: &str,
+        arguments: &str,
+    ) -> anyhow::Result<Self> {
+        let file = |extension: &str| lab.view.path.join(name).with_extension(extension);
+        let (log, report) = (file("log"), file("json"));
+        let mut words: Vec<OsString> = arguments.split_whitespace().map(OsString::from).collect();
+        words.extend(["--config".into(), lab.view.path.join("cluster.ron").into()]);
+        words.extend(["--json".into(), report.clone().into(), "--progress".into(), "json".into()]);
+        let (child, out) = beside(lab, program, &words, &log)?;
+        let (events, history) = (read_events(out), PathBuf::new());
+        Ok(Self { child: Some(child), events, began: None, log, report, history })
+    }
+
     /// Waits until `until` of the schedule is over, or, without it, until the load has ended. Ticks go to `show`.
     ///
     /// # Errors
@@ -263,6 +282,11 @@ impl Load {
     ///
     /// When there is no report or another one than we know.
     pub fn report(&self) -> anyhow::Result<Report> {
+        self.report_as()
+    }
+
+    /// The report, for a caller that needs other fields than those of [`Report`].
+    pub(crate) fn report_as<R: DeserializeOwned>(&self) -> anyhow::Result<R> {
         read_report(&self.report)
     }
 
@@ -299,7 +323,7 @@ fn inside(mut words: Vec<String>, from: IpAddr) -> Vec<String> {
 fn beside(
     lab: &Lab,
     program: &Path,
-    words: &[String],
+    words: &[impl AsRef<OsStr>],
     log: &Path,
 ) -> anyhow::Result<(Child, ChildStdout)> {
     let name = program.display();
@@ -311,7 +335,7 @@ fn beside(
     Ok((child, out))
 }
 
-fn read_report(file: &Path) -> anyhow::Result<Report> {
+fn read_report<R: DeserializeOwned>(file: &Path) -> anyhow::Result<R> {
     let text = fs::read(file).with_context(|| format!("no report in {}", file.display()))?;
     serde_json::from_slice(&text).context("the load generator's report is not understood")
 }

@@ -37,11 +37,11 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    stdio::run(Arguments::try_parse(), 2, program)
+    stdio::run(bench::Options::parse_with(), 2, program)
 }
 
-fn program(arguments: Arguments) -> ExitCode {
-    match dispatch(arguments) {
+fn program((arguments, extra): (Arguments, bench::Options)) -> ExitCode {
+    match dispatch(arguments, &extra) {
         Ok(code) => code,
         Err(error) => {
             eprintln!("hovercraft-lab: {error:#}");
@@ -50,7 +50,10 @@ fn program(arguments: Arguments) -> ExitCode {
     }
 }
 
-fn dispatch(Arguments { cli, nics }: Arguments) -> anyhow::Result<ExitCode> {
+fn dispatch(
+    Arguments { cli, nics }: Arguments,
+    extra: &bench::Options,
+) -> anyhow::Result<ExitCode> {
     ensure!(!nics.are_used() || matches!(cli.command, Command::Run(_)), "--pci: only with `run`");
     let name = cli.name;
     match cli.command {
@@ -101,7 +104,8 @@ fn dispatch(Arguments { cli, nics }: Arguments) -> anyhow::Result<ExitCode> {
         Command::Exec { command } => return exec(&View::of(&name)?, &command),
         Command::Run(options) => return run(&name, &options, &nics),
         Command::Torment(options) => return torment(&name, &options),
-        Command::Bench(options) => bench(&name, &options)?,
+        Command::Bench(options) if extra.failures => return bench_failures(&name, &options, extra),
+        Command::Bench(options) => bench(&name, &options, extra)?,
         Command::BenchRedis(options) => bench_redis(&name, &options)?,
         Command::LoadRedis(options) => redis::load::run(&options)?,
         Command::Echo { own, reply } => floor::echo(own, reply)?,
@@ -111,7 +115,8 @@ fn dispatch(Arguments { cli, nics }: Arguments) -> anyhow::Result<ExitCode> {
         }
         Command::LoadBeside { system, to, open, value, warm, length } => {
             let [warm, length] = [warm, length].map(Duration::from_millis);
-            floor::print(&bench::load(bench::Load { system, to, open, value, warm, length })?)?;
+            let load = bench::Load { system, to, open, value, warm, length };
+            floor::print(&bench::load_with(load, extra)?)?;
         }
         Command::StepNodes { directory } => step_nodes(directory.as_deref())?,
         Command::ServeDisks { directory } => disks::serve(&directory)?,
@@ -141,6 +146,10 @@ const SWITCH: &str = "hovercraft-switch";
 /// The program of this name beside our own.
 fn beside_us(name: &str) -> anyhow::Result<PathBuf> {
     Ok(std::env::current_exe()?.with_file_name(name))
+}
+
+fn load_program(given: Option<&Path>) -> anyhow::Result<PathBuf> {
+    given.map_or_else(|| beside_us("lancet"), |program| Ok(program.to_owned()))
 }
 
 fn plan(
@@ -223,10 +232,7 @@ fn up(name: &str, options: &cli::Cluster) -> anyhow::Result<()> {
 fn run(name: &str, options: &cli::Run, nics: &Nics) -> anyhow::Result<ExitCode> {
     ffi::catch_signals()?;
     options.check()?;
-    let load_program = match &options.load_program {
-        Some(program) => program.clone(),
-        None => beside_us("lancet")?,
-    };
+    let load_program = load_program(options.load_program.as_deref())?;
     let scenario = options.scenario.as_deref().map(Scenario::load).transpose()?;
     let mut cluster = options.cluster.clone();
     if nics.are_used() {
@@ -291,7 +297,8 @@ fn headline(name: &str, options: &cli::Run) -> anyhow::Result<String> {
     };
     let synced =
         if bench.durability == DurabilityName::Disk { ", synced on its real disk" } else { "" };
-    Ok(bench::headline(&measure(name, &bench, &mut |_| ())?, nodes) + synced)
+    let rows = measure(name, &bench, &bench::Options::default(), &mut |_| ())?;
+    Ok(bench::headline(&rows, nodes) + synced)
 }
 
 fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
@@ -310,10 +317,7 @@ fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     let plan = torment::Plan {
         cluster: Plan { spare, small_log, ..plan(name, &cluster, true, true)? },
         ctl_program: beside_us("hovercraft-ctl")?,
-        load_program: match &options.load_program {
-            Some(program) => program.clone(),
-            None => beside_us("lancet")?,
-        },
+        load_program: load_program(options.load_program.as_deref())?,
         length: Duration::from_secs(u64::from(options.minutes) * 60),
         seed: options.seed,
         kinds: if options.kinds.is_empty() {
@@ -334,10 +338,10 @@ fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     Ok(if summary.holds() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn bench(name: &str, options: &cli::Bench) -> anyhow::Result<()> {
+fn bench(name: &str, options: &cli::Bench, extra: &bench::Options) -> anyhow::Result<()> {
     ffi::catch_signals()?;
     stdio::can_write(&options.json)?;
-    let rows = measure(name, options, &mut |line| eprintln!("{line}"))?;
+    let rows = measure(name, options, extra, &mut |line| eprintln!("{line}"))?;
     if let Some(file) = &options.json {
         bench::write_json(&rows, file)?;
     }
@@ -345,9 +349,22 @@ fn bench(name: &str, options: &cli::Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn bench_failures(
+    name: &str,
+    options: &cli::Bench,
+    extra: &bench::Options,
+) -> anyhow::Result<ExitCode> {
+    ffi::catch_signals()?;
+    let cluster = bench_cluster(name, options, cli::ModeName::Hovercraft, WhereName::Loopback)?;
+    let load_program = load_program(options.load_program.as_deref())?;
+    let is_complete = bench::failures::run(&cluster, &load_program, options, extra)?;
+    Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
 fn measure(
     name: &str,
     options: &cli::Bench,
+    extra: &bench::Options,
     say: &mut dyn FnMut(&str),
 ) -> anyhow::Result<Vec<bench::Row>> {
     let mut places = options.places.clone();
@@ -369,50 +386,56 @@ fn measure(
     let mut clusters = Vec::new();
     for place in places {
         for &mode in options.modes.iter().filter(has_it) {
-            let cluster = cli::Cluster {
-                mode,
-                nodes: Some(options.nodes),
-                service: "synthetic".to_owned(),
-                threads: Some(options.threads),
-                idle: options.idle,
-                durability: options.durability,
-                small_tables: false,
-                unicast: false,
-                in_kernel: if place == WhereName::Loopback {
-                    Vec::new()
-                } else {
-                    options.in_kernel.clone()
-                },
-                wire: match place {
-                    WhereName::Namespaces => Some(WireName::Udp),
-                    WhereName::Xdp => Some(WireName::Xdp),
-                    WhereName::Loopback => None,
-                },
-                loopback: place == WhereName::Loopback,
-                faults: None,
-                middlebox: None,
-                switches: 1,
-                switch: cli::SwitchName::Hovercraft,
-                node_program: options.node_program.clone(),
-                other_node_program: None,
-            };
-            clusters.push((place.word(), plan(name, &cluster, false, true)?));
+            clusters.push((place.word(), bench_cluster(name, options, mode, place)?));
         }
     }
     let plan = bench::Plan {
         clusters,
         beside: options.beside.clone(),
-        load_program: match &options.load_program {
-            Some(program) => program.clone(),
-            None => beside_us("lancet")?,
-        },
+        load_program: load_program(options.load_program.as_deref())?,
         open: options.open.clone(),
         rounds: options.rounds,
         length: Duration::from_secs_f64(options.seconds),
         request: options.request,
         reply: options.reply,
     };
-    bench::run(&plan, say, &|| ffi::caught().is_some())
+    bench::run_with(&plan, extra, say, &|| ffi::caught().is_some())
+}
+
+fn bench_cluster(
+    name: &str,
+    options: &cli::Bench,
+    mode: cli::ModeName,
+    place: WhereName,
+) -> anyhow::Result<Plan> {
+    let cluster = cli::Cluster {
+        mode,
+        nodes: Some(options.nodes),
+        service: "synthetic".to_owned(),
+        threads: Some(options.threads),
+        idle: options.idle,
+        durability: options.durability,
+        small_tables: false,
+        unicast: false,
+        in_kernel: if place == WhereName::Loopback {
+            Vec::new()
+        } else {
+            options.in_kernel.clone()
+        },
+        wire: match place {
+            WhereName::Namespaces => Some(WireName::Udp),
+            WhereName::Xdp => Some(WireName::Xdp),
+            WhereName::Loopback => None,
+        },
+        loopback: place == WhereName::Loopback,
+        faults: None,
+        middlebox: None,
+        switches: 1,
+        switch: cli::SwitchName::Hovercraft,
+        node_program: options.node_program.clone(),
+        other_node_program: None,
+    };
+    plan(name, &cluster, false, true)
 }
 
 fn kill(view: &View, target: Target, signal: i32) -> anyhow::Result<()> {

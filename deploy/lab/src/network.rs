@@ -38,6 +38,7 @@ use serde::{Deserialize, Serialize};
 use crate::ffi;
 use crate::process::Identity;
 
+mod impair;
 mod pci;
 mod words;
 

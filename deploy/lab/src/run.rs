@@ -163,7 +163,7 @@ pub fn run_on(plan: &Plan, nics: &Nics, interrupted: &dyn Fn() -> bool) -> anyho
     };
     let mut screen = Screen { terminal: std::io::stderr().is_terminal(), line: 0 };
     stdio::can_write(&plan.json)?;
-    let mut lab = Lab::up_on(&plan.cluster, nics, &mut |line| println!("{line}"))?;
+    let mut lab = Lab::up_on(&plan.cluster, nics, None, &mut |line| println!("{line}"))?;
     let result = drive(plan, &load, &mut lab, &mut screen, interrupted);
     screen.clear();
     if interrupted() {

@@ -8,6 +8,8 @@ use testing::timely;
 
 use crate::support;
 
+mod failures;
+
 /// The figure of this name.
 fn figure(row: &Value, name: &str) -> f64 {
     row[name].as_f64().unwrap_or_else(|| panic!("{name}: {row}"))
@@ -49,6 +51,7 @@ fn a_short_bench_measures_every_cell_beside_the_floor() {
     let file = std::env::temp_dir().join(format!("{name}.json"));
     let mut command = Command::new(support::program("hovercraft-lab"));
     command.args(["--name", &name, "bench", "--modes", "unreplicated,hovercraft"]);
+    command.args(["--clients", "4"]);
     command.args(["--open", "1,16", "--rounds", "1", "--seconds", "0.3", "--json"]).arg(&file);
     let output = command.stdin(Stdio::null()).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
@@ -72,8 +75,10 @@ fn a_short_bench_measures_every_cell_beside_the_floor() {
         [
             (place, "unreplicated", 1),
             (place, "unreplicated", 16),
+            (place, "unreplicated, 4 clients", 4),
             (place, "hovercraft", 1),
             (place, "hovercraft", 16),
+            (place, "hovercraft, 4 clients", 4),
         ]
     };
     match network::namespaces_possible() {

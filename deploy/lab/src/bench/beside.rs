@@ -3,6 +3,7 @@
 
 mod client;
 mod etcd;
+mod failover;
 mod redis;
 
 use std::fs::{self, File};
@@ -17,7 +18,7 @@ use anyhow::{Context as _, bail, ensure};
 use crate::ffi;
 use crate::process::Identity;
 
-pub use client::{Load, load};
+pub use client::{Load, load, load_with};
 
 /// How long members may take until they serve.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -81,6 +82,8 @@ pub(super) struct Members {
     /// Where writes go.
     pub(super) leader: SocketAddrV4,
     pub(super) directory: PathBuf,
+    /// The client addresses of etcd's members, in the order of `children`.
+    endpoints: Vec<SocketAddrV4>,
     synced: bool,
     children: Vec<Child>,
 }
@@ -105,7 +108,8 @@ impl Members {
         let directory = if synced { crate::disks::real_folder()? } else { directory };
         fs::create_dir_all(&directory)?;
         let nobody = SocketAddrV4::new([127, 0, 0, 1].into(), 0);
-        let mut members = Self { system, leader: nobody, directory, synced, children: Vec::new() };
+        let (endpoints, children) = (Vec::new(), Vec::new());
+        let mut members = Self { system, leader: nobody, directory, endpoints, synced, children };
         members.leader = match system {
             System::Redis => redis::start(&mut members, &program, replicas)?,
             System::Etcd => etcd::start(&mut members, &program)?,

@@ -125,7 +125,7 @@ pub(super) fn leader_us_per_op(rounds: &[Round]) -> f64 {
 }
 
 /// The middle one; of an even number the mean of the two in the middle.
-fn median(values: impl Iterator<Item = f64>) -> f64 {
+pub(super) fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
@@ -156,22 +156,27 @@ const HEADINGS: [&str; 12] = [
 #[must_use]
 pub fn table(rows: &[Row]) -> String {
     let lines = [HEADINGS.map(str::to_owned)].into_iter().chain(rows.iter().map(Row::cells));
-    let lines: Vec<[String; 12]> = lines.collect();
+    // Names to the left, numbers to the right.
+    markdown(&lines.map(Vec::from).collect::<Vec<_>>(), |column| column > 1)
+}
+
+/// A Markdown table whose first line has the headings. All lines have the same number of cells.
+pub(super) fn markdown(lines: &[Vec<String>], is_right_aligned: impl Fn(usize) -> bool) -> String {
     let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or(0);
     let mut text = String::new();
     for (number, line) in lines.iter().enumerate() {
         for (column, cell) in line.iter().enumerate() {
             let width = width(column);
-            // Names to the left, numbers to the right.
-            let _ = match column {
-                0 | 1 => write!(text, "| {cell:<width$} "),
-                _ => write!(text, "| {cell:>width$} "),
+            let _ = if is_right_aligned(column) {
+                write!(text, "| {cell:>width$} ")
+            } else {
+                write!(text, "| {cell:<width$} ")
             };
         }
         text.push_str("|\n");
         if number == 0 {
-            for column in 0..HEADINGS.len() {
-                let colon = if column > 1 { ":" } else { "-" };
+            for column in 0..line.len() {
+                let colon = if is_right_aligned(column) { ":" } else { "-" };
                 let _ = write!(text, "|{}{colon}", "-".repeat(width(column) + 1));
             }
             text.push_str("|\n");

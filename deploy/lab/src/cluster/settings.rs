@@ -11,7 +11,7 @@ use crate::network::Network;
 use crate::slowdown::stretched;
 
 impl Plan {
-    pub(super) fn settings(&self, network: Network) -> Settings {
+    pub(super) fn settings(&self, network: Network, timing: Option<TimingSettings>) -> Settings {
         let member = |node: u8| MemberSettings {
             id: node.into(),
             data: network.data(node).to_string(),
@@ -47,7 +47,7 @@ impl Plan {
             audit: self.audit,
             resources,
             limits,
-            timing: if self.bmv2 { bmv2::timing() } else { TimingSettings::default() },
+            timing: timing.or_else(|| self.bmv2.then(bmv2::timing)).unwrap_or_default(),
             ..GroupSettings::default()
         };
         let TimingSettings { heartbeat, election_min, election_max } = &mut group.timing;

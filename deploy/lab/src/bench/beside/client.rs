@@ -12,6 +12,7 @@ use stdio::println;
 use super::System;
 use super::etcd::Streams;
 use super::redis::Commands;
+use crate::bench::Options;
 use crate::floor::{FloorReport, sum_up};
 
 /// Silence after which nothing is expected any more.
@@ -54,15 +55,28 @@ pub(super) trait Speak {
     ) -> anyhow::Result<usize>;
 }
 
-struct Link {
-    stream: TcpStream,
-    speaks: Box<dyn Speak>,
+pub(super) struct Link {
+    pub(super) stream: TcpStream,
+    pub(super) speaks: Box<dyn Speak>,
     came: Vec<u8>,
-    out: Vec<u8>,
+    pub(super) out: Vec<u8>,
 }
 
 impl Link {
-    fn flush(&mut self) -> io::Result<()> {
+    pub(super) fn open(system: System, to: SocketAddrV4) -> anyhow::Result<Self> {
+        let stream = TcpStream::connect(to).with_context(|| format!("nobody is at {to}"))?;
+        stream.set_nodelay(true)?;
+        let speaks: Box<dyn Speak> = match system {
+            System::Redis => Box::new(Commands::default()),
+            System::Etcd => Box::new(Streams::default()),
+        };
+        let mut link = Self { stream, speaks, came: Vec::new(), out: Vec::new() };
+        link.speaks.greet(&mut link.out);
+        link.flush()?;
+        Ok(link)
+    }
+
+    pub(super) fn flush(&mut self) -> io::Result<()> {
         if !self.out.is_empty() {
             self.stream.write_all(&self.out)?;
             self.out.clear();
@@ -77,8 +91,17 @@ impl Link {
 ///
 /// When a connection fails, or nothing is heard for long.
 pub fn load(load: Load) -> anyhow::Result<FloorReport> {
+    load_with(load, &Options::default())
+}
+
+/// Like [`load`], over the number of connections that `options` asks for.
+///
+/// # Errors
+///
+/// When a connection fails or the server stops answering.
+pub fn load_with(load: Load, options: &Options) -> anyhow::Result<FloorReport> {
     let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-    let mut links = connect(&load)?;
+    let mut links = connect(&load, options.connections.unwrap_or(1))?;
     for (place, link) in links.iter().enumerate() {
         epoll::add(
             &epoll,
@@ -142,27 +165,14 @@ pub fn load(load: Load) -> anyhow::Result<FloorReport> {
 }
 
 /// Connections enough for all that is open.
-fn connect(load: &Load) -> anyhow::Result<Vec<Link>> {
+fn connect(load: &Load, connections: u32) -> anyhow::Result<Vec<Link>> {
     // `WAIT` holds up its connection; streams hold up none.
-    let count = if load.system == System::Redis { load.open } else { 1 };
-    let link = |_| {
-        let stream =
-            TcpStream::connect(load.to).with_context(|| format!("nobody is at {}", load.to))?;
-        stream.set_nodelay(true)?;
-        let speaks: Box<dyn Speak> = match load.system {
-            System::Redis => Box::new(Commands::default()),
-            System::Etcd => Box::new(Streams::default()),
-        };
-        let mut link = Link { stream, speaks, came: Vec::new(), out: Vec::new() };
-        link.speaks.greet(&mut link.out);
-        link.flush()?;
-        Ok(link)
-    };
-    (0..count).map(link).collect()
+    let count = if load.system == System::Redis { load.open } else { connections };
+    (0..count).map(|_| Link::open(load.system, load.to)).collect()
 }
 
 /// Reads what is there, without waiting: the connection is readable.
-fn read(link: &mut Link, ended: &mut Vec<(Duration, bool)>) -> anyhow::Result<()> {
+pub(super) fn read(link: &mut Link, ended: &mut Vec<(Duration, bool)>) -> anyhow::Result<()> {
     let had = link.came.len();
     link.came.resize(had + (1 << 14), 0);
     let count = link.stream.read(&mut link.came[had..])?;

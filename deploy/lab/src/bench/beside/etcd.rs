@@ -27,6 +27,7 @@ pub(super) fn start(members: &mut Members, program: &Path) -> anyhow::Result<Soc
         command.args(["--logger", "zap", "--log-level", "error"]);
         members.spawn(&mut command, &format!("{place}.log"))?;
     }
+    members.endpoints = clients.to_vec();
     members.until(|| {
         for client in clients {
             let answer = admin::request(None, (*client).into(), "POST", "/v3/maintenance/status")?;

@@ -1,0 +1,113 @@
+//! The options of `bench` that the frozen [`crate::cli::Bench`] has no field for.
+
+use clap::{Args, FromArgMatches as _, Parser};
+
+use super::LOAD_BESIDE;
+use super::failures::Case;
+
+/// The options of `bench` that each failure case chooses for itself.
+const FIXED_BY_CASES: [&str; 11] = [
+    "open",
+    "modes",
+    "places",
+    "rounds",
+    "seconds",
+    "request",
+    "reply",
+    "nodes",
+    "durability",
+    "in_kernel",
+    "clients",
+];
+
+/// More options of `bench`. The default is none.
+#[derive(Args, Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Add a row with this many clients that have one request open each: sessions, or connections with --beside.
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(2..=1_000))]
+    pub clients: Vec<u32>,
+    /// Measure packet loss, fail-over, overload, catch-up, long replies and many clients instead, and print each figure with its
+    /// aim. Most cases need root. Exits with 1 if a case failed.
+    #[arg(long, conflicts_with_all = FIXED_BY_CASES)]
+    pub failures: bool,
+    /// With --failures: the cases to run [default: all].
+    #[arg(long, value_enum, value_delimiter = ',', requires = "failures")]
+    pub cases: Vec<Case>,
+    /// With --failures: multiply durations, rounds and data sizes by this factor, 0.01 to 10. The aims apply at 1 [default: 1].
+    #[arg(long, value_name = "FACTOR", value_parser = scale, requires = "failures")]
+    pub scale: Option<f64>,
+    /// Connections to etcd, for the hidden command that loads it.
+    #[arg(skip)]
+    pub(super) connections: Option<u32>,
+}
+
+impl Options {
+    /// Parses the program's command line as `P`, which contains [`crate::cli::Cli`], with these options added.
+    ///
+    /// # Errors
+    ///
+    /// Those of clap: a usage error, or the text of `--help`.
+    pub fn parse_with<P: Parser>() -> Result<(P, Self), clap::Error> {
+        let matches = augment(P::command()).try_get_matches()?;
+        let options = match matches.subcommand() {
+            Some(("bench", bench)) => Self::from_arg_matches(bench)?,
+            Some((LOAD_BESIDE, load)) => {
+                Self { connections: load.get_one("connections").copied(), ..Self::default() }
+            }
+            _ => Self::default(),
+        };
+        Ok((P::from_arg_matches(&matches)?, options))
+    }
+}
+
+fn augment(command: clap::Command) -> clap::Command {
+    let connections = clap::Arg::new("connections")
+        .long("connections")
+        .help("Connections to etcd that share the open writes")
+        .value_parser(clap::value_parser!(u32).range(1..));
+    command.mut_subcommand(LOAD_BESIDE, |load| load.arg(connections)).mut_subcommand(
+        "bench",
+        |bench| {
+            // `augment_args` replaces the description with the comment on `Options`.
+            let about = bench.get_about().cloned().unwrap_or_default();
+            Options::augment_args(bench).about(about)
+        },
+    )
+}
+
+fn scale(text: &str) -> Result<f64, &'static str> {
+    let factor = text.parse().ok().filter(|factor| (0.01..=10.0).contains(factor));
+    factor.ok_or("must be a number from 0.01 to 10")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+    use clap::error::ErrorKind;
+
+    use super::*;
+    use crate::cli::Cli;
+
+    fn parse(line: &str) -> Result<Options, ErrorKind> {
+        let words = ["lab", "bench"].into_iter().chain(line.split_whitespace());
+        let matches =
+            augment(Cli::command()).try_get_matches_from(words).map_err(|error| error.kind())?;
+        Ok(Options::from_arg_matches(matches.subcommand().unwrap().1).unwrap())
+    }
+
+    #[test]
+    fn the_options_are_added_to_bench() {
+        augment(Cli::command()).debug_assert();
+        let options = parse("--failures --cases kill,replies --scale 0.5 --beside etcd").unwrap();
+        assert_eq!((options.cases, options.scale), (vec![Case::Kill, Case::Replies], Some(0.5)));
+        assert_eq!(parse("--clients 64").unwrap().clients, [64]);
+    }
+
+    #[test]
+    fn options_that_would_be_ignored_are_rejected() {
+        assert_eq!(parse("--failures --nodes 5").unwrap_err(), ErrorKind::ArgumentConflict);
+        assert_eq!(parse("--cases kill").unwrap_err(), ErrorKind::MissingRequiredArgument);
+        assert_eq!(parse("--failures --scale 0").unwrap_err(), ErrorKind::ValueValidation);
+    }
+}

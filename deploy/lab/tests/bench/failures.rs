@@ -1,0 +1,105 @@
+//! `bench --failures` at a small scale: every row is present, with a figure or a reason. No speed is checked.
+
+use std::process::{Command, Stdio};
+
+use hovercraft_lab::bench::System;
+use hovercraft_lab::network;
+use serde_json::Value;
+use testing::timely;
+
+use crate::support;
+
+/// Runs the command, checks that table, JSON and exit status agree, and returns the rows.
+fn bench(test: &str, arguments: &str) -> Vec<Value> {
+    let _alone = support::alone();
+    let name = format!("t{}-{test}", std::process::id());
+    let file = std::env::temp_dir().join(format!("{name}.json"));
+    let mut command = Command::new(support::program("hovercraft-lab"));
+    command.args(["--name", &name, "bench", "--failures", "--scale", "0.02", "--json"]).arg(&file);
+    let output = command.args(arguments.split_whitespace()).stdin(Stdio::null()).output().unwrap();
+    let table = String::from_utf8_lossy(&output.stdout);
+    println!("{table}{}", String::from_utf8_lossy(&output.stderr));
+    let rows: Vec<Value> = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    std::fs::remove_file(file).unwrap();
+    assert_eq!(table.lines().take_while(|line| !line.is_empty()).count(), rows.len() + 2);
+    for cell in cells(&rows) {
+        assert_ne!(cell["value"].is_number(), cell["error"].is_string(), "{cell}");
+    }
+    assert!(errors(&rows).all(|error| table.contains(error.trim_end())));
+    assert_eq!(output.status.code(), Some(errors(&rows).next().is_some().into()));
+    assert!(!support::directory(&name).exists(), "the lab's directory is left");
+    rows
+}
+
+/// The results of all systems.
+fn cells(rows: &[Value]) -> impl Iterator<Item = &Value> {
+    rows.iter().chain(rows.iter().flat_map(|row| row["beside"].as_object().unwrap().values()))
+}
+
+fn errors(rows: &[Value]) -> impl Iterator<Item = &str> {
+    cells(rows).filter_map(|cell| cell["error"].as_str())
+}
+
+fn cases(rows: &[Value]) -> Vec<&str> {
+    let mut cases: Vec<&str> = rows.iter().map(|row| row["case"].as_str().unwrap()).collect();
+    cases.dedup();
+    cases
+}
+
+/// Only a time limit may fail a figure. The reason then says "within".
+fn check_measured(rows: &[Value]) {
+    for error in errors(rows) {
+        assert!(error.contains(" within "), "{error}");
+        // To catch up under full load is a matter of speed, even on a quiet machine.
+        timely!(error.starts_with("under load: "), "{error}");
+    }
+}
+
+fn has_namespaces() -> bool {
+    network::namespaces_possible().inspect_err(|why| testing::skip(format_args!("{why:#}"))).is_ok()
+}
+
+#[test]
+fn a_few_cases_are_measured() {
+    let wanted: &[&str] = if has_namespaces() { &["loss", "kill"] } else { &["replies"] };
+    let rows = bench("few", &format!("--cases {}", wanted.join(",")));
+    assert_eq!(cases(&rows), wanted);
+    check_measured(&rows);
+}
+
+#[test]
+fn a_failed_case_is_shown_and_the_next_one_runs() {
+    let rows = bench("failed", "--cases replies,clients --node-program /nonexistent/node");
+    assert_eq!(cases(&rows), ["replies", "clients"]);
+    assert_eq!(
+        errors(&rows).filter(|error| error.contains("/nonexistent/node")).count(),
+        rows.len()
+    );
+}
+
+#[test]
+fn all_cases_are_measured() {
+    if !support::in_full() {
+        return testing::skip("runs with --long");
+    }
+    if !has_namespaces() {
+        return;
+    }
+    let is_installed =
+        |system: &System| system.check().inspect_err(|why| testing::skip(why)).is_ok();
+    let beside: Vec<System> =
+        [System::Redis, System::Etcd].into_iter().filter(is_installed).collect();
+    let arguments: Vec<String> =
+        beside.iter().map(|system| format!("--beside {}", system.word())).collect();
+    let rows = bench("all", &arguments.join(" "));
+    let all = ["loss", "kill", "silent", "overload", "snapshot", "backlog", "replies", "clients"];
+    assert_eq!(cases(&rows), all);
+    check_measured(&rows);
+    for system in beside {
+        let compared = rows.iter().filter(|row| row["beside"][system.word()].is_object());
+        let compared: Vec<Value> = compared.cloned().collect();
+        let expected: &[&str] =
+            if system == System::Etcd { &["kill", "silent", "clients"] } else { &["clients"] };
+        assert_eq!(cases(&compared), expected);
+    }
+}
