@@ -173,10 +173,9 @@ fn connect(load: &Load, connections: u32) -> anyhow::Result<Vec<Link>> {
 
 /// Reads what is there, without waiting: the connection is readable.
 pub(super) fn read(link: &mut Link, ended: &mut Vec<(Duration, bool)>) -> anyhow::Result<()> {
-    let had = link.came.len();
-    link.came.resize(had + (1 << 14), 0);
-    let count = link.stream.read(&mut link.came[had..])?;
-    link.came.truncate(had + count);
+    let mut buffer = [0; 1 << 14];
+    let count = link.stream.read(&mut buffer)?;
+    link.came.extend_from_slice(&buffer[..count]);
     if count == 0 {
         bail!("the server has closed the connection");
     }
