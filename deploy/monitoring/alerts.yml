@@ -158,7 +158,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Member {{ $labels.instance }} of {{ $labels.job }} has as many requests to execute as its log may hold, and takes no more.
+          summary: Member {{ $labels.instance }} of {{ $labels.job }} has more requests to execute than it can serve, and refuses new ones.
           description: >-
             If all members say so, send less, or raise `resources.in_system_max` and `resources.log_entries`. If it is this one alone, its
             machine is slower than the others.

@@ -31,6 +31,7 @@ pub mod replier;
 mod router;
 pub mod snapshot;
 pub mod spans;
+mod spare;
 pub mod store;
 pub mod strangers;
 pub mod switch;

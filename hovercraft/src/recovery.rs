@@ -1,7 +1,7 @@
 //! Asking other nodes for bodies that the log names and this node has not (HovercRaft, "recovery"; design HC1a, HC6c).
 //!
 //! A body is asked for a moment after it was missed (its copy from the client may be just behind the append), then again and
-//! again, a different node each time, until it came or nobody wants it any more. Bodies are asked for in the order of the log,
+//! again, a different node each time, until it has arrived or is no longer needed. Bodies are asked for in the order of the log,
 //! as many chunks at a time as a congestion window allows (HC21a).
 
 use core::time::Duration;

@@ -25,6 +25,7 @@ use std::collections::VecDeque;
 
 use crate::QUEUE_MIN;
 use crate::entry::EntryKind;
+use crate::spare::SpareBoxes;
 use crate::totals::totals;
 
 mod kept;
@@ -113,6 +114,7 @@ pub struct Store {
     waiting_bytes: usize,
     kept: VecDeque<(LogIndex, u32)>,
     burst: u64,
+    spare: SpareBoxes<Origin>,
     /// Totals.
     pub counters: StoreCounters,
 }
@@ -146,6 +148,7 @@ impl Store {
         };
         Self {
             settings,
+            spare: SpareBoxes::new(empty.origin),
             slots: vec![empty; slots],
             free: (0..settings.bodies_max).rev().collect(),
             places: Places::new(slots),
@@ -259,7 +262,7 @@ impl Store {
                 slot.origin = origin;
             }
         } else if again {
-            slot.again = Some(Box::new(origin));
+            self.spare.put(&mut slot.again, origin);
             if slot.pins == 0 {
                 self.wait_again(at.0);
             }
@@ -269,9 +272,9 @@ impl Store {
     /// Who asked again waits, if there is room; true when it does.
     #[cold]
     fn wait_again(&mut self, at: u32) -> bool {
-        let again = self.slots[at as usize].again.take();
+        let again = self.spare.take(&mut self.slots[at as usize].again);
         let Some(origin) = again.filter(|_| self.has_room(0)) else { return false };
-        self.slots[at as usize].origin = *origin;
+        self.slots[at as usize].origin = origin;
         self.enqueue(at);
         true
     }
@@ -286,7 +289,7 @@ impl Store {
         assert!(slot.used, "S1: only a body that is here can be pinned");
         slot.pins += 1;
         slot.logged_at = index;
-        slot.again = None;
+        self.spare.take(&mut slot.again);
     }
 
     /// The entry that named this body was cut off, the newest first: back to waiting, with its age (HC8), in its old order and

@@ -30,17 +30,15 @@ impl Recovery {
         if now < self.due {
             return None;
         }
+        if self.scanned == 0 {
+            self.detect_losses(now);
+        }
         while self.scanned < self.wants.len() {
             let at = self.scanned;
-            if self.due_of(&self.wants[at]) > now {
+            let want = &mut self.wants[at];
+            if want.asked != 0 || want.next_ask > now {
                 self.scanned += 1;
                 continue;
-            }
-            let want = &mut self.wants[at];
-            let lost = core::mem::take(&mut want.asked).count_ones();
-            if lost > 0 {
-                self.in_flight -= lost;
-                self.window.lost(now, lost);
             }
             let rotation = (0..NodeId::MAX_NODES).map(|n| (want.turn + n) % NodeId::MAX_NODES);
             let Some(to) = rotation.filter_map(NodeId::new).find(|&node| peers.contains(node))
@@ -61,11 +59,37 @@ impl Recovery {
         }
         // What waits for room in the window is woken by an answer, or by a timeout of what is in flight.
         let scanned = core::mem::take(&mut self.scanned);
+        let scanned_or_in_flight = self.wants.iter().take(scanned.max(self.in_flight_end()));
         let timers =
-            self.wants.iter().enumerate().filter(|(at, want)| *at < scanned || want.asked != 0);
+            scanned_or_in_flight.enumerate().filter(|(at, want)| *at < scanned || want.asked != 0);
         let due = timers.map(|(_, want)| self.due_of(want)).min();
         self.due = due.unwrap_or(Instant::MAX).max(now + Duration::from_micros(50));
         None
+    }
+
+    /// Takes overdue requests out of the window.
+    fn detect_losses(&mut self, now: Instant) {
+        let mut lost = 0;
+        for at in 0..self.in_flight_end() {
+            if self.wants[at].asked != 0 && self.due_of(&self.wants[at]) <= now {
+                lost += core::mem::take(&mut self.wants[at].asked).count_ones();
+            }
+        }
+        if lost > 0 {
+            self.in_flight -= lost;
+            self.window.lost(now, lost);
+        }
+    }
+
+    /// No body from this place on has chunks in flight.
+    fn in_flight_end(&self) -> usize {
+        let mut left = self.in_flight;
+        let mut has_more = |want: &&Want| {
+            let before = left;
+            left -= want.asked.count_ones();
+            before > 0
+        };
+        self.wants.iter().take_while(&mut has_more).count()
     }
 
     /// A request in flight is lost when a later one was answered and it is overdue, or when nothing arrives any more.

@@ -125,3 +125,20 @@ fn a_long_body_is_fetched_from_one_node_within_the_window() {
     assert_eq!(counts, [32, 48, 64, 56]);
     assert_eq!(body.unwrap().len(), 200 * 1_280);
 }
+
+#[test]
+fn hc21a_lost_requests_make_room_for_a_body_that_is_earlier_in_the_log() {
+    let mut pool = Pool::new(1 << 20);
+    let mut recovery = Recovery::new(64, 7);
+    for hash in 0..40 {
+        recovery.want(ms(0), key(hash), 10, node(1), INDEX.plus(1 + hash), &mut pool);
+    }
+    let asked = |recovery: &mut Recovery, now| -> Vec<u64> {
+        let asks = core::iter::from_fn(|| recovery.poll(ms(now), PEERS, EPOCH, PATIENCE));
+        asks.map(|ask| ask.wanted.hash).collect()
+    };
+    assert_eq!(asked(&mut recovery, 1), (0..32).collect::<Vec<_>>(), "one window, in order");
+    recovery.want(ms(1), key(99), 10, node(1), INDEX, &mut pool);
+    assert_eq!(asked(&mut recovery, 2), []);
+    assert_eq!(asked(&mut recovery, 3)[..2], [99, 0]);
+}

@@ -13,10 +13,15 @@ use crate::entry::{EntryKind, Request};
 use crate::recovery::{Ask, LostBody};
 use crate::store::{BodyKey, Origin};
 use crate::trace::Phase;
-use crate::wire::{BodyQuestion, Chunk, Head, PACKET_MAX, WANTED_MAX, Wanted, body_hash};
+use crate::wire::{
+    BodyQuestion, CHUNK_LEN, Chunk, Head, PACKET_MAX, WANTED_MAX, Wanted, body_hash,
+};
 
 /// Committed entries beyond a missing body that make a snapshot the shorter way.
 pub(super) const FAR: u64 = 64;
+
+/// A short chunk costs its source as much as one of this many bytes.
+const CHUNK_COST_MIN: usize = CHUNK_LEN / 4;
 
 impl Replica {
     /// Of the entries after `previous`, the bodies that are not here are asked for.
@@ -106,7 +111,7 @@ impl Replica {
         let (origin, body) = (self.store.origin(at), self.store.body(at));
         let mut packet = [0; PACKET_MAX];
         for chunk in wanted.iter() {
-            if self.chunks_left == 0 {
+            if self.chunk_bytes_left == 0 {
                 return self.counters.recovery_throttled += 1;
             }
             let client = if key.id.session == 0 { key.id.client } else { origin.client };
@@ -115,7 +120,8 @@ impl Replica {
             let Some(chunk) = chunk.filter(|chunk| chunk.len == wanted.len) else { return };
             let len = self.encoder.body_chunk(&mut packet, &head, &chunk);
             self.outbox.to_nodes(NodeSet::only(to.id), &packet[..len], Seq::ZERO);
-            self.chunks_left -= 1;
+            let cost = chunk.bytes.len().max(CHUNK_COST_MIN);
+            self.chunk_bytes_left = self.chunk_bytes_left.saturating_sub(cost);
             self.counters.chunks_sent += 1;
         }
     }

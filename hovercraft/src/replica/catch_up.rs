@@ -32,6 +32,8 @@ const EXPECTED: Duration = Duration::from_secs(2);
 const LOG_LASTS: Duration = Duration::from_secs(30);
 /// K2: entries per second that are allowed even by a small log. Such a log should be made larger instead.
 const RATE_MIN: u64 = 1_000;
+/// K3: the longest catch-up that slows writers.
+const THROTTLE_MAX: Duration = Duration::from_secs(600);
 /// K3: the pause after a catch-up, as a multiple of its length.
 const REST: u32 = 4;
 /// Slowed writers are served this often.
@@ -59,6 +61,8 @@ struct Returning {
     progress: (u64, Instant),
     /// When it was last far behind.
     behind_at: Instant,
+    /// When it last waited for a snapshot.
+    fetched_at: Instant,
     report_at: Instant,
 }
 
@@ -103,6 +107,8 @@ impl Replica {
         let parsed = wire::parse_notice(arrival.bytes, self.encoder.key()).or_else(by_second);
         let Some((head, notice)) = parsed else { return false };
         let is_member = self.life == Life::Member && self.hear_member(&head, arrival).is_some();
+        // HC13: a recorded notice slows nobody.
+        let is_recent = head.log_time_us + micros(OVER_AFTER) >= self.log_time_us(now);
         match notice {
             Notice::SnapshotPending(stream)
                 if is_member && self.snapshots.fetch.pending(now, head.sender.id, stream) =>
@@ -111,7 +117,7 @@ impl Replica {
                 self.catch_up.pending += 1;
             }
             Notice::CatchingUp(term, needs)
-                if is_member && term == self.core.term() && self.leads() =>
+                if is_member && is_recent && term == self.core.term() && self.leads() =>
             {
                 self.on_catching_up(now, head.sender, needs);
             }
@@ -133,6 +139,7 @@ impl Replica {
             stream: (None, commit),
             progress: (progress, Instant::ZERO),
             behind_at: now,
+            fetched_at: now,
             report_at: now,
         });
         returning.report_at = now + REPORT_EVERY;
@@ -142,11 +149,16 @@ impl Replica {
         if returning.progress.0 != progress || fetch.is_building() {
             returning.progress = (progress, now);
         }
+        if !fetch.is_idle() {
+            returning.fetched_at = now;
+        }
         if !fetch.is_idle() || commit > last.plus(FAR) {
             returning.behind_at = now;
         }
         // Until the requests that it holds in vain have expired, it has no room for a full load.
-        if now >= returning.behind_at + self.limits.unordered_expiry {
+        let keeps_up = now >= returning.behind_at + self.limits.unordered_expiry;
+        // K3: a node that is still far behind so long after its snapshot is simply slow, or far away.
+        if keeps_up || now >= returning.fetched_at + LOG_LASTS {
             return self.catch_up.returning = None;
         }
         let needs = if fetch.is_idle() { last } else { returning.stream.1 };
@@ -170,14 +182,14 @@ impl Replica {
         }
     }
 
-    /// Ends the throttle when its follower no longer reports, or when it has lasted as long as K2 makes the log last.
+    /// Ends the throttle when its follower no longer reports, or when it has lasted too long (K3).
     fn expire_throttle(&mut self, now: Instant) {
         let Some(Throttle { member, since, heard, needs, .. }) = self.catch_up.throttle else {
             return;
         };
         let is_overtaken = self.core.last_index().since(needs) > self.log_capacity();
-        if now >= heard + OVER_AFTER || (is_overtaken && now >= since + LOG_LASTS) || !self.leads()
-        {
+        let longest = if is_overtaken { LOG_LASTS } else { THROTTLE_MAX };
+        if now >= heard + OVER_AFTER || now >= since + longest || !self.leads() {
             self.catch_up.throttle = None;
             self.catch_up.resting = Some((member, heard + heard.saturating_sub(since) * REST));
         }

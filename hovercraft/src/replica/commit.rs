@@ -90,7 +90,7 @@ impl Replica {
     fn decide(&mut self, index: LogIndex, request: &Request, answers: bool) {
         let meta = self.meta.get_mut(index).expect("an unapplied entry has its meta");
         let EntryMeta { body, arrived, adds, .. } = *meta;
-        let asked_again = meta.asked_again.take();
+        let asked_again = self.spare_askers.take(&mut meta.asked_again);
         let answer = answers.then(|| AnswerTo {
             // HC3e: behind some NATs each node sees another address.
             client: body.and_then(|body| self.store.sender(body)).unwrap_or(request.client),
@@ -104,9 +104,7 @@ impl Replica {
         let misread = self.planted_misreading(request, body);
         let request = misread.as_ref().unwrap_or(request);
         let cancels = self.is_cancellation(request, body);
-        if let Some(to) =
-            answer.filter(|_| cancels).or(asked_again.as_deref().filter(|_| cancels).copied())
-        {
+        if let Some(to) = answer.or(asked_again).filter(|_| cancels) {
             self.confirm_cancellation(request, &to);
         }
         let decision = self.table.decide(index, request, &self.limits, self.cluster_id);
@@ -182,11 +180,11 @@ impl Replica {
 
     /// Queues the command of an entry, and the answer to whoever asked again meanwhile (HC7d).
     #[inline]
-    fn give(&mut self, index: LogIndex, command: Command, asked_again: Option<Box<AnswerTo>>) {
+    fn give(&mut self, index: LogIndex, command: Command, asked_again: Option<AnswerTo>) {
         self.pending.push_back(index);
         self.command(command);
         if let Some(to) = asked_again {
-            self.command(Command::Also(*to));
+            self.command(Command::Also(to));
         }
     }
 

@@ -57,6 +57,7 @@ use std::collections::VecDeque;
 
 use crate::audit::AuditEntry;
 use crate::birth::Birth;
+use crate::command::AnswerTo;
 use crate::entry::Request;
 use crate::forwards::Forwards;
 use crate::limits::Limits;
@@ -68,6 +69,7 @@ use crate::parked::Parked;
 use crate::recovery::Recovery;
 use crate::replier::Repliers;
 use crate::spans::{Span, Spans};
+use crate::spare::SpareBoxes;
 use crate::store::{BodyRef, Store};
 use crate::table::Table;
 use crate::totals::Refusals;
@@ -153,8 +155,8 @@ pub type Core = Raft<Request, GroupConfig>;
 
 /// Bytes of packets between two drains of the outputs.
 const OUTBOX_BYTES: usize = 4 << 20;
-/// Chunks of bodies given to other nodes per turn: bounds what recovery costs a leader (HC6c). It is one full congestion window.
-const CHUNKS_PER_TURN: u32 = 512;
+/// Bytes of bodies given to other nodes per turn: bounds what recovery costs a leader (HC6c).
+const CHUNK_BYTES_PER_TURN: usize = 128 * crate::wire::CHUNK_LEN;
 
 /// Others who speak differently, each the last one, for the operator.
 #[derive(Clone, Copy, Debug, Default)]
@@ -217,6 +219,7 @@ pub struct Replica {
     table: Table,
     repliers: Repliers,
     meta: LogMeta,
+    spare_askers: SpareBoxes<AnswerTo>,
     heard: Heard,
     /// The log time that it told last as leader, with the moment and the term.
     own_time: Option<((Instant, Term), u64)>,
@@ -255,7 +258,7 @@ pub struct Replica {
     wants_configuration: bool,
     /// Own time at which it last took the lead (HC7e).
     elected_at: Instant,
-    chunks_left: u32,
+    chunk_bytes_left: usize,
     tail_probe: TailProbe,
     overload: Overload,
     catch_up: CatchUp,
@@ -312,6 +315,7 @@ impl Replica {
             table: Table::new(&settings.group.limits, settings.seed),
             repliers: Repliers::new(settings.replier_policy(), settings.bound, settings.seed),
             meta: LogMeta::new(settings.log_entries as usize),
+            spare_askers: SpareBoxes::new(AnswerTo::default()),
             heard: Heard::default(),
             own_time: None,
             eligible: ((LogIndex::ZERO, u64::MAX), NodeSet::EMPTY),
@@ -333,7 +337,7 @@ impl Replica {
             lost_body: None,
             wants_configuration: false,
             elected_at: now,
-            chunks_left: CHUNKS_PER_TURN,
+            chunk_bytes_left: CHUNK_BYTES_PER_TURN,
             tail_probe: TailProbe::default(),
             overload: Overload::default(),
             catch_up: CatchUp::default(),

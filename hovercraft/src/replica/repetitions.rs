@@ -153,7 +153,7 @@ impl Replica {
     fn note(&mut self, index: LogIndex, asker: AnswerTo) {
         let leads = self.leads();
         if let Some(meta) = self.meta.get_mut(index).filter(|_| leads) {
-            meta.asked_again = Some(Box::new(asker));
+            self.spare_askers.put(&mut meta.asked_again, asker);
             self.counters.repetitions_noted += 1;
         }
     }

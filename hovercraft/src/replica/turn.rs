@@ -2,7 +2,7 @@
 
 use r2p2::Instant;
 
-use super::{CHUNKS_PER_TURN, Life, Mode, Replica};
+use super::{CHUNK_BYTES_PER_TURN, Life, Mode, Replica};
 use crate::outbox::Output;
 
 impl Replica {
@@ -12,7 +12,7 @@ impl Replica {
         if self.is_silenced() {
             return;
         }
-        self.chunks_left = CHUNKS_PER_TURN;
+        self.chunk_bytes_left = CHUNK_BYTES_PER_TURN;
         if core::mem::take(&mut self.unpark_due) {
             self.unpark(now);
         }

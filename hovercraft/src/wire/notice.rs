@@ -52,3 +52,31 @@ impl Encoder {
         self.begin(packet).finish(kind, head, raw)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raft_core::ids::{Incarnation, Member, NodeId};
+
+    use super::*;
+    use crate::wire::{HEAD_LEN, PACKET_MAX, Way, WireError, parse};
+
+    #[test]
+    fn notices_have_their_documented_bytes_and_need_the_mac() {
+        let sender = Member { id: NodeId::new(2).unwrap(), incarnation: Incarnation::from_wire(9) };
+        let (way, applied) = (Way::Direct, LogIndex::ZERO);
+        let head = Head { way, sender, cluster_id: 7, log_time_us: 0, applied, state_hash: 4 };
+        let catching_up = Notice::CatchingUp(Term::from_wire(3), LogIndex::from_wire(5));
+        let (key, mut packet) = (MacKey::derive(&[1; 32]), [0; PACKET_MAX]);
+        for (notice, r2p2, kind, at) in
+            [(Notice::SnapshotPending(5), 0x61, 26, 79), (catching_up, 0x71, 27, 47)]
+        {
+            let len = Encoder::new(None).notice(&mut packet, &head, notice);
+            assert_eq!((len, packet[2], packet[9], packet[at]), (HEAD_LEN, r2p2, kind, 5));
+            assert_eq!(parse(&packet[..len], None).err(), Some(WireError::Kind(kind)));
+            assert_eq!(parse_notice(&packet[..=len], None), None);
+            assert_eq!(parse_notice(&packet[..len], Some(&key)), None);
+            let len = Encoder::new(Some(key.clone())).notice(&mut packet, &head, notice);
+            assert_eq!(parse_notice(&packet[..len], Some(&key)), Some((head, notice)));
+        }
+    }
+}

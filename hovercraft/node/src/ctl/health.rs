@@ -294,7 +294,7 @@ fn remedy(check: &str) -> &'static str {
         "stays" => {
             "wait: it ends when the others can do without it, or `stop_wait` is over; a second signal ends it at once"
         }
-        "room" => "less load, or more of `resources` in the file; a member that lags holds the log",
+        "room" => "less load, or a faster service; more of `resources` helps against peaks only",
         _ => "its log says more",
     }
 }

@@ -120,9 +120,11 @@ fn a_short_log_is_enlarged(on_disk: bool) {
         return;
     };
     site.serve();
-    site.write_bulk(60);
+    site.write_bulk(150);
     site.stop(&[3]);
-    site.network().drop_packets(3, "ip length > 1000 limit rate over 200 kbytes/second");
+    // The snapshot takes seconds, and writers are not slowed below 1,000 entries a second.
+    let slow = "ip daddr 10.77.0.3 ip length > 1000 limit rate over 200 kbytes/second";
+    site.network().drop_packets(3, slow);
     increment(&mut site.files.client(), b"load", 2_000);
     site.start(&[3]);
     under_load(&site, || drop(site.advises(3, "log", "send less until it has caught up")));

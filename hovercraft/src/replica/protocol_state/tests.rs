@@ -142,7 +142,7 @@ fn counters_seeds_audits_and_places_do_not_enter() {
     assert_eq!(other.counters.bad_packets, one.counters.bad_packets + 1);
     other.settings.seed += 1;
     other.audit.clear();
-    other.chunks_left = 1;
+    other.chunk_bytes_left = 1;
     // A body that came and went leaves another slot behind.
     let key = BodyKey { id: r2p2::request_id::RequestId::default(), hash: 77 };
     other.take_body(now, key, Body::default());

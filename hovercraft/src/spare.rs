@@ -1,0 +1,37 @@
+//! Boxes that are used again, so that a retry allocates nothing on a warm node.
+
+/// So many are made at the start, and so many are kept at most.
+const FIRST: usize = 64;
+const KEPT_MAX: usize = 4_096;
+
+#[derive(Clone, Debug)]
+pub(crate) struct SpareBoxes<T> {
+    #[allow(clippy::vec_box, reason = "the boxes are what is kept")]
+    boxes: Vec<Box<T>>,
+}
+
+impl<T: Copy> SpareBoxes<T> {
+    pub(crate) fn new(filler: T) -> Self {
+        Self { boxes: vec![Box::new(filler); FIRST] }
+    }
+
+    /// Puts a value into a place, in the box that is there if there is one.
+    pub(crate) fn put(&mut self, place: &mut Option<Box<T>>, value: T) {
+        **place.get_or_insert_with(|| self.boxes.pop().unwrap_or_else(|| Box::new(value))) = value;
+    }
+
+    /// Takes the value out of a place, and keeps its box.
+    #[inline(always)]
+    pub(crate) fn take(&mut self, place: &mut Option<Box<T>>) -> Option<T> {
+        place.take().map(|used| self.keep(used))
+    }
+
+    #[cold]
+    fn keep(&mut self, used: Box<T>) -> T {
+        let value = *used;
+        if self.boxes.len() < KEPT_MAX {
+            self.boxes.push(used);
+        }
+        value
+    }
+}
