@@ -1,7 +1,7 @@
 //! One thread's connections to the cluster: a socket and a session each, waited for together; or one on another queue.
 //!
 //! Invariants:
-//! - X1. Every connection takes a turn at least once per `Connections::tick`, and at once when a packet is there or its deadline has come.
+//! - X1. A connection takes a turn when a packet is there or its deadline has come. Each turn costs a system call.
 //! - X2. Requests are spread over the connections in turn; one whose window is full is passed over.
 
 use core::net::SocketAddr;
@@ -110,7 +110,7 @@ fn connect(
 }
 
 impl Connections {
-    /// Connects `count` clients for `thread`; `tick` bounds how late a repetition may be.
+    /// Connects `count` clients for `thread`; `tick` bounds how long a turn waits.
     ///
     /// # Errors
     ///
@@ -174,8 +174,8 @@ impl Connections {
 
     fn of(clients: Vec<AnyClient>, watch: Option<OwnedFd>, tick: Duration) -> Self {
         let mut connections = Self {
-            deadlines: vec![Instant::MAX; clients.len()],
-            earliest: Instant::MAX,
+            deadlines: vec![Instant::ZERO; clients.len()],
+            earliest: Instant::ZERO,
             clients,
             watch,
             events: Vec::with_capacity(READY_MAX),
@@ -242,20 +242,17 @@ impl Connections {
     }
 
     /// Waits at most `for_at_most` for a packet, then lets every connection that has something to do take a turn (X1)
-    /// and gives each completion, with its connection's place, to `take`. Whether this was a tick, at which all did.
+    /// and gives each completion, with its connection's place, to `take`. Whether a tick has passed.
     pub fn turn(&mut self, for_at_most: Duration, mut take: impl FnMut(usize, Completion)) -> bool {
         let now = self.clients[0].now();
         let ticks = now >= self.ticked_at + self.tick;
         if ticks {
             self.ticked_at = now;
-            self.ready.clear();
-            self.ready.extend(0..self.clients.len());
-        } else {
-            let next = (self.ticked_at + self.tick).min(self.earliest).saturating_sub(now);
-            self.look(for_at_most.min(next));
-            if self.earliest <= now {
-                self.add_due(now);
-            }
+        }
+        let next = (self.ticked_at + self.tick).min(self.earliest).saturating_sub(now);
+        self.look(if ticks { Duration::ZERO } else { for_at_most.min(next) });
+        if self.earliest <= now {
+            self.add_due(now);
         }
         for place in self.ready.drain(..) {
             self.clients[place].turn_with(

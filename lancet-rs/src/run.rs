@@ -27,14 +27,8 @@ use crate::stop::Stop;
 /// Time between the last thread's connecting and the first request.
 const LEAD: Duration = Duration::from_millis(20);
 
-/// How late a thread may find that a request is to be repeated.
+/// How often a thread adds up its counts of packets.
 const TICK: Duration = Duration::from_millis(1);
-
-/// The same where requests take several packets, which are paced.
-const TICK_OF_LONG: Duration = Duration::from_micros(200);
-
-/// Longest request of one packet, in bytes (wire.md 6).
-const SHORT_MAX: u64 = 1_440;
 
 /// How long the cluster may take to open a session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -204,8 +198,7 @@ impl<'a> Opening<'a> {
             clock,
             ..Options::default()
         };
-        let tick = if plan.workload.request_max() > SHORT_MAX { TICK_OF_LONG } else { TICK };
-        Self { plan, thread, options, tick, stop }
+        Self { plan, thread, options, tick: TICK, stop }
     }
 }
 

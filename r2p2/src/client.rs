@@ -237,7 +237,7 @@ impl Client {
             one.zip(other).map(|(one, other)| one.min(other)).or(one).or(other)
         };
         let own = first(self.requests.deadline(), first(opening, question));
-        let own = first(own, first(self.loss_deadline(), self.shed_deadline()));
+        let own = first(own, first(self.loss_deadline(), self.congestion_deadline()));
         if self.long.is_empty() && self.reassembly.is_empty() {
             return own;
         }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod client_scripts;
+mod feedback;
 mod long_messages;
 mod lossy_channel;
 mod plain_ids;

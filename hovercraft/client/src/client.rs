@@ -303,7 +303,8 @@ impl<Q: Queue> Client<Q> {
             let now = queue.now();
             let received =
                 queue.receive_each(|packet| endpoint.receive(now, packet.from, packet.bytes));
-            if received == 0 {
+            // Without an open request, another system call would most likely find nothing.
+            if received == 0 || endpoint.open() == 0 {
                 break;
             }
         }

@@ -6,8 +6,9 @@
 //!
 //! Invariants:
 //! - G1. While there is a window, a request is not sent if too little of its timeout is left. It ends as not sent.
-//! - G2. Once a request has ended so, the load is evidently more than the cluster can serve in time. Until that is over, unsent requests
-//!   wait only briefly, so that those which are sent have a low latency.
+//! - G2. The load is more than the cluster can serve in time when a request has ended so, or when requests keep coming while the
+//!   backlog already takes longer than their timeout. Until that is over, unsent requests wait only briefly, so that those which are
+//!   sent have a low latency.
 //! - G3. A refused request that runs out of time is [cancelled](crate::cancel). Only the oldest open request is, because the
 //!   cancellation's floor also gives up all below it.
 
@@ -38,7 +39,10 @@ pub(super) struct Congestion {
     shrunk_at: Instant,
     /// The count of answers when it last changed.
     answered: u64,
-    /// When a request was last dropped unsent.
+    /// Since when answers have come without a long pause, and when the last one came. Each with the count of answers then.
+    began: (Instant, u64),
+    latest: (Instant, u64),
+    /// When G2 last held.
     shed_at: Option<Instant>,
     /// No request below this number is held back.
     released: u64,
@@ -66,6 +70,8 @@ impl Client {
             pause,
             shrunk_at: Instant::ZERO,
             answered,
+            began: (now, answered),
+            latest: (now, answered),
             shed_at: None,
             released: u64::MAX,
             cancels: None,
@@ -111,6 +117,17 @@ impl Client {
     /// Before anything is sent: lets the window grow, drops what is too late, and releases what the window has room for.
     #[inline(never)]
     pub(super) fn follow_congestion(&mut self) {
+        let (now, answered, reserve) = (self.now, self.counters.answered, self.reserve());
+        if let Some(congestion) = self.congestion.as_mut().filter(|it| it.latest.1 < answered) {
+            // An outage says nothing about the rate that follows it.
+            if now > congestion.latest.0 + reserve / 2 {
+                congestion.began = (now, answered);
+            }
+            congestion.latest = (now, answered);
+        }
+        if self.is_backlog_hopeless() {
+            self.congestion.iter_mut().for_each(|congestion| congestion.shed_at = Some(self.now));
+        }
         while let Some(place) = self.requests.oldest_fresh()
             && self.shed_deadline().is_some_and(|due| due <= self.now)
         {
@@ -119,7 +136,6 @@ impl Client {
         }
         let Some(congestion) = &mut self.congestion else { return };
         let quiet = congestion.pause * QUIET;
-        congestion.shed_at = congestion.shed_at.filter(|&at| self.now < at + quiet);
         let is_quiet = self.now >= congestion.shrunk_at + quiet;
         if self.counters.answered - congestion.answered >= congestion.window {
             congestion.answered = self.counters.answered;
@@ -134,13 +150,42 @@ impl Client {
         }
     }
 
-    /// When the oldest unsent request is dropped (G1, G2).
-    pub(super) fn shed_deadline(&self) -> Option<Instant> {
+    /// G2: whether the newest request has just come, and would time out at the rate of the answers so far.
+    fn is_backlog_hopeless(&self) -> bool {
+        let (Some(congestion), Some(oldest), Some(newest)) = (
+            &self.congestion,
+            self.requests.oldest_fresh(),
+            self.requests.find(self.numbers.newest()),
+        ) else {
+            return false;
+        };
+        let timeout = self.config.give_up_after;
+        let waited =
+            |place| (self.now + timeout).saturating_sub(self.requests.get(place).give_up_at);
+        if waited(oldest) < self.reserve() || waited(newest) > congestion.pause {
+            return false;
+        }
+        let (began, latest) = (congestion.began, congestion.latest);
+        let (elapsed, answered) = (latest.0.saturating_sub(began.0), latest.1 - began.1);
+        let needed = self.requests.len() as u128 * elapsed.as_micros();
+        elapsed >= self.reserve() && needed > u128::from(answered) * timeout.as_micros()
+    }
+
+    /// When [`Self::follow_congestion`] has to be called at the latest. It is late on purpose, so that one wake-up drops many requests.
+    #[inline]
+    pub(super) fn congestion_deadline(&self) -> Option<Instant> {
+        let pause = self.congestion.as_ref()?.pause;
+        Some(self.shed_deadline()? + pause)
+    }
+
+    /// From when the oldest unsent request is dropped (G1, G2).
+    fn shed_deadline(&self) -> Option<Instant> {
         let congestion = self.congestion.as_ref()?;
         let open = self.requests.get(self.requests.oldest_fresh()?);
         let late = open.give_up_at.saturating_sub(self.reserve());
         let submitted = open.give_up_at.saturating_sub(self.config.give_up_after);
-        let brief = congestion.shed_at.map(|_| submitted + congestion.pause * BRIEFLY);
+        let sheds = congestion.shed_at.filter(|&at| submitted < at + congestion.pause * QUIET);
+        let brief = sheds.map(|_| submitted + congestion.pause * BRIEFLY);
         (!open.closes).then(|| brief.map_or(late, |brief| brief.min(late)))
     }
 
@@ -173,9 +218,8 @@ impl Client {
             let held = self.requests.find(number).filter(|&at| self.requests.get(at).is_held);
             let Some(place) = held else { continue };
             self.requests.get_mut(place).is_held = false;
-            if !self.holds_back(place) {
-                self.requests.repeat(place);
-            } else if self.requests.get(place).is_held {
+            self.on_due(place);
+            if self.requests.find(number).is_some_and(|at| self.requests.get(at).is_held) {
                 return; // It is cancelled when it has become the oldest.
             }
         }

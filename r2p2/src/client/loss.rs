@@ -61,6 +61,8 @@ pub(super) struct Loss {
     newest: Sent,
     /// At this time, whatever was sent before this transmission counts as lost.
     gap: Option<(Instant, Sent)>,
+    /// The transmission of the last such gap.
+    handled: Sent,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +85,7 @@ impl Loss {
             answered_at: Instant::ZERO,
             newest: (Instant::ZERO, 0),
             gap: None,
+            handled: (Instant::ZERO, 0),
         }
     }
 
@@ -127,11 +130,14 @@ impl Client {
             return;
         }
         if let Some((_, before)) = self.loss.gap.take_if(|(due, _)| *due <= self.now) {
+            self.loss.handled = before;
             self.retry_sent_before(before);
         }
         let Some(place) = self.oldest_sent() else { return };
         let open = self.requests.get(place);
-        if self.loss.gap.is_none() && (open.sent_at, open.number) < self.loss.newest {
+        if self.loss.gap.is_none()
+            && (open.sent_at, open.number).max(self.loss.handled) < self.loss.newest
+        {
             // Answers come from several nodes, so they overtake each other.
             let wait = Duration::from_nanos(self.loss.margin / 2).max(self.loss.rtt.smoothed() / 4);
             self.loss.gap = Some((self.now + wait, self.loss.newest));

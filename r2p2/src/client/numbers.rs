@@ -118,6 +118,11 @@ impl Numbers {
         self.floor
     }
 
+    /// The number that was given out last.
+    pub(super) fn newest(&self) -> u64 {
+        self.next - 1
+    }
+
     /// Session: the lowest number from `from` on that was given out and has not ended.
     pub(super) fn open_from(&self, from: u64) -> Option<u64> {
         let mut number = from.max(self.floor);

@@ -18,10 +18,6 @@ impl Plan {
             admin: network.admin(node).to_string(),
         };
         let (mut resources, mut limits) = (ResourceSettings::default(), LimitSettings::default());
-        if self.mode == Mode::Unreplicated {
-            // Without a log each request is remembered for a second: the default would bound the rate.
-            limits.plain_ids_max = 1 << 21;
-        }
         if let Some(log) = self.small_log.map(u64::from) {
             (resources.log_entries, resources.unordered_max) = (log, log / 4);
             (resources.in_system_max, limits.plain_ids_max) = (log / 2, log / 2);

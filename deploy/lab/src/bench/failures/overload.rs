@@ -11,8 +11,8 @@ use super::{NO_ANSWERS, Report, Setup, interrupted, last_phase, wait, with_lab};
 use crate::cluster::Lab;
 use crate::load::{Load, Tick};
 
-/// Writes that take 500 us to execute.
-const WORKLOAD: &str = "--workload stss_500_0_0";
+/// Writes that take 500 us to execute. The CPU bounds their rate, so the load generator must not spend it on polling.
+const WORKLOAD: &str = "--workload stss_500_0_0 --idle sleep";
 
 /// The closed loop that measures the capacity, and later the recovery.
 const CLOSED_LOOP: &str = "--open 16";
