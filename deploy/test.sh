@@ -217,6 +217,7 @@ timeless() {
     step 'simulator and model, built' cargo build --locked --profile proof "${proofs[@]}" --bins --tests
     step 'tests of simulator and model' cargo test --locked --profile proof "${proofs[@]}" --no-fail-fast
     step 'model, a bug planted' model R3:figure8
+    step 'progress' sim progress
     if [ "$size" = ordinary ]; then
         step 'overload' sim load --short
         step 'simulator' sim run --seeds 64
@@ -243,6 +244,7 @@ if [ "$size" = long ]; then
     # For the page that nodes show.
     command -v chromium >/dev/null || install chromium
     command -v curl >/dev/null || install curl
+    command -v etcd >/dev/null || install etcd-server
     command -v git >/dev/null || install git
     command -v sysctl >/dev/null || install procps
 fi

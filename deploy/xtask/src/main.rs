@@ -39,6 +39,13 @@ const TASKS: &[Task] = &[
         arguments: &["load"],
     },
     Task {
+        name: "progress",
+        what: "latency, throughput and catch-up with link rates and CPU costs, in virtual time",
+        package: "hovercraft-sim",
+        features: "planted",
+        arguments: &["progress"],
+    },
+    Task {
         name: "model",
         what: "every order of events of a small cluster of the real replicas",
         package: "hovercraft-model",

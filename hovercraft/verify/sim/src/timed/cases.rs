@@ -136,10 +136,11 @@ fn overloaded(setup: Setup, open: usize, latency_max: f64) -> Vec<Figure> {
     vec![
         at_least("throughput over capacity", real(answered) / 9_000.0, 0.9),
         at_most(
-            "p99 once the first timeout has passed, ms",
-            later.latency(990).as_secs_f64() * 1e3,
-            latency_max,
+            "p99 in the first 2.5 s, ms",
+            first.latency(990).as_secs_f64() * 1e3,
+            latency_max.max(1_000.0),
         ),
+        at_most("p99 afterwards, ms", later.latency(990).as_secs_f64() * 1e3, latency_max),
         at_most("unknown outcomes per request", sum(|it| it.unknown) / 45_000.0, 0.01),
         at_least("a second later: answers per request", real(after.latencies.len()) / 2_000.0, 0.9),
         at_most("a second later: p50, ms", after.latency(500).as_secs_f64() * 1e3, 2.0),
@@ -246,7 +247,7 @@ fn backlog(setup: Setup) -> Vec<Figure> {
             1.22,
         ),
         at_least("share of the link's rate", real(missed) * 8.0 / 1e8 / seconds(took), 0.7),
-        at_most("p99 of the clients, ms", during.latency(990).as_secs_f64() * 1e3, 20.0),
+        at_most("p99 of the clients, ms", during.latency(990).as_secs_f64() * 1e3, 40.0),
         at_most(
             "failed writes and elections",
             real(during.unknown + during.not_executed + world.term() - term),

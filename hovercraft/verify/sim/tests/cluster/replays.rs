@@ -200,9 +200,9 @@ fn hc13_a_recorded_run_replayed_to_a_later_one_does_nothing() {
             assert_eq!((now.elections, now.service), (before.elections, after[0].service));
         }
         for client in &cluster.clients {
-            let answered =
-                |done: &evidence::history::Operation| done.outcome == OperationOutcome::Answered;
-            assert!(client.history.iter().all(answered), "somebody was not answered");
+            let unanswered =
+                client.history.iter().find(|done| done.outcome != OperationOutcome::Answered);
+            assert!(unanswered.is_none(), "{mode:?}, {:?}: {unanswered:?}", client.counters());
         }
         let verdict = history::verdict(&cluster);
         let wrong = (verdict.acknowledged_lost, verdict.executed_twice);
