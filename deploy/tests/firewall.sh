@@ -78,7 +78,7 @@ try() {
         [ "$(count "$what")" = "$round" ] || fail "$what: increment $round was answered otherwise"
     done
     # Many at a time, and answered by all nodes.
-    in_ inside "$programs/lancet" --config "$work/cluster.ron" --open 64 --duration 2s --workload kv --json "$work/load.json" >"$work/load.txt" 2>&1 ||
+    in_ inside "$programs/lancet" --config "$work/cluster.ron" --open 64 --duration 2s --workload kv --retry-after 50ms --json "$work/load.json" >"$work/load.txt" 2>&1 ||
         fail "$what: $(tail -3 "$work/load.txt")"
     answered=$(jq '.total.answered' "$work/load.json")
     [ "$answered" -eq "$(jq .operations "$work/load.json")" ] || fail "$what: $answered answered: $(tail -3 "$work/load.txt")"

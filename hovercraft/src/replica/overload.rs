@@ -26,6 +26,8 @@ const LIMIT_MIN: u64 = 8;
 const STANDING: u32 = 3;
 /// A queue that does not grow is tolerated up to so many targets. Clients in a closed loop cause such a queue, and bound it themselves.
 const TOLERATED: u64 = 10;
+/// Standard R2P2 clients do not retry, so they are refused only when the limit has stood for so many targets.
+const PLAIN_GRACE: u32 = 15;
 /// The limit is lifted after so many targets without a refusal.
 const QUIET: u32 = 25;
 /// Refusals must go on for this long before `health` reports them.
@@ -132,7 +134,8 @@ impl Replica {
         body: &[u8],
     ) -> bool {
         let is_full = self.overload.limit.is_some_and(|limit| self.load().1 >= limit);
-        if !is_full || body == cancel::BODY {
+        let is_spared = || now < self.overload.since + self.delay_target() * PLAIN_GRACE;
+        if !is_full || body == cancel::BODY || (asker.plain && is_spared()) {
             return false;
         }
         self.overload.refused_at = now;
