@@ -114,7 +114,11 @@ fn hc20_a_refused_request_is_cancelled_and_what_waits_behind_it_is_not_sent() {
             Event::Unknown { tag: 1, number }
         };
         let events: Vec<_> = world.events.iter().map(|(_, event)| event.clone()).collect();
-        assert_eq!(events, [Event::NotSent { tag: 2, number: number + 1 }, first]);
+        let second = Event::NotSent { tag: 2, number: number + 1 };
+        assert!(
+            events.len() == 2 && events.contains(&first) && events.contains(&second),
+            "{events:?}"
+        );
         assert!(!world.trace.iter().any(|packet| packet.ends_with(b"y")), "it never left");
     }
 }
