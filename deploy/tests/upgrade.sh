@@ -75,13 +75,17 @@ node 2 "$new"
 node 1 "$earlier"
 protocols=$(ctl status --json | jq '[.[].protocol | numbers] | unique | length')
 [ "$protocols" -ge 1 ] || fail 'status names no protocol version'
+# A release may add messages without adding rules.
+new_rules=$(ctl status --json | jq 'any(.[].rules | objects; .in_force < .wanted)')
 if [ "$protocols" -gt 1 ]; then
     grep -q 'nodes 1, 3 to go' "$work/health" || fail "health does not say who is to go: $(cat "$work/health")"
+fi
+if [ "$new_rules" = true ]; then
     ! ctl upgrade 2>/dev/null || fail 'the new rules began while nodes of the earlier release took part'
 fi
 node 1 "$new"
 node 3 "$new"
-if [ "$protocols" -gt 1 ]; then
+if [ "$new_rules" = true ]; then
     grep -q 'hovercraft-ctl upgrade' "$work/health" || fail "health does not say what is left: $(cat "$work/health")"
     ctl upgrade >/dev/null
     # A node of the earlier release cannot follow any more. The advice is to start the new one.
