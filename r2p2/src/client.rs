@@ -372,7 +372,7 @@ impl Client {
         let form = self.form(place);
         let open = self.requests.get(place);
         if open.is_long(&form, self.trailer()) {
-            let to = self.destination(open.policy, open.timed_tries()).0;
+            let to = self.destination(open.policy, open.silent_tries()).0;
             self.long.forget(&form, to);
         }
     }

@@ -76,6 +76,33 @@ fn without_loss_at_most_one_request_in_a_hundred_is_retried() {
 }
 
 #[test]
+fn refusals_for_overload_do_not_make_a_client_leave_the_multicast_group() {
+    let group = "239.0.0.1:8000".parse().unwrap();
+    let config = ClientConfig {
+        group: Some(group),
+        or_copies: true,
+        ..ClientConfig::new(Mode::Session, vec![server_address()])
+    };
+    let client = Client::new(config, 1, Duration::ZERO).unwrap();
+    let mut world = World::new(client, ServerConfig::default(), Weather::default(), 1);
+    call(&mut world);
+    world.now += ms(100);
+    world.trace.clear();
+    let number = world.client.submit(world.now, Policy::Replicated, b"x", 0).unwrap();
+    world.weather.loss = 1_000;
+    for tries in 1..=4 {
+        assert!(world.run(world.now + ms(1_000), |world| world.trace.len() == tries));
+        refuse(&mut world, number, OVERLOAD);
+    }
+    world.weather.loss = 0;
+    assert!(world.run(world.now + ms(1_000), |world| world.client.open() == 0));
+    let is_copy = |packet: &Vec<u8>| Packet::parse(packet).unwrap().extension.unwrap().flags.copies;
+    assert!(!world.trace.iter().any(is_copy));
+    world.client.submit(world.now, Policy::Replicated, b"x", 0).unwrap();
+    assert_eq!(world.client.poll_transmit().unwrap().to, group);
+}
+
+#[test]
 fn a_silent_server_is_probed_with_one_request() {
     let mut world = world(true, 0);
     world.weather.loss = 1_000;

@@ -253,12 +253,13 @@ impl Client {
         self.counters.backed_off += 1;
         let open = self.requests.get_mut(place);
         open.refusals = open.refusals.saturating_add(1);
-        open.refused = true;
+        let is_first = !core::mem::replace(&mut open.refused, true);
         let (refusals, sent_to, sent_at) = (open.refusals, open.sent_to, open.sent_at);
         if refusal.reason == Reason::NoLeader {
             self.try_another(sent_to, sent_at);
         }
         if let (Reason::Overload, Some(pause)) = (refusal.reason, refusal.retry_after()) {
+            self.requests.get_mut(place).turned_away += u32::from(is_first);
             self.on_congestion(place, pause);
         }
         self.stop_sending(place);

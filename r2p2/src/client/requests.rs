@@ -45,6 +45,8 @@ pub(super) struct Open {
     pub(super) tries: u32,
     /// How many of its retries did not wait for the retry timer.
     pub(super) early: u32,
+    /// How many of its tries the leader refused for overload.
+    pub(super) turned_away: u32,
     /// It is in the list of those to be sent again.
     pub(super) is_queued: bool,
     /// It is there for an early retry.
@@ -109,6 +111,7 @@ impl Open {
             body,
             tries: 0,
             early: 0,
+            turned_away: 0,
             is_queued: false,
             is_early: false,
             is_held: false,
@@ -128,6 +131,11 @@ impl Open {
     /// Its tries without the early retries.
     pub(super) fn timed_tries(&self) -> u32 {
         self.tries - self.early
+    }
+
+    /// Its timed tries that may not have arrived. A try that was refused for overload did arrive.
+    pub(super) fn silent_tries(&self) -> u32 {
+        self.timed_tries().saturating_sub(self.turned_away)
     }
 
     /// Whether it takes more packets than one.

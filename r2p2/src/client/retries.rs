@@ -23,7 +23,7 @@ impl Client {
         }
         let open = self.requests.get(place);
         let (give_up_at, tries) = (open.give_up_at, open.tries);
-        let to = self.destination(open.policy, open.timed_tries()).0;
+        let to = self.destination(open.policy, open.silent_tries()).0;
         let sending = open.is_long(&form, self.trailer()) && self.long.is_sending(&form, to);
         let heard = open.heard_at.map(|at| at + patience).filter(|&until| until > now);
         if let Some(until) = heard {
@@ -79,7 +79,7 @@ impl Client {
         let open = self.requests.get(place);
         self.loss.answered(self.now, open);
         if open.sent_to.is_none() {
-            return self.everybody_answered(open.timed_tries(), open.sent_at);
+            return self.everybody_answered(open.silent_tries(), open.sent_at);
         }
         self.heard_at = self.now;
         if self.config.servers[self.preferred] != from

@@ -73,7 +73,7 @@ impl Client {
     pub(super) fn form(&self, place: Place) -> Form {
         let open = self.requests.get(place);
         let policy = open.policy;
-        self.form_to(place, self.destination(policy, open.timed_tries()).0)
+        self.form_to(place, self.destination(policy, open.silent_tries()).0)
     }
 
     /// The same, to where it goes now.
@@ -170,7 +170,7 @@ impl Client {
     #[inline(never)]
     fn send_request(&mut self, place: Place) -> Option<(SocketAddr, usize)> {
         let open = self.requests.get(place);
-        let (to, server) = self.destination(open.policy, open.timed_tries());
+        let (to, server) = self.destination(open.policy, open.silent_tries());
         let form = self.form_to(place, to);
         let (long, len, tries) = (open.is_long(&form, self.trailer()), open.body.len(), open.tries);
         let repeat_within = self.config.plain_window.saturating_sub(self.config.packet_life);
