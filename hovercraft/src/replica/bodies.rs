@@ -73,6 +73,8 @@ impl Replica {
     }
 
     pub(super) fn on_chunk(&mut self, now: Instant, chunk: &Chunk<'_>) {
+        // A chunk that comes too late still shows that long packets arrive.
+        self.deaf_leader.multicast_watch.get(Some(chunk.bytes.len()));
         let key = BodyKey { id: chunk.id, hash: chunk.hash };
         if !self.recovery.is_wanted(&key) {
             return self.counters.stale_bodies += 1;
@@ -80,7 +82,6 @@ impl Replica {
         let hash_key = &self.keys.hash_key;
         let hash = |bytes: &[u8]| body_hash(hash_key, bytes);
         let (number, bytes) = (chunk.chunk, chunk.bytes);
-        self.deaf_leader.multicast_watch.get(Some(bytes.len()));
         let body = self.recovery.chunk(now, &key, number, bytes, &mut self.pool, hash);
         self.counters.body_bytes_copied += bytes.len() as u64;
         if let Some(body) = body {

@@ -45,6 +45,34 @@ fn a_node_behind_the_log_goes_on_from_a_snapshot() {
     }
 }
 
+/// The client's copy takes at most 17 ms, and a fetched one at least 20 ms.
+#[test]
+fn answers_that_come_after_the_clients_copy_are_no_sign_of_a_small_mtu() {
+    let ms = Duration::from_millis;
+    let mut cluster = crate::calm(1, Mode::Hovercraft, 3);
+    let leader = usize::from(cluster.settle().unwrap());
+    // The leader keeps the bodies for an absent follower, so nobody says that it has no such body.
+    cluster.network.isolate(cluster.nodes[leader % 3].endpoint);
+    cluster.network.set_weather(Weather {
+        delay_min: ms(5),
+        delay_max: ms(5),
+        late_ppm: 300_000,
+        late_max: ms(12),
+        ..Weather::CALM
+    });
+    cluster.add_client(Habits {
+        reads: 0,
+        long_value: 6_000,
+        retry_after: ms(200),
+        ..Habits::USUAL
+    });
+    let is_well =
+        |cluster: &Cluster| cluster.nodes.iter().all(|it| it.replica.gauges().narrow == 0);
+    assert!(!cluster.run_while(ms(40_000), is_well).unwrap(), "a node reports a small MTU");
+    let late: u64 = cluster.nodes.iter().map(|it| it.replica.counters().stale_bodies).sum();
+    assert!(late > 100, "only {late} answers came late");
+}
+
 #[test]
 fn a_snapshot_arrives_through_loss_and_disorder() {
     for seed in 10..14 {
