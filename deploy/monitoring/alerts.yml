@@ -160,8 +160,8 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} of {{ $labels.job }} has more requests to execute than it can serve, and refuses new ones.
           description: >-
-            If all members say so, send less, or raise `resources.in_system_max` and `resources.log_entries`. If it is this one alone, its
-            machine is slower than the others.
+            If it is the leader, send less, or make the service faster. More of `resources` helps against peaks only. If it is a follower
+            alone, its machine is slower than the others.
           docs: docs/health.md, check room
 
       - alert: HovercraftSessionsFull

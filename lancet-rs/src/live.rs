@@ -25,7 +25,7 @@ pub enum Count {
     Refused,
     /// Ended without an answer: outcome unknown.
     Unknown,
-    /// Never sent, for want of a free number within the time-out.
+    /// Never sent for lack of room in the window, or cancelled after a refusal.
     Unsent,
     /// Refusals of single packets.
     Nacks,

@@ -262,7 +262,7 @@ impl Sender<'_> {
                 measures.answered_late += u64::from(at > end);
                 measures.answered_until = measures.answered_until.max(at);
             }
-            // What was never sent is no operation: nobody can have executed it.
+            // What was never sent, or was cancelled, is no operation: nobody can have executed it.
             if ending != Ending::Unsent
                 && let Some(recorder) = recorder
             {

@@ -25,7 +25,7 @@ pub enum Ending {
     Refused,
     /// Without a word within the time-out: it may have been executed, or may yet be.
     Unknown,
-    /// It was never sent: nobody can have executed it.
+    /// It was never sent, or the cluster confirmed its cancellation: nobody can have executed it.
     Unsent,
 }
 
@@ -40,7 +40,7 @@ pub struct Counts {
     pub refused: u64,
     /// Those whose outcome nobody told us.
     pub unknown: u64,
-    /// Those that never left.
+    /// Those that were never sent, or were cancelled after a refusal.
     pub unsent: u64,
     /// Replies that are not what was asked for.
     pub bad_replies: u64,

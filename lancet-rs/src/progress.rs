@@ -46,7 +46,7 @@ pub struct Tick {
     pub unknown: u64,
     /// Requests refused for good.
     pub refused: u64,
-    /// Requests never sent.
+    /// Requests that were never sent, or were cancelled after a refusal.
     pub unsent: u64,
 }
 

@@ -117,7 +117,7 @@ pub struct Line {
     pub unknown: u64,
     /// Requests refused for good.
     pub refused: u64,
-    /// Requests never sent: no number of the sessions' windows came free within the time-out.
+    /// Requests not executed: they found no room in a session's window in time, or were cancelled after a refusal.
     pub unsent: u64,
     /// Replies that are not what was asked for.
     pub bad_replies: u64,

@@ -1,6 +1,6 @@
 //! The usual messages of a member: an acknowledgement, an aggregate, and an append of requests.
 //!
-//! `nodes.rs` makes of a packet one of 25 kinds, and of an append what could be parked. These go from their bytes to the core, and in memory
+//! `nodes.rs` parses every kind of message, and prepares an append for being parked. These go from their bytes to the core, and in memory
 //! mode to its steady state, whose answers need no list of outputs. U1 and U2 of `usual.rs` hold.
 
 use r2p2::Instant;
