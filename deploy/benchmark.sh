@@ -233,7 +233,7 @@ $(jq -r --argjson titles "$titles" '.[] | "| \(.name) | \($titles[.name]) "
 
 machine.json, lscpu.json: the hardware and how it was set; build.json: commit, compiler, profile; doctor.json: what
 \`hovercraft-node doctor\` found; steps.json: the table above; results/: each step's output, and its rows as JSON;
-added/: results measured elsewhere. What the columns mean, and figures to compare with: docs/performance.md in the repository.
+added/: results measured elsewhere. What the columns mean, and figures to compare with: docs/guide/performance.md in the repository.
 
 Left out or replaced: names of the host, users and folders, MAC and IP addresses (also what only looks like them, such as a
 version of four small numbers), serial numbers, boot arguments that do not concern speed.

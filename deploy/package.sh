@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds what others install (docs/installing.md): hovercraft_VERSION_ARCHITECTURE.deb, and hovercraft-VERSION-linux-MACHINE.tar.gz with the
+# Builds what others install (docs/operations/installing.md): hovercraft_VERSION_ARCHITECTURE.deb, and hovercraft-VERSION-linux-MACHINE.tar.gz with the
 # same files for every other Linux; libhovercraft-dev_VERSION_ARCHITECTURE.deb has the client for C.
 #
 #   deploy/package.sh [--output DIR] [--dpdk] [--plain]
@@ -142,8 +142,10 @@ stage() {
     put 644 deploy/package/sysusers.conf "$root/usr/lib/sysusers.d/hovercraft.conf"
     put 644 deploy/package/sysctl.conf "$root/usr/lib/sysctl.d/10-hovercraft.conf"
     put 644 deploy/package/cluster.ron.example "$root/etc/hovercraft/cluster.ron.example"
-    for page in CHANGELOG.md LICENSE-MIT LICENSE-APACHE docs/installing.md docs/configuration.md docs/operating.md docs/redis.md docs/security.md docs/compatibility.md "$target/copyright"; do
-        put 644 "$page" "$root/usr/share/doc/hovercraft/$(basename "$page")"
+    put 644 "$target/copyright" "$root/usr/share/doc/hovercraft/copyright"
+    # The same layout as in the repository, so that links and the paths in error messages are valid.
+    for page in ./*.md LICENSE-MIT LICENSE-APACHE docs/*.md docs/*/*.md; do
+        put 644 "$page" "$root/usr/share/doc/hovercraft/$page"
     done
 }
 

@@ -1,4 +1,4 @@
-//! Packets to one address leave together, several in a datagram, where they are taken so (docs/wire.md 8).
+//! Packets to one address leave together, several in a datagram, where they are taken so (docs/internals/wire.md 8).
 //!
 //! A wrapper around any back end, for those who serve and those who ask them; whoever counts packets on their way, as a switch does, has none
 //! and is never sent any. What is ready at a flush shares datagrams; nothing waits for more.

@@ -1,4 +1,4 @@
-//! Datagrams that are longer than their path carries, cut into pieces that are datagrams themselves (docs/wire.md 7).
+//! Datagrams that are longer than their path carries, cut into pieces that are datagrams themselves (docs/internals/wire.md 7).
 //!
 //! IP does the same, but firewalls, overlays and clouds drop its fragments, raw sockets make none, and neither does our own stack.
 //!

@@ -21,7 +21,7 @@ data:
         )],
     )
 ---
-# Nodes know each other by a key, made once: docs/containers.md.
+# Nodes know each other by a key, made once: docs/operations/containers.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -57,7 +57,7 @@ spec:
   template:
     metadata:
       labels: { app: hovercraft }
-      # The alert rules need a scrape job of their own instead: docs/containers.md.
+      # The alert rules need a scrape job of their own instead: docs/operations/containers.md.
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9000"

@@ -25,8 +25,8 @@ tests:
               summary: The service of member one:9000 of hovercraft panicked, and the member executes nothing more.
               description: >-
                 If the others serve, restart this member. If they panicked as well, restart none: first `hovercraft-ctl snapshot save FILE
-                --after-panic`, as docs/operating.md says.
-              docs: docs/health.md, check service
+                --after-panic`, as docs/operations/operating.md says.
+              docs: docs/operations/health.md, check service
       - eval_time: 6m
         alertname: HovercraftBodyLost
         exp_alerts:
@@ -35,7 +35,7 @@ tests:
               summary: Member two:9000 of hovercraft has stopped, for nobody has a request that its log names.
               description: >-
                 See what `hovercraft-ctl health` says of the others before any is restarted. If only this one has stopped, restart it.
-              docs: docs/health.md, check bodies
+              docs: docs/operations/health.md, check bodies
       - eval_time: 7m
         alertname: HovercraftThreadStuck
         exp_alerts:
@@ -44,7 +44,7 @@ tests:
               summary: The application-thread of member three:9000 of hovercraft is stuck or has ended.
               description: >-
                 The member's log says what it was at. Restart it while the others have its state: `hovercraft-ctl health` says whether they do.
-              docs: docs/health.md, check application-thread
+              docs: docs/operations/health.md, check application-thread
 
   - name: An upgrade stops halfway
     interval: 5m
@@ -68,7 +68,7 @@ tests:
                 An upgrade of hovercraft has stopped halfway: one:9000 runs 0.1.0; two:9000 runs 0.2.0; install the newest on all.
               description: >-
                 Upgrade the members that are left, one after the other, each once `hovercraft-ctl health` says that all is well.
-              docs: docs/operating.md
+              docs: docs/operations/operating.md
 
   # Each is away for half a minute, and has no vote for another; the leader's place is empty for half a minute.
   - name: Members are restarted one after the other
@@ -215,7 +215,7 @@ tests:
               summary: The disk of member one:9000 of hovercraft is full, or will be.
               description: >-
                 Make room on that file system, but remove nothing from the node's folder. Writes are refused while a majority is full.
-              docs: docs/health.md, check disk-room
+              docs: docs/operations/health.md, check disk-room
       - {eval_time: 5m, alertname: HovercraftDiskSlow}
       - eval_time: 12m
         alertname: HovercraftDiskSlow
@@ -225,7 +225,7 @@ tests:
               summary: The disk of member one:9000 of hovercraft is slow.
               description: >-
                 See who else writes there, and what `dmesg` says. Give the folder a disk of its own.
-              docs: docs/health.md, check disk-speed
+              docs: docs/operations/health.md, check disk-speed
 
   - name: states differ, and a disk went back in time
     interval: 1m

@@ -20,7 +20,7 @@ groups:
           description: >-
             A majority of the voters must run and reach each other. `hovercraft-ctl health` names who is missing. Restart no member that still
             runs: its memory has your data.
-          docs: docs/health.md, check leader
+          docs: docs/operations/health.md, check leader
 
       - alert: HovercraftNoSpareMember
         # With two members or one there is never one to spare.
@@ -35,9 +35,9 @@ groups:
         annotations:
           summary: Only {{ $value }} members of {{ $labels.job }} serve, and one more failure stops the cluster and may lose its data.
           description: >-
-            Start the missing members, or replace them (docs/operating.md). Stop no other until `hovercraft-ctl health` says that all is well,
+            Start the missing members, or replace them (docs/operations/operating.md). Stop no other until `hovercraft-ctl health` says that all is well,
             and save a snapshot meanwhile.
-          docs: docs/health.md, check quorum
+          docs: docs/operations/health.md, check quorum
 
       - alert: HovercraftMemberSilent
         expr: up{job=~"hovercraft.*"} == 0
@@ -49,7 +49,7 @@ groups:
           description: >-
             Start it; it comes back by itself. If its machine is lost, `hovercraft-ctl members replace` gives its number to another. If it was
             removed or replaced, take it out of Prometheus' targets.
-          docs: docs/health.md, check answers
+          docs: docs/operations/health.md, check answers
 
       - alert: HovercraftMemberNotBack
         # While nobody leads at all, that is the trouble.
@@ -64,7 +64,7 @@ groups:
           description: >-
             It has no vote, hears no leader, or has yet to get what the others have; `/readyz?verbose` of that address says which. Look at its
             network and its log. If it was removed, stop it.
-          docs: docs/health.md, check member
+          docs: docs/operations/health.md, check member
 
       - alert: HovercraftMemberLags
         # Who is silent lags, too, and has an alert of its own.
@@ -79,7 +79,7 @@ groups:
           description: >-
             Look at its machine and its network; `hovercraft-ctl top` shows whether it catches up. If snapshots reach it too late again and
             again, send less until it is back. Only then restart nodes with a larger `resources.log_entries`.
-          docs: docs/health.md, check lag
+          docs: docs/operations/health.md, check lag
 
       - alert: HovercraftServiceEnded
         expr: hovercraft_service_serving == 0
@@ -89,8 +89,8 @@ groups:
           summary: The service of member {{ $labels.instance }} of {{ $labels.job }} panicked, and the member executes nothing more.
           description: >-
             If the others serve, restart this member. If they panicked as well, restart none: first `hovercraft-ctl snapshot save FILE
-            --after-panic`, as docs/operating.md says.
-          docs: docs/health.md, check service
+            --after-panic`, as docs/operations/operating.md says.
+          docs: docs/operations/health.md, check service
 
       - alert: HovercraftStatesDiffer
         expr: max by (job) (hovercraft_states_differ) == 1
@@ -99,7 +99,7 @@ groups:
         annotations:
           summary: The states of the members of {{ $labels.job }} differ.
           description: "`hovercraft-ctl health` names the members and the remedy."
-          docs: docs/health.md, check states
+          docs: docs/operations/health.md, check states
 
       - alert: HovercraftDiskWentBack
         expr: |
@@ -110,7 +110,7 @@ groups:
         annotations:
           summary: Member {{ $labels.instance }} of {{ $labels.job }} has noticed that a member's disk went back in time.
           description: Remove no data directory before you have read what `hovercraft-ctl health` says.
-          docs: docs/health.md, check history
+          docs: docs/operations/health.md, check history
 
       - alert: HovercraftBodyLost
         expr: hovercraft_body_lost == 1
@@ -120,7 +120,7 @@ groups:
           summary: Member {{ $labels.instance }} of {{ $labels.job }} has stopped, for nobody has a request that its log names.
           description: >-
             See what `hovercraft-ctl health` says of the others before any is restarted. If only this one has stopped, restart it.
-          docs: docs/health.md, check bodies
+          docs: docs/operations/health.md, check bodies
 
       - alert: HovercraftThreadStuck
         expr: hovercraft_thread_turn_age_seconds > 10
@@ -131,7 +131,7 @@ groups:
           summary: The {{ $labels.thread }} of member {{ $labels.instance }} of {{ $labels.job }} is stuck or has ended.
           description: >-
             The member's log says what it was at. Restart it while the others have its state: `hovercraft-ctl health` says whether they do.
-          docs: docs/health.md, check application-thread
+          docs: docs/operations/health.md, check application-thread
 
       - alert: HovercraftRequestsRefused
         # What a leader cannot order in time it lets go without a word. What a follower lets go may be ordered all the same.
@@ -150,7 +150,7 @@ groups:
           description: >-
             Send less, or make the service faster: hovercraft_apply_duration_seconds is what one execution takes. More of `resources` helps
             against peaks only.
-          docs: docs/health.md, check room
+          docs: docs/operations/health.md, check room
 
       - alert: HovercraftLogFull
         expr: hovercraft_overloaded == 1
@@ -162,7 +162,7 @@ groups:
           description: >-
             If it is the leader, send less, or make the service faster. More of `resources` helps against peaks only. If it is a follower
             alone, its machine is slower than the others.
-          docs: docs/health.md, check room
+          docs: docs/operations/health.md, check room
 
       - alert: HovercraftSessionsFull
         expr: sum by (job) (rate(hovercraft_nack_total{reason="above_window"}[2m])) > 0
@@ -174,7 +174,7 @@ groups:
           description: >-
             Close clients that are not needed; sessions of killed ones end after `limits.session_expiry`. A cluster that is born anew takes
             `limits.sessions_max` from its file. If few are open, a client of your own sends more at a time than `limits.session_window`.
-          docs: docs/health.md, check sessions
+          docs: docs/operations/health.md, check sessions
 
       - alert: HovercraftPacketsLost
         # In the kernel's buffers, or on the way: then the member asks others for requests. In mode raft it always does, an overloaded one asks for
@@ -196,7 +196,7 @@ groups:
           description: >-
             If hovercraft_packets_dropped_total grows, the member is too slow for its buffers: `hovercraft-node doctor` says what the machine
             allows, `resources.receive_buffer` is what it takes. Otherwise the network loses them.
-          docs: docs/networks.md
+          docs: docs/operations/networks.md
 
       - alert: HovercraftPacketsFiltered
         expr: hovercraft_deaf == 1 or hovercraft_narrow == 1
@@ -208,7 +208,7 @@ groups:
           description: >-
             `hovercraft-ctl health` says which. Multicast takes a querier or no snooping at the switches, and open firewalls; a path that drops
             long packets takes `mtu` in every cluster.ron.
-          docs: docs/networks.md
+          docs: docs/operations/networks.md
 
       - alert: HovercraftKeysDiffer
         expr: |
@@ -222,7 +222,7 @@ groups:
           summary: Member {{ $labels.instance }} of {{ $labels.job }} gets messages under a cluster key that it does not have.
           description: >-
             `hovercraft-ctl health` names the member whose key differs. Put the same `key_file` on every machine, then `hovercraft-ctl reload`.
-          docs: docs/health.md, check key
+          docs: docs/operations/health.md, check key
 
       - alert: HovercraftReleasesDiffer
         expr: count by (job) (count by (job, version) (hovercraft_build_info)) > 1
@@ -236,7 +236,7 @@ groups:
             install the newest on all.
           description: >-
             Upgrade the members that are left, one after the other, each once `hovercraft-ctl health` says that all is well.
-          docs: docs/operating.md
+          docs: docs/operations/operating.md
 
       - alert: HovercraftDiskFilling
         expr: hovercraft_disk_full > 0 or hovercraft_disk_free_bytes < 3 * hovercraft_disk_wanted_bytes
@@ -247,7 +247,7 @@ groups:
           summary: The disk of member {{ $labels.instance }} of {{ $labels.job }} is full, or will be.
           description: >-
             Make room on that file system, but remove nothing from the node's folder. Writes are refused while a majority is full.
-          docs: docs/health.md, check disk-room
+          docs: docs/operations/health.md, check disk-room
 
       - alert: HovercraftDiskSlow
         expr: hovercraft_disk_slow > 0
@@ -258,4 +258,4 @@ groups:
           summary: The disk of member {{ $labels.instance }} of {{ $labels.job }} is slow.
           description: >-
             See who else writes there, and what `dmesg` says. Give the folder a disk of its own.
-          docs: docs/health.md, check disk-speed
+          docs: docs/operations/health.md, check disk-speed

@@ -14,4 +14,3 @@ install -D -m 755 deploy/host.sh "$root/usr/lib/hovercraft/host.sh"
 install -D -m 644 -t "$root/usr/lib/hovercraft/host" deploy/host/*.sh
 mkdir -p "$root/usr/sbin"
 ln -sf ../lib/hovercraft/host.sh "$root/usr/sbin/hovercraft-host"
-install -D -m 644 -t "$root/usr/share/doc/hovercraft-dpdk" docs/machine.md docs/nics.md

@@ -146,7 +146,7 @@ named() {
     inside curl --silent --fail http://127.0.0.1:9090/api/v1/label/__name__/values | jq -r '.data[]' >"$work/metrics"
     while IFS= read -r metric; do
         # These nodes have no disks; a test holds the page to one that has.
-        [[ $metric == hovercraft_disk_* ]] && grep -q "^| .$metric. |" "$here/../../docs/monitoring.md" && continue
+        [[ $metric == hovercraft_disk_* ]] && grep -q "^| .$metric. |" "$here/../../docs/operations/monitoring.md" && continue
         grep -qxE "$metric(_bucket)?" "$work/metrics" || fail "nodes have no $metric"
     done < <(grep -oh 'hovercraft_[a-z_]*' "$monitoring/alerts.yml" "$monitoring/dashboard.json" | sort -u)
     while IFS= read -r expression; do

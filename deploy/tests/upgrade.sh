@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Upgrades a cluster node by node as docs/operating.md says, while clients of both releases write. Each release leads for a while, and one node
+# Upgrades a cluster node by node as docs/operations/operating.md says, while clients of both releases write. Each release leads for a while, and one node
 # is downgraded. No acknowledged write may be lost. At the end, the new release restores a backup of the earlier one.
 #
 #   deploy/tests/upgrade.sh EARLIER [NEW [DURABILITY]]

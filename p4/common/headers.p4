@@ -92,7 +92,7 @@ header udp_t {
     bit<16> checksum;
 }
 
-// docs/wire.md, 1.1.
+// docs/internals/wire.md, 1.1.
 header r2p2_t {
     bit<8> magic;
     bit<8> size;

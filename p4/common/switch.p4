@@ -52,7 +52,7 @@ control Core(inout headers_t headers, inout local_t local) {
         local.ordered = ordered;
     }
 
-    // What clients and repliers say: docs/wire.md.
+    // What clients and repliers say: docs/internals/wire.md.
     table packets {
         key = {
             headers.r2p2.magic: ternary;

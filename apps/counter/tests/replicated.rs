@@ -1,4 +1,4 @@
-//! The service of docs/service.md, replicated: three processes of this crate's binary on loopback.
+//! The service of docs/guide/service.md, replicated: three processes of this crate's binary on loopback.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;

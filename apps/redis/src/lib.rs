@@ -1,4 +1,4 @@
-//! `hovercraft-redis`: Redis clients speak RESP to it, and it speaks to a cluster with the service `redis`. See docs/redis.md.
+//! `hovercraft-redis`: Redis clients speak RESP to it, and it speaks to a cluster with the service `redis`. See docs/guide/redis.md.
 //!
 //! One thread. What a client has sent is one *job*, however long its pipeline; the jobs of many clients are one request.
 //! Reads whose replies do not fit come back unexecuted, and are sent again.

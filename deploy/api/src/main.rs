@@ -42,7 +42,7 @@ fn main() -> Result<ExitCode> {
     if !problems.is_empty() {
         eprintln!("{}", problems.join("\n"));
         eprintln!(
-            "\nThe released API must not change. See docs/compatibility.md for ways to extend it."
+            "\nThe released API must not change. See docs/guide/compatibility.md for ways to extend it."
         );
         return Ok(ExitCode::FAILURE);
     }

@@ -89,7 +89,7 @@ impl Drop for Apart {
 #[test]
 fn a_broken_node_is_replaced_as_readme_says() {
     let _alone = alone();
-    let mut blocks = blocks(&docs().join("operating.md")).into_iter();
+    let mut blocks = blocks(&docs().join("operations/operating.md")).into_iter();
     let commands =
         blocks.find(|block| block.iter().any(|line| line.contains(" add-node "))).unwrap();
     let (said, all) = Apart::new().run(&commands);
@@ -116,7 +116,7 @@ fn a_broken_node_is_replaced_as_readme_says() {
 fn the_labs_page_can_be_typed() {
     let _alone = alone();
     let namespaces = hovercraft_lab::network::namespaces_possible();
-    for block in blocks(&docs().join("lab.md")) {
+    for block in blocks(&docs().join("guide/lab.md")) {
         let first = block.iter().position(|line| line.contains("hovercraft-lab up"));
         let Some(first) = first else { continue };
         let last = block.iter().position(|line| line.ends_with("hovercraft-lab down"));
@@ -158,7 +158,9 @@ fn every_documented_option_exists() {
         .into_iter()
         .map(|page| root.join(page))
         .collect();
-    pages.extend(fs::read_dir(docs()).unwrap().map(|page| page.unwrap().path()));
+    for audience in ["guide", "operations", "internals"] {
+        pages.extend(fs::read_dir(docs().join(audience)).unwrap().map(|page| page.unwrap().path()));
+    }
     let (mut known, mut options) = (BTreeMap::new(), 0);
     for page in pages.iter().filter(|page| page.extension().is_some_and(|kind| kind == "md")) {
         for line in blocks(page).concat() {

@@ -238,7 +238,7 @@ impl Watch {
         if !handle.is_serving() && !self.told_stopped {
             self.told_stopped = true;
             let remedy = if handle.boards().disk.is_some() {
-                "fix the service and start them again, or skip the entry (docs/recovery.md): their directories have your data"
+                "fix the service and start them again, or skip the entry (docs/operations/recovery.md): their directories have your data"
             } else {
                 "restart none of them, for their memory has your data: first `hovercraft-ctl snapshot save FILE --after-panic`, then mend \
                  the service, stop all nodes, and start each with --restore FILE"
@@ -389,7 +389,7 @@ fn log_birth(view: &View, last: Option<&View>, told: &mut ToldOfBirth) {
     if let Some(id) = view.other_durability.filter(|id| told.durabilities.insert(*id)) {
         warn!(
             node = id.number(),
-            "that node has another `durability` (memory, disk) than this one: neither takes the other into a cluster. docs/storage.md has \
+            "that node has another `durability` (memory, disk) than this one: neither takes the other into a cluster. docs/operations/storage.md has \
              the way from one to the other"
         );
     }

@@ -39,7 +39,7 @@ const NOT_MOUNTED: &str = "the directory does not exist, and `require_data_dir` 
     one whose data is lost, create the directory";
 
 const BORN_WITHOUT_KEY: &str = "its cluster has no cluster key, and cannot get one in place. Take `key_file` out of cluster.ron to start \
-    it again. To add a key, save a backup and restore it into empty directories (docs/recovery.md)";
+    it again. To add a key, save a backup and restore it into empty directories (docs/operations/recovery.md)";
 
 /// A node's folder, locked and read.
 #[derive(Debug)]

@@ -25,7 +25,7 @@ pub enum ReloadError {
     File(#[from] ConfigError),
     /// The file named no key file when the node started.
     #[error(
-        "cluster.ron names no key_file, and a cluster cannot get a key in place: save a backup, and restore it into a new cluster that has one (docs/recovery.md)"
+        "cluster.ron names no key_file, and a cluster cannot get a key in place: save a backup, and restore it into a new cluster that has one (docs/operations/recovery.md)"
     )]
     NoKey,
     /// The network thread may take them yet.

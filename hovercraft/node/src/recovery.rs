@@ -15,7 +15,7 @@ use crate::ctl::names;
 pub(crate) fn skip_advice(index: u64) -> String {
     format!(
         "stop all nodes, run `hovercraft-node recover --skip {index} --output FILE DIRECTORY...` on their data directories, move the \
-         directories aside, and start each node with `--restore FILE` (docs/recovery.md)"
+         directories aside, and start each node with `--restore FILE` (docs/operations/recovery.md)"
     )
 }
 

@@ -11,7 +11,7 @@ use core::sync::atomic::{AtomicU8, Ordering};
 
 macro_rules! plants {
     ($($name:ident $text:literal $rules:literal $what:literal,)+) => {
-        /// A bug that can be planted. `R` and `H` are the numbers of docs/faults.md, `HC` the rules of docs/design.md.
+        /// A bug that can be planted. `R` and `H` are the numbers of docs/internals/faults.md, `HC` the rules of docs/internals/design.md.
         #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
         #[repr(u8)]
         pub enum Plant {

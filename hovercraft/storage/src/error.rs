@@ -68,7 +68,7 @@ impl Damage {
     /// What an operator does about it.
     pub const REMEDY: &str = "The node does not vote with this. While a majority of the others serves: move the folder aside and start the \
         node, which comes back as a new life, or put another machine in its place by `hovercraft-ctl members replace`. Without a majority, \
-        see docs/recovery.md";
+        see docs/operations/recovery.md";
 
     pub(crate) fn new(file: Name, offset: u64, what: impl fmt::Display) -> Self {
         Self { file, offset, what: what.to_string() }

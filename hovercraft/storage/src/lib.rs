@@ -1,4 +1,4 @@
-//! A node's folder: the log on disk, snapshots, and what a restart makes of them (design HC15; docs/storage-format.md has the bytes).
+//! A node's folder: the log on disk, snapshots, and what a restart makes of them (design HC15; docs/internals/storage-format.md has the bytes).
 //!
 //! ```text
 //!   open ──► Opened ── snapshot, replay ──► the replica goes on

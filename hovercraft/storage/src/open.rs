@@ -189,7 +189,7 @@ impl<F: Files> Running<F> {
     /// Where nobody can wait for room.
     fn flush(&mut self) -> Result<(), StorageError> {
         let advice = "the disk is full. Enlarge the volume or remove other files. Or save the data on another volume with \
-                      `hovercraft-node recover` (docs/recovery.md)";
+                      `hovercraft-node recover` (docs/operations/recovery.md)";
         let full =
             || StorageError::io("write", None)(io::Error::new(io::ErrorKind::StorageFull, advice));
         self.writer.flush()?.map(drop).ok_or_else(full)

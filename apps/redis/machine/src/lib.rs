@@ -2,7 +2,7 @@
 //!
 //! It is preloaded, to give the server its clock and the seed of its tables, and loaded as a module, to execute entries of the log: it
 //! calls the server's own commands, and hears which keys they change. What Redis ties to a TCP connection (watched keys, blocked clients,
-//! subscriptions) is kept here instead, so that it is replicated and stands in snapshots. See docs/redis.md.
+//! subscriptions) is kept here instead, so that it is replicated and stands in snapshots. See docs/guide/redis.md.
 //!
 //! Invariants:
 //! - M1. What a write changes follows from the state and its entry alone: not from a clock, chance, or the order inside a table.

@@ -1,4 +1,4 @@
-//! The service `redis`: a `redis-server` as the distribution ships it, started and minded by its node. See docs/redis.md.
+//! The service `redis`: a `redis-server` as the distribution ships it, started and minded by its node. See docs/guide/redis.md.
 //!
 //! Entries go to the server a batch at a time, each with its own log time; `redis-machine` executes them there.
 //!
@@ -52,7 +52,7 @@ pub enum ServerError {
     #[error(
         "{} is {}, but this cluster's data belongs to {recorded}, and different servers would make replicas differ. \
         Put {recorded} first on this node's PATH, and start the node again. \
-        To move the whole cluster to another server, follow \"Upgrading the servers\" in docs/redis.md",
+        To move the whole cluster to another server, follow \"Upgrading the servers\" in docs/guide/redis.md",
         .0.display(), .1, recorded = .2
     )]
     OtherVersion(PathBuf, String, String),

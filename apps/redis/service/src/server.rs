@@ -80,7 +80,7 @@ impl Server {
             self.receive()?;
             if self.bytes != time.as_bytes() {
                 return Err(io::Error::other(
-                    "it does not take its time from the log; docs/redis.md names the servers that do",
+                    "it does not take its time from the log; docs/guide/redis.md names the servers that do",
                 ));
             }
         }

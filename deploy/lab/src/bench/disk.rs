@@ -16,7 +16,7 @@ use crate::{disks, ffi};
 const FILE: Name = Name::Log(0);
 const FILE_BYTES: usize = 8 << 20;
 
-/// Bytes of an entry's record beside its body, and of records in a block (docs/storage-format.md).
+/// Bytes of an entry's record beside its body, and of records in a block (docs/internals/storage-format.md).
 const RECORD: usize = 77;
 const IN_BLOCK: usize = 3_968;
 

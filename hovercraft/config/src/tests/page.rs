@@ -1,4 +1,4 @@
-//! docs/configuration.md has every field with its default and its bounds, as the code has them. `REWRITE=1` writes both columns.
+//! docs/guide/configuration.md has every field with its default and its bounds, as the code has them. `REWRITE=1` writes both columns.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -128,7 +128,7 @@ fn columns() -> BTreeMap<String, String> {
 
 #[test]
 fn the_page_of_fields_says_what_the_code_does() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guide/configuration.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let mut missing = columns();
     let line = |line: &str| {

@@ -7,7 +7,7 @@ use hovercraft_node::Services;
 use tikv_jemallocator::Jemalloc;
 
 /// Gives back what a burst of long bodies left, on a thread of its own, and does not stall who allocates behind a snapshot's end
-/// (docs/performance.md).
+/// (docs/guide/performance.md).
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 

@@ -250,7 +250,7 @@ impl Comparison {
                 )
             }
             _ => "the service is not deterministic (a clock, randomness, an order that differs), and answers depend on who gives them. Fix \
-                  it, save the state that you trust (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/recovery.md)"
+                  it, save the state that you trust (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/operations/recovery.md)"
                 .to_owned(),
         }
     }

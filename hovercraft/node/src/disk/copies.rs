@@ -35,7 +35,7 @@ pub(super) fn original(plan: &Plan, replica: &Replica) -> Option<String> {
     Some(format!(
         "this directory looks like a copy: node {} of its cluster still runs at {address}. To make a separate cluster from a copy, \
          run `hovercraft-node recover --output FILE DIRECTORY...`, and start the nodes on empty directories with `--restore FILE`. \
-         To move a node, stop it first, and list the other members where they run now (docs/recovery.md)",
+         To move a node, stop it first, and list the other members where they run now (docs/operations/recovery.md)",
         status.id
     ))
 }

@@ -1,6 +1,6 @@
-//! The commands of docs/recovery.md.
+//! The commands of docs/operations/recovery.md.
 
-const PAGE: &str = include_str!("../../../../docs/recovery.md");
+const PAGE: &str = include_str!("../../../../docs/operations/recovery.md");
 
 /// Defines a variant for each block of commands: its section, and its place there.
 macro_rules! steps {

@@ -135,7 +135,7 @@ impl Site {
         command
     }
 
-    /// Runs commands of docs/recovery.md for one node.
+    /// Runs commands of docs/operations/recovery.md for one node.
     pub(super) fn attempt(&self, step: Step, id: u8, variables: &[(&str, &str)]) -> Said {
         said(&self.shell(step.command(), id).envs(variables.iter().copied()).output().unwrap())
     }

@@ -1,5 +1,5 @@
 //! A node's folder: writes of any records, under checksums that are right, are read or called damage; and a byte that changes in what was read
-//! is noticed (HC15b). Sectors are made here, from docs/storage-format.md.
+//! is noticed (HC15b). Sectors are made here, from docs/internals/storage-format.md.
 
 use arbitrary::{Result, Unstructured};
 use hovercraft_storage::{

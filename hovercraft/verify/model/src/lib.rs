@@ -1,4 +1,4 @@
-//! Every order of events of a small cluster of the real replicas (design, section 8; docs/model.md).
+//! Every order of events of a small cluster of the real replicas (design, section 8; docs/internals/model.md).
 //!
 //! Some nodes, each both halves of the real one, all that a switch between them could say ([`switch`]), and packets that may arrive at any time, any number of times or never:
 //! [`explore::Explorer`] goes breadth first through all states of a [`scope::Scope`] and checks every step and every state

@@ -39,7 +39,7 @@ fn of(id: u8, disk: &DiskReport) -> impl Iterator<Item = Finding> {
             "disk-room",
             room,
             "enlarge that file system or remove other files, but nothing from the folder; the node goes on by itself. If neither is \
-             possible, restore a backup into empty directories and then delete data (docs/recovery.md)",
+             possible, restore a backup into empty directories and then delete data (docs/operations/recovery.md)",
         ),
         (
             "disk-speed",

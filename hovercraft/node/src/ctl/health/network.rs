@@ -40,7 +40,7 @@ pub(super) fn find_narrow(members: &mut [Verdict], on_disk: bool) {
         "Then restart the other nodes one at a time, and this one last"
     } else {
         "Do not restart another node while this one is behind: the majority can be lost. Raise the link's MTU instead, or apply the \
-         setting through a backup (docs/recovery.md, \"A change that needs a new cluster\")"
+         setting through a backup (docs/operations/recovery.md, \"A change that needs a new cluster\")"
     };
     for member in members {
         if member.status.as_ref().is_some_and(|status| status.narrow) {

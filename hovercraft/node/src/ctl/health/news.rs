@@ -80,7 +80,7 @@ pub(super) fn no_majority(trouble: String, members: &[Verdict], on_disk: bool) -
     let panicked: Vec<u8> = members.iter().filter(ended).map(|member| member.id).collect();
     if on_disk && !panicked.is_empty() {
         let remedy = "fix the service and restart the nodes: their directories have your data. Or skip the entry that their logs name \
-                      (docs/recovery.md)";
+                      (docs/operations/recovery.md)";
         return (
             format!("{trouble}, for the service has panicked on {}", names(&panicked)),
             remedy.to_owned(),
@@ -127,7 +127,7 @@ pub(super) fn notes(members: &[Verdict]) -> Vec<String> {
     let note = newest.map(|born| {
         format!(
             "cluster {} was born EMPTY {} ago. If it lived before, all its members have lost their data: mount their volumes and restart them, or \
-             restore the last backup of before with --restore (docs/recovery.md)",
+             restore the last backup of before with --restore (docs/operations/recovery.md)",
             born.cluster_id,
             span(born.seconds_ago)
         )

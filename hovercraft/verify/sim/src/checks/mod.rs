@@ -42,7 +42,7 @@ use book::{Book, Mirror, News};
 /// Something that must never happen.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Violation {
-    /// The rule, by its name in docs/design.md or in Raft.
+    /// The rule, by its name in docs/internals/design.md or in Raft.
     pub rule: &'static str,
     /// What was seen.
     pub text: String,
