@@ -168,7 +168,8 @@ pub enum Command {
     /// Start a cluster, drive it with load, kill its leader or play a scenario, check the history, take it down.
     #[command(after_long_help = SCENARIOS)]
     Run(Run),
-    /// Load, faults of all kinds and changes of the members for as long as asked, every history checked; then a summary.
+    /// Run a chaos test: inject faults and change the membership under load, and check every history.
+    #[command(name = "chaos", visible_alias = "torment")]
     Torment(Torment),
     /// Measure clusters end to end, each beside an echo of packets of the same sizes.
     Bench(Bench),

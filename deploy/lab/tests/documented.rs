@@ -148,6 +148,7 @@ fn has(help: &str, word: &str) -> bool {
     }
     let mut lines = help.lines().map(str::trim_start);
     lines.any(|line| line.strip_prefix(word).is_some_and(|rest| rest.starts_with("  ")))
+        || ["alias", "aliases"].iter().any(|label| help.contains(&format!("[{label}: {word}]")))
         || help.contains(&format!("`{word}` as the first word"))
 }
 

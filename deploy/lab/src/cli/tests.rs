@@ -40,6 +40,15 @@ fn a_bench_measures_all_unless_told_otherwise() {
 }
 
 #[test]
+fn chaos_keeps_its_released_name() {
+    for name in ["chaos", "torment"] {
+        let command = parse(&format!("lab {name} --minutes 7 --seed 9")).unwrap().command;
+        let Command::Torment(options) = command else { panic!("{name} is another command") };
+        assert_eq!((options.minutes, options.seed), (7, 9));
+    }
+}
+
+#[test]
 fn bounds_are_named() {
     let text = parse("lab run --seconds 2").unwrap_err();
     assert!(text.contains("2 is not in 3..=3600"), "{text}");
