@@ -22,6 +22,8 @@ pub mod coalesce;
 pub mod dpdk;
 pub mod error;
 mod heard;
+mod interface;
+mod limits;
 #[cfg(any(feature = "dpdk", feature = "xdp"))]
 mod memlock;
 pub mod net;

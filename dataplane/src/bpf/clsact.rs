@@ -15,7 +15,7 @@ use aya::programs::{Link as _, ProgramFd, SchedClassifier, TcAttachType};
 use aya::{Ebpf, include_bytes_aligned};
 
 use super::told;
-use crate::xdp::interface_number;
+use crate::interface::interface_number;
 
 /// The upper half of our filters' handles: "HC".
 const HANDLE: u16 = 0x4843;

@@ -24,9 +24,7 @@ use rustix::thread::{CapabilitySet, capabilities};
 use rustix::time::{ClockId, clock_gettime};
 
 use self::clsact::Filter;
-use crate::udp::interface_of;
-use crate::udp::path::{is_ethernet, is_virtual};
-use crate::xdp::interface_number;
+use crate::interface::{interface_number, interface_of, is_ethernet, is_virtual};
 
 /// Where on an interface a function of a program runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::mac::MacAddress;
 use super::membership::IgmpVersion;
 use super::wire::{IPV4_LEN, UDP_LEN};
-use crate::udp::GROUPS_MAX;
+use crate::limits::GROUPS_MAX;
 
 /// Smallest MTU: the packet that every IPv4 host takes (RFC 791, 3.1).
 const MTU_MIN: u16 = 576;

@@ -21,8 +21,8 @@ use super::mac::MacAddress;
 use super::outbox::{IpMessage, Outbox};
 use super::wire::{GroupRecord, Igmp, PROTOCOL_IGMP};
 use crate::backend::Instant;
+use crate::limits::GROUPS_MAX;
 use crate::sim::random::Random;
-use crate::udp::GROUPS_MAX;
 
 /// How memberships are reported.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -6,9 +6,9 @@
 use core::net::SocketAddr;
 use std::os::fd::BorrowedFd;
 
-use super::path::interface_mtu;
 use super::transmit::Outbox;
 use crate::backend::Instant;
+use crate::interface::interface_mtu;
 use crate::pieces::{Cutter, HEADERS, Peers};
 
 /// How one thread sends them.

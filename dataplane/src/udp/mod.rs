@@ -40,7 +40,6 @@ mod long;
 mod memberships;
 mod open;
 mod passing;
-pub(crate) mod path;
 mod receive;
 mod runs;
 mod stamps;
@@ -57,9 +56,8 @@ use socket2::Socket;
 pub use copies::COPIES_TOTALS;
 pub use ffi::PACKET_MAX;
 pub use memberships::Memberships;
-pub use open::{BufferSizes, GROUPS_MAX, UdpConfig};
+pub use open::{BufferSizes, UdpConfig};
 pub use passing::Passing;
-pub use path::{interface_of, interface_towards, link_is_up, path_mtu, source_towards};
 pub use waker::Waker;
 
 use self::ffi::Readiness;
@@ -70,6 +68,8 @@ use self::transmit::Outbox;
 use crate::backend::{Arrival, BackendCounters, Instant, Queue};
 use crate::clock::Clock;
 use crate::error::BackendError;
+pub use crate::interface::{interface_of, interface_towards, link_is_up, path_mtu, source_towards};
+pub use crate::limits::GROUPS_MAX;
 
 /// Bursts that one turn reads of a group's socket before it reads the own one.
 const GROUP_BURSTS: usize = 4;

@@ -10,7 +10,6 @@ use super::Udp;
 use super::ffi::{self, Forced};
 use super::long::Long;
 use super::memberships::Memberships;
-use super::path::{interface_of, takes_runs};
 use super::receive::{Inbox, Receiver, moments};
 use super::runs::Runs;
 use super::transmit::Outbox;
@@ -18,9 +17,8 @@ use super::waker::Waker;
 use crate::backend::ArrivedAt;
 use crate::clock::Clock;
 use crate::error::BackendError;
-
-/// Groups of one node, at most.
-pub const GROUPS_MAX: usize = 32;
+use crate::interface::{interface_of, takes_runs};
+use crate::limits::GROUPS_MAX;
 
 /// What to open.
 #[derive(Clone, Debug)]

@@ -8,7 +8,6 @@
 use core::mem::{size_of, zeroed};
 use core::ptr::{null, null_mut};
 use core::time::Duration;
-use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
@@ -398,18 +397,4 @@ const FAMILY: u16 = libc::AF_XDP as u16;
 #[allow(clippy::cast_possible_truncation, reason = "tens of bytes")]
 const fn length_of<T>() -> libc::socklen_t {
     size_of::<T>() as libc::socklen_t
-}
-
-/// The number of the interface of this name.
-///
-/// # Errors
-///
-/// There is none.
-pub fn interface_number(name: &str) -> io::Result<u32> {
-    let name = CString::new(name)?;
-    // SAFETY: ends with a zero, and lives until the return.
-    match unsafe { libc::if_nametoindex(name.as_ptr()) } {
-        0 => Err(io::Error::last_os_error()),
-        number => Ok(number),
-    }
 }

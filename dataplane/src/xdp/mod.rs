@@ -40,13 +40,13 @@ use std::os::fd::AsFd as _;
 
 use rtrb::{Consumer, Producer, RingBuffer};
 
-pub use ffi::interface_number;
 pub use open::{MTU_MAX, XdpConfig, XdpError, XdpOptions};
 
 use self::ffi::{Done, Frame, Receiver, Sender};
 use self::program::Program;
 use crate::backend::{Arrival, ArrivedAt, BackendCounters, Instant, Queue};
 use crate::clock::Clock;
+pub use crate::interface::interface_number;
 use crate::net::beside_kernel::{Headers, Heard, parse};
 use crate::net::{HEADERS_MAX, MacAddress, NeighbourReader};
 use crate::not_before::{BURST, NotBefore, Read};

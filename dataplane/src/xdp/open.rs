@@ -11,13 +11,15 @@ use super::program::Program;
 use super::{Network, Outlet, Port, Xdp};
 use crate::backend::Instant;
 use crate::error::BackendError;
+use crate::interface::{
+    Interface, interface, interface_number, interface_of, sends_through_others,
+};
 use crate::memlock;
 use crate::net::MacAddress;
 use crate::net::beside_kernel::{Headers, Heard};
 use crate::not_before::{BURST, NotBefore, Short};
 use crate::pieces::Joiner;
-use crate::udp::path::{Interface, interface, sends_through_others};
-use crate::udp::{Udp, UdpConfig, interface_of};
+use crate::udp::{Udp, UdpConfig};
 
 /// Queues of a card that are read, at most; what comes to others goes by the kernel.
 const QUEUES_MAX: u32 = 16;
@@ -223,7 +225,7 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
 /// The interface's number and properties, if it can carry the packets of the sockets' address.
 fn find(kernel: &Udp, card: &Refusals) -> Result<(u32, Interface), XdpError> {
     let name = &card.0;
-    let number = ffi::interface_number(name);
+    let number = interface_number(name);
     let number = number.map_err(card.of("find it", "`ip link` lists the interfaces"))?;
     let known = interface(kernel.as_fd(), name);
     let known = known.map_err(card.of("learn its address", "give an Ethernet interface"))?;

@@ -57,6 +57,21 @@ pub(super) fn addresses() -> io::Result<Vec<(String, Ipv4Addr)>> {
     Ok(found)
 }
 
+/// The number of the interface of this name.
+///
+/// # Errors
+///
+/// There is none.
+#[cfg(feature = "xdp")]
+pub fn interface_number(name: &str) -> io::Result<u32> {
+    let name = std::ffi::CString::new(name)?;
+    // SAFETY: ends with a zero, and lives until the return.
+    match unsafe { libc::if_nametoindex(name.as_ptr()) } {
+        0 => Err(io::Error::last_os_error()),
+        number => Ok(number),
+    }
+}
+
 /// The MTU of an interface, by its name.
 pub(super) fn interface_mtu(socket: BorrowedFd<'_>, name: &str) -> io::Result<usize> {
     let mut asked = ask_of(name);

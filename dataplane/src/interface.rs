@@ -9,6 +9,9 @@ use socket2::{Domain, Protocol, Socket, Type};
 #[allow(unsafe_code, reason = "asks the kernel; see its header")]
 mod ffi;
 
+#[cfg(feature = "xdp")]
+pub use ffi::interface_number;
+
 /// The address of this machine that the kernel would send from to reach `to`.
 ///
 /// # Errors
@@ -43,7 +46,7 @@ pub fn interface_towards(to: IpAddr) -> Option<String> {
 const DISCARD: u16 = 9;
 
 /// The MTU of the interface of this name; `socket` is any.
-pub(super) fn interface_mtu(socket: BorrowedFd<'_>, name: &str) -> Option<usize> {
+pub(crate) fn interface_mtu(socket: BorrowedFd<'_>, name: &str) -> Option<usize> {
     ffi::interface_mtu(socket, name).ok()
 }
 
@@ -77,7 +80,7 @@ pub fn link_is_up(name: &str) -> Option<bool> {
 ///
 /// veth, bridges, macvlan, ipvlan, netkit and tap pass a batch on whole. A reader of raw frames behind them, such as DPDK's
 /// `af_packet` or generic XDP, takes it for one long packet.
-pub(super) fn takes_runs(socket: BorrowedFd<'_>, name: &str) -> bool {
+pub(crate) fn takes_runs(socket: BorrowedFd<'_>, name: &str) -> bool {
     // Loopback has no driver's name.
     ffi::driver(socket, name).map_or(name == "lo", |(driver, bus)| ends_at_nic(&driver, &bus))
 }
