@@ -26,7 +26,7 @@ mod with_bindings {
     /// What to do where something is missing.
     const REMEDY: &str = "the DPDK back end needs DPDK 22.11 or later with its headers, and libclang:\n\n    \
         apt-get install dpdk libdpdk-dev libclang-dev clang\n\n\
-        or build without the feature `dpdk`: the kernel's UDP needs nothing";
+        or build without the feature `dpdk`: the kernel UDP back end needs none of these";
 
     /// Oldest release that this is built against.
     const OLDEST: &str = "22.11";
@@ -110,11 +110,11 @@ mod with_bindings {
 
     fn pkg_config(arguments: &[&str]) -> Result<String, String> {
         let output = Command::new("pkg-config").args(arguments).arg("libdpdk").output();
-        let output = output.map_err(|why| format!("pkg-config cannot be run: {why};\n{REMEDY}"))?;
+        let output = output.map_err(|why| format!("cannot run pkg-config: {why};\n{REMEDY}"))?;
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);
             return Err(format!(
-                "no libdpdk {OLDEST} or later by pkg-config: {}\n{REMEDY}",
+                "pkg-config did not find libdpdk {OLDEST} or later: {}\n{REMEDY}",
                 said.trim()
             ));
         }

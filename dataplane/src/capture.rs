@@ -77,7 +77,7 @@ pub struct CaptureTotals {
 
 /// The file cannot be made or written.
 #[derive(Debug, Error)]
-#[error("capture file {}: cannot {operation}: {cause}; name another with --pcap, or make room", file.display())]
+#[error("capture file {}: cannot {operation}: {cause}; choose another file with --pcap, or free disk space", file.display())]
 pub struct CaptureError {
     /// The capture file.
     pub file: PathBuf,
@@ -159,7 +159,7 @@ impl Capture {
         let since_1970 =
             SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let epoch = since_1970.saturating_sub(clock.now());
-        let file = File::create(&config.file).map_err(refuse("make it"))?;
+        let file = File::create(&config.file).map_err(refuse("create it"))?;
         let file = CaptureFile::new(file, &config, epoch).map_err(refuse("write to it"))?;
         let shared = Arc::new(Shared::default());
         let (taps, sources) = (0..taps).map(|_| tap(&config, &shared)).unzip();
@@ -197,7 +197,7 @@ impl Capture {
         self.shared.stop.store(true, Ordering::Release);
         let Some(thread) = self.thread.take() else { return Ok(()) };
         thread.thread().unpark();
-        thread.join().unwrap_or_else(|_| Err(io::Error::other("the writing thread panicked")))
+        thread.join().unwrap_or_else(|_| Err(io::Error::other("the writer thread panicked")))
     }
 }
 
@@ -236,7 +236,7 @@ fn tap(config: &CaptureConfig, shared: &Arc<Shared>) -> (Tap, Source) {
     let (mut free_in, free_out) = RingBuffer::new(config.frames);
     for _ in 0..config.frames {
         let fits = free_in.push(Box::new(Record::new(config.snaplen.into())));
-        assert!(fits.is_ok(), "the ring has a place for each buffer");
+        assert!(fits.is_ok(), "the ring has a slot for each buffer");
     }
     let tap = Tap { free: free_out, full: full_in, shared: Arc::clone(shared) };
     (tap, Source { full: full_out, free: free_in })
@@ -286,5 +286,5 @@ fn write_oldest(
     let total = if is_in { &shared.written } else { &shared.past_limit };
     total.fetch_add(1, Ordering::Relaxed);
     let fits = source.free.push(record);
-    assert!(fits.is_ok(), "the ring has a place for each buffer");
+    assert!(fits.is_ok(), "the ring has a slot for each buffer");
 }

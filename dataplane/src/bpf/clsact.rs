@@ -86,7 +86,7 @@ fn reserve(interface: u32) -> io::Result<(TcHandle, UnixDatagram)> {
             result => return result.map(|socket| (TcHandle::new(HANDLE, number), socket)),
         }
     }
-    Err(io::Error::other(format!("the interface has {FILTERS_MAX} of our filters already")))
+    Err(io::Error::other(format!("the interface already has {FILTERS_MAX} HovercRaft filters")))
 }
 
 /// Removes the filters with this handle, and returns whether there was one.

@@ -134,7 +134,7 @@ impl Program {
         let none = || io::Error::other(format!("no interface has the address {}", self.address));
         let interface = interface_of(self.address).ok_or_else(none)?;
         if !is_ethernet(&interface) {
-            return Err(io::Error::other(format!("{interface} is no Ethernet interface")));
+            return Err(io::Error::other(format!("{interface} is not an Ethernet interface")));
         }
         let number = interface_number(&interface)?;
         let Attached { filters, loaded, interfaces } = &mut *self.attached();
@@ -207,7 +207,7 @@ pub fn now() -> Duration {
 
 fn refused(error: &dyn core::error::Error) -> io::Error {
     let error = told(error);
-    let takes = "it takes Linux 6.1, and CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON";
+    let takes = "BPF offload needs Linux 6.1, CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON";
     io::Error::new(error.kind(), format!("{error}; {takes}"))
 }
 

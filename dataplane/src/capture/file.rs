@@ -117,7 +117,7 @@ impl CaptureFile {
             options: vec![EnhancedPacketOption::Flags(direction)],
         };
         let written = self.writer.write_pcapng_block(block).map_err(io_error)? as u64;
-        assert_eq!(written, padded + PACKET_OVERHEAD, "W2 counts on it");
+        assert_eq!(written, padded + PACKET_OVERHEAD, "W2 relies on this size");
         self.len += written;
         self.last = self.last.max(record.at);
         Ok(true)
@@ -141,7 +141,7 @@ impl CaptureFile {
             ],
         };
         let written = self.writer.write_pcapng_block(block).map_err(io_error)? as u64;
-        assert!(written <= END_MAX, "W2 counts on it");
+        assert!(written <= END_MAX, "W2 relies on this size");
         self.flush()
     }
 }

@@ -191,8 +191,11 @@ fn what_was_pushed_before_the_stop_is_written() {
 fn a_file_that_cannot_be_made_is_named_with_what_to_do() {
     let config = CaptureConfig::new("/nowhere/at/all.pcapng", "x");
     let error = Capture::start(config, Clock::start(), 1).unwrap_err().to_string();
-    assert!(error.starts_with("capture file /nowhere/at/all.pcapng: cannot make it: "), "{error}");
-    assert!(error.ends_with("; name another with --pcap, or make room"), "{error}");
+    assert!(
+        error.starts_with("capture file /nowhere/at/all.pcapng: cannot create it: "),
+        "{error}"
+    );
+    assert!(error.ends_with("; choose another file with --pcap, or free disk space"), "{error}");
     let full = Capture::start(CaptureConfig::new("/dev/full", "x"), Clock::start(), 1);
     let error = full.unwrap_err().to_string();
     assert!(error.starts_with("capture file /dev/full: cannot write to it: "), "{error}");

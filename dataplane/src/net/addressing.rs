@@ -374,7 +374,7 @@ impl Template {
             let (udp, _) = Udp::mut_from_prefix(rest).ok()?;
             Some((ipv4, udp))
         });
-        let Some((ipv4, udp)) = parts else { unreachable!("HEADERS_MAX has room for all headers") };
+        let Some((ipv4, udp)) = parts else { unreachable!("all headers fit in HEADERS_MAX") };
         let ip_len = payload.len + IPV4_LEN_U16;
         let destination = Sum::ZERO.and_address(*to.ip());
         ipv4.len = U16::new(ip_len);

@@ -55,13 +55,13 @@ pub struct StackConfig {
 pub enum ConfigError {
     /// Not the address of one interface.
     #[error(
-        "mac = {0}: must be the address of one interface, neither zero nor a group's; leave it to the device"
+        "mac = {0}: must be a non-zero unicast MAC address; omit it to use the device's address"
     )]
     Mac(MacAddress),
     /// Not an address that a host can have in its subnet.
     #[error(
-        "own = {own}/{prefix}: must be one host's address, not a group's, the subnet's own or its broadcast; take \
-         another of the subnet"
+        "own = {own}/{prefix}: must be a host address, not a multicast, network or broadcast address; choose \
+         another address in the subnet"
     )]
     Own {
         /// The address.
@@ -70,10 +70,14 @@ pub enum ConfigError {
         prefix: u8,
     },
     /// No port, or no group's port.
-    #[error("{0}: the port must be 1 to 65535; name one, nothing here chooses it")]
+    #[error(
+        "{0}: the port must be 1 to 65535; set one, because this back end cannot choose a port"
+    )]
     Port(SocketAddrV4),
     /// No length of a prefix.
-    #[error("prefix = {0}: must be 1 to 32; see the subnet's mask (255.255.255.0 is 24)")]
+    #[error(
+        "prefix = {0}: must be 1 to 32; use the length of the subnet mask (255.255.255.0 is 24)"
+    )]
     Prefix(u8),
     /// Not a neighbour.
     #[error(
@@ -88,21 +92,22 @@ pub enum ConfigError {
         prefix: u8,
     },
     /// No VLAN's number.
-    #[error("vlan = {0}: must be 1 to 4094; leave it out for untagged frames")]
+    #[error("vlan = {0}: must be 1 to 4094; omit it for untagged frames")]
     Vlan(u16),
     /// Not a multicast address.
     #[error(
-        "group {0}: must be 224.0.0.2 to 239.255.255.255, or another port of the own address; 239.0.0.0/8 is for own use"
+        "group {0}: must be 224.0.0.2 to 239.255.255.255, or another port on the node's address; \
+          239.0.0.0/8 is for private use"
     )]
     Group(SocketAddrV4),
     /// The same twice.
-    #[error("group {0}: named twice; name it once")]
+    #[error("group {0}: listed twice; remove the duplicate")]
     GroupTwice(SocketAddrV4),
     /// More than fit.
-    #[error("{0} groups: must be {GROUPS_MAX} at most; name fewer")]
+    #[error("{0} groups: must be at most {GROUPS_MAX}; configure fewer groups")]
     Groups(usize),
     /// Too short or too long.
-    #[error("mtu = {0}: must be {MTU_MIN} to {MTU_MAX}; 1500 fits every Ethernet")]
+    #[error("mtu = {0}: must be {MTU_MIN} to {MTU_MAX}; 1500 is the standard Ethernet MTU")]
     Mtu(u16),
     /// Would leave no host.
     #[error("multicast_ttl = 0: must be 1 to 255; 1 keeps packets on the segment")]

@@ -34,7 +34,7 @@
 #[cfg(feature = "xdp")]
 mod copies;
 mod expect;
-#[allow(unsafe_code, reason = "the one door to libc; see its header")]
+#[allow(unsafe_code, reason = "calls libc; see its header")]
 mod ffi;
 mod long;
 mod memberships;

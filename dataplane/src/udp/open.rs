@@ -69,7 +69,7 @@ pub(super) fn open(config: UdpConfig) -> Result<Udp, BackendError> {
     let own = own_address(config.own)?;
     if config.groups.len() > GROUPS_MAX {
         let cause = invalid("more groups than a node can join");
-        return Err(refuse(config.own, "join the groups", "name at most 32")(cause));
+        return Err(refuse(config.own, "join the groups", "configure at most 32 groups")(cause));
     }
     // Before any socket is bound: nothing waits there yet (`not_before`, N1).
     let born = config.clock.now();
@@ -77,7 +77,7 @@ pub(super) fn open(config: UdpConfig) -> Result<Udp, BackendError> {
     let interface = *own.ip();
     let own = local_address(&socket, config.own)?;
     let send = sized(&socket, Forced::Send, config.send_buffer, own)?;
-    let second = socket.try_clone().map_err(refuse(own, "copy the socket", FILES))?;
+    let second = socket.try_clone().map_err(refuse(own, "duplicate the socket", FILES))?;
     let name = interface_of(interface.into());
     let runs = name.as_deref().is_some_and(|name| takes_runs(socket.as_fd(), name));
     let runs = Runs::new(runs);
@@ -99,7 +99,7 @@ pub(super) fn open(config: UdpConfig) -> Result<Udp, BackendError> {
         inbox: Inbox::new(long.peers.clone()),
         outbox: Outbox::new(runs),
         long,
-        waker: Waker::new().map_err(refuse(own, "make an event counter", FILES))?,
+        waker: Waker::new().map_err(refuse(own, "create an eventfd", FILES))?,
         buffers: BufferSizes { receive: smallest, send },
         stamped: false,
     })
@@ -109,12 +109,12 @@ pub(super) fn transmit_queue(udp: &Udp) -> Result<Udp, BackendError> {
     Ok(Udp {
         own: udp.own,
         clock: udp.clock,
-        socket: udp.socket.try_clone().map_err(refuse(udp.own, "copy the socket", FILES))?,
+        socket: udp.socket.try_clone().map_err(refuse(udp.own, "duplicate the socket", FILES))?,
         receivers: Vec::new(),
         inbox: Inbox::new(udp.long.peers.clone()),
         outbox: udp.outbox.sibling(),
         long: udp.long.sibling(),
-        waker: Waker::new().map_err(refuse(udp.own, "make an event counter", FILES))?,
+        waker: Waker::new().map_err(refuse(udp.own, "create an eventfd", FILES))?,
         buffers: udp.buffers,
         stamped: false,
     })
@@ -122,12 +122,12 @@ pub(super) fn transmit_queue(udp: &Udp) -> Result<Udp, BackendError> {
 
 pub(super) fn memberships(udp: &Udp) -> Result<Memberships, BackendError> {
     let copied = |receiver: &Receiver| {
-        let socket = receiver.copy().map_err(refuse(udp.own, "copy the socket", FILES))?;
+        let socket = receiver.copy().map_err(refuse(udp.own, "duplicate the socket", FILES))?;
         let bound = socket.local_addr().ok().and_then(|address| address.as_socket_ipv4());
         Ok(bound.filter(|address| address.ip().is_multicast()).map(|group| (socket, group)))
     };
     let sockets = udp.receivers.iter().filter_map(|receiver| copied(receiver).transpose());
-    let SocketAddr::V4(own) = udp.own else { unreachable!("`own_address` takes no other") };
+    let SocketAddr::V4(own) = udp.own else { unreachable!("`own_address` accepts only IPv4") };
     Ok(Memberships::new(*own.ip(), sockets.collect::<Result<_, _>>()?))
 }
 
@@ -142,7 +142,7 @@ fn bind_own(own: SocketAddrV4, config: &UdpConfig) -> Result<(Socket, usize), Ba
     ))?;
     let through = |operation| refuse(config.own, operation, INTERFACE);
     socket.set_multicast_if_v4(own.ip()).map_err(through("send multicast through it"))?;
-    socket.set_multicast_loop_v4(true).map_err(through("loop multicast back"))?;
+    socket.set_multicast_loop_v4(true).map_err(through("enable multicast loopback"))?;
     let ttl = u32::from(config.multicast_ttl);
     socket.set_multicast_ttl_v4(ttl).map_err(through("set the multicast TTL"))?;
     Ok((socket, receives))
@@ -157,16 +157,20 @@ fn join_group(
     const ADDRESS: &str = "give an IPv4 multicast address (224.0.0.0/4) and a port above 0";
     let group_v4 = match group {
         SocketAddr::V4(v4) if v4.ip().is_multicast() && v4.port() != 0 => v4,
-        _ => return Err(refuse(group, "join the group", ADDRESS)(invalid("no multicast address"))),
+        _ => {
+            return Err(refuse(group, "join the group", ADDRESS)(invalid(
+                "not a multicast address",
+            )));
+        }
     };
     let socket = new_socket(group)?;
     // Other members on this machine bind the same address; each gets its copy of every packet.
-    let share = refuse(group, "share the group's address", "report this");
+    let share = refuse(group, "share the group's address", "report this as a bug");
     socket.set_reuse_address(true).map_err(share)?;
     let receives = sized(&socket, Forced::Receive, receive_buffer, group)?;
-    let free = "end the process that holds this port alone (see `ss -ulnp`)";
+    let free = "stop the process that has bound this port exclusively (see `ss -ulnp`)";
     socket.bind(&group.into()).map_err(refuse(group, "bind a socket", free))?;
-    let only = refuse(group, "hear this group only", "a Linux kernel from 2.6.31 on is needed");
+    let only = refuse(group, "receive only this group", "use Linux 2.6.31 or later");
     socket.set_multicast_all_v4(false).map_err(only)?;
     let interface = InterfaceIndexOrAddress::Address(interface);
     let joined = socket.join_multicast_v4_n(group_v4.ip(), &interface);
@@ -176,8 +180,8 @@ fn join_group(
 
 fn new_socket(address: SocketAddr) -> Result<Socket, BackendError> {
     let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP));
-    let socket = socket.map_err(refuse(address, "make a socket", FILES))?;
-    socket.set_nonblocking(true).map_err(refuse(address, "make a socket", FILES))?;
+    let socket = socket.map_err(refuse(address, "create a socket", FILES))?;
+    socket.set_nonblocking(true).map_err(refuse(address, "create a socket", FILES))?;
     // A kernel that knows none gives each packet by itself.
     let _ = ffi::take_runs(socket.as_fd(), true);
     Ok(socket)
@@ -210,7 +214,7 @@ fn own_address(own: SocketAddr) -> Result<SocketAddrV4, BackendError> {
     match own {
         SocketAddr::V4(v4) if is_one_machine(*v4.ip()) => Ok(v4),
         _ => Err(refuse(own, "use this address", "give one IPv4 address of this machine")(
-            invalid("not the address of one machine"),
+            invalid("not a unicast IPv4 address"),
         )),
     }
 }
@@ -220,13 +224,13 @@ fn is_one_machine(address: Ipv4Addr) -> bool {
 }
 
 fn local_address(socket: &Socket, wanted: SocketAddr) -> Result<SocketAddr, BackendError> {
-    let failed = || refuse(wanted, "learn the socket's port", "report this");
+    let failed = || refuse(wanted, "read the socket's port", "report this as a bug");
     let local = socket.local_addr().map_err(failed())?;
-    local.as_socket().ok_or_else(|| failed()(invalid("no IP address")))
+    local.as_socket().ok_or_else(|| failed()(invalid("not an IP address")))
 }
 
-const FILES: &str = "raise the limit of open files (`ulimit -n`)";
-const INTERFACE: &str = "give an address that an interface which is up has (see `ip address`)";
+const FILES: &str = "raise the limit on open files (`ulimit -n`)";
+const INTERFACE: &str = "give the address of an interface that is up (see `ip address`)";
 
 fn invalid(what: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, what)

@@ -57,11 +57,12 @@ impl Passing {
         };
         let raw = Protocol::from(libc::IPPROTO_RAW);
         let socket = Socket::new(Domain::IPV4, Type::RAW, Some(raw)).map_err(refuse(
-            "pass packets on under their senders' addresses",
+            "forward packets with their original source addresses",
             "run as root, or give the program CAP_NET_RAW (setcap cap_net_raw+ep)",
         ))?;
-        let set =
-            |result: io::Result<()>| result.map_err(refuse("set up a raw socket", "report this"));
+        let set = |result: io::Result<()>| {
+            result.map_err(refuse("set up a raw socket", "report this as a bug"))
+        };
         set(socket.set_nonblocking(true))?;
         set(socket.set_multicast_if_v4(&interface))?;
         set(socket.set_multicast_loop_v4(true))?;

@@ -158,7 +158,9 @@ impl Xdp {
     /// The process may open no more files; or `self` is itself a queue that only sends, or has one already.
     pub fn transmit_queue(&mut self) -> Result<Self, XdpError> {
         let network = self.network.as_mut().filter(|network| !network.spare.is_empty());
-        let network = network.ok_or_else(|| io::Error::other("one other thread has a queue"))?;
+        let network = network.ok_or_else(|| {
+            io::Error::other("only the receiving queue can create a transmit queue, and only one")
+        })?;
         let spare = core::mem::take(&mut network.spare);
         let (give, back) = RingBuffer::new(spare.len());
         let first = spare.iter().map(Frame::place).min().unwrap_or(u64::MAX);

@@ -100,7 +100,7 @@ pub enum XdpError {
     },
     /// Packets that are longer than a page.
     #[error(
-        "{interface}: has an MTU of {mtu}, and rings carry {MTU_MAX} at most; lower it, or use kernel UDP alone"
+        "{interface}: the MTU is {mtu}, but AF_XDP supports at most {MTU_MAX}; lower it, or use kernel UDP"
     )]
     Mtu {
         /// The card's name.
@@ -109,19 +109,19 @@ pub enum XdpError {
         mtu: usize,
     },
     /// For the other thread.
-    #[error("cannot make another thread's queue: {0}")]
+    #[error("cannot create a transmit queue for another thread: {0}")]
     Second(#[from] io::Error),
 }
 
 const CAPABILITIES: &str =
     "run as root, or with CAP_NET_ADMIN, CAP_NET_RAW, CAP_BPF and CAP_PERFMON";
 
-const LOCKED: &str = "rings are locked memory: raise `ulimit -l`, or give CAP_IPC_LOCK";
+const LOCKED: &str = "AF_XDP rings need locked memory: raise `ulimit -l`, or grant CAP_IPC_LOCK";
 
-const OCCUPIED: &str =
-    "another program may be on it, such as another node's: a card has one (see `ip link show`)";
+const OCCUPIED: &str = "a NIC runs only one XDP program: check whether another node or program uses it (see `ip link show`)";
 
-const OTHER_INTERFACE: &str = "name the interface that has the address, or none: a VLAN's replies would leave this one untagged";
+const OTHER_INTERFACE: &str = "name the interface that has the address, or none: replies for a VLAN would leave \
+         this interface untagged";
 
 /// What the kernel refused on a card.
 struct Refusals(String);
@@ -160,7 +160,7 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
     let Some(frame) = frame else {
         return Err(XdpError::Mtu { interface: name, mtu: known.mtu });
     };
-    let SocketAddr::V4(own) = kernel.own() else { unreachable!("`Udp::open` takes no other") };
+    let SocketAddr::V4(own) = kernel.own() else { unreachable!("`Udp::open` accepts only IPv4") };
     let groups = groups.iter().filter_map(|group| match group {
         SocketAddr::V4(group) => Some(*group),
         SocketAddr::V6(_) => None,
@@ -169,7 +169,7 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
     let mut program = Program::attach(number).map_err(|cause| {
         let is_there =
             matches!(cause.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::ResourceBusy);
-        card.of("put a program on it", if is_there { OCCUPIED } else { CAPABILITIES })(cause)
+        card.of("attach an XDP program", if is_there { OCCUPIED } else { CAPABILITIES })(cause)
     })?;
     let queues = known.receive_queues.min(QUEUES_MAX);
     let sizes = |frame, zero_copy| {
@@ -187,11 +187,11 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
                 Some(libc::EBUSY) => OCCUPIED,
                 _ => CAPABILITIES,
             };
-            card.of("open a ring on it", remedy)(cause)
+            card.of("open an AF_XDP socket", remedy)(cause)
         })?;
     for &address in &listens {
         let given = program.listen(address);
-        given.map_err(card.of("have its packets given to a ring", CAPABILITIES))?;
+        given.map_err(card.of("redirect its packets to AF_XDP", CAPABILITIES))?;
     }
     let heard = Heard::new();
     let headers = Headers::new(mac, own, known.mtu, ttl);
@@ -228,9 +228,9 @@ fn find(kernel: &Udp, card: &Refusals) -> Result<(u32, Interface), XdpError> {
     let number = interface_number(name);
     let number = number.map_err(card.of("find it", "`ip link` lists the interfaces"))?;
     let known = interface(kernel.as_fd(), name);
-    let known = known.map_err(card.of("learn its address", "give an Ethernet interface"))?;
+    let known = known.map_err(card.of("read its MAC address", "give an Ethernet interface"))?;
     if !MacAddress(known.mac).is_one_interface() {
-        let refuse = card.of("use it", "give an Ethernet interface; loopback is none");
+        let refuse = card.of("use it", "give an Ethernet interface, not loopback");
         return Err(refuse(io::ErrorKind::Unsupported.into()));
     }
     let own = kernel.own().ip();

@@ -144,12 +144,12 @@ fn a_card_has_one_program_and_is_free_when_its_node_is_gone() {
     };
     let first = peer(&bridged, 1, 8_000).unwrap();
     let refused = peer(&bridged, 1, 8_001).unwrap_err().to_string();
-    assert!(refused.contains("another program may be on it"), "{refused}");
+    assert!(refused.contains("runs only one XDP program"), "{refused}");
     drop(first);
     drop(peer(&bridged, 1, 8_001).unwrap());
     let host = bridged.host(0);
     let own = at(Ipv4Addr::new(10, 77, 0, 1), 8_000);
-    for (name, why) in [("none-such", "`ip link` lists"), ("lo", "loopback is none")] {
+    for (name, why) in [("none-such", "`ip link` lists"), ("lo", "not loopback")] {
         let config = XdpConfig::new(name, UdpConfig::new(own));
         let refused = host.inside(|| Xdp::open(config)).unwrap_err().to_string();
         assert!(refused.starts_with(name) && refused.contains(why), "{refused}");
@@ -302,7 +302,7 @@ fn generic_xdp_leaves_a_batch_of_datagrams_to_the_kernel() {
     let mut node = open("shared", own).unwrap();
     assert!(node.description().contains("generic"), "{}", node.description());
     let refused = open("shared", SocketAddr::new(own.ip(), 8_001)).unwrap_err().to_string();
-    assert!(refused.contains("another program may be on it"), "{refused}");
+    assert!(refused.contains("runs only one XDP program"), "{refused}");
 
     let sender = bridged.host(1).inside(|| std::net::UdpSocket::bind(other)).unwrap();
     let len = core::mem::offset_of!(Segment, padding);

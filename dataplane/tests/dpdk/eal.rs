@@ -58,8 +58,8 @@ fn what_eal_refuses_comes_with_its_words_and_a_remedy() {
         return;
     }
     for (line, words) in [
-        ("--no-huge --no-pci --no-shconf --vdev net_nobody0", "name a driver that DPDK has"),
-        ("--no-huge --no-such-option", "correct the option"),
+        ("--no-huge --no-pci --no-shconf --vdev net_nobody0", "an installed DPDK driver"),
+        ("--no-huge --no-such-option", "against the EAL's usage text"),
         ("--no-huge --lcores nonsense", "'2@0,3@1'"),
     ] {
         let test = "eal::what_eal_refuses_comes_with_its_words_and_a_remedy";

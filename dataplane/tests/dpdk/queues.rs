@@ -241,5 +241,5 @@ fn a_device_that_spreads_packets_over_unread_queues_is_refused() {
         return;
     }
     let refused = open(2).unwrap_err().to_string();
-    assert!(refused.contains("leave qpairs out"), "{refused}");
+    assert!(refused.contains("remove qpairs"), "{refused}");
 }

@@ -11,8 +11,8 @@ use super::interface::NoInterface;
 pub enum EalError {
     /// Processors that this process has not got.
     #[error(
-        "EAL argument {asked}: this machine has no processor {missing} for this process (it has {present}; a container has those of its cpuset); write \
-         {works} instead"
+        "EAL argument {asked}: CPU {missing} is not available to this process (available: {present}, limited by the cpuset in a \
+         container); use {works} instead"
     )]
     Cores {
         /// The argument.
@@ -26,8 +26,8 @@ pub enum EalError {
     },
     /// Too few huge pages are free.
     #[error(
-        "{free} MB of huge pages are free, and EAL was asked for {asked} MB of them (0: as many as it needs); \
-         add `--no-huge -m {needed}` to do without, or reserve some: \
+        "{free} MB of huge pages are free, but the EAL arguments request {asked} MB (0 means as much as needed); \
+         add `--no-huge -m {needed}` to run without huge pages, or reserve them: \
          echo {pages} > /sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages"
     )]
     HugePages {
@@ -42,18 +42,18 @@ pub enum EalError {
     },
     /// Huge pages are there, and no file system gives them out.
     #[error(
-        "no hugetlbfs is mounted; add `--in-memory` (nothing is left behind by a killed process either), or: \
+        "no hugetlbfs is mounted; add `--in-memory` (a killed process then leaves no files behind), or run: \
          mkdir -p /mnt/huge && mount -t hugetlbfs none /mnt/huge"
     )]
     NotMounted,
     /// `--no-huge` with `--in-memory`.
-    #[error("EAL arguments --no-huge and --in-memory exclude each other: leave one of them out")]
+    #[error("EAL arguments --no-huge and --in-memory are mutually exclusive; remove one of them")]
     BothMemories,
     /// A device on an interface that is not there.
     #[error("--vdev {0}")]
     Interface(#[from] NoInterface),
     /// More ordinary memory than there is.
-    #[error("EAL argument -m: {asked} MB asked for, {present} MB can be had; lower it")]
+    #[error("EAL argument -m: {asked} MB requested, but only {present} MB are available; lower it")]
     Memory {
         /// Megabytes of `-m`.
         asked: u64,
@@ -61,13 +61,13 @@ pub enum EalError {
         present: u64,
     },
     /// A second start in one process.
-    #[error("EAL was started in this process before, and starts once: share the first one")]
+    #[error("the EAL can start only once per process; clone the existing `Eal` instead")]
     AlreadyStarted,
     /// An argument with a zero byte in it.
-    #[error("an EAL argument has a zero byte in it")]
+    #[error("an EAL argument contains a zero byte")]
     ZeroByte,
     /// EAL refused for a reason of its own.
-    #[error("EAL did not start: {cause}; it says: {said}; {remedy}")]
+    #[error("EAL did not start: {cause}; EAL log: {said}; {remedy}")]
     Refused {
         /// `rte_errno`.
         cause: io::Error,
@@ -81,31 +81,34 @@ pub enum EalError {
 /// What EAL's own words ask for: part of them, and what to do.
 const REMEDIES: &[(&str, &str)] = &[
     ("Permission denied", "run as root, or give the process access to hugetlbfs and /dev/vfio"),
-    ("is it locked by another process", "give each process a --file-prefix of its own"),
-    ("Is another primary process running", "give each process a --file-prefix of its own"),
+    ("is it locked by another process", "give each process its own --file-prefix"),
+    ("Is another primary process running", "give each process its own --file-prefix"),
     (
         "Cannot create runtime directory",
-        "the EAL keeps files there: give it a folder that it may write, with RUNTIME_DIRECTORY=/some/folder in its environment \
+        "the EAL needs a writable runtime directory: set the environment variable RUNTIME_DIRECTORY=/some/directory \
          (systemd: `RuntimeDirectory=`)",
     ),
-    ("invalid core list", "name processors that /sys/devices/system/cpu/online lists"),
-    ("invalid coremask", "name processors that /sys/devices/system/cpu/online lists"),
+    ("invalid core list", "use CPUs that are listed in /sys/devices/system/cpu/online"),
+    ("invalid coremask", "use CPUs that are listed in /sys/devices/system/cpu/online"),
     (
         "invalid parameter for --lcores",
-        "write it as '2@0,3@1': logical core 2 on processor 0, 3 on 1",
+        "use the form '2@0,3@1', which puts lcore 2 on CPU 0 and lcore 3 on CPU 1",
     ),
     ("Cannot get hugepage information", "add --no-huge -m 512, or reserve huge pages"),
     ("Not enough memory available", "lower -m, or free memory"),
     (
         "failed to parse device",
-        "name a driver that DPDK has, such as net_af_packet0, and its arguments",
+        "give the name of an installed DPDK driver, such as net_af_packet0, and its arguments",
     ),
-    ("failed to initialize device", "check the --vdev line, or add the device after the start"),
+    (
+        "failed to initialize device",
+        "check the --vdev argument, or add the device after the EAL has started",
+    ),
     ("Cannot init memory", "add --no-huge -m 512, or reserve huge pages"),
     // Behind all that is more exact.
     (
         "Invalid 'command line' arguments",
-        "correct the option before `--` that EAL's usage does not list",
+        "check the options before `--` against the EAL's usage text",
     ),
 ];
 

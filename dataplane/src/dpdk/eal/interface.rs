@@ -10,7 +10,7 @@ const ON_INTERFACES: [&str; 4] = ["net_af_packet", "eth_af_packet", "net_af_xdp"
 
 /// An interface that this machine has not got.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
-#[error("{device}: no interface is called {asked}; there are {present}, in this network namespace")]
+#[error("{device}: interface {asked} does not exist; this network namespace has {present}")]
 pub struct NoInterface {
     device: String,
     asked: String,
@@ -52,7 +52,10 @@ mod tests {
         fs::write(root.join("proc/self/net/dev"), table).unwrap();
         let said = |device| check(device, &root).map_err(|error| error.to_string());
         let wrong = said("net_af_packet0,iface=eth0,qpairs=1").unwrap_err();
-        assert!(wrong.contains("no interface is called eth0; there are eth1"), "{wrong}");
+        assert!(
+            wrong.contains("interface eth0 does not exist; this network namespace has eth1"),
+            "{wrong}"
+        );
         for right in
             ["net_af_packet0,iface=eth1", "net_vhost0,iface=/run/1.sock", "net_tap0,iface=new"]
         {

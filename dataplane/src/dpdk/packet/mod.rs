@@ -20,7 +20,8 @@ pub const BURST: usize = 32;
 /// A pool or a ring was not made.
 #[derive(Debug, Error)]
 #[error(
-    "{count} packet buffers of {bytes} bytes on socket {socket:?}: {cause}; give EAL more memory (-m {megabytes})"
+    "cannot allocate {count} packet buffers of {bytes} bytes on NUMA socket {socket:?}: {cause}; \
+         give the EAL more memory (-m {megabytes})"
 )]
 pub struct PoolError {
     /// Buffers asked for.

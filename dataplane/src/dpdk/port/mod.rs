@@ -117,14 +117,13 @@ impl Port {
         };
         let in_use = || io::Error::from(io::ErrorKind::ResourceBusy);
         let claim = Claim::lay(&name).ok_or_else(in_use);
-        let claim =
-            claim.map_err(refuse("open it twice", "give each queue a device of its own"))?;
+        let claim = claim.map_err(refuse("open it twice", "give each queue its own device"))?;
         if let Device::Added(line) = &config.device {
             let deadline = Instant::now() + config.patience;
             start::clear_path(line);
             retry(deadline, || ffi::attach(line)).map_err(refuse(
                 "add the device",
-                "check its arguments; for net_virtio_user, that the switch listens at its path",
+                "check its arguments, and for net_virtio_user check that the switch listens at its path",
             ))?;
         }
         vfio::check_memlock(&name, ffi::mapped_bytes()).map_err(refuse(
@@ -133,7 +132,7 @@ impl Port {
         ))?;
         let opened = start::bring_up(&config, &options, &name, &pools).map_err(|(operation, cause)| {
             let remedy =
-                "see EAL's log above; name an MTU, descriptors and a pool that the device can have";
+                "see the EAL log above, and choose an MTU, descriptor counts and a pool that the device supports";
             refuse(operation, remedy)(cause)
         });
         if opened.is_err() {

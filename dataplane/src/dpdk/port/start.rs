@@ -53,10 +53,10 @@ impl Up {
             (self.tx_queues >= first.tx_queues, "as many transmit queues"),
             // Ages count on what can wait at most.
             (self.rx_descriptors <= first.rx_descriptors, "as few receive descriptors"),
-            (is_heard, "a way to hear groups"),
+            (is_heard, "multicast reception"),
             (has(now.transmit_ipv4_checksum, then.transmit_ipv4_checksum), "IPv4 checksums"),
             (has(now.transmit_udp_checksum, then.transmit_udp_checksum), "UDP checksums"),
-            (has(now.multi_segments, then.multi_segments), "packets of several segments"),
+            (has(now.multi_segments, then.multi_segments), "multi-segment packets"),
         ];
         all.into_iter().find(|(is_there, _)| !is_there).map(|(_, what)| what)
     }
@@ -71,20 +71,22 @@ pub(super) fn bring_up(
 ) -> Result<Up, (&'static str, io::Error)> {
     let at = |operation| move |cause| (operation, cause);
     let port = ffi::find(name).map_err(at("find its port"))?;
-    let abilities = ffi::abilities(port).map_err(at("ask what it can do"))?;
+    let abilities = ffi::abilities(port).map_err(at("query its capabilities"))?;
     if config.mtu > abilities.mtu_max {
-        let what = format!("it takes an MTU of {} at most, not {}", abilities.mtu_max, config.mtu);
+        let what =
+            format!("its maximum MTU is {}, but {} is configured", abilities.mtu_max, config.mtu);
         return Err(("set its MTU", io::Error::other(what)));
     }
     if abilities.driver == SPREADS_FLOWS && abilities.tx_queues_max > 1 {
-        let what = "with qpairs above 1 it spreads packets over queues that nobody reads; leave qpairs out";
+        let what =
+            "with qpairs above 1 it spreads packets over queues that are not polled; remove qpairs";
         return Err(("use it", io::Error::other(what)));
     }
     let pool = pools.first().ok_or(("receive", io::Error::other("no pool was given")))?;
     let setup = Setup::new(&abilities, config, options);
     let free = pool.available();
     let started = ffi::start(port, &abilities, &setup, pool);
-    let (rx_descriptors, _) = started.map_err(at("set it up and start it"))?;
+    let (rx_descriptors, _) = started.map_err(at("configure and start it"))?;
     let rx_buffers = free.saturating_sub(pool.available());
     if rx_buffers > 0 && pool.available() < REFILL_MAX {
         let what = format!(
@@ -95,7 +97,7 @@ pub(super) fn bring_up(
     // Some drivers register the VLAN and still report an error, so the port stays in use.
     let refusal = setup.vlan_filter.and_then(|vlan| ffi::allow_vlan(port, vlan).err());
     let vlan_refusal = refusal.map(|error| error.to_string());
-    let mac = ffi::mac(port).map_err(at("learn its address"))?;
+    let mac = ffi::mac(port).map_err(at("read its MAC address"))?;
     let hearing = hear(port, config, setup.filters_groups);
     Ok(Up {
         port,

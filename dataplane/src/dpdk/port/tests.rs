@@ -166,10 +166,10 @@ fn p2_each_ability_that_queues_rely_on_is_asked_for() {
         ("the same address", |up| up.mac[5] ^= 1),
         ("as many transmit queues", |up| up.tx_queues -= 1),
         ("as few receive descriptors", |up| up.rx_descriptors += 1),
-        ("a way to hear groups", |up| up.hearing = Hearing::Unasked),
+        ("multicast reception", |up| up.hearing = Hearing::Unasked),
         ("IPv4 checksums", |up| up.abilities.transmit_ipv4_checksum = false),
         ("UDP checksums", |up| up.abilities.transmit_udp_checksum = false),
-        ("packets of several segments", |up| up.abilities.multi_segments = false),
+        ("multi-segment packets", |up| up.abilities.multi_segments = false),
     ];
     let mut first = Up { hearing: Hearing::Groups, ..now };
     first.abilities.transmit_ipv4_checksum = true;

@@ -92,11 +92,11 @@ pub enum DpdkError {
     #[error(transparent)]
     Address(#[from] ConfigError),
     /// IPv6.
-    #[error("{0}: the DPDK back end speaks IPv4 only; give an IPv4 address")]
+    #[error("{0}: the DPDK back end supports only IPv4; give an IPv4 address")]
     NotIpv4(SocketAddr),
     /// No device at all.
     #[error(
-        "EAL found no Ethernet port; give it one before `--`: -a 0000:01:00.0 (a card bound to vfio-pci), or \
+        "EAL found no Ethernet port; give it one before `--`: -a 0000:01:00.0 (a NIC bound to vfio-pci), or \
          --vdev net_af_packet0,iface=eth1"
     )]
     NoPort,
@@ -105,7 +105,7 @@ pub enum DpdkError {
     Interface(#[from] NoInterface),
     /// A port that is not there.
     #[error(
-        "there is no Ethernet port {asked}; give one of these, or its number from 0 on: {present}"
+        "there is no Ethernet port {asked}; give the name or number of one of these ports: {present}"
     )]
     UnknownPort {
         /// What was asked for.
@@ -114,6 +114,6 @@ pub enum DpdkError {
         present: String,
     },
     /// No event counter for the waker.
-    #[error("cannot make an event counter: {0}; raise the limit of open files (`ulimit -n`)")]
+    #[error("cannot create an eventfd: {0}; raise the limit on open files (`ulimit -n`)")]
     Waker(#[from] io::Error),
 }

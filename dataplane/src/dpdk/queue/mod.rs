@@ -108,7 +108,8 @@ impl Dpdk {
     ///
     /// The process may open no more files; or `self` is itself a queue that only sends.
     pub fn transmit_queue(&mut self) -> io::Result<Self> {
-        let only_sends = || io::Error::other("this queue only sends itself");
+        let only_sends =
+            || io::Error::other("cannot create a transmit queue from a transmit-only queue");
         let network = self.network.as_mut().ok_or_else(only_sends)?;
         let waker = Waker::new()?;
         let outlet = if let Some(queue) = network.spare.pop() {

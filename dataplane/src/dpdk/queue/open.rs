@@ -171,7 +171,7 @@ fn describe(port: &Port, stack: &Stack, offload: (bool, bool)) -> String {
         port.vlan_refusal().map(|why| format!(", the device refused to register the VLAN: {why}"));
     format!(
         "{} ({}), {}, MTU {}, 1 receive queue with {} buffers, {} transmit queues, checksums sent: IPv4 by {}, UDP by {}, \
-         groups heard: {:?}, one payload for many: {}{}",
+         multicast filter: {:?}, payload fan-out: {}{}",
         port.name(),
         port.abilities().driver,
         stack.config().mac,

@@ -171,7 +171,7 @@ impl Handed {
                 while !self.burst.is_full() {
                     let Ok(frame) = self.ring.pop() else { break };
                     let pushed = self.burst.push(frame);
-                    assert!(pushed.is_ok(), "a burst that is not full takes a frame");
+                    assert!(pushed.is_ok(), "a burst that is not full accepts a frame");
                 }
             }
             if self.burst.is_empty() || sender.send_handed(&mut self.burst) == 0 {

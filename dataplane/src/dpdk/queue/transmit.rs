@@ -280,7 +280,7 @@ fn hand(ring: &mut Producer<Mbuf>, burst: &mut Burst) -> usize {
     while ring.slots() > 0 {
         let Some(frame) = burst.pop() else { break };
         let pushed = ring.push(frame);
-        assert!(pushed.is_ok(), "a free slot takes a frame: nobody else fills it");
+        assert!(pushed.is_ok(), "the only producer can fill a free slot");
         count += 1;
     }
     count

@@ -23,7 +23,7 @@ fn cores_that_do_not_exist_are_named_with_a_line_that_works() {
         assert!(said.contains("2-3") && said.contains("0-1"), "{line}: {said}");
     }
     let said = checked("--lcores 2@5,3@(0-1)", &two_cores()).unwrap_err();
-    assert!(said.contains("no processor 5 "), "{said}");
+    assert!(said.contains("CPU 5 is not available"), "{said}");
     let one = Machine { cpus: vec![7], ..two_cores() };
     assert!(checked("-l 0-1", &one).unwrap_err().contains("--lcores '0@7,1@7'"));
 }
@@ -76,7 +76,7 @@ fn huge_pages_that_are_not_mounted_have_two_ways_out() {
 #[test]
 fn what_excludes_each_other_or_does_not_fit_is_refused() {
     let said = checked("--no-huge --in-memory", &two_cores()).unwrap_err();
-    assert!(said.contains("leave one of them out"), "{said}");
+    assert!(said.contains("remove one of them"), "{said}");
     let said = checked("--no-huge -m 9000", &two_cores()).unwrap_err();
     assert!(said.contains("9000 MB") && said.contains("8000 MB"), "{said}");
 }
