@@ -1,4 +1,5 @@
-# What deploy/tests/alerts.sh cannot bring about in a lab, and what must fire nothing in the times that the rules really have.
+# Tests the alerts that deploy/tests/alerts.sh cannot cause in a lab. Also tests, with the rules' real durations, that
+# routine events fire no alert.
 #   promtool test rules deploy/monitoring/alerts.test.yml
 rule_files: [alerts.yml]
 evaluation_interval: 30s
@@ -22,28 +23,31 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: hovercraft, instance: 'one:9000'}
             exp_annotations:
-              summary: The service of member one:9000 of hovercraft panicked, and the member executes nothing more.
+              summary: The service on member one:9000 of hovercraft panicked and has stopped executing requests.
               description: >-
-                If the others serve, restart this member. If they panicked as well, restart none: first `hovercraft-ctl snapshot save FILE
-                --after-panic`, as docs/operations/operating.md says.
+                If the other members are serving, restart this one. If they panicked too, do not restart any. First run
+                `hovercraft-ctl snapshot save FILE --after-panic` (docs/operations/recovery.md).
               docs: docs/operations/health.md, check service
       - eval_time: 6m
         alertname: HovercraftBodyLost
         exp_alerts:
           - exp_labels: {severity: critical, job: hovercraft, instance: 'two:9000'}
             exp_annotations:
-              summary: Member two:9000 of hovercraft has stopped, for nobody has a request that its log names.
+              summary: >-
+                Member two:9000 of hovercraft has stopped because no node has a request body that its log refers to.
               description: >-
-                See what `hovercraft-ctl health` says of the others before any is restarted. If only this one has stopped, restart it.
+                Check the other members with `hovercraft-ctl health` before you restart any. If only this member has
+                stopped, restart it.
               docs: docs/operations/health.md, check bodies
       - eval_time: 7m
         alertname: HovercraftThreadStuck
         exp_alerts:
           - exp_labels: {severity: critical, job: hovercraft, instance: 'three:9000', thread: application-thread}
             exp_annotations:
-              summary: The application-thread of member three:9000 of hovercraft is stuck or has ended.
+              summary: The application-thread of member three:9000 of hovercraft is stuck or has exited.
               description: >-
-                The member's log says what it was at. Restart it while the others have its state: `hovercraft-ctl health` says whether they do.
+                Read the member's log for the cause. Restart the member only while the others have its state.
+                `hovercraft-ctl health` shows whether they do.
               docs: docs/operations/health.md, check application-thread
 
   - name: An upgrade stops halfway
@@ -65,12 +69,14 @@ tests:
           - exp_labels: {severity: warning, job: hovercraft}
             exp_annotations:
               summary: >-
-                An upgrade of hovercraft has stopped halfway: one:9000 runs 0.1.0; two:9000 runs 0.2.0; install the newest on all.
+                An upgrade of hovercraft is incomplete: one:9000 runs 0.1.0; two:9000 runs 0.2.0; install the newest
+                release on all members.
               description: >-
-                Upgrade the members that are left, one after the other, each once `hovercraft-ctl health` says that all is well.
+                Upgrade the remaining members one at a time. Before each one, wait until `hovercraft-ctl health` reports
+                a healthy cluster.
               docs: docs/operations/operating.md
 
-  # Each is away for half a minute, and has no vote for another; the leader's place is empty for half a minute.
+  # Each member is down for 30 s and is not a voter for another 30 s. The cluster has no leader for 30 s.
   - name: Members are restarted one after the other
     interval: 15s
     input_series:
@@ -105,7 +111,7 @@ tests:
       - series: 'hovercraft_body_lost{job="hovercraft", instance="three:9000"}'
         values: '0x120'
     promql_expr_test:
-      # Whatever fired within the half hour would have left a trace.
+      # This range includes any alert that fired during the test.
       - expr: count_over_time(ALERTS{alertstate="firing"}[30m])
         eval_time: 30m
       - expr: count by (alertname) (count_over_time(ALERTS{alertstate="pending"}[30m]))
@@ -116,7 +122,7 @@ tests:
           - {labels: '{alertname="HovercraftNoLeader"}', value: 1}
           - {labels: '{alertname="HovercraftNoSpareMember"}', value: 1}
 
-  - name: Of five members one may fail, and a second one leaves none to spare; a server without replication needs no leader
+  - name: Two failures leave five members without a spare, and an unreplicated server needs no leader
     interval: 15s
     input_series:
       - series: 'up{job="hovercraft-five", instance="one:9000"}'
@@ -192,7 +198,7 @@ tests:
           - {labels: '{alertname="HovercraftMemberSilent", job="hovercraft-five"}', value: 2}
           - {labels: '{alertname="HovercraftNoSpareMember", job="hovercraft-five"}', value: 1}
 
-  - name: A disk fills and is slow, beside one that is well
+  - name: One disk fills up and is slow, and another is healthy
     interval: 15s
     input_series:
       - series: 'hovercraft_disk_free_bytes{job="hovercraft", instance="one:9000"}'
@@ -212,9 +218,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: hovercraft, instance: 'one:9000'}
             exp_annotations:
-              summary: The disk of member one:9000 of hovercraft is full, or will be.
+              summary: The disk of member one:9000 of hovercraft is full or nearly full.
               description: >-
-                Make room on that file system, but remove nothing from the node's folder. Writes are refused while a majority is full.
+                Free space on that file system, but delete nothing in the node's data directory. The cluster refuses
+                writes while a majority's disks are full.
               docs: docs/operations/health.md, check disk-room
       - {eval_time: 5m, alertname: HovercraftDiskSlow}
       - eval_time: 12m
@@ -223,11 +230,10 @@ tests:
           - exp_labels: {severity: warning, job: hovercraft, instance: 'one:9000'}
             exp_annotations:
               summary: The disk of member one:9000 of hovercraft is slow.
-              description: >-
-                See who else writes there, and what `dmesg` says. Give the folder a disk of its own.
+              description: Look for other writers on that disk, and check `dmesg`. Give the data directory its own disk.
               docs: docs/operations/health.md, check disk-speed
 
-  - name: states differ, and a disk went back in time
+  - name: States differ, and a disk was rolled back
     interval: 1m
     input_series:
       - series: 'hovercraft_states_differ{job="hovercraft", instance="one:9000"}'

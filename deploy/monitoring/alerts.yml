@@ -1,13 +1,13 @@
-# Alert rules for Prometheus on what nodes say at /metrics. Each cluster is a job of its own, whose name begins with `hovercraft`, and whose
-# targets are the admin addresses of all members: how many there are is counted by them.
+# Prometheus alert rules for the nodes' /metrics. Give each cluster its own job, with a name that begins with
+# `hovercraft`. Its targets must be the admin addresses of all members, because the rules count them.
 #
-# Rates are taken over less time than `for` lasts, so that one burst fires nothing. `docs` names the page that says more, and the check by
-# which `hovercraft-ctl health` calls the same trouble. deploy/tests/alerts.sh sees each of them fire.
+# Rate windows are shorter than `for`, so a single burst fires no alert. The annotation `docs` names a page with
+# details, and the matching check of `hovercraft-ctl health`. deploy/tests/alerts.sh tests that each alert fires.
 groups:
   - name: hovercraft
     rules:
       - alert: HovercraftNoLeader
-        # Of a group without replication nobody leads.
+        # An unreplicated group has no leader. Its role is `alone`.
         expr: |
           max by (job) (hovercraft_has_leader or hovercraft_role{role="alone"}) == 0
           or
@@ -16,14 +16,15 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Nobody leads {{ $labels.job }}, or none of its members answers, and clients get no answers.
+          summary: >-
+            {{ $labels.job }} has no leader or no reachable member, and cannot serve clients.
           description: >-
-            A majority of the voters must run and reach each other. `hovercraft-ctl health` names who is missing. Restart no member that still
-            runs: its memory has your data.
+            A majority of the voters must be running and able to reach each other. `hovercraft-ctl health` lists the
+            missing members. Do not restart a running member, because its memory may hold the only copy of your data.
           docs: docs/operations/health.md, check leader
 
       - alert: HovercraftNoSpareMember
-        # With two members or one there is never one to spare.
+        # A cluster of one or two members never has a spare, so it is excluded.
         expr: |
           count by (job) (
             hovercraft_in_place == 1 and hovercraft_has_leader == 1 and hovercraft_service_serving == 1 and hovercraft_body_lost == 0
@@ -33,10 +34,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Only {{ $value }} members of {{ $labels.job }} serve, and one more failure stops the cluster and may lose its data.
+          summary: >-
+            Only {{ $value }} members of {{ $labels.job }} are serving. One more failure stops the cluster and may lose
+            data.
           description: >-
-            Start the missing members, or replace them (docs/operations/operating.md). Stop no other until `hovercraft-ctl health` says that all is well,
-            and save a snapshot meanwhile.
+            Start or replace the missing members (docs/operations/operating.md), and save a backup meanwhile. Do not
+            stop another member until `hovercraft-ctl health` reports a healthy cluster.
           docs: docs/operations/health.md, check quorum
 
       - alert: HovercraftMemberSilent
@@ -45,14 +48,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Member {{ $labels.instance }} of {{ $labels.job }} does not answer.
+          summary: Member {{ $labels.instance }} of {{ $labels.job }} is unreachable.
           description: >-
-            Start it; it comes back by itself. If its machine is lost, `hovercraft-ctl members replace` gives its number to another. If it was
-            removed or replaced, take it out of Prometheus' targets.
+            Start the node, and it rejoins automatically. If its machine is lost, use `hovercraft-ctl members replace`.
+            If the member was removed or replaced, remove it from the Prometheus targets.
           docs: docs/operations/health.md, check answers
 
       - alert: HovercraftMemberNotBack
-        # While nobody leads at all, that is the trouble.
+        # HovercraftNoLeader covers a cluster that has no leader at all.
         expr: |
           (hovercraft_in_place == 0 or hovercraft_has_leader == 0 or hovercraft_caught_up == 0)
           and on (job) max by (job) (hovercraft_has_leader) == 1
@@ -60,14 +63,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Member {{ $labels.instance }} of {{ $labels.job }} runs and takes no part in the cluster.
+          summary: Member {{ $labels.instance }} of {{ $labels.job }} is running but has not rejoined the cluster.
           description: >-
-            It has no vote, hears no leader, or has yet to get what the others have; `/readyz?verbose` of that address says which. Look at its
-            network and its log. If it was removed, stop it.
+            The node is not a voter, knows no leader, or has not caught up. Its `/readyz?verbose` shows which. Check its
+            network and its log. If it was removed from the cluster, stop it.
           docs: docs/operations/health.md, check member
 
       - alert: HovercraftMemberLags
-        # Who is silent lags, too, and has an alert of its own.
+        # An unreachable member also lags, but HovercraftMemberSilent covers it.
         expr: |
           hovercraft_peer_lag_entries > 10000
           unless on (job) up{job=~"hovercraft.*"} == 0
@@ -75,10 +78,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Member {{ $labels.peer }} of {{ $labels.job }} is {{ $value }} entries behind its leader {{ $labels.instance }}.
+          summary: >-
+            Member {{ $labels.peer }} of {{ $labels.job }} is {{ $value }} entries behind its leader
+            {{ $labels.instance }}.
           description: >-
-            Look at its machine and its network; `hovercraft-ctl top` shows whether it catches up. If snapshots reach it too late again and
-            again, send less until it is back. Only then restart nodes with a larger `resources.log_entries`.
+            Check the member's machine and network. `hovercraft-ctl top` shows whether it is catching up. If the log
+            keeps wrapping around before a snapshot arrives, reduce the load until the member has caught up. Only then
+            restart nodes with a larger `resources.log_entries`.
           docs: docs/operations/health.md, check lag
 
       - alert: HovercraftServiceEnded
@@ -86,10 +92,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The service of member {{ $labels.instance }} of {{ $labels.job }} panicked, and the member executes nothing more.
+          summary: >-
+            The service on member {{ $labels.instance }} of {{ $labels.job }} panicked and has stopped executing
+            requests.
           description: >-
-            If the others serve, restart this member. If they panicked as well, restart none: first `hovercraft-ctl snapshot save FILE
-            --after-panic`, as docs/operations/operating.md says.
+            If the other members are serving, restart this one. If they panicked too, do not restart any. First run
+            `hovercraft-ctl snapshot save FILE --after-panic` (docs/operations/recovery.md).
           docs: docs/operations/health.md, check service
 
       - alert: HovercraftStatesDiffer
@@ -97,8 +105,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The states of the members of {{ $labels.job }} differ.
-          description: "`hovercraft-ctl health` names the members and the remedy."
+          summary: The members of {{ $labels.job }} have diverged states.
+          description: Run `hovercraft-ctl health`, which names the members and the remedy.
           docs: docs/operations/health.md, check states
 
       - alert: HovercraftDiskWentBack
@@ -108,8 +116,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Member {{ $labels.instance }} of {{ $labels.job }} has noticed that a member's disk went back in time.
-          description: Remove no data directory before you have read what `hovercraft-ctl health` says.
+          summary: Member {{ $labels.instance }} of {{ $labels.job }} has detected that a member's disk was rolled back.
+          description: Run `hovercraft-ctl health` and read its advice before you remove any data directory.
           docs: docs/operations/health.md, check history
 
       - alert: HovercraftBodyLost
@@ -117,9 +125,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Member {{ $labels.instance }} of {{ $labels.job }} has stopped, for nobody has a request that its log names.
+          summary: >-
+            Member {{ $labels.instance }} of {{ $labels.job }} has stopped because no node has a request body that its
+            log refers to.
           description: >-
-            See what `hovercraft-ctl health` says of the others before any is restarted. If only this one has stopped, restart it.
+            Check the other members with `hovercraft-ctl health` before you restart any. If only this member has
+            stopped, restart it.
           docs: docs/operations/health.md, check bodies
 
       - alert: HovercraftThreadStuck
@@ -128,13 +139,16 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The {{ $labels.thread }} of member {{ $labels.instance }} of {{ $labels.job }} is stuck or has ended.
+          summary: >-
+            The {{ $labels.thread }} of member {{ $labels.instance }} of {{ $labels.job }} is stuck or has exited.
           description: >-
-            The member's log says what it was at. Restart it while the others have its state: `hovercraft-ctl health` says whether they do.
+            Read the member's log for the cause. Restart the member only while the others have its state.
+            `hovercraft-ctl health` shows whether they do.
           docs: docs/operations/health.md, check application-thread
 
       - alert: HovercraftRequestsRefused
-        # What a leader cannot order in time it lets go without a word. What a follower lets go may be ordered all the same.
+        # A leader silently drops requests that it cannot order in time. Drops on a follower do not count, because the
+        # leader may still order those requests.
         expr: |
           sum by (job) (rate(hovercraft_nack_total{reason="overload"}[2m]))
             + sum by (job) (
@@ -146,10 +160,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} is overloaded: it refuses or drops {{ $value | humanize }} requests a second."
+          summary: >-
+            {{ $labels.job }} is overloaded, and refuses or drops {{ $value | humanize }} requests/s.
           description: >-
-            Send less, or make the service faster: hovercraft_apply_duration_seconds is what one execution takes. More of `resources` helps
-            against peaks only.
+            Reduce the load, or make the service faster. hovercraft_apply_duration_seconds shows the execution time per
+            request. Larger `resources` help only with bursts.
           docs: docs/operations/health.md, check room
 
       - alert: HovercraftLogFull
@@ -158,10 +173,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Member {{ $labels.instance }} of {{ $labels.job }} has more requests to execute than it can serve, and refuses new ones.
+          summary: Member {{ $labels.instance }} of {{ $labels.job }} has too large a backlog, and refuses new requests.
           description: >-
-            If it is the leader, send less, or make the service faster. More of `resources` helps against peaks only. If it is a follower
-            alone, its machine is slower than the others.
+            If it is the leader, reduce the load or make the service faster. Larger `resources` help only with bursts.
+            If only a follower is affected, its machine is slower than the others.
           docs: docs/operations/health.md, check room
 
       - alert: HovercraftSessionsFull
@@ -170,15 +185,18 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} refuses new clients: as many sessions are open as may be."
+          summary: >-
+            {{ $labels.job }} has reached its session limit, and refuses new clients.
           description: >-
-            Close clients that are not needed; sessions of killed ones end after `limits.session_expiry`. A cluster that is born anew takes
-            `limits.sessions_max` from its file. If few are open, a client of your own sends more at a time than `limits.session_window`.
+            Close unneeded clients, or raise `limits.sessions_max` with `hovercraft-ctl limits apply`. Sessions of
+            killed clients expire after `limits.session_expiry`. If few sessions are open, a custom client has more
+            requests in flight than `limits.session_window` allows.
           docs: docs/operations/health.md, check sessions
 
       - alert: HovercraftPacketsLost
-        # In the kernel's buffers, or on the way: then the member asks others for requests. In mode raft it always does, an overloaded one asks for
-        # those that it let go itself, and a filter has an alert of its own.
+        # Packets are lost in the kernel's buffers or in the network. Network loss makes a member fetch requests from
+        # other nodes. Three other causes of fetches are excluded: mode raft, an overloaded member that dropped the
+        # requests itself, and filtered packets (HovercraftPacketsFiltered).
         expr: |
           sum by (job, instance) (rate(hovercraft_packets_dropped_total[2m]))
             > 0.02 * sum by (job, instance) (rate(hovercraft_packets_received_total[2m]))
@@ -192,10 +210,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Member {{ $labels.instance }} of {{ $labels.job }} loses more than two packets in a hundred.
+          summary: Member {{ $labels.instance }} of {{ $labels.job }} loses more than 2 % of its packets.
           description: >-
-            If hovercraft_packets_dropped_total grows, the member is too slow for its buffers: `hovercraft-node doctor` says what the machine
-            allows, `resources.receive_buffer` is what it takes. Otherwise the network loses them.
+            If hovercraft_packets_dropped_total is rising, the member's socket buffers overflow.
+            `resources.receive_buffer` sets their size, and `hovercraft-node doctor` shows what the machine allows.
+            Otherwise the network is losing the packets.
           docs: docs/operations/networks.md
 
       - alert: HovercraftPacketsFiltered
@@ -204,10 +223,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Clients' multicast, or every long packet, fails to reach member {{ $labels.instance }} of {{ $labels.job }}.
+          summary: Member {{ $labels.instance }} of {{ $labels.job }} receives no client multicast, or no long packets.
           description: >-
-            `hovercraft-ctl health` says which. Multicast takes a querier or no snooping at the switches, and open firewalls; a path that drops
-            long packets takes `mtu` in every cluster.ron.
+            `hovercraft-ctl health` shows which. Multicast needs an IGMP querier or disabled snooping, and open
+            firewalls. A path that drops long packets needs a larger link MTU, or `mtu` in every cluster.ron. Read the
+            page below before you restart a node.
           docs: docs/operations/networks.md
 
       - alert: HovercraftKeysDiffer
@@ -219,9 +239,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Member {{ $labels.instance }} of {{ $labels.job }} gets messages under a cluster key that it does not have.
+          summary: >-
+            Member {{ $labels.instance }} of {{ $labels.job }} receives messages under a cluster key that it does not
+            have.
           description: >-
-            `hovercraft-ctl health` names the member whose key differs. Put the same `key_file` on every machine, then `hovercraft-ctl reload`.
+            `hovercraft-ctl health` names the member whose key differs. Install the same `key_file` on every machine,
+            and run `hovercraft-ctl reload`.
           docs: docs/operations/health.md, check key
 
       - alert: HovercraftReleasesDiffer
@@ -231,11 +254,12 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            An upgrade of {{ $labels.job }} has stopped halfway:
+            An upgrade of {{ $labels.job }} is incomplete:
             {{- range printf "hovercraft_build_info{job=%q}" $labels.job | query }} {{ .Labels.instance }} runs {{ .Labels.version }};{{ end }}
-            install the newest on all.
+            install the newest release on all members.
           description: >-
-            Upgrade the members that are left, one after the other, each once `hovercraft-ctl health` says that all is well.
+            Upgrade the remaining members one at a time. Before each one, wait until `hovercraft-ctl health` reports a
+            healthy cluster.
           docs: docs/operations/operating.md
 
       - alert: HovercraftDiskFilling
@@ -244,9 +268,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The disk of member {{ $labels.instance }} of {{ $labels.job }} is full, or will be.
+          summary: The disk of member {{ $labels.instance }} of {{ $labels.job }} is full or nearly full.
           description: >-
-            Make room on that file system, but remove nothing from the node's folder. Writes are refused while a majority is full.
+            Free space on that file system, but delete nothing in the node's data directory. The cluster refuses writes
+            while a majority's disks are full.
           docs: docs/operations/health.md, check disk-room
 
       - alert: HovercraftDiskSlow
@@ -256,6 +281,5 @@ groups:
           severity: warning
         annotations:
           summary: The disk of member {{ $labels.instance }} of {{ $labels.job }} is slow.
-          description: >-
-            See who else writes there, and what `dmesg` says. Give the folder a disk of its own.
+          description: Look for other writers on that disk, and check `dmesg`. Give the data directory its own disk.
           docs: docs/operations/health.md, check disk-speed
