@@ -1,4 +1,5 @@
-# 3 nodes and a client, which says what they answer here: docker compose -f deploy/containers/3.yml up --exit-code-from rates
+# 3 nodes and a client that measures their throughput and latency:
+# docker compose -f deploy/containers/3.yml up --exit-code-from rates
 name: hovercraft-3
 x-node: &node
   image: hovercraft

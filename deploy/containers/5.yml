@@ -1,4 +1,5 @@
-# 5 nodes and a client, which says what they answer here: docker compose -f deploy/containers/5.yml up --exit-code-from rates
+# 5 nodes and a client that measures their throughput and latency:
+# docker compose -f deploy/containers/5.yml up --exit-code-from rates
 name: hovercraft-5
 x-node: &node
   image: hovercraft

@@ -1,4 +1,5 @@
-# 7 nodes and a client, which says what they answer here: docker compose -f deploy/containers/7.yml up --exit-code-from rates
+# 7 nodes and a client that measures their throughput and latency:
+# docker compose -f deploy/containers/7.yml up --exit-code-from rates
 name: hovercraft-7
 x-node: &node
   image: hovercraft

@@ -1,5 +1,5 @@
 #!/bin/sh
-# What a cluster answers on this machine: hovercraft-rates CLUSTER.RON [SECONDS]
+# Measures a cluster's throughput and latency: hovercraft-rates CLUSTER.RON [SECONDS]
 set -eu
 
 config=$1
@@ -12,7 +12,7 @@ until hovercraft-ctl --config "$config" health >/tmp/health 2>&1; do
     fi
     sleep 1
 done
-printf '%14s %12s %12s %12s\n' 'open requests' 'requests/s' 'half within' '99 % within'
+printf '%14s %12s %12s %12s\n' 'in flight' 'requests/s' 'p50' 'p99'
 for open in 1 16 64 256; do
     lancet --config "$config" --workload kv --open "$open" --duration "${seconds}s" 2>&1 |
         awk -v open="$open" '$1 == "total" { printf "%14s %12s %9s %2s %9s %2s\n", open, $3, $4, $5, $6, $7 }'

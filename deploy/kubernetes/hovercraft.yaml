@@ -1,7 +1,8 @@
-# Three members, one on each machine: kubectl apply -f deploy/kubernetes/hovercraft.yaml
+# Three members on separate machines: kubectl apply -f deploy/kubernetes/hovercraft.yaml
 #
-# Clients take the ConfigMap's cluster.ron, in the same namespace. A pod that comes back at another address is found by its name, and takes its
-# address with it. State is in memory: the budget below lets one member go at a time, and each waits until the others can do without it.
+# Clients in the same namespace use the ConfigMap's cluster.ron. If a pod restarts with another address, the cluster
+# finds it by name and adopts the new address. The state is in memory, so the PodDisruptionBudget lets only one member
+# stop at a time. A stopping member also waits until the cluster can spare it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -21,7 +22,7 @@ data:
         )],
     )
 ---
-# Nodes know each other by a key, made once: docs/operations/containers.md.
+# Nodes authenticate each other with a cluster key. Create its Secret first: docs/operations/containers.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -29,7 +30,7 @@ metadata:
   labels: { app: hovercraft }
 spec:
   clusterIP: None
-  # Members find each other before anybody is ready.
+  # Members must resolve each other's names before any pod is ready.
   publishNotReadyAddresses: true
   selector: { app: hovercraft }
   ports:
@@ -51,18 +52,18 @@ metadata:
 spec:
   serviceName: hovercraft
   replicas: 3
-  # The first is ready when a majority is there.
+  # No pod becomes ready until the cluster has bootstrapped, so all pods must start together.
   podManagementPolicy: Parallel
   selector: { matchLabels: { app: hovercraft } }
   template:
     metadata:
       labels: { app: hovercraft }
-      # The alert rules need a scrape job of their own instead: docs/operations/containers.md.
+      # The alert rules need their own scrape job instead of these annotations: docs/operations/containers.md.
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "9000"
     spec:
-      # Above `stop_wait` (8 s): a member that is asked to end waits for the others.
+      # Must exceed `stop_wait` (8 s), the time that a stopping member may wait for the others.
       terminationGracePeriodSeconds: 30
       affinity:
         podAntiAffinity:
@@ -78,7 +79,8 @@ spec:
           ports:
             - { name: data, containerPort: 8000, protocol: UDP }
             - { name: admin, containerPort: 9000 }
-          # No liveness or startup probe: all members would fail it together, and the restart would lose a state that is in memory.
+          # There is no liveness or startup probe. All members could fail it together, and restarting them would lose
+          # the in-memory state.
           readinessProbe:
             httpGet: { path: /readyz, port: admin }
             periodSeconds: 2

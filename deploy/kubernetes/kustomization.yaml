@@ -1,4 +1,5 @@
-# hovercraft.yaml on DPDK, each member with a virtual function of a card (SR-IOV) and huge pages: kubectl apply -k deploy/kubernetes
+# Runs hovercraft.yaml on DPDK, with an SR-IOV virtual function and huge pages for each member:
+# kubectl apply -k deploy/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [hovercraft.yaml, sriov/network.yaml]

@@ -1,4 +1,4 @@
-# Data addresses are on the cards' network, and stay with the member. Admin addresses are on that of the pods.
+# Data addresses are on the NICs' network, and are fixed for each member. Admin addresses are on the pod network.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -1,4 +1,5 @@
-# Virtual functions that are bound to vfio-pci, by the name that your SR-IOV device plugin gives them; nodes.yaml has that name too.
+# A network of virtual functions bound to vfio-pci. Use your SR-IOV device plugin's resource name here and in
+# nodes.yaml.
 apiVersion: k8s.cni.cncf.io/v1
 kind: NetworkAttachmentDefinition
 metadata:
@@ -6,5 +7,5 @@ metadata:
   annotations:
     k8s.v1.cni.cncf.io/resourceName: example.com/vfio
 spec:
-  # No addresses: they stand in cluster.ron. Trust is for multicast.
+  # There is no IPAM, because the addresses are in cluster.ron. Multicast needs `trust`.
   config: '{"cniVersion": "0.3.1", "name": "hovercraft", "type": "sriov", "trust": "on"}'

@@ -8,7 +8,7 @@ spec:
       annotations:
         k8s.v1.cni.cncf.io/networks: hovercraft
     spec:
-      # Other users get neither capabilities nor /dev/vfio.
+      # Only root gets capabilities and access to /dev/vfio.
       securityContext: { runAsNonRoot: false, runAsUser: 0 }
       containers:
         - name: node
@@ -20,7 +20,8 @@ spec:
             - >-
               exec hovercraft-node --dpdk -l "$(grep Cpus_allowed_list /proc/self/status | cut -f2)" -a "$PCIDEVICE_EXAMPLE_COM_VFIO" --in-memory --no-telemetry
               -- --config /etc/hovercraft/cluster.ron --id $((${HOSTNAME##*-} + 1))
-          # Whole cores, and requests as the limits: the kubelet's static CPU policy gives them to this pod alone.
+          # With whole cores and requests equal to limits, the kubelet's static CPU policy gives this pod exclusive
+          # cores.
           resources:
             requests: { cpu: "3", memory: 2Gi, hugepages-2Mi: 1Gi, example.com/vfio: "1" }
             limits: { cpu: "3", memory: 2Gi, hugepages-2Mi: 1Gi, example.com/vfio: "1" }
