@@ -226,8 +226,8 @@ groups:
           summary: Member {{ $labels.instance }} of {{ $labels.job }} receives no client multicast, or no long packets.
           description: >-
             `hovercraft-ctl health` shows which. Multicast needs an IGMP querier or disabled snooping, and open
-            firewalls. A path that drops long packets needs a larger link MTU, or `mtu` in every cluster.ron. Read the
-            page below before you restart a node.
+            firewalls. A path that drops long packets needs a larger link MTU, or `mtu` in every cluster.ron. Read
+            networks.md before you restart a node.
           docs: docs/operations/networks.md
 
       - alert: HovercraftKeysDiffer
