@@ -42,18 +42,26 @@ pub(crate) fn open_socket(group: &Group, options: &Options) -> Result<Udp, Conne
         Some(from) => from,
         None => source_towards(to).map_err(|cause| ConnectError::NoRoute { to, cause })?,
     };
-    let mut socket = Udp::open(UdpConfig {
+    let socket = Udp::open(UdpConfig {
         receive_buffer: options.socket_buffer,
         send_buffer: options.socket_buffer,
         datagram_max: group.datagram_max(),
         clock: options.clock,
         ..UdpConfig::new(SocketAddr::new(from, 0))
     })?;
+    #[cfg(feature = "tc")]
+    let socket = with_tc(socket, group);
+    Ok(socket)
+}
+
+/// Attaches the BPF program that copies requests to all nodes, if the group is configured for it.
+#[cfg(feature = "tc")]
+fn with_tc(mut socket: Udp, group: &Group) -> Udp {
     if group.fan_out == FanOut::Tc && group.mode == Mode::Hovercraft && group.multicast.is_none() {
         // Most clients may load no program: they send each copy, and `Udp::copies_by_tc` says so.
         let _ = socket.copy_by_tc();
     }
-    Ok(socket)
+    socket
 }
 
 pub(crate) fn endpoint_config(group: &Group, options: &Options) -> ClientConfig {
