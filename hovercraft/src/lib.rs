@@ -17,7 +17,6 @@ pub mod deputy;
 pub mod disk;
 pub mod entry;
 mod forwards;
-pub mod limits;
 mod log_meta;
 mod log_time;
 pub mod members;
@@ -40,6 +39,8 @@ pub mod table;
 pub mod totals;
 pub mod trace;
 pub mod wire;
+
+pub use hovercraft_types::limits;
 
 /// Places of an empty queue. It grows when it must: one made for the worst day would go round through all of its memory, and miss the
 /// cache at each step.

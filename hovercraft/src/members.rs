@@ -16,6 +16,7 @@
 
 use core::net::SocketAddr;
 
+pub use hovercraft_types::VOTERS_MAX;
 use planted::Plant;
 use r2p2::Instant;
 use raft_core::entry::Configuration;
@@ -90,9 +91,6 @@ pub enum ChangeError {
     #[error("there are {0} voters already, the most there may be")]
     Full(u8),
 }
-
-/// Voters that a cluster may have.
-pub const VOTERS_MAX: u8 = 9;
 
 /// What a leader knows of lives, and what the operator wants of it.
 #[derive(Clone, Debug)]

@@ -17,8 +17,8 @@
 //! - M3. Only first packets are counted and refused, and a refusal speaks of one packet.
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
-use core::time::Duration;
 
+pub use hovercraft_types::middlebox::{Routing, Settings};
 use planted::Plant;
 use r2p2::Instant;
 use r2p2::answer::AnswerForm;
@@ -28,28 +28,9 @@ use r2p2::refusal::{Reason, Refusal};
 use raft_core::ids::Term;
 
 use crate::router::Router;
-pub use crate::router::{Routing, SLOT_LIFE};
+pub use crate::router::SLOT_LIFE;
 use crate::totals::totals;
 use crate::wire::{Head, InSystem, SLOTS_MAX};
-
-/// What it goes by.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Settings {
-    /// Where ordered requests go; none in a group without a log.
-    pub group: Option<SocketAddr>,
-    /// Requests in the system at most.
-    pub limit: u32,
-    /// How often a leader says how many there are.
-    pub resync: Duration,
-    /// What was not ordered for so long never is (HC8).
-    pub expiry: Duration,
-    /// Who serves, until a leader says so.
-    pub servers: Vec<SocketAddr>,
-    /// Who gets what any may answer.
-    pub routing: Routing,
-    /// Requests that one server has at a time, at most, by [`Routing::Jbsq`].
-    pub slots: u32,
-}
 
 totals! {
     /// What a middlebox did, in total.

@@ -18,19 +18,7 @@ use r2p2::Instant;
 use r2p2::feedback::Feedback;
 use r2p2::header::{DATAGRAM_MAX, Header, Place};
 
-use crate::middlebox::Sent;
-
-/// How a server is chosen.
-#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
-pub enum Routing {
-    /// The one with the fewest open requests, if it has a free slot.
-    #[default]
-    Jbsq,
-    /// Any.
-    Random,
-    /// One after the other.
-    Rotation,
-}
+use crate::middlebox::{Routing, Sent};
 
 /// A request that nobody has finished for so long is not counted as open any more.
 pub const SLOT_LIFE: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::path::Path;
 
-use hovercraft::limits::{LimitBound, LimitError, Limits};
+use hovercraft_types::limits::{LimitBound, LimitError, Limits};
 
 use crate::error::{Bound, ConfigError, Problem};
 use crate::position::Positions;

@@ -7,8 +7,8 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::path::Path;
 
-use hovercraft::limits::Limits;
-use hovercraft::members::VOTERS_MAX;
+use hovercraft_types::VOTERS_MAX;
+use hovercraft_types::limits::Limits;
 use raft_core::ids::NodeId;
 
 use crate::bounds::{Check, PLAIN, Remedies, limit_problem};

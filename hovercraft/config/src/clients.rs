@@ -5,7 +5,9 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use hovercraft::access::{ADDRESSES_MAX, AccessList, AddressGrant, KEYS_MAX, KeyGrant, Right};
+use hovercraft_types::access::{
+    ADDRESSES_MAX, AccessList, AddressGrant, KEYS_MAX, KeyGrant, Right,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::Check;

@@ -5,9 +5,9 @@ use core::time::Duration;
 use std::path::{Path, PathBuf};
 
 use dataplane::pieces;
-use hovercraft::limits::Limits;
-use hovercraft::middlebox::{self, Routing};
-use hovercraft::wire::ClusterKeys;
+use hovercraft_types::keys::ClusterKeys;
+use hovercraft_types::limits::Limits;
+use hovercraft_types::middlebox::{self, Routing};
 use raft_core::ids::NodeId;
 use ron::error::SpannedError;
 

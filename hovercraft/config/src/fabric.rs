@@ -62,7 +62,7 @@ impl Check<'_> {
             return Err(self.error("fabric", Problem::NotServed { found, remedy }));
         }
         if let Some(group) = groups.iter().find(|group| {
-            group.middlebox.is_some() && group.datagram_max() < hovercraft::wire::PACKET_MAX
+            group.middlebox.is_some() && group.datagram_max() < hovercraft_types::PACKET_MAX
         }) {
             let found =
                 format!("a programmable middlebox and an `mtu` below 1500 in group {}", group.name);

@@ -17,7 +17,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use hovercraft::wire::{ClusterKeys, KeyCheck};
+use hovercraft_types::keys::{ClusterKeys, KeyCheck};
 use thiserror::Error;
 
 use crate::text;

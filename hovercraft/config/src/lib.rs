@@ -48,8 +48,8 @@ pub use cluster::{
 };
 pub use error::{Bound, ConfigError, Problem, Warning};
 pub use fabric::{Fabric, FabricSettings, Host, HostSettings};
-pub use hovercraft::members::VOTERS_MAX;
-pub use hovercraft::middlebox::Routing;
+pub use hovercraft_types::VOTERS_MAX;
+pub use hovercraft_types::middlebox::Routing;
 pub use key::{ClusterKey, KeyError, KeyFile, StepError};
 pub use names::{Named, look_up};
 pub use nic::Nic;

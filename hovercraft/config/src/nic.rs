@@ -12,7 +12,7 @@ use crate::file::{DpdkFile, XdpFile};
 const QUEUE: RangeInclusive<u64> = 64..=16_384;
 
 /// Bytes of an IP packet: from what the largest packet between nodes needs, to jumbo frames.
-const MTU: RangeInclusive<u64> = hovercraft::wire::PACKET_MAX as u64 + 28..=9_000;
+const MTU: RangeInclusive<u64> = hovercraft_types::PACKET_MAX as u64 + 28..=9_000;
 
 const MTU_REMEDIES: Remedies =
     ["packets between nodes are so large; raise it, on the switches too", "lower it"];

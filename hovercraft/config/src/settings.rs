@@ -6,7 +6,7 @@
 use core::fmt;
 use core::time::Duration;
 
-use hovercraft::limits::Limits;
+use hovercraft_types::limits::Limits;
 use ron::extensions::Extensions;
 use ron::value::RawValue;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -140,7 +140,7 @@ pub struct MemberSettings {
 #[serde(default, deny_unknown_fields)]
 #[expect(
     missing_docs,
-    reason = "the fields are those of hovercraft::limits::Limits, documented there"
+    reason = "the fields are those of hovercraft_types::limits::Limits, documented there"
 )]
 pub struct LimitSettings {
     pub unordered_expiry: Span,

@@ -3,8 +3,8 @@
 use core::time::Duration;
 use std::path::Path;
 
-use hovercraft::limits::Limits;
-use hovercraft::wire::ClusterKeys;
+use hovercraft_types::keys::ClusterKeys;
+use hovercraft_types::limits::Limits;
 use raft_core::ids::NodeId;
 
 use crate::*;

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Durability, FanOut, Idle, Mode, ReplierPolicy, Threads};
 use crate::settings::Name;
-use hovercraft::middlebox::Routing;
+use hovercraft_types::middlebox::Routing;
 
 /// A choice: its words, their meanings, and the words as an error lists them.
 pub(crate) struct Words<T: 'static> {

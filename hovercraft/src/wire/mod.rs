@@ -84,8 +84,6 @@ pub mod body;
 pub mod configuration;
 mod encode;
 pub mod entries;
-pub mod fast_mac;
-pub mod keys;
 mod layout;
 mod leave;
 mod notice;
@@ -102,7 +100,10 @@ pub use body::{
 pub use configuration::{ConfigurationError, GroupConfig, MemberAddress};
 pub use encode::{AppendWriter, Encoder};
 pub use entries::{Bodies, Entries};
-pub use keys::{BodyHashKey, ClusterKeys, KeyCheck, MacKey, WrappedHashKey, body_hash};
+pub use hovercraft_types::keys::{
+    BodyHashKey, ClusterKeys, KeyCheck, MacKey, WrappedHashKey, body_hash,
+};
+pub use hovercraft_types::{FAST_VERSION, MAC_LEN, PACKET_MAX, fast_mac, keys};
 pub use layout::SWITCH_NUMBERS;
 pub use leave::{Leave, Word};
 pub(crate) use notice::NOTICES;
@@ -118,21 +119,12 @@ pub use snapshot::{NoSnapshot, SnapshotChunk, SnapshotRequest};
 /// Version of this layout.
 pub const VERSION: u8 = 1;
 
-/// The same layout under a faster MAC; for those who have said that they understand it.
-pub const FAST_VERSION: u8 = 2;
-
 /// What this release understands (design HC14): 1 is the first one, which says 0; 2 adds messages 24 and 25, and configurations that tell
 /// how late copies of a packet come; 3 adds entries that say who may do what, and [`FAST_VERSION`]; 4 adds [`Notice`].
 pub const PROTOCOL: u16 = 4;
 
-/// Longest UDP payload, in bytes.
-pub const PACKET_MAX: usize = 1_472;
-
 /// Bytes before the entries.
 pub const HEAD_LEN: usize = 112;
-
-/// Bytes of the MAC behind a message, when there is a key.
-pub const MAC_LEN: usize = 16;
 
 /// Entries that fit one append, with room for a MAC.
 pub const ENTRIES_MAX: usize = (PACKET_MAX - HEAD_LEN - MAC_LEN) / ENTRY_LEN;

@@ -9,17 +9,17 @@ use aes::cipher::{BlockCipherEncrypt as _, KeyInit as _};
 use polyval::universal_hash::UniversalHash as _;
 use polyval::{Block, Polyval};
 
-use super::MAC_LEN;
+use crate::MAC_LEN;
 
 /// Both keys, expanded.
-pub(super) struct FastMac {
+pub(crate) struct FastMac {
     hash: Polyval,
     cipher: Aes128Enc,
 }
 
 impl FastMac {
     /// Section 4 of the RFC.
-    pub(super) fn new(key: [u8; 16]) -> Self {
+    pub(crate) fn new(key: [u8; 16]) -> Self {
         let mut blocks = [0_u128, 1, 2, 3].map(|counter| counter.to_le_bytes().into());
         Aes128Enc::new(&key.into()).encrypt_blocks(&mut blocks);
         let halves = |first: usize| -> [u8; 16] {
@@ -28,7 +28,7 @@ impl FastMac {
         Self { hash: Polyval::new(&halves(0).into()), cipher: Aes128Enc::new(&halves(2).into()) }
     }
 
-    pub(super) fn mac(&self, bytes: &[u8]) -> [u8; MAC_LEN] {
+    pub(crate) fn mac(&self, bytes: &[u8]) -> [u8; MAC_LEN] {
         let mut hash = self.hash.clone();
         // Four blocks are hashed in little more time than one, and a head with any entries leaves three: they go with that of the lengths.
         let (most, rest) = bytes.split_at(bytes.len() / 64 * 64);

@@ -17,8 +17,8 @@ use r2p2::signed::ClientKey;
 use siphasher::sip::SipHasher24;
 use siphasher::sip128::{Hash128, Hasher128, SipHasher24 as SipHasher24Wide};
 
-use super::fast_mac::FastMac;
-use super::{FAST_VERSION, MAC_LEN};
+use crate::fast_mac::FastMac;
+use crate::{FAST_VERSION, MAC_LEN};
 
 /// Bytes of the operator's key.
 pub const CLUSTER_KEY_LEN: usize = 32;
@@ -131,13 +131,16 @@ impl MacKey {
     }
 
     /// The MAC of a message of this version.
+    #[doc(hidden)]
+    #[must_use]
     #[inline]
-    pub(super) fn of_version(&self, version: u8, bytes: &[u8]) -> [u8; MAC_LEN] {
+    pub fn of_version(&self, version: u8, bytes: &[u8]) -> [u8; MAC_LEN] {
         if version == FAST_VERSION { self.1.mac(bytes) } else { self.mac(bytes) }
     }
 
     /// The MAC of `bytes`.
     #[must_use]
+    #[inline]
     pub fn mac(&self, bytes: &[u8]) -> [u8; MAC_LEN] {
         wide_bytes(SipHasher24Wide::new_with_key(&self.0).hash(bytes))
     }
@@ -150,8 +153,10 @@ impl MacKey {
 }
 
 /// Takes the same time wherever they differ.
+#[doc(hidden)]
+#[must_use]
 #[inline]
-pub(super) fn are_equal(one: &[u8; MAC_LEN], other: &[u8; MAC_LEN]) -> bool {
+pub fn are_equal(one: &[u8; MAC_LEN], other: &[u8; MAC_LEN]) -> bool {
     core::hint::black_box(u128::from_le_bytes(*one) ^ u128::from_le_bytes(*other)) == 0
 }
 
@@ -185,7 +190,9 @@ impl BodyHashKey {
     }
 
     /// The key under which clients' keys stand in the log: like this one it stays when the cluster key changes.
-    pub(crate) fn for_sealing(&self) -> MacKey {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_sealing(&self) -> MacKey {
         MacKey::new(wide_hash(&self.0, [b"hovercraft access"]))
     }
 
@@ -213,6 +220,7 @@ fn masked(bytes: &[u8; 16], cluster_key: &[u8; CLUSTER_KEY_LEN], cluster_id: u64
 
 /// The hash that names a body, together with its request's id (HC6b).
 #[must_use]
+#[inline]
 pub fn body_hash(key: &BodyHashKey, body: &[u8]) -> u64 {
     SipHasher24::new_with_key(&key.0).hash(body)
 }
@@ -233,6 +241,7 @@ fn wide_hash<const N: usize>(key: &[u8; 16], parts: [&[u8]; N]) -> [u8; 16] {
     wide_bytes(hasher.finish128())
 }
 
+#[inline]
 fn wide_bytes(hash: Hash128) -> [u8; 16] {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&hash.h1.to_le_bytes());

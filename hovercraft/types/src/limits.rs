@@ -95,7 +95,8 @@ impl Default for Limits {
 
 impl Limits {
     /// Has the largest value of each size that [`Self::cover`] compares. It is no valid set.
-    pub(crate) const LARGEST: Self = Self {
+    #[doc(hidden)]
+    pub const LARGEST: Self = Self {
         unordered_expiry: Duration::ZERO,
         packet_life: Duration::ZERO,
         answer_ttl: Duration::ZERO,
@@ -112,7 +113,9 @@ impl Limits {
     };
 
     /// These limits, raised until they cover `other`.
-    pub(crate) fn with_sizes_of(&self, other: &Self) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_sizes_of(&self, other: &Self) -> Self {
         Self {
             plain_ids_max: self.plain_ids_max.max(other.plain_ids_max),
             sessions_max: self.sessions_max.max(other.sessions_max),
@@ -132,6 +135,7 @@ impl Limits {
 
     /// How many replies are kept, whatever their lengths: what is beyond counts as too long (HC7d).
     #[must_use]
+    #[inline]
     pub fn replies_max(&self) -> u64 {
         self.replies_bytes_max / u64::from(self.reply_keep_max.max(1))
     }

@@ -1,0 +1,272 @@
+//! Who may do what (design HC16): clients' keys, and addresses that need none.
+//!
+//! A list travels *sealed*, in the log, in snapshots, and from an operator to the leader:
+//!
+//! ```text
+//! version 1 · nonce 16 · count 1 of keys, each: right 1, secret 16, name's length 1, name
+//!                      · count 1 of addresses, each: right 1, IPv4 address 4, prefix 1 · MAC 16 of all before it
+//! ```
+//!
+//! Secret `n` is XORed with the MAC of "pad", the nonce and `n`.
+//!
+//! Invariants:
+//! - A1. No two keys of a list have one id, and there are at most [`KEYS_MAX`], and [`ADDRESSES_MAX`] addresses.
+//! - A2. An empty list is an open cluster; in any other whoever is not named has no right.
+
+use core::fmt;
+use core::net::{IpAddr, Ipv4Addr};
+
+use r2p2::request_id::ClientAddress;
+use r2p2::signed::{ClientKey, KeyId};
+use thiserror::Error;
+
+use crate::keys::MacKey;
+
+/// Keys in a list.
+pub const KEYS_MAX: usize = 64;
+
+/// Addresses and networks in a list.
+pub const ADDRESSES_MAX: usize = 32;
+
+/// Bytes of a key's name.
+const NAME_MAX: usize = 63;
+
+/// Bytes of a sealed list.
+pub const SEALED_MAX: usize = 35 + KEYS_MAX * (18 + NAME_MAX) + ADDRESSES_MAX * 6;
+
+const VERSION: u8 = 1;
+
+/// What somebody may do; each includes those before it.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[non_exhaustive]
+pub enum Right {
+    /// Ask what changes nothing, and look at the admin port.
+    Read,
+    /// Change the service's state.
+    Write,
+    /// Give commands at the admin port.
+    Operate,
+}
+
+/// A key, and what its holders may do.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct KeyGrant {
+    /// What people call it.
+    pub name: String,
+    /// The secret.
+    pub key: ClientKey,
+    /// Its right.
+    pub may: Right,
+}
+
+/// Addresses, and what comes from there may do without a key.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct AddressGrant {
+    /// The first of them.
+    pub network: Ipv4Addr,
+    /// Bits that they have in common, up to 32.
+    pub prefix: u8,
+    /// Their right; the admin port does not go by it.
+    pub may: Right,
+}
+
+/// All who are let in.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct AccessList {
+    /// By id.
+    keys: Vec<KeyGrant>,
+    addresses: Vec<AddressGrant>,
+}
+
+/// Why grants make no list.
+#[derive(Clone, Debug, Eq, Error, PartialEq)]
+#[non_exhaustive]
+pub enum ListError {
+    /// Above a bound.
+    #[error(
+        "at most {KEYS_MAX} keys with names of {NAME_MAX} bytes, and {ADDRESSES_MAX} addresses with prefixes of 32 bits"
+    )]
+    TooLarge,
+    /// The same key twice, or two that happen to have one id.
+    #[error("keys {0} and {1} cannot be told apart")]
+    SameId(String, String),
+}
+
+impl AccessList {
+    /// A list of these.
+    ///
+    /// # Errors
+    ///
+    /// [`ListError`]: A1.
+    pub fn new(mut keys: Vec<KeyGrant>, addresses: Vec<AddressGrant>) -> Result<Self, ListError> {
+        let fit = keys.len() <= KEYS_MAX && keys.iter().all(|one| one.name.len() <= NAME_MAX);
+        if !fit || addresses.len() > ADDRESSES_MAX || addresses.iter().any(|one| one.prefix > 32) {
+            return Err(ListError::TooLarge);
+        }
+        keys.sort_by_key(|one| one.key.id());
+        match keys.windows(2).find(|two| two[0].key.id() == two[1].key.id()) {
+            Some(two) => Err(ListError::SameId(two[0].name.clone(), two[1].name.clone())),
+            None => Ok(Self { keys, addresses }),
+        }
+    }
+
+    /// Whether everybody may read and write (A2).
+    #[must_use]
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        self.keys.is_empty() && self.addresses.is_empty()
+    }
+
+    /// Its keys.
+    #[must_use]
+    #[inline]
+    pub fn keys(&self) -> &[KeyGrant] {
+        &self.keys
+    }
+
+    /// Its addresses.
+    #[must_use]
+    pub fn addresses(&self) -> &[AddressGrant] {
+        &self.addresses
+    }
+
+    /// The key with this id.
+    #[must_use]
+    #[inline]
+    pub fn key(&self, id: KeyId) -> Option<&KeyGrant> {
+        self.keys.binary_search_by_key(&id, |one| one.key.id()).ok().map(|at| &self.keys[at])
+    }
+
+    /// What it grants to a client: by the key that this has shown, else by the narrowest network that has its address.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn right_of(&self, client: ClientAddress) -> Option<Right> {
+        if let Some(id) = client.key() {
+            return self.key(id).map(|one| one.may);
+        }
+        let IpAddr::V4(ip) = client.socket().ip() else { return None };
+        let has = |one: &&AddressGrant| {
+            (one.network.to_bits() ^ ip.to_bits()).leading_zeros() >= one.prefix.into()
+        };
+        self.addresses.iter().filter(has).max_by_key(|one| one.prefix).map(|one| one.may)
+    }
+
+    /// Its addresses alone.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_keys(&self) -> Self {
+        Self { keys: Vec::new(), addresses: self.addresses.clone() }
+    }
+
+    /// As it travels. No `nonce` may be used twice under one key.
+    #[must_use]
+    pub fn seal(&self, under: &MacKey, nonce: u128) -> Vec<u8> {
+        let count = |len: usize| u8::try_from(len).unwrap_or(u8::MAX);
+        let nonce = nonce.to_be_bytes();
+        let mut out = [&[VERSION], &nonce[..], &[count(self.keys.len())]].concat();
+        for (place, one) in (0..).zip(&self.keys) {
+            out.push(one.may as u8);
+            out.extend(masked(one.key.secret(), under, &nonce, place));
+            out.push(count(one.name.len()));
+            out.extend(one.name.as_bytes());
+        }
+        out.push(count(self.addresses.len()));
+        for one in &self.addresses {
+            let [a, b, c, d] = one.network.octets();
+            out.extend([one.may as u8, a, b, c, d, one.prefix]);
+        }
+        out.extend(under.mac(&out));
+        out
+    }
+
+    /// The list that was sealed under this key; `None` for any other bytes.
+    #[must_use]
+    pub fn unseal(sealed: &[u8], under: &MacKey) -> Option<Self> {
+        let (mut rest, mac) = sealed.split_last_chunk()?;
+        if !under.is_mac_of(rest, mac) {
+            return None;
+        }
+        let right =
+            |byte: u8| [Right::Read, Right::Write, Right::Operate].get(usize::from(byte)).copied();
+        let [VERSION, nonce @ .., count] = take::<18>(&mut rest)? else { return None };
+        let mut keys = Vec::new();
+        for place in 0..count {
+            let [may, secret @ .., len] = take::<18>(&mut rest)?;
+            let name = str::from_utf8(rest.split_off(..usize::from(len))?).ok()?.to_owned();
+            let key = ClientKey::new(masked(&secret, under, &nonce, place));
+            keys.push(KeyGrant { name, key, may: right(may)? });
+        }
+        let mut addresses = Vec::new();
+        for _ in 0..*rest.split_off_first()? {
+            let [may, network @ .., prefix] = take::<6>(&mut rest)?;
+            addresses.push(AddressGrant { network: network.into(), prefix, may: right(may)? });
+        }
+        Self::new(keys, addresses).ok().filter(|_| rest.is_empty())
+    }
+}
+
+fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+    rest.split_off(..N)?.try_into().ok()
+}
+
+fn masked(secret: &[u8; 16], under: &MacKey, nonce: &[u8; 16], place: u8) -> [u8; 16] {
+    let pad = under.mac(&[b"pad", &nonce[..], &[place]].concat());
+    core::array::from_fn(|at| secret[at] ^ pad[at])
+}
+
+impl fmt::Display for Right {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(["read", "write", "operate"][*self as usize])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::net::SocketAddr;
+
+    use super::*;
+
+    #[test]
+    fn the_longest_list_is_sealed_within_its_bound_and_shows_no_secret() {
+        let key = |n| KeyGrant {
+            name: "n".repeat(NAME_MAX),
+            key: ClientKey::new([n; 16]),
+            may: Right::Write,
+        };
+        let address = AddressGrant { network: [10, 0, 0, 0].into(), prefix: 8, may: Right::Read };
+        let list =
+            AccessList::new((1..=64).map(key).collect(), vec![address; ADDRESSES_MAX]).unwrap();
+        let under = MacKey::derive(&[1; 32]);
+        let sealed = list.seal(&under, 5);
+        assert_eq!(sealed.len(), SEALED_MAX);
+        assert!(
+            !sealed
+                .windows(16)
+                .any(|bytes| list.keys().iter().any(|one| one.key.secret() == bytes))
+        );
+        assert_eq!(AccessList::unseal(&sealed, &under), Some(list));
+        assert_eq!(AccessList::unseal(&sealed, &MacKey::derive(&[2; 32])), None);
+        assert_eq!(
+            AccessList::new((0..=64).map(key).collect(), Vec::new()),
+            Err(ListError::TooLarge)
+        );
+        assert!(matches!(
+            AccessList::new(vec![key(1), key(1)], Vec::new()),
+            Err(ListError::SameId(..))
+        ));
+    }
+
+    #[test]
+    fn the_narrowest_network_decides_and_none_helps_an_unknown_key() {
+        let grant = |prefix, may| AddressGrant { network: [10, 0, 0, 0].into(), prefix, may };
+        let list =
+            AccessList::new(Vec::new(), vec![grant(24, Right::Read), grant(8, Right::Write)])
+                .unwrap();
+        let at = |ip: [u8; 4]| ClientAddress::from(SocketAddr::from((ip, 1)));
+        let rights =
+            [[10, 0, 0, 255], [10, 0, 1, 0], [11, 0, 0, 0]].map(|ip| list.right_of(at(ip)));
+        assert_eq!(rights, [Some(Right::Read), Some(Right::Write), None]);
+        assert_eq!(list.right_of(at([10, 0, 1, 0]).with_key(ClientKey::new([1; 16]).id())), None);
+    }
+}

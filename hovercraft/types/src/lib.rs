@@ -1,0 +1,23 @@
+//! Types that the replica and the configuration file share: limits, keys, access lists and middlebox settings.
+//!
+//! `hovercraft-config` depends on this crate instead of `hovercraft`, so a client does not build the replica.
+//! `hovercraft` re-exports every item. Items marked `#[doc(hidden)]` are for that crate only and may change.
+#![forbid(unsafe_code)]
+
+pub mod access;
+pub mod fast_mac;
+pub mod keys;
+pub mod limits;
+pub mod middlebox;
+
+/// The maximum number of voters in a cluster.
+pub const VOTERS_MAX: u8 = 9;
+
+/// The maximum UDP payload of a message between nodes, in bytes.
+pub const PACKET_MAX: usize = 1_472;
+
+/// The length of the MAC that follows a message when the cluster has a key, in bytes.
+pub const MAC_LEN: usize = 16;
+
+/// The message version with the layout of version 1 and a faster MAC. It is sent only to peers that advertise support.
+pub const FAST_VERSION: u8 = 2;
