@@ -1,7 +1,7 @@
-//! Finds DPDK by pkg-config, compiles the shim, generates the bindings, and links with the shared libraries.
+//! Finds DPDK with pkg-config, compiles the shim, generates the bindings and links the shared libraries.
 //!
-//! pkg-config is asked directly: the crate of that name drops `-include rte_config.h` and `-march`, without which the
-//! headers describe another DPDK than the one that is installed.
+//! This script runs pkg-config directly. The `pkg-config` crate drops `-include rte_config.h` and `-march`, and without
+//! those flags the headers do not match the installed DPDK.
 
 /// Without the feature `bindings` there is nothing to build.
 #[cfg(not(feature = "bindings"))]
@@ -12,7 +12,7 @@ fn main() {
 #[cfg(feature = "bindings")]
 fn main() {
     if let Err(why) = with_bindings::build() {
-        // What cargo shows of a build script that fails is its standard error.
+        // Cargo shows the standard error of a failed build script.
         eprintln!("\nerror: {why}\n");
         std::process::exit(1);
     }
@@ -23,12 +23,12 @@ mod with_bindings {
     use std::path::PathBuf;
     use std::process::Command;
 
-    /// What to do where something is missing.
+    /// The advice that is printed when a dependency is missing.
     const REMEDY: &str = "the DPDK back end needs DPDK 22.11 or later with its headers, and libclang:\n\n    \
         apt-get install dpdk libdpdk-dev libclang-dev clang\n\n\
         or build without the feature `dpdk`: the kernel UDP back end needs none of these";
 
-    /// Oldest release that this is built against.
+    /// The oldest supported DPDK release.
     const OLDEST: &str = "22.11";
 
     const FUNCTIONS: &[&str] = &[
@@ -75,7 +75,7 @@ mod with_bindings {
         "shim_.*",
     ];
 
-    /// Loaded by the program; whatever else a driver needs, the driver itself loads.
+    /// The libraries that the program links. Drivers load their other dependencies themselves.
     const LIBRARIES: &[&str] = &[
         "rte_ethdev",
         "rte_mbuf",
@@ -136,7 +136,7 @@ mod with_bindings {
             .clang_args(flags)
             .allowlist_var("SHIM_.*|rte_eth_fp_ops")
             .allowlist_type("shim_.*|rte_dev_event_type|rte_eth_event_type|rte_eth_fp_ops")
-            // Touched by DPDK and by the offsets in wrapper.h only.
+            // Only DPDK and the offsets in wrapper.h access these structures.
             .opaque_type("rte_mbuf|rte_mempool|rte_ring|_IO_FILE")
             .derive_default(true)
             .prepend_enum_name(false)
@@ -146,13 +146,15 @@ mod with_bindings {
         for function in FUNCTIONS {
             builder = builder.allowlist_function(function);
         }
-        // bindgen takes the headers of the `clang` on PATH. They do not parse where it loads the libclang of another LLVM release.
+        // bindgen uses the headers of the `clang` on PATH. They do not parse if bindgen loads the libclang of another
+        // LLVM release.
         let bindings =
             builder.clone().generate().or_else(|_| builder.detect_include_paths(false).generate());
         let bindings = bindings.map_err(|why| format!("bindgen: {why};\n{REMEDY}"))?;
         let out =
             PathBuf::from(std::env::var_os("OUT_DIR").ok_or("no OUT_DIR")?).join("bindings.rs");
-        // Its own lint attributes give no reasons, which the workspace asks for; ffi.rs allows for all of it.
+        // The workspace requires a reason in each lint attribute, and bindgen gives none. ffi.rs has one attribute for
+        // the whole module.
         let text = bindings.to_string();
         let kept = text.lines().filter(|line| !line.trim_start().starts_with("#[allow("));
         let text: String = kept.flat_map(|line| [line, "\n"]).collect();

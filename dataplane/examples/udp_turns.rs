@@ -1,5 +1,5 @@
-//! What the UDP back end costs for each packet, for callgrind and strace: two drivers that sleep, as nodes do, and send
-//! packets to and fro over loopback. Each listens to a group as well, to which nothing is sent.
+//! Measures the per-packet cost of the UDP back end under callgrind or strace. Two event loops exchange packets over
+//! loopback and sleep in between, as nodes do. Each also joins a multicast group that gets no traffic.
 //!
 //! ```text
 //! udp_turns OPEN ROUNDS
@@ -7,7 +7,7 @@
 //! valgrind --tool=callgrind target/release/examples/udp_turns 1 10000
 //! ```
 //!
-//! One sends `OPEN` packets of 64 bytes and, for each that comes back, another one, until it has sent `OPEN` * `ROUNDS`.
+//! One loop keeps `OPEN` packets of 64 bytes in flight until it has sent `OPEN` * `ROUNDS` packets.
 #![forbid(unsafe_code)]
 
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use dataplane::udp::{Udp, UdpConfig};
 
 const WAIT: Duration = Duration::from_millis(100);
 
-/// The driver's loop: each packet that comes is answered while `left` says so; ends when `left` packets have come.
+/// The event loop. Receives `left` packets, and replies to each one for which `answers` returns true.
 fn drive(queue: &mut Udp, mut left: u64, answers: impl Fn(u64) -> bool) {
     let mut from: Vec<SocketAddr> = Vec::with_capacity(64);
     while left > 0 {

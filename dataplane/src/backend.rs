@@ -1,26 +1,29 @@
-//! What every back end promises; `tests/backend_contract` asks each of them.
+//! The interface of all back ends. `tests/backend_contract` checks each back end against it.
 //!
-//! Not promised: order of arrival, delivery, and whether a member of a group hears its own multicast.
+//! A back end does not guarantee delivery or order. It may or may not deliver a multicast packet to its own sender.
 //!
 //! Invariants:
-//! - D1. [`Arrival::not_before`] is never later than the packet's arrival: an age computed from it is never too small.
-//! - D2. Each packet taken by [`Queue::send`] is counted once, as sent or as dropped; each one that was refused as dropped.
-//! - D3. A warm queue allocates nothing.
+//! - D1. [`Arrival::not_before`] is never later than the packet's arrival, so an age computed from it is never too
+//!   small.
+//! - D2. Each packet that [`Queue::send`] accepts is counted once, as sent or as dropped. Each refused packet is
+//!   counted as dropped.
+//! - D3. A queue does not allocate after warm-up.
 
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// A moment: time since the back end's clock began (monotonic).
+/// A monotonic point in time, measured from the start of the back end's clock.
 pub type Instant = Duration;
 
-/// A packet that came, borrowed from the back end's receive buffers until the closure returns.
+/// A received packet. It borrows the back end's receive buffer until the callback returns.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival<'a> {
-    /// Who sent it.
+    /// The source address.
     pub from: SocketAddr,
-    /// The address it came to: own, or a group's (by its place in the configured groups).
+    /// The local address that the packet was sent to.
     pub to: ArrivedAt,
-    /// When the packet was surely not yet waiting here: the latest such moment known (design HC8, age).
+    /// A lower bound on the arrival time: the latest known time at which the packet was not yet in the receive queue
+    /// (design rule HC8).
     pub not_before: Instant,
     /// UDP payload.
     pub bytes: &'a [u8],
@@ -29,34 +32,36 @@ pub struct Arrival<'a> {
 /// Which of our addresses a packet was sent to.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum ArrivedAt {
-    /// This node's own address.
+    /// This node's unicast address.
     Own,
-    /// A multicast group's, by its place in the configuration.
+    /// A multicast group, by its index in the configuration.
     Group(u8),
 }
 
-/// What a back end lost or could not do. Totals since the start.
+/// Packet counts of a back end since it was opened.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct BackendCounters {
-    /// Packets handed up.
+    /// Packets delivered to the caller.
     pub received: u64,
-    /// Packets handed to the network.
+    /// Packets passed to the network.
     pub sent: u64,
-    /// Lost before we could read them (kernel or card). Equal ones that passed the kernel as one, and were dropped as one, count once.
+    /// Packets that the kernel or the NIC dropped before they were read. A GSO or GRO batch that is dropped as a whole
+    /// counts once.
     pub dropped_receive: u64,
-    /// Could not be sent.
+    /// Packets that could not be sent.
     pub dropped_send: u64,
 }
 
-/// One thread's way to the network.
+/// One thread's access to the network.
 pub trait Queue: Send {
-    /// The time. Read once per turn by the driver.
+    /// The current time. The event loop reads it once per iteration.
     fn now(&self) -> Instant;
 
-    /// Reads at most one burst and hands each packet to `take`; returns how many.
+    /// Reads at most one burst, calls `take` for each packet, and returns the number of packets.
     fn receive(&mut self, take: &mut dyn FnMut(Arrival<'_>)) -> usize;
 
-    /// [`Self::receive`] for loops that count nanoseconds: a queue that makes many packets of a datagram hands them up without a call.
+    /// Like [`Self::receive`], with a callback that can be inlined. A queue that unpacks many packets from one datagram
+    /// then avoids an indirect call per packet.
     #[inline]
     fn receive_each(&mut self, mut take: impl FnMut(&Arrival<'_>)) -> usize
     where
@@ -65,37 +70,40 @@ pub trait Queue: Send {
         self.receive(&mut |arrival| take(&arrival))
     }
 
-    /// Takes a packet, gathered from `head` and `tail`, for the next flush. False when it could not be taken: counted.
-    /// A queue that is full flushes by itself first.
+    /// Queues a packet, consisting of `head` and `tail`, for the next flush. A full queue flushes itself first.
+    ///
+    /// Returns false if the packet was refused. It then counts as dropped.
     fn send(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool;
 
-    /// Takes one packet for each of `to`: one payload, many destinations.
+    /// Queues the same payload for each address in `to`, and returns the number of accepted packets.
     fn send_all(&mut self, to: &[SocketAddr], head: &[u8], tail: &[u8]) -> usize {
         to.iter().filter(|&&to| self.send(to, head, tail)).count()
     }
 
-    /// Hands what was taken to the network.
+    /// Passes the queued packets to the network.
     fn flush(&mut self);
 
-    /// Waits until a packet is there or `for_at_most` is over; a back end that cannot wait returns at once.
+    /// Waits until a packet arrives or `for_at_most` has elapsed. A back end that cannot wait returns at once.
     fn wait(&mut self, for_at_most: Duration);
 
-    /// From now on [`Arrival::not_before`] is as close to the truth as it can be had, whatever that costs: a loop that slept, or was not
-    /// let run, otherwise knows only that a packet came since it last looked. Whoever looks all the time has nothing to gain. To be said
-    /// again in each turn in which it matters: a back end may return to its ways after some seconds.
+    /// Makes [`Arrival::not_before`] as precise as possible from now on, even if that costs CPU time.
+    ///
+    /// Without this call, a loop that slept or was descheduled knows only that a packet arrived after its last poll. A
+    /// busy-polling loop gains nothing from it. Call it in each iteration that needs the precision, because a back end
+    /// may return to its default after a few seconds.
     fn stamp_arrivals(&mut self) {}
 
-    /// Totals. May ask the operating system: for once in a while, not for every turn of a loop.
+    /// The packet counts. This may make system calls, so do not call it in every loop iteration.
     fn counters(&self) -> BackendCounters;
 
-    /// More numbers of this back end's own, for operators, most of them totals: always the same names, in the same order. As
-    /// [`Self::counters`].
+    /// Reports additional metrics of this back end, most of them counters. The names and their order are always the
+    /// same. Like [`Self::counters`], this may make system calls.
     fn details(&self, tell: &mut dyn FnMut(&'static str, u64)) {
         let _nothing = tell;
     }
 }
 
-/// A queue whose kind is chosen at run time.
+/// A queue whose back end is chosen at run time.
 impl<Q: Queue + ?Sized> Queue for Box<Q> {
     fn now(&self) -> Instant {
         (**self).now()

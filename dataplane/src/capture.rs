@@ -1,7 +1,8 @@
-//! Frames in and out, written to a pcapng file: with the kernel bypassed there is no tcpdump.
+//! Writes received and sent frames to a pcapng file. tcpdump cannot see traffic that bypasses the kernel.
 //!
-//! Each thread that has frames has a [`Tap`], which copies a frame's first bytes into a buffer taken at the start and
-//! pushes it to a thread that writes. Nothing waits for the disk: without a free buffer a frame is counted and left out.
+//! Each network thread has a [`Tap`]. The tap copies the first bytes of a frame into a preallocated buffer, and passes
+//! the buffer to a writer thread. A tap never waits for the disk. If no buffer is free, it counts the frame and skips
+//! it.
 //!
 //! ```no_run
 //! use dataplane::capture::{Capture, CaptureConfig, Direction};
@@ -16,14 +17,14 @@
 //! # }
 //! ```
 //!
-//! The file can be read while it grows, up to its last flush, and after a crash. It ends with an interface statistics
-//! block that says how many frames are missing. Taps' frames are merged by time as they are written, which tools such as
-//! Wireshark do not require.
+//! The file is readable up to its last flush, both while it grows and after a crash. It ends with an interface
+//! statistics block that gives the number of missing frames. The writer merges the frames of all taps by time, although
+//! tools such as Wireshark do not require that.
 //!
 //! Invariants:
 //! - W1. Each frame of a tap is counted once: as written, as dropped (no buffer), or as past the limit.
-//! - W2. The file never grows above [`CaptureConfig::bytes_max`].
-//! - W3. A tap allocates nothing and waits for nothing.
+//! - W2. The file never grows beyond [`CaptureConfig::bytes_max`].
+//! - W3. A tap does not allocate or block.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
@@ -46,57 +47,57 @@ mod tests;
 
 use file::{CaptureFile, Record};
 
-/// How long the writing thread sleeps when there is nothing to write; what a crash can cost.
+/// How long the writer thread sleeps when it is idle. A crash can lose the frames of this interval.
 const REST: Duration = Duration::from_millis(10);
 
-/// Where to, and how much.
+/// The capture file and its limits.
 #[derive(Clone, Debug)]
 pub struct CaptureConfig {
-    /// Replaced if it is there.
+    /// The path of the file. An existing file is replaced.
     pub file: PathBuf,
     /// The interface's name in the file.
     pub interface: String,
-    /// Leading bytes of a frame that are kept, at most.
+    /// The maximum number of bytes that are stored per frame.
     pub snaplen: u16,
-    /// Buffers of each tap: frames between two visits of the writing thread.
+    /// The number of buffers per tap. This many frames can wait for the writer thread.
     pub frames: usize,
-    /// Longest file, in bytes; later frames are left out, and counted.
+    /// The maximum file size in bytes. Later frames are skipped and counted.
     pub bytes_max: u64,
 }
 
 /// Totals of all taps since the start.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct CaptureTotals {
-    /// In the file, or in its buffer.
+    /// Frames in the file or in its write buffer.
     pub written: u64,
-    /// There was no free buffer.
+    /// Frames skipped because no buffer was free.
     pub dropped: u64,
-    /// The file had its length, or could not be written any more.
+    /// Frames skipped because the file had reached its maximum size or could no longer be written.
     pub past_limit: u64,
 }
 
-/// The file cannot be made or written.
+/// The capture file could not be created or written.
 #[derive(Debug, Error)]
 #[error("capture file {}: cannot {operation}: {cause}; choose another file with --pcap, or free disk space", file.display())]
 pub struct CaptureError {
     /// The capture file.
     pub file: PathBuf,
-    /// What was asked of the system.
+    /// The operation that failed.
     pub operation: &'static str,
-    /// Its answer.
+    /// The operating system's error.
     pub cause: io::Error,
 }
 
-/// Which way a frame went.
+/// The direction of a frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Direction {
-    /// It was received.
+    /// Received.
     In,
-    /// It was sent.
+    /// Sent.
     Out,
 }
 
-/// One thread's way into the file.
+/// One thread's handle for adding frames to the capture.
 #[derive(Debug)]
 pub struct Tap {
     free: Consumer<Box<Record>>,
@@ -120,14 +121,14 @@ struct Shared {
     past_limit: AtomicU64,
 }
 
-/// The writing thread's end of a tap.
+/// The writer thread's end of a tap.
 struct Source {
     full: Consumer<Box<Record>>,
     free: Producer<Box<Record>>,
 }
 
 impl CaptureConfig {
-    /// Whole frames of an ordinary MTU, 4,096 buffers per tap (8 MiB), a file of 1 GiB at most.
+    /// The defaults: complete frames at the standard MTU, 4,096 buffers per tap (8 MiB), and a file of at most 1 GiB.
     #[must_use]
     pub fn new(file: impl Into<PathBuf>, interface: &str) -> Self {
         Self {
@@ -141,12 +142,12 @@ impl CaptureConfig {
 }
 
 impl Capture {
-    /// Makes the file, takes the memory, starts the thread that writes. Times are those of `clock`, on the wall clock as
-    /// it is now.
+    /// Creates the file, allocates the buffers and starts the writer thread. Timestamps come from `clock`, and are
+    /// converted to wall-clock time with the offset at this call.
     ///
     /// # Errors
     ///
-    /// [`CaptureError`] when the file cannot be made.
+    /// Fails if the file or the thread cannot be created.
     pub fn start(
         config: CaptureConfig,
         clock: Clock,
@@ -171,17 +172,17 @@ impl Capture {
         Ok((Self { thread: Some(thread), shared, file: config.file }, taps))
     }
 
-    /// Totals until now.
+    /// The current totals.
     #[must_use]
     pub fn totals(&self) -> CaptureTotals {
         self.shared.totals()
     }
 
-    /// Writes what the taps have pushed until now, and the end of the file.
+    /// Writes the remaining frames and the final statistics block.
     ///
     /// # Errors
     ///
-    /// [`CaptureError`] when the file could not be written at some moment.
+    /// Fails if any write to the file has failed.
     pub fn stop(mut self) -> Result<CaptureTotals, CaptureError> {
         let result = self.end();
         let totals = self.totals();
@@ -202,21 +203,21 @@ impl Capture {
 }
 
 impl Drop for Capture {
-    /// The file gets its end; who wants to hear of errors calls [`Self::stop`].
+    /// Finishes the file and ignores errors. Call [`Self::stop`] to get them.
     fn drop(&mut self) {
         let _unheard = self.end();
     }
 }
 
 impl Tap {
-    /// Takes a frame that is gathered from `parts`.
+    /// Records a frame that consists of `parts`.
     pub fn frame(&mut self, at: Instant, direction: Direction, parts: &[&[u8]]) {
         let Ok(mut record) = self.free.pop() else {
             self.shared.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         };
         record.fill(at, direction, parts);
-        // There are as many places as buffers.
+        // The ring has a slot for each buffer.
         if self.full.push(record).is_err() {
             self.shared.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -242,11 +243,11 @@ fn tap(config: &CaptureConfig, shared: &Arc<Shared>) -> (Tap, Source) {
     (tap, Source { full: full_out, free: free_in })
 }
 
-/// The writing thread. An error ends the writing, not the taps: their frames are counted from then on.
+/// The writer thread. After an error it stops writing, but still drains the taps and counts their frames.
 fn write(mut file: CaptureFile, mut sources: Vec<Source>, shared: &Shared) -> io::Result<()> {
     let mut result = Ok(());
     loop {
-        // Before the rings are looked at: what was pushed before the stop is written.
+        // Read the flag before the rings, so that all frames pushed before the stop are written.
         let stopping = shared.stop.load(Ordering::Acquire);
         let most = sources.iter().map(|source| source.full.slots()).sum();
         for _ in 0..most {

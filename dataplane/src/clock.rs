@@ -1,12 +1,12 @@
 //! The monotonic clock of a process.
 //!
-//! One [`Clock`] is started first and copied to every thread and back end, so that all of them mean the same moment by
-//! the same [`Instant`]. It is never set, never runs backwards, and two machines' clocks are never compared (design
-//! HC7e).
+//! A process starts one [`Clock`] and copies it to every thread and back end, so that their [`Instant`]s are
+//! comparable. The clock is never set and never runs backwards. Clocks of different machines are never compared (design
+//! rule HC7e).
 
 use crate::backend::Instant;
 
-/// Time since an epoch: the moment at which this clock, or the one it is a copy of, was started.
+/// Measures the time since [`Clock::start`]. Copies share the same epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     epoch: std::time::Instant,
@@ -19,7 +19,7 @@ impl Clock {
         Self { epoch: std::time::Instant::now() }
     }
 
-    /// The time.
+    /// The time since the epoch.
     #[must_use]
     pub fn now(&self) -> Instant {
         self.epoch.elapsed()

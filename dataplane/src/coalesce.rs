@@ -1,7 +1,8 @@
-//! Packets to one address leave together, several in a datagram, where they are taken so (docs/internals/wire.md 8).
+//! Coalesces packets for the same address into one datagram, if the peer supports that (docs/internals/wire.md).
 //!
-//! A wrapper around any back end, for those who serve and those who ask them; whoever counts packets on their way, as a switch does, has none
-//! and is never sent any. What is ready at a flush shares datagrams; nothing waits for more.
+//! [`Coalescing`] wraps any back end. Servers and clients use it. A switch, which counts the packets that pass it, does
+//! not use it and therefore never receives coalesced datagrams. Only packets that are already queued at a flush are
+//! coalesced, so no packet waits for another.
 //!
 //! ```no_run
 //! use dataplane::backend::Queue;
@@ -11,20 +12,21 @@
 //! # fn main() -> Result<(), dataplane::error::BackendError> {
 //! let server = "10.0.0.1:8000".parse().unwrap();
 //! let mut queue = Coalescing::new(Udp::open(UdpConfig::new("10.0.0.9:0".parse().unwrap()))?);
-//! queue.ask(queue.now(), None, &[server]); // in each turn
+//! queue.ask(queue.now(), None, &[server]); // in each loop iteration
 //! queue.send(server, &[0xCC, 32], b"one");
-//! queue.send(server, &[0xCC, 32], b"and one more, in the same datagram once the server said that it takes it");
+//! queue.send(server, &[0xCC, 32], b"two"); // shares the datagram once the server has confirmed support
 //! queue.flush();
 //! # Ok(())
 //! # }
 //! ```
 //!
 //! Invariants:
-//! - S1. Packets share a datagram only to addresses that said that they take it, in a datagram as long as any of these: what a path does not
-//!   carry is not believed of it. To a group they do when each member said so.
-//! - S2. Only the owner of an address can say so for it: he repeats a number that was sent there.
-//! - S3. What published R2P2 programs may get leaves alone; so does what is long.
-//! - S4. No letter is answered by a longer one, and nobody is asked more often than ten times a second.
+//! - S1. Packets are coalesced only for a peer that has confirmed support in a handshake. The handshake uses datagrams
+//!   of the maximum size, so it also tests the path. Packets to a multicast group are coalesced when every member has
+//!   confirmed support.
+//! - S2. Only the owner of an address can confirm support, because it must echo a cookie that was sent to that address.
+//! - S3. Long packets, and packets that a standard R2P2 program may receive, are never coalesced.
+//! - S4. The reply to a probe is never longer than the probe. A peer is probed at most ten times per second.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -39,54 +41,54 @@ mod shared;
 use letters::{Letter, Letters};
 use shared::{PACKET_MIN, Shared, is_shared, packets};
 
-/// The longest datagram that packets share, and the shortest that has to arrive before they do.
+/// The maximum size of a coalesced datagram. A probe of this size must arrive before coalescing starts.
 const DATAGRAM_MAX: usize = 1_200;
 
-/// Two of them fit together.
+/// The longest packet that is coalesced. Two such packets fit in one datagram.
 const SHORT_MAX: usize = DATAGRAM_MAX / 2 - 4;
 
-/// Addresses to which datagrams are being filled at a time.
+/// The number of destinations that can have a partly filled datagram at the same time.
 const FILLING: usize = 8;
 
-/// Letters that one burst answers, at most.
+/// The maximum number of probes that are handled per burst.
 const LETTERS_MAX: usize = 32;
 
-/// Seconds after which somebody is asked again, and after which what he said counts no more.
+/// The seconds after which a peer is probed again, and after which its confirmation expires.
 const ASK_AGAIN: u64 = 20;
 const FORGET: u64 = 60;
 
-/// Between two looks at who answered, while somebody has not, and otherwise.
+/// The intervals between checks for confirmations: while one is missing, and otherwise.
 const LOOK_SOON: Duration = Duration::from_millis(5);
 const LOOK_LATER: Duration = Duration::from_secs(1);
 
-/// Between the first question and the second. It doubles, up to [`ASK_AGAIN`].
+/// The pause between the first two probes. It doubles up to [`ASK_AGAIN`].
 const ASK_SOON: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// A back end that coalesces packets. See the [module documentation](self).
 #[derive(Debug)]
 pub struct Coalescing<Q> {
     queue: Q,
-    /// Who takes several packets in a datagram.
+    /// The peers that accept coalesced datagrams.
     takes: Heard,
     letters: Letters,
-    /// The letters of a burst.
+    /// The probes of the current burst.
     came: Vec<(SocketAddr, Letter)>,
     filling: Box<[Shared; FILLING]>,
-    /// How many of them have something in them.
+    /// The number of entries of `filling` that are in use.
     filled: usize,
-    /// Which leaves first when all of them have.
+    /// The entry that was evicted last. Entries are evicted in turn when all are in use.
     turn: usize,
-    /// The time, once somebody was to be looked up since the last flush.
+    /// The current time, read at most once between two flushes.
     now: Option<Instant>,
     asking: Asking,
-    /// Packets handed up.
+    /// Packets delivered to the caller.
     received: u64,
-    /// Packets that shared a datagram with one before them.
+    /// Packets that were not the first in their datagram.
     more_received: u64,
     more_sent: u64,
 }
 
-/// The datagrams in which these packets to one address leave where they share them: for those who play a recorded client.
+/// Coalesces packets for one address, and returns the datagrams. This is for tools that replay a recorded client.
 #[must_use]
 pub fn datagrams<'a>(packets: impl Iterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
     let (mut shared, mut datagrams) = (Shared::NEW, Vec::new());
@@ -106,7 +108,7 @@ pub fn datagrams<'a>(packets: impl Iterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
     datagrams
 }
 
-/// When somebody is asked, and when the answers are looked at.
+/// The schedule for sending probes and checking their replies.
 #[derive(Clone, Copy, Debug, Default)]
 struct Asking {
     look_at: Instant,
@@ -115,13 +117,13 @@ struct Asking {
 }
 
 impl<Q: Queue> Coalescing<Q> {
-    /// Around a back end.
+    /// Wraps a back end.
     #[must_use]
     pub fn new(queue: Q) -> Self {
         Self::with(queue, Heard::new())
     }
 
-    /// Around another thread's queue that sends from the same address.
+    /// Wraps another thread's queue that sends from the same address. Both share the table of peers.
     #[must_use]
     pub fn sibling<P: Queue>(&self, queue: P) -> Coalescing<P> {
         Coalescing::with(queue, self.takes.clone())
@@ -144,13 +146,15 @@ impl<Q: Queue> Coalescing<Q> {
         }
     }
 
-    /// The back end.
+    /// The wrapped back end.
     pub fn inner(&self) -> &Q {
         &self.queue
     }
 
-    /// Asks `members` now and then whether they take several packets in a datagram; what goes to them, and to their `group`, leaves so from when
-    /// they said that they do. For those who have many packets to send, in each turn: it looks at the clock, and mostly does nothing.
+    /// Probes `members` periodically for coalescing support. Packets to a member are coalesced once it has confirmed
+    /// support, and packets to `group` once all members have.
+    ///
+    /// A sender with many packets should call this in each loop iteration. Most calls only compare the time.
     #[inline]
     pub fn ask(&mut self, now: Instant, group: Option<SocketAddr>, members: &[SocketAddr]) {
         if now >= self.asking.look_at {
@@ -184,12 +188,13 @@ impl<Q: Queue> Coalescing<Q> {
         }
     }
 
-    /// Sends a packet by itself, whoever takes more: one that was lost before, maybe for the company that it was in.
+    /// Sends a packet in a datagram of its own, even to peers that support coalescing. Use this for a retry, because
+    /// coalescing may have caused the loss.
     pub fn send_alone(&mut self, to: &[SocketAddr], head: &[u8], tail: &[u8]) -> usize {
         self.queue.send_all(to, head, tail)
     }
 
-    /// Whether a packet may have company (S1, S3).
+    /// Whether a packet may be coalesced (S1, S3).
     #[inline]
     fn may_share(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
         let SocketAddr::V4(to) = to else { return false };
@@ -201,7 +206,7 @@ impl<Q: Queue> Coalescing<Q> {
         self.takes.of(now, to).is_some_and(|(takes, age)| takes && age < FORGET)
     }
 
-    /// Puts a packet to the others that go there.
+    /// Adds a packet to the datagram for its destination.
     fn fill(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
         let begun = self.filling[..self.filled].iter().position(|shared| shared.to() == to);
         let place = match begun {
@@ -222,7 +227,7 @@ impl<Q: Queue> Coalescing<Q> {
         true
     }
 
-    /// Gives a datagram to the back end, if there is something in it.
+    /// Passes a datagram to the back end, unless it is empty.
     fn leave(&mut self, place: usize) {
         if let Some((to, bytes, count)) = self.filling[place].take() {
             self.more_sent += count - 1;
@@ -230,7 +235,7 @@ impl<Q: Queue> Coalescing<Q> {
         }
     }
 
-    /// Answers the letters of a burst.
+    /// Handles the probes of a burst.
     #[cold]
     fn answer(&mut self) {
         while let Some((from, letter)) = self.came.pop() {
@@ -279,7 +284,7 @@ impl<Q: Queue> Queue for Coalescing<Q> {
                 take(&arrival);
             }
             if count == 0 {
-                // Nonsense, for whoever counts it.
+                // Deliver a malformed datagram unchanged, so that the caller counts it.
                 count = 1;
                 take(&arrival);
             }
@@ -327,7 +332,7 @@ impl<Q: Queue> Queue for Coalescing<Q> {
         self.queue.stamp_arrivals();
     }
 
-    /// Of packets that were lost with their datagram one is counted.
+    /// A lost datagram counts as one dropped packet, however many packets it contained.
     fn counters(&self) -> BackendCounters {
         let mut counters = self.queue.counters();
         counters.received = self.received;

@@ -1,20 +1,20 @@
-//! Why a back end could not start.
+//! The error for a back end that could not start.
 
 use core::net::SocketAddr;
 use std::io;
 
 use thiserror::Error;
 
-/// The operating system refused something at start-up: on which address, what, why, and what to do about it.
+/// The operating system refused an operation while a back end was starting.
 #[derive(Debug, Error)]
 #[error("{address}: cannot {operation}: {cause}; {remedy}")]
 pub struct BackendError {
-    /// The address that it was about.
+    /// The address concerned.
     pub address: SocketAddr,
-    /// What was asked of the system.
+    /// The operation that failed.
     pub operation: &'static str,
-    /// Its answer.
+    /// The operating system's error.
     pub cause: io::Error,
-    /// What to do.
+    /// The suggested remedy.
     pub remedy: &'static str,
 }

@@ -1,7 +1,7 @@
-//! Addresses of which something is known for a while: one bit each, and when that was. Shared by the threads that send from one address.
+//! A lock-free cache of one flag and one timestamp per peer address. The threads that send from one address share it.
 //!
-//! A place has address and port, 48 bits; the bit; and the second, 15 bits. Of two addresses that meet in a place the later one stands there:
-//! who is forgotten is asked again.
+//! A slot holds the address and port (48 bits), the flag, and the time in seconds (15 bits). On a collision, the later
+//! address replaces the earlier one, which is then probed again.
 
 use core::net::SocketAddrV4;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use crate::backend::Instant;
 
-/// Addresses remembered, one in each place.
+/// The number of slots. Each holds one address.
 const PLACES: usize = 2_048;
 
 const BIT: u64 = 1 << 15;
 const SECONDS: u64 = BIT - 1;
 
-/// See the module.
+/// The cache. Clones share their contents.
 #[derive(Clone, Debug)]
 pub(crate) struct Heard(Arc<[AtomicU64; PLACES]>);
 
@@ -25,7 +25,7 @@ impl Heard {
         Self(Arc::new([const { AtomicU64::new(0) }; PLACES]))
     }
 
-    /// What is known of an address, and for how many seconds.
+    /// The flag of an address, and its age in seconds.
     #[inline]
     pub(crate) fn of(&self, now: Instant, address: SocketAddrV4) -> Option<(bool, u64)> {
         let (place, name) = self.place(address);
@@ -47,7 +47,7 @@ impl Heard {
     }
 }
 
-/// The first is 1: a place without a name has 0.
+/// Counts from 1, because an empty slot contains 0.
 fn second(now: Instant) -> u64 {
     (now + Duration::from_secs(1)).as_secs() & SECONDS
 }

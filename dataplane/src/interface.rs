@@ -1,4 +1,4 @@
-//! What the kernel knows of the way to somebody. Nothing is sent.
+//! Queries the kernel about network interfaces and routes. No packet is sent.
 
 use core::net::{IpAddr, SocketAddr};
 use std::io;
@@ -12,18 +12,19 @@ mod ffi;
 #[cfg(feature = "xdp")]
 pub use ffi::interface_number;
 
-/// The address of this machine that the kernel would send from to reach `to`.
+/// The local address that the kernel would use as the source for packets to `to`.
 ///
 /// # Errors
 ///
-/// The system's: no route leads there.
+/// Fails if there is no route.
 pub fn source_towards(to: SocketAddr) -> io::Result<IpAddr> {
     let socket = way(None, to)?;
     let local = socket.local_addr()?.as_socket();
     local.map(|local| local.ip()).ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
 }
 
-/// The interface that has an address; none: it is not this machine's, whatever the kernel would let a socket be bound to.
+/// The name of the interface that has this address. Returns `None` if no interface has it, even if the kernel would
+/// allow binding to it.
 #[must_use]
 pub fn interface_of(address: IpAddr) -> Option<String> {
     if address.is_loopback() {
@@ -36,21 +37,21 @@ pub fn interface_of(address: IpAddr) -> Option<String> {
     Some(label)
 }
 
-/// The interface by which the kernel sends to `to`.
+/// The interface that has the source address for packets to `to`.
 #[must_use]
 pub fn interface_towards(to: IpAddr) -> Option<String> {
     interface_of(source_towards(SocketAddr::new(to, DISCARD)).ok()?)
 }
 
-/// Any port will do: nothing is sent there.
+/// Any port works, because nothing is sent.
 const DISCARD: u16 = 9;
 
-/// The MTU of the interface of this name; `socket` is any.
+/// The MTU of the named interface. `socket` can be any socket.
 pub(crate) fn interface_mtu(socket: BorrowedFd<'_>, name: &str) -> Option<usize> {
     ffi::interface_mtu(socket, name).ok()
 }
 
-/// What a back end on an interface's own queues has to know of it.
+/// The properties of an interface that the AF_XDP back end needs.
 #[cfg(feature = "xdp")]
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Interface {
@@ -59,11 +60,11 @@ pub(crate) struct Interface {
     pub(crate) receive_queues: u32,
 }
 
-/// The interface of this name; `socket` is any.
+/// The properties of the named interface. `socket` can be any socket.
 #[cfg(feature = "xdp")]
 pub(crate) fn interface(socket: BorrowedFd<'_>, name: &str) -> io::Result<Interface> {
     let (mac, mtu) = (ffi::mac(socket, name)?, ffi::interface_mtu(socket, name)?);
-    // Drivers that cannot say have one.
+    // A driver that does not report its queues has one.
     let receive_queues = ffi::receive_queues(socket, name).unwrap_or(1).max(1);
     Ok(Interface { mac, mtu, receive_queues })
 }
@@ -76,12 +77,13 @@ pub fn link_is_up(name: &str) -> Option<bool> {
         .ok()
 }
 
-/// Whether a batch of packets (`UDP_SEGMENT`) may leave by this interface. A NIC segments it, and so do sockets on loopback.
+/// Whether a GSO batch (`UDP_SEGMENT`) may be sent through this interface. A NIC segments it, and so do sockets on
+/// loopback.
 ///
-/// veth, bridges, macvlan, ipvlan, netkit and tap pass a batch on whole. A reader of raw frames behind them, such as DPDK's
-/// `af_packet` or generic XDP, takes it for one long packet.
+/// veth, bridges, macvlan, ipvlan, netkit and tap forward a batch unsegmented. A reader of raw frames behind them, such
+/// as DPDK's `af_packet` or generic XDP, sees one long packet.
 pub(crate) fn takes_runs(socket: BorrowedFd<'_>, name: &str) -> bool {
-    // Loopback has no driver's name.
+    // Loopback has no driver name.
     ffi::driver(socket, name).map_or(name == "lo", |(driver, bus)| ends_at_nic(&driver, &bus))
 }
 
@@ -98,7 +100,7 @@ pub(crate) fn sends_through_others(socket: BorrowedFd<'_>, name: &str) -> bool {
     name == "lo" || ffi::driver(socket, name).is_ok_and(|(it, _)| drivers.contains(&it.as_str()))
 }
 
-/// Whether its packets have Ethernet's header, and leave this machine.
+/// Whether this is an Ethernet interface other than loopback.
 #[cfg(feature = "xdp")]
 pub(crate) fn is_ethernet(name: &str) -> bool {
     let mac =
@@ -112,12 +114,12 @@ pub(crate) fn is_virtual(name: &str) -> bool {
     Socket::new(Domain::IPV4, Type::DGRAM, None).is_ok_and(|any| !takes_runs(any.as_fd(), name))
 }
 
-/// Bytes of the longest IP packet that goes from `own` to `to` whole: by the interface's and the route's MTU, and by what routers have said of
-/// late.
+/// The path MTU from `own` to `to`, in bytes. It reflects the MTUs of the interface and the route, and recent ICMP
+/// messages from routers.
 ///
 /// # Errors
 ///
-/// The system's: no interface has `own`, or no route leads there.
+/// Fails if no interface has `own`, or if there is no route.
 pub fn path_mtu(own: IpAddr, to: SocketAddr) -> io::Result<usize> {
     ffi::path_mtu(way(Some(own), to)?.as_fd())
 }

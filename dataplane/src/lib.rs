@@ -1,15 +1,19 @@
-//! Packets in and out, and the time. Knows no protocol.
+//! Packet I/O and the monotonic clock.
 //!
-//! [`backend::Queue`] is what a thread sees of the network; the back ends give it:
+//! Each thread accesses the network through a [`backend::Queue`]. These back ends implement it:
 //!
-//! | back end | what it is | needs |
+//! | Back end | Description | Requirements |
 //! |---|---|---|
-//! | [`udp`] | the kernel's UDP sockets, in bursts | Linux |
-//! | `xdp` | a card's queues, shared with the kernel (AF_XDP) | Linux, feature `xdp` |
-//! | `dpdk` | DPDK's devices, polled, and [`net`] on top | Linux, feature `dpdk`, libdpdk |
-//! | [`sim`] | a network in memory, under a seed, in virtual time | nothing |
+//! | [`udp`] | Kernel UDP sockets, with batched system calls | Linux |
+//! | `xdp` | AF_XDP on a NIC that the kernel keeps using | Linux, feature `xdp` |
+//! | `dpdk` | Polled DPDK devices, with the network stack in [`net`] | Linux, feature `dpdk`, libdpdk |
+//! | [`sim`] | A deterministic in-memory network with virtual time | None |
 //!
-//! What every back end promises is written at the trait and asked of each of them by `tests/backend_contract.rs`.
+//! [`backend`] documents the guarantees of all back ends, and `tests/backend_contract` checks them.
+//!
+//! The crate does not depend on the R2P2 or Raft crates, and does not interpret requests. Two modules do know the start
+//! of the R2P2 header: [`coalesce`] packs several packets into one datagram, and [`pieces`] splits a datagram that
+//! exceeds the path MTU. Both write R2P2-style headers, and both leave packets for standard R2P2 programs unchanged.
 #![deny(unsafe_code)]
 
 pub mod backend;

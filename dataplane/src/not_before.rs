@@ -1,77 +1,78 @@
-//! When a packet that was read now was surely not yet waiting in a receive queue (design HC8, age).
+//! Computes a lower bound on a packet's arrival time, without timestamps (design rule HC8).
 //!
-//! The kernel stamps packets with the wall clock only, which may be set while a packet waits, and most network cards not at
-//! all: an age computed from such a stamp could come out too small, and a plain client's request be executed twice. So the
-//! moment is found without stamps, as HC8 allows: it is the later of
+//! The kernel timestamps packets only with the wall clock, which may be set while a packet waits. Most NICs give no
+//! timestamp. An age computed from such a timestamp could be too small, and a standard R2P2 client's request could then
+//! be executed twice. So the bound is the later of these two times, as HC8 allows:
 //!
-//! - the last *empty poll* before the packet was read: whatever is read later came after it, and
-//! - the reading of the packet *one full receive queue* before it: had this packet been there then, the queue would
-//!   have held more than it can.
+//! - The last *empty poll* before the packet was read. Any packet that is read later arrived after that poll.
+//! - The time of reading the packet that was *one full receive queue* ahead of it. If this packet had already been
+//!   queued then, the queue would have exceeded its capacity.
 //!
-//! Where more is asked for, the kernel's stamps come on top of it, with the care that they need (`udp/stamps.rs`).
+//! On request, kernel timestamps tighten the bound, with safeguards against clock changes (`udp/stamps.rs`).
 //!
-//! A burst of the kernel's that comes back short has seen the queue empty too, behind its own packets; one of a network
-//! card's driver may have looked at a part of the queue only. So only a socket with a full burst waiting at every read gets
-//! to the second rule, and a card whose driver never finds its queue empty. Under any load that the node keeps up with,
-//! packets are stamped to within a few turns of the driver's loop.
+//! A short burst from the kernel also shows that the queue was empty after its packets. A short burst from a NIC's
+//! driver does not, because the driver may read just a part of the queue. So the second rule applies only to a socket
+//! that has a full burst at every read, or to a NIC whose queue is never seen empty. While the node keeps up with its
+//! load, the bound is within a few iterations of the event loop.
 //!
 //! Invariants:
-//! - N1. [`NotBefore::of_burst`] is never later than the arrival of any packet of the burst: a poll counts from the time
-//!   taken *before* its call.
-//! - N2. A short burst counts as an empty poll only where [`Short::Emptied`] says so, and only once the next call has shown
+//! - N1. [`NotBefore::of_burst`] is never later than the arrival of any packet in the burst. A poll's time is read
+//!   *before* the call.
+//! - N2. A short burst counts as an empty poll only with [`Short::Emptied`], and only after the next read has shown
 //!   that no error ended it (see `udp::ffi::Inbox::receive`).
-//! - N3. The memory is fixed by the size of the receive queue.
+//! - N3. The memory use is fixed by the size of the receive queue.
 
 use crate::backend::Instant;
 
-/// Packets of one read, at most.
+/// The maximum number of packets per read.
 pub(crate) const BURST: usize = 32;
 
-/// What a burst of fewer than [`BURST`] packets says of the queue.
+/// What a burst of fewer than [`BURST`] packets implies about the queue.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Short {
-    /// It is empty behind them, unless an error ended the burst.
+    /// The queue is now empty, unless an error ended the burst.
     Emptied,
     /// Nothing.
     #[cfg_attr(
         not(any(feature = "dpdk", test)),
-        expect(dead_code, reason = "as cards' drivers do")
+        expect(dead_code, reason = "only DPDK drivers need it")
     )]
     Unknown,
 }
 
-/// The moments of one receive queue.
+/// Tracks the arrival time bound of one receive queue.
 #[derive(Debug)]
 pub(crate) struct NotBefore {
-    /// The latest moment at which the queue was surely empty.
+    /// The latest time at which the queue is known to have been empty.
     empty_at: Instant,
-    /// A short burst's moment, to be believed when the next read shows no error (N2).
+    /// The time of a short burst. It counts once the next read shows no error (N2).
     short_at: Option<Instant>,
     short: Short,
-    /// When groups of bursts began since the queue was last seen empty: each group has [`BURST`] packets at least. Entry
-    /// `n % len` has the newest group `n` of its kind. `len` whole groups hold at least as many packets as the queue can.
+    /// The start times of the groups of bursts since the queue was last seen empty. Each group has at least [`BURST`]
+    /// packets. This is a ring: group `n` is at `n % len`. `len` complete groups hold at least as many packets as the
+    /// queue can.
     groups: Box<[Instant]>,
-    /// How many groups were begun.
+    /// The number of started groups.
     begun: usize,
-    /// Packets of the last one, while they are fewer than [`BURST`].
+    /// The packets in the current group, while they are fewer than [`BURST`].
     in_group: usize,
-    /// Beginning of the group that is one full queue before the last one; zero while there is none.
+    /// The start of the group that is one full queue before the current one, or zero if there is none.
     one_queue_ago: Instant,
 }
 
-/// What one read of the queue gave.
+/// The result of one read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Read {
     /// This many packets, at least one.
     Packets(usize),
-    /// None: the queue is empty.
+    /// The queue is empty.
     Empty,
-    /// Neither: an error.
+    /// An error, which implies nothing about the queue.
     Failed,
 }
 
 impl NotBefore {
-    /// For a queue made after `now` that holds at most `packets`.
+    /// For a queue that is created after `now` and holds at most `packets` packets.
     pub(crate) fn new(now: Instant, packets: usize, short: Short) -> Self {
         let groups = packets.div_ceil(BURST).max(1);
         Self {
@@ -85,7 +86,7 @@ impl NotBefore {
         }
     }
 
-    /// The queue was read; `before` is a time from before the call. Gives the moment for the packets read.
+    /// Records a read, and returns the bound for its packets. `before` is a time from before the read.
     #[inline]
     pub(crate) fn of_burst(&mut self, before: Instant, read: Read) -> Instant {
         let short_at = self.short_at.take();
@@ -110,7 +111,7 @@ impl NotBefore {
         }
     }
 
-    /// Adds a burst to the last group, or begins one; gives the moment one full queue before it.
+    /// Adds a burst to the current group, or starts a new group. Returns the time one full queue earlier.
     fn group(&mut self, before: Instant, count: usize) -> Instant {
         if self.in_group == 0 {
             let len = self.groups.len();
@@ -131,7 +132,7 @@ impl NotBefore {
         (self.begun, self.in_group, self.one_queue_ago) = (0, 0, Instant::ZERO);
     }
 
-    /// Packets that fit in the queue, at most: what the second rule counts on.
+    /// The queue capacity that the second rule assumes.
     #[cfg(test)]
     pub(crate) fn queue_packets(&self) -> usize {
         self.groups.len() * BURST

@@ -1,14 +1,18 @@
-//! Datagrams that are longer than their path carries, cut into pieces that are datagrams themselves (docs/internals/wire.md 7).
+//! Application-level fragmentation. A datagram that exceeds the path MTU is split into fragments (*pieces*), each of
+//! which is a UDP datagram (docs/internals/wire.md).
 //!
-//! IP does the same, but firewalls, overlays and clouds drop its fragments, raw sockets make none, and neither does our own stack.
+//! IP fragmentation is not enough. Firewalls, overlays and clouds drop IP fragments, and neither raw sockets nor the
+//! stack in [`crate::net`] create them.
 //!
 //! Invariants:
-//! - P1. Pieces are of one length, and the last is what remains: length, count and index say where each belongs. Nothing else is taken, so that a
-//!   datagram has no holes, whatever comes.
-//! - P2. A datagram is as old as the oldest of its pieces ([`Arrival::not_before`], D1).
-//! - P3. What is incomplete is bounded: a new datagram takes the place of the one that began first.
-//! - P4. What published R2P2 programs may get is never cut: they know no pieces. Nor do our own of version 0.1.0: where the kernel can make
-//!   fragments, only those get pieces who said that they take them, or all where cluster.ron's `mtu` says so (`pieces/peers.rs`).
+//! - P1. All fragments but the last have the same length. The total length, count and index determine each fragment's
+//!   position. Fragments of any other length are rejected, so a reassembled datagram has no holes.
+//! - P2. A datagram is as old as its oldest fragment ([`Arrival::not_before`], D1).
+//! - P3. The number of incomplete datagrams is bounded. A new one replaces the oldest.
+//! - P4. Packets that a standard R2P2 program may receive are never fragmented, because such programs cannot reassemble
+//!   them. Neither can HovercRaft 0.1.0. So if the kernel can fall back to IP fragments, only peers that have confirmed
+//!   support get these fragments (`pieces/peers.rs`). If `mtu` in cluster.ron requires fragmentation, all peers get
+//!   them.
 
 use core::net::SocketAddr;
 use std::collections::hash_map::RandomState;
@@ -20,23 +24,23 @@ mod peers;
 
 pub(crate) use peers::{Letter, Peers};
 
-/// IPv4 and UDP headers in front of each datagram.
+/// The combined length of the IPv4 and UDP headers.
 pub const HEADERS: usize = 28;
 
-/// Bytes of a piece's own header.
+/// The length of a fragment's header.
 const HEAD_LEN: usize = 16;
 
-/// The header's length and type, which no other packet has.
+/// A combination of R2P2 header length and type that no other packet has.
 const MARK: [u8; 2] = [16, 0x81];
 
-/// The longest datagram that is cut, which is R2P2's, and into how many pieces at most.
+/// The longest datagram that is fragmented, which is R2P2's maximum, and the maximum number of fragments.
 const WHOLE_MAX: usize = 1_472;
 const PIECES_MAX: usize = 8;
 
-/// Incomplete datagrams at a time: as many senders may be in the middle of one.
+/// The maximum number of incomplete datagrams, and so of concurrent senders.
 const WHOLES: usize = 64;
 
-/// Cuts what one thread sends.
+/// Fragments one thread's datagrams.
 #[derive(Debug)]
 pub(crate) struct Cutter {
     most: usize,
@@ -45,10 +49,10 @@ pub(crate) struct Cutter {
 }
 
 impl Cutter {
-    /// Datagrams of up to `most` bytes leave whole.
+    /// Datagrams of up to `most` bytes are not fragmented.
     #[must_use]
     pub(crate) fn new(most: usize) -> Self {
-        // No two lives at one address count alike.
+        // Start at a random number, so that a restarted process does not reuse the numbers of its predecessor.
         let [a, b, c, d, ..] = RandomState::new().hash_one(0).to_be_bytes();
         let number = u32::from_be_bytes([a, b, c, d]);
         Self {
@@ -58,27 +62,28 @@ impl Cutter {
         }
     }
 
-    /// No piece is longer.
+    /// The maximum length of a fragment.
     pub(crate) const PIECE_MAX: usize = WHOLE_MAX;
 
-    /// The longest datagram that leaves whole, in bytes.
+    /// The longest datagram that is not fragmented, in bytes.
     pub(crate) fn most(&self) -> usize {
         self.most
     }
 
-    /// For another thread.
+    /// Creates one with the same limit for another thread.
     pub(crate) fn sibling(&self) -> Self {
         Self::new(self.most)
     }
 
-    /// Whether the datagram of these two parts has to be cut.
+    /// Whether the datagram that consists of `head` and `tail` must be fragmented.
     #[inline]
     pub(crate) fn cuts(&self, head: &[u8], tail: &[u8]) -> bool {
         let len = head.len() + tail.len();
         len > self.most && len <= WHOLE_MAX && !is_published(head)
     }
 
-    /// Gives each piece of a datagram, header and bytes, to `send`; the least that it said, none when the datagram is too long.
+    /// Calls `send` with the header and bytes of each fragment. Returns the smallest result of these calls, or 0 if the
+    /// datagram is too long.
     #[cold]
     pub(crate) fn cut(
         &mut self,
@@ -99,7 +104,8 @@ impl Cutter {
     }
 }
 
-/// A published program may be the one that gets it: plain R2P2, and no message between nodes.
+/// Whether a standard R2P2 program may receive this packet: it has the standard header, and is not a message between
+/// nodes.
 pub(crate) fn is_published(head: &[u8]) -> bool {
     matches!(head, [_, 8, kind, ..] if kind >> 4 < 5)
 }
@@ -109,7 +115,7 @@ fn head_of(number: u32, len: usize, count: usize, index: usize) -> [u8; HEAD_LEN
     let flags = if index == 0 { 0x80 } else { 0 } | if index + 1 == count { 0x40 } else { 0 };
     let mut head = [0; HEAD_LEN];
     head[..4].copy_from_slice(&[0xCC, MARK[0], MARK[1], flags]);
-    // As in any R2P2 packet: the first says how many there are, the others which they are.
+    // As in any R2P2 message, the first packet carries the count, and the others their index.
     head[7] = byte(if index == 0 { count } else { index });
     head[8..12].copy_from_slice(&number.to_be_bytes());
     head[12..14].copy_from_slice(&u16::try_from(len).unwrap_or(u16::MAX).to_be_bytes());
@@ -117,13 +123,13 @@ fn head_of(number: u32, len: usize, count: usize, index: usize) -> [u8; HEAD_LEN
     head
 }
 
-/// Whether a packet is a piece.
+/// Whether a packet is a fragment or a fragmentation probe.
 #[inline]
 fn is_piece(bytes: &[u8]) -> bool {
     matches!(bytes, [_, a, b, ..] if [*a, *b] == MARK)
 }
 
-/// Puts together what one thread receives.
+/// Reassembles the fragments that one thread receives.
 #[derive(Debug)]
 pub(crate) struct Joiner {
     wholes: [Option<Whole>; WHOLES],
@@ -132,31 +138,31 @@ pub(crate) struct Joiner {
     peers: Peers,
 }
 
-/// What became of a datagram.
+/// The result of processing one datagram.
 #[derive(Debug, Default)]
 pub(crate) struct HandedUp {
-    /// Datagrams handed up: one or none.
+    /// The number of delivered datagrams: 0 or 1.
     pub(crate) whole: usize,
-    /// To be sent to who sent it.
+    /// A probe reply to send to the source.
     pub(crate) answer: Option<Letter>,
 }
 
-/// What a piece was.
+/// The result of processing one fragment.
 #[derive(Debug)]
 enum Came<'a> {
-    /// The last one of a datagram.
+    /// The fragment completed a datagram.
     Whole(Arrival<'a>),
-    /// Another one, or none that makes sense.
+    /// The datagram is still incomplete, or the fragment is invalid.
     Part,
-    /// Somebody asks whether pieces are taken here: this is the answer.
+    /// The packet was a probe for fragment support, and this is the reply.
     Question(Letter),
 }
 
-/// A datagram of which pieces are missing.
+/// An incomplete datagram.
 #[derive(Clone, Copy, Debug)]
 struct Whole {
     name: Name,
-    /// Pieces that are here, one bit each.
+    /// A bit mask of the received fragments.
     here: u8,
     not_before: Instant,
 }
@@ -171,14 +177,14 @@ struct Name {
 }
 
 impl Joiner {
-    /// `peers` hear who takes pieces.
+    /// `peers` records which peers accept fragments.
     #[must_use]
     pub(crate) fn new(peers: Peers) -> Self {
         let bytes = vec![0; WHOLES * WHOLE_MAX].into_boxed_slice();
         Self { wholes: [None; WHOLES], bytes, next: 0, peers }
     }
 
-    /// Hands a datagram up: as it is, or whole with its last piece.
+    /// Delivers a datagram. For a fragment, delivers the reassembled datagram once it is complete.
     #[inline]
     pub(crate) fn hand_up(
         &mut self,
@@ -200,7 +206,7 @@ impl Joiner {
         }
     }
 
-    /// Takes what [`is_piece`].
+    /// Processes a packet for which [`is_piece`] holds.
     #[cold]
     fn take(&mut self, now: Instant, piece: &Arrival<'_>) -> Came<'_> {
         if let Some(answer) = self.peers.take(now, piece.bytes) {
@@ -232,7 +238,7 @@ impl Joiner {
     }
 }
 
-/// Name, index and bytes of a piece that fits its own words (P1).
+/// Returns a fragment's key, index and bytes, if its length matches its header (P1).
 fn parse<'a>(piece: &Arrival<'a>) -> Option<(Name, usize, &'a [u8])> {
     let (head, bytes) = piece.bytes.split_at_checked(HEAD_LEN)?;
     let &[.., a, b, c, d, e, f, count, index] = head else { return None };

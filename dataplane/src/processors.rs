@@ -1,13 +1,15 @@
-//! The processors that this process may use.
+//! The CPUs that this process may use.
 
 use std::thread;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-/// Those that run and that its cpuset allows, as a container's does, lowest first; empty when the kernel does not say.
+/// The online CPUs that the process's cpuset allows, in ascending order. The list is empty if the kernel does not
+/// report them.
 ///
-/// What a process may use is more than what it was started on: `taskset` and `isolcpus` choose, a cpuset forbids. So the kernel is asked for all of
-/// them, for a thread that is there for nothing else, and answers with those that there are.
+/// This can be more than the current affinity mask. `taskset` and `isolcpus` only set the initial mask, whereas a
+/// cpuset, such as a container's, is a hard limit. So a temporary thread requests all CPUs, and reads back those that
+/// the kernel granted.
 #[must_use]
 pub fn usable() -> Vec<u32> {
     let ask = || {

@@ -1,13 +1,15 @@
-//! What the algorithms without locks share memory by. `hovercraft-loom` includes their files with loom's types in this place.
+//! The atomics of the lock-free algorithms. `hovercraft-loom` includes their files, and substitutes loom's types for
+//! this module.
 
 pub(crate) use core::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering, fence};
 
-/// How large the neighbours' table is.
+/// The dimensions of the neighbour table.
 pub(crate) mod table {
-    /// Slots where one address may stand.
+    /// The number of slots in which an address can be stored.
     pub(crate) const BUCKET: usize = 8;
-    /// Buckets, as a power of two.
+    /// The base-2 logarithm of the number of buckets.
     pub(crate) const BUCKETS_BITS: u32 = 7;
-    /// Addresses asked for between two polls of the stack, at most; the next to ask for another asks again.
+    /// The maximum number of resolution requests between two polls of the stack. A sender whose request is refused
+    /// tries again.
     pub(crate) const ASKED: usize = 16;
 }

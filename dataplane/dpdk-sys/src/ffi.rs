@@ -1,4 +1,4 @@
-//! The generated bindings, and the two functions of the fast path.
+//! The generated bindings, and the receive and transmit functions.
 
 #[allow(
     missing_docs,
@@ -20,15 +20,16 @@ mod generated {
 
 pub use generated::*;
 
-/// Receives up to `count` packets of a queue into `packets`; returns how many.
+/// Receives up to `count` packets from a queue into `packets`, and returns their number.
 ///
 /// # Safety
 ///
-/// The port is started, has this queue, and is neither stopped nor removed during the call; no other thread receives
-/// from the queue; `packets` has room for `count` pointers.
+/// - The port is started, has this queue, and is neither stopped nor removed during the call.
+/// - No other thread receives from the queue.
+/// - `packets` has space for `count` pointers.
 #[inline]
 pub unsafe fn rx_burst(port: u16, queue: u16, packets: *mut *mut rte_mbuf, count: u16) -> u16 {
-    // SAFETY: a port that our caller may use has its place in the table, with functions and queues filled in.
+    // SAFETY: a port that the caller may use has an entry in the table, with its functions and queues filled in.
     unsafe {
         let port = (&raw const rte_eth_fp_ops).cast::<rte_eth_fp_ops>().add(usize::from(port));
         let Some(receive) = (*port).rx_pkt_burst else { return 0 };
@@ -36,15 +37,17 @@ pub unsafe fn rx_burst(port: u16, queue: u16, packets: *mut *mut rte_mbuf, count
     }
 }
 
-/// Hands up to `count` packets to a queue; returns how many it took: the first ones, which belong to it from then on.
+/// Offers up to `count` packets to a queue, and returns how many it accepted. The queue accepts packets from the front,
+/// and owns them from then on.
 ///
 /// # Safety
 ///
-/// The port is started, has this queue, and is neither stopped nor removed during the call; no other thread transmits
-/// on the queue; `packets` points to `count` packets that belong to the caller.
+/// - The port is started, has this queue, and is neither stopped nor removed during the call.
+/// - No other thread transmits on the queue.
+/// - `packets` points to `count` packets that the caller owns.
 #[inline]
 pub unsafe fn tx_burst(port: u16, queue: u16, packets: *mut *mut rte_mbuf, count: u16) -> u16 {
-    // SAFETY: as above.
+    // SAFETY: as in `rx_burst`.
     unsafe {
         let port = (&raw const rte_eth_fp_ops).cast::<rte_eth_fp_ops>().add(usize::from(port));
         let Some(transmit) = (*port).tx_pkt_burst else { return 0 };

@@ -20,7 +20,7 @@ use crate::interface::interface_number;
 /// The upper half of our filters' handles: "HC".
 const HANDLE: u16 = 0x4843;
 
-/// Our filters on one interface, at most.
+/// The maximum number of our filters on one interface.
 const FILTERS_MAX: u16 = 256;
 
 /// Priorities to try. Filters with one priority must be of one kind, so another program's filter can block one.
@@ -43,7 +43,7 @@ impl Filter {
         direction: TcAttachType,
         is_first: bool,
     ) -> io::Result<Self> {
-        // It is usually there already. If it is not, attaching fails below.
+        // The qdisc usually exists already. If it cannot be added, attaching fails below.
         let _exists = tc::qdisc_add_clsact(interface);
         let (handle, reserved) = reserve(interface_number(interface)?)?;
         for direction in [TcAttachType::Ingress, TcAttachType::Egress] {

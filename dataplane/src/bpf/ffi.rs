@@ -1,27 +1,27 @@
-//! A BPF array in this process' memory. The kernel writes it at any time, so it is seen as atomics only.
+//! A BPF array that is mapped into this process. The kernel may write it at any time, so all accesses are atomic.
 
 use core::ops::Deref;
 use core::sync::atomic::AtomicU64;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// The words of an array; it lives as long as they do.
+/// The 64-bit words of a BPF array. The mapping keeps the array alive.
 #[derive(Debug)]
 pub(super) struct Mapped {
     first: *mut AtomicU64,
     words: usize,
 }
 
-// SAFETY: the mapping belongs to this value as a box would, and holds atomics.
+// SAFETY: this value owns the mapping as a `Box` would, and the mapping contains only atomics.
 unsafe impl Send for Mapped {}
 // SAFETY: as above.
 unsafe impl Sync for Mapped {}
 
 impl Mapped {
-    /// The kernel refuses more than the array has.
+    /// Maps the array. The kernel refuses if `words` exceeds the array's size.
     pub(super) fn new(array: BorrowedFd<'_>, words: usize) -> io::Result<Self> {
         let (anywhere, access) = (core::ptr::null_mut(), libc::PROT_READ | libc::PROT_WRITE);
-        // SAFETY: a new mapping where the kernel chooses: no memory of ours changes.
+        // SAFETY: the kernel chooses the address of the new mapping, so no existing memory changes.
         let first = unsafe {
             libc::mmap(anywhere, words * 8, access, libc::MAP_SHARED, array.as_raw_fd(), 0)
         };
@@ -36,14 +36,15 @@ impl Deref for Mapped {
     type Target = [AtomicU64];
 
     fn deref(&self) -> &[AtomicU64] {
-        // SAFETY: so many words are mapped from the beginning of a page on until the drop, and any bits are a value.
+        // SAFETY: the mapping is page-aligned, has `self.words` words and exists until the drop. Every bit pattern is
+        // valid.
         unsafe { core::slice::from_raw_parts(self.first, self.words) }
     }
 }
 
 impl Drop for Mapped {
     fn drop(&mut self) {
-        // SAFETY: mapped by `new` with this length, and borrowed by nobody.
+        // SAFETY: `new` created the mapping with this length, and it is no longer borrowed.
         unsafe { libc::munmap(self.first.cast(), self.words * 8) };
     }
 }

@@ -1,7 +1,8 @@
-//! BPF programs on the interface that has an address, and the memory that they share with this process (`datagram.h`).
+//! Attaches BPF programs to a network interface, and maps the memory that they share with this process (`datagram.h`).
 //!
 //! Invariants:
-//! - B1. Programs stop running when the process ends, however it ends. They are attached by links, or through `clsact.rs`.
+//! - B1. Programs stop running when the process ends, even if it is killed. They are attached with BPF links, or
+//!   through `clsact.rs`.
 //! - B2. Shared memory is read and written without a system call or a lock.
 
 mod clsact;
@@ -26,34 +27,34 @@ use rustix::time::{ClockId, clock_gettime};
 use self::clsact::Filter;
 use crate::interface::{interface_number, interface_of, is_ethernet, is_virtual};
 
-/// Where on an interface a function of a program runs.
+/// The hook at which a BPF function runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Hook {
-    /// In the card's driver, or else right behind it.
+    /// XDP, in the NIC's driver if possible, and otherwise in generic mode.
     Xdp,
-    /// On the way in, behind other programs of tc and before the firewall.
+    /// tc ingress, after other tc programs and before the firewall.
     Ingress,
-    /// On the way out, behind the firewall and before other programs of tc.
+    /// tc egress, after the firewall and before other tc programs.
     Egress,
 }
 
 /// A compiled program.
 #[derive(Debug)]
 pub struct Object {
-    /// By [`include_bytes_aligned`].
+    /// The object file, included with [`include_bytes_aligned`].
     pub bytes: &'static [u8],
     /// Its functions, in the order in which they are attached.
     pub functions: &'static [(&'static str, Hook)],
-    /// Words of its map `shared`.
+    /// The size of its map `shared`, in 64-bit words.
     pub words: usize,
 }
 
-/// A program that runs.
+/// A loaded and attached program.
 #[derive(Debug)]
 pub struct Program {
     object: &'static Object,
     address: IpAddr,
-    /// Whether its ingress function runs before other programs of tc.
+    /// Whether its ingress function runs before other tc programs.
     is_first: bool,
     shared: ffi::Mapped,
     attached: Mutex<Attached>,
@@ -61,39 +62,39 @@ pub struct Program {
 
 #[derive(Debug)]
 struct Attached {
-    /// Where the kernel has no tcx.
+    /// The clsact filters, on kernels without tcx.
     filters: Vec<Filter>,
     loaded: Ebpf,
-    /// The numbers of the interfaces, and how many of the functions each has.
+    /// The index of each interface, and the number of functions that are attached to it.
     interfaces: Vec<(u32, usize)>,
 }
 
 impl Program {
-    /// Loads it, and attaches it to the interface that has `address`. Shared memory is all zero.
+    /// Loads the program and attaches it to the interface that has `address`. The shared memory starts zeroed.
     ///
     /// # Errors
     ///
-    /// What the kernel refused, and what it takes.
+    /// Fails if the kernel refuses the program. The message lists the required kernel version and capabilities.
     ///
     /// # Panics
     ///
-    /// When the object's map has another size than is said.
+    /// Panics if the size of the object's map differs from [`Object::words`].
     pub fn attach(object: &'static Object, address: IpAddr) -> io::Result<Self> {
         Self::start(object, address, false)
     }
 
-    /// As [`Self::attach`], but [`Hook::Ingress`] runs before other programs of tc. That is for a function that touches only
-    /// packets of its own making, and must see all of them.
+    /// Like [`Self::attach`], but [`Hook::Ingress`] runs before other tc programs. Use this for a function that changes
+    /// only packets that the program itself created, and must see all of them.
     ///
     /// # Errors
     ///
-    /// As [`Self::attach`].
+    /// See [`Self::attach`].
     pub fn attach_first(object: &'static Object, address: IpAddr) -> io::Result<Self> {
         Self::start(object, address, true)
     }
 
     fn start(object: &'static Object, address: IpAddr, is_first: bool) -> io::Result<Self> {
-        // Under a filter of system calls, as in the systemd units, to try would end the process.
+        // Check first: under a seccomp filter, as in the systemd units, the attempt would kill the process.
         if !capabilities(None)?.effective.contains(CapabilitySet::NET_ADMIN) {
             let lacks = io::Error::from(io::ErrorKind::PermissionDenied);
             return Err(io::Error::new(lacks.kind(), refused(&lacks)));
@@ -118,18 +119,18 @@ impl Program {
         program.renew().map(|_| program)
     }
 
-    /// What it shares with this process.
+    /// The memory that the program shares with this process.
     #[must_use]
     #[inline]
     pub fn shared(&self) -> &[AtomicU64] {
         &self.shared
     }
 
-    /// Follows its address to an interface that was made anew; the interface's name.
+    /// Attaches the program again if its interface was recreated. Returns the interface's name.
     ///
     /// # Errors
     ///
-    /// When none has the address, or the kernel refuses.
+    /// Fails if no Ethernet interface has the address, or if the kernel refuses.
     pub fn renew(&self) -> io::Result<String> {
         let none = || io::Error::other(format!("no interface has the address {}", self.address));
         let interface = interface_of(self.address).ok_or_else(none)?;
@@ -162,7 +163,7 @@ impl Program {
     }
 }
 
-/// Attaches a function. Returns its filter where that took one.
+/// Attaches a function. Returns the clsact filter, if one was needed.
 fn link(
     function: &mut aya::programs::Program,
     hook: Hook,
@@ -175,7 +176,7 @@ fn link(
         Hook::Egress => TcAttachType::Egress,
         Hook::Xdp => {
             let function: &mut Xdp = function.try_into().map_err(refuse)?;
-            // What a veth's driver sends back is lost unless its other end has a program, too.
+            // In driver mode, a veth drops `XDP_TX` frames unless its peer also has an XDP program.
             if is_virtual(to) || function.attach(to, XdpMode::Driver).is_err() {
                 function.attach(to, XdpMode::Skb).map_err(refuse)?;
             }
@@ -191,7 +192,7 @@ fn link(
     filter.map(Some).map_err(|error| refused(&error))
 }
 
-/// Address and port as programs have them; 0 for IPv6.
+/// Encodes an address and port as the BPF programs store them. Returns 0 for IPv6.
 #[must_use]
 #[inline]
 pub fn word_of(address: SocketAddr) -> u64 {
@@ -199,7 +200,7 @@ pub fn word_of(address: SocketAddr) -> u64 {
     u64::from(address.ip().to_bits()) << 16 | u64::from(address.port())
 }
 
-/// The time by the clock that programs read.
+/// The current time on the clock that BPF programs read (`CLOCK_MONOTONIC`).
 #[must_use]
 pub fn now() -> Duration {
     clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
@@ -211,7 +212,8 @@ fn refused(error: &dyn core::error::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; {takes}"))
 }
 
-/// With its causes: the last one is the kernel's word, and says of what kind it is.
+/// Flattens an error and its causes into one message. The innermost I/O error, which is the kernel's, determines the
+/// kind.
 pub(crate) fn told(error: &dyn core::error::Error) -> io::Error {
     let (mut text, mut kind) = (error.to_string(), io::ErrorKind::Other);
     for cause in core::iter::successors(error.source(), |cause| cause.source()) {
@@ -224,7 +226,7 @@ pub(crate) fn told(error: &dyn core::error::Error) -> io::Error {
     io::Error::new(kind, shortened(&text))
 }
 
-/// The verifier's log has a line for each instruction. Only its last lines say why the program was refused.
+/// Shortens the verifier's log, which has a line per instruction. Only its last lines explain the refusal.
 fn shortened(text: &str) -> String {
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
     match lines.as_slice() {

@@ -1,4 +1,4 @@
-//! The file itself: blocks of pcapng, by the crate `pcap-file`.
+//! Writes pcapng blocks with the `pcap-file` crate.
 
 use core::fmt;
 use core::time::Duration;
@@ -20,14 +20,14 @@ use pcap_file::{DataLink, Endianness, PcapError};
 use super::{CaptureConfig, CaptureTotals, Direction};
 use crate::backend::Instant;
 
-/// What an enhanced packet block with its flags has around the frame.
+/// The overhead of an enhanced packet block with its flags option, in bytes.
 const PACKET_OVERHEAD: u64 = 44;
-/// Room for the interface statistics block.
+/// The space reserved for the interface statistics block.
 const END_MAX: u64 = 128;
-/// Buffered between system calls.
+/// The size of the write buffer.
 const BUFFER: usize = 1 << 18;
 
-/// A frame on its way to the file.
+/// A frame that waits to be written.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) at: Instant,
@@ -37,10 +37,10 @@ pub(super) struct Record {
     bytes: Box<[u8]>,
 }
 
-/// The file, as far as it was written.
+/// The open capture file.
 pub(super) struct CaptureFile {
     writer: PcapNgWriter<BufWriter<File>>,
-    /// From 1970 to the moment at which the clock began.
+    /// The Unix time at which the clock started.
     epoch: Duration,
     len: u64,
     len_max: u64,
@@ -49,7 +49,7 @@ pub(super) struct CaptureFile {
 
 impl Record {
     pub(super) fn new(snaplen: usize) -> Self {
-        // Not zero: that would be memory which the system gives when it is first written, on the hot path.
+        // Fill with non-zero bytes. Zeroed pages would be faulted in at their first write, on the hot path.
         let bytes = vec![0xff; snaplen].into_boxed_slice();
         Self { at: Instant::ZERO, direction: Direction::In, len: 0, kept: 0, bytes }
     }
@@ -74,7 +74,8 @@ impl fmt::Debug for CaptureFile {
 }
 
 impl CaptureFile {
-    /// Big endian: the two halves of a statistics block's time are in the wrong order otherwise (`pcap-file` 2.0.0).
+    /// Writes the file header. The file is big-endian, because `pcap-file` 2.0.0 otherwise swaps the two halves of a
+    /// statistics block's timestamp.
     pub(super) fn new(file: File, config: &CaptureConfig, epoch: Duration) -> io::Result<Self> {
         let program = concat!("hovercraft dataplane ", env!("CARGO_PKG_VERSION"));
         let section = SectionHeaderBlock {
@@ -99,7 +100,7 @@ impl CaptureFile {
         Ok(Self { writer, epoch, len, len_max: config.bytes_max, last: Instant::ZERO })
     }
 
-    /// False when the file has its length.
+    /// Returns false if the frame would exceed the maximum file size.
     pub(super) fn write(&mut self, record: &Record) -> io::Result<bool> {
         let padded = record.kept.next_multiple_of(4) as u64;
         if self.len + padded + PACKET_OVERHEAD + END_MAX > self.len_max {
@@ -127,7 +128,7 @@ impl CaptureFile {
         self.writer.get_mut().flush()
     }
 
-    /// The last block: what is missing.
+    /// Writes the final block, which counts the missing frames.
     pub(super) fn end(mut self, totals: CaptureTotals) -> io::Result<()> {
         let at = self.epoch + self.last;
         let CaptureTotals { written, dropped, past_limit } = totals;
@@ -146,7 +147,7 @@ impl CaptureFile {
     }
 }
 
-/// What the crate says of a failed write, as the system said it.
+/// Unwraps the operating system's error from a `pcap-file` error.
 fn io_error(error: PcapError) -> io::Error {
     match error {
         PcapError::IoError(error) => error,

@@ -1,13 +1,15 @@
-//! Who takes several packets in a datagram: three letters.
+//! The three-way handshake that detects whether a peer accepts coalesced datagrams.
 //!
 //! ```text
-//!   asker     question      4  0              12  the asker's number       ... zeros, up to the length of the longest shared datagram
-//!   other     answer        4  that number    12  a number of his own      ... as long
-//!   asker     confirmation  4  his number     12  0
+//! message       sender     offset 4            offset 12           length
+//! question      initiator  0                   initiator's cookie  padded with zeros to the maximum datagram size
+//! answer        responder  initiator's cookie  responder's cookie  padded in the same way
+//! confirmation  initiator  responder's cookie  0                   20 bytes
 //! ```
 //!
-//! The answer says that the other takes it, and that the path to him carries it; the confirmation says the same of the asker. Numbers are a keyed
-//! hash of the address that they go to, so that nothing has to be remembered.
+//! The answer proves that the responder supports coalescing, and that the path to it carries datagrams of that size.
+//! The confirmation proves the same for the initiator. A cookie is a keyed hash of the destination address, so the
+//! handshake needs no state per peer.
 
 use core::net::SocketAddr;
 use std::collections::hash_map::RandomState;
@@ -20,10 +22,10 @@ const QUESTION: u8 = 1;
 const ANSWER: u8 = 2;
 const CONFIRMATION: u8 = 3;
 
-/// What is said in a letter.
+/// The length of a probe without its padding.
 const SAID: usize = 20;
 
-/// See the module.
+/// One message of the handshake.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Letter {
     kind: u8,
@@ -31,16 +33,16 @@ pub(super) struct Letter {
     number: u64,
 }
 
-/// Writes and checks them.
+/// Writes and verifies probes.
 #[derive(Debug)]
 pub(super) struct Letters {
     secret: RandomState,
-    /// The one that is written.
+    /// The buffer for an outgoing probe.
     bytes: Box<[u8; DATAGRAM_MAX]>,
 }
 
 impl Letter {
-    /// None where a datagram is something else, or shorter than its kind has to be.
+    /// Returns `None` if the datagram is not a probe, or has the wrong length for its kind.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let (said, _) = bytes.split_first_chunk::<SAID>()?;
         let word =
@@ -68,7 +70,7 @@ impl Letters {
         self.write(Letter { kind: QUESTION, repeated: 0, number })
     }
 
-    /// Whether `from` has said that several packets may come there, and what to answer.
+    /// Returns whether the probe proves that `from` accepts coalesced datagrams, and the reply to send.
     pub(super) fn take(&mut self, from: SocketAddr, letter: Letter) -> (bool, Option<&[u8]>) {
         let own = self.secret.hash_one(from);
         let says = letter.kind != QUESTION && letter.repeated == own;

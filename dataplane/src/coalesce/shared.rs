@@ -1,4 +1,4 @@
-//! The datagram that packets share.
+//! The format of a coalesced datagram. It starts with an R2P2 header prefix that no other packet uses.
 //!
 //! ```text
 //!   0  CC 04 81 C0
@@ -9,27 +9,27 @@ use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use super::DATAGRAM_MAX;
 
-/// A header's length and type that no other packet has.
+/// A combination of R2P2 header length and type that no other packet has.
 const MARK: [u8; 2] = [4, 0x81];
 
-/// The first bytes of whatever is of this module's; the last one says what it is.
+/// The first four bytes of a coalesced datagram or a probe. The last byte gives the kind.
 pub(super) const fn head(kind: u8) -> [u8; 4] {
     [0xCC, MARK[0], MARK[1], kind]
 }
 
-/// Packets, as in R2P2 the first and the last part of something.
+/// The kind of a coalesced datagram. In R2P2, these are the flags for the first and the last packet.
 const PACKETS: u8 = 0xC0;
 
 /// No R2P2 packet is shorter.
 pub(super) const PACKET_MIN: usize = 8;
 
-/// Whether a datagram is packets that share it, or a letter about them.
+/// Whether a datagram is a coalesced datagram or a probe.
 #[inline]
 pub(super) fn is_shared(bytes: &[u8]) -> bool {
     matches!(bytes, [_, a, b, ..] if [*a, *b] == MARK)
 }
 
-/// The packets of a datagram that [`is_shared`], up to what makes no sense.
+/// The packets of a datagram for which [`is_shared`] holds. Iteration ends at the first malformed packet.
 pub(super) fn packets(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = match bytes {
         [_, _, _, PACKETS, rest @ ..] => rest,
@@ -44,11 +44,11 @@ pub(super) fn packets(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// One that is being filled.
+/// A datagram that is being filled.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shared {
     to: SocketAddr,
-    /// Bytes that are in use; 0 when nothing is in it.
+    /// The bytes in use, or 0 if the datagram is empty.
     len: usize,
     count: u64,
     bytes: [u8; DATAGRAM_MAX],
@@ -70,7 +70,7 @@ impl Shared {
         self.len == 0
     }
 
-    /// With a first packet, which fits.
+    /// Starts a datagram with its first packet, which must fit.
     #[inline]
     pub(super) fn begin(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) {
         self.bytes[..4].copy_from_slice(&self::head(PACKETS));
@@ -78,7 +78,7 @@ impl Shared {
         self.put(head, tail);
     }
 
-    /// Adds a packet, if there is room.
+    /// Adds a packet, if it fits.
     #[inline]
     pub(super) fn put(&mut self, head: &[u8], tail: &[u8]) -> bool {
         let len = head.len() + tail.len();
@@ -93,7 +93,8 @@ impl Shared {
         true
     }
 
-    /// Empties it: where to, what, and how many packets that is. One that found no company leaves as it is.
+    /// Empties the datagram, and returns its destination, bytes and packet count. A single packet is returned without
+    /// the coalescing header.
     #[inline]
     pub(super) fn take(&mut self) -> Option<(SocketAddr, &[u8], u64)> {
         let len = core::mem::take(&mut self.len);

@@ -1,5 +1,7 @@
-//! A switch in software between ports: learning, and copying to groups. What joins nodes that are processes of their own
-//! (`net_vhost` here, `net_virtio_user` there), and where an aggregator or a middlebox will stand.
+//! A learning software switch between DPDK ports, with multicast flooding.
+//!
+//! It connects nodes that run as separate processes, with `net_vhost` on the switch and `net_virtio_user` on each node.
+//! An aggregator or a middlebox can be attached in the same way.
 //!
 //! ```no_run
 //! use dataplane::clock::Clock;
@@ -23,21 +25,22 @@
 //! ```
 //!
 //! Invariants:
-//! - S1. Where a frame goes, [`Bridge`] says.
-//! - S2. Every frame received is passed on, or freed and counted by the reason; each copy that a port did not take at once is
-//!   freed and counted: a dead or slow node holds up nobody.
-//! - S3. A frame for several ports is copied for all but the last, which gets the frame itself.
-//! - S4. With [`Switch::inject`], what befalls each copy on its way, [`Faults`] says; a frame that is late keeps its buffer.
+//! - S1. A [`Bridge`] decides where each frame goes.
+//! - S2. Every received frame is forwarded, or freed and counted by reason. A copy that a port does not accept at once
+//!   is freed and counted, so a dead or slow node does not block the others.
+//! - S3. A frame for several ports is copied for all but the last port, which gets the original.
+//! - S4. After [`Switch::inject`], [`Faults`] decides whether each copy is dropped or delayed. A delayed frame keeps
+//!   its buffer.
 
 use super::packet::{BURST, Burst, CACHE, Mbuf, Pool};
 use super::port::{Port, PortConfig, PortError, RxQueue, TxQueue};
 use crate::backend::Instant;
 use crate::net::{Bridge, Faults, MacAddress, Way, Why};
 
-/// Ports, and what goes between them. Whoever steps it moves the frames.
+/// A software switch. Frames move only during [`Switch::step`] and [`Switch::step_port`].
 #[derive(Debug)]
 pub struct Switch {
-    /// Where all ports receive into, and copies come from.
+    /// The pool for received frames and their copies.
     pool: Pool,
     legs: Vec<Leg>,
     bridge: Bridge,
@@ -54,24 +57,24 @@ struct Leg {
     counters: LegCounters,
 }
 
-/// Totals of a switch's port.
+/// The counters of one switch port.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct LegCounters {
-    /// Frames that came in.
+    /// Frames received.
     pub received: u64,
-    /// Frames and copies that went out.
+    /// Frames and copies sent.
     pub sent: u64,
-    /// Frames for it that it did not take: full, or nobody is there.
+    /// Frames that this port did not accept, because its queue was full or it had no peer.
     pub full: u64,
-    /// Copies for it for which there was no buffer.
+    /// Copies for this port that were dropped because no buffer was free.
     pub no_buffer: u64,
-    /// Of those that came in, dropped: shorter than an Ethernet header.
+    /// Received frames dropped for being shorter than an Ethernet header.
     pub short: u64,
-    /// The same: a group, or nobody, as the sender.
+    /// Received frames dropped for a multicast or zero source address.
     pub bad_sender: u64,
-    /// The same: for neighbours only.
+    /// Received frames dropped for a reserved link-local destination address.
     pub reserved: u64,
-    /// The same: the receiver is where the frame came from.
+    /// Received frames dropped because their destination is on the same port.
     pub local: u64,
 }
 
@@ -80,7 +83,7 @@ impl LegCounters {
     pub const NAMES: [&'static str; 8] =
         ["received", "sent", "full", "no_buffer", "short", "bad_sender", "reserved", "local"];
 
-    /// All of them, in the order of [`Self::NAMES`].
+    /// All counters, in the order of [`Self::NAMES`].
     #[must_use]
     pub fn values(&self) -> [u64; 8] {
         let Self { received, sent, full, no_buffer, short, bad_sender, reserved, local } = *self;
@@ -99,15 +102,14 @@ impl LegCounters {
 }
 
 impl Switch {
-    /// A switch without ports, whose frames stand in `pool`; [`Self::buffers`] says how many it should have.
+    /// Creates a switch without ports that allocates frames from `pool`. [`Self::buffers`] gives the pool's size.
     #[must_use]
     pub fn new(pool: Pool) -> Self {
         let (legs, bridge, burst) = (Vec::new(), Bridge::default(), Burst::default());
         Self { pool, legs, bridge, burst, faults: None }
     }
 
-    /// Buffers that a switch with so many ports needs so that no port takes another's: for each descriptor, each place in a
-    /// burst, and what its thread keeps for itself.
+    /// The pool size at which no port can starve another. It covers all descriptors, all bursts and the thread's cache.
     #[must_use]
     pub fn buffers(ports: u32, rx_descriptors: u16, tx_descriptors: u16) -> u32 {
         let bursts = 2 * u32::try_from(BURST).unwrap_or(0);
@@ -116,11 +118,11 @@ impl Switch {
         ports.saturating_mul(each).saturating_add(2 * CACHE)
     }
 
-    /// Opens a port, and joins it.
+    /// Opens a port and adds it to the switch.
     ///
     /// # Errors
     ///
-    /// [`PortError`]: what the device refused.
+    /// Fails if the device cannot be opened.
     pub fn add(&mut self, config: PortConfig) -> Result<(), PortError> {
         let (port, rx, mut tx) = Port::open(config, vec![self.pool.clone()])?;
         let (tx, out, counters) = (tx.remove(0), Burst::default(), LegCounters::default());
@@ -129,13 +131,13 @@ impl Switch {
         Ok(())
     }
 
-    /// From now on `faults` say what befalls frames between the ports, by the order in which those were added. The pool needs
-    /// a buffer more for each frame that may be late.
+    /// Applies `faults` to all forwarded frames from now on. Ports are numbered in the order in which they were added.
+    /// The pool needs an additional buffer for each frame that may be delayed.
     pub fn inject(&mut self, faults: Faults<Mbuf>) {
         self.faults = Some(faults);
     }
 
-    /// What was injected, to be changed.
+    /// The injected faults, for changing their rules.
     pub fn faults(&mut self) -> Option<&mut Faults<Mbuf>> {
         self.faults.as_mut()
     }
@@ -145,29 +147,29 @@ impl Switch {
         self.legs.iter().map(|leg| &leg.port)
     }
 
-    /// Totals of each port, in the same order.
+    /// The counters of each port, in the same order.
     pub fn counters(&self) -> impl Iterator<Item = LegCounters> {
         self.legs.iter().map(|leg| leg.counters)
     }
 
-    /// Addresses that are remembered.
+    /// The number of learned MAC addresses.
     #[must_use]
     pub fn learned(&self) -> usize {
         self.bridge.learned()
     }
 
-    /// Reads a burst of each port and passes it on; returns how many frames came, or had been late and went on. `now` is the
-    /// moment, for the age of what was learned, and for what is late.
+    /// Forwards one burst from each port, and the delayed frames that are due. Returns the number of frames. `now` is
+    /// used to expire learned addresses and to time delays.
     pub fn step(&mut self, now: Instant) -> usize {
         let late = self.pass_late(now);
         late + (0..self.legs.len()).map(|from| self.step_port(from, now)).sum::<usize>()
     }
 
-    /// The same for one port, by its place.
+    /// Forwards one burst from the port with index `from`, and returns the number of frames.
     ///
     /// # Panics
     ///
-    /// When there is no such port.
+    /// Panics if there is no such port.
     pub fn step_port(&mut self, from: usize, now: Instant) -> usize {
         let count = self.legs[from].rx.receive(&mut self.burst).unwrap_or(0);
         if count == 0 {
@@ -217,7 +219,7 @@ impl Switch {
         }
     }
 
-    /// What was late and is due.
+    /// Forwards the delayed frames that are due.
     fn pass_late(&mut self, now: Instant) -> usize {
         let Some(faults) = &mut self.faults else { return 0 };
         let mut passed = 0;
@@ -241,7 +243,7 @@ impl Leg {
         }
     }
 
-    /// Hands over what the port takes now (S2).
+    /// Transmits the frames that the port accepts now, and drops the others (S2).
     fn flush(&mut self) {
         if self.out.is_empty() {
             return;

@@ -1,16 +1,16 @@
-//! DPDK: the back end that never enters the kernel. Feature `dpdk`; needs Debian's packages `dpdk libdpdk-dev libclang-dev
-//! clang` to build.
+//! The DPDK back end, which bypasses the kernel. It needs the feature `dpdk`, and the Debian packages `dpdk libdpdk-dev
+//! libclang-dev clang` to build.
 //!
-//! | module | what it is |
+//! | Module | Contents |
 //! |---|---|
-//! | (here) | [`Eal`]: DPDK started from its users' arguments; which core is whose |
-//! | [`packet`] | pools, packets with one owner, payloads that many packets share |
-//! | [`port`] | devices: set up, watched, brought back; whole frames in and out of their queues |
-//! | [`queue`] | [`Dpdk`]: the trait [`Queue`](crate::backend::Queue) on a port, with [`crate::net`] between |
-//! | [`forward`] | a learning switch between ports, for nodes that are processes of their own |
-//! | [`cable`] | ports of one process on a wire that copies: tests, labs, benchmarks |
+//! | (this one) | [`Eal`]: starts DPDK from the usual EAL arguments, and lists the lcores |
+//! | [`packet`] | Pools, owned packets and shared payloads |
+//! | [`port`] | Device setup, monitoring and recovery, and queues for raw frames |
+//! | [`queue`] | [`Dpdk`]: the [`Queue`](crate::backend::Queue) trait on a port, using the stack in [`crate::net`] |
+//! | [`forward`] | A learning switch for nodes that run as separate processes |
+//! | [`cable`] | Virtual links within one process, for tests, labs and benchmarks |
 //!
-//! # For a node
+//! # Example
 //!
 //! ```no_run
 //! use dataplane::backend::Queue;
@@ -19,7 +19,7 @@
 //! use dataplane::dpdk::{Dpdk, DpdkConfig, Eal, choose_port};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! // What stands before `--`: refused with a line that works where the machine has not got it.
+//! // The EAL arguments. If they do not fit the machine, the error suggests ones that do.
 //! let arguments = ["-l", "0-1", "--no-huge", "-m", "512", "--vdev", "net_af_packet0,iface=eth1"];
 //! let clock = Clock::start(); // before EAL
 //! let eal = Eal::start(&arguments.map(str::to_owned))?;
@@ -32,7 +32,7 @@
 //! let mut application = network.transmit_queue()?; // for another thread
 //! println!("{}", network.description());
 //!
-//! // The node pins its threads: the network's to the first core, the application's to the second.
+//! // The node pins the network thread to the first lcore, and the application thread to the second.
 //! let (first, second) = (&eal.lcores()[0].cpus, eal.lcores().get(1).map(|lcore| &lcore.cpus));
 //! println!("network on {first:?}, application on {second:?}");
 //!
@@ -46,10 +46,12 @@
 //! # }
 //! ```
 //!
-//! Threads need not be registered with EAL: queues do that by themselves, once per thread. Both queues are of one type, and
-//! both have a [`Waker`](crate::udp::Waker) ([`Dpdk::waker`]). The network thread must go on calling
-//! [`receive`](crate::backend::Queue::receive) or [`wait`](crate::backend::Queue::wait): that is also when ARP, ICMP and
-//! IGMP are answered, and when frames of threads without a transmit queue leave.
+//! Queues register their threads with the EAL automatically. Both queues have the same type, and each has a
+//! [`Waker`](crate::udp::Waker) ([`Dpdk::waker`]).
+//!
+//! The network thread must keep calling [`receive`](crate::backend::Queue::receive) or
+//! [`wait`](crate::backend::Queue::wait). These calls also answer ARP, ICMP and IGMP, and transmit the frames of
+//! threads that have no transmit queue on the device.
 
 pub mod cable;
 mod eal;

@@ -1,4 +1,4 @@
-//! What the kernel knows of interfaces and ways. The only file of this module that calls libc; no pointer is kept.
+//! The libc calls that query interfaces and routes. No pointer outlives a call.
 
 use core::mem::{size_of, zeroed};
 use core::net::Ipv4Addr;
@@ -6,11 +6,11 @@ use core::ptr::null_mut;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// The MTU of the way to where the socket is connected.
+/// The path MTU of a connected socket.
 pub(super) fn path_mtu(socket: BorrowedFd<'_>) -> io::Result<usize> {
     let mut mtu: libc::c_int = 0;
     let mut len = LENGTH_OF_INT;
-    // SAFETY: the kernel writes at most `len` bytes to `mtu`, which is so long; both live until the return.
+    // SAFETY: the kernel writes at most `len` bytes, which is the size of `mtu`. Both outlive the call.
     let result = unsafe {
         libc::getsockopt(
             socket.as_raw_fd(),
@@ -27,16 +27,16 @@ pub(super) fn path_mtu(socket: BorrowedFd<'_>) -> io::Result<usize> {
     }
 }
 
-/// The IPv4 addresses that interfaces have, each with its interface's name.
+/// All local IPv4 addresses, each with the name of its interface.
 pub(super) fn addresses() -> io::Result<Vec<(String, Ipv4Addr)>> {
     let mut first: *mut libc::ifaddrs = null_mut();
-    // SAFETY: the call writes a list of its own to `first`, which lives until the return.
+    // SAFETY: the call stores a newly allocated list in `first`, which outlives the call.
     if unsafe { libc::getifaddrs(&raw mut first) } != 0 {
         return Err(io::Error::last_os_error());
     }
     let (mut found, mut next) = (Vec::new(), first);
-    // SAFETY: `next` is null or an element of the list, which is freed below and not before; a name ends with a zero; an address
-    // is null, or as long as its family says.
+    // SAFETY: `next` is null or an element of the list, which is freed only after the loop. Each name is
+    // zero-terminated. Each address is null, or has the length of its family.
     while let Some(one) = unsafe { next.as_ref() } {
         next = one.ifa_next;
         // SAFETY: as above.
@@ -52,20 +52,20 @@ pub(super) fn addresses() -> io::Result<Vec<(String, Ipv4Addr)>> {
             found.push((name.to_string_lossy().into_owned(), address));
         }
     }
-    // SAFETY: the list is the call's, freed once, and nothing of it is kept.
+    // SAFETY: the list came from `getifaddrs`, is freed once, and is not referenced afterwards.
     unsafe { libc::freeifaddrs(first) };
     Ok(found)
 }
 
-/// The number of the interface of this name.
+/// The index of the named interface.
 ///
 /// # Errors
 ///
-/// There is none.
+/// Fails if there is no such interface.
 #[cfg(feature = "xdp")]
 pub fn interface_number(name: &str) -> io::Result<u32> {
     let name = std::ffi::CString::new(name)?;
-    // SAFETY: ends with a zero, and lives until the return.
+    // SAFETY: the string is zero-terminated, and outlives the call.
     match unsafe { libc::if_nametoindex(name.as_ptr()) } {
         0 => Err(io::Error::last_os_error()),
         number => Ok(number),
@@ -75,7 +75,7 @@ pub fn interface_number(name: &str) -> io::Result<u32> {
 /// The MTU of an interface, by its name.
 pub(super) fn interface_mtu(socket: BorrowedFd<'_>, name: &str) -> io::Result<usize> {
     let mut asked = ask_of(name);
-    // SAFETY: the kernel reads the name and writes the MTU, both in `asked`, which lives until the return.
+    // SAFETY: the kernel reads the name and writes the MTU in `asked`, which outlives the call.
     let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU, &raw mut asked) };
     if result != 0 {
         return Err(io::Error::last_os_error());
@@ -87,7 +87,7 @@ pub(super) fn interface_mtu(socket: BorrowedFd<'_>, name: &str) -> io::Result<us
 /// Whether an interface is up and has a carrier.
 pub(super) fn is_running(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
     let mut asked = ask_of(name);
-    // SAFETY: the kernel reads the name and writes the flags, both in `asked`, which lives until the return.
+    // SAFETY: the kernel reads the name and writes the flags in `asked`, which outlives the call.
     if unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFFLAGS, &raw mut asked) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -97,12 +97,12 @@ pub(super) fn is_running(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool>
 
 /// The name of an interface's driver, and the address of its device on a bus.
 pub(super) fn driver(socket: BorrowedFd<'_>, name: &str) -> io::Result<(String, String)> {
-    // SAFETY: integers and bytes: all zero is a value.
+    // SAFETY: all zeros is a valid value for this struct of integers and bytes.
     let mut info: DriverInfo = unsafe { zeroed() };
     info.command = ETHTOOL_GDRVINFO;
     let mut asked = ask_of(name);
     asked.ifr_ifru.ifru_data = (&raw mut info).cast();
-    // SAFETY: the kernel reads the name, and writes no more than a `DriverInfo` to `info`; both live until the return.
+    // SAFETY: the kernel reads the name, and writes at most a `DriverInfo` to `info`. Both outlive the call.
     let result = unsafe { libc::ioctl(socket.as_raw_fd(), SIOCETHTOOL, &raw mut asked) };
     if result != 0 {
         return Err(io::Error::last_os_error());
@@ -117,7 +117,7 @@ pub(super) fn driver(socket: BorrowedFd<'_>, name: &str) -> io::Result<(String, 
 #[cfg(feature = "xdp")]
 pub(super) fn mac(socket: BorrowedFd<'_>, name: &str) -> io::Result<[u8; 6]> {
     let mut asked = ask_of(name);
-    // SAFETY: the kernel reads the name and writes the address, both in `asked`, which lives until the return.
+    // SAFETY: the kernel reads the name and writes the address in `asked`, which outlives the call.
     if unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFHWADDR, &raw mut asked) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -135,7 +135,8 @@ pub(super) fn receive_queues(socket: BorrowedFd<'_>, name: &str) -> io::Result<u
     let mut channels = [ETHTOOL_GCHANNELS, 0, 0, 0, 0, 0, 0, 0, 0];
     let mut asked = ask_of(name);
     asked.ifr_ifru.ifru_data = channels.as_mut_ptr().cast();
-    // SAFETY: the kernel reads the name, and writes no more than a `struct ethtool_channels`, nine numbers; both live until the return.
+    // SAFETY: the kernel reads the name, and writes at most a `struct ethtool_channels` (nine integers) to `channels`.
+    // Both outlive the call.
     if unsafe { libc::ioctl(socket.as_raw_fd(), SIOCETHTOOL, &raw mut asked) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -159,9 +160,9 @@ struct DriverInfo {
 }
 const _: () = assert!(size_of::<DriverInfo>() == 196);
 
-/// A question about an interface.
+/// An ioctl request for the named interface.
 fn ask_of(name: &str) -> libc::ifreq {
-    // SAFETY: a plain C struct of integers and bytes: all zero is a value of it.
+    // SAFETY: all zeros is a valid value for this C struct of integers and bytes.
     let mut asked: libc::ifreq = unsafe { zeroed() };
     // The last byte stays zero, and ends the name.
     let room = asked.ifr_name.len() - 1;

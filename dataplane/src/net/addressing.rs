@@ -1,12 +1,12 @@
-//! Headers in front of payloads: Ethernet, a VLAN tag, IPv4, UDP.
+//! Writes the Ethernet, VLAN, IPv4 and UDP headers of outgoing packets.
 //!
-//! What does not depend on destination and payload is written and summed once, in [`Template`]s. A payload is measured
-//! and summed once for all its destinations ([`Addressing::payload`]); each of them then costs a look for its next hop,
-//! 42 or 46 bytes, and two sums of a few words.
+//! A [`Template`] holds the fields and partial checksums that do not depend on the destination or the payload. A
+//! payload's length and sum are computed once for all its destinations ([`Addressing::payload`]). Each destination then
+//! costs a next-hop lookup, a copy of 42 or 46 bytes, and two sums of a few words.
 //!
-//! A packet whose next hop is not known can be kept until it is ([`Addressing::hold`]), as kernels do: the first packet
-//! to a neighbour is not lost. Each sending thread keeps its own, in memory taken once, and asks the stack's thread to
-//! look for the neighbour.
+//! A packet whose next hop is unresolved can be held until ARP resolves it ([`Addressing::hold`]), as kernels do. So
+//! the first packet to a neighbour is not lost. Each sending thread holds its own packets in preallocated memory, and
+//! asks the stack's thread to resolve the address.
 
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
@@ -25,10 +25,10 @@ use super::wire::{
 };
 use crate::backend::Instant;
 
-/// Bytes of the longest headers: with a VLAN tag.
+/// The maximum length of all headers, including a VLAN tag.
 pub const HEADERS_MAX: usize = ETHERNET_LEN + VLAN_LEN + IPV4_LEN + UDP_LEN;
 
-/// Bytes of the IPv4 header that is written: for a device that writes checksums.
+/// The length of the IPv4 header in outgoing packets. Checksum offload needs it.
 pub const IPV4_HEADER_LEN: usize = IPV4_LEN;
 
 const IPV4_LEN_U16: u16 = 20;
@@ -37,43 +37,43 @@ const _: () = assert!(IPV4_LEN_U16 as usize == IPV4_LEN);
 /// Time to live of unicast packets (RFC 1700).
 pub(super) const TTL: u8 = 64;
 
-/// What the device does to frames that are sent.
+/// The transmit offloads that the device performs.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Offload {
-    /// It writes the checksum of the IPv4 header, in which it finds zero.
+    /// The device computes the IPv4 header checksum. The field is set to zero.
     pub ipv4: bool,
-    /// It writes UDP's checksum, in whose place it finds the sum of the pseudo-header, not complemented.
+    /// The device computes the UDP checksum. The field is set to the uncomplemented pseudo-header sum.
     pub udp: bool,
-    /// It inserts the VLAN's tag: headers come without.
+    /// The device inserts the VLAN tag, so the headers omit it.
     pub vlan: bool,
 }
 
-/// A payload, measured and summed.
+/// The length and partial checksum of a payload.
 #[derive(Clone, Copy, Debug)]
 pub struct Payload {
-    /// With UDP's header.
+    /// The length, including the UDP header.
     len: u16,
-    /// Of the payload; zero when the device sums.
+    /// The payload's sum, or zero with checksum offload.
     sum: Sum,
 }
 
-/// Why a packet got no headers. Each is counted where it is returned.
+/// The reason why no headers were written for a packet. Each refusal is counted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Refused {
-    /// The next hop is not known yet: [`Addressing::hold`] may keep the packet.
+    /// The next hop is not resolved yet. [`Addressing::hold`] can hold the packet.
     Unresolved,
-    /// No way leads there: outside the subnet without a gateway, IPv6, a broadcast, ourselves, port 0.
+    /// The destination is outside the subnet and there is no gateway, or it is IPv6, a broadcast, this host or port 0.
     Unreachable,
 }
 
-/// One sending thread's headers.
+/// Writes the headers for one sending thread.
 #[derive(Debug)]
 pub struct Addressing {
     neighbours: NeighbourReader,
     subnet: Subnet,
     unicast: Template,
     multicast: Template,
-    /// For kept packets: unicast, whatever the device can do.
+    /// The unicast template for held packets, which use no offloads.
     in_software: Template,
     offload: Offload,
     payload_max: usize,
@@ -81,15 +81,15 @@ pub struct Addressing {
     counters: AddressingCounters,
 }
 
-/// All headers as bytes, but for destination, lengths and checksums.
+/// All headers, without the destination, lengths and checksums.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Template {
     bytes: [u8; HEADERS_MAX],
     /// Where the IPv4 header begins.
     ipv4_at: usize,
-    /// Of that IPv4 header.
+    /// The sum of that IPv4 header.
     ipv4_sum: Sum,
-    /// Of UDP's pseudo-header without destination and length.
+    /// The sum of the UDP pseudo-header, without the destination and length.
     pseudo_sum: Sum,
     source_port: u16,
 }
@@ -109,8 +109,10 @@ impl Addressing {
         }
     }
 
-    /// Measures a payload, gathered from `head` and `tail`, and sums it unless the device does. None when it is longer
-    /// than [`StackConfig::payload_max`]; `packets`, how many were to be sent, are counted then.
+    /// Computes the length of a payload that consists of `head` and `tail`, and its sum unless that is offloaded.
+    ///
+    /// Returns `None` if it is longer than [`StackConfig::payload_max`]. In that case `packets`, the number of
+    /// destinations, is added to the count of [`AddressingEvent::TooLong`].
     #[must_use]
     pub fn payload(&mut self, head: &[u8], tail: &[u8], packets: usize) -> Option<Payload> {
         let payload = self.measure(head, tail);
@@ -122,11 +124,11 @@ impl Addressing {
         payload
     }
 
-    /// Writes the headers of one packet with this payload to the front of `out`; returns how many bytes.
+    /// Writes the headers for one packet to the start of `out`, and returns their length.
     ///
     /// # Errors
     ///
-    /// [`Refused`] when the packet cannot be sent, or cannot be sent now.
+    /// Fails if the destination is unreachable, or its next hop is not resolved yet.
     #[inline]
     pub fn write(
         &mut self,
@@ -137,11 +139,12 @@ impl Addressing {
         self.write_as(None, to, payload, out)
     }
 
-    /// As [`Self::write`], under somebody else's address and port, as a middlebox passes datagrams on.
+    /// Like [`Self::write`], but `from` overrides the source address and port. A middlebox forwards datagrams with
+    /// this.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// See [`Self::write`].
     #[inline]
     pub fn write_as(
         &mut self,
@@ -170,14 +173,14 @@ impl Addressing {
         }
     }
 
-    /// Keeps a packet that [`Self::write`] refused as [`Refused::Unresolved`], and has its next hop looked for. False
-    /// when there is no room for it: eight per next hop, 32 in all.
+    /// Holds a packet that [`Self::write`] refused as [`Refused::Unresolved`], and requests ARP resolution of its next
+    /// hop. Returns false if the queue is full. It holds eight packets per next hop, and 32 in total.
     #[must_use]
     pub fn hold(&mut self, now: Instant, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
         self.hold_as(now, (None, to), head, tail)
     }
 
-    /// The same for one that [`Self::write_as`] refused.
+    /// Like [`Self::hold`], for a packet that [`Self::write_as`] refused.
     #[must_use]
     pub fn hold_as(
         &mut self,
@@ -188,9 +191,9 @@ impl Addressing {
     ) -> bool {
         let hop = match self.next_hop(to) {
             Ok(Hop::Unknown(hop)) => hop,
-            // A group's address needs no answer.
+            // A multicast address needs no resolution.
             Ok(Hop::Known(mac, _)) if mac.is_group() => return false,
-            // Found meanwhile: released at once.
+            // Resolved in the meantime. The next `release` sends it.
             Ok(Hop::Known(_, to)) => self.subnet.next_hop(*to.ip()).unwrap_or(*to.ip()),
             Err(_) => return false,
         };
@@ -203,8 +206,8 @@ impl Addressing {
         true
     }
 
-    /// Hands over the frames of kept packets whose next hop is known now, checksums written, tag in the frame; drops those
-    /// that have waited for longer than a neighbour is looked for. Free when nothing is kept.
+    /// Calls `emit` for each held packet whose next hop is now resolved, and drops those that have expired. The frames
+    /// are complete, with checksums and VLAN tag. Returns at once if no packet is held.
     pub fn release(&mut self, now: Instant, emit: &mut dyn FnMut(&[u8])) {
         if self.held.is_empty() {
             return;
@@ -230,31 +233,32 @@ impl Addressing {
         });
     }
 
-    /// When [`Self::release`] has something to drop; it may have something to send at any time before.
+    /// The time at which the first held packet expires. [`Self::release`] may have packets to send before that.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         self.held.deadline()
     }
 
-    /// Packets kept now.
+    /// The number of held packets.
     #[must_use]
     pub fn held(&self) -> usize {
         self.held.len()
     }
 
-    /// Bytes in front of the IPv4 header in what [`Self::write`] writes: for a device that writes checksums.
+    /// The length of the Ethernet header that [`Self::write`] writes, including any VLAN tag. Checksum offload needs
+    /// it.
     #[must_use]
     pub fn ethernet_len(&self) -> usize {
         self.unicast.ipv4_at
     }
 
-    /// Longest payload of one packet, in bytes.
+    /// The maximum payload of one packet, in bytes.
     #[must_use]
     pub fn payload_max(&self) -> usize {
         self.payload_max
     }
 
-    /// Totals.
+    /// The counters for outgoing packets.
     #[must_use]
     pub fn counters(&self) -> AddressingCounters {
         self.counters
@@ -291,13 +295,13 @@ impl Payload {
         Self::new(bytes.len(), Sum::of(bytes))
     }
 
-    /// At most as long as the MTU allows, which 16 bits hold.
+    /// `len` is limited by the MTU, so it fits in 16 bits.
     pub(super) fn new(len: usize, sum: Sum) -> Self {
         Self { len: u16::try_from(len + UDP_LEN).unwrap_or(u16::MAX), sum }
     }
 }
 
-/// Where a packet goes next.
+/// The result of a next-hop lookup.
 enum Hop {
     Known(MacAddress, SocketAddrV4),
     Unknown(Ipv4Addr),
@@ -313,7 +317,7 @@ impl Template {
             version_len: 0x45,
             service: 0,
             len: U16::ZERO,
-            // Nothing that may not be fragmented needs one (RFC 6864).
+            // A packet that may not be fragmented needs no ID (RFC 6864).
             identification: U16::ZERO,
             fragment: U16::new(DO_NOT_FRAGMENT),
             ttl,
@@ -341,7 +345,7 @@ impl Template {
         }
     }
 
-    /// The same under another address and port.
+    /// A copy of the template with another source address and port.
     fn of(&self, from: SocketAddrV4) -> Self {
         let mut other = *self;
         let (ip, port) = (from.ip(), from.port());
@@ -357,7 +361,8 @@ impl Template {
         other
     }
 
-    /// Copied, then changed where it differs: a header that is put together elsewhere waits for its own bytes.
+    /// Copies the template to `out` and patches it there. Copying a header that was just assembled elsewhere would
+    /// stall on its stores.
     #[inline]
     pub(super) fn write(
         &self,
@@ -388,7 +393,7 @@ impl Template {
             pseudo.value()
         } else {
             let header = pseudo.and_word(self.source_port).and_word(to.port());
-            // The length stands in the header as well.
+            // The length appears in both the pseudo-header and the header.
             header.and_word(payload.len).and(payload.sum).udp_checksum()
         };
         udp.to = U16::new(to.port());

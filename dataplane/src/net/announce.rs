@@ -1,8 +1,8 @@
-//! The own address, told to the segment, and defended (RFC 5227).
+//! Announces and defends the node's IP address (RFC 5227).
 //!
-//! Nothing waits for it: an address of a cluster's configuration is used at once. At the start, and whenever the link
-//! comes up, one question whether another host has it (an ARP probe) and two announcements go out; a host that has it
-//! answers the one or contradicts the other, which [`super::Stack`] counts.
+//! The configured address is used at once, without waiting for conflict detection. At start-up and whenever the link
+//! comes up, the stack sends one ARP probe and two announcements. A host that has the same address answers the probe or
+//! defends its address, and [`super::Stack`] counts that.
 
 use core::net::Ipv4Addr;
 use core::time::Duration;
@@ -11,17 +11,17 @@ use super::mac::MacAddress;
 use super::outbox::{ArpOperation, Outbox};
 use crate::backend::Instant;
 
-/// Announcements (RFC 5227, 1.1: ANNOUNCE_NUM),
+/// The number of announcements (RFC 5227, 1.1: ANNOUNCE_NUM).
 const ROUNDS: u8 = 2;
-/// and the time between them (ANNOUNCE_INTERVAL).
+/// The time between announcements (ANNOUNCE_INTERVAL).
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The address is defended once in this time (DEFEND_INTERVAL): two hosts do not shout at each other for ever.
+/// The minimum time between two defenses (DEFEND_INTERVAL). It prevents an endless exchange between two hosts.
 const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Announcements {
     own: Ipv4Addr,
-    /// Still to come.
+    /// The remaining announcements.
     rounds: u8,
     due: Instant,
     defended: Option<Instant>,
@@ -32,12 +32,12 @@ impl Announcements {
         Self { own, rounds: ROUNDS, due: now, defended: None }
     }
 
-    /// From the beginning.
+    /// Restarts the announcements.
     pub(super) fn again(&mut self, now: Instant) {
         (self.rounds, self.due) = (ROUNDS, now);
     }
 
-    /// Another host says that it has the address: one announcement more, not too often (RFC 5227, 2.4 b).
+    /// Schedules a rate-limited announcement, because another host claims the address (RFC 5227, 2.4 b).
     pub(super) fn defend(&mut self, now: Instant) {
         if self.defended.is_none_or(|before| now.saturating_sub(before) >= DEFEND_INTERVAL) {
             self.defended = Some(now);
@@ -51,7 +51,7 @@ impl Announcements {
         let request = ArpOperation::Request;
         let ours = (MacAddress::NOBODY, self.own);
         if self.rounds == ROUNDS {
-            // What does not find room is said by the next round.
+            // If the outbox is full, the next round still announces the address.
             outbox.arp(request, Ipv4Addr::UNSPECIFIED, ours, MacAddress::BROADCAST);
         }
         outbox.arp(request, self.own, ours, MacAddress::BROADCAST);

@@ -1,9 +1,11 @@
-//! What a back end needs that shares its card with the kernel: the kernel answers ARP, ICMP and IGMP, and sends what has no other way.
+//! A minimal stack for a back end that shares its NIC with the kernel. The kernel handles ARP, ICMP and IGMP, and sends
+//! the packets that this stack cannot.
 //!
 //! Invariants:
-//! - K1. A datagram goes to the Ethernet address from which its receiver was heard last, a neighbour's or its router's; whoever was not heard for
-//!   [`FORGOTTEN`] is left to the kernel, which asks.
-//! - K2. Whoever is heard all the time keeps the address: a forged datagram moves only who has been silent for [`SILENT`].
+//! - K1. A datagram is sent to the MAC address from which its destination last sent one, which may be a router's. A
+//!   peer that has been silent for [`FORGOTTEN`] is left to the kernel, which uses ARP.
+//! - K2. An active peer keeps its MAC address. A forged datagram can redirect only a peer that has been silent for
+//!   [`SILENT`].
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 use core::time::Duration;
@@ -21,16 +23,16 @@ use crate::backend::Instant;
 const SILENT: Duration = Duration::from_secs(1);
 const FORGOTTEN: Duration = Duration::from_secs(10);
 
-/// Who was heard, and from where.
+/// The MAC addresses that were learned from received datagrams.
 #[derive(Debug)]
 pub(crate) struct Heard {
     table: TableWriter,
     slots: Box<[(Ipv4Addr, MacAddress, Instant)]>,
-    /// Looked at next for who is to be forgotten.
+    /// The slot that was last checked for expiry.
     next: usize,
 }
 
-/// A datagram as it came.
+/// A received datagram.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Came<'a> {
     pub(crate) mac: MacAddress,
@@ -57,7 +59,7 @@ impl Heard {
         self.table.reader()
     }
 
-    /// A datagram came from there.
+    /// Learns the source of a received datagram.
     #[inline]
     pub(crate) fn hear(&mut self, now: Instant, ip: Ipv4Addr, mac: MacAddress) {
         let first = bucket(ip);
@@ -76,7 +78,7 @@ impl Heard {
         if !mac.is_one_interface() {
             return;
         }
-        // A full bucket gives up whom it has not heard for longest.
+        // A full bucket evicts its least recently seen address.
         let place = known.or_else(|| places.min_by_key(|&place| self.slots[place].2));
         if let Some(place) = place {
             self.slots[place] = (ip, mac, now);
@@ -84,7 +86,7 @@ impl Heard {
         }
     }
 
-    /// Forgets one who was not heard for long, if it is his turn: all have had theirs after some thousand calls.
+    /// Checks one slot for expiry. A full pass takes [`SLOTS`] calls.
     pub(crate) fn forget(&mut self, now: Instant) {
         self.next = (self.next + 1) % SLOTS;
         let (ip, _, heard) = self.slots[self.next];
@@ -95,8 +97,8 @@ impl Heard {
     }
 }
 
-/// The datagram in a frame without tag and options; none where a sum is wrong, or no host can have sent it. A sender on this machine leaves UDP's to a card, and the sum of
-/// the pseudo-header in its place.
+/// Parses a frame that has no VLAN tag or IP options. Returns `None` for a bad checksum or an invalid source address. A
+/// sender on this machine leaves the UDP checksum to its NIC, so the pseudo-header sum is also accepted.
 #[inline]
 pub(crate) fn parse(frame: &[u8]) -> Option<Came<'_>> {
     let (ethernet, packet) = Ethernet::ref_from_prefix(frame).ok()?;
@@ -118,7 +120,7 @@ pub(crate) fn parse(frame: &[u8]) -> Option<Came<'_>> {
 }
 
 impl Headers {
-    /// From `own` at `mac`, where packets of up to `mtu` bytes pass.
+    /// Headers with the source addresses `own` and `mac`, for packets of up to `mtu` bytes.
     pub(crate) fn new(mac: MacAddress, own: SocketAddrV4, mtu: usize, multicast_ttl: u8) -> Self {
         let config = StackConfig::new(mac, own, 24);
         let template = |ttl| Template::new(&config, Offload::default(), ttl);
@@ -126,14 +128,14 @@ impl Headers {
         Self { unicast: template(TTL), multicast: template(multicast_ttl), payload_max }
     }
 
-    /// Measures and sums a payload; none for one that no packet carries.
+    /// Computes a payload's length and sum. Returns `None` if it exceeds the MTU.
     #[inline]
     pub(crate) fn payload(&self, head: &[u8], tail: &[u8]) -> Option<Payload> {
         let len = head.len() + tail.len();
         (len <= self.payload_max).then(|| Payload::new(len, Sum::of_both(head, tail)))
     }
 
-    /// Writes the headers of a datagram; returns how many bytes.
+    /// Writes the headers of a datagram, and returns their length.
     #[inline]
     pub(crate) fn write(
         &self,

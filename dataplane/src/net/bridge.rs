@@ -1,4 +1,5 @@
-//! Where a learning bridge sends a frame (IEEE 802.1D): pure, for the switch and the cables of `dataplane::dpdk`.
+//! The forwarding logic of a learning bridge (IEEE 802.1D). It does no I/O. The switch and the virtual links in
+//! `dataplane::dpdk` use it. A port of the bridge is called an *end*.
 //!
 //! ```
 //! use core::time::Duration;
@@ -8,42 +9,42 @@
 //! (0..3).for_each(|_| bridge.add_end());
 //! let frame = |to, from| [2, 0, 0, 0, 0, to, 2, 0, 0, 0, 0, from, 8, 0];
 //! let now = Duration::ZERO;
-//! assert_eq!(bridge.way(0, &frame(2, 1), now), Way::Others); // nobody has heard of 2
+//! assert_eq!(bridge.way(0, &frame(2, 1), now), Way::Others); // address 2 is unknown
 //! assert_eq!(bridge.way(1, &frame(1, 2), now), Way::One(0));
 //! ```
 //!
-//! Left out: IGMP snooping, so that groups' frames go to all ends; spanning trees, so that a ring of bridges is not for it;
-//! VLANs, whose tags are passed on and not looked at.
+//! The bridge has no IGMP snooping, so it floods multicast frames. It has no spanning tree, so bridges must not form a
+//! loop. It forwards VLAN tags without interpreting them.
 //!
 //! Invariants:
-//! - L1. A frame to one address goes to the end that was last heard to send from it, within [`AGE_MAX`]; one to a group, or to
-//!   an address that nobody has been heard from, to all ends but its own. None goes back to the end it came from.
-//! - L2. Memory is bounded: [`LEARNED_MAX`] addresses for each end, the one that was silent the longest forgotten first. An end
-//!   that makes addresses up drives out its own only.
-//! - L3. Any bytes: no panic, no loop, and no allocation but by [`Bridge::add_end`].
+//! - L1. A unicast frame goes to the port on which its destination was last seen within [`AGE_MAX`]. Multicast frames
+//!   and frames for unknown addresses go to all other ports. No frame returns to its ingress port.
+//! - L2. Memory is bounded. Each port has at most [`LEARNED_MAX`] addresses, and evicts the least recently seen one. A
+//!   port that sends from forged addresses evicts only its own entries.
+//! - L3. No input causes a panic or an endless loop. Only [`Bridge::add_end`] allocates.
 
 use super::MacAddress;
 use crate::backend::Instant;
 
-/// Addresses that are remembered for each end, at most.
+/// The maximum number of learned addresses per port.
 pub const LEARNED_MAX: usize = 256;
 
-/// How long an address is remembered that is silent (802.1D, table 7-5).
+/// The time after which a silent address expires (802.1D, table 7-5).
 pub const AGE_MAX: Instant = Instant::from_secs(300);
 
 /// Bytes of an Ethernet header.
 const HEADER_LEN: usize = 14;
 
-/// What was learned of a number of ends.
+/// The forwarding table of a bridge.
 #[derive(Debug, Default)]
 pub struct Bridge {
-    /// By address.
+    /// Sorted by address.
     heard: Vec<Heard>,
-    /// How many of them are at each end.
+    /// The number of entries for each port.
     ends: Vec<usize>,
 }
 
-/// An address that frames came from.
+/// A learned source address.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     address: u64,
@@ -51,43 +52,43 @@ struct Heard {
     at: Instant,
 }
 
-/// Where a frame goes.
+/// The forwarding decision for a frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Way {
-    /// To this end.
+    /// Forward it to this port.
     One(usize),
-    /// To all but the one it came from.
+    /// Flood it to all ports except its ingress port.
     Others,
-    /// Nowhere.
+    /// Drop it.
     Nowhere(Why),
 }
 
-/// Why a frame goes nowhere.
+/// The reason for dropping a frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Why {
     /// It is shorter than an Ethernet header.
     Short,
-    /// It says that a group, or nobody, has sent it.
+    /// Its source address is multicast or zero.
     Sender,
-    /// It is for its receiver's neighbour only, such as 802.3x's pause and spanning trees' messages (01:80:c2:00:00:0x).
+    /// Its destination is link-local (01:80:c2:00:00:0x), as for 802.3x pause frames and spanning tree messages.
     Reserved,
-    /// Its receiver is where it came from.
+    /// Its destination is on its ingress port.
     Local,
 }
 
 impl Bridge {
-    /// One end more, the last; it allocates what it will ever need.
+    /// Appends a port, and allocates all memory that the port will need.
     pub fn add_end(&mut self) {
         self.ends.push(0);
         let most = self.ends.len() * LEARNED_MAX;
         self.heard.reserve(most - self.heard.len());
     }
 
-    /// The end `place` is gone; those behind it move up.
+    /// Removes the port with index `place`. The indices of later ports decrease by one.
     ///
     /// # Panics
     ///
-    /// When there is no such end.
+    /// Panics if there is no such port.
     pub fn remove_end(&mut self, place: usize) {
         self.ends.remove(place);
         self.heard.retain(|heard| heard.end != place);
@@ -96,18 +97,18 @@ impl Bridge {
         }
     }
 
-    /// Addresses that are remembered.
+    /// The number of learned addresses.
     #[must_use]
     pub fn learned(&self) -> usize {
         self.heard.len()
     }
 
-    /// Learns from a frame that came from an end at the moment `now`, and says where it goes. `frame` needs no more than
-    /// the Ethernet header.
+    /// Learns the source of a frame that arrived on port `from` at `now`, and decides where the frame goes. Only the
+    /// Ethernet header is needed.
     ///
     /// # Panics
     ///
-    /// When there is no such end.
+    /// Panics if there is no such port.
     #[inline]
     pub fn way(&mut self, from: usize, frame: &[u8], now: Instant) -> Way {
         let Some(&[a, b, c, d, e, f, g, h, i, j, k, l, ..]) = frame.first_chunk::<HEADER_LEN>()
@@ -131,7 +132,7 @@ impl Bridge {
         }
     }
 
-    /// Where an address stands, or would.
+    /// The index of an address, or its insertion point.
     fn place(&self, address: u64) -> Result<usize, usize> {
         self.heard.binary_search_by_key(&address, |heard| heard.address)
     }

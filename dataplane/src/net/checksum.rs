@@ -1,27 +1,27 @@
 //! The Internet checksum (RFC 1071): the ones' complement sum of 16-bit words.
 //!
-//! Words are added eight bytes at a time in whatever order the machine has them, which the sum permits (RFC 1071, 2 B);
-//! the bytes of the result are put in order at the end.
+//! The code adds eight bytes at a time in little-endian order, and swaps the bytes of the result at the end. The sum
+//! does not depend on the byte order (RFC 1071, 2 B).
 
 use core::net::Ipv4Addr;
 
 use super::wire::PROTOCOL_UDP;
 
-/// A sum of 16-bit words that is not yet complemented; sums add up to the sum of everything.
+/// An uncomplemented sum of 16-bit words. Partial sums can be added.
 ///
-/// Carries are kept above 16 bits until the sum is asked for: there is room for 2^48 words.
+/// Carries accumulate in the upper bits until the value is read. That is enough for 2^48 words.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sum(u64);
 
 impl Sum {
-    /// Of nothing.
+    /// The empty sum.
     pub const ZERO: Self = Self(0);
 
-    /// Of bytes that begin at an even place of what is summed; behind an odd last byte stands a zero.
+    /// Sums bytes that start at an even offset. An odd last byte is padded with zero.
     #[inline]
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
-        // 32-bit halves in 64-bit lanes: no carry to look after for 4 billion of them, and the compiler uses vectors.
+        // Adding 32-bit halves in 64-bit lanes cannot overflow for 4 billion words, and the compiler vectorizes it.
         let (mut low, mut high) = (0_u64, 0_u64);
         let (words, rest) = bytes.as_chunks::<8>();
         for &word in words {
@@ -29,7 +29,7 @@ impl Sum {
             low = low.wrapping_add(word & 0xffff_ffff);
             high = high.wrapping_add(word >> 32);
         }
-        // What is left, without a copy of unknown length: it would cost more than the sum of a header.
+        // Sum the remainder without a variable-length copy, which would cost more than summing a header.
         let (four, rest) = rest.split_first_chunk::<4>().unwrap_or((&[0; 4], rest));
         let (two, rest) = rest.split_first_chunk::<2>().unwrap_or((&[0; 2], rest));
         let one = rest.first().copied().unwrap_or(0);
@@ -38,7 +38,7 @@ impl Sum {
         Self(u64::from(sum.swap_bytes()))
     }
 
-    /// Of two byte strings, one behind the other.
+    /// Sums the concatenation of two byte strings.
     #[inline]
     #[must_use]
     pub fn of_both(head: &[u8], tail: &[u8]) -> Self {
@@ -46,32 +46,32 @@ impl Sum {
         let behind = if head.len().is_multiple_of(2) {
             behind
         } else {
-            // Each of its bytes stands in the other half of a word (RFC 1071, 2 B).
+            // At an odd offset, each byte is in the other half of its word (RFC 1071, 2 B).
             Self(u64::from(behind.value().swap_bytes()))
         };
         Self::of(head).and(behind)
     }
 
-    /// Both together.
+    /// Adds another sum.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self(self.0.wrapping_add(other.0))
     }
 
-    /// With one word more.
+    /// Adds a word.
     #[must_use]
     pub fn and_word(self, word: u16) -> Self {
         self.and(Self(u64::from(word)))
     }
 
-    /// With an address more.
+    /// Adds an IPv4 address.
     #[must_use]
     pub fn and_address(self, address: Ipv4Addr) -> Self {
         let bits = u64::from(address.to_bits());
         self.and(Self((bits >> 16) + (bits & 0xffff)))
     }
 
-    /// The sum itself, which a device that ends the checksum wants in its place.
+    /// The folded, uncomplemented sum. Checksum offload expects it in the checksum field.
     #[must_use]
     pub fn value(self) -> u16 {
         fold(self.0)
@@ -83,7 +83,7 @@ impl Sum {
         !self.value()
     }
 
-    /// UDP's checksum: a computed zero is sent as all ones, for zero says that there is none (RFC 768).
+    /// The UDP checksum. A computed zero is sent as all ones, because zero means "no checksum" (RFC 768).
     #[must_use]
     pub fn udp_checksum(self) -> u16 {
         match self.checksum() {
@@ -92,7 +92,7 @@ impl Sum {
         }
     }
 
-    /// Whether bytes with their checksum among them, summed up to this, are as they were sent.
+    /// Whether this sum, taken over data that includes its checksum field, shows a correct checksum.
     #[must_use]
     pub fn is_intact(self) -> bool {
         self.value() == 0xffff
@@ -104,8 +104,8 @@ pub(super) fn udp_pseudo_header(from: Ipv4Addr, to: Ipv4Addr, len: u16) -> Sum {
     Sum::ZERO.and_address(from).and_address(to).and_word(u16::from(PROTOCOL_UDP)).and_word(len)
 }
 
-/// To 16 bits, carries added back in: a value and itself with its halves exchanged have the folded sum, carry included, in
-/// their upper half.
+/// Folds a sum to 16 bits. Adding a value to its own rotation by half puts the sum of both halves, including the
+/// end-around carry, into the upper half.
 #[inline]
 fn fold(sum: u64) -> u16 {
     let [a, b, c, d, ..] = sum.wrapping_add(sum.rotate_left(32)).to_be_bytes();
@@ -120,7 +120,7 @@ mod tests {
 
     use super::*;
 
-    /// As the definition has it, a word at a time.
+    /// The reference implementation, one word at a time.
     fn slow(bytes: &[u8]) -> u16 {
         let mut sum = 0_u64;
         for pair in bytes.chunks(2) {

@@ -1,4 +1,4 @@
-//! What an operator may set of an interface, and the checked form that the rest uses.
+//! The configuration of the network stack, and its validation.
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 use core::time::Duration;
@@ -10,55 +10,56 @@ use super::membership::IgmpVersion;
 use super::wire::{IPV4_LEN, UDP_LEN};
 use crate::limits::GROUPS_MAX;
 
-/// Smallest MTU: the packet that every IPv4 host takes (RFC 791, 3.1).
+/// The minimum MTU: the packet size that every IPv4 host accepts (RFC 791, 3.1).
 const MTU_MIN: u16 = 576;
-/// How long packets wait for their neighbour if nothing else is said: half of the life of a packet in a cluster whose limits
-/// do not say otherwise.
+/// The default time for which a packet waits for ARP. It is half of the maximum packet lifetime in a cluster with
+/// default limits.
 pub const HOLD_FOR: Duration = Duration::from_millis(50);
 
-/// Largest: a jumbo frame.
+/// The maximum MTU, which is that of a jumbo frame.
 const MTU_MAX: u16 = 9_216;
 
-/// One interface, as configured; may be nonsense until [`super::Stack::new`] has taken it.
+/// The configuration of one interface. [`super::Stack::new`] validates it.
 #[derive(Clone, Debug)]
 pub struct StackConfig {
-    /// The device's address.
+    /// The device's MAC address.
     pub mac: MacAddress,
-    /// Own address and port.
+    /// The node's IP address and port.
     pub own: SocketAddrV4,
-    /// Leading bits of the address that all neighbours share.
+    /// The subnet's prefix length.
     pub prefix: u8,
-    /// Next hop for addresses that are no neighbours; none: they cannot be reached.
+    /// The next hop for addresses outside the subnet. Without one, they are unreachable.
     pub gateway: Option<Ipv4Addr>,
-    /// The VLAN whose tag all frames carry, in their bytes or beside them (a device that strips and inserts); none:
-    /// untagged.
+    /// The VLAN ID of all frames, or `None` for untagged frames. The device may strip and insert the tag.
     pub vlan: Option<u16>,
-    /// Groups to be member of, and other ports of the own address, in the order of [`crate::backend::ArrivedAt::Group`].
+    /// Multicast groups to join, and additional ports on the node's address. [`crate::backend::ArrivedAt::Group`] is an
+    /// index into this list.
     pub groups: Vec<SocketAddrV4>,
-    /// Whether who sends a datagram is a neighbour known by its frame, before anybody asks. Not where somebody between passes
-    /// datagrams on under their senders' addresses, and frames under its own.
+    /// Whether to learn a neighbour's MAC address from its datagrams, without waiting for ARP. Disable this behind a
+    /// middlebox that forwards datagrams with the original source IP address and its own MAC address.
     pub hears_senders: bool,
-    /// Longest IPv4 packet, in bytes.
+    /// The maximum size of an IPv4 packet, in bytes.
     pub mtu: u16,
-    /// Routers that a multicast packet may cross (its TTL): 1 keeps it on the network segment.
+    /// The TTL of multicast packets. 1 keeps them on the network segment.
     pub multicast_ttl: u8,
-    /// How long a packet may wait for its neighbour: what is late is worth nothing, and an answer or a forwarded request
-    /// would be older on its arrival than its receiver can know (design HC3c, HC8): half of the life that the cluster's
-    /// limits give a packet, at most. The neighbour is looked for on.
+    /// How long a packet may wait for ARP. Resolution continues after the packet is dropped.
+    ///
+    /// This must be at most half of the maximum packet lifetime in the cluster's limits. Otherwise a reply or a
+    /// forwarded request could be older on arrival than its receiver assumes (design rules HC3c and HC8).
     pub hold_for: Duration,
-    /// How memberships are reported; none: as the querier heard last asks for, and v3 where there is none.
+    /// Forces an IGMP version. By default the stack follows the queriers that it hears, and uses v3 if there is none.
     pub igmp: Option<IgmpVersion>,
 }
 
-/// Why a configuration makes no interface.
+/// An invalid configuration.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum ConfigError {
-    /// Not the address of one interface.
+    /// The MAC address is zero or multicast.
     #[error(
         "mac = {0}: must be a non-zero unicast MAC address; omit it to use the device's address"
     )]
     Mac(MacAddress),
-    /// Not an address that a host can have in its subnet.
+    /// The IP address is not a valid host address in its subnet.
     #[error(
         "own = {own}/{prefix}: must be a host address, not a multicast, network or broadcast address; choose \
          another address in the subnet"
@@ -66,57 +67,56 @@ pub enum ConfigError {
     Own {
         /// The address.
         own: Ipv4Addr,
-        /// Of its subnet.
+        /// The subnet's prefix length.
         prefix: u8,
     },
-    /// No port, or no group's port.
+    /// The node's port or a group's port is 0.
     #[error(
         "{0}: the port must be 1 to 65535; set one, because this back end cannot choose a port"
     )]
     Port(SocketAddrV4),
-    /// No length of a prefix.
+    /// The prefix length is out of range.
     #[error(
         "prefix = {0}: must be 1 to 32; use the length of the subnet mask (255.255.255.0 is 24)"
     )]
     Prefix(u8),
-    /// Not a neighbour.
+    /// The gateway is not another host in the subnet.
     #[error(
         "gateway = {gateway}: must be another host's address in {own}/{prefix}; correct it or the prefix"
     )]
     Gateway {
-        /// What was set.
+        /// The configured gateway.
         gateway: Ipv4Addr,
-        /// The own address.
+        /// The node's address.
         own: Ipv4Addr,
-        /// Of its subnet.
+        /// The subnet's prefix length.
         prefix: u8,
     },
-    /// No VLAN's number.
+    /// The VLAN ID is out of range.
     #[error("vlan = {0}: must be 1 to 4094; omit it for untagged frames")]
     Vlan(u16),
-    /// Not a multicast address.
+    /// A group is neither a multicast address nor another port on the node's address.
     #[error(
         "group {0}: must be 224.0.0.2 to 239.255.255.255, or another port on the node's address; \
           239.0.0.0/8 is for private use"
     )]
     Group(SocketAddrV4),
-    /// The same twice.
+    /// A group is listed twice.
     #[error("group {0}: listed twice; remove the duplicate")]
     GroupTwice(SocketAddrV4),
-    /// More than fit.
+    /// There are too many groups.
     #[error("{0} groups: must be at most {GROUPS_MAX}; configure fewer groups")]
     Groups(usize),
-    /// Too short or too long.
+    /// The MTU is out of range.
     #[error("mtu = {0}: must be {MTU_MIN} to {MTU_MAX}; 1500 is the standard Ethernet MTU")]
     Mtu(u16),
-    /// Would leave no host.
+    /// The multicast TTL is 0, so packets would not leave the host.
     #[error("multicast_ttl = 0: must be 1 to 255; 1 keeps packets on the segment")]
     MulticastTtl,
 }
 
 impl StackConfig {
-    /// An untagged interface without gateway and groups, an MTU of 1500 and a multicast TTL of 1, that keeps packets for
-    /// [`HOLD_FOR`].
+    /// The defaults: no VLAN, gateway or groups, an MTU of 1500, a multicast TTL of 1, and a hold time of [`HOLD_FOR`].
     #[must_use]
     pub fn new(mac: MacAddress, own: SocketAddrV4, prefix: u8) -> Self {
         Self {
@@ -134,7 +134,7 @@ impl StackConfig {
         }
     }
 
-    /// Longest UDP payload that one packet carries, in bytes.
+    /// The maximum UDP payload of one packet, in bytes.
     #[must_use]
     pub fn payload_max(&self) -> usize {
         usize::from(self.mtu).saturating_sub(IPV4_LEN + UDP_LEN)
@@ -164,7 +164,7 @@ impl StackConfig {
             return Err(ConfigError::Port(unnamed));
         }
         if let Some(gateway) = self.gateway {
-            // On a subnet of one address the gateway is the only neighbour.
+            // In a /32 subnet, the gateway is the only neighbour.
             let reachable = prefix == 32 || (subnet.contains(gateway) && subnet.is_host(gateway));
             if gateway == own || !is_one_host(gateway) || !reachable {
                 return Err(ConfigError::Gateway { gateway, own, prefix });
@@ -177,7 +177,7 @@ impl StackConfig {
             return Err(ConfigError::Groups(self.groups.len()));
         }
         for (place, &group) in self.groups.iter().enumerate() {
-            // 224.0.0.1 is everybody's, and never reported.
+            // 224.0.0.1 is the all-hosts group, which is never reported.
             let is_groups = group.ip().is_multicast() && group.ip().to_bits() > 0xe000_0001;
             let is_own = *group.ip() == own && group != self.own;
             if !is_groups && !is_own {
@@ -197,13 +197,13 @@ impl StackConfig {
     }
 }
 
-/// Who is a neighbour.
+/// The local subnet and its gateway.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Subnet {
     pub(super) own: Ipv4Addr,
     mask: u32,
     gateway: Option<Ipv4Addr>,
-    /// Its first and its last address, which no host has; subnets of one and two addresses have none (RFC 3021).
+    /// The network and broadcast addresses. /31 and /32 subnets have none (RFC 3021).
     reserved: Option<[Ipv4Addr; 2]>,
 }
 
@@ -215,25 +215,25 @@ impl Subnet {
         Self { own, mask, gateway, reserved }
     }
 
-    /// The neighbour that brings a packet to `to`, or none: no way leads there.
+    /// The next hop for `to`, or `None` if there is no route.
     #[inline]
     pub(super) fn next_hop(&self, to: Ipv4Addr) -> Option<Ipv4Addr> {
         if self.contains(to) { Some(to) } else { self.gateway }
     }
 
-    /// Whether frames can be exchanged with it directly.
+    /// Whether the address is directly reachable.
     #[inline]
     pub(super) fn is_neighbour(&self, other: Ipv4Addr) -> bool {
         self.gateway == Some(other) || (self.contains(other) && self.is_host(other))
     }
 
-    /// Whether it is the address of all hosts of the subnet.
+    /// Whether this is the subnet's broadcast address.
     #[inline]
     pub(super) fn is_broadcast(&self, address: Ipv4Addr) -> bool {
         self.reserved.is_some_and(|[_, last]| last == address)
     }
 
-    /// Whether a host may have it, as far as the subnet goes.
+    /// Whether the address is neither the network address nor the broadcast address.
     #[inline]
     fn is_host(&self, address: Ipv4Addr) -> bool {
         !self.reserved.is_some_and(|[first, last]| address == first || address == last)
@@ -245,7 +245,7 @@ impl Subnet {
     }
 }
 
-/// Whether a packet can be from, or for, one host with this address elsewhere (RFC 1122, 3.2.1.3).
+/// Whether this is a valid unicast address of a remote host (RFC 1122, 3.2.1.3).
 #[inline]
 pub(super) fn is_one_host(address: Ipv4Addr) -> bool {
     let first = address.octets()[0];

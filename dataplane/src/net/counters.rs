@@ -1,6 +1,6 @@
-//! Totals: what happened how often. Nothing here decides.
+//! The event counters of the network stack. They never influence its behaviour.
 
-/// Declares events, each counted under its name.
+/// Declares an enum of events, and a struct with one named counter per event.
 macro_rules! events {
     (
         $(#[$doc:meta])* $event:ident counted in $(#[$counters_doc:meta])* $counters:ident
@@ -14,10 +14,10 @@ macro_rules! events {
         }
 
         impl $event {
-            /// All of them, in the order of their totals.
+            /// All events, in the order of their counters.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// Its name in metrics.
+            /// The event's name in metrics.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -37,13 +37,13 @@ macro_rules! events {
         }
 
         impl $counters {
-            /// How often.
+            /// The count for an event.
             #[must_use]
             pub fn of(&self, event: $event) -> u64 {
                 self.0[event as usize]
             }
 
-            /// Every total with its name, always in the same order.
+            /// All counters with their names, always in the same order.
             pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
                 let totals = self.0;
                 $event::ALL.iter().zip(totals).map(|(event, total)| (event.name(), total))
@@ -57,100 +57,101 @@ macro_rules! events {
 }
 
 events! {
-    /// What can become of a frame that came, and what the stack noticed.
+    /// The outcome of a received frame, or another event in the stack.
     StackEvent counted in
-    /// Totals of a [`super::Stack`] since the start. Every frame taken is counted once among the first group, as
-    /// [`StackEvent::Datagram`], an answered or heard message, or by why it was dropped.
+    /// The counters of a [`super::Stack`] since its start. Each received frame is counted exactly once, under one of
+    /// the events from [`StackEvent::Datagram`] to [`StackEvent::OtherIgmp`].
     StackCounters {
-        /// Handed up.
+        /// A datagram was delivered.
         Datagram = "datagrams",
-        /// Shorter than its headers say.
+        /// The frame is shorter than its headers claim.
         Short = "short",
-        /// For another interface.
+        /// The frame is for another MAC address.
         WrongMac = "wrong_mac",
-        /// Came back from the segment: our own frame.
+        /// The network reflected one of this interface's own frames.
         Echoed = "echoed",
-        /// Of another VLAN, or untagged where a tag is expected, or tagged where none is.
+        /// The frame has another VLAN ID, an unexpected tag, or no tag where one is expected.
         OtherVlan = "other_vlan",
-        /// Neither ARP nor IPv4; or IPv4 with neither UDP, ICMP nor IGMP in it.
+        /// The frame is not ARP, UDP, ICMP or IGMP.
         OtherProtocol = "other_protocol",
-        /// IPv4 or UDP header that contradicts itself or the frame's length.
+        /// The IPv4 or UDP header is inconsistent.
         BadHeader = "bad_header",
-        /// The bytes are not those that were sent.
+        /// A checksum is wrong.
         BadChecksum = "bad_checksum",
-        /// Part of a longer packet. None is put together here: whoever sent it exceeded the MTU, which must be one for
-        /// all.
+        /// An IP fragment. The stack does not reassemble them. The sender exceeded the MTU, which must be the same on
+        /// all hosts.
         Fragment = "fragments",
-        /// From an address that no other host can have.
+        /// The source address is not valid for another host.
         BadSource = "bad_source",
-        /// To an address, or group, that is not ours.
+        /// The destination is neither this node's address nor one of its groups.
         OtherAddress = "other_address",
-        /// To a port that nobody listens on.
+        /// The destination port is not open.
         OtherPort = "other_port",
-        /// An ARP request for our address, answered.
+        /// An ARP request for this node's address was answered.
         ArpRequest = "arp_requests",
-        /// An ARP packet that told us of a neighbour.
+        /// An ARP packet updated the neighbour table.
         ArpHeard = "arp_heard",
-        /// An ARP packet that says nothing to us, or nothing that makes sense.
+        /// An ARP packet was irrelevant or malformed.
         ArpIgnored = "arp_ignored",
-        /// Another host says that our address is its own. [`super::Stack::duplicate`] names it.
+        /// Another host claims this node's address. [`super::Stack::duplicate`] returns its MAC address.
         DuplicateAddress = "duplicate_address",
-        /// An ICMP echo, answered.
+        /// An ICMP echo request was answered.
         Echo = "echoes",
-        /// An ICMP echo above the rate that is answered.
+        /// An ICMP echo request exceeded the rate limit.
         EchoRefused = "echoes_refused",
-        /// A packet of ours did not reach its host or port, says a router or that host.
+        /// An ICMP message reported an unreachable host or port.
         Unreachable = "unreachable",
-        /// A packet of ours was longer than a network on its way can carry: the MTU is set too high.
+        /// An ICMP message reported that fragmentation is needed. The configured MTU exceeds the path MTU.
         TooLongOnWay = "too_long_on_way",
         /// Another ICMP message.
         OtherIcmp = "other_icmp",
-        /// A querier asked for memberships.
+        /// An IGMP membership query.
         IgmpQuery = "igmp_queries",
-        /// Another IGMP message: another member's report, or what no version knows.
+        /// Another IGMP message, such as another member's report or an unknown type.
         OtherIgmp = "other_igmp",
 
-        /// A frame of our own that found no room among those that wait for [`super::Stack::poll`].
+        /// A control frame was dropped, because the queue for [`super::Stack::poll`] was full.
         OwnDropped = "own_frames_dropped",
         /// A membership report was sent.
         IgmpReport = "igmp_reports",
-        /// An ARP request was sent: a neighbour is looked for, or asked whether it is still there.
+        /// An ARP request was sent to resolve or confirm a neighbour.
         ArpAsked = "arp_asked",
-        /// A neighbour was found.
+        /// A neighbour was resolved.
         NeighbourFound = "neighbours_found",
-        /// A neighbour's address went to another interface, says ARP.
+        /// ARP reported a new MAC address for a neighbour.
         NeighbourMoved = "neighbours_moved",
-        /// A datagram came from a neighbour's address, but not from its interface: forged, or it moved; it is asked.
+        /// A datagram had a neighbour's IP address but another MAC address. It was forged, or the neighbour moved. The
+        /// stack checks with ARP.
         NeighbourDoubted = "neighbours_doubted",
-        /// A neighbour did not answer when looked for.
+        /// A neighbour could not be resolved.
         NeighbourMissing = "neighbours_missing",
-        /// A neighbour no longer answers.
+        /// A known neighbour stopped answering ARP requests.
         NeighbourLost = "neighbours_lost",
-        /// No room to look for one more neighbour.
+        /// The neighbour table had no slot for a new entry.
         NeighboursFull = "neighbours_full",
     }
 }
 
 events! {
-    /// What can become of a packet to send.
+    /// The outcome of an outgoing packet.
     AddressingEvent counted in
-    /// Totals of one [`super::Addressing`] since the start.
+    /// The counters of one [`super::Addressing`] since its start.
     AddressingCounters {
-        /// Got its headers.
+        /// The packet's headers were written.
         Addressed = "addressed",
-        /// No unicast or multicast address of another IPv4 host with a port.
+        /// The destination is neither another IPv4 host nor a multicast group, or its port is 0.
         BadDestination = "bad_destination",
-        /// Outside the subnet, and there is no gateway.
+        /// The destination is outside the subnet, and there is no gateway.
         NoRoute = "no_route",
-        /// Longer than the MTU allows.
+        /// The packet exceeds the MTU.
         TooLong = "too_long",
-        /// Its next hop was not known at once.
+        /// The next hop was not resolved yet.
         Unresolved = "unresolved",
-        /// Was kept until its next hop was known, and got its headers then.
+        /// A held packet was released after its next hop was resolved.
         Released = "held_released",
-        /// No room to keep it until its next hop is known.
+        /// The packet could not be held, because the hold queue was full.
         HeldFull = "held_full",
-        /// Was kept, and its next hop did not answer.
+        /// A held packet expired before its next hop was resolved.
         HeldExpired = "held_expired",
     }
 }

@@ -1,4 +1,4 @@
-//! ICMP: answers to echoes, and what is heard of packets that did not arrive (RFC 792).
+//! ICMP: answers echo requests, and counts "destination unreachable" messages (RFC 792).
 
 use core::net::Ipv4Addr;
 use core::time::Duration;
@@ -16,22 +16,22 @@ use crate::backend::Instant;
 const ECHO_REPLY: u8 = 0;
 const UNREACHABLE: u8 = 3;
 const ECHO: u8 = 8;
-/// Code of [`UNREACHABLE`]: longer than the next network carries, and may not be cut.
+/// The code of [`UNREACHABLE`] for "fragmentation needed".
 const TOO_LONG: u8 = 4;
 
-/// Echoes answered per second, in the long run,
+/// The sustained limit on echo replies per second.
 const RATE: u32 = 100;
-/// and in one go.
+/// The burst limit on echo replies.
 const BURST: u32 = 20;
 const TTL: u8 = 64;
 
-/// Bounds the rate of answers.
+/// Answers echo requests, limited by a token bucket.
 #[derive(Debug)]
 pub(super) struct Echoes {
     own: Ipv4Addr,
-    /// Answers that may be sent now.
+    /// The available tokens.
     allowed: u32,
-    /// Since when no more were allowed.
+    /// The time of the last refill.
     since: Instant,
 }
 
@@ -40,7 +40,7 @@ impl Echoes {
         Self { own, allowed: BURST, since: now }
     }
 
-    /// A message with a good checksum came to the own address; says what it was.
+    /// Handles an ICMP message for this node whose checksum is correct. Returns the event to count.
     pub(super) fn take(
         &mut self,
         now: Instant,
@@ -58,7 +58,7 @@ impl Echoes {
         }
     }
 
-    /// To where the frame came from, a router's or the asker's interface.
+    /// Replies to the frame's source MAC address, which is the requester's or a router's.
     fn answer(
         &self,
         (to, to_mac): (Ipv4Addr, MacAddress),

@@ -1,5 +1,5 @@
-//! Faults on the ways between the ends of a bridge: what is cut, lost and late, and how much of it there was. Pure, for the
-//! switch and the cables of `dataplane::dpdk`.
+//! Fault injection for the directed links between the ports (*ends*) of a bridge: partitions, loss and delay. It does
+//! no I/O. The switch and the virtual links in `dataplane::dpdk` use it.
 //!
 //! ```
 //! use core::time::Duration;
@@ -18,11 +18,11 @@
 //! ```
 //!
 //! Invariants:
-//! - F1. Each frame that is asked for is counted once, at its way, by what became of it.
-//! - F2. Nothing but frames that are late is kept, so many at most as was said at the beginning; what is too much is dropped and
-//!   counted. Late frames come in the order of their times, and of their sending where those are equal.
-//! - F3. What is drawn depends on the seed and on the order of the frames alone.
-//! - F4. After [`Faults::new`] nothing is allocated.
+//! - F1. Each frame is counted once on its link, by its outcome.
+//! - F2. Only delayed frames are stored, up to the capacity given to [`Faults::new`]. Further ones are dropped and
+//!   counted. Delayed frames are released by due time, and in sending order if those are equal.
+//! - F3. Random decisions depend only on the seed and the order of the frames.
+//! - F4. Nothing is allocated after [`Faults::new`].
 
 use core::cmp::Reverse;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -32,54 +32,54 @@ use std::sync::Arc;
 use crate::backend::Instant;
 use crate::sim::Random;
 
-/// What befalls frames on one way. The default is nothing.
+/// The faults on one directed link. The default has none.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Rule {
-    /// What never arrives.
+    /// The frames that are always dropped.
     pub cut: Cut,
-    /// Of what is not cut, lost: per mille, 1,000 at most.
+    /// The loss rate of the other frames, per mille (at most 1,000).
     pub loss: u16,
-    /// How much later the rest arrives.
+    /// The fixed delay of the remaining frames.
     pub delay: Instant,
-    /// And how much later still at most, drawn for each frame: they overtake one another.
+    /// The maximum additional delay. It is random for each frame, so frames can be reordered.
     pub jitter: Instant,
 }
 
-/// Which frames a cut is for.
+/// The frames that a link blocks.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Cut {
-    /// For none.
+    /// No frames.
     #[default]
     Nothing,
-    /// For those to IPv4 groups: a multicast then reaches some of its members only.
+    /// IPv4 multicast frames. A multicast then reaches only some members of its group.
     Groups,
-    /// For all.
+    /// All frames.
     All,
 }
 
-/// What became of the frames of one way.
+/// The frame counts of one directed link, by outcome.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct WayCounts {
-    /// They went on at once.
+    /// Forwarded at once.
     pub passed: u64,
-    /// They were cut.
+    /// Blocked by a [`Cut`].
     pub cut: u64,
-    /// They were lost.
+    /// Dropped by random loss.
     pub lost: u64,
-    /// They went on, or will, when they are due.
+    /// Delayed, whether already forwarded or not.
     pub delayed: u64,
-    /// They should have been late, and there was no room for them.
+    /// Dropped because the delay queue was full.
     pub crowded: u64,
 }
 
-/// What became of the frames of all ways: one writer, any number of readers.
+/// The frame counts of all links. They have one writer and any number of readers.
 #[derive(Debug)]
 pub struct Counts {
     ends: usize,
     numbers: Box<[[AtomicU64; 5]]>,
 }
 
-/// The rules of all ways between a number of ends, and the frames that are late.
+/// The fault rules of all links between a number of ports, and the queue of delayed frames.
 #[derive(Debug)]
 pub struct Faults<T> {
     ends: usize,
@@ -99,7 +99,7 @@ struct Late<T> {
     frame: T,
 }
 
-/// Places in [`Counts`].
+/// Indices into [`Counts`].
 const PASSED: usize = 0;
 const CUT: usize = 1;
 const LOST: usize = 2;
@@ -107,7 +107,7 @@ const DELAYED: usize = 3;
 const CROWDED: usize = 4;
 
 impl Rule {
-    /// Whether frames go as if it were not there.
+    /// Whether the rule has no effect.
     #[must_use]
     pub fn is_nothing(&self) -> bool {
         *self == Self::default()
@@ -115,17 +115,17 @@ impl Rule {
 }
 
 impl Counts {
-    /// Ends whose ways are counted.
+    /// The number of ports.
     #[must_use]
     pub fn ends(&self) -> usize {
         self.ends
     }
 
-    /// Of the way between these two.
+    /// The counts of the link from port `from` to port `to`.
     ///
     /// # Panics
     ///
-    /// When there is no such end.
+    /// Panics if there is no such port.
     #[must_use]
     pub fn read(&self, from: usize, to: usize) -> WayCounts {
         assert!(from < self.ends && to < self.ends, "no such end");
@@ -137,7 +137,8 @@ impl Counts {
 }
 
 impl<T> Faults<T> {
-    /// No faults yet, between `ends` ends; of late frames `room` are kept at most. Equal seeds lose alike.
+    /// Creates fault-free links between `ends` ports, with capacity for `room` delayed frames. Equal seeds give equal
+    /// faults.
     #[must_use]
     pub fn new(ends: usize, room: usize, seed: u64) -> Self {
         let ways = ends * ends;
@@ -153,27 +154,28 @@ impl<T> Faults<T> {
         }
     }
 
-    /// From now on this rule is for the way `from` one end `to` another. Frames that are late already arrive.
+    /// Sets the rule for the link from port `from` to port `to`. Frames that are already delayed still arrive.
     ///
     /// # Panics
     ///
-    /// When there is no such end.
+    /// Panics if there is no such port.
     pub fn set(&mut self, from: usize, to: usize, rule: Rule) {
         let way = self.way(from, to);
         self.rules[way] = rule;
     }
 
-    /// What became of frames, to be read by whoever likes.
+    /// The frame counts, which any thread may read.
     #[must_use]
     pub fn counts(&self) -> Arc<Counts> {
         Arc::clone(&self.counts)
     }
 
-    /// A frame on its way at the moment `now`: itself, when it arrives at once. `to_group`: whether it is for an IPv4 group.
+    /// Applies the link's rule to a frame at the time `now`. Returns the frame if it is neither dropped nor delayed.
+    /// `to_group` states whether it is an IPv4 multicast frame.
     ///
     /// # Panics
     ///
-    /// When there is no such end.
+    /// Panics if there is no such port.
     #[inline]
     pub fn pass(
         &mut self,
@@ -218,14 +220,15 @@ impl<T> Faults<T> {
         None
     }
 
-    /// A frame whose time has come, and the end that it is for; to be asked until there is none.
+    /// Removes a delayed frame that is due, and returns it with its destination port. Call this until it returns
+    /// `None`.
     #[inline]
     pub fn due(&mut self, now: Instant) -> Option<(usize, T)> {
         self.late.peek().filter(|Reverse(first)| first.due <= now)?;
         self.late.pop().map(|Reverse(Late { to, frame, .. })| (to, frame))
     }
 
-    /// Whether frames wait for their time.
+    /// Whether any frame is delayed.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         !self.late.is_empty()
@@ -236,7 +239,7 @@ impl<T> Faults<T> {
         from * self.ends + to
     }
 
-    /// The only writer: no exchange is needed.
+    /// There is only one writer, so no atomic read-modify-write is needed.
     fn count(&self, way: usize, place: usize) {
         let number = &self.counts.numbers[way][place];
         number.store(number.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! IPv4 and UDP in front of a datagram that bears somebody else's address: what a raw socket sends.
+//! The IPv4 and UDP headers for a raw socket that forwards a datagram with its original source address.
 
 use core::net::SocketAddrV4;
 
@@ -8,10 +8,11 @@ use zerocopy::byteorder::network_endian::{U16, U32};
 use super::checksum::{Sum, udp_pseudo_header};
 use super::wire::{DO_NOT_FRAGMENT, IPV4_LEN, Ipv4, PROTOCOL_UDP, UDP_LEN, Udp};
 
-/// Bytes of both.
+/// The length of both headers.
 pub(crate) const LEN: usize = IPV4_LEN + UDP_LEN;
 
-/// The headers of a datagram; the kernel adds the IPv4 checksum (raw(7)). `None` when it is longer than IPv4 can say.
+/// The headers of a datagram. The kernel adds the IPv4 checksum (raw(7)). Returns `None` if the datagram is too long
+/// for IPv4.
 pub(crate) fn headers(
     from: SocketAddrV4,
     to: SocketAddrV4,

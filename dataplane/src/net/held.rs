@@ -1,4 +1,4 @@
-//! Packets that wait until their next hop is known, in memory taken once; in order per destination.
+//! A preallocated queue of packets that wait for ARP. It keeps the order per destination.
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 use core::time::Duration;
@@ -6,32 +6,32 @@ use core::time::Duration;
 use super::addressing::HEADERS_MAX;
 use crate::backend::Instant;
 
-/// Packets kept, at most,
+/// The maximum number of held packets.
 const PACKETS: usize = 32;
-/// and for one next hop: a neighbour that is not there does not take all the room.
+/// The maximum per next hop, so that one dead neighbour cannot fill the queue.
 const PACKETS_PER_HOP: usize = 8;
 
-/// The first `count` packets are kept, in the order in which they came.
+/// The first `count` packets are held, in arrival order.
 #[derive(Debug)]
 pub(super) struct Held {
     packets: Box<[Packet]>,
     count: usize,
-    /// How long each is kept.
+    /// How long a packet is held.
     hold_for: Duration,
 }
 
-/// A packet that waits.
+/// A held packet.
 #[derive(Debug)]
 pub(super) struct Packet {
     pub(super) hop: Ipv4Addr,
-    /// Whose address it bears; none: our own.
+    /// The source address, if it is not the node's own.
     pub(super) from: Option<SocketAddrV4>,
     pub(super) to: SocketAddrV4,
-    /// When it is given up.
+    /// The expiry time.
     pub(super) until: Instant,
-    /// Whether its next hop has been asked for.
+    /// Whether resolution of the next hop has been requested.
     pub(super) is_asked: bool,
-    /// Room for headers, then the payload.
+    /// Headroom for the headers, followed by the payload.
     buffer: Box<[u8]>,
     len: usize,
 }
@@ -50,7 +50,7 @@ impl Held {
         Self { packets: (0..PACKETS).map(|_| packet()).collect(), count: 0, hold_for }
     }
 
-    /// Copies a packet; none when there is no room, or it is too long.
+    /// Copies a packet into the queue. Returns `None` if the queue is full or the packet is too long.
     pub(super) fn keep(
         &mut self,
         now: Instant,
@@ -75,12 +75,12 @@ impl Held {
         Some(packet)
     }
 
-    /// Goes on keeping those for which `stays` says so.
+    /// Keeps only the packets for which `stays` returns true.
     pub(super) fn retain(&mut self, mut stays: impl FnMut(&mut Packet) -> bool) {
         let mut kept = 0;
         for place in 0..self.count {
             if stays(&mut self.packets[place]) {
-                // Behind the kept ones stand free ones: what is swapped back is one of them.
+                // The slots between `kept` and `place` are free, so the swap moves a free slot back.
                 self.packets.swap(kept, place);
                 kept += 1;
             }
@@ -96,7 +96,7 @@ impl Held {
         self.count
     }
 
-    /// When the first is given up.
+    /// The earliest expiry time.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.packets[..self.count].iter().map(|packet| packet.until).min()
     }
@@ -107,7 +107,7 @@ impl Packet {
         &self.buffer[HEADERS_MAX..HEADERS_MAX + self.len]
     }
 
-    /// The payload behind these headers.
+    /// Prepends the headers to the payload, and returns the frame.
     pub(super) fn frame(&mut self, headers: &[u8]) -> &[u8] {
         let start = HEADERS_MAX - headers.len();
         self.buffer[start..HEADERS_MAX].copy_from_slice(headers);

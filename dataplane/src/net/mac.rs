@@ -6,7 +6,7 @@ use core::str::FromStr;
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The address of an Ethernet interface, or of a group of them.
+/// A unicast or multicast MAC address.
 #[derive(
     Clone, Copy, Debug, Eq, FromBytes, Hash, Immutable, IntoBytes, KnownLayout, PartialEq, Unaligned,
 )]
@@ -14,44 +14,44 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 pub struct MacAddress(pub [u8; 6]);
 
 impl MacAddress {
-    /// Everybody on the segment.
+    /// The broadcast address.
     pub const BROADCAST: Self = Self([0xff; 6]);
-    /// Nobody: what an ARP request has where the answer is to stand.
+    /// The all-zero address. An ARP request uses it as the target hardware address.
     pub const NOBODY: Self = Self([0; 6]);
 
-    /// Where frames to a multicast group go: 01:00:5e and the low 23 bits of the address (RFC 1112, 6.4).
+    /// The MAC address of an IPv4 multicast group: 01:00:5e and the low 23 bits of the group (RFC 1112, 6.4).
     #[must_use]
     pub const fn of_group(group: Ipv4Addr) -> Self {
         let [_, b, c, d] = group.octets();
         Self([0x01, 0x00, 0x5e, b & 0x7f, c, d])
     }
 
-    /// Whether it stands for many (multicast, broadcast).
+    /// Whether this is a multicast or broadcast address.
     #[must_use]
     pub const fn is_group(self) -> bool {
         self.0[0] & 1 != 0
     }
 
-    /// Whether it stands for an IPv4 multicast group (RFC 1112, 6.4).
+    /// Whether this is the address of an IPv4 multicast group (RFC 1112, 6.4).
     #[must_use]
     pub const fn is_of_ipv4_group(self) -> bool {
         matches!(self.0, [0x01, 0x00, 0x5e, 0..=0x7f, _, _])
     }
 
-    /// Whether one interface can have it.
+    /// Whether this is a non-zero unicast address.
     #[must_use]
     pub fn is_one_interface(self) -> bool {
         !self.is_group() && self != Self::NOBODY
     }
 
-    /// In the low 48 bits.
+    /// The address in the low 48 bits of an integer.
     #[must_use]
     pub fn to_bits(self) -> u64 {
         let [a, b, c, d, e, f] = self.0;
         u64::from_be_bytes([0, 0, a, b, c, d, e, f])
     }
 
-    /// From the low 48 bits.
+    /// The address from the low 48 bits of an integer.
     #[must_use]
     pub fn from_bits(bits: u64) -> Self {
         let [_, _, a, b, c, d, e, f] = bits.to_be_bytes();
@@ -59,7 +59,7 @@ impl MacAddress {
     }
 }
 
-/// Six octets in hexadecimal digits, as [`fmt::Display`] writes them.
+/// Parses six hexadecimal octets separated by colons, as [`fmt::Display`] writes them.
 impl FromStr for MacAddress {
     type Err = NoMacAddress;
 
@@ -70,7 +70,7 @@ impl FromStr for MacAddress {
     }
 }
 
-/// What was read is no Ethernet address.
+/// The text is not a valid MAC address.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct NoMacAddress;
 
@@ -85,7 +85,7 @@ impl fmt::Display for MacAddress {
 mod tests {
     use super::*;
 
-    /// Each octet of its own value: a mapping that takes one octet twice, or 24 bits, fails.
+    /// The octets differ, so that the test catches a mapping that repeats an octet or keeps 24 bits.
     #[test]
     fn a_groups_address_has_its_low_23_bits() {
         for (group, mac) in [

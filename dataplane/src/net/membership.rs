@@ -1,14 +1,14 @@
-//! Which groups this interface is member of, said to whoever forwards multicast: IGMPv3 (RFC 3376), v2 (RFC 2236), v1.
+//! Reports multicast group membership with IGMPv3 (RFC 3376), v2 (RFC 2236) or v1.
 //!
-//! Joining is reported three times, a second apart, and on each query within the time that it grants. Version 3 is
-//! spoken until a querier of an older version is heard (RFC 3376, 7.2.1). Where no querier is, switches that snoop
-//! forget members after minutes: then joining is reported again every [`UNASKED_INTERVAL`].
+//! A join is reported three times, one second apart. Each query is answered within its response time. The stack uses
+//! version 3 until it hears an older querier (RFC 3376, 7.2.1). Without a querier, snooping switches forget members
+//! after a few minutes, so the join is then repeated every [`UNASKED_INTERVAL`].
 //!
-//! Other members' reports suppress none of ours (RFC 2236 lets them): snooping switches have to hear each member.
+//! Other members' reports do not suppress ours, although RFC 2236 allows that. Snooping switches must hear each member.
 //!
 //! Invariants:
-//! - M1. A report goes to the Ethernet address of its IP destination, with TTL 1 and the router alert option.
-//! - M2. Any query sets at most one due time per group; any number of them makes one report per group.
+//! - M1. A report goes to the MAC address of its IP destination, with TTL 1 and the router alert option.
+//! - M2. Each group has at most one pending report, however many queries arrive.
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 use core::time::Duration;
@@ -24,10 +24,10 @@ use crate::backend::Instant;
 use crate::limits::GROUPS_MAX;
 use crate::sim::random::Random;
 
-/// How memberships are reported.
+/// The IGMP version of membership reports.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum IgmpVersion {
-    /// RFC 1112: only for a querier that knows no other.
+    /// RFC 1112. Use it only with a querier that supports no later version.
     V1,
     /// RFC 2236.
     V2,
@@ -35,15 +35,15 @@ pub enum IgmpVersion {
     V3,
 }
 
-/// Unsolicited reports of a join (RFC 3376, 8.1, and one to be sure),
+/// The number of unsolicited reports of a join: the default of RFC 3376, 8.1, plus one.
 const ROUNDS: u8 = 3;
-/// one per this time (RFC 3376, 8.11).
+/// The time between unsolicited reports (RFC 3376, 8.11).
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an older querier is believed to be there (RFC 3376, 8.12, with its default intervals).
+/// The older version querier present timeout (RFC 3376, 8.12, with the default intervals).
 const OLDER_QUERIER: Duration = Duration::from_secs(260);
-/// Silence of all queriers after which joining is reported unasked, and how often: half of what a switch remembers.
+/// Without queries, joins are repeated at this interval. It is half of a switch's membership timeout.
 const UNASKED_INTERVAL: Duration = Duration::from_secs(130);
-/// What a query of version 1, which cannot say it, grants (RFC 2236, 4).
+/// The response time for a version 1 query, which has no field for it (RFC 2236, 4).
 const V1_RESPONSE: Duration = Duration::from_secs(10);
 
 pub(super) const ALL_HOSTS: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 1);
@@ -59,13 +59,13 @@ const REPORT_V1: u8 = 0x12;
 const REPORT_V2: u8 = 0x16;
 const LEAVE_V2: u8 = 0x17;
 const REPORT_V3: u8 = 0x22;
-/// Kinds of records: a member as before, for all sources; from now on; no longer.
+/// Record types: the current membership for all sources, a leave, and a join.
 const IS_EXCLUDE: u8 = 2;
 const TO_INCLUDE: u8 = 3;
 const TO_EXCLUDE: u8 = 4;
 
-/// The Ethernet addresses of groups that a device has to let in for a member of these: their own, and that of all hosts,
-/// where queriers ask. Each once; none without groups.
+/// The MAC addresses that a device must accept for these groups, without duplicates. The list includes the all-hosts
+/// group, to which queries are sent. It is empty if there are no groups.
 #[must_use]
 pub fn macs_of_groups(groups: &[SocketAddrV4]) -> Vec<MacAddress> {
     let mut macs: Vec<MacAddress> = Vec::new();
@@ -86,7 +86,7 @@ pub(super) struct Membership {
     own: Ipv4Addr,
     groups: Vec<Group>,
     forced: Option<IgmpVersion>,
-    /// Until when queriers of versions 1 and 2 are believed to be there.
+    /// The times until which queriers of versions 1 and 2 count as present.
     older: [Option<Instant>; 2],
     rounds: u8,
     /// Next unsolicited report.
@@ -97,15 +97,15 @@ pub(super) struct Membership {
 #[derive(Clone, Copy, Debug)]
 struct Group {
     address: Ipv4Addr,
-    /// A querier waits for a report until then.
+    /// The time at which the answer to a query is due.
     due: Option<Instant>,
 }
 
-/// A query, understood.
+/// A parsed query.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Query {
     version: IgmpVersion,
-    /// None: all groups.
+    /// `None` for a general query.
     group: Option<Ipv4Addr>,
     response_max: Duration,
 }
@@ -129,13 +129,13 @@ impl Membership {
         Self { own, groups, forced, older, rounds: ROUNDS, round_due: now, random }
     }
 
-    /// Joining is reported anew: the segment may have forgotten.
+    /// Repeats the join reports, because switches may have lost the membership.
     pub(super) fn join_again(&mut self, now: Instant) {
         self.rounds = ROUNDS;
         self.round_due = now;
     }
 
-    /// An IGMP message with a good checksum came. False when it is not a query.
+    /// Handles an IGMP message whose checksum is correct. Returns false if it is not a query.
     pub(super) fn take(&mut self, now: Instant, message: &[u8]) -> bool {
         let Some(query) = Query::parse(message) else { return false };
         match query.version {
@@ -150,14 +150,14 @@ impl Membership {
         let together = now + Duration::from_millis(self.random.up_to(response_max));
         for group in &mut self.groups {
             if query.group.is_none_or(|wanted| wanted == group.address) {
-                // M2: the sooner of two.
+                // M2: keep the earlier time.
                 group.due = Some(group.due.map_or(together, |due| due.min(together)));
             }
         }
         true
     }
 
-    /// Sends what is due; returns how many reports found room, and how many did not.
+    /// Queues the reports that are due. Returns how many were queued and how many were dropped.
     pub(super) fn poll(&mut self, now: Instant, outbox: &mut Outbox) -> (u64, u64) {
         let (mut sent, mut lost) = (0, 0);
         if self.groups.is_empty() {
@@ -180,7 +180,7 @@ impl Membership {
         (sent, lost)
     }
 
-    /// Says that this interface is no member any more.
+    /// Reports that this interface leaves its groups.
     pub(super) fn leave(&mut self, now: Instant, outbox: &mut Outbox) -> (u64, u64) {
         if self.groups.is_empty() {
             return (0, 0);
@@ -193,7 +193,7 @@ impl Membership {
         self.groups.iter().filter_map(|group| group.due).chain(rounds).min()
     }
 
-    /// Of the oldest querier that is believed to be there.
+    /// The forced version, or else that of the oldest querier that is present.
     fn version(&self, now: Instant) -> IgmpVersion {
         let is_there = |until: Option<Instant>| until.is_some_and(|until| now < until);
         self.forced.unwrap_or(if is_there(self.older[0]) {
@@ -215,7 +215,7 @@ impl Membership {
         let groups = self.groups.iter().filter(|group| wanted(group)).map(|group| group.address);
         let older = match self.version(now) {
             IgmpVersion::V3 => return count(self.report_v3(kind, groups, outbox)),
-            // Version 1 knows no leaving.
+            // Version 1 has no leave message.
             IgmpVersion::V1 if kind == TO_INCLUDE => return (0, 0),
             IgmpVersion::V1 => REPORT_V1,
             IgmpVersion::V2 if kind == TO_INCLUDE => LEAVE_V2,
@@ -283,7 +283,7 @@ impl Query {
     }
 }
 
-/// A time in tenths of a second, long ones as a floating number (RFC 3376, 4.1.1).
+/// Decodes a response time in tenths of a second. Large values use a floating-point format (RFC 3376, 4.1.1).
 fn response_code(code: u8) -> u32 {
     if code < 128 {
         return code.into();

@@ -1,8 +1,8 @@
-//! The network stack of one interface, for back ends that bypass the kernel. No I/O, no clock.
+//! A small IPv4 and UDP stack for back ends that bypass the kernel. It does no I/O and reads no clock.
 //!
-//! A [`Stack`] belongs to the thread that receives. It takes frames and returns datagrams ([`Stack::take`]); whatever
-//! else a host owes its segment it does itself, with the frames of [`Stack::poll`]: ARP, ICMP echo, IGMP. Each thread that
-//! sends, that one included, has an [`Addressing`] that writes headers in front of payloads.
+//! A [`Stack`] belongs to the receiving thread. [`Stack::take`] turns frames into datagrams. The stack handles ARP,
+//! ICMP echo and IGMP itself, and emits their frames from [`Stack::poll`]. Each sending thread, including the receiving
+//! one, has an [`Addressing`] that writes the headers of outgoing packets.
 //!
 //! ```
 //! use core::time::Duration;
@@ -33,22 +33,28 @@
 //! assert_eq!(addressing.write(to, payload, &mut headers), Ok(42));
 //! ```
 //!
-//! A back end's turn: frames of the device through [`Stack::take`]; [`Stack::poll`]; [`Addressing::release`] on each
-//! sending thread; and to each packet to send [`Addressing::payload`] once, [`Addressing::write`] per destination, and
-//! [`Addressing::hold`] where the next hop is not known. Short frames are not padded but for the stack's own: devices do.
+//! In each loop iteration, a back end does the following:
 //!
-//! A device that filters has to let in the groups of [`macs_of_groups`]: without that of all hosts no querier is heard, and
-//! switches forget the member.
+//! 1. It passes the received frames to [`Stack::take`].
+//! 2. It calls [`Stack::poll`].
+//! 3. It calls [`Addressing::release`] on each sending thread.
+//! 4. For each outgoing payload, it calls [`Addressing::payload`] once and [`Addressing::write`] per destination. It
+//!    calls [`Addressing::hold`] if the next hop is unresolved.
 //!
-//! Not spoken: IPv6, fragments (one MTU for all; [`StackEvent::Fragment`] counts whoever exceeds it), IP routes but the
-//! gateway, ICMP errors of our own.
+//! The stack pads only its own control frames. The device must pad other short frames.
+//!
+//! A device with a multicast filter must accept the addresses from [`macs_of_groups`]. Without the all-hosts group, the
+//! stack receives no queries, and switches forget its membership.
+//!
+//! The stack does not support IPv6, IP fragments or routes other than the gateway, and sends no ICMP errors. All hosts
+//! must use the same MTU. [`StackEvent::Fragment`] counts the fragments of senders that exceed it.
 //!
 //! Invariants:
-//! - E1. Any bytes: no panic, no loop, no allocation. Each frame is counted once by what became of it.
-//! - E2. What is sent without being asked is bounded: a ring of 32 frames, echoes by rate, questions for neighbours as
-//!   `neighbours.rs` says.
-//! - E3. A received datagram is a slice of its frame, cut by UDP's length; padding never reaches the application.
-//! - E4. After [`Stack::new`] and [`Stack::addressing`] nothing is allocated.
+//! - E1. No input causes a panic, an endless loop or an allocation. Each frame is counted once, by its outcome.
+//! - E2. Control traffic is bounded. It passes through a ring of 32 frames, echo replies are rate-limited, and
+//!   `neighbours.rs` limits ARP requests.
+//! - E3. A received datagram is a slice of its frame, cut to the UDP length. Padding never reaches the application.
+//! - E4. Nothing is allocated after [`Stack::new`] and [`Stack::addressing`].
 
 mod addressing;
 mod announce;

@@ -1,27 +1,32 @@
-//! Whom the own address is told to, and which Ethernet address the neighbours have (ARP, RFC 826).
+//! The ARP cache (RFC 826).
 //!
-//! | state | known from | until |
+//! | State | Entered when | Next step |
 //! |---|---|---|
-//! | looked for | a sender asked | an answer; three requests, one second apart (RFC 1122, 2.3.2.1) |
-//! | heard | a datagram, or an ARP packet that moved it | used: asked by broadcast, at once; unused for a minute: forgotten |
-//! | told | its own ARP request for us | used: asked as below, at once; unused for a minute: forgotten |
-//! | confirmed | its answer | used 30 s later: asked, twice by unicast, then by broadcast; unused for ten minutes: forgotten |
+//! | `LookedFor` | A sender needs the address | Up to three requests, one second apart (RFC 1122, 2.3.2.1) |
+//! | `Heard` | A datagram arrives, or ARP changes the address | If used, a broadcast request. Expires after 1 min unused |
+//! | `Told` | The neighbour sends us an ARP request | If used, a revalidation. Expires after 1 min unused |
+//! | `Confirmed` | The neighbour replies | If used after 30 s, a revalidation. Expires after 10 min unused |
 //!
-//! A neighbour stays in use while it is asked, and is forgotten when three questions, one second apart, stay unanswered.
+//! A revalidation is two unicast requests followed by a broadcast. An entry stays usable in the meantime. It is removed
+//! after three unanswered requests, one second apart.
 //!
-//! What is believed: ARP, as everywhere (it has no proof to offer), for neighbours that are known, and for others in
-//! requests for us. A received datagram makes its sender known, so that an answer never waits, only where nothing is
-//! known or nothing but another datagram told it: a forged one moves no neighbour that spoke ARP, it makes us ask. Whoever
-//! was only heard is asked by broadcast, so that the rightful owner hears it.
+//! ARP has no authentication. The cache trusts any ARP packet about a known neighbour, and learns new neighbours from
+//! requests for this node.
+//!
+//! It also learns from received datagrams, so that a reply never waits for ARP. A datagram can only create an entry, or
+//! change one that came from another datagram. So a forged datagram cannot redirect a neighbour that has used ARP, and
+//! only triggers a request. An entry from a datagram is validated by broadcast, so that the address's real owner can
+//! answer.
 //!
 //! Invariants:
-//! - B1. A datagram never changes an entry that ARP told or confirmed.
-//! - B2. A full bucket gives up, the oldest first, what was only heard; what ARP told unasked and nobody uses, but not for
-//!   what was heard; what is confirmed, old and unused, but only for what a sender needs. It never gives up the gateway.
-//! - B3. At most [`QUESTIONS`] neighbours are asked per look, and looks are [`LOOK_INTERVAL`] apart; those that a sender
-//!   asked for come at once, [`super::table`]'s sixteen per poll at most.
-//! - B4. Who is in `agreed` is a host of the subnet, not ourselves, told or confirmed at that very address: whatever changes
-//!   an entry's address, or takes it away, empties it.
+//! - B1. A datagram never changes an entry that is `Told` or `Confirmed`.
+//! - B2. A full bucket evicts the oldest entry of the first of these classes that has one. First: `Heard` entries.
+//!   Second: unused `Told` entries, but not for a new `Heard` entry. Third: old and unused `Confirmed` entries, but
+//!   only for an address that a sender needs. The gateway is never evicted.
+//! - B3. A scan sends at most [`QUESTIONS`] requests, and scans are [`LOOK_INTERVAL`] apart. Addresses that senders
+//!   need are requested at once, at most sixteen per poll (see [`super::table`]).
+//! - B4. Each entry of `agreed` is another host in the subnet that is `Told` or `Confirmed` at that MAC address.
+//!   Changing or removing any entry's address clears `agreed`.
 
 use core::net::Ipv4Addr;
 use core::time::Duration;
@@ -32,44 +37,44 @@ use super::outbox::{ArpOperation, Outbox};
 use super::table::{BUCKET, NeighbourReader, SLOTS, TableWriter, bucket};
 use crate::backend::Instant;
 
-/// From one question to the next.
+/// The time between ARP requests for one neighbour.
 const QUESTION_INTERVAL: Duration = Duration::from_secs(1);
-/// Unanswered ones, at most.
+/// The maximum number of unanswered requests.
 const TRIES: u8 = 3;
-/// How long ARP's word is good without a question.
+/// How long an ARP reply is valid without revalidation.
 const REACHABLE: Duration = Duration::from_secs(30);
-/// An unused neighbour is forgotten so long after its last confirmation,
+/// An unused entry expires this long after its last confirmation.
 const FORGOTTEN: Duration = Duration::from_secs(600);
-/// or after it was heard.
+/// An unused entry that was never confirmed expires after this time.
 const HEARD_FORGOTTEN: Duration = Duration::from_secs(60);
-/// A confirmed neighbour that a datagram contradicts is asked, unless it has answered within this time.
+/// A datagram that contradicts an entry triggers a request, unless ARP has refreshed the entry within this time.
 const DOUBT: Duration = Duration::from_secs(5);
-/// How often an old or heard entry is looked at for use.
+/// How often an old or unconfirmed entry is checked for use.
 const USE_INTERVAL: Duration = Duration::from_millis(250);
-/// Shortest time between two looks through the table.
+/// The minimum time between two scans of the table.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// Questions of one look, at most.
+/// The maximum number of requests per scan.
 const QUESTIONS: usize = 16;
-/// Senders whose datagrams are not judged anew: members of a cluster and a client or some.
+/// The number of senders whose datagrams skip validation. It covers a cluster's members and a few clients.
 const AGREED: usize = 16;
-/// No datagram comes from there.
+/// Matches no datagram.
 const NONE_AGREED: [(Ipv4Addr, MacAddress); AGREED] =
     [(Ipv4Addr::UNSPECIFIED, MacAddress::NOBODY); AGREED];
 
-/// The table's writer, and what only it needs to know.
+/// The table's writer and its private state.
 #[derive(Debug)]
 pub(super) struct Neighbours {
     table: TableWriter,
     own: Ipv4Addr,
-    /// Never given up.
+    /// Never evicted.
     gateway: Option<Ipv4Addr>,
-    /// Of each slot; unspecified = free.
+    /// The IP address of each slot. A free slot has the unspecified address.
     ips: Box<[Ipv4Addr]>,
     entries: Box<[Entry]>,
-    /// When an entry has something to do, at the soonest; none has before.
+    /// No entry needs attention before this time.
     next_due: Option<Instant>,
     last_look: Option<Instant>,
-    /// Senders of datagrams that the table agrees with, each at a place by its address (B4).
+    /// A cache of senders that match the table, indexed by address (B4).
     agreed: [(Ipv4Addr, MacAddress); AGREED],
 }
 
@@ -77,9 +82,9 @@ pub(super) struct Neighbours {
 struct Entry {
     mac: MacAddress,
     state: State,
-    /// Unanswered questions.
+    /// The number of unanswered requests.
     tries: u8,
-    /// Last confirmation, or when it was heard.
+    /// The time at which the entry was last confirmed or learned.
     since: Instant,
     due: Instant,
 }
@@ -92,15 +97,15 @@ enum State {
     Confirmed,
 }
 
-/// What an entry does next.
+/// The next action for an entry.
 enum Next {
     Wait(Instant),
-    /// By unicast, or by broadcast.
+    /// Send a request to this unicast or broadcast address.
     Ask(MacAddress),
     Forget(Option<StackEvent>),
 }
 
-/// Neighbours' addresses mostly follow each other.
+/// Indexes by the last octet, because neighbours' addresses are usually consecutive.
 #[inline]
 fn agreed_at(ip: Ipv4Addr) -> usize {
     usize::from(ip.octets()[3]) % AGREED
@@ -126,7 +131,7 @@ impl Neighbours {
             agreed: NONE_AGREED,
         };
         if let Some(gateway) = gateway {
-            // Looked for before anybody needs it, by the first poll.
+            // The first poll resolves the gateway, before any sender needs it.
             neighbours.claim(Instant::ZERO, gateway, State::LookedFor);
         }
         neighbours
@@ -136,7 +141,7 @@ impl Neighbours {
         self.table.reader()
     }
 
-    /// A datagram came from a neighbour.
+    /// Learns from a neighbour's datagram.
     #[inline]
     pub(super) fn heard(
         &mut self,
@@ -149,7 +154,7 @@ impl Neighbours {
         }
     }
 
-    /// Whether a datagram of this sender was heard and told nothing new: another one need not be judged.
+    /// Whether this sender is known to match the table, so that its datagrams can skip validation.
     #[inline]
     pub(super) fn agrees(&self, from: (Ipv4Addr, MacAddress)) -> bool {
         self.agreed[agreed_at(from.0)] == from
@@ -179,14 +184,14 @@ impl Neighbours {
             State::Told | State::Confirmed => {
                 counters.count(StackEvent::NeighbourDoubted);
                 if now.saturating_sub(entry.since) >= DOUBT && entry.tries == 0 {
-                    // As if asked once: again by unicast, then by broadcast.
+                    // Count one request as sent, so that one unicast and one broadcast follow.
                     self.entries[place].tries = 1;
                     self.wake(place, now);
                 }
             }
             State::Heard if entry.mac == mac => self.entries[place].since = now,
             State::Heard => self.publish(now, place, mac, State::Heard),
-            // Questions go on: it is confirmed, or forgotten.
+            // Requests continue until the entry is confirmed or removed.
             State::LookedFor => {
                 counters.count(StackEvent::NeighbourFound);
                 let tries = entry.tries;
@@ -197,8 +202,8 @@ impl Neighbours {
         }
     }
 
-    /// ARP says that `ip` is at `mac`, in a packet for us if `for_us`, in an answer to a question if `answer`.
-    /// False when it tells us nothing.
+    /// Handles an ARP packet that maps `ip` to `mac`. `for_us` means that it targets this node, and `answer` that it is
+    /// a reply. Returns false if the packet was ignored.
     pub(super) fn told(
         &mut self,
         now: Instant,
@@ -207,7 +212,7 @@ impl Neighbours {
         counters: &mut StackCounters,
     ) -> bool {
         let Some(place) = self.place_of(ip) else {
-            // Others' conversations make nobody known (RFC 826), nor do answers to what was not asked.
+            // Packets between other hosts (RFC 826) and unsolicited replies create no entries.
             if !for_us || answer {
                 return false;
             }
@@ -229,7 +234,7 @@ impl Neighbours {
                 self.entries[place].since = now;
             }
             _ if entry.mac == mac => self.confirm(now, place),
-            // Our own question answered otherwise: it has moved.
+            // The reply to our own request has another address, so the neighbour has moved.
             _ if answer && for_us && entry.tries > 0 => {
                 counters.count(StackEvent::NeighbourMoved);
                 self.publish(now, place, mac, State::Confirmed);
@@ -244,7 +249,7 @@ impl Neighbours {
         true
     }
 
-    /// Looks for whom senders miss, and asks whom it is time to ask.
+    /// Resolves the addresses that senders need, and sends the requests that are due.
     pub(super) fn poll(&mut self, now: Instant, outbox: &mut Outbox, counters: &mut StackCounters) {
         if self.table.is_asked() {
             for ip in self.table.take_asked().into_iter().flatten() {
@@ -261,7 +266,7 @@ impl Neighbours {
         Some(self.next_due?.max(earliest))
     }
 
-    /// Looks for somebody unless that is being done, or he is known.
+    /// Starts resolving an address, unless it already has an entry.
     pub(super) fn look_for(
         &mut self,
         now: Instant,
@@ -269,7 +274,7 @@ impl Neighbours {
         outbox: &mut Outbox,
         counters: &mut StackCounters,
     ) {
-        // Known, or being looked for, since the sender asked.
+        // The entry may have been created since the sender asked.
         if self.place_of(ip).is_some() {
             return;
         }
@@ -279,7 +284,7 @@ impl Neighbours {
         }
     }
 
-    /// Once through the table: about a microsecond.
+    /// Scans the whole table, which takes about a microsecond.
     fn look(&mut self, now: Instant, outbox: &mut Outbox, counters: &mut StackCounters) {
         self.last_look = Some(now);
         self.next_due = None;
@@ -317,7 +322,7 @@ impl Neighbours {
                 if missing { StackEvent::NeighbourMissing } else { StackEvent::NeighbourLost };
             return Next::Forget(Some(why));
         }
-        // Asked already, without an answer.
+        // An earlier request is still unanswered.
         let asking = entry.tries > 0;
         let is_gateway = self.gateway == Some(self.ips[place]);
         match entry.state {
@@ -356,13 +361,13 @@ impl Neighbours {
         }
     }
 
-    /// The neighbour is where the entry says.
+    /// Marks an entry as confirmed.
     fn confirm(&mut self, now: Instant, place: usize) {
         let entry = &mut self.entries[place];
         entry.state = State::Confirmed;
         entry.since = now;
         entry.tries = 0;
-        // Use from here on counts for the next question.
+        // Only use from now on triggers the next revalidation.
         self.table.take_use(place);
         self.wake(place, now + REACHABLE);
     }
@@ -378,7 +383,7 @@ impl Neighbours {
             let entry = &mut self.entries[place];
             entry.state = state;
             entry.since = now;
-            // Whoever sends there goes on doing so: the new address is to be asked about.
+            // Keep the used flag, so that the new address is validated.
             entry.tries = 0;
             if used {
                 self.table.mark_used(place);
@@ -387,7 +392,7 @@ impl Neighbours {
         }
     }
 
-    /// A gateway is looked for again, for ever; another's slot is free.
+    /// Frees a slot. The gateway keeps its slot, and is resolved again indefinitely.
     fn forget(&mut self, now: Instant, place: usize) {
         self.table.clear(place);
         self.agreed = NONE_AGREED;
@@ -400,7 +405,7 @@ impl Neighbours {
         }
     }
 
-    /// A slot for a new neighbour, due now (B2).
+    /// Allocates a slot for a new neighbour, due at once (B2).
     fn claim(&mut self, now: Instant, ip: Ipv4Addr, state: State) -> Option<usize> {
         let first = bucket(ip);
         let places = first..first + BUCKET;

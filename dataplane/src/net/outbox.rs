@@ -1,4 +1,4 @@
-//! Frames that the stack sends of its own accord, until they are polled; checksums in software, tags in the frame.
+//! Queues the stack's control frames until the next poll. The frames use no checksum or VLAN offload.
 
 use core::net::Ipv4Addr;
 
@@ -13,17 +13,17 @@ use super::wire::{
     TYPE_VLAN, VLAN_LEN, Vlan,
 };
 
-/// Frames that wait, at most.
+/// The capacity in frames.
 const FRAMES: usize = 32;
 
-/// A ring of frames, in memory taken once.
+/// A preallocated ring of frames.
 #[derive(Debug)]
 pub(super) struct Outbox {
     mac: MacAddress,
     mtu: u16,
     vlan: Option<u16>,
     memory: Box<[u8]>,
-    /// Bytes from one frame to the next.
+    /// The distance between frames, in bytes.
     stride: usize,
     lens: [usize; FRAMES],
     first: usize,
@@ -47,7 +47,7 @@ pub(super) struct IpMessage<'a> {
     pub(super) protocol: u8,
     pub(super) service: u8,
     pub(super) ttl: u8,
-    /// Whole words of 32 bits, at most ten.
+    /// At most ten whole 32-bit words.
     pub(super) options: &'a [u8],
 }
 
@@ -74,7 +74,7 @@ impl Outbox {
         self.count == FRAMES
     }
 
-    /// Hands all of them over, oldest first.
+    /// Emits all frames, oldest first.
     pub(super) fn drain(&mut self, emit: &mut dyn FnMut(&[u8])) {
         while self.count > 0 {
             let start = self.first * self.stride;
@@ -84,7 +84,7 @@ impl Outbox {
         }
     }
 
-    /// An ARP packet from this interface; its sender's address is `sender`. False when there is no room.
+    /// Queues an ARP packet with `sender` as its sender IP address. Returns false if the ring is full.
     pub(super) fn arp(
         &mut self,
         operation: ArpOperation,
@@ -106,7 +106,7 @@ impl Outbox {
         self.push(to, TYPE_ARP, &[arp.as_bytes()])
     }
 
-    /// An IPv4 packet. False when there is no room, or it is longer than the MTU.
+    /// Queues an IPv4 packet. Returns false if the ring is full or the packet exceeds the MTU.
     pub(super) fn ip(&mut self, message: IpMessage<'_>, [head, tail]: [&[u8]; 2]) -> bool {
         let header_len = IPV4_LEN + message.options.len();
         let len = header_len + head.len() + tail.len();
@@ -133,7 +133,7 @@ impl Outbox {
         self.push(message.to_mac, TYPE_IPV4, &[header.as_bytes(), message.options, head, tail])
     }
 
-    /// Zeroes fill a short frame: not every device does.
+    /// Queues a frame. Short frames are padded with zeros, because some devices do not pad them.
     fn push(&mut self, to: MacAddress, kind: u16, parts: &[&[u8]]) -> bool {
         if self.is_full() {
             return false;

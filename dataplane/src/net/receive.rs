@@ -1,5 +1,4 @@
-//! A received frame, taken apart: each header is judged once, where it stands, and what is behind it is a slice of the
-//! frame.
+//! Parses received frames without copying. Each header is validated once, and its payload is a slice of the frame.
 
 use core::net::Ipv4Addr;
 
@@ -14,30 +13,31 @@ use super::wire::{
     TYPE_IPV4, TYPE_VLAN, UDP_LEN, Udp, VLAN_NUMBER, Vlan,
 };
 
-/// What the device says of a checksum of a received frame.
+/// The device's verdict on a checksum of a received frame.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Checksum {
-    /// It is right, or the frame never left this machine: taken at its word.
+    /// The checksum is correct, or the frame never left this machine. The stack trusts this.
     Good,
-    /// It is wrong. Computed once more: cards are known that say so of UDP packets without a checksum.
+    /// The checksum is wrong. The stack verifies it again, because some NICs report this for UDP packets without a
+    /// checksum.
     Bad,
-    /// Not looked at: computed here.
+    /// The device did not verify the checksum, so the stack does.
     #[default]
     Unknown,
 }
 
-/// What the device says of a received frame.
+/// The receive offload results for a frame.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct DeviceSays {
-    /// Of the IPv4 header's checksum.
+    /// The verdict on the IPv4 header checksum.
     pub ipv4: Checksum,
-    /// Of UDP's. Those of ICMP and IGMP are always computed.
+    /// The verdict on the UDP checksum. ICMP and IGMP checksums are always verified in software.
     pub udp: Checksum,
-    /// The tag of the VLAN that it has taken out of the frame, priority bits and all.
+    /// The VLAN tag that the device stripped, including the priority bits.
     pub vlan: Option<u16>,
 }
 
-/// A frame's Ethernet header and tag, and what is behind.
+/// A parsed Ethernet frame.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Frame<'a> {
     pub(super) to: &'a MacAddress,
@@ -46,20 +46,20 @@ pub(super) struct Frame<'a> {
     pub(super) payload: &'a [u8],
 }
 
-/// The protocols that are spoken.
+/// The supported Ethernet payload types.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Kind {
     Arp,
     Ipv4,
 }
 
-/// An IPv4 packet that is whole.
+/// An unfragmented IPv4 packet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Packet<'a> {
     pub(super) from: Ipv4Addr,
     pub(super) to: Ipv4Addr,
     pub(super) protocol: Protocol,
-    /// As long as the header says; padding is cut off.
+    /// The payload, without Ethernet padding.
     pub(super) payload: &'a [u8],
 }
 
@@ -88,7 +88,7 @@ pub(super) struct ArpPacket {
 }
 
 impl<'a> Frame<'a> {
-    /// Of the VLAN `wanted`, or of none.
+    /// Parses a frame, which must belong to the VLAN `wanted`, or to none.
     #[inline]
     pub(super) fn parse(
         frame: &'a [u8],
@@ -102,7 +102,7 @@ impl<'a> Frame<'a> {
         let mut tag = stripped;
         if kind == TYPE_VLAN {
             if tag.is_some() {
-                // A tag within a tag: another network's.
+                // A double-tagged frame belongs to another network.
                 return Err(StackEvent::OtherVlan);
             }
             let Ok((vlan, rest)) = Vlan::ref_from_prefix(payload) else {
@@ -110,7 +110,7 @@ impl<'a> Frame<'a> {
             };
             (kind, tag, payload) = (vlan.kind.get(), Some(vlan.tag.get()), rest);
         }
-        // VLAN 0 is none: the tag is for its priority only (IEEE 802.1Q, 9.6).
+        // VLAN 0 means no VLAN. Such a tag carries only a priority (IEEE 802.1Q, 9.6).
         let number = tag.map(|tag| tag & VLAN_NUMBER).filter(|&number| number != 0);
         if number != wanted {
             return Err(StackEvent::OtherVlan);
@@ -150,7 +150,7 @@ impl<'a> Packet<'a> {
             _ => return Err(StackEvent::OtherProtocol),
         };
         let [from, to] = [header.from, header.to].map(|address| Ipv4Addr::from_bits(address.get()));
-        // Queriers of snooping switches that have no address ask from 0.0.0.0.
+        // Snooping switches without an IP address send queries from 0.0.0.0.
         let may_have_none = protocol == Protocol::Igmp;
         if !(is_one_host(from) || (may_have_none && from.is_unspecified())) {
             return Err(StackEvent::BadSource);
@@ -172,11 +172,11 @@ impl<'a> UdpPacket<'a> {
         let Some(datagram) = packet.payload.get(..len.into()) else {
             return Err(StackEvent::Short);
         };
-        // Zero: the sender computed none.
+        // Zero means that the sender computed no checksum.
         if device != Checksum::Good && header.checksum.get() != 0 {
             let pseudo = udp_pseudo_header(packet.from, packet.to, len);
-            // A kernel leaves the rest to its device, and a veth leaves it as it is: then the pseudo-header's sum stands there, and the frame
-            // has never left this machine.
+            // The kernel leaves the checksum to the device, and a veth does not complete it. The field then holds the
+            // pseudo-header sum, and the frame has never left this machine.
             let is_begun = header.checksum.get() == pseudo.value();
             if !is_begun && !pseudo.and(Sum::of(datagram)).is_intact() {
                 return Err(StackEvent::BadChecksum);
@@ -188,7 +188,7 @@ impl<'a> UdpPacket<'a> {
 }
 
 impl ArpPacket {
-    /// None: another hardware's, another protocol's, or an operation that is neither request nor reply.
+    /// Returns `None` for another hardware type or protocol, or for an operation other than request and reply.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let (arp, _) = Arp::ref_from_prefix(bytes).ok()?;
         let is_ours = arp.hardware.get() == 1

@@ -1,4 +1,4 @@
-//! One interface: frames in, datagrams out; and the frames that it owes to others.
+//! The stack of one interface. It turns frames into datagrams, and generates ARP, ICMP and IGMP frames.
 
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
@@ -16,18 +16,18 @@ use super::receive::{ArpPacket, DeviceSays, Frame, Kind, Packet, Protocol, UdpPa
 use super::table::NeighbourReader;
 use crate::backend::{ArrivedAt, Instant};
 
-/// A UDP packet that came for us; its payload is a slice of the frame.
+/// A UDP packet for this node. Its payload is a slice of the frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Datagram<'a> {
-    /// Who sent it.
+    /// The source address.
     pub from: SocketAddr,
-    /// The address it came to.
+    /// The local address that the packet was sent to.
     pub to: ArrivedAt,
     /// UDP payload.
     pub bytes: &'a [u8],
 }
 
-/// The network stack of one interface, without I/O and clock.
+/// The network stack of one interface. It does no I/O and reads no clock.
 #[derive(Debug)]
 pub struct Stack {
     config: StackConfig,
@@ -42,11 +42,11 @@ pub struct Stack {
 }
 
 impl Stack {
-    /// An interface that has said nothing yet: the first [`Self::poll`] announces it and joins its groups.
+    /// Creates a stack. The first [`Self::poll`] announces its address and joins its groups.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the value that is wrong.
+    /// [`ConfigError`] names the invalid value.
     pub fn new(config: StackConfig, now: Instant) -> Result<Self, ConfigError> {
         config.check()?;
         let own = *config.own.ip();
@@ -64,20 +64,21 @@ impl Stack {
         })
     }
 
-    /// The headers of one sending thread, on a device that does what `offload` says. Any number of threads may have one.
+    /// Creates a header writer for one sending thread, on a device with these offloads. Any number of threads may have
+    /// one.
     #[must_use]
     pub fn addressing(&self, offload: Offload) -> Addressing {
         Addressing::new(&self.config, self.neighbours.reader(), offload)
     }
 
-    /// The neighbours, for a thread that sends.
+    /// Returns read access to the neighbour table, for a sending thread.
     #[must_use]
     pub fn neighbours(&self) -> NeighbourReader {
         self.neighbours.reader()
     }
 
-    /// Takes one received frame, without its check sequence; returns the datagram in it if it is one for us. Everything
-    /// else is answered at the next [`Self::poll`], heard, or dropped, and counted.
+    /// Processes a received frame without its check sequence, and returns its datagram if that is for this node. Other
+    /// frames are handled internally or dropped, and are counted. Replies are sent by the next [`Self::poll`].
     #[inline]
     pub fn take<'a>(
         &mut self,
@@ -97,8 +98,8 @@ impl Stack {
         }
     }
 
-    /// Hands over the frames that the stack itself has to send now, whole: checksums written, tag in the frame.
-    /// One load and two compares when there are none.
+    /// Calls `emit` for each control frame that is due. The frames are complete, with checksums and VLAN tag. If none
+    /// is due, this costs one load and two comparisons.
     #[inline]
     pub fn poll(&mut self, now: Instant, emit: &mut dyn FnMut(&[u8])) {
         self.neighbours.poll(now, &mut self.outbox, &mut self.counters);
@@ -112,7 +113,8 @@ impl Stack {
         self.outbox.drain(emit);
     }
 
-    /// When [`Self::poll`] next has something to do, unless a frame or a sender's miss comes before.
+    /// The time at which [`Self::poll`] next has work. A received frame or an unresolved next hop can cause work
+    /// earlier.
     #[must_use]
     pub fn deadline(&self) -> Instant {
         if !self.outbox.is_empty() {
@@ -123,13 +125,13 @@ impl Stack {
         due.into_iter().flatten().min().unwrap_or(Instant::MAX)
     }
 
-    /// The link was down: the segment is told anew who is here, and which groups it is member of.
+    /// Announces the address and the group memberships again. Call this when the link comes up.
     pub fn link_up(&mut self, now: Instant) {
         self.announcements.again(now);
         self.membership.join_again(now);
     }
 
-    /// Hands over the frames that say that this interface leaves its groups: the last ones.
+    /// Emits the pending control frames, and then the IGMP messages that leave the groups. Call this last.
     pub fn leave(&mut self, now: Instant, emit: &mut dyn FnMut(&[u8])) {
         self.outbox.drain(emit);
         let reports = self.membership.leave(now, &mut self.outbox);
@@ -137,19 +139,19 @@ impl Stack {
         self.outbox.drain(emit);
     }
 
-    /// The host last heard that says our address is its own: to be told to the operator.
+    /// The MAC address of the last host that claimed this node's IP address. Report it to the operator.
     #[must_use]
     pub fn duplicate(&self) -> Option<MacAddress> {
         self.duplicate
     }
 
-    /// The configuration, which holds together.
+    /// The validated configuration.
     #[must_use]
     pub fn config(&self) -> &StackConfig {
         &self.config
     }
 
-    /// Totals.
+    /// The event counters.
     #[must_use]
     pub fn counters(&self) -> StackCounters {
         self.counters
@@ -182,19 +184,19 @@ impl Stack {
         frame: &Frame<'a>,
         device: DeviceSays,
     ) -> Result<Datagram<'a>, StackEvent> {
-        // Before anything is computed: on a hub, or where a switch floods, most frames are others'.
+        // Check this first. On a hub or a flooding switch, most frames are for other hosts.
         let is_ours = *frame.to == self.config.mac;
         if !is_ours && (!frame.to.is_group() || *frame.to == MacAddress::BROADCAST) {
             return Err(StackEvent::WrongMac);
         }
         let packet = Packet::parse(frame.payload, device.ipv4)?;
-        // B4: has passed this before.
+        // B4: a cached sender has already passed this check.
         let agreed = self.neighbours.agrees((packet.from, *frame.from));
         if !agreed && (packet.from == self.subnet.own || self.subnet.is_broadcast(packet.from)) {
             return Err(StackEvent::BadSource);
         }
-        // A group's packet may come to our own address (switches that turn multicast into unicast); ours may not come to
-        // a group's (RFC 1122, 3.3.6).
+        // A multicast packet may arrive at our unicast MAC address, because some switches convert multicast to unicast.
+        // A unicast packet must not arrive at a multicast MAC address (RFC 1122, 3.3.6).
         let is_groups = packet.to.is_multicast() && *frame.to == MacAddress::of_group(packet.to);
         if !is_ours && !is_groups {
             return Err(StackEvent::WrongMac);
@@ -225,7 +227,7 @@ impl Stack {
             if self.config.hears_senders {
                 neighbours.heard(now, (packet.from, from_mac), counters);
             } else {
-                // Asked for before the answer leaves.
+                // Start resolving the sender before the reply is sent.
                 neighbours.look_for(now, packet.from, outbox, counters);
             }
         }
@@ -281,7 +283,7 @@ impl Stack {
                 (for_us, arp.is_reply),
                 &mut self.counters,
             );
-        // Somebody without an address asks whether ours is free (RFC 5227, 2.1.1): it hears that it is not.
+        // An ARP probe has no sender address (RFC 5227, 2.1.1). The reply shows that our address is in use.
         let may_ask = arp.sender.is_unspecified() || told;
         if for_us && !arp.is_reply && may_ask {
             let target = (arp.sender_mac, arp.sender);

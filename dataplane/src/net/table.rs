@@ -1,12 +1,14 @@
-//! Who has which Ethernet address: written by one thread, read by those that send.
+//! The neighbour table, which maps IP addresses to MAC addresses. One thread writes it, and the sending threads read
+//! it.
 //!
-//! A slot is an address, its Ethernet address, and a version that is odd while the writer changes the slot (a seqlock).
-//! Slots stand in buckets of eight, two lines of the cache; 1,024 in all.
+//! Each slot is a seqlock: it has an IP address, a MAC address, and a version that is odd during a write. The 1,024
+//! slots form buckets of eight, which fill two cache lines.
 //!
 //! Invariants:
-//! - A1. A reader gets the Ethernet address that was written with the address it asks for, or none: never half of two.
-//! - A2. A reader ends: it looks at a slot a few times at most. One that the writer changes all the time is a miss.
-//! - A3. One writer: [`TableWriter`] cannot be copied.
+//! - A1. A reader gets the MAC address that was written together with the requested IP address, or nothing. Reads are
+//!   never torn.
+//! - A2. A read terminates, because it retries a slot only a few times. A slot that keeps changing counts as a miss.
+//! - A3. There is one writer, because [`TableWriter`] cannot be cloned.
 
 use core::net::Ipv4Addr;
 use std::sync::Arc;
@@ -16,15 +18,15 @@ pub(super) use crate::sync::table::BUCKET;
 use crate::sync::table::{ASKED, BUCKETS_BITS};
 use crate::sync::{AtomicU32, AtomicU64, Ordering, fence};
 
-/// Neighbours, at most.
+/// The maximum number of neighbours.
 pub(super) const SLOTS: usize = BUCKET << BUCKETS_BITS;
 
-/// Looks at a slot that changes, at most.
+/// The maximum number of attempts to read a changing slot.
 const LOOKS: usize = 4;
-/// In a slot's `mac`, above its 48 bits: somebody has sent there.
+/// A flag in a slot's `mac`, above the 48 address bits. It means that a sender has used the entry.
 const USED: u64 = 1 << 63;
 
-/// First slot of the bucket in which an address stands.
+/// The first slot of an address's bucket.
 pub(super) fn bucket(ip: Ipv4Addr) -> usize {
     // Fibonacci hashing: neighbouring addresses spread evenly.
     let hash = ip.to_bits().wrapping_mul(0x9e37_79b1) >> (32 - BUCKETS_BITS);
@@ -34,25 +36,25 @@ pub(super) fn bucket(ip: Ipv4Addr) -> usize {
 #[derive(Debug)]
 struct Table {
     slots: Box<[Slot]>,
-    /// Addresses that senders miss; 0 = free.
+    /// Addresses that senders want resolved. 0 marks a free entry.
     asked: [AtomicU32; ASKED],
-    /// Whether one of them is set, so that the writer need not look.
+    /// Whether any entry of `asked` is set, so that the writer need not scan them.
     any_asked: AtomicU32,
 }
 
 #[derive(Debug, Default)]
 struct Slot {
     version: AtomicU32,
-    /// 0 = free: nobody's address.
+    /// 0 marks a free slot.
     ip: AtomicU32,
     mac: AtomicU64,
 }
 
-/// The one that writes.
+/// The only writer of a table.
 #[derive(Debug)]
 pub(super) struct TableWriter(Arc<Table>);
 
-/// What a sending thread sees of the neighbours. Copies see the same.
+/// Read access to the neighbour table, for a sending thread. Clones share the table.
 #[derive(Clone, Debug)]
 pub struct NeighbourReader(Arc<Table>);
 
@@ -69,7 +71,7 @@ impl TableWriter {
         NeighbourReader(Arc::clone(&self.0))
     }
 
-    /// From now on the slot says this. Without use.
+    /// Sets a slot, and clears its used flag.
     pub(super) fn set(&mut self, place: usize, ip: Ipv4Addr, mac: MacAddress) {
         self.0.slots[place].write(ip.to_bits(), mac.to_bits());
     }
@@ -78,7 +80,7 @@ impl TableWriter {
         self.0.slots[place].write(0, 0);
     }
 
-    /// Whether somebody has sent there since this was last asked.
+    /// Returns and clears a slot's used flag.
     pub(super) fn take_use(&mut self, place: usize) -> bool {
         let mac = &self.0.slots[place].mac;
         mac.load(Ordering::Relaxed) & USED != 0
@@ -93,14 +95,14 @@ impl TableWriter {
         self.0.slots[place].mac.fetch_or(USED, Ordering::Relaxed);
     }
 
-    /// Whether senders miss a neighbour.
+    /// Whether senders want an address resolved.
     pub(super) fn is_asked(&self) -> bool {
         self.0.any_asked.load(Ordering::Relaxed) != 0
     }
 
-    /// The neighbours that senders miss, each once.
+    /// Removes and returns the addresses that senders want resolved, each once.
     pub(super) fn take_asked(&mut self) -> [Option<Ipv4Addr>; ASKED] {
-        // Before the slots are read: one that is set behind our back sets it again.
+        // Clear the flag before reading the entries. A concurrent request then sets it again.
         self.0.any_asked.swap(0, Ordering::Acquire);
         core::array::from_fn(|place| {
             let ip = self.0.asked[place].swap(0, Ordering::Relaxed);
@@ -110,7 +112,7 @@ impl TableWriter {
 }
 
 impl NeighbourReader {
-    /// The Ethernet address of a neighbour, if it is known now.
+    /// The MAC address of a neighbour, if it is resolved.
     #[must_use]
     pub fn find(&self, ip: Ipv4Addr) -> Option<MacAddress> {
         let first = bucket(ip);
@@ -118,7 +120,7 @@ impl NeighbourReader {
         slots.iter().find_map(|slot| slot.read(ip.to_bits()))
     }
 
-    /// Asks for a neighbour to be looked for. False when too many are asked for at this moment.
+    /// Requests ARP resolution of an address. Returns false if too many requests are pending.
     #[must_use]
     pub fn ask(&self, ip: Ipv4Addr) -> bool {
         let wanted = ip.to_bits();
@@ -141,7 +143,7 @@ impl Slot {
     fn write(&self, ip: u32, mac: u64) {
         let version = self.version.load(Ordering::Relaxed);
         self.version.store(version.wrapping_add(1), Ordering::Relaxed);
-        // Whoever sees a value written below sees the odd version as well.
+        // A reader that sees a value written below also sees the odd version.
         fence(Ordering::Release);
         self.ip.store(ip, Ordering::Relaxed);
         self.mac.store(mac, Ordering::Relaxed);
@@ -155,11 +157,11 @@ impl Slot {
                 return None;
             }
             let mac = self.mac.load(Ordering::Relaxed);
-            // What was read above is read before the version is read again.
+            // Order the reads above before the second read of the version.
             fence(Ordering::Acquire);
             if version & 1 == 0 && self.version.load(Ordering::Relaxed) == version {
                 if mac & USED == 0 {
-                    // Should the slot be another's by now, that one is taken for used: it is asked once more.
+                    // If the slot has been reused, this marks the new entry as used. That costs one extra ARP request.
                     self.mac.fetch_or(USED, Ordering::Relaxed);
                 }
                 return Some(MacAddress::from_bits(mac));
@@ -182,7 +184,7 @@ mod tests {
         Ipv4Addr::from_bits(0x0a00_0000 + n)
     }
 
-    /// Every octet tells whose it is.
+    /// Every octet identifies the owner.
     fn mac(n: u8) -> MacAddress {
         MacAddress([2, n, n, n, n, n])
     }

@@ -1,6 +1,6 @@
-//! The headers, byte for byte. What they mean is decided where they are used.
+//! The wire layout of the protocol headers. Their users validate the fields.
 //!
-//! Any bytes are a valid value of each; fields are big endian.
+//! Every bit pattern is a valid value of each struct. Fields are big-endian.
 
 use zerocopy::byteorder::network_endian::{U16, U32};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -21,10 +21,10 @@ pub(super) const DO_NOT_FRAGMENT: u16 = 0x4000;
 /// More fragments, or an offset: part of a longer packet.
 pub(super) const FRAGMENT: u16 = 0x3fff;
 
-/// Priority bits of a VLAN tag, above the 12 of its number.
+/// The mask of the 12-bit VLAN ID. The priority bits are above it.
 pub(super) const VLAN_NUMBER: u16 = 0x0fff;
 
-/// The shortest frame of an Ethernet, without its check sequence.
+/// The minimum length of an Ethernet frame, without its check sequence.
 pub(super) const FRAME_MIN: usize = 60;
 
 /// Ethernet II.
@@ -51,7 +51,7 @@ pub(super) struct Ipv4 {
     /// High nibble: version. Low: length of the header in words of 32 bits.
     pub(super) version_len: u8,
     pub(super) service: u8,
-    /// Header and payload; what is behind is padding.
+    /// The length of header and payload. Any further bytes are padding.
     pub(super) len: U16,
     pub(super) identification: U16,
     pub(super) fragment: U16,
@@ -88,7 +88,7 @@ pub(super) struct Arp {
     pub(super) target: U32,
 }
 
-/// ICMP's first words (RFC 792); of an echo, the last two are its number and sequence.
+/// The ICMP header (RFC 792). In an echo message, `rest` holds the identifier and the sequence number.
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct Icmp {
@@ -98,15 +98,15 @@ pub(super) struct Icmp {
     pub(super) rest: U32,
 }
 
-/// IGMPv1 and v2 (RFC 1112, RFC 2236), and what a query and a report of v3 (RFC 3376) begin with.
+/// An IGMPv1 or v2 message (RFC 1112, RFC 2236), or the start of a v3 query or report (RFC 3376).
 #[derive(Clone, Copy, Debug, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct Igmp {
     pub(super) kind: u8,
-    /// Longest time to an answer, in tenths of a second; v3 codes long ones.
+    /// The maximum response time, in tenths of a second. Version 3 encodes large values differently.
     pub(super) max_response: u8,
     pub(super) checksum: U16,
-    /// In a report of v3: nothing, and the number of records.
+    /// In a v3 report, a reserved field followed by the number of records.
     pub(super) group: U32,
 }
 

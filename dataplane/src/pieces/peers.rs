@@ -1,9 +1,11 @@
-//! Who takes pieces. A sender whose interface does not carry a datagram whole asks where it sends it, and lets the kernel make IP fragments of
-//! what goes there until it is answered.
+//! Tracks which peers accept application-level fragments. A sender probes the destination of a datagram that exceeds
+//! its interface's MTU. Until the reply arrives, it lets the kernel create IP fragments.
 //!
 //! Invariants:
-//! - Q1. Who said nothing for a while is asked again, and then gets fragments: a program of an older version may have come in its place.
-//! - Q2. Nobody is asked more than once a second. Question and answer are equally long, so that a forged address gains nothing.
+//! - Q1. A confirmation expires unless a later probe renews it. The peer then gets IP fragments again, because an older
+//!   version may now run at its address.
+//! - Q2. A peer is probed at most once per second. A probe and its reply have the same length, so a forged source
+//!   address gains no amplification.
 
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
@@ -11,27 +13,27 @@ use super::{HEAD_LEN, MARK};
 use crate::backend::Instant;
 use crate::heard::Heard;
 
-/// Seconds after which one is asked again, and after which it counts as unknown.
+/// The seconds after which a peer is probed again, and after which its confirmation expires.
 const ASK_AGAIN: u64 = 20;
 const FORGET: u64 = 60;
 
-/// In the place of the number of pieces.
+/// These values replace the count and index of a fragment header.
 const QUESTION: [u8; 2] = [0, 0];
 const ANSWER: [u8; 2] = [0, 1];
 
-/// A question or an answer: a piece's header, with the address that the question went to for a number and a length.
+/// A probe or its reply. It is a fragment header in which the probed address replaces the number and the length.
 pub(crate) type Letter = [u8; HEAD_LEN];
 
-/// Shared by the threads that send from one address: who was asked, and who said that it takes pieces.
+/// The peers that were probed or have confirmed support. The threads that send from one address share it.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers(Heard);
 
-/// How to send something long.
+/// How to send a long datagram.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Way {
-    /// They take pieces.
+    /// Whether the destination accepts fragments.
     pub(crate) pieces: bool,
-    /// To be sent before it.
+    /// A probe to send first.
     pub(crate) question: Option<Letter>,
 }
 
@@ -40,7 +42,7 @@ impl Peers {
         Self(Heard::new())
     }
 
-    /// To `to`, a member or a group.
+    /// Decides how to send to `to`, which is a member or a multicast group.
     pub(crate) fn way(&self, now: Instant, to: SocketAddr) -> Way {
         let SocketAddr::V4(to) = to else { return Way { pieces: false, question: None } };
         let (pieces, asks) = match self.0.of(now, to) {
@@ -54,7 +56,7 @@ impl Peers {
         Way { pieces, question: asks.then(|| letter(to, QUESTION)) }
     }
 
-    /// Takes a question or an answer; gives what is to be answered.
+    /// Handles a probe or a reply. Returns the reply to send, if any.
     pub(super) fn take(&self, now: Instant, bytes: &[u8]) -> Option<Letter> {
         let letter: Letter = bytes.try_into().ok()?;
         let [.., a, b, c, d, e, f, zero, which] = letter;

@@ -1,27 +1,27 @@
-//! What happened on the network: a running hash of everything, and the last events for a human.
+//! The network's event log: a running hash of all events, and the most recent events for debugging.
 
 use std::collections::VecDeque;
 
 use super::network::EndpointId;
 use crate::backend::Instant;
 
-/// Leading bytes of a packet that an event shows.
+/// The number of leading payload bytes that an event stores.
 const SHOWN: usize = 24;
 
-/// One thing that happened to one copy of a packet.
+/// An event for one copy of a packet.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Event {
-    /// Virtual time at which it was sent.
+    /// The virtual time of the event.
     pub at: Instant,
-    /// Who sent it.
+    /// The sender.
     pub from: EndpointId,
-    /// For whom this copy was; none where the packet had no destination.
+    /// The receiver of this copy, or `None` if the packet had no destination.
     pub to: Option<EndpointId>,
     /// What happened.
     pub fate: Fate,
     /// Length of the payload, in bytes.
     pub len: usize,
-    /// The payload's first bytes, zeroes behind.
+    /// The first bytes of the payload, padded with zeros.
     pub start: [u8; SHOWN],
 }
 
@@ -29,19 +29,19 @@ pub struct Event {
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 #[repr(u8)]
 pub enum Fate {
-    /// It is under way.
+    /// It was sent, and is in flight.
     Sent,
-    /// It is under way a second time.
+    /// A duplicate of it is in flight.
     Duplicated,
-    /// The weather lost it.
+    /// Random loss dropped it.
     Lost,
-    /// A partition, or a deaf member, stopped it.
+    /// A partition blocked it, or the member's multicast reception is disabled.
     Blocked,
-    /// Nobody has the address, or it is in no group.
+    /// No endpoint has the address or is a member of the group.
     Unroutable,
     /// The inbox was full.
     Overflowed,
-    /// It was handed to the endpoint.
+    /// It was delivered to the endpoint.
     Delivered,
 }
 

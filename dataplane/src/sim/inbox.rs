@@ -1,4 +1,4 @@
-//! An endpoint, and the packets that wait there.
+//! Endpoints and their receive queues.
 
 use core::net::SocketAddr;
 use std::collections::VecDeque;
@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::network::EndpointId;
 use crate::backend::{Arrival, ArrivedAt, BackendCounters, Instant};
 
-/// One copy of a packet, under way or delivered.
+/// One copy of a packet, in flight or delivered.
 #[derive(Clone, Debug)]
 pub(super) struct Packet {
     pub(super) sender: EndpointId,
@@ -14,7 +14,7 @@ pub(super) struct Packet {
     pub(super) at: ArrivedAt,
     pub(super) to: EndpointId,
     pub(super) due: Instant,
-    /// Sending order: unique.
+    /// A unique number in sending order.
     pub(super) number: u64,
     pub(super) bytes: Vec<u8>,
 }
@@ -25,9 +25,9 @@ pub(super) struct Endpoint {
     pub(super) own: SocketAddr,
     /// Group addresses that it is a member of, in the order of [`ArrivedAt::Group`].
     pub(super) groups: Vec<SocketAddr>,
-    /// Does not read: what is due waits.
+    /// The endpoint does not read, so packets stay in its inbox.
     pub(super) paused: bool,
-    /// Hears no multicast.
+    /// The endpoint receives no multicast.
     pub(super) deaf: bool,
     /// Due and not yet read, oldest first.
     pub(super) inbox: VecDeque<Packet>,
@@ -40,7 +40,7 @@ impl Packet {
         Arrival { from: self.from, to: self.at, not_before: self.due, bytes: &self.bytes }
     }
 
-    /// Earlier first; equal times in the order of sending (S2).
+    /// Orders by due time, and then by sending order (S2).
     pub(super) fn order(&self) -> (Instant, u64) {
         (self.due, self.number)
     }
@@ -61,7 +61,7 @@ impl PartialOrd for Packet {
 }
 
 impl Ord for Packet {
-    /// The greatest is the next one due: what a [`std::collections::BinaryHeap`] gives first.
+    /// Reversed, so that a [`std::collections::BinaryHeap`] returns the earliest packet first.
     fn cmp(&self, other: &Self) -> core::cmp::Ordering {
         other.order().cmp(&self.order())
     }
@@ -80,7 +80,7 @@ impl Endpoint {
         }
     }
 
-    /// Where a packet to `group` arrives here; none when it is no member.
+    /// The index of `group` at this endpoint, or `None` if it is not a member.
     pub(super) fn membership(&self, group: SocketAddr) -> Option<ArrivedAt> {
         (0_u8..)
             .zip(&self.groups)

@@ -1,11 +1,10 @@
-//! A network in memory: virtual time, every fault drawn from one seed.
+//! An in-memory network with virtual time. One seed determines all faults.
 //!
-//! A test owns a [`SimNetwork`], tells it the time, and chooses how its nodes get their packets:
+//! A test owns a [`SimNetwork`] and controls its time. Nodes get their packets in one of two ways:
 //!
-//! - *stepped*: it takes what is due with [`SimNetwork::pop_due`] and feeds each node itself;
-//! - *as a back end*: nodes run on [`SimQueue`]s, the same code as on the other back ends, and the test only moves the
-//!   time with [`SimNetwork::advance_to`].
-//!
+//! - *Stepped*: the test takes each due packet with [`SimNetwork::pop_due`], and passes it to the node.
+//! - *As a back end*: the nodes run their normal code on [`SimQueue`]s, and the test only advances the time with
+//!   [`SimNetwork::advance_to`].
 //! ```
 //! use core::time::Duration;
 //! use dataplane::sim::{SimNetwork, Weather};
@@ -20,11 +19,11 @@
 //! ```
 //!
 //! Invariants:
-//! - S1. What happens follows from the seed and the calls alone: no clock, no address of memory, no iteration over an
-//!   unordered table. [`SimNetwork::trace`] is equal for equal runs.
-//! - S2. Packets are delivered in the order of their due times, equal ones in the order of sending.
-//! - S3. Each copy of a packet that was sent is lost, dropped, delivered, or still under way, and counted so.
-//! - S4. Memory is bounded by the packets under way and the inboxes; buffers are used again.
+//! - S1. A run depends only on the seed and the calls. It uses no real clock, memory address or hash table order. Equal
+//!   runs have the same [`SimNetwork::trace`].
+//! - S2. Packets are delivered by due time, and in sending order if those are equal.
+//! - S3. Each copy of a sent packet is counted as lost, dropped, delivered or in flight.
+//! - S4. Memory is bounded by the packets in flight and the inboxes. Buffers are reused.
 
 mod capture;
 mod inbox;

@@ -1,4 +1,4 @@
-//! The network itself: who is there, what is under way, what goes wrong.
+//! The simulated network: its endpoints, packets in flight and faults.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -11,17 +11,17 @@ use super::random::Random;
 use super::weather::Weather;
 use crate::backend::{Arrival, ArrivedAt, BackendCounters, Instant};
 
-/// Endpoints that share a network in memory; see [`super`].
+/// An in-memory network. See the [module documentation](super).
 #[derive(Clone, Debug)]
 pub struct SimNetwork {
     random: Random,
     weather: Weather,
-    /// Longest time between two copies of a packet at one endpoint; none: each has its own delay.
+    /// The maximum time between a packet and its duplicate. With `None`, their delays are independent.
     copies_within: Option<Duration>,
     now: Instant,
     endpoints: Vec<Endpoint>,
     by_address: BTreeMap<SocketAddr, EndpointId>,
-    /// Directed pairs between which nothing passes.
+    /// The directed links that drop all packets.
     blocked: BTreeSet<(EndpointId, EndpointId)>,
     under_way: BinaryHeap<Packet>,
     next_number: u64,
@@ -30,39 +30,39 @@ pub struct SimNetwork {
     counters: SimCounters,
 }
 
-/// Names an endpoint of one [`SimNetwork`].
+/// Identifies an endpoint of one [`SimNetwork`].
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct EndpointId(usize);
 
-/// A packet that is an endpoint's now. Give it to [`SimNetwork::recycle`] when done.
+/// A delivered packet. Pass it to [`SimNetwork::recycle`] after use.
 #[derive(Debug)]
 pub struct Delivery {
-    /// Whose it is.
+    /// The receiver.
     pub to: EndpointId,
     packet: Packet,
 }
 
-/// Copies of packets, by what became of them. `sent + duplicated = delivered + overflowed + under way`.
+/// Counts of packet copies by outcome. `sent + duplicated = delivered + overflowed + in flight`.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct SimCounters {
-    /// Put under way: one for each member of a group.
+    /// Copies sent. A multicast counts once per member.
     pub sent: u64,
-    /// Put under way a second time.
+    /// Duplicates created.
     pub duplicated: u64,
-    /// Lost by the weather.
+    /// Dropped by random loss.
     pub lost: u64,
-    /// Stopped by a partition or a deaf member.
+    /// Dropped by a partition, or because a member's multicast reception is disabled.
     pub blocked: u64,
     /// Without a destination.
     pub unroutable: u64,
     /// Dropped at a full inbox.
     pub overflowed: u64,
-    /// Handed to endpoints.
+    /// Delivered to endpoints.
     pub delivered: u64,
 }
 
 impl EndpointId {
-    /// Its place, in the order of [`SimNetwork::add_endpoint`].
+    /// The endpoint's index, in the order of [`SimNetwork::add_endpoint`].
     #[must_use]
     pub fn place(self) -> usize {
         self.0
@@ -70,7 +70,7 @@ impl EndpointId {
 }
 
 impl Delivery {
-    /// The packet, as a back end hands it up. `not_before` is when it arrived, exactly.
+    /// The packet as a back end would deliver it. `not_before` is its exact arrival time.
     #[must_use]
     pub fn arrival(&self) -> Arrival<'_> {
         self.packet.arrival()
@@ -78,11 +78,11 @@ impl Delivery {
 }
 
 impl SimNetwork {
-    /// An empty network at time zero.
+    /// Creates an empty network at time zero.
     ///
     /// # Panics
     ///
-    /// If the weather is not possible: a probability above a million parts, or the least delay above the most.
+    /// Panics if a probability in `weather` exceeds one million ppm, or its minimum delay exceeds its maximum.
     #[must_use]
     pub fn new(seed: u64, weather: Weather) -> Self {
         weather.assert_possible();
@@ -102,11 +102,11 @@ impl SimNetwork {
         }
     }
 
-    /// A new endpoint with an address of its own, a member of `groups` (at most 256).
+    /// Adds an endpoint with the address `own` that is a member of `groups` (at most 256).
     ///
     /// # Panics
     ///
-    /// If the address is taken.
+    /// Panics if the address is in use.
     pub fn add_endpoint(&mut self, own: SocketAddr, groups: &[SocketAddr]) -> EndpointId {
         let id = EndpointId(self.endpoints.len());
         assert!(self.by_address.insert(own, id).is_none(), "{own} is taken");
@@ -114,22 +114,22 @@ impl SimNetwork {
         id
     }
 
-    /// A packet leaves `from` at `now`, for an endpoint's own address or for every member of a group. A sender that is a
-    /// member hears itself.
+    /// Sends a packet at `now` to an endpoint, or to every member of a group. A sender that is a member also receives
+    /// it.
     ///
     /// # Panics
     ///
-    /// If `now` lies before a time told earlier.
+    /// Panics if `now` is earlier than the network's time.
     pub fn send(&mut self, now: Instant, from: EndpointId, to: SocketAddr, bytes: &[u8]) {
         let own = self.endpoints[from.0].own;
         self.send_as(now, (from, own), to, bytes);
     }
 
-    /// As [`Self::send`], with somebody else's address for the sender's, as a switch passes packets on.
+    /// Like [`Self::send`], but with another source address, as when a switch forwards a packet.
     ///
     /// # Panics
     ///
-    /// If `now` lies before a time told earlier.
+    /// Panics if `now` is earlier than the network's time.
     pub fn send_as(
         &mut self,
         now: Instant,
@@ -156,11 +156,11 @@ impl SimNetwork {
         }
     }
 
-    /// The next packet that an endpoint gets, in the order of due times, if it is due by `now`.
+    /// Advances to `now`, and removes the earliest packet that is due at any running endpoint.
     ///
     /// # Panics
     ///
-    /// If `now` lies before a time told earlier.
+    /// Panics if `now` is earlier than the network's time.
     pub fn pop_due(&mut self, now: Instant) -> Option<Delivery> {
         self.advance_to(now);
         let waiting = |endpoint: &Endpoint| endpoint.waiting();
@@ -169,7 +169,7 @@ impl SimNetwork {
         self.pop_waiting(EndpointId(to))
     }
 
-    /// The oldest packet that waits at one endpoint, due by the time last told.
+    /// Removes the oldest packet from one endpoint's inbox, without advancing the time.
     pub fn pop_waiting(&mut self, to: EndpointId) -> Option<Delivery> {
         let endpoint = &mut self.endpoints[to.0];
         endpoint.waiting()?;
@@ -180,8 +180,8 @@ impl SimNetwork {
         Some(Delivery { to, packet })
     }
 
-    /// When [`Self::pop_due`] next has something; none when nothing waits and nothing is under way. A packet for a
-    /// paused endpoint counts while it is under way.
+    /// The due time of the next packet for [`Self::pop_due`], or `None` if no packet is queued or in flight. A packet
+    /// for a paused endpoint counts only while it is in flight.
     #[must_use]
     pub fn next_due(&self) -> Option<Instant> {
         let waiting = self.endpoints.iter().filter_map(|e| e.waiting()).map(|(due, _)| due).min();
@@ -189,11 +189,11 @@ impl SimNetwork {
         waiting.into_iter().chain(under_way).min()
     }
 
-    /// Time passes: what is due by `now` goes to the inboxes.
+    /// Advances the time to `now`, and moves the packets that are due into the inboxes.
     ///
     /// # Panics
     ///
-    /// If `now` lies before a time told earlier.
+    /// Panics if `now` is earlier than the network's time.
     pub fn advance_to(&mut self, now: Instant) {
         self.tell(now);
         while self.under_way.peek().is_some_and(|packet| packet.due <= now) {
@@ -211,39 +211,39 @@ impl SimNetwork {
         }
     }
 
-    /// Takes a packet's buffer back.
+    /// Returns a packet's buffer for reuse.
     pub fn recycle(&mut self, delivery: Delivery) {
         self.spare.push(delivery.packet.bytes);
     }
 
-    /// The time last told.
+    /// The network's virtual time.
     #[must_use]
     pub fn now(&self) -> Instant {
         self.now
     }
 
-    /// From now on a packet that arrives twice does so within this; zero: none does.
+    /// Limits the time between a packet and its duplicate from now on. Zero disables duplicates.
     pub fn set_copies_within(&mut self, within: Duration) {
         self.copies_within = Some(within);
     }
 
-    /// From now on; packets under way keep their delays.
+    /// Changes the fault model. Packets in flight keep their delays.
     ///
     /// # Panics
     ///
-    /// If the weather is not possible, as at [`Self::new`].
+    /// Panics if `weather` is invalid, as [`Self::new`] does.
     pub fn set_weather(&mut self, weather: Weather) {
         weather.assert_possible();
         self.weather = weather;
     }
 
-    /// Nothing sent from now on passes between two endpoints, in either direction; multicast neither.
+    /// Drops all packets sent from now on between two endpoints, in both directions, including multicast.
     pub fn partition(&mut self, a: EndpointId, b: EndpointId) {
         self.block(a, b);
         self.block(b, a);
     }
 
-    /// Nothing sent from now on passes from one endpoint to the other; multicast neither.
+    /// Drops all packets sent from now on by `from` to `to`, including multicast.
     pub fn block(&mut self, from: EndpointId, to: EndpointId) {
         self.blocked.insert((from, to));
     }
@@ -255,12 +255,12 @@ impl SimNetwork {
         }
     }
 
-    /// A member that hears no multicast sent from now on, or hears it again.
+    /// Disables or enables a member's reception of multicast packets that are sent from now on.
     pub fn set_deaf(&mut self, member: EndpointId, deaf: bool) {
         self.endpoints[member.0].deaf = deaf;
     }
 
-    /// Ends every partition and deafness. Pauses last until they are ended.
+    /// Removes all partitions, and enables multicast reception everywhere. Paused endpoints stay paused.
     pub fn heal(&mut self) {
         self.blocked.clear();
         for endpoint in &mut self.endpoints {
@@ -268,17 +268,17 @@ impl SimNetwork {
         }
     }
 
-    /// An endpoint stops reading, or reads again: what came meanwhile waited in its inbox, with its true arrival times.
+    /// Pauses or resumes an endpoint. Packets wait in its inbox during the pause, and keep their arrival times.
     pub fn set_paused(&mut self, endpoint: EndpointId, paused: bool) {
         self.endpoints[endpoint.0].paused = paused;
     }
 
-    /// How many packets wait at an endpoint before further ones are dropped (4,096 at first).
+    /// Sets the capacity of an endpoint's inbox. Further packets are dropped. The default is 4,096.
     pub fn set_inbox_max(&mut self, endpoint: EndpointId, packets: usize) {
         self.endpoints[endpoint.0].inbox_max = packets;
     }
 
-    /// What waited at an endpoint is gone: its process died, and another life begins at the same address.
+    /// Drops the packets in an endpoint's inbox, as when its process restarts at the same address.
     pub fn clear_inbox(&mut self, endpoint: EndpointId) {
         let dropped = core::mem::take(&mut self.endpoints[endpoint.0].inbox);
         self.counters.overflowed += dropped.len() as u64;
@@ -303,13 +303,13 @@ impl SimNetwork {
         self.counters
     }
 
-    /// Packets sent and neither delivered nor dropped: under way, or in an inbox.
+    /// The number of packets that are in flight or in an inbox.
     #[must_use]
     pub fn undelivered(&self) -> usize {
         self.under_way.len() + self.endpoints.iter().map(|e| e.inbox.len()).sum::<usize>()
     }
 
-    /// Hash of everything that happened: equal for equal runs (S1).
+    /// A hash of all events. Equal runs have equal hashes (S1).
     #[must_use]
     pub fn trace(&self) -> u64 {
         self.capture.hash()
@@ -330,7 +330,7 @@ impl SimNetwork {
         self.now = now;
     }
 
-    /// One destination's copy; the same numbers are drawn whether it is blocked or not.
+    /// Sends one destination's copy. It draws the same random numbers whether or not the link is blocked.
     fn send_copy(
         &mut self,
         (from, address): (EndpointId, SocketAddr),
@@ -360,7 +360,7 @@ impl SimNetwork {
             self.counters.sent += u64::from(fate == Fate::Sent);
             self.counters.duplicated += u64::from(fate == Fate::Duplicated);
             self.capture.note(self.now, pair, fate, bytes);
-            // Of one size, so that none grows later, when it holds a longer packet.
+            // All buffers have the maximum size, so that reuse for a longer packet does not reallocate.
             let spare = self.spare.pop();
             let mut buffer = spare.unwrap_or_else(|| Vec::with_capacity(PACKET_MAX));
             buffer.clear();

@@ -1,4 +1,4 @@
-//! A thread's queue on a simulated network: the same driver code runs on it as on the other back ends.
+//! A thread's queue on a simulated network. The same event loop runs on it as on the other back ends.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -7,19 +7,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::network::{EndpointId, SimNetwork};
 use crate::backend::{Arrival, BackendCounters, Instant, Queue};
 
-/// Packets of one call of [`Queue::receive`].
+/// The maximum number of packets per call of [`Queue::receive`].
 const BURST: usize = 32;
 
-/// The longest packet that is taken, in bytes, as in [`crate::udp`].
+/// The maximum packet size in bytes, as in [`crate::udp`].
 pub(super) const PACKET_MAX: usize = 2_048;
 
-/// One endpoint's queue. Its clock is the network's; it never waits.
+/// One endpoint's queue. It uses the network's virtual time, and never blocks.
 #[derive(Debug)]
 pub struct SimQueue {
     network: Arc<Mutex<SimNetwork>>,
     endpoint: EndpointId,
     receives: bool,
-    /// Taken and not yet flushed: destination and end of its bytes in `bytes`.
+    /// The packets that wait for the flush: the destination, and the end offset in `bytes`.
     packets: Vec<(SocketAddr, usize)>,
     bytes: Vec<u8>,
     received: u64,
@@ -43,7 +43,7 @@ impl SimQueue {
         }
     }
 
-    /// A second queue that sends from the same address, for another thread; it receives nothing.
+    /// Creates a transmit-only queue for another thread, with the same source address.
     #[must_use]
     pub fn transmit_queue(&self) -> Self {
         Self { receives: false, ..Self::new(&self.network, self.endpoint) }
@@ -64,7 +64,7 @@ impl Queue for SimQueue {
             return 0;
         }
         for count in 0..BURST {
-            // Not locked while `take` runs: it may use the network.
+            // The lock is released while `take` runs, because it may use the network.
             let Some(delivery) = self.network().pop_waiting(self.endpoint) else { return count };
             take(delivery.arrival());
             self.received += 1;
@@ -97,7 +97,7 @@ impl Queue for SimQueue {
         self.bytes.clear();
     }
 
-    /// Returns at once: here the test moves the time.
+    /// Returns at once, because the test controls the time.
     fn wait(&mut self, _for_at_most: Duration) {}
 
     fn counters(&self) -> BackendCounters {
@@ -111,7 +111,7 @@ impl Queue for SimQueue {
     }
 }
 
-/// A panic elsewhere leaves the network as it was between two packets: still good.
+/// Ignores poisoning. A panic elsewhere happens between two packets, so the network stays consistent.
 fn lock(network: &Mutex<SimNetwork>) -> MutexGuard<'_, SimNetwork> {
     network.lock().unwrap_or_else(PoisonError::into_inner)
 }

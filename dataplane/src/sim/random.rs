@@ -1,17 +1,17 @@
-//! Random numbers that a seed decides (SplitMix64: Steele, Lea and Flood, OOPSLA 2014).
+//! Seeded pseudo-random numbers (SplitMix64: Steele, Lea and Flood, OOPSLA 2014).
 
-/// A generator; clones go on alike.
+/// A generator. A clone continues with the same sequence.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// Equal seeds go on alike.
+    /// Equal seeds give equal sequences.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Any of the 2^64 numbers.
+    /// The next 64-bit number.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -27,8 +27,8 @@ impl Random {
         }
     }
 
-    /// True in `parts` of a million cases. Draws one number in any case, so that a run with another probability differs
-    /// by its outcomes only.
+    /// Returns true with a probability of `parts` per million. It always draws one number, so changing a probability
+    /// does not shift the sequence.
     pub(crate) fn chance(&mut self, parts: u32) -> bool {
         self.draw() % 1_000_000 < u64::from(parts)
     }

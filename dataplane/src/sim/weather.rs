@@ -1,29 +1,29 @@
-//! What the network does to packets.
+//! The fault model of the simulated network.
 
 use core::time::Duration;
 
 use super::random::Random;
 
-/// Probabilities (parts per million) and delays. Each copy of a packet, each member's of a multicast too, meets them on
-/// its own.
+/// A fault model: probabilities in parts per million, and delays. They apply independently to each copy of a packet,
+/// including each member's copy of a multicast.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Weather {
-    /// Copies that get lost.
+    /// The probability of loss.
     pub loss_ppm: u32,
-    /// Copies that arrive twice, each with its own delay.
+    /// The probability of duplication. The duplicate has its own delay.
     pub duplicate_ppm: u32,
-    /// Least time under way.
+    /// The minimum delay.
     pub delay_min: Duration,
-    /// Most time under way, drawn evenly; what lies between it and the least is what packets can overtake each other by.
+    /// The maximum delay. Delays are uniformly distributed, so packets can be reordered within this range.
     pub delay_max: Duration,
-    /// Copies that are late on top of that.
+    /// The probability of an additional delay.
     pub late_ppm: u32,
-    /// By how much at most, drawn evenly.
+    /// The maximum additional delay, which is uniformly distributed.
     pub late_max: Duration,
 }
 
 impl Weather {
-    /// Nothing is lost; every packet takes 10 µs; order is kept.
+    /// No loss or reordering. Every packet takes 10 µs.
     pub const CALM: Self = Self {
         loss_ppm: 0,
         duplicate_ppm: 0,
@@ -33,7 +33,7 @@ impl Weather {
         late_max: Duration::ZERO,
     };
 
-    /// 2 % lost, 2 % twice, 5 to 100 µs under way, 1 % up to 5 ms late.
+    /// 2 % loss, 2 % duplicates and a delay of 5 to 100 µs. 1 % of packets take up to 5 ms longer.
     pub const ROUGH: Self = Self {
         loss_ppm: 20_000,
         duplicate_ppm: 20_000,
@@ -43,7 +43,7 @@ impl Weather {
         late_max: Duration::from_millis(5),
     };
 
-    /// 10 % lost, 10 % twice, 5 µs to 1 ms under way, 5 % up to 50 ms late.
+    /// 10 % loss, 10 % duplicates and a delay of 5 µs to 1 ms. 5 % of packets take up to 50 ms longer.
     pub const STORM: Self = Self {
         loss_ppm: 100_000,
         duplicate_ppm: 100_000,
@@ -53,16 +53,15 @@ impl Weather {
         late_max: Duration::from_millis(50),
     };
 
-    /// # Panics
-    ///
-    /// If a probability is above a million parts, or the least delay above the most: the test's mistake.
+    /// Panics if a probability exceeds one million ppm, or the minimum delay exceeds the maximum. That is a bug in the
+    /// test.
     pub(super) fn assert_possible(&self) {
         let probabilities = [self.loss_ppm, self.duplicate_ppm, self.late_ppm];
         assert!(probabilities.iter().all(|&ppm| ppm <= 1_000_000), "{self:?}");
         assert!(self.delay_min <= self.delay_max, "{self:?}");
     }
 
-    /// The delays of the copies that arrive of one: none, one or two.
+    /// The delays of a packet's zero, one or two arriving copies.
     pub(super) fn copies(&self, random: &mut Random) -> [Option<Duration>; 2] {
         if random.chance(self.loss_ppm) {
             return [None, None];

@@ -1,12 +1,15 @@
-//! One system call for many destinations: a program on the interface's way out makes the copies (`copies.bpf.c`).
+//! Sends a datagram to many destinations with one system call. A tc egress program makes the copies (`copies.bpf.c`).
 //!
-//! The datagram goes to its first destination as any other, with a mark. Before that the others are listed in shared memory, each with
-//! the Ethernet address of its next hop. The program tells that of every marked datagram, so routes and ARP stay the kernel's.
+//! The sender first lists the other destinations in shared memory, each with the MAC address of its next hop. It then
+//! sends the datagram to the first destination, with a mark. The program reports the next hop of every marked datagram,
+//! so the kernel remains in charge of routing and ARP.
 //!
 //! Invariants:
-//! - C1. A copy is made for whom a datagram at least as long has left by this interface, whole and under its own addresses, within
-//!   [`FRESH`]. Who moved, is on this host, or is behind another interface, a NAT or a rule of the firewall gets datagrams of its own.
-//! - C2. Copies that the program has not taken on when the call returns are sent one by one: none is lost, and none made twice.
+//! - C1. A destination gets a copy only if, within [`FRESH`], a datagram for it that was at least as long left through
+//!   this interface, unfragmented and with unchanged addresses. A destination gets separate datagrams if it has moved,
+//!   is on this host, or is behind another interface, a NAT or a firewall rule.
+//! - C2. If the program has not accepted the copies when the system call returns, they are sent individually. No copy
+//!   is lost or made twice.
 
 use core::net::SocketAddr;
 use core::sync::atomic::Ordering::{AcqRel, Relaxed, Release};
@@ -24,19 +27,20 @@ use crate::backend::Instant;
 use crate::bpf::{Hook, Object, Program, include_bytes_aligned, word_of};
 use crate::clock::Clock;
 
-/// Destinations of one call.
+/// The maximum number of destinations per call.
 pub(super) const DESTINATIONS_MAX: usize = 16;
 
-/// Below an election timeout.
+/// How long an observed route stays valid. This is shorter than an election timeout.
 const FRESH: Duration = Duration::from_millis(100);
 
-/// Payload that every path carries whole.
+/// The payload size that every path carries without fragmentation.
 const SHORT: usize = 548;
 
-/// Marks are this and the 63 above it, in turn: a datagram that has waited for ARP does not pass for a later one.
+/// Marks rotate through this value and the next 63, so that a datagram that waited for ARP is not mistaken for a later
+/// one.
 const MARKS: u32 = 0x40;
 
-// Words of `struct order`.
+// Word offsets in `struct order`.
 const OWN: usize = 0;
 const TICKET: usize = 1;
 const NEXT_HOP: usize = 2;
@@ -51,7 +55,7 @@ static OBJECT: Object = Object {
     words: TO + 2 * (DESTINATIONS_MAX - 1),
 };
 
-/// The program's totals, by name and place in [`Program::shared`].
+/// The program's counters: their names, and their indices in [`Program::shared`].
 pub const COPIES_TOTALS: &[(&str, usize)] = &[("tc_copies", MADE), ("tc_copies_lost", LOST)];
 
 /// The control message `SO_MARK`.
@@ -65,7 +69,7 @@ struct Mark {
     padding: u32,
 }
 
-/// How a datagram was seen to leave (C1).
+/// The observed route to one destination (C1).
 #[derive(Clone, Copy, Debug, Default)]
 struct Way {
     to: u64,
@@ -83,11 +87,12 @@ pub(super) struct Copies {
 }
 
 impl Udp {
-    /// From now on equal datagrams that are sent one after the other pass the kernel as one, and tc makes the copies.
+    /// Enables fan-out in tc. From now on, consecutive datagrams with equal payloads pass through the kernel once, and
+    /// a BPF program makes the copies.
     ///
     /// # Errors
     ///
-    /// What the kernel refused, and what it takes; the queue goes on as before.
+    /// Fails if the kernel refuses the program. The message lists the requirements. The queue then works as before.
     pub fn copy_by_tc(&mut self) -> io::Result<Arc<Program>> {
         let program = Arc::new(Program::attach(&OBJECT, self.own.ip())?);
         program.shared()[OWN].store(word_of(self.own), Relaxed);
@@ -105,7 +110,7 @@ impl Udp {
 }
 
 impl Copies {
-    /// Sends `bytes` where these packets go; those that are still to be sent, one bit each.
+    /// Sends `bytes` to the destinations of `packets`. Returns a bit mask of the packets that must still be sent.
     pub(super) fn send(&mut self, socket: BorrowedFd<'_>, packets: &[Packet], bytes: &[u8]) -> u32 {
         let now = self.clock.now();
         let (mut left, mut listed, mut first) = (0, 0_u32, None);
@@ -132,7 +137,7 @@ impl Copies {
         left | u32::from(!sent) << place | if copied { 0 } else { listed }
     }
 
-    /// Whether the kernel has taken it, and whether the program has.
+    /// Sends a marked datagram. Returns whether the kernel accepted it, and whether the program saw it.
     fn send_marked(
         &mut self,
         socket: BorrowedFd<'_>,
@@ -152,7 +157,7 @@ impl Copies {
             MsgHdr::new().with_addr(&name).with_buffers(&parts).with_control(control.as_bytes());
         let sent = SockRef::from(&socket).sendmsg(&message, libc::MSG_DONTWAIT).is_ok();
         let seen = shared[TICKET].swap(0, AcqRel) == 0;
-        // Its own place, or the one that is oldest.
+        // Use this destination's entry, or else the oldest one.
         let way = self.ways.iter_mut().min_by_key(|way| (way.to != word, way.until));
         match way {
             Some(way) if seen => {

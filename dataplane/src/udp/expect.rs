@@ -1,51 +1,52 @@
-//! Which sockets are worth a system call: what is known of a socket's queue without asking it.
+//! Skips reads of sockets that are known to be empty.
 //!
-//! A driver that sleeps in [`Queue::wait`](crate::backend::Queue::wait) asks each socket after each wait, and again until a
-//! turn finds nothing; with few packets on their way most of these calls come back empty. Two of them need not be made:
-//! the wait itself has told which queues were empty, and a burst that came back short has emptied its own.
+//! An event loop that sleeps in [`Queue::wait`](crate::backend::Queue::wait) reads each socket after each wait, and
+//! repeats that until an iteration finds nothing. Under light load, most of these reads return nothing. Two kinds can
+//! be skipped: the wait has shown which sockets are empty, and a short burst has emptied its socket.
 //!
 //! Invariants:
-//! - E1. A socket is passed over only where it was seen empty, twice at most, and not at all by a driver that does not wait.
-//! - E2. Where packets do come while the driver handles a short burst, the socket is asked again after it, until one such
-//!   question finds nothing.
+//! - E1. A socket is skipped only after it was seen empty, and at most twice. A loop that never waits never skips a
+//!   read.
+//! - E2. If packets arrive while the loop handles a short burst, reads after short bursts resume until one finds
+//!   nothing.
 
 use core::time::Duration;
 
-/// A wait this short did not sleep: the packet had come before it.
+/// A wait that is shorter than this did not sleep, so the packet had already arrived.
 const AT_ONCE: Duration = Duration::from_micros(4);
 
-/// What is known of one socket.
+/// The known state of one socket.
 #[derive(Debug, Default)]
 pub(super) struct Expect {
-    /// How many more times the socket is not asked.
+    /// The number of reads that remain to be skipped.
     passes: u8,
-    /// The driver has just slept, and this socket was not read since.
+    /// The loop has just slept, and has not read this socket since.
     after_wait: bool,
     /// The last read was a short burst.
     emptied: bool,
-    /// Packets come faster than a turn is over (E2).
+    /// Packets arrive faster than the loop iterates (E2).
     hot: bool,
 }
 
 impl Expect {
-    /// Whether the socket is to be asked now.
+    /// Whether to read the socket now.
     pub(super) fn asks(&mut self) -> bool {
         let asks = self.passes == 0;
         self.passes = self.passes.saturating_sub(1);
         asks
     }
 
-    /// A wait of this length ended with news, of this socket or of something else.
+    /// Records a wait that an event ended after `length`. `readable` states whether this socket was ready.
     pub(super) fn waited(&mut self, length: Duration, readable: bool) {
         if readable && self.emptied {
             self.hot = length < AT_ONCE;
         }
-        // The turn that handles the news, and the one that finds nothing more.
+        // Skip the iteration that handles the event, and the one that finds nothing more.
         self.passes = if readable { 0 } else { 2 };
         self.after_wait = readable;
     }
 
-    /// The socket was asked, and gave nothing.
+    /// Records a read that returned nothing.
     pub(super) fn was_empty(&mut self) {
         if self.emptied {
             self.hot = false;
@@ -53,7 +54,7 @@ impl Expect {
         (self.after_wait, self.emptied) = (false, false);
     }
 
-    /// The socket was asked, and gave packets; `short`: fewer than it was asked for.
+    /// Records a read that returned packets. `short` means fewer than were requested.
     pub(super) fn gave(&mut self, short: bool) {
         if short && self.after_wait && !self.hot {
             self.passes = 1;
@@ -109,7 +110,7 @@ mod tests {
         let mut expect = Expect::default();
         expect.waited(LONG, true);
         expect.gave(true);
-        // The next wait was over before it began.
+        // The next wait returned at once.
         assert!(!expect.asks());
         expect.waited(SHORT, true);
         expect.gave(true);
@@ -117,7 +118,7 @@ mod tests {
         expect.gave(true);
         assert!(expect.asks());
         expect.was_empty();
-        // Not any more.
+        // The socket is no longer hot.
         expect.waited(LONG, true);
         expect.gave(true);
         assert!(!expect.asks());

@@ -1,9 +1,9 @@
-//! The only file that calls libc: what the standard library and `socket2` do not offer.
+//! The libc calls of the UDP back end that the standard library and `socket2` do not offer.
 //!
-//! Rules of this file:
-//! - C structs are built for one call, on the stack, from references that outlive the call: no pointer is kept, but those of
-//!   an [`Inbox`] into itself.
-//! - What the kernel writes is read only as far as the kernel says that it wrote.
+//! Safety rules:
+//! - C structs are built on the stack for one call, from references that outlive the call. The only stored pointers are
+//!   those of an [`Inbox`] into itself.
+//! - Memory that the kernel writes is read only up to the length that the kernel reports.
 
 use core::mem::{MaybeUninit, size_of, zeroed};
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -13,59 +13,61 @@ use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-/// Bytes of a packet buffer: the longest datagram that is received or sent.
+/// The size of a packet buffer in bytes. No longer datagram is received or sent.
 pub const PACKET_MAX: usize = 2_048;
 
-/// Packets of one system call.
+/// The maximum number of packets per system call.
 pub(super) use crate::not_before::BURST;
 
 /// The buffer of one packet.
 pub(super) type Buffer = [u8; PACKET_MAX];
 
-/// Room for whatever the kernel gives at a time: a run of packets has no more bytes than the longest datagram.
+/// The size of a receive buffer. A GRO batch is no longer than the longest UDP datagram.
 const RUN_MAX: usize = 1 << 16;
 
-/// What the kernel says of what it put in a buffer: a packet, or a run of packets of one sender, all of one length but the last.
+/// Describes a filled buffer. It holds one packet, or a GRO batch from one sender in which all packets but the last
+/// have the same length.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Received {
-    /// Who sent it.
+    /// The source address.
     pub(super) from: SocketAddr,
-    /// How much of the buffer it fills.
+    /// The number of bytes in the buffer.
     pub(super) len: usize,
-    /// The length of each packet of a run; of one that came alone, `len` at least.
+    /// The segment size of a batch. For a single packet, it is at least `len`.
     pub(super) each: usize,
-    /// When the kernel got it, by the wall clock, if it was asked to say so.
+    /// The kernel's wall-clock receive timestamp, if timestamps are enabled.
     pub(super) stamp: Option<Duration>,
 }
 
-/// What a socket is asked to say of a packet: its times (by software, unused, by hardware), and the length of each of a run.
+/// The payload of `SCM_TIMESTAMPING`: the software timestamp, an unused one, and the hardware timestamp.
 type Times = [libc::timespec; 3];
 #[allow(clippy::cast_possible_truncation, reason = "tens of bytes")]
 const CONTROL: usize = unsafe {
-    // SAFETY: arithmetic.
+    // SAFETY: `CMSG_SPACE` only does arithmetic.
     libc::CMSG_SPACE(size_of::<Times>() as libc::c_uint)
         + libc::CMSG_SPACE(size_of::<libc::c_int>() as libc::c_uint)
 } as usize;
 
-/// Aligned as the headers in it.
+/// A control message buffer, aligned for its headers.
 #[repr(C, align(8))]
 struct Control([u8; CONTROL]);
 
-/// include/uapi/linux/udp.h: runs of packets, sent and received.
+/// From include/uapi/linux/udp.h: GSO for sending, and GRO for receiving.
 const UDP_SEGMENT: libc::c_int = 103;
 const UDP_GRO: libc::c_int = 104;
 
-/// Buffer sizes of a socket that can be asked for.
+/// The socket buffer to resize.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Forced {
     Receive,
     Send,
 }
 
-/// Memory for one burst: packets, and what the kernel is told of it, which is the same for every call.
+/// The buffers and message headers for receiving one burst. Every call reuses them.
 #[derive(Debug)]
 pub(super) struct Inbox {
-    /// From `alloc`, ours alone until we are dropped. No reference to the whole is ever made: its parts point at each other.
+    /// Allocated with `alloc` and owned exclusively. The struct is self-referential, so no reference to all of it is
+    /// ever created.
     slots: NonNull<Slots>,
 }
 
@@ -74,11 +76,11 @@ struct Slots {
     parts: [libc::iovec; BURST],
     messages: [libc::mmsghdr; BURST],
     controls: [Control; BURST],
-    /// Of pages that the kernel gives when they are first written to.
+    /// The kernel backs these pages only when they are first written.
     buffers: [[u8; RUN_MAX]; BURST],
 }
 
-// SAFETY: the pointers in `Slots` lead into `Slots`, which belongs to one `Inbox` as a box would.
+// SAFETY: the pointers in `Slots` point into `Slots`, which the `Inbox` owns as a `Box` would.
 unsafe impl Send for Inbox {}
 
 impl Inbox {
@@ -89,8 +91,8 @@ impl Inbox {
         let Some(slots) = NonNull::new(memory.cast::<Slots>()) else { handle_alloc_error(layout) };
         let at = slots.as_ptr();
         for place in 0..BURST {
-            // SAFETY: `at` has room for a `Slots`, zeroed, which is a value of it: plain C structs of integers and pointers,
-            // and bytes. `place` is below the lengths of its arrays, and no reference to any of it exists.
+            // SAFETY: `at` points to a zeroed `Slots`. That is a valid value, because it contains only integers,
+            // pointers and bytes. `place` is within its arrays, and no reference to any part of it exists.
             unsafe {
                 let part = &raw mut (*at).parts[place];
                 (*part).iov_base = (&raw mut (*at).buffers[place]).cast();
@@ -107,10 +109,10 @@ impl Inbox {
         Self { slots }
     }
 
-    /// Reads up to [`BURST`] packets, or runs of them, without waiting; `received[i]` describes what is in buffer `i`.
+    /// Reads up to [`BURST`] packets or batches without waiting. `received[i]` describes buffer `i`.
     ///
-    /// Fewer than [`BURST`] means that the queue was seen empty, *or* that an error came after the first packet; then the
-    /// next call answers with that error (net/socket.c, `do_recvmmsg`).
+    /// A result below [`BURST`] means that the queue was empty, *or* that an error occurred after the first packet. In
+    /// the second case, the next call returns that error (net/socket.c, `do_recvmmsg`).
     pub(super) fn receive(
         &mut self,
         socket: BorrowedFd<'_>,
@@ -118,19 +120,19 @@ impl Inbox {
     ) -> io::Result<usize> {
         let at = self.slots.as_ptr();
         let flags = libc::MSG_DONTWAIT;
-        // SAFETY: `messages` has as many elements as we say; each points to a name, a part and a buffer of ours with their
-        // true sizes (`new`; a name's is restored below), and we are borrowed for us alone.
+        // SAFETY: `messages` has `MESSAGES` elements. Each points to our own name, iovec and buffer with their true
+        // sizes, which `new` set and the loop below restores. `self` is borrowed exclusively.
         let count = unsafe {
             let messages = (&raw mut (*at).messages).cast();
             libc::recvmmsg(socket.as_raw_fd(), messages, MESSAGES, flags, null_mut())
         };
         let count = usize::try_from(count).map_err(|_| io::Error::last_os_error())?;
         for (place, received) in received.iter_mut().enumerate().take(count) {
-            // SAFETY: `place` is below BURST; the kernel has written these, and does so no more.
+            // SAFETY: `place` is below `BURST`, and the kernel has finished writing these elements.
             let (name, message) = unsafe { (&(*at).names[place], &mut (*at).messages[place]) };
             let address = Ipv4Addr::from(u32::from_be(name.sin_addr.s_addr));
             let len = usize::try_from(message.msg_len).unwrap_or(RUN_MAX).min(RUN_MAX);
-            // SAFETY: the kernel has written so much to the control buffer as the header says, and the header is as `new` made it.
+            // SAFETY: the kernel has written `msg_controllen` bytes to the control buffer, whose pointer `new` set.
             let (each, stamp) = unsafe { said_of(&message.msg_hdr) };
             let from = SocketAddrV4::new(address, u16::from_be(name.sin_port)).into();
             *received = Received { from, len, each: each.unwrap_or(RUN_MAX), stamp };
@@ -142,7 +144,7 @@ impl Inbox {
 
     /// The buffer of the last burst that `received[place]` describes.
     pub(super) fn buffer(&self, place: usize) -> &[u8; RUN_MAX] {
-        // SAFETY: the index is checked against the array; whatever is there is a value, and nobody writes while we are
+        // SAFETY: the index is bounds-checked, any bytes are valid, and nothing writes the buffer while `self` is
         // borrowed.
         unsafe { &(*self.slots.as_ptr()).buffers[place] }
     }
@@ -150,19 +152,19 @@ impl Inbox {
 
 impl Drop for Inbox {
     fn drop(&mut self) {
-        // SAFETY: allocated by `new` with this layout, and used by nobody else.
+        // SAFETY: `new` allocated the memory with this layout, and it has no other user.
         unsafe { dealloc(self.slots.as_ptr().cast(), Layout::new::<Slots>()) };
     }
 }
 
-/// The length of each packet of a run, and the kernel's stamp, where they were said.
+/// Reads the GRO segment size and the timestamp from the control messages, if present.
 ///
 /// # Safety
 ///
-/// `header` has a control buffer of `msg_controllen` bytes that the kernel has written.
+/// `header` must have a control buffer of `msg_controllen` bytes that the kernel has written.
 unsafe fn said_of(header: &libc::msghdr) -> (Option<usize>, Option<Duration>) {
     let (mut each, mut stamp) = (None, None);
-    // SAFETY: the buffer is whole and aligned, as the caller promises; what a message has is read as far as its own length says.
+    // SAFETY: the caller guarantees a complete and aligned buffer. Each message is read only within its own length.
     unsafe {
         let mut next = libc::CMSG_FIRSTHDR(header);
         while let Some(message) = next.as_ref() {
@@ -191,7 +193,7 @@ unsafe fn said_of(header: &libc::msghdr) -> (Option<usize>, Option<Duration>) {
     (each, stamp)
 }
 
-/// Asks for packets of one sender that came one behind the other, and have one length, to be given as a run (Linux 5.0).
+/// Enables or disables UDP GRO (Linux 5.0). It delivers consecutive packets of one sender and one length as a batch.
 pub(super) fn take_runs(socket: BorrowedFd<'_>, takes: bool) -> io::Result<()> {
     set(socket, (libc::SOL_UDP, UDP_GRO), takes.into())
 }
@@ -215,8 +217,8 @@ fn set(
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Asks for the moment at which the kernel gets each packet. `SO_TIMESTAMPING`, for it gives none where the kernel has none; `SO_TIMESTAMP`
-/// makes one up when the packet is read.
+/// Enables software receive timestamps. `SO_TIMESTAMPING` omits the timestamp if the kernel has none, whereas
+/// `SO_TIMESTAMP` would substitute the time of the read.
 pub(super) fn stamp(socket: BorrowedFd<'_>) -> io::Result<()> {
     let flags = libc::SOF_TIMESTAMPING_RX_SOFTWARE | libc::SOF_TIMESTAMPING_SOFTWARE;
     set(socket, (libc::SOL_SOCKET, libc::SO_TIMESTAMPING), flags.cast_signed())
@@ -227,18 +229,18 @@ pub(super) fn stamp(socket: BorrowedFd<'_>) -> io::Result<()> {
 pub(super) struct Leaving<'a> {
     pub(super) to: SocketAddrV4,
     pub(super) bytes: &'a [u8],
-    /// It leaves in one run with the packet before it: to the same address, and no longer than the first of them, which only the last may
-    /// differ from.
+    /// The packet continues the previous packet's GSO batch. All packets of a batch have the same destination and
+    /// length, except that the last may be shorter.
     pub(super) joins: bool,
 }
 
-/// Sends up to [`BURST`] packets without waiting; returns how many of the first runs the kernel took, at least one. A packet alone is one,
-/// too.
+/// Sends up to [`BURST`] packets without waiting. Returns the number of leading batches that the kernel accepted, which
+/// is at least one. A single packet counts as a batch.
 pub(super) fn send_burst<'a>(
     socket: BorrowedFd<'_>,
     packets: impl Iterator<Item = Leaving<'a>>,
 ) -> io::Result<usize> {
-    // Not filled in beyond the packets that there are, which are few as a rule.
+    // Only the used elements are initialized, because there are usually few packets.
     let mut names = [const { MaybeUninit::<libc::sockaddr_in>::uninit() }; BURST];
     let mut parts = [const { MaybeUninit::<libc::iovec>::uninit() }; BURST];
     let mut messages = [const { MaybeUninit::<libc::mmsghdr>::uninit() }; BURST];
@@ -252,18 +254,19 @@ pub(super) fn send_burst<'a>(
         // SAFETY: as above.
         unsafe { part.write(libc::iovec { iov_base, iov_len }) };
         if joins && count > 0 {
-            // SAFETY: written below, in an earlier turn; its parts are next to each other, and this is the next one.
+            // SAFETY: an earlier iteration initialized this message. Its iovecs are contiguous, and this is the next
+            // one.
             let header = unsafe { &mut messages[count - 1].assume_init_mut().msg_hdr };
             header.msg_iovlen += 1;
             if header.msg_control.is_null() {
-                // SAFETY: the first part of this message was written when it began.
+                // SAFETY: the message's first iovec was written when the message was started.
                 let each = unsafe { (*header.msg_iov).iov_len };
-                // SAFETY: bytes, of which all zero is a value; they live until this function returns.
+                // SAFETY: all zeros is a valid `Control`, and the buffer lives until this function returns.
                 unsafe { say_length(controls[count - 1].write(zeroed()), header, each) };
             }
             continue;
         }
-        // SAFETY: plain C structs of integers and pointers: all zero is a value of each.
+        // SAFETY: all zeros is a valid value for these C structs of integers and pointers.
         let (message, name) =
             unsafe { (messages[count].write(zeroed()), names[count].write(zeroed())) };
         name.sin_family = FAMILY;
@@ -277,20 +280,20 @@ pub(super) fn send_burst<'a>(
     }
     let first = messages.as_mut_ptr().cast();
     let count = libc::c_uint::try_from(count).unwrap_or(MESSAGES);
-    // SAFETY: the first `count` messages are filled in, and point to names, parts, controls and bytes that live until this function
-    // returns, with their true sizes; sending writes to none of them but the messages' own lengths.
+    // SAFETY: the first `count` messages are initialized. They point to names, iovecs, controls and bytes with their
+    // true sizes, which live until this function returns. The kernel writes only the messages' own length fields.
     let sent = unsafe { libc::sendmmsg(socket.as_raw_fd(), first, count, libc::MSG_DONTWAIT) };
     usize::try_from(sent).map_err(|_| io::Error::last_os_error())
 }
 
-/// Has the kernel cut what leaves with `header` into packets of `each` bytes.
+/// Sets `UDP_SEGMENT`, so that the kernel splits the message into packets of `each` bytes.
 ///
 /// # Safety
 ///
-/// `control` lives as long as `header` is used.
+/// `control` must live as long as `header` is used.
 unsafe fn say_length(control: &mut Control, header: &mut libc::msghdr, each: usize) {
     header.msg_control = (&raw mut *control).cast();
-    // SAFETY: `control` has room for a message of two bytes, with its header, and is aligned for it.
+    // SAFETY: `control` is large enough and aligned for a control message with two bytes of data.
     unsafe {
         header.msg_controllen = libc::CMSG_SPACE(2) as usize;
         let message = libc::CMSG_FIRSTHDR(header);
@@ -302,10 +305,11 @@ unsafe fn say_length(control: &mut Control, header: &mut libc::msghdr, each: usi
     }
 }
 
-/// Waits until one of `watched` is ready for `events`, or for `at_most`; returns which, as bits in their order. One that is
-/// not among them was looked at during the call, and had neither what was waited for nor an error.
+/// Waits until one of `watched` is ready for `events`, or until `at_most` has elapsed. At most 64 descriptors are
+/// watched.
 ///
-/// At most 64 are watched. `None` when nothing was learned: a signal ended the wait early.
+/// Returns a bit mask of the ready descriptors. A clear bit means that the descriptor was checked during the call, and
+/// had neither the event nor an error. Returns `None` if a signal interrupted the wait.
 pub(super) fn wait_for<'a>(
     watched: impl Iterator<Item = BorrowedFd<'a>>,
     events: Readiness,
@@ -327,7 +331,7 @@ pub(super) fn wait_for<'a>(
         tv_sec: libc::time_t::try_from(at_most.as_secs()).unwrap_or(libc::time_t::MAX),
         tv_nsec: at_most.subsec_nanos().into(),
     };
-    // SAFETY: `watched` has `count` elements, `timeout` lives until the return, and null is "no signal mask".
+    // SAFETY: `watched` has `count` elements, `timeout` outlives the call, and null means no signal mask.
     let ready =
         unsafe { libc::ppoll(watched.as_mut_ptr(), count, &raw const timeout, core::ptr::null()) };
     let bits =
@@ -335,38 +339,38 @@ pub(super) fn wait_for<'a>(
     (ready >= 0).then(bits)
 }
 
-/// What is waited for.
+/// The event to wait for.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Readiness {
     Readable,
     Writable,
 }
 
-/// A counter that can be waited for: readable while it is above zero.
+/// Creates an eventfd. It is readable while its counter is above zero.
 pub(super) fn event_counter() -> io::Result<OwnedFd> {
-    // SAFETY: no pointer goes in.
+    // SAFETY: the call takes no pointer.
     let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the kernel has just given us this descriptor, and nobody else knows it.
+    // SAFETY: the descriptor is new, and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// Makes an event counter readable.
+/// Makes an eventfd readable.
 pub(super) fn raise(counter: BorrowedFd<'_>) {
-    // SAFETY: no pointer goes in. It can only fail when the counter is full, and then it is readable.
+    // SAFETY: the call takes no pointer. It fails only if the counter is full, and then it is already readable.
     unsafe { libc::eventfd_write(counter.as_raw_fd(), 1) };
 }
 
-/// Makes an event counter unreadable until it is raised again.
+/// Resets an eventfd, so that it is no longer readable.
 pub(super) fn lower(counter: BorrowedFd<'_>) {
     let mut value = 0;
-    // SAFETY: `value` lives until the return. It can only fail when the counter is zero, and then it is unreadable.
+    // SAFETY: `value` outlives the call. It fails only if the counter is zero, and then it is already reset.
     unsafe { libc::eventfd_read(counter.as_raw_fd(), &raw mut value) };
 }
 
-/// Asks for a buffer of `bytes` above the system's limit (`net.core.*mem_max`), which takes CAP_NET_ADMIN.
+/// Sets a buffer size that may exceed the system's limit (`net.core.*mem_max`). This needs CAP_NET_ADMIN.
 pub(super) fn force_buffer(socket: BorrowedFd<'_>, which: Forced, bytes: usize) -> io::Result<()> {
     let option = match which {
         Forced::Receive => libc::SO_RCVBUFFORCE,
@@ -382,7 +386,7 @@ pub(super) fn drops(socket: BorrowedFd<'_>) -> io::Result<u32> {
     const DROPS: usize = 8;
     let mut values = [0_u32; DROPS + 1];
     let mut len = length_of::<[u32; DROPS + 1]>();
-    // SAFETY: the kernel writes at most `len` bytes to `values`, which is so long; both live until the return.
+    // SAFETY: the kernel writes at most `len` bytes, which is the size of `values`. Both outlive the call.
     let result = unsafe {
         libc::getsockopt(
             socket.as_raw_fd(),
@@ -395,7 +399,7 @@ pub(super) fn drops(socket: BorrowedFd<'_>) -> io::Result<u32> {
     if result == 0 { Ok(values[DROPS]) } else { Err(io::Error::last_os_error()) }
 }
 
-/// [`BURST`] and the address family, in the types in which C wants them.
+/// [`BURST`] and the address family, in their C types.
 #[allow(clippy::cast_possible_truncation, reason = "32 and 2 fit every integer")]
 const MESSAGES: libc::c_uint = BURST as libc::c_uint;
 #[allow(clippy::cast_possible_truncation, reason = "32 and 2 fit every integer")]

@@ -1,7 +1,7 @@
-//! Datagrams that the interface does not carry whole.
+//! Sends datagrams that exceed the interface's MTU or the configured maximum.
 //!
-//! In pieces to whoever takes them; of what goes to others the kernel makes IP fragments, unless the configuration says that paths carry none so
-//! long: then all of it leaves in pieces.
+//! Peers that support application-level fragments get those. For other peers, the kernel creates IP fragments. A
+//! datagram above the configured maximum is always split into application-level fragments.
 
 use core::net::SocketAddr;
 use std::os::fd::BorrowedFd;
@@ -11,17 +11,17 @@ use crate::backend::Instant;
 use crate::interface::interface_mtu;
 use crate::pieces::{Cutter, HEADERS, Peers};
 
-/// How one thread sends them.
+/// One thread's state for long datagrams.
 #[derive(Debug)]
 pub(super) struct Long {
-    /// What paths carry, as far as the configuration knows.
+    /// The configured maximum size of a datagram on all paths.
     datagram_max: usize,
     cutter: Cutter,
     pub(super) peers: Peers,
 }
 
 impl Long {
-    /// Through the interface of this name, of which `socket` is to tell the MTU.
+    /// Reads the MTU of the interface `name` through `socket`.
     pub(super) fn new(socket: BorrowedFd<'_>, name: Option<&str>, datagram_max: usize) -> Self {
         let mtu = name.and_then(|name| interface_mtu(socket, name));
         let interface_max = mtu.map_or(usize::MAX, |mtu| mtu.saturating_sub(HEADERS));
@@ -35,13 +35,13 @@ impl Long {
         Self { datagram_max: self.datagram_max, cutter, peers }
     }
 
-    /// Whether a datagram of these two parts is one.
+    /// Whether the datagram that consists of `head` and `tail` must be fragmented.
     #[inline]
     pub(super) fn is(&self, head: &[u8], tail: &[u8]) -> bool {
         self.cutter.cuts(head, tail)
     }
 
-    /// Gives it to the outbox for each of `to`; for how many that went well.
+    /// Queues the datagram for each address in `to`, and returns for how many that succeeded.
     #[cold]
     pub(super) fn send(
         &mut self,

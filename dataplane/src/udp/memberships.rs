@@ -1,15 +1,16 @@
-//! Groups that are heard again after their interface was made anew.
+//! Rejoins multicast groups after their interface was recreated.
 //!
-//! The kernel forgets a membership together with its interface, and says nothing to the socket: a VLAN, a bond or a container's network that
-//! is set up again leaves a process deaf. Whoever has time for it, not the thread that polls, asks for the memberships again now and then;
-//! for one that is in force the kernel refuses that, and does nothing.
+//! The kernel drops a membership together with its interface, and does not notify the socket. After a VLAN, a bond or a
+//! container's network is set up again, the process therefore receives no multicast. A thread other than the polling
+//! one should renew the memberships periodically. The kernel rejects the renewal of an active membership, without side
+//! effects.
 
 use core::net::{Ipv4Addr, SocketAddrV4};
 use std::io;
 
 use socket2::{InterfaceIndexOrAddress, Socket};
 
-/// The memberships of a queue's sockets, for another thread.
+/// A handle with which another thread can renew a queue's multicast memberships.
 #[derive(Debug)]
 pub struct Memberships {
     interface: Ipv4Addr,
@@ -21,11 +22,11 @@ impl Memberships {
         Self { interface, sockets }
     }
 
-    /// Joins each group again that the kernel has forgotten; how many.
+    /// Rejoins the groups that the kernel has dropped, and returns their number.
     ///
     /// # Errors
     ///
-    /// When there is one and it cannot be joined: no interface has the address now.
+    /// Fails if a group cannot be rejoined, for example because no interface has the address.
     pub fn renew(&self) -> io::Result<usize> {
         let interface = InterfaceIndexOrAddress::Address(self.interface);
         let mut renewed = 0;
@@ -34,7 +35,8 @@ impl Memberships {
                 Ok(()) => renewed += 1,
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
                 Err(error) => {
-                    // The socket still counts as a member of the interface that was: one with the same number would be taken for it.
+                    // The socket still has a membership for the old interface. A new interface with the same index
+                    // would be mistaken for it.
                     let _ = socket.leave_multicast_v4_n(group.ip(), &interface);
                     return Err(error);
                 }

@@ -1,10 +1,11 @@
-//! Kernel UDP: the back end that works everywhere.
+//! The kernel UDP back end, which needs no special hardware or privileges.
 //!
-//! One socket is bound to the node's own address; it sends everything, so that all answers leave from there. Each
-//! multicast group has a socket of its own, bound to the group's address, so that a packet's way here is known from the
-//! socket. Packets move in bursts of 32 per system call (`recvmmsg`, `sendmmsg`) and are copied once, between the
-//! kernel's memory and buffers that are taken at the start. Those of one length to one address go through the kernel as one
-//! (`UDP_SEGMENT`, `UDP_GRO`; `udp/runs.rs`).
+//! One socket is bound to the node's address. It sends all packets, so all replies have that source address. Each
+//! multicast group has its own socket, bound to the group's address, so the socket identifies a packet's destination.
+//!
+//! Each system call (`recvmmsg`, `sendmmsg`) moves up to 32 packets. They are copied once, between kernel memory and
+//! preallocated buffers. Packets of the same length to the same address pass through the kernel as one batch
+//! (`UDP_SEGMENT` and `UDP_GRO`, see `udp/runs.rs`).
 //!
 //! ```no_run
 //! use dataplane::backend::Queue;
@@ -21,15 +22,15 @@
 //! # }
 //! ```
 //!
-//! Several processes of one host can use this back end side by side, each on an address of its own (127.0.0.1,
-//! 127.0.0.2, …) and all in the same groups. A process hears its own multicast when it is a member.
+//! Several processes on one host can use this back end with the same groups, each on its own address (127.0.0.1,
+//! 127.0.0.2, …). A member of a group receives its own multicast.
 //!
 //! Invariants:
-//! - U1. [`Queue::receive`] asks every socket for one burst, a group's for a few, but for those just seen empty
-//!   (`udp/expect.rs`): a flooded one cannot starve another.
-//! - U2. `not_before` is never later than the packet's arrival (`not_before.rs` and `udp/stamps.rs` say why).
-//! - U3. After [`Udp::open`] nothing is allocated, and nothing waits but [`Queue::wait`] and, for a millisecond at most,
-//!   a flush for which the kernel has no room.
+//! - U1. [`Queue::receive`] reads one burst from the node's socket and a few from each group's socket, so a flooded
+//!   socket cannot starve another. It skips sockets that were just seen empty (`udp/expect.rs`).
+//! - U2. `not_before` is never later than the packet's arrival (see `not_before.rs` and `udp/stamps.rs`).
+//! - U3. Nothing is allocated after [`Udp::open`]. Only [`Queue::wait`] blocks, and a flush for up to a millisecond if
+//!   the send buffer is full.
 
 #[cfg(feature = "xdp")]
 mod copies;
@@ -71,7 +72,7 @@ use crate::error::BackendError;
 pub use crate::interface::{interface_of, interface_towards, link_is_up, path_mtu, source_towards};
 pub use crate::limits::GROUPS_MAX;
 
-/// Bursts that one turn reads of a group's socket before it reads the own one.
+/// The maximum number of bursts that are read from a group's socket before the node's own socket.
 const GROUP_BURSTS: usize = 4;
 
 /// One thread's queue on kernel UDP sockets.
@@ -79,9 +80,9 @@ const GROUP_BURSTS: usize = 4;
 pub struct Udp {
     own: SocketAddr,
     clock: Clock,
-    /// Bound to the own address; sends.
+    /// The sending socket, bound to the node's address.
     socket: Socket,
-    /// One per address, the own one first; none in a queue that only transmits.
+    /// One per address, starting with the node's own. Empty in a transmit-only queue.
     receivers: Vec<Receiver>,
     inbox: Inbox,
     outbox: Outbox,
@@ -92,62 +93,65 @@ pub struct Udp {
 }
 
 impl Udp {
-    /// Binds the sockets, joins the groups, takes the memory.
+    /// Binds the sockets, joins the groups and allocates the buffers.
     ///
     /// # Errors
     ///
-    /// [`BackendError`]: the address is not this machine's, is in use, is not one IPv4 address; a group is not a
-    /// multicast address or cannot be joined; the process may open no more files.
+    /// Fails in these cases:
+    /// - The address is not a unicast IPv4 address of this machine, or is in use.
+    /// - A group is not a multicast address, or cannot be joined.
+    /// - The process cannot open more files.
     pub fn open(config: UdpConfig) -> Result<Self, BackendError> {
         open::open(config)
     }
 
-    /// A second queue that sends from the same address and port, for another thread; it receives nothing.
+    /// Creates a transmit-only queue for another thread, with the same source address and port.
     ///
-    /// Its wait ends with its own [`Self::waker`] only.
+    /// Only the new queue's own [`Self::waker`] interrupts its wait.
     ///
     /// # Errors
     ///
-    /// [`BackendError`] when the process may open no more files.
+    /// Fails if the process cannot open more files.
     pub fn transmit_queue(&self) -> Result<Self, BackendError> {
         open::transmit_queue(self)
     }
 
-    /// The memberships of its groups, to be renewed by another thread.
+    /// Returns a handle with which another thread can renew the multicast memberships.
     ///
     /// # Errors
     ///
-    /// [`BackendError`] when the process may open no more files.
+    /// Fails if the process cannot open more files.
     pub fn memberships(&self) -> Result<Memberships, BackendError> {
         open::memberships(self)
     }
 
-    /// What ends [`Queue::wait`] from another thread.
+    /// Returns a handle that interrupts [`Queue::wait`] from another thread.
     #[must_use]
     pub fn waker(&self) -> Waker {
         self.waker.clone()
     }
 
-    /// The address that packets leave from; its port is the system's choice when 0 was configured.
+    /// The source address of sent packets. If port 0 was configured, this has the port that the kernel chose.
     #[must_use]
     pub fn own(&self) -> SocketAddr {
         self.own
     }
 
-    /// Socket buffers as the kernel gave them: less than asked for when `net.core.rmem_max` is lower and the process
-    /// may not override it.
+    /// The actual sizes of the socket buffers. They are smaller than requested if `net.core.rmem_max` or `wmem_max` is
+    /// lower and the process may not override it.
     #[must_use]
     pub fn buffers(&self) -> BufferSizes {
         self.buffers
     }
 
-    /// Beside a program in XDP: the card joins no datagrams for these sockets, which that would take for one.
+    /// Disables UDP GRO on these sockets. Call this when an XDP program is attached, because the program would treat a
+    /// merged batch as one datagram.
     pub fn take_no_runs(&self) {
-        // A kernel that refuses knows no runs.
+        // A kernel that refuses the option has no UDP GRO.
         self.receivers.iter().for_each(|one| drop(ffi::take_runs(one.socket(), false)));
     }
 
-    /// The clock that stamps; copies of it mean the same moments.
+    /// The queue's clock. Copies share its epoch.
     #[must_use]
     pub fn clock(&self) -> Clock {
         self.clock
@@ -155,7 +159,8 @@ impl Udp {
 }
 
 impl Udp {
-    /// As [`Queue::wait`], for news of others, too: true when the sockets here have none.
+    /// Like [`Queue::wait`], but also returns when one of `others` is readable. Returns true if neither this queue's
+    /// sockets nor its waker had an event.
     pub(crate) fn wait_beside<'a>(
         &mut self,
         others: impl Iterator<Item = BorrowedFd<'a>>,
@@ -179,19 +184,19 @@ impl Udp {
         ready & ((1 << (self.receivers.len() + 1)) - 1) == 0
     }
 
-    /// Whether a datagram of these two parts is longer than the interface carries.
+    /// Whether the datagram that consists of `head` and `tail` must be fragmented.
     #[cfg(feature = "xdp")]
     pub(crate) fn is_long(&self, head: &[u8], tail: &[u8]) -> bool {
         self.long.is(head, tail)
     }
 
-    /// Who takes pieces.
+    /// The table of peers that accept fragments.
     #[cfg(feature = "xdp")]
     pub(crate) fn peers(&self) -> crate::pieces::Peers {
         self.long.peers.clone()
     }
 
-    /// Who asked hears that pieces are taken here.
+    /// Replies to probes for fragment support.
     #[cold]
     fn answer(&mut self) {
         while let Some((to, answer)) = self.inbox.answers.pop() {
@@ -201,12 +206,12 @@ impl Udp {
     }
 }
 
-/// The same descriptor, for no longer than those beside it.
+/// Shortens a descriptor's lifetime, so that it can be chained with others.
 fn for_now<'a, 'b: 'a>(other: BorrowedFd<'b>) -> BorrowedFd<'a> {
     other
 }
 
-/// The socket on the own address, for a caller that waits for many queues at once; it is not read from or written to.
+/// The socket on the node's address, for a caller that waits on many queues. Do not read from it or write to it.
 impl AsFd for Udp {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
@@ -218,7 +223,8 @@ impl Queue for Udp {
         self.clock.now()
     }
 
-    /// Groups first: what is sent to the own address may speak of what was sent to a group before it (appends, of requests).
+    /// Reads the groups first, because a unicast packet may refer to an earlier multicast. For example, an append
+    /// refers to requests.
     fn receive(&mut self, take: &mut dyn FnMut(Arrival<'_>)) -> usize {
         let (clock, inbox) = (self.clock, &mut self.inbox);
         let Some((own, groups)) = self.receivers.split_first_mut() else { return 0 };
@@ -254,7 +260,7 @@ impl Queue for Udp {
     fn flush(&mut self) {
         self.outbox.flush(self.socket.as_fd());
         if self.outbox.has_lost_interface() {
-            // Made anew, it has another number.
+            // A recreated interface has a new index.
             let SocketAddr::V4(own) = self.own else { return };
             let _ = self.socket.set_multicast_if_v4(own.ip());
         }
@@ -264,7 +270,7 @@ impl Queue for Udp {
         self.wait_beside(core::iter::empty(), for_at_most);
     }
 
-    /// Two calls to the kernel for each socket, once; then 3 to 5 % of what a packet costs.
+    /// Makes two system calls per socket once, and then adds 3 to 5 % to the cost of each packet.
     fn stamp_arrivals(&mut self) {
         if !self.stamped {
             self.stamped = true;
@@ -272,7 +278,7 @@ impl Queue for Udp {
         }
     }
 
-    /// Totals. Asks the kernel for each socket's drops: one system call per socket, so not for every turn of a loop.
+    /// Reads each socket's drop count with a system call, so do not call this in every loop iteration.
     fn counters(&self) -> BackendCounters {
         let in_kernel: u64 = self.receivers.iter().map(Receiver::kernel_drops).sum();
         BackendCounters {

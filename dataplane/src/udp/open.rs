@@ -1,4 +1,4 @@
-//! Sockets made, bound, joined and sized.
+//! Creates, binds and sizes the sockets, and joins the groups.
 
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::io;
@@ -20,37 +20,39 @@ use crate::error::BackendError;
 use crate::interface::{interface_of, takes_runs};
 use crate::limits::GROUPS_MAX;
 
-/// What to open.
+/// The configuration of the kernel UDP back end.
 #[derive(Clone, Debug)]
 pub struct UdpConfig {
-    /// The node's address: one IPv4 address of this machine; port 0 lets the system choose.
+    /// The node's address, which must be a unicast IPv4 address of this machine. With port 0, the kernel chooses a
+    /// port.
     pub own: SocketAddr,
-    /// Multicast groups to join on the own address' interface; [`ArrivedAt::Group`] is the place in this list. At most
-    /// [`GROUPS_MAX`].
+    /// The multicast groups to join on that address's interface, at most [`GROUPS_MAX`]. [`ArrivedAt::Group`] is an
+    /// index into this list.
     pub groups: Vec<SocketAddr>,
-    /// Wanted receive buffer of each socket, in bytes of kernel memory (a small packet takes some 750).
+    /// The requested receive buffer of each socket, in bytes of kernel memory. A small packet uses about 750 bytes.
     pub receive_buffer: usize,
-    /// Wanted send buffer, in bytes of kernel memory.
+    /// The requested send buffer, in bytes of kernel memory.
     pub send_buffer: usize,
-    /// Routers that a multicast packet may cross (its TTL): 1 keeps it on the network segment.
+    /// The TTL of multicast packets. 1 keeps them on the network segment.
     pub multicast_ttl: u8,
-    /// The longest datagram that all paths carry whole, in bytes of UDP payload; longer ones leave in pieces (`udp/long.rs`).
+    /// The largest UDP payload that all paths carry, in bytes. Longer datagrams are split into [application-level
+    /// fragments](crate::pieces).
     pub datagram_max: usize,
-    /// The process' clock.
+    /// The process's clock.
     pub clock: Clock,
 }
 
 /// Sizes of the socket buffers, in bytes of kernel memory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct BufferSizes {
-    /// Of the smallest receive buffer.
+    /// The smallest receive buffer.
     pub receive: usize,
-    /// Of the send buffer.
+    /// The send buffer.
     pub send: usize,
 }
 
 impl UdpConfig {
-    /// No groups, buffers of 4 MiB, a clock of its own.
+    /// The defaults: no groups, buffers of 4 MiB and a new clock.
     #[must_use]
     pub fn new(own: SocketAddr) -> Self {
         Self {
@@ -71,7 +73,7 @@ pub(super) fn open(config: UdpConfig) -> Result<Udp, BackendError> {
         let cause = invalid("more groups than a node can join");
         return Err(refuse(config.own, "join the groups", "configure at most 32 groups")(cause));
     }
-    // Before any socket is bound: nothing waits there yet (`not_before`, N1).
+    // Read the time before binding, when no packet can be queued yet (`not_before`, N1).
     let born = config.clock.now();
     let (socket, own_receives) = bind_own(own, &config)?;
     let interface = *own.ip();
@@ -131,7 +133,8 @@ pub(super) fn memberships(udp: &Udp) -> Result<Memberships, BackendError> {
     Ok(Memberships::new(*own.ip(), sockets.collect::<Result<_, _>>()?))
 }
 
-/// A socket on the node's own address that sends multicast through the same interface; with its receive buffer.
+/// Binds a socket to the node's address, and makes it send multicast through the same interface. Also returns the size
+/// of its receive buffer.
 fn bind_own(own: SocketAddrV4, config: &UdpConfig) -> Result<(Socket, usize), BackendError> {
     let socket = new_socket(config.own)?;
     let receives = sized(&socket, Forced::Receive, config.receive_buffer, config.own)?;
@@ -148,7 +151,8 @@ fn bind_own(own: SocketAddrV4, config: &UdpConfig) -> Result<(Socket, usize), Ba
     Ok((socket, receives))
 }
 
-/// A socket that hears one group, and nothing else, on the interface that has an address; with its receive buffer.
+/// Opens a socket that receives only one group, on the interface with this address. Also returns the size of its
+/// receive buffer.
 fn join_group(
     group: SocketAddr,
     interface: Ipv4Addr,
@@ -164,7 +168,7 @@ fn join_group(
         }
     };
     let socket = new_socket(group)?;
-    // Other members on this machine bind the same address; each gets its copy of every packet.
+    // Other members on this machine bind the same address. Each gets a copy of every packet.
     let share = refuse(group, "share the group's address", "report this as a bug");
     socket.set_reuse_address(true).map_err(share)?;
     let receives = sized(&socket, Forced::Receive, receive_buffer, group)?;
@@ -182,12 +186,12 @@ fn new_socket(address: SocketAddr) -> Result<Socket, BackendError> {
     let socket = Socket::new(Domain::IPV4, Type::DGRAM, Some(Protocol::UDP));
     let socket = socket.map_err(refuse(address, "create a socket", FILES))?;
     socket.set_nonblocking(true).map_err(refuse(address, "create a socket", FILES))?;
-    // A kernel that knows none gives each packet by itself.
+    // A kernel without UDP GRO delivers each packet separately.
     let _ = ffi::take_runs(socket.as_fd(), true);
     Ok(socket)
 }
 
-/// Sizes a buffer, above the system's limit where we may; returns what it is now.
+/// Resizes a buffer, beyond the system's limit if permitted. Returns the resulting size.
 fn sized(
     socket: &Socket,
     which: Forced,
@@ -206,7 +210,7 @@ fn sized(
         Forced::Receive => socket.recv_buffer_size(),
         Forced::Send => socket.send_buffer_size(),
     };
-    // The kernel doubles what it is asked for, and reports the double (socket(7)).
+    // The kernel doubles the requested size, and reports the doubled value (socket(7)).
     Ok(reported.map_err(failed())? / 2)
 }
 
@@ -236,7 +240,7 @@ fn invalid(what: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, what)
 }
 
-/// Turns the system's answer to `operation` on `address` into an error.
+/// Adds the operation, the address and a remedy to an I/O error.
 fn refuse(
     address: SocketAddr,
     operation: &'static str,

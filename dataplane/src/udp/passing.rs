@@ -1,7 +1,9 @@
-//! Datagrams passed on under their sender's own address, so that whoever answers answers that one: what a middlebox does.
+//! Forwards datagrams with their original source address, so that replies go directly to the sender. A middlebox uses
+//! this.
 //!
-//! A raw socket with headers of our own; it takes CAP_NET_RAW. On a network whose switches or receivers refuse addresses that do not
-//! belong where a frame comes from (`rp_filter = 1` with another route back, a cloud's check of sources) nothing arrives.
+//! It writes its own headers to a raw socket, which needs CAP_NET_RAW. The datagrams do not arrive on a network that
+//! validates source addresses, for example with `rp_filter = 1` and a different return route, or with a cloud's source
+//! check.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use std::io;
@@ -15,7 +17,9 @@ use crate::error::BackendError;
 use crate::net::headers;
 use crate::pieces::Cutter;
 
-/// See the module.
+/// A raw socket that forwards datagrams with their original source address, so that replies go directly to the sender.
+///
+/// It needs CAP_NET_RAW, and a network that does not validate source addresses.
 #[derive(Debug)]
 pub struct Passing {
     socket: Socket,
@@ -24,25 +28,25 @@ pub struct Passing {
     multicast_ttl: u8,
 }
 
-/// Routers that a datagram to one machine may cross.
+/// The TTL of unicast datagrams.
 const TTL: u8 = 64;
 
 impl Passing {
-    /// Sends through the interface that has `own`, every datagram whole.
+    /// Opens a socket on the interface that has `own`. Datagrams are never fragmented.
     ///
     /// # Errors
     ///
-    /// As [`Self::open_narrow`].
+    /// See [`Self::open_narrow`].
     pub fn open(own: SocketAddr, multicast_ttl: u8) -> Result<Self, BackendError> {
         Self::open_narrow(own, multicast_ttl, u16::MAX.into())
     }
 
-    /// Sends through the interface that has `own`; datagrams of more than `datagram_max` bytes leave in pieces, for the kernel sends no
-    /// fragments of what has headers already.
+    /// Opens a socket on the interface that has `own`. Datagrams above `datagram_max` bytes are split into
+    /// application-level fragments, because the kernel does not fragment raw packets.
     ///
     /// # Errors
     ///
-    /// [`BackendError`], most of all without CAP_NET_RAW.
+    /// Fails if the socket cannot be set up, usually for lack of CAP_NET_RAW.
     pub fn open_narrow(
         own: SocketAddr,
         multicast_ttl: u8,
@@ -70,7 +74,7 @@ impl Passing {
         Ok(Self { socket, outbox, cutter, multicast_ttl })
     }
 
-    /// Takes a datagram for the next flush; whether there was a way to.
+    /// Queues a datagram for the next flush, and returns whether it was accepted.
     pub fn send(&mut self, from: SocketAddr, to: SocketAddr, payload: &[u8]) -> bool {
         let (SocketAddr::V4(from), SocketAddr::V4(target)) = (from, to) else { return false };
         let ttl = if target.ip().is_multicast() { self.multicast_ttl } else { TTL };
@@ -79,7 +83,7 @@ impl Passing {
             let Some(head) = headers::headers(from, target, ttl, payload) else { return 0 };
             outbox.take(socket.as_fd(), &[to], &head, payload)
         };
-        // Nodes get it, whoever sent it, and know pieces.
+        // The receivers are nodes, which can reassemble fragments from any sender.
         if payload.len() <= cutter.most() {
             return take(payload) == 1;
         }
@@ -93,12 +97,12 @@ impl Passing {
         cutter.cut(payload, &[], &mut gathered) == 1
     }
 
-    /// Hands all that was taken to the kernel.
+    /// Passes the queued datagrams to the kernel.
     pub fn flush(&mut self) {
         self.outbox.flush(self.socket.as_fd());
     }
 
-    /// Datagrams sent, and dropped here.
+    /// The numbers of sent and of locally dropped datagrams.
     #[must_use]
     pub fn totals(&self) -> (u64, u64) {
         (self.outbox.sent, self.outbox.dropped)

@@ -1,4 +1,4 @@
-//! One socket's packets, read in bursts into buffers that all sockets of a queue share.
+//! Reads a socket's packets in bursts, into buffers that all sockets of a queue share.
 
 use core::cell::Cell;
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -16,13 +16,14 @@ use crate::clock::Clock;
 use crate::not_before::{NotBefore, Read, Short};
 use crate::pieces::{Joiner, Letter, Peers};
 
-/// Least kernel memory that a queued packet is charged: `sk_buff`, `skb_shared_info` and the data (Linux, 64 bits).
+/// The minimum kernel memory that a queued packet uses: `sk_buff`, `skb_shared_info` and the data (64-bit Linux).
 const PACKET_CHARGE_MIN: usize = 512;
 
-/// Times over which a queue may exceed its limit for a moment, while several processors add to it.
+/// The factor by which a queue can briefly exceed its limit while several CPUs add packets.
 const OVERSHOOT: usize = 2;
 
-/// The moments of a socket made after `now`, with `bytes` of receive buffer as the kernel counts them.
+/// The arrival time tracker for a socket that is created after `now`. `bytes` is its receive buffer as the kernel
+/// counts it.
 pub(super) fn moments(now: Instant, bytes: usize) -> NotBefore {
     NotBefore::new(now, OVERSHOOT * bytes / PACKET_CHARGE_MIN, Short::Emptied)
 }
@@ -33,35 +34,35 @@ pub(super) struct Receiver {
     socket: Socket,
     address: ArrivedAt,
     moments: NotBefore,
-    /// Where the kernel was asked to stamp packets.
+    /// Set if kernel timestamps are enabled.
     stamps: Option<Stamps>,
     expect: Expect,
-    /// The last read gave as much as was asked for: more may wait.
+    /// The last read returned a full burst, so more packets may be waiting.
     pub(super) was_full: bool,
     drops: Cell<Drops>,
 }
 
-/// The kernel's count, which wraps, and ours, which does not.
+/// The kernel's wrapping drop count, and a total that does not wrap.
 #[derive(Clone, Copy, Debug)]
 struct Drops {
     last_seen: u32,
     total: u64,
 }
 
-/// Memory for one burst, used again for the next.
+/// The reusable memory for one burst.
 #[derive(Debug)]
 pub(super) struct Inbox {
     memory: ffi::Inbox,
     described: Box<[Received; BURST]>,
     joiner: Joiner,
-    /// To be sent: whose questions came.
+    /// Pending replies to fragmentation probes.
     pub(super) answers: Vec<(SocketAddr, Letter)>,
     received: u64,
     too_long: u64,
 }
 
 impl Receiver {
-    /// `moments` began before the socket was bound.
+    /// `moments` must have been created before the socket was bound.
     pub(super) fn new(socket: Socket, address: ArrivedAt, moments: NotBefore) -> Self {
         let expect = Expect::default();
         Self {
@@ -84,13 +85,13 @@ impl Receiver {
         self.socket.as_fd()
     }
 
-    /// See [`Queue::stamp_arrivals`](crate::backend::Queue::stamp_arrivals). A kernel that refuses leaves things as they are.
+    /// See [`Queue::stamp_arrivals`](crate::backend::Queue::stamp_arrivals). Has no effect if the kernel refuses.
     pub(super) fn stamp_arrivals(&mut self) {
         self.stamps = ffi::stamp(self.socket.as_fd()).ok().map(|()| Stamps::new());
     }
 
-    /// A wait that began at `before` and took `length` ended with news, `readable` if of this socket. `times` are from `before`, where
-    /// packets are stamped.
+    /// Records a wait that began at `before`, and that an event ended after `length`. `readable` states whether this
+    /// socket was ready. If timestamps are enabled, `times` holds both clocks at `before`.
     pub(super) fn waited(
         &mut self,
         before: Instant,
@@ -99,7 +100,7 @@ impl Receiver {
         readable: bool,
     ) {
         if !readable {
-            // The wait looked at the queue after `before`, and saw neither packet nor error.
+            // The wait checked the queue after `before`, and found neither a packet nor an error.
             self.moments.of_burst(before, Read::Empty);
             if let (Some(stamps), Some(times)) = (&mut self.stamps, times) {
                 stamps.read(Read::Empty, times, times);
@@ -108,7 +109,7 @@ impl Receiver {
         self.expect.waited(length, readable);
     }
 
-    /// Reads one burst and hands it up, unless nothing can be there; returns how many packets were handed up.
+    /// Reads and delivers one burst, unless the socket is known to be empty. Returns the number of delivered packets.
     pub(super) fn receive(
         &mut self,
         clock: Clock,
@@ -126,7 +127,7 @@ impl Receiver {
             Ok(0) => Read::Failed,
             Ok(count) => Read::Packets(count),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Read::Empty,
-            // News of a packet that we sent, or the like: the call has cleared it.
+            // An asynchronous error, for example about a sent packet. The call has cleared it.
             Err(_) => Read::Failed,
         };
         let not_before = self.moments.of_burst(before, read);
@@ -187,18 +188,18 @@ impl Inbox {
         }
     }
 
-    /// Packets handed up.
+    /// The number of delivered packets.
     pub(super) fn received(&self) -> u64 {
         self.received
     }
 
-    /// Packets longer than a buffer, and not handed up.
+    /// The number of packets dropped for exceeding the buffer size.
     pub(super) fn too_long(&self) -> u64 {
         self.too_long
     }
 }
 
-/// The packets of a run of them, all of `each` bytes but the last; one that came alone is its only one, and may be empty.
+/// Splits a GRO batch into packets of `each` bytes. The last may be shorter. An empty datagram gives one empty packet.
 fn packets(run: &[u8], each: usize) -> impl Iterator<Item = &[u8]> {
     let alone = run.is_empty().then_some(run);
     alone.into_iter().chain(run.chunks(each.max(1)))
@@ -213,7 +214,7 @@ mod tests {
     use crate::backend::Queue;
     use crate::udp::{Udp, UdpConfig};
 
-    /// U2 with stamps: who sleeps through two packets knows how far apart they came.
+    /// U2: with timestamps, a loop that sleeps through two packets learns the time between them.
     #[test]
     fn packets_that_waited_are_told_apart_once_they_are_stamped() {
         let mut queue = Udp::open(UdpConfig::new("127.79.0.8:0".parse().unwrap())).unwrap();
@@ -234,12 +235,12 @@ mod tests {
             moments[1].saturating_sub(moments[0])
         };
         assert_eq!(round(), Duration::ZERO, "only a stamp tells");
-        // The kernel begins to stamp in its own time.
+        // The kernel enables timestamps asynchronously.
         let apart = (0..50).map(|_| round()).find(|apart| *apart >= Duration::from_millis(15));
         assert!(apart.is_some());
     }
 
-    /// The second rule of `NotBefore` stands on it, on the kernel that runs this test.
+    /// Checks the assumption behind the second rule of `NotBefore` on the running kernel.
     #[test]
     fn a_receive_queue_holds_no_more_packets_than_not_before_counts_on() {
         for bytes in [8_192, 212_992, 1 << 20] {

@@ -1,46 +1,49 @@
-//! Runs: packets of one length to one address that pass the kernel as one (`UDP_SEGMENT`), for an eighth of the cost, and are cut where they
-//! leave the machine, or by the socket that they reach.
+//! Groups outgoing packets into GSO batches (`UDP_SEGMENT`). A batch consists of packets of one length to one address.
+//! It passes through the kernel as one unit, at an eighth of the cost. It is segmented when it leaves the machine or
+//! reaches a local socket.
 //!
 //! Invariants:
-//! - R1. Each packet leaves once, and those to one address in the order in which they were given.
-//! - R2. No packet to one address overtakes one to a group: an append may speak of requests that were sent to everybody before it.
+//! - R1. Each packet is sent once, and packets to the same address keep their order.
+//! - R2. A unicast packet never overtakes a multicast packet, because an append may refer to requests that were
+//!   multicast before it.
 
 use super::ffi::{BURST, PACKET_MAX};
 use super::transmit::Packet;
 
-/// Which packet is the next to leave.
+/// One position in the sending order.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) struct Place {
     pub(super) packet: u8,
-    /// In one run with the one before.
+    /// The packet continues the previous packet's batch.
     pub(super) joins: bool,
 }
 
-/// How long packets in runs may be here.
+/// The maximum length of packets that are batched.
 #[derive(Clone, Debug)]
 pub(super) struct Runs {
     longest: usize,
 }
 
 impl Runs {
-    /// `possible`: the interface takes them.
+    /// `possible` states whether the interface supports batches.
     pub(super) fn new(possible: bool) -> Self {
         Self { longest: if possible { PACKET_MAX } else { 0 } }
     }
 
-    /// The kernel took no run of packets so long: its way carries only shorter ones whole, or cannot cut at all.
+    /// Lowers the limit after the kernel refused a batch with packets of this length. The path's MTU is smaller, or the
+    /// path cannot segment at all.
     #[cold]
     pub(super) fn were_refused(&mut self, length: usize) {
         self.longest = self.longest.min(length.saturating_sub(1));
     }
 
-    /// Whether packets so long leave in runs.
+    /// Whether packets of this length are batched.
     #[inline]
     pub(super) fn takes(&self, length: usize) -> bool {
         length <= self.longest
     }
 
-    /// The order in which packets leave, and which go together.
+    /// Computes the sending order and the batches.
     pub(super) fn arrange<'a>(
         &self,
         packets: &[Packet],
@@ -48,7 +51,7 @@ impl Runs {
     ) -> &'a mut [Place] {
         let mut used = 0;
         let mut put = |packet: usize, joins| {
-            // Packets of a burst are fewer than 256.
+            // A burst has fewer than 256 packets.
             places[used] = Place { packet: u8::try_from(packet).unwrap_or(u8::MAX), joins };
             used += 1;
         };
@@ -77,7 +80,7 @@ impl Runs {
                 }
                 put(at, true);
                 left &= !(1 << at);
-                // A shorter one ends a run.
+                // A shorter packet ends a batch.
                 if next.len < begun.len {
                     break;
                 }
@@ -91,7 +94,7 @@ impl Runs {
 mod tests {
     use super::*;
 
-    /// The runs that packets to these (last number of the address, length) make.
+    /// The batches for these packets, each given as the last octet of its address and its length.
     fn runs(longest: usize, packets: &[(u8, usize)]) -> Vec<Vec<u8>> {
         let packet = |&(host, len): &(u8, usize)| {
             let first = if host >= 200 { 239 } else { 10 };

@@ -1,12 +1,12 @@
-//! When packets came, by the kernel's stamps.
+//! Converts the kernel's receive timestamps to lower bounds on arrival times.
 //!
-//! The kernel stamps with the wall clock, which may be set while a packet waits. So each stamp is turned into a moment of our own clock by
-//! the largest difference of both clocks since the queue was last seen empty, that is, since before any packet in it came: a wall clock
-//! that was set in between makes a packet older than it is, never younger.
+//! The timestamps use the wall clock, which may be set while a packet waits. The conversion to the monotonic clock
+//! therefore uses the largest offset between both clocks since the queue was last seen empty. That was before any
+//! queued packet arrived. So a change of the wall clock can make a packet seem older, but never younger.
 //!
 //! Invariants:
 //! - W1. [`Stamps::moment`] is never later than the packet's arrival.
-//! - W2. A packet without a stamp has none: it came before the kernel began to stamp.
+//! - W2. A packet without a timestamp gets the bound zero. It arrived before the kernel enabled timestamps.
 
 use core::time::Duration;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -14,12 +14,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crate::backend::Instant;
 use crate::not_before::{BURST, Read};
 
-/// What both clocks of this machine say of one queue's packets.
+/// The clock offset for one receive queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stamps {
-    /// How far the wall clock was ahead of ours at most, since the queue was last seen empty.
+    /// The largest lead of the wall clock over the monotonic clock since the queue was last seen empty.
     ahead: Duration,
-    /// From before a short burst, to be believed to have emptied the queue when the next read shows no error (N2 of `not_before.rs`).
+    /// The times before a short burst. The burst counts as having emptied the queue once the next read shows no error
+    /// (N2 in `not_before.rs`).
     short: Option<Times>,
 }
 
@@ -31,7 +32,7 @@ pub(super) struct Times {
 }
 
 impl Times {
-    /// The wall clock is read after `own`, so that it seems ahead rather too far.
+    /// Reads the wall clock after `own`, so that the offset errs on the large side.
     pub(super) fn at(own: Instant) -> Self {
         Self { own, wall: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() }
     }
@@ -42,12 +43,13 @@ impl Times {
 }
 
 impl Stamps {
-    /// Of a queue in which packets may wait that were stamped before `now`: none of them is believed to be younger than that.
+    /// Starts with an unknown offset, because queued packets may have older timestamps. Timestamps give no bound until
+    /// the queue is seen empty.
     pub(super) fn new() -> Self {
         Self { ahead: Duration::MAX, short: None }
     }
 
-    /// The queue was read between `before` and `after`.
+    /// Records a read that took place between `before` and `after`.
     pub(super) fn read(&mut self, read: Read, before: Times, after: Times) {
         let short = self.short.take().filter(|_| read != Read::Failed);
         self.ahead = short.map_or(self.ahead, Times::ahead);
@@ -61,7 +63,7 @@ impl Stamps {
         }
     }
 
-    /// When a packet with this stamp came, or earlier.
+    /// A lower bound on the arrival time of a packet with this timestamp.
     pub(super) fn moment(&self, stamp: Option<Duration>) -> Instant {
         stamp.map_or(Instant::ZERO, |stamp| stamp.saturating_sub(self.ahead))
     }

@@ -1,8 +1,8 @@
-//! Packets that wait for the flush, in buffers taken once.
+//! Queues outgoing packets in preallocated buffers until the flush.
 //!
 //! Invariants:
-//! - T1. No packet is sent twice; each one taken is counted once, as sent or as dropped.
-//! - T2. A flush ends: each round sends, drops, takes a run apart, or spends one of [`RETRIES`].
+//! - T1. No packet is sent twice. Each accepted packet is counted once, as sent or as dropped.
+//! - T2. A flush terminates. Each iteration sends packets, drops packets, splits a batch, or uses one of [`RETRIES`].
 
 use core::net::{SocketAddr, SocketAddrV4};
 use core::ops::Range;
@@ -15,13 +15,13 @@ use super::copies::{Copies, DESTINATIONS_MAX};
 use super::ffi::{self, BURST, Buffer, Leaving, PACKET_MAX, Readiness};
 use super::runs::{Place, Runs};
 
-/// How often a flush waits for room in the socket's send buffer, at most.
+/// The maximum number of times that a flush waits for space in the send buffer.
 const RETRIES: u32 = 4;
 
-/// How long each time, at most. With [`RETRIES`], what a card that stands still can cost a turn of the loop.
+/// The maximum length of each wait. Together with [`RETRIES`], it bounds the delay that a stalled NIC can cause.
 const RETRY_WAIT: Duration = Duration::from_micros(250);
 
-/// Packets taken and not yet handed to the kernel.
+/// Packets that wait for the flush.
 #[derive(Debug)]
 pub(super) struct Outbox {
     payloads: Box<[Buffer]>,
@@ -38,7 +38,7 @@ pub(super) struct Outbox {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Packet {
     pub(super) to: SocketAddrV4,
-    /// Which payload: one may go to many.
+    /// The index of the payload, which several packets may share.
     payload: usize,
     pub(super) len: usize,
 }
@@ -65,7 +65,7 @@ impl Outbox {
         }
     }
 
-    /// Takes one packet for each of `to`; a full burst is sent at once. Returns how many were taken.
+    /// Queues one packet for each address in `to`, and returns how many were accepted. A full burst is sent first.
     pub(super) fn take(
         &mut self,
         socket: BorrowedFd<'_>,
@@ -104,7 +104,7 @@ impl Outbox {
         Self::new(self.runs.clone())
     }
 
-    /// Hands everything to the kernel, or counts it as dropped.
+    /// Passes all packets to the kernel, or counts them as dropped.
     pub(super) fn flush(&mut self, socket: BorrowedFd<'_>) {
         #[cfg(feature = "xdp")]
         if let Some(mut copies) = self.copies.take() {
@@ -116,7 +116,8 @@ impl Outbox {
         self.payloads_used = 0;
     }
 
-    /// Sends equal packets that follow each other as one, and in their order those between; leaves what is behind the last.
+    /// Sends each sequence of equal packets through tc, and the packets between them normally, in order. The packets
+    /// after the last sequence stay queued.
     #[cfg(feature = "xdp")]
     fn send_equal(&mut self, socket: BorrowedFd<'_>, copies: &mut Copies) {
         let (mut done, mut at) = (0, 0);
@@ -165,7 +166,7 @@ impl Outbox {
                     self.dropped += rest.len() as u64;
                     break;
                 }
-                // The first run cannot be sent.
+                // The first batch cannot be sent.
                 other => {
                     let code = other.err().and_then(|error| error.raw_os_error());
                     let first = packets_of(rest, 1);
@@ -174,7 +175,7 @@ impl Outbox {
                         rest[..first].iter_mut().for_each(|place| place.joins = false);
                         continue;
                     }
-                    // No route, forbidden, refused, for all of one run: the others may.
+                    // The error (no route, forbidden or refused) concerns this batch. The others may still succeed.
                     self.lost_interface |= code == Some(libc::ENODEV);
                     self.dropped += first as u64;
                     rest = &mut rest[first..];
@@ -183,29 +184,29 @@ impl Outbox {
         }
     }
 
-    /// Whether the interface is gone through which groups were reached; says so once.
+    /// Whether the multicast interface has disappeared. Clears the flag.
     pub(super) fn has_lost_interface(&mut self) -> bool {
         core::mem::take(&mut self.lost_interface)
     }
 }
 
-/// How many packets the first `runs` runs have.
+/// The number of packets in the first `runs` batches.
 fn packets_of(places: &[Place], runs: usize) -> usize {
     let begin = places.iter().enumerate().filter(|(_, place)| !place.joins);
     begin.map(|(at, _)| at).nth(runs).unwrap_or(places.len())
 }
 
-/// Whether the kernel, or the way, takes no runs, or none so long; the packets may go alone.
+/// Whether the error means that the kernel or the path rejects such a batch. Its packets may succeed individually.
 fn takes_no_run(code: Option<i32>) -> bool {
     matches!(code, Some(libc::EINVAL | libc::EMSGSIZE | libc::EIO | libc::EOPNOTSUPP))
 }
 
-/// No room now, for any packet.
+/// Whether the send buffer is full.
 fn is_full(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::ENOBUFS | libc::ENOMEM))
 }
 
-/// Worth another try: no room, interrupted, or news of an earlier packet (`ECONNREFUSED`).
+/// Whether the error is transient: a full buffer, an interruption, or an error from an earlier packet (`ECONNREFUSED`).
 fn is_passing(error: &io::Error) -> bool {
     is_full(error) || matches!(error.raw_os_error(), Some(libc::EINTR | libc::ECONNREFUSED))
 }
@@ -217,7 +218,7 @@ mod tests {
 
     use super::*;
 
-    /// Broadcasts are forbidden to a socket that did not ask for them: that says nothing of runs.
+    /// A socket may not broadcast without `SO_BROADCAST`. That error must not disable batching.
     #[test]
     fn t1_a_run_that_is_forbidden_is_dropped_whole_and_the_next_one_leaves() {
         let [socket, other] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());

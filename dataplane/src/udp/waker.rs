@@ -1,9 +1,9 @@
-//! Waking a thread that sleeps on its sockets.
+//! Wakes a thread that sleeps on its sockets.
 //!
 //! Invariants:
-//! - W1. A wake that comes before a sleep or during it ends that sleep: the state is changed by exchanges alone, so one of
-//!   the two sides sees the other.
-//! - W2. System calls are made for a thread that sleeps, and for no other.
+//! - W1. A wake before or during a sleep ends that sleep. The state changes only by atomic exchanges, so one of the two
+//!   sides sees the other.
+//! - W2. A wake makes a system call only if the thread is sleeping.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -14,10 +14,10 @@ use state::State;
 
 mod state;
 
-/// Ends the wait of the queue that it came from, the present one or the next.
+/// Interrupts the current or the next wait of the queue that it came from.
 ///
-/// Hand over first, then wake; the woken thread looks at what was handed over after its wait. Waking a thread that does
-/// not sleep costs one atomic exchange.
+/// Publish the work first, and then wake. The woken thread checks for work after its wait. Waking a thread that is not
+/// sleeping costs one atomic exchange.
 #[derive(Clone, Debug)]
 pub struct Waker(Arc<Shared>);
 
@@ -33,38 +33,39 @@ impl Waker {
         Ok(Self(Arc::new(Shared { counter, state: State::awake() })))
     }
 
-    /// Wakes.
+    /// Interrupts the queue's current or next wait.
     pub fn wake(&self) {
         if self.0.state.wakes() {
             ffi::raise(self.0.counter.as_fd());
         }
     }
 
-    /// Sleeps until it is woken, or for `at_most`; true when the counter is raised.
+    /// Sleeps until it is woken or `at_most` has elapsed. Returns true if the eventfd is readable.
     #[cfg(feature = "dpdk")]
     pub(crate) fn sleep(&self, at_most: core::time::Duration) -> bool {
         let counter = core::iter::once(self.counter());
         ffi::wait_for(counter, ffi::Readiness::Readable, at_most) == Some(1)
     }
 
-    /// What the waiting thread polls.
+    /// The eventfd that the waiting thread polls.
     pub(super) fn counter(&self) -> BorrowedFd<'_> {
         self.0.counter.as_fd()
     }
 
-    /// The thread is about to sleep. False when it was woken already: it must look first, and is awake.
+    /// Announces that the thread is about to sleep. Returns false if it was already woken, and must check for work
+    /// instead.
     pub(crate) fn sleeps(&self) -> bool {
         self.0.state.sleeps()
     }
 
-    /// The thread has slept, and will look at all that was handed over before this call; `raised` if it found the counter
-    /// readable.
+    /// Announces that the thread has slept, and will check all work that was published before this call. `raised`
+    /// states whether it found the eventfd readable.
     pub(crate) fn is_awake(&self, raised: bool) {
         if raised {
             ffi::lower(self.0.counter.as_fd());
         }
-        // Woken by a packet, while somebody has set the state and not yet raised the counter: it ends the next sleep
-        // without need, and is lowered then.
+        // A packet can end the sleep after a waker has set the state, but before it has signaled the eventfd. The late
+        // signal causes one spurious wake-up, which resets the eventfd.
         self.0.state.is_awake();
     }
 }
@@ -105,14 +106,14 @@ mod tests {
         let waker = Waker::new().unwrap();
         assert!(waker.sleeps());
         waker.wake();
-        // It had looked at the counter just before.
+        // The thread polled the eventfd just before the signal.
         waker.is_awake(false);
         assert!(waker.sleeps() && is_raised(&waker));
         waker.is_awake(true);
         assert!(waker.sleeps() && !is_raised(&waker));
     }
 
-    /// Two threads hand a number to and fro; a lost wake would leave both asleep.
+    /// Two threads pass a number back and forth. A lost wake would leave both asleep.
     #[test]
     fn w1_no_wake_is_lost() {
         const TURNS: u64 = 20_000;

@@ -1,9 +1,9 @@
-//! AF_XDP sockets (Documentation/networking/af_xdp.rst): what comes, what leaves, and whose the frames are.
+//! AF_XDP sockets (Documentation/networking/af_xdp.rst): receiving, sending and the ownership of frames.
 //!
-//! Rules of this file:
-//! - A [`Frame`] is the right to touch a piece of the packet memory. There is one for each piece: it is made with the memory, given to the
-//!   kernel by a ring, and made again of what a ring gives back.
-//! - What the kernel writes into a ring is believed only within the memory's bounds.
+//! Safety rules:
+//! - A [`Frame`] is the exclusive right to access one chunk of the UMEM. It is created with the UMEM, passed to the
+//!   kernel through a ring, and recreated when a ring returns the chunk.
+//! - Addresses that the kernel writes into a ring are checked against the UMEM's bounds.
 
 use core::mem::{size_of, zeroed};
 use core::ptr::{null, null_mut};
@@ -14,20 +14,20 @@ use std::sync::Arc;
 
 use super::memory::{Mapping, Ring};
 
-/// How often the kernel is asked to send what stands in a ring, without progress.
+/// The maximum number of transmit wake-ups without progress.
 const TRIES: u32 = 16;
 
-/// The kernel frees a queue a moment after its socket was closed: it is asked so often, with this pause.
+/// The kernel frees a queue shortly after its socket is closed. Binding is tried this often, with this pause.
 const BINDS: u32 = 100;
 const BIND_PAUSE: Duration = Duration::from_millis(10);
 
-/// Copies that the card has not sent yet count against it; the default is full after one long burst.
+/// Copies that the NIC has not sent yet count against the send buffer. One long burst fills the default size.
 const SEND_BUFFER: libc::c_int = 8 << 20;
 
-/// Bytes at a frame's begin that are overwritten where it must not leave any more: Ethernet's header.
+/// The leading bytes that are overwritten to cancel a queued frame: the Ethernet header.
 const ADDRESSED: usize = 14;
 
-/// The right to touch one frame of the packet memory: where it begins.
+/// The exclusive right to access one frame of the UMEM. It holds the frame's offset.
 #[derive(Debug)]
 pub(super) struct Frame(u64);
 
@@ -37,30 +37,30 @@ impl Frame {
     }
 }
 
-/// How large things are. Powers of two.
+/// The sizes of frames and rings. All are powers of two.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sizes {
-    /// Bytes of a frame.
+    /// The size of a frame, in bytes.
     pub(super) frame: u32,
-    /// Frames that can wait at the socket.
+    /// The capacity of the receive ring.
     pub(super) receive: u32,
-    /// Frames that one thread can send before the kernel gives any back.
+    /// The number of frames that one thread can send before the kernel returns any.
     pub(super) transmit: u32,
     /// The NIC reads and writes the frames itself.
     pub(super) zero_copy: bool,
 }
 
 impl Sizes {
-    /// Frames that the kernel receives into.
+    /// The number of frames for the fill ring.
     ///
-    /// With zero copy, all traffic of the queue arrives in them, the kernel's too. There are more of them than the socket's ring
-    /// holds, so that the NIC still has buffers when the node stops reading.
+    /// With zero copy, all traffic of the queue arrives in these frames, including the kernel's. There are more of them
+    /// than the receive ring holds, so that the NIC still has buffers when the node stops reading.
     fn to_fill(self) -> u32 {
         if self.zero_copy { self.receive + self.receive / 2 } else { self.receive }
     }
 }
 
-/// What comes to one queue of the card.
+/// The receive and fill rings of one NIC queue.
 #[derive(Debug)]
 pub(super) struct Receiver {
     socket: Arc<OwnedFd>,
@@ -70,18 +70,18 @@ pub(super) struct Receiver {
     empty: Ring<u64>,
 }
 
-/// One thread's way out.
+/// One thread's transmit ring.
 #[derive(Debug)]
 pub(super) struct Sender {
     socket: Arc<OwnedFd>,
     memory: Arc<Mapping>,
     frame: usize,
     ring: Ring<libc::xdp_desc>,
-    /// Ours now.
+    /// The free frames that this sender owns.
     free: Vec<Frame>,
 }
 
-/// Frames that were sent.
+/// The completion ring, which returns sent frames.
 #[derive(Debug)]
 pub(super) struct Done {
     memory: Arc<Mapping>,
@@ -89,7 +89,7 @@ pub(super) struct Done {
     ring: Ring<u64>,
 }
 
-/// A socket on one queue of the card.
+/// A socket on one NIC queue.
 #[derive(Debug)]
 pub(super) struct Opened {
     pub(super) receiver: Receiver,
@@ -99,7 +99,7 @@ pub(super) struct Opened {
     pub(super) done: Done,
 }
 
-/// Opens a socket on queue `queue` of the interface of this number.
+/// Opens a socket on one queue of the interface with this index.
 pub(super) fn open(interface: u32, queue: u32, sizes: Sizes) -> io::Result<Opened> {
     let socket = Arc::new(new_socket()?);
     let fd = socket.as_fd();
@@ -107,14 +107,14 @@ pub(super) fn open(interface: u32, queue: u32, sizes: Sizes) -> io::Result<Opene
     let frames = sizes.to_fill() + 2 * sizes.transmit;
     let len = frames as usize * sizes.frame as usize;
     let memory = Arc::new(Mapping::new(None, 0, len)?);
-    // SAFETY: integers: all zero is a value.
+    // SAFETY: all zeros is a valid value for this struct of integers.
     let mut told: libc::xdp_umem_reg = unsafe { zeroed() };
     told.addr = memory.address();
     told.len = len as u64;
     told.chunk_size = sizes.frame;
     set(fd, libc::XDP_UMEM_REG, &told)?;
     set(fd, libc::XDP_UMEM_FILL_RING, &fill_ring)?;
-    // What both threads have sent comes back there.
+    // The completion ring serves both sending threads.
     set(fd, libc::XDP_UMEM_COMPLETION_RING, &(2 * sizes.transmit))?;
     set(fd, libc::XDP_RX_RING, &sizes.receive)?;
     set(fd, libc::XDP_TX_RING, &sizes.transmit)?;
@@ -160,7 +160,7 @@ fn take_queue(
     take()
 }
 
-/// A way out of the same queue for another thread, with frames of its own.
+/// Opens a transmit socket for another thread on the same queue. It shares the UMEM and has its own frames.
 pub(super) fn sibling(
     first: &Sender,
     (interface, queue): (u32, u32),
@@ -177,13 +177,13 @@ pub(super) fn sibling(
 }
 
 impl Receiver {
-    /// Frames that wait.
+    /// The number of frames in the receive ring.
     #[inline]
     pub(super) fn waiting(&self) -> usize {
         self.come.filled() as usize
     }
 
-    /// Hands up to `most` frames that came to `take`; how many.
+    /// Calls `take` for up to `most` received frames, and returns their number.
     pub(super) fn read(&mut self, most: usize, take: &mut dyn FnMut(&[u8])) -> usize {
         let mut count = 0;
         while count < most
@@ -191,7 +191,8 @@ impl Receiver {
         {
             count += 1;
             if let Some(bytes) = self.memory.part(addr, len as usize) {
-                // SAFETY: within the memory; the kernel has given it to us and touches it no more until it stands in `empty` again.
+                // SAFETY: the range is within the UMEM. The kernel has passed the frame to us, and does not touch it
+                // until it is back in the fill ring (`empty`).
                 take(unsafe { core::slice::from_raw_parts(bytes.as_ptr(), len as usize) });
             }
             self.empty.push(addr - addr % self.frame);
@@ -200,7 +201,7 @@ impl Receiver {
             self.come.release();
             self.empty.publish();
             if self.empty.wants_call() {
-                // SAFETY: no buffer goes in.
+                // SAFETY: the call gets no buffer.
                 unsafe {
                     let fd = self.socket.as_raw_fd();
                     libc::recvfrom(fd, null_mut(), 0, libc::MSG_DONTWAIT, null_mut(), null_mut());
@@ -210,9 +211,9 @@ impl Receiver {
         count
     }
 
-    /// Frames that the kernel could not put there.
+    /// The number of frames that the kernel dropped instead of queuing them.
     pub(super) fn lost(&self) -> u64 {
-        // SAFETY: integers: all zero is a value.
+        // SAFETY: all zeros is a valid value for this struct of integers.
         let mut statistics: libc::xdp_statistics = unsafe { zeroed() };
         get(self.socket.as_fd(), libc::XDP_STATISTICS, &mut statistics).map_or(0, |()| {
             statistics.rx_dropped + statistics.rx_ring_full + statistics.rx_invalid_descs
@@ -227,7 +228,7 @@ impl AsFd for Receiver {
 }
 
 impl Sender {
-    /// Puts a frame of these parts into the ring; false when none is free, or they are too long.
+    /// Queues a frame that consists of `parts`. Returns false if no frame is free or the parts are too long.
     #[inline]
     pub(super) fn put(&mut self, parts: [&[u8]; 3]) -> bool {
         let len: usize = parts.iter().map(|part| part.len()).sum();
@@ -236,7 +237,7 @@ impl Sender {
         let Some(room) = self.memory.part(addr, len) else { return false };
         let mut at = 0;
         for part in parts {
-            // SAFETY: `room` has `len` bytes, the sum of all parts, and is ours by its `Frame`.
+            // SAFETY: `room` has `len` bytes, the total length of all parts. Its `Frame` grants exclusive access.
             unsafe { room.as_ptr().add(at).copy_from_nonoverlapping(part.as_ptr(), part.len()) };
             at += part.len();
         }
@@ -244,17 +245,17 @@ impl Sender {
         true
     }
 
-    /// A frame that was sent is free again.
+    /// Returns a sent frame to the free list.
     pub(super) fn take_back(&mut self, frame: Frame) {
         self.free.push(frame);
     }
 
-    /// Has the card send what is in the ring; how many frames that are now, and how many it has not taken yet.
+    /// Submits the queued frames. Returns their number, and the number of frames that the NIC has not consumed yet.
     pub(super) fn flush(&mut self) -> (u32, u32) {
         let (count, mut tries) = (self.ring.publish(), 0);
         while self.ring.wants_call() && self.ring.left() > 0 && tries < TRIES {
             let before = self.ring.left();
-            // SAFETY: no buffer goes in.
+            // SAFETY: the call gets no buffer.
             unsafe {
                 libc::sendto(self.socket.as_raw_fd(), null(), 0, libc::MSG_DONTWAIT, null(), 0)
             };
@@ -263,30 +264,31 @@ impl Sender {
         (count, self.ring.left())
     }
 
-    /// Whether its interface is gone: the socket is bound to no other one.
+    /// Whether the socket's interface has disappeared. The socket is never bound to another one.
     pub(super) fn is_unbound(&self) -> bool {
-        // SAFETY: no buffer goes in.
+        // SAFETY: the call gets no buffer.
         let sent = unsafe {
             libc::sendto(self.socket.as_raw_fd(), null(), 0, libc::MSG_DONTWAIT, null(), 0)
         };
         sent < 0 && io::Error::last_os_error().raw_os_error() == Some(libc::ENXIO)
     }
 
-    /// Where the last frame stands that was flushed.
+    /// The ring position after the last flushed frame.
     pub(super) fn mark(&self) -> u32 {
         self.ring.mark()
     }
 
-    /// Whether the card has taken all up to this mark.
+    /// Whether the NIC has consumed all frames before this position.
     pub(super) fn has_passed(&self, mark: u32) -> bool {
         self.ring.has_passed(mark)
     }
 
-    /// Frames that the card has not taken will reach nobody, whenever they leave; how many.
+    /// Cancels the frames that the NIC has not consumed, by zeroing their Ethernet headers. Returns their number.
     pub(super) fn spoil(&mut self) -> u32 {
         self.ring.each_left(|desc| {
             if let Some(begin) = self.memory.part(desc.addr, ADDRESSED) {
-                // SAFETY: within the memory. The kernel may read it at this moment, and sends one or the other: to its receiver, or to nobody.
+                // SAFETY: the range is within the UMEM. The kernel may read it concurrently, and then sends the frame
+                // either to its receiver or to no host.
                 unsafe { begin.as_ptr().write_bytes(0, ADDRESSED) };
             }
         });
@@ -295,7 +297,7 @@ impl Sender {
 }
 
 impl Done {
-    /// Hands over the frames that the kernel has sent.
+    /// Calls `give` for each frame that the kernel has sent.
     pub(super) fn each(&mut self, mut give: impl FnMut(Frame)) {
         let mut any = false;
         while let Some(addr) = self.ring.pop() {
@@ -311,13 +313,13 @@ impl Done {
 }
 
 fn new_socket() -> io::Result<OwnedFd> {
-    // SAFETY: no pointer goes in.
+    // SAFETY: the call takes no pointer.
     let fd = unsafe { libc::socket(libc::AF_XDP, libc::SOCK_RAW | libc::SOCK_CLOEXEC, 0) };
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
     let bytes: *const libc::c_int = &SEND_BUFFER;
-    // SAFETY: the kernel reads an int. Where it refuses, the default stays.
+    // SAFETY: the kernel reads one int. If it refuses, the default size stays.
     unsafe {
         libc::setsockopt(
             fd,
@@ -327,7 +329,7 @@ fn new_socket() -> io::Result<OwnedFd> {
             length_of::<libc::c_int>(),
         )
     };
-    // SAFETY: the kernel has just given us this descriptor, and nobody else knows it.
+    // SAFETY: the descriptor is new, and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
@@ -345,7 +347,7 @@ fn bind(
         sxdp_queue_id: queue,
         sxdp_shared_umem_fd: shared.map_or(0, |other| other.as_raw_fd().unsigned_abs()),
     };
-    // SAFETY: `address` is as long as we say, and lives until the return.
+    // SAFETY: `address` has the length that is passed, and outlives the call.
     let result = unsafe {
         libc::bind(
             socket.as_raw_fd(),
@@ -357,7 +359,7 @@ fn bind(
 }
 
 fn offsets(socket: BorrowedFd<'_>) -> io::Result<libc::xdp_mmap_offsets> {
-    // SAFETY: integers: all zero is a value.
+    // SAFETY: all zeros is a valid value for this struct of integers.
     let mut offsets = unsafe { zeroed() };
     get(socket, libc::XDP_MMAP_OFFSETS, &mut offsets)?;
     Ok(offsets)
@@ -365,7 +367,7 @@ fn offsets(socket: BorrowedFd<'_>) -> io::Result<libc::xdp_mmap_offsets> {
 
 fn set<T>(socket: BorrowedFd<'_>, option: libc::c_int, value: &T) -> io::Result<()> {
     let value: *const T = value;
-    // SAFETY: the kernel reads a `T`, which lives until the return.
+    // SAFETY: the kernel reads a `T`, which outlives the call.
     let result = unsafe {
         libc::setsockopt(socket.as_raw_fd(), libc::SOL_XDP, option, value.cast(), length_of::<T>())
     };
@@ -376,7 +378,7 @@ fn set<T>(socket: BorrowedFd<'_>, option: libc::c_int, value: &T) -> io::Result<
 fn get<T>(socket: BorrowedFd<'_>, option: libc::c_int, value: &mut T) -> io::Result<()> {
     let mut len = length_of::<T>();
     let value: *mut T = value;
-    // SAFETY: the kernel writes at most `len` bytes to `value`, which is so long; both live until the return.
+    // SAFETY: the kernel writes at most `len` bytes, which is the size of `value`. Both outlive the call.
     let result = unsafe {
         libc::getsockopt(socket.as_raw_fd(), libc::SOL_XDP, option, value.cast(), &raw mut len)
     };

@@ -1,9 +1,13 @@
-//! AF_XDP: a node's datagrams by rings that it shares with the kernel, on a card that stays the kernel's.
+//! The AF_XDP back end. It exchanges datagrams through rings that it shares with the kernel, and the kernel keeps
+//! control of the NIC.
 //!
-//! A BPF program on the interface gives the node what comes to its port; all else, ssh and ARP too, goes on to the kernel. Beside the rings the
-//! node has its [`Udp`] sockets: they hold the port, are members of the groups, get what the program leaves alone (fragments, local senders),
-//! and send to whoever was not heard by the rings yet. So nothing is lost where the short way is not there, it is only slower, and
-//! [`Xdp::details`](Queue::details) says how much went which way.
+//! An XDP program redirects the packets for the node's port to the rings. All other traffic, including SSH and ARP,
+//! goes to the kernel.
+//!
+//! The node also has its [`Udp`] sockets. They reserve the port, join the groups, and receive the packets that the
+//! program does not redirect, such as IP fragments and local traffic. They also send to peers from which the rings have
+//! received nothing yet. So a packet that cannot use the rings is slower, but is not lost.
+//! [`Xdp::details`](Queue::details) counts the packets on each path.
 //!
 //! ```no_run
 //! use dataplane::backend::Queue;
@@ -22,10 +26,10 @@
 //! ```
 //!
 //! Invariants:
-//! - X1. `not_before` is never later than a packet's arrival in the ring: a ring that was read to its end was empty.
-//! - X2. After [`Xdp::open`] and [`Xdp::transmit_queue`] nothing is allocated.
-//! - X3. What the card does not take within 20 ms does not leave later (HC3c): it is lost, as on any network, and the sockets have its
-//!   part for a while.
+//! - X1. `not_before` is never later than a packet's arrival in the ring. A ring that was read to its end was empty.
+//! - X2. Nothing is allocated after [`Xdp::open`] and [`Xdp::transmit_queue`].
+//! - X3. A frame that the NIC does not consume within 20 ms is dropped and never arrives later (HC3c). The sockets then
+//!   take over sending for a while.
 
 #[allow(unsafe_code, reason = "sockets and rings of the kernel; see its header")]
 mod ffi;
@@ -53,78 +57,78 @@ use crate::not_before::{BURST, NotBefore, Read};
 use crate::pieces::{Joiner, Letter};
 use crate::udp::{Memberships, Udp, Waker};
 
-/// How often the kernel's sockets are looked at while packets come by the rings.
+/// The interval at which the kernel's sockets are polled while the loop is busy with the rings.
 const LOOK_EVERY: Duration = Duration::from_micros(100);
 
-/// A loop that has to know when packets came sleeps no longer at a time.
+/// The longest sleep of a loop that needs precise arrival times.
 const NAP: Duration = Duration::from_millis(1);
 
-/// How long it has to know after it was last told so.
+/// How long a request for precise arrival times stays in effect.
 const STAMPED_FOR: Duration = Duration::from_secs(5);
 
-/// A card that reads packets in place takes them in its own time: no longer than this.
+/// The time limit for a zero-copy NIC, which consumes frames asynchronously.
 const LATE: Duration = Duration::from_millis(20);
 
-/// How long a card that took nothing is left alone.
+/// How long the sockets take over after the NIC has stalled.
 const AVOIDED: Duration = Duration::from_millis(200);
 
-/// One thread's queue.
+/// One thread's queue on the AF_XDP back end.
 #[derive(Debug)]
 pub struct Xdp {
     kernel: Udp,
-    /// The kernel has packets to send.
+    /// The UDP sockets have packets to flush.
     kernel_owes: bool,
     clock: Clock,
     outlet: Outlet,
-    /// None in a queue that only sends.
+    /// `None` in a transmit-only queue.
     network: Option<Box<Network>>,
 }
 
-/// A way out by a ring.
+/// The transmit path through a ring.
 #[derive(Debug)]
 struct Outlet {
     sender: Sender,
     headers: Headers,
     known: NeighbourReader,
-    /// Frames of a thread that only sends, when they were sent.
+    /// Returns sent frames to a transmit-only thread.
     back: Option<Consumer<Frame>>,
     clock: Clock,
-    /// The kernel copies packets, and so takes them when it is told.
+    /// Copy mode, in which the kernel consumes frames during the system call.
     copies: bool,
-    /// Since when the card has not taken what is before this mark.
+    /// A ring position that the NIC has not reached, and the time at which that was first seen.
     late: Option<(u32, Instant)>,
     avoided_until: Option<Instant>,
-    /// In the ring, and not flushed.
+    /// The ring has frames that are not flushed yet.
     waits: bool,
     sent: u64,
     dropped: u64,
 }
 
-/// What only the network thread has.
+/// The state that only the network thread has.
 #[derive(Debug)]
 struct Network {
     ports: Vec<Port>,
-    /// Own address, then the groups.
+    /// The node's address, followed by the groups.
     listens: Vec<SocketAddrV4>,
     heard: Heard,
     learns_from: Option<Vec<SocketAddr>>,
     joiner: Joiner,
     answers: Vec<(SocketAddr, Letter)>,
-    /// For the other thread, which gets back what is at or behind this place.
+    /// The frames for the other thread. `back` returns the frames at or above its offset to that thread.
     spare: Vec<Frame>,
     back: Option<(u64, Producer<Frame>)>,
     interface: u32,
     look_at: Instant,
-    /// Until then naps are short.
+    /// Sleeps are short until this time.
     stamped_until: Instant,
     received: u64,
     damaged: u64,
     description: String,
-    /// Last: what it gives to is closed before.
+    /// Declared last, so that the sockets are closed before the program is detached.
     _program: Program,
 }
 
-/// One queue of the card.
+/// One NIC queue.
 #[derive(Debug)]
 struct Port {
     receiver: Receiver,
@@ -133,11 +137,11 @@ struct Port {
 }
 
 impl Xdp {
-    /// Opens sockets and rings, and has the card's packets for them given to these.
+    /// Opens the sockets and rings, and attaches the XDP program that redirects packets to them.
     ///
     /// # Errors
     ///
-    /// [`XdpError`]: what the kernel refused, with what to do.
+    /// [`XdpError`] names the step that failed, and a remedy.
     pub fn open(config: XdpConfig) -> Result<Self, XdpError> {
         Self::open_with(config, XdpOptions::default())
     }
@@ -151,11 +155,11 @@ impl Xdp {
         open::open(config, options)
     }
 
-    /// A second queue that sends from the same address and port, for another thread; it receives nothing.
+    /// Creates a transmit-only queue for another thread, with the same source address and port.
     ///
     /// # Errors
     ///
-    /// The process may open no more files; or `self` is itself a queue that only sends, or has one already.
+    /// Fails if the process cannot open more files, if `self` is transmit-only, or if it already has such a queue.
     pub fn transmit_queue(&mut self) -> Result<Self, XdpError> {
         let network = self.network.as_mut().filter(|network| !network.spare.is_empty());
         let network = network.ok_or_else(|| {
@@ -177,30 +181,30 @@ impl Xdp {
     ///
     /// # Errors
     ///
-    /// [`XdpError`] when the process may open no more files.
+    /// Fails if the process cannot open more files.
     pub fn memberships(&self) -> Result<Memberships, XdpError> {
         Ok(self.kernel.memberships()?)
     }
 
-    /// What ends [`Queue::wait`] from another thread.
+    /// Returns a handle that interrupts [`Queue::wait`] from another thread.
     #[must_use]
     pub fn waker(&self) -> Waker {
         self.kernel.waker()
     }
 
-    /// The address that packets leave from.
+    /// The source address of sent packets.
     #[must_use]
     pub fn own(&self) -> SocketAddr {
         self.kernel.own()
     }
 
-    /// The sockets beside the rings.
+    /// The kernel UDP sockets that accompany the rings.
     #[must_use]
     pub fn kernel(&self) -> &Udp {
         &self.kernel
     }
 
-    /// For the operator: interface, who copies, queues; empty for a queue that only sends.
+    /// Describes the interface, the copy mode and the queues for the operator. Empty for a transmit-only queue.
     #[must_use]
     pub fn description(&self) -> &str {
         self.network.as_ref().map_or("", |network| &network.description)
@@ -229,7 +233,7 @@ impl Outlet {
         }
     }
 
-    /// Takes a packet for `to`, if its receiver was heard.
+    /// Queues a packet in the ring, if the MAC address for `to` is known.
     #[inline]
     fn take(
         &mut self,
@@ -278,7 +282,7 @@ impl Outlet {
         }
     }
 
-    /// Whether the card goes on.
+    /// Checks whether the NIC makes progress.
     fn look(&mut self) {
         let Some((mark, since)) = self.late else { return };
         if self.sender.has_passed(mark) {
@@ -306,11 +310,11 @@ impl Outlet {
 }
 
 impl Network {
-    /// Frames that were sent go back to whose they are.
+    /// Returns sent frames to the threads that own them.
     fn reclaim(&mut self, outlet: &mut Outlet) {
         for port in &mut self.ports {
             port.done.each(|frame| match &mut self.back {
-                // There is room for all that are its.
+                // The ring has a slot for each of that thread's frames.
                 Some((first, back)) if frame.place() >= *first => drop(back.push(frame)),
                 _ => outlet.sender.take_back(frame),
             });
@@ -321,7 +325,7 @@ impl Network {
         let Self { ports, listens, heard, learns_from, joiner, answers, damaged, .. } = self;
         let mut handed_up = 0;
         for Port { receiver, moments, .. } in ports {
-            // The moment of a burst is known when it is counted, which is before its first frame is read.
+            // The arrival bound depends on the burst's size, so count the frames before reading them.
             let waiting = receiver.waiting().min(BURST);
             let read = if waiting == 0 { Read::Empty } else { Read::Packets(waiting) };
             let not_before = moments.of_burst(now, read);
@@ -435,7 +439,7 @@ impl Queue for Xdp {
         }
     }
 
-    /// A ring says of no packet when it came: a loop that has to know sleeps in short naps.
+    /// Rings have no timestamps, so the loop gets precise arrival times by sleeping only briefly.
     fn stamp_arrivals(&mut self) {
         self.kernel.stamp_arrivals();
         if let Some(network) = &mut self.network {
@@ -455,7 +459,7 @@ impl Queue for Xdp {
         counters
     }
 
-    /// How much went which way.
+    /// Reports the packet counts of the rings and of the sockets.
     fn details(&self, tell: &mut dyn FnMut(&'static str, u64)) {
         let by_kernel = self.kernel.counters();
         tell("rings_sent", self.outlet.sent);

@@ -1,4 +1,4 @@
-//! Rings and program, opened; or why not.
+//! Opens the AF_XDP back end: its sockets, rings and XDP program.
 
 use core::net::{SocketAddr, SocketAddrV4};
 use std::io;
@@ -21,23 +21,23 @@ use crate::not_before::{BURST, NotBefore, Short};
 use crate::pieces::Joiner;
 use crate::udp::{Udp, UdpConfig};
 
-/// Queues of a card that are read, at most; what comes to others goes by the kernel.
+/// The maximum number of NIC queues that get a ring. Packets on other queues go through the kernel.
 const QUEUES_MAX: u32 = 16;
 
-/// Bytes that the kernel keeps for itself in front of each frame, and those of Ethernet.
+/// The kernel's headroom in each frame, plus the Ethernet header.
 const BESIDE: usize = 256 + 14;
 
-/// Bytes of a frame: as large as a page at most.
+/// The possible frame sizes. A frame is at most one page.
 const FRAMES: [u32; 2] = [2_048, 4_096];
 
-/// The largest MTU of a card whose packets can come by rings.
+/// The largest MTU that the AF_XDP back end supports.
 pub const MTU_MAX: usize = FRAMES[1] as usize - BESIDE;
 
 /// The largest MTU for zero copy, whose frames have 4,096 bytes. Intel's NICs round the usable part of a frame down to whole KiB,
 /// and drop longer packets. The packet's Ethernet header, two VLAN tags and check sequence must fit too.
 const ZERO_COPY_MTU_MAX: usize = 3_072 - 26;
 
-/// More settings, beside [`XdpConfig`].
+/// Additional settings. See also [`XdpConfig`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct XdpOptions {
@@ -59,16 +59,18 @@ impl Default for XdpOptions {
     }
 }
 
-/// What to open.
+/// The configuration of the AF_XDP back end.
 #[derive(Clone, Debug)]
 pub struct XdpConfig {
-    /// The card's name.
+    /// The name of the network interface.
     pub interface: String,
-    /// The sockets beside it; their address is one of the card's.
+    /// The kernel UDP sockets that accompany the rings. Their address must belong to the interface.
     pub sockets: UdpConfig,
-    /// Frames that can wait in each queue's ring; a power of two. Fewer where the process may not lock so much memory.
+    /// The capacity of each queue's ring, in frames. It must be a power of two. It is reduced if the limit on locked
+    /// memory is too low.
     pub ring: u32,
-    /// Where a middlebox passes datagrams on in their senders' names, a frame does not say the way back: it is learned of these alone.
+    /// If set, MAC addresses are learned only from these peers. Use it behind a middlebox that forwards datagrams with
+    /// their original source address, because those frames do not show the return path.
     pub learns_from: Option<Vec<SocketAddr>>,
 }
 
@@ -80,35 +82,35 @@ impl XdpConfig {
     }
 }
 
-/// Why a card gives nothing by rings.
+/// The AF_XDP back end could not be opened.
 #[derive(Debug, Error)]
 pub enum XdpError {
-    /// The sockets.
+    /// The kernel UDP sockets could not be opened.
     #[error(transparent)]
     Sockets(#[from] BackendError),
-    /// A step on the card.
+    /// An operation on the interface failed.
     #[error("{interface}: cannot {operation}: {cause}; {remedy}")]
     Card {
-        /// Its name.
+        /// The interface's name.
         interface: String,
-        /// What was asked.
+        /// The operation that failed.
         operation: &'static str,
-        /// The answer.
+        /// The operating system's error.
         cause: io::Error,
-        /// What to do.
+        /// The suggested remedy.
         remedy: &'static str,
     },
-    /// Packets that are longer than a page.
+    /// The interface's MTU does not fit in a frame of one page.
     #[error(
         "{interface}: the MTU is {mtu}, but AF_XDP supports at most {MTU_MAX}; lower it, or use kernel UDP"
     )]
     Mtu {
-        /// The card's name.
+        /// The interface's name.
         interface: String,
         /// Its MTU.
         mtu: usize,
     },
-    /// For the other thread.
+    /// The transmit queue for another thread could not be created.
     #[error("cannot create a transmit queue for another thread: {0}")]
     Second(#[from] io::Error),
 }
@@ -123,7 +125,7 @@ const OCCUPIED: &str = "a NIC runs only one XDP program: check whether another n
 const OTHER_INTERFACE: &str = "name the interface that has the address, or none: replies for a VLAN would leave \
          this interface untagged";
 
-/// What the kernel refused on a card.
+/// Builds the errors for one interface.
 struct Refusals(String);
 
 impl Refusals {
@@ -137,13 +139,13 @@ impl Refusals {
     }
 }
 
-/// The card's queues, each with a ring.
+/// The NIC's queues, each with a ring.
 struct Rings {
     ports: Vec<Port>,
-    /// All leaves by the first.
+    /// All packets are sent through the first queue.
     sender: Sender,
     spare: Vec<Frame>,
-    /// Those of the first.
+    /// The sizes of the first queue.
     sizes: Sizes,
 }
 
@@ -151,7 +153,8 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
     let XdpConfig { interface: name, sockets, ring, learns_from } = config;
     let card = Refusals(name.clone());
     let (groups, clock, ttl) = (sockets.groups.clone(), sockets.clock, sockets.multicast_ttl);
-    // First: a card that was not named was looked for by this address, and is not there where the address is not this machine's.
+    // Open the sockets first. An interface that was not named was looked up by this address, so a foreign address is
+    // the real cause of a missing interface.
     let kernel = Udp::open(sockets)?;
     kernel.take_no_runs();
     let (number, known) = find(&kernel, &card)?;
@@ -222,7 +225,7 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
     Ok(Xdp { kernel, kernel_owes: false, clock, outlet, network: Some(Box::new(network)) })
 }
 
-/// The interface's number and properties, if it can carry the packets of the sockets' address.
+/// The interface's index and properties, if it can carry the packets of the sockets' address.
 fn find(kernel: &Udp, card: &Refusals) -> Result<(u32, Interface), XdpError> {
     let name = &card.0;
     let number = interface_number(name);
@@ -244,16 +247,17 @@ fn find(kernel: &Udp, card: &Refusals) -> Result<(u32, Interface), XdpError> {
     }
 }
 
-/// The longest rings that take half of so many bytes: the kernel gives back those of a life before only after a while.
+/// The largest ring size that uses at most half of `bytes`. The kernel frees the rings of a previous process only after
+/// a delay.
 fn ring_within(bytes: u64, queues: u32, frame: u32, zero_copy: bool) -> u32 {
-    // In halves of a ring: to receive on each queue, and to send from two threads.
+    // Counted in half rings: a receive ring for each queue, and transmit rings for two threads.
     let halves = queues * if zero_copy { 3 } else { 2 } + 4;
     let frames = bytes / u64::from(halves * frame);
     1 << frames.clamp(64, 1 << 16).ilog2()
 }
 
-/// A ring for each of the card's queues, with zero copy if that is a choice and the driver supports it. `born` is from before
-/// anything could wait there (X1).
+/// Opens a ring for each NIC queue, with zero copy if that is allowed and the driver supports it. `born` is a time from
+/// before any packet could be queued (X1).
 fn rings(
     program: &mut Program,
     (interface, queues): (u32, u32),
@@ -262,7 +266,7 @@ fn rings(
 ) -> io::Result<Rings> {
     let mut port = |queue| {
         let open = |sizes: Sizes| {
-            // All leaves by the first.
+            // Only the first queue sends.
             let sizes = if queue == 0 { sizes } else { Sizes { transmit: 1, ..sizes } };
             ffi::open(interface, queue, sizes).map(|opened| (opened, sizes))
         };

@@ -1,4 +1,5 @@
-//! The BPF program on a card that gives a node its datagrams (`to_node.bpf.c`). It is gone with the process, however that ends.
+//! The XDP program that redirects a node's datagrams to its rings (`to_node.bpf.c`). It is detached when the process
+//! ends, even if the process is killed.
 
 use core::net::SocketAddrV4;
 use std::io;
@@ -10,16 +11,16 @@ use aya::{Ebpf, EbpfError, include_bytes_aligned};
 
 use crate::bpf::told;
 
-/// On one interface.
+/// The program, attached to one interface.
 #[derive(Debug)]
 pub(super) struct Program {
     loaded: Ebpf,
-    /// By the card's driver, before the kernel makes a packet of it; else a step later.
+    /// Whether it runs in the driver, before the kernel allocates a socket buffer. Otherwise it runs in generic mode.
     pub(super) native: bool,
 }
 
 impl Program {
-    /// Loads it and attaches it to the interface of this number. Nothing is given to anybody yet.
+    /// Loads the program and attaches it to the interface with this index. It redirects nothing yet.
     pub(super) fn attach(interface: u32) -> io::Result<Self> {
         let mut loaded = Ebpf::load(include_bytes_aligned!("to_node.bpf.o")).map_err(of_load)?;
         let mut attach = |name, mode| {
@@ -35,14 +36,14 @@ impl Program {
         Ok(Self { loaded, native })
     }
 
-    /// What comes to the card's queue of this number goes to this socket.
+    /// Sets the socket for the NIC queue with this number.
     pub(super) fn give(&mut self, queue: u32, socket: BorrowedFd<'_>) -> io::Result<()> {
         let map = self.loaded.map_mut("queues").ok_or(io::ErrorKind::NotFound)?;
         let mut queues = XskMap::try_from(map).map_err(of_map)?;
         queues.set(queue, socket.as_raw_fd(), 0).map_err(of_map)
     }
 
-    /// From now on what comes to this address is given.
+    /// Starts redirecting the packets for this address.
     pub(super) fn listen(&mut self, address: SocketAddrV4) -> io::Result<()> {
         let map = self.loaded.map_mut("addresses").ok_or(io::ErrorKind::NotFound)?;
         let mut addresses: HashMap<_, [u8; 8], u32> = HashMap::try_from(map).map_err(of_map)?;

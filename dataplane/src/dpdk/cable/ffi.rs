@@ -1,8 +1,8 @@
-//! Rings, and ports of DPDK's driver `net_ring` that stand on them.
+//! DPDK rings, and ports of the `net_ring` driver on top of them.
 //!
-//! Rules of this file:
-//! - What is in a ring are packets that somebody owned and gave up: whoever takes them out owns them.
-//! - A port lets go of its rings before they are freed: [`RingPort`] holds them.
+//! Safety rules:
+//! - A packet in a ring was given up by its owner. The code that dequeues it becomes its owner.
+//! - A port is removed before its rings are freed, because [`RingPort`] holds the rings.
 
 use core::ffi::c_void;
 use core::ptr::NonNull;
@@ -20,7 +20,7 @@ use crate::dpdk::packet::{Burst, Mbuf};
 #[derive(Debug)]
 pub(super) struct RingPort {
     device: CString,
-    /// As DPDK names the port.
+    /// DPDK's name for the port.
     pub(super) name: String,
     pub(super) inbox: Arc<Ring>,
     pub(super) outboxes: Vec<Arc<Ring>>,
@@ -36,7 +36,8 @@ impl RingPort {
         let receive = [inbox.raw()];
         let transmit: Vec<_> = outboxes.iter().map(|ring| ring.raw()).collect();
         let count = u32::try_from(transmit.len()).unwrap_or(u32::MAX);
-        // SAFETY: as many rings as we say, which live as long as the port (`self`); DPDK copies names and pointers.
+        // SAFETY: the counts match the arrays, and the rings live as long as the port (`self`). DPDK copies the name
+        // and the pointers.
         let port = unsafe {
             sys::rte_eth_from_rings(name.as_ptr(), receive.as_ptr(), 1, transmit.as_ptr(), count, 0)
         };
@@ -50,7 +51,7 @@ impl RingPort {
 
 impl Drop for RingPort {
     fn drop(&mut self) {
-        // SAFETY: a name that lives. Whoever used the port has closed it; where not, DPDK does.
+        // SAFETY: the name is valid. The port's user has closed it, and otherwise DPDK closes it here.
         unsafe { sys::rte_vdev_uninit(self.device.as_ptr()) };
     }
 }
@@ -58,49 +59,49 @@ impl Drop for RingPort {
 /// `SOCKET_ID_ANY`.
 const ANY_SOCKET: i32 = -1;
 
-/// A ring of packets in DPDK's memory; any thread puts, any takes.
+/// A multi-producer, multi-consumer ring of packets in DPDK's memory.
 #[derive(Debug)]
 pub(super) struct Ring {
     raw: NonNull<sys::rte_ring>,
     _eal: Eal,
 }
 
-// SAFETY: made without flags, so that any number of threads may put and take at once.
+// SAFETY: the ring was created without flags, so any number of threads may enqueue and dequeue concurrently.
 unsafe impl Send for Ring {}
 // SAFETY: as above.
 unsafe impl Sync for Ring {}
 
 impl Ring {
-    /// A ring for `room` packets, rounded up to a power of two less one.
+    /// A ring for `room` packets, rounded up to a power of two minus one.
     pub(super) fn new(eal: &Eal, room: u32) -> io::Result<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = CString::new(format!("ring{}", NEXT.fetch_add(1, Ordering::Relaxed)))?;
         let count = room.saturating_add(1).next_power_of_two();
-        // SAFETY: EAL is started (`eal`), the name is a string that DPDK copies.
+        // SAFETY: the EAL is started (`eal`), and DPDK copies the name.
         let raw = unsafe { sys::rte_ring_create(name.as_ptr(), count, ANY_SOCKET, 0) };
         let raw = NonNull::new(raw).ok_or_else(|| error_of(-1))?;
         Ok(Self { raw, _eal: eal.clone() })
     }
 
-    /// Puts packets from the front of a burst, as many as there is room for.
+    /// Enqueues as many packets from the front of a burst as fit.
     pub(super) fn put(&self, burst: &mut Burst) -> usize {
         let put = |first: *mut *mut sys::rte_mbuf, count: u16| {
-            // SAFETY: `count` pointers at `first`; a ring that lives.
+            // SAFETY: `first` points to `count` pointers, and the ring is alive.
             let put = unsafe {
                 sys::shim_ring_put(self.raw.as_ptr(), first.cast::<*mut c_void>(), count.into())
             };
             u16::try_from(put).unwrap_or(count)
         };
-        // SAFETY: those that the ring has taken are the ring's.
+        // SAFETY: the ring owns the packets that it has accepted.
         unsafe { burst.hand_over(put) }
     }
 
-    /// Takes packets into an empty burst.
+    /// Dequeues packets into an empty burst.
     pub(super) fn take(&self, burst: &mut Burst) -> usize {
         self.take_some(burst, u16::MAX)
     }
 
-    /// Takes one packet.
+    /// Dequeues one packet.
     pub(super) fn take_one(&self) -> Option<Mbuf> {
         let mut burst = Burst::default();
         self.take_some(&mut burst, 1);
@@ -110,17 +111,17 @@ impl Ring {
     fn take_some(&self, burst: &mut Burst, at_most: u16) -> usize {
         let take = |first: *mut *mut sys::rte_mbuf, room: u16| {
             let count = room.min(at_most);
-            // SAFETY: room for `count` pointers at `first`; a ring that lives.
+            // SAFETY: `first` has space for `count` pointers, and the ring is alive.
             let taken = unsafe {
                 sys::shim_ring_take(self.raw.as_ptr(), first.cast::<*mut c_void>(), count.into())
             };
             u16::try_from(taken).unwrap_or(0)
         };
-        // SAFETY: what was in the ring were packets that somebody put there and gave up.
+        // SAFETY: the previous owners gave up these packets when they enqueued them.
         unsafe { burst.fill(take) }
     }
 
-    /// For DPDK, while `self` lives.
+    /// The pointer for DPDK. It is valid while `self` lives.
     pub(super) fn raw(&self) -> *mut sys::rte_ring {
         self.raw.as_ptr()
     }
@@ -132,7 +133,7 @@ impl Drop for Ring {
         while self.take(&mut left) > 0 {
             left.clear();
         }
-        // SAFETY: ours, empty, and used by nobody any more.
+        // SAFETY: this value owns the ring, which is empty and no longer in use.
         unsafe { sys::rte_ring_free(self.raw.as_ptr()) };
     }
 }

@@ -1,8 +1,8 @@
-//! Cables between ports of one process: for tests, labs in one process and benchmarks.
+//! Virtual links between ports in one process, for tests, single-process labs and benchmarks.
 //!
-//! A [`Wire`] joins any number of ports. Each stands on rings of DPDK's driver `net_ring`, so that queues run as on any
-//! device; the wire takes frames out of the transmit rings, *copies* them for each receiver and puts them into the receive
-//! rings. The driver by itself would pass the pointers, and two receivers of one packet would share its memory.
+//! A [`Wire`] connects any number of ports. Each port uses DPDK's `net_ring` driver, so its queues work as on any
+//! device. The wire dequeues frames from the transmit rings, *copies* them for each receiver, and enqueues the copies
+//! in the receive rings. The driver alone would pass pointers, and two receivers of a packet would share its memory.
 //!
 //! ```text
 //!   port 1: transmit rings ─┐              ┌─> receive ring: port 1
@@ -10,11 +10,12 @@
 //!   port 3: transmit rings ─┘              └─> receive ring: port 3
 //! ```
 //!
-//! [`Plug::pair`] is a cable between two ports only, on which nothing is copied.
+//! [`Plug::pair`] connects exactly two ports, without copying.
 //!
 //! Invariants:
-//! - C1. Where a frame goes, [`Bridge`] says: to the port where its address was heard last, or to all others. Nothing ages.
-//! - C2. Every frame taken from a transmit ring is freed; each copy is delivered or counted as lost at its receiver.
+//! - C1. A [`Bridge`] forwards each frame to the port on which its destination was last seen, or floods it. Addresses
+//!   do not expire.
+//! - C2. Every frame taken from a transmit ring is freed. Each copy is delivered, or counted as lost at its receiver.
 
 #[allow(unsafe_code, reason = "calls DPDK; see its header")]
 mod ffi;
@@ -28,7 +29,7 @@ use super::packet::{Burst, Mbuf, Pool};
 use crate::backend::Instant;
 use crate::net::{Bridge, Way};
 
-/// Joins ports. Whoever steps it moves the frames.
+/// Connects ports. Frames move only during [`Wire::step`] and [`Wire::settle`].
 #[derive(Debug)]
 pub struct Wire {
     pool: Pool,
@@ -44,8 +45,9 @@ struct End {
     lost: Arc<AtomicU64>,
 }
 
-/// A port on a wire, to be opened as [`Device::Plugged`](super::port::Device::Plugged). Copies are the same port; it is
-/// taken off the wire when the last one, and the open port, are dropped.
+/// A port on a wire. Open it as [`Device::Plugged`](super::port::Device::Plugged).
+///
+/// Clones refer to the same port. The port is removed from the wire after all clones and the open port are dropped.
 #[derive(Clone, Debug)]
 pub struct Plug {
     port: Arc<RingPort>,
@@ -53,14 +55,14 @@ pub struct Plug {
     pool: Pool,
 }
 
-/// How many frames fit on the way.
+/// The ring sizes of a port.
 #[derive(Clone, Copy, Debug)]
 pub struct PlugConfig {
-    /// Frames that wait at the receiver.
+    /// The capacity of the receive ring, in frames.
     pub inbox: u32,
-    /// Frames of each transmit queue that wait for the wire.
+    /// The capacity of each transmit ring, in frames.
     pub outbox: u32,
-    /// Transmit queues.
+    /// The number of transmit queues.
     pub tx_queues: u16,
 }
 
@@ -71,17 +73,18 @@ impl Default for PlugConfig {
 }
 
 impl Wire {
-    /// A wire whose copies come from `pool`, which needs a packet for each place in a receive ring.
+    /// Creates a wire that allocates its copies from `pool`. The pool needs a buffer for each slot of every receive
+    /// ring.
     #[must_use]
     pub fn new(pool: Pool) -> Self {
         Self { pool, ends: Vec::new(), bridge: Bridge::default(), burst: Burst::default() }
     }
 
-    /// Makes a port and joins it.
+    /// Creates a port and connects it.
     ///
     /// # Errors
     ///
-    /// DPDK has no memory for the rings, or no port left (it has 32).
+    /// Fails if DPDK has no memory for the rings, or if all of its 32 ports are in use.
     pub fn plug_in(&mut self, config: PlugConfig) -> io::Result<Plug> {
         self.unplug();
         let eal = self.pool.eal();
@@ -95,7 +98,7 @@ impl Wire {
         Ok(Plug { port, lost, pool: self.pool.clone() })
     }
 
-    /// Moves what waits at the moment, a burst of each transmit queue; returns how many frames.
+    /// Forwards one burst from each transmit queue, and returns the number of frames.
     pub fn step(&mut self) -> usize {
         let mut moved = 0;
         for from in 0..self.ends.len() {
@@ -109,7 +112,7 @@ impl Wire {
         moved
     }
 
-    /// Takes ports off the wire that nobody holds any more.
+    /// Removes the ports that are no longer referenced.
     fn unplug(&mut self) {
         for place in (0..self.ends.len()).rev() {
             if Arc::strong_count(&self.ends[place].port) == 1 {
@@ -119,7 +122,7 @@ impl Wire {
         }
     }
 
-    /// Moves until nothing waits.
+    /// Forwards frames until all transmit queues are empty, and returns the number of frames.
     pub fn settle(&mut self) -> usize {
         self.unplug();
         core::iter::repeat_with(|| self.step()).take_while(|&moved| moved > 0).sum()
@@ -147,12 +150,12 @@ fn deliver(pool: &Pool, end: &End, frame: &Mbuf) {
 }
 
 impl Plug {
-    /// Both ends of a cable: what one port transmits, on any of its queues, the other receives, the very frames. `room` of them
-    /// wait at each end.
+    /// Creates two directly connected ports. Frames that one port transmits, on any queue, reach the other without a
+    /// copy. Each direction holds `room` frames.
     ///
     /// # Errors
     ///
-    /// As [`Wire::plug_in`].
+    /// See [`Wire::plug_in`].
     pub fn pair(pool: &Pool, room: u32, tx_queues: u16) -> io::Result<[Self; 2]> {
         let ring = || Ring::new(pool.eal(), room).map(Arc::new);
         let (one, other) = (ring()?, ring()?);
@@ -170,13 +173,13 @@ impl Plug {
         &self.port.name
     }
 
-    /// Frames that the wire lost at this port, because its receive ring was full or the wire's pool empty.
+    /// Frames for this port that the wire dropped, because the receive ring was full or the wire's pool was empty.
     #[must_use]
     pub fn lost(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
     }
 
-    /// Puts a frame into the port's receive ring, past the wire; false when it does not fit.
+    /// Injects a frame directly into the port's receive ring. Returns false if it does not fit.
     #[must_use]
     pub fn put(&self, frame: &[u8]) -> bool {
         let Some(mut packet) = self.pool.take() else { return false };
@@ -184,7 +187,7 @@ impl Plug {
         packet.append(frame) && burst.push(packet).is_ok() && self.port.inbox.put(&mut burst) == 1
     }
 
-    /// Takes a frame out of the port's transmit rings, past the wire.
+    /// Removes a frame directly from the port's transmit rings.
     #[must_use]
     pub fn take(&self) -> Option<Mbuf> {
         self.port.outboxes.iter().find_map(|outbox| outbox.take_one())

@@ -1,7 +1,7 @@
-//! What EAL arguments ask of the machine, and what to say when the machine has not got it.
+//! Checks EAL arguments against the machine's CPUs and memory.
 //!
-//! EAL itself answers "lcore 2 unavailable" or "Cannot get hugepage information", and leaves the way out to its reader.
-//! So the arguments that depend on the machine are looked at first; everything else is EAL's to judge.
+//! The EAL's own messages, such as "lcore 2 unavailable" or "Cannot get hugepage information", give no remedy. So the
+//! machine-dependent arguments are checked first. The EAL checks all others.
 
 use super::error::EalError;
 use super::machine::Machine;
@@ -9,7 +9,7 @@ use super::machine::Machine;
 /// The arguments that depend on the machine.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Arguments {
-    /// Logical cores and the processors each may run on, with the option that named them.
+    /// The option that listed the lcores, and the lcores with their CPUs.
     cores: Option<(String, Vec<Core>)>,
     no_huge: bool,
     in_memory: bool,
@@ -25,7 +25,7 @@ struct Core {
 }
 
 impl Arguments {
-    /// Reads what can be read; what is malformed is EAL's to refuse.
+    /// Parses the known options. Malformed ones are ignored here, and the EAL rejects them.
     pub(super) fn read(arguments: &[String]) -> Self {
         let mut read = Self::default();
         let mut rest = arguments.iter();
@@ -59,7 +59,7 @@ impl Arguments {
         read
     }
 
-    /// Refuses what the machine has not got, with a line that works on it.
+    /// Rejects arguments that need more than the machine has. The error suggests arguments that work.
     pub(super) fn check(&self, machine: &Machine) -> Result<(), EalError> {
         self.check_cores(machine)?;
         self.check_memory(machine)
@@ -97,7 +97,7 @@ impl Arguments {
             }
             return Ok(());
         }
-        // Not the free pages: the EAL first removes the files of a killed process, which hold pages.
+        // Count all pages, not only free ones. The EAL first removes the files of a killed process, which hold pages.
         if machine.huge_megabytes < megabytes.max(1) {
             return Err(self.too_few_pages(machine));
         }
@@ -127,10 +127,10 @@ impl Arguments {
     }
 }
 
-/// What one node takes, amply, in a remedy for someone who named no number.
+/// The memory to suggest if `-m` was not given. It is ample for one node.
 const DEFAULT_MEGABYTES: u64 = 512;
 
-/// `0-3,8` as numbers.
+/// Parses a list such as `0-3,8`.
 fn list_of(list: &str) -> Vec<u32> {
     let mut numbers = Vec::new();
     for part in list.split(',').map(str::trim) {
@@ -142,7 +142,7 @@ fn list_of(list: &str) -> Vec<u32> {
     numbers
 }
 
-/// No machine has more processors: a mistyped range must not fill the memory.
+/// Limits a range, so that a typing error cannot exhaust the memory. No machine has more CPUs.
 const CORES_MAX: usize = 4_096;
 
 fn cores_of_mask(mask: &str) -> Vec<Core> {
@@ -155,7 +155,7 @@ fn cores_of_mask(mask: &str) -> Vec<Core> {
     cores
 }
 
-/// `2@0,(3,4)@(0-1),5`: sets of logical cores, each with the processors it may run on.
+/// Parses a map such as `2@0,(3,4)@(0-1),5`: sets of lcores, each with the CPUs that it may run on.
 fn cores_of_map(map: &str) -> Vec<Core> {
     let mut cores = Vec::new();
     let mut depth = 0_u32;
@@ -178,7 +178,7 @@ fn cores_of_map(map: &str) -> Vec<Core> {
     cores
 }
 
-/// Numbers as DPDK writes them: `0-3,8`.
+/// Formats numbers as DPDK does: `0-3,8`.
 pub(super) fn ranges(numbers: &[u32]) -> String {
     let mut sorted = numbers.to_vec();
     sorted.sort_unstable();

@@ -1,4 +1,4 @@
-//! Why EAL did not start, and the line that works.
+//! Errors from starting the EAL, each with a remedy.
 
 use std::io;
 
@@ -6,10 +6,10 @@ use thiserror::Error;
 
 use super::interface::NoInterface;
 
-/// EAL was not started.
+/// The EAL could not be started.
 #[derive(Debug, Error)]
 pub enum EalError {
-    /// Processors that this process has not got.
+    /// The arguments name CPUs that this process cannot use.
     #[error(
         "EAL argument {asked}: CPU {missing} is not available to this process (available: {present}, limited by the cpuset in a \
          container); use {works} instead"
@@ -17,11 +17,11 @@ pub enum EalError {
     Cores {
         /// The argument.
         asked: String,
-        /// Processors it needs that are not there.
+        /// The requested CPUs that are not available.
         missing: String,
-        /// Those that are.
+        /// The available CPUs.
         present: String,
-        /// The argument that works here, with the same logical cores.
+        /// An argument with the same lcores that works on this machine.
         works: String,
     },
     /// Too few huge pages are free.
@@ -31,16 +31,16 @@ pub enum EalError {
          echo {pages} > /sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages"
     )]
     HugePages {
-        /// Megabytes of `-m`, 0 without.
+        /// The megabytes requested with `-m`, or 0 without that option.
         asked: u64,
         /// Megabytes in free pages.
         free: u64,
-        /// Megabytes for the remedy.
+        /// The megabytes that the remedy suggests.
         needed: u64,
-        /// The same in pages of 2 MB.
+        /// The total number of 2 MB pages that the remedy reserves.
         pages: u64,
     },
-    /// Huge pages are there, and no file system gives them out.
+    /// Huge pages are reserved, but no hugetlbfs is mounted.
     #[error(
         "no hugetlbfs is mounted; add `--in-memory` (a killed process then leaves no files behind), or run: \
          mkdir -p /mnt/huge && mount -t hugetlbfs none /mnt/huge"
@@ -49,36 +49,36 @@ pub enum EalError {
     /// `--no-huge` with `--in-memory`.
     #[error("EAL arguments --no-huge and --in-memory are mutually exclusive; remove one of them")]
     BothMemories,
-    /// A device on an interface that is not there.
+    /// A virtual device refers to an interface that does not exist.
     #[error("--vdev {0}")]
     Interface(#[from] NoInterface),
-    /// More ordinary memory than there is.
+    /// `-m` with `--no-huge` requests more memory than is available.
     #[error("EAL argument -m: {asked} MB requested, but only {present} MB are available; lower it")]
     Memory {
-        /// Megabytes of `-m`.
+        /// The megabytes requested with `-m`.
         asked: u64,
-        /// Megabytes that can be had.
+        /// The available megabytes.
         present: u64,
     },
-    /// A second start in one process.
+    /// The EAL was already started in this process.
     #[error("the EAL can start only once per process; clone the existing `Eal` instead")]
     AlreadyStarted,
-    /// An argument with a zero byte in it.
+    /// An argument contains a zero byte.
     #[error("an EAL argument contains a zero byte")]
     ZeroByte,
-    /// EAL refused for a reason of its own.
+    /// The EAL itself reported a failure.
     #[error("EAL did not start: {cause}; EAL log: {said}; {remedy}")]
     Refused {
         /// `rte_errno`.
         cause: io::Error,
         /// The last lines of its log.
         said: String,
-        /// What to do.
+        /// The suggested remedy.
         remedy: &'static str,
     },
 }
 
-/// What EAL's own words ask for: part of them, and what to do.
+/// Fragments of the EAL's log, each with its remedy.
 const REMEDIES: &[(&str, &str)] = &[
     ("Permission denied", "run as root, or give the process access to hugetlbfs and /dev/vfio"),
     ("is it locked by another process", "give each process its own --file-prefix"),
@@ -105,14 +105,14 @@ const REMEDIES: &[(&str, &str)] = &[
         "check the --vdev argument, or add the device after the EAL has started",
     ),
     ("Cannot init memory", "add --no-huge -m 512, or reserve huge pages"),
-    // Behind all that is more exact.
+    // This generic entry must follow all more specific ones.
     (
         "Invalid 'command line' arguments",
         "check the options before `--` against the EAL's usage text",
     ),
 ];
 
-/// The remedy for an error that EAL has logged.
+/// Builds the error for a failed start, with the remedy that matches the EAL's log.
 pub(super) fn refused(cause: io::Error, log: &str) -> EalError {
     let remedy = REMEDIES.iter().find(|(words, _)| log.contains(words));
     let lines: Vec<&str> = log.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
@@ -124,7 +124,7 @@ pub(super) fn refused(cause: io::Error, log: &str) -> EalError {
     EalError::Refused { cause, said, remedy }
 }
 
-/// Lines of EAL's log in an error, the last ones.
+/// The number of final log lines that an error includes.
 const LINES: usize = 4;
 
 /// Whether a failed start's log is about huge pages.

@@ -1,8 +1,9 @@
-//! Starting and ending EAL, logical cores, threads.
+//! Starts and stops the EAL, lists lcores and registers threads.
 //!
-//! Rules of this file:
-//! - Pointers that EAL keeps (arguments, the log stream) are given away for good: EAL starts once in a process.
-//! - What EAL gives is copied before the function returns.
+//! Safety rules:
+//! - Memory that the EAL keeps a pointer to (the arguments and the log stream) is leaked. The EAL starts only once per
+//!   process.
+//! - Data that the EAL returns is copied before the function returns.
 
 use core::ffi::{CStr, c_char, c_int};
 use core::mem::zeroed;
@@ -14,18 +15,18 @@ use dpdk_sys as sys;
 
 use super::Lcore;
 
-/// A negative answer of DPDK's as an error: `-errno`, or -1 with the reason in `rte_errno`.
+/// Converts a negative DPDK status to an error. The status is `-errno`, or -1 with the reason in `rte_errno`.
 pub(crate) fn error_of(status: c_int) -> io::Error {
     let errno = if status < -1 {
         -status
     } else {
-        // SAFETY: reads a variable of this thread.
+        // SAFETY: reads a thread-local variable.
         unsafe { sys::shim_errno() }
     };
     io::Error::from_raw_os_error(errno)
 }
 
-/// Starts EAL; gives what it logged, and its error if it has failed. The thread's affinity is what it was.
+/// Starts the EAL, and returns its log and the result. The calling thread keeps its CPU affinity.
 pub(super) fn start(arguments: &[CString]) -> (String, Result<(), io::Error>) {
     let affinity = Affinity::of_this_thread();
     let log = Log::open();
@@ -33,24 +34,24 @@ pub(super) fn start(arguments: &[CString]) -> (String, Result<(), io::Error>) {
         arguments.iter().map(|argument| argument.clone().into_raw()).collect();
     let count = c_int::try_from(pointers.len()).unwrap_or(c_int::MAX);
     pointers.push(null_mut());
-    // SAFETY: `count` strings that live for good, then null, as `main` has them.
+    // SAFETY: the array has `count` leaked strings followed by null, like the `argv` of `main`.
     let status = unsafe { sys::rte_eal_init(count, pointers.leak().as_mut_ptr()) };
     let result = if status < 0 { Err(error_of(status)) } else { Ok(()) };
     affinity.restore();
     (log.close(), result)
 }
 
-/// Gives back what EAL holds. Called once, by the drop of the last [`super::Eal`].
+/// Releases the EAL's resources. Called once, when the last [`super::Eal`] is dropped.
 pub(super) fn clean_up() {
-    // SAFETY: ports, pools and registered threads each hold an `Eal`, so none is left; nor is a packet, for a pool that was
-    // dropped before its packets has said so, and then this is not called.
+    // SAFETY: ports, pools and registered threads each hold an `Eal`, so none is left. No packet is left either: a pool
+    // that is dropped before its packets sets a flag that prevents this call.
     unsafe { sys::rte_eal_cleanup() };
 }
 
-/// The logical cores that EAL was given, the main one first.
+/// The configured lcores, the main one first.
 pub(super) fn lcores() -> Vec<Lcore> {
     let mut all = Vec::new();
-    // SAFETY: EAL was started; only numbers go in and out.
+    // SAFETY: the EAL is started, and the calls take and return only integers.
     unsafe {
         all.push(lcore(sys::rte_get_main_lcore()));
         let mut next = sys::rte_get_next_lcore(u32::MAX, 1, 0);
@@ -64,44 +65,44 @@ pub(super) fn lcores() -> Vec<Lcore> {
 
 fn lcore(id: u32) -> Lcore {
     let mut cpus = [0; 256];
-    // SAFETY: `cpus` has room for as many as we say.
+    // SAFETY: `cpus` has the length that is passed.
     let (count, socket) = unsafe {
         (sys::shim_lcore_cpus(id, cpus.as_mut_ptr(), 256), sys::rte_lcore_to_socket_id(id))
     };
     Lcore { id, cpus: cpus.iter().copied().take(count as usize).collect(), socket }
 }
 
-/// Makes the calling thread one that EAL knows.
+/// Registers the calling thread with the EAL.
 pub(super) fn register_thread() -> io::Result<()> {
-    // SAFETY: changes variables of this thread, and EAL's own table under its lock.
+    // SAFETY: changes thread-local variables, and the EAL's own table under its lock.
     let status = unsafe { sys::rte_thread_register() };
     if status < 0 { Err(error_of(status)) } else { Ok(()) }
 }
 
-/// Whether EAL knows the calling thread.
+/// Whether the calling thread is registered.
 pub(super) fn is_registered() -> bool {
-    // SAFETY: reads a variable of this thread.
+    // SAFETY: reads a thread-local variable.
     unsafe { sys::shim_lcore_id() != sys::SHIM_NO_LCORE }
 }
 
 /// Undoes [`register_thread`].
 pub(super) fn unregister_thread() {
-    // SAFETY: as above; without a registration it does nothing.
+    // SAFETY: as in `register_thread`. The call does nothing if the thread is not registered.
     unsafe { sys::rte_thread_unregister() };
 }
 
-/// The release that runs, such as `DPDK 22.11.11`.
+/// The running DPDK version, such as `DPDK 22.11.11`.
 pub(super) fn version() -> String {
-    // SAFETY: gives a string constant.
+    // SAFETY: the function returns a string constant.
     unsafe { CStr::from_ptr(sys::rte_version()) }.to_string_lossy().into_owned()
 }
 
-/// Where a thread may run.
+/// A thread's CPU affinity.
 struct Affinity(Option<libc::cpu_set_t>);
 
 impl Affinity {
     fn of_this_thread() -> Self {
-        // SAFETY: a set of bits, all zero; 0 is the calling thread.
+        // SAFETY: all zeros is a valid CPU set. The ID 0 means the calling thread.
         unsafe {
             let mut set: libc::cpu_set_t = zeroed();
             let status = libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut set);
@@ -119,8 +120,8 @@ impl Affinity {
     }
 }
 
-/// What EAL logs while it starts, in memory. The stream is never closed: a thread of EAL's may be writing to it just when
-/// it is replaced.
+/// Captures the EAL's start-up log in memory. The stream is never closed, because an EAL thread may be writing to it
+/// while it is replaced.
 struct Log {
     stream: *mut libc::FILE,
     text: &'static mut Memory,
@@ -134,10 +135,10 @@ struct Memory {
 impl Log {
     fn open() -> Self {
         let text = Box::leak(Box::new(Memory { bytes: null_mut(), len: 0 }));
-        // SAFETY: both places live for good.
+        // SAFETY: both fields are leaked, so they stay valid.
         let stream = unsafe { libc::open_memstream(&raw mut text.bytes, &raw mut text.len) };
         if !stream.is_null() {
-            // SAFETY: an open stream, never closed.
+            // SAFETY: the stream is open and is never closed.
             unsafe { sys::shim_log_to(stream.cast()) };
         }
         Self { stream, text }
@@ -147,7 +148,8 @@ impl Log {
         if self.stream.is_null() {
             return String::new();
         }
-        // SAFETY: null is EAL's default stream; a flushed memory stream has `len` bytes at `bytes`, and a zero behind.
+        // SAFETY: null selects the EAL's default stream. A flushed memory stream has `len` bytes at `bytes`, followed
+        // by a zero.
         unsafe {
             sys::shim_log_to(null_mut());
             libc::fflush(self.stream);

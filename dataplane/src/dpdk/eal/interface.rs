@@ -1,14 +1,14 @@
-//! Interfaces of the kernel's that a device of DPDK's is put on: DPDK itself leaves out a device whose interface is not there, and goes on.
+//! Checks that the kernel interface of a virtual device exists. DPDK itself would skip the device and continue.
 
 use std::fs;
 use std::path::Path;
 
 use thiserror::Error;
 
-/// Drivers whose `iface` is an interface of the kernel's; to others it is a socket, or the name of an interface to make.
+/// Drivers whose `iface` is an existing kernel interface. For other drivers it is a socket, or an interface to create.
 const ON_INTERFACES: [&str; 4] = ["net_af_packet", "eth_af_packet", "net_af_xdp", "net_pcap"];
 
-/// An interface that this machine has not got.
+/// A virtual device refers to a kernel interface that does not exist.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error("{device}: interface {asked} does not exist; this network namespace has {present}")]
 pub struct NoInterface {
@@ -17,14 +17,14 @@ pub struct NoInterface {
     present: String,
 }
 
-/// Looks for the interface that a device is on, as in `net_af_packet0,iface=eth1`; `root` has the machine's `/proc`.
+/// Checks the interface of a device such as `net_af_packet0,iface=eth1`. `root` is the directory that contains `proc`.
 pub(crate) fn check(device: &str, root: &Path) -> Result<(), NoInterface> {
     let mut words = device.split(',');
     let driver = words.next().unwrap_or_default();
     let asked = words.find_map(|word| word.strip_prefix("iface="));
     let is_on_one = ON_INTERFACES.iter().any(|name| driver.starts_with(name));
     let Some(asked) = asked.filter(|_| is_on_one) else { return Ok(()) };
-    // Of this process's network namespace; `/sys` may show another one's.
+    // This file shows the process's own network namespace. `/sys` may show another one.
     let Ok(table) = fs::read_to_string(root.join("proc/self/net/dev")) else { return Ok(()) };
     let mut names: Vec<&str> =
         table.lines().filter_map(|line| Some(line.split_once(':')?.0.trim())).collect();

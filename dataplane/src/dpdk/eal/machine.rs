@@ -1,16 +1,16 @@
-//! What the machine has that EAL asks for, read from `/sys` and `/proc`.
+//! Reads the machine's CPUs and memory from `/sys` and `/proc`.
 
 use std::fs;
 use std::path::Path;
 
 use crate::processors;
 
-/// Facts about a machine.
+/// The resources that the EAL needs.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Machine {
-    /// Processors that run, and that this process may use.
+    /// The online CPUs that this process may use.
     pub(super) cpus: Vec<u32>,
-    /// Memory that can be had, in megabytes.
+    /// Available memory, in megabytes.
     pub(super) memory_megabytes: u64,
     /// Memory in huge pages of any size, in megabytes.
     pub(super) huge_megabytes: u64,
@@ -21,7 +21,7 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// The machine whose `/sys` and `/proc` stand below `root`.
+    /// Reads the `sys` and `proc` directories below `root`.
     pub(super) fn read(root: &Path) -> Self {
         let text = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
         let mounts = text("proc/mounts");
@@ -46,7 +46,7 @@ impl Machine {
     }
 }
 
-/// `0-3,8`.
+/// Parses a list such as `0-3,8`.
 fn cpus_of(list: &str) -> Vec<u32> {
     let mut cpus = Vec::new();
     for part in list.trim().split(',') {

@@ -1,11 +1,12 @@
-//! EAL, DPDK's environment: started once in a process, from the arguments that DPDK's users write before `--`.
+//! DPDK's Environment Abstraction Layer (EAL). It is started once per process, with the arguments before `--`.
 //!
 //! Invariants:
-//! - E1. [`Eal`] is a value: whoever needs a started EAL holds a copy. The last copy ends it, unless a packet of one of its
-//!   pools is still held, whose memory then stays.
-//! - E2. The calling thread runs where it ran before: EAL's pinning of the first core's thread is undone, for the node pins
-//!   its own threads.
-//! - E3. What the machine has not got is refused before EAL is called, with a line that works.
+//! - E1. Everything that needs a started EAL holds a clone of [`Eal`]. Dropping the last clone cleans up the EAL,
+//!   unless a packet from one of its pools still exists. In that case the memory is leaked.
+//! - E2. The calling thread keeps its CPU affinity. The EAL pins it to the main lcore, and that is undone, because the
+//!   node pins its own threads.
+//! - E3. Arguments that need more than the machine has are rejected before the EAL is called. The error suggests
+//!   arguments that work.
 
 mod arguments;
 mod error;
@@ -28,7 +29,7 @@ pub use interface::NoInterface;
 use self::arguments::Arguments;
 use self::machine::Machine;
 
-/// A started EAL. Copies are the same one.
+/// A started EAL. Clones refer to the same instance.
 #[derive(Clone, Debug)]
 pub struct Eal(Arc<Started>);
 
@@ -36,22 +37,23 @@ pub struct Eal(Arc<Started>);
 struct Started {
     lcores: Vec<Lcore>,
     said: String,
-    /// A pool was dropped while packets of it were held.
+    /// A pool was dropped while some of its packets still existed.
     leaks: AtomicBool,
 }
 
-/// A logical core as EAL was told: where the node is to pin a thread.
+/// A logical core (lcore) from the EAL arguments. The node pins a thread to its CPUs.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Lcore {
-    /// Its number.
+    /// The lcore ID.
     pub id: u32,
-    /// The processors that it may run on, in ascending order.
+    /// The CPUs that it may run on, in ascending order.
     pub cpus: Vec<u32>,
-    /// Its memory's NUMA socket.
+    /// Its NUMA socket.
     pub socket: u32,
 }
 
-/// The calling thread is known to EAL until this is dropped: it has a cache in every pool. Stays on its thread.
+/// Keeps the calling thread registered with the EAL until it is dropped. A registered thread has a cache in every pool.
+/// This value cannot move to another thread.
 #[derive(Debug)]
 pub struct RegisteredThread {
     _eal: Eal,
@@ -63,14 +65,14 @@ thread_local! {
     static GUARD: OnceCell<RegisteredThread> = const { OnceCell::new() };
 }
 
-/// A library that writes thirty lines for each peer that comes; whoever wants them says so again behind it.
+/// Silences the vhost library, which logs thirty lines for each new peer. A later `--log-level` overrides this.
 const QUIET: &str = "--log-level=lib.vhost.config:warning";
 
-/// EAL starts once.
+/// The EAL can start only once.
 static WAS_STARTED: AtomicBool = AtomicBool::new(false);
 
 impl Eal {
-    /// Starts EAL with the arguments that stand before `--`, without a program's name.
+    /// Starts the EAL with the arguments before `--`, without the program name.
     ///
     /// ```no_run
     /// # fn main() -> Result<(), dataplane::dpdk::EalError> {
@@ -83,8 +85,8 @@ impl Eal {
     ///
     /// # Errors
     ///
-    /// [`EalError`], each with what to write instead. [`EalError::Refused`] uses up the process' one start, and
-    /// [`EalError::HugePages`] does when other processes hold the pages.
+    /// Each [`EalError`] includes a remedy. After [`EalError::Refused`], the process cannot try again. The same holds
+    /// after [`EalError::HugePages`] if other processes hold the pages.
     pub fn start(arguments: &[String]) -> Result<Self, EalError> {
         let root = Path::new("/");
         let asked = Arguments::read(arguments);
@@ -109,59 +111,59 @@ impl Eal {
         Ok(Self(Arc::new(Started { lcores: ffi::lcores(), said, leaks })))
     }
 
-    /// The logical cores, in EAL's order, the main one first: the first is the network thread's, the second the
-    /// application thread's. Never empty.
+    /// The lcores in the EAL's order, the main one first. The first is for the network thread, and the second for the
+    /// application thread. The list is never empty.
     #[must_use]
     pub fn lcores(&self) -> &[Lcore] {
         &self.0.lcores
     }
 
-    /// What EAL logged while it started.
+    /// The EAL's start-up log.
     #[must_use]
     pub fn said(&self) -> &str {
         &self.0.said
     }
 
-    /// The lines of [`Self::said`] that report a failure. The EAL starts although it cannot use a device.
+    /// The lines of [`Self::said`] that report a failure. The EAL starts even if it cannot use a device.
     #[must_use]
     pub fn complaints(&self) -> Vec<&str> {
         error::complaints(&self.0.said)
     }
 
-    /// The release that runs, such as `DPDK 22.11.11`.
+    /// The running DPDK version, such as `DPDK 22.11.11`.
     #[must_use]
     pub fn version(&self) -> String {
         ffi::version()
     }
 
-    /// Makes the calling thread known to EAL: without it each packet buffer costs about twice the time to take and to
-    /// free. The queues of [`super::queue`] see to it themselves.
+    /// Registers the calling thread with the EAL. Allocating and freeing a packet buffer takes about twice as long on
+    /// an unregistered thread. The queues of [`super::queue`] register their threads automatically.
     ///
-    /// A thread that cannot be registered (EAL knows [`sys::SHIM_LCORES_MAX`](dpdk_sys::SHIM_LCORES_MAX) at most) works
-    /// all the same, and slower.
+    /// The EAL can register at most [`sys::SHIM_LCORES_MAX`](dpdk_sys::SHIM_LCORES_MAX) threads. Further threads still
+    /// work, but more slowly.
     #[must_use]
     pub fn register_thread(&self) -> RegisteredThread {
         let is_ours = !ffi::is_registered() && ffi::register_thread().is_ok();
         RegisteredThread { _eal: self.clone(), is_ours, _stays: PhantomData }
     }
 
-    /// Makes the calling thread known to EAL, once, until it ends.
+    /// Registers the calling thread for the rest of its lifetime, unless it is registered already.
     #[inline]
     pub(super) fn knows_this_thread(&self) {
-        // A thread that is ending works all the same, without its caches.
+        // A thread that is exiting still works, without its caches.
         let _ending = GUARD.try_with(|guard| {
             guard.get_or_init(|| self.register_thread());
         });
     }
 
-    /// A pool's memory could not be given back (E1).
+    /// Records that a pool's memory could not be freed (E1).
     pub(super) fn leaks(&self) {
         self.0.leaks.store(true, Ordering::Release);
     }
 }
 
 impl RegisteredThread {
-    /// Whether EAL knows the thread.
+    /// Whether the thread is registered with the EAL.
     #[must_use]
     pub fn is_registered(&self) -> bool {
         ffi::is_registered()

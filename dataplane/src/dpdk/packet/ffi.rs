@@ -1,9 +1,9 @@
-//! Packet buffers of DPDK behind values that own them.
+//! Owning wrappers around DPDK's packet buffers.
 //!
-//! Rules of this file:
-//! - An [`Mbuf`] owns a chain of segments: the first exclusively, the others exclusively or as shared payloads that nobody
-//!   writes. Only [`Burst`] and [`Ring`] give the pointer away, to DPDK or to another owner.
-//! - Fields are read and written through the places that `dpdk_sys` says (`field`).
+//! Safety rules:
+//! - An [`Mbuf`] owns a chain of segments. It owns the first one exclusively. The others are exclusive, or are shared
+//!   read-only payloads. Only [`Burst`] and [`Ring`] pass the pointer to DPDK or to another owner.
+//! - Fields are accessed at the offsets that `dpdk_sys` defines (`field`).
 
 use core::mem::ManuallyDrop;
 use core::ptr::{NonNull, null_mut};
@@ -18,7 +18,7 @@ use dpdk_sys as sys;
 use super::{BURST, DeviceChecksums, PoolError, Verdict};
 use crate::dpdk::eal::{Eal, error_of};
 
-/// A pool of packet buffers. Copies are the same pool; any thread takes from it and gives back to it.
+/// A pool of packet buffers. Clones refer to the same pool, and any thread may allocate and free.
 #[derive(Clone, Debug)]
 pub struct Pool(Arc<PoolState>);
 
@@ -30,23 +30,23 @@ struct PoolState {
     eal: Eal,
 }
 
-// SAFETY: DPDK's pools may be used by all threads at once; caches are per thread, by EAL's own numbers.
+// SAFETY: DPDK's pools are thread-safe. Their caches are per thread, indexed by the EAL's lcore ID.
 unsafe impl Send for PoolState {}
 // SAFETY: as above.
 unsafe impl Sync for PoolState {}
 
-/// Buffers that a thread keeps for itself, at most 1.5 times as many.
+/// The size of the per-thread cache. A cache can hold up to 1.5 times as many buffers.
 pub(crate) const CACHE: u32 = 128;
 
-/// What DPDK keeps beside each buffer's data, in bytes, roughly: `rte_mbuf` and the pool's own header.
+/// The approximate overhead per buffer in bytes: `rte_mbuf` and the pool's object header.
 const BESIDE: u32 = 256;
 
 impl Pool {
-    /// A pool of `count` buffers with room for `room` bytes of a frame each, on a NUMA socket.
+    /// Creates a pool of `count` buffers, each for `room` bytes of frame data, on a NUMA socket.
     ///
     /// # Errors
     ///
-    /// [`PoolError`]: too little memory.
+    /// Fails if the EAL has too little memory.
     pub fn new(eal: &Eal, count: u32, room: u16, socket: Option<u32>) -> Result<Self, PoolError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let data_room = room.saturating_add(sys::SHIM_HEADROOM);
@@ -59,7 +59,7 @@ impl Pool {
         let name = CString::new(name).map_err(|why| failed(io::Error::other(why)))?;
         let cache = CACHE.min(count / 4);
         let place = socket.and_then(|socket| i32::try_from(socket).ok()).unwrap_or(ANY_SOCKET);
-        // SAFETY: EAL is started (`eal`), the name is a string that DPDK copies.
+        // SAFETY: the EAL is started (`eal`), and DPDK copies the name.
         let raw = unsafe {
             sys::rte_pktmbuf_pool_create(name.as_ptr(), count, cache, 0, data_room, place)
         };
@@ -67,55 +67,55 @@ impl Pool {
         Ok(Self(Arc::new(PoolState { raw, count, room, eal: eal.clone() })))
     }
 
-    /// An empty packet, or none when the pool has none left.
+    /// Allocates an empty packet. Returns `None` if the pool is exhausted.
     #[must_use]
     pub fn take(&self) -> Option<Mbuf> {
-        // SAFETY: a pool that lives; what it gives belongs to us alone.
+        // SAFETY: the pool is alive, and the caller exclusively owns the returned buffer.
         let raw = unsafe { sys::shim_mbuf_alloc(self.raw()) };
         NonNull::new(raw).map(Mbuf)
     }
 
-    /// A copy of a packet, in one segment where it fits one; none when the pool has none left.
+    /// Copies a packet, into one segment if it fits. Returns `None` if the pool is exhausted.
     #[must_use]
     pub fn copy(&self, packet: &Mbuf) -> Option<Mbuf> {
-        // SAFETY: both live; the copy reads the one and takes from the other.
+        // SAFETY: the packet and the pool are alive. The call reads the packet and allocates from the pool.
         let raw = unsafe { sys::rte_pktmbuf_copy(packet.0.as_ptr(), self.raw(), 0, u32::MAX) };
         NonNull::new(raw).map(Mbuf)
     }
 
-    /// Buffers in the pool now, threads' own caches included. Counts one by one: not for the hot path.
+    /// The number of free buffers, including per-thread caches. This is too slow for the hot path.
     #[must_use]
     pub fn available(&self) -> u32 {
-        // SAFETY: a pool that lives.
+        // SAFETY: the pool is alive.
         unsafe { sys::rte_mempool_avail_count(self.raw()) }
     }
 
-    /// Whether the calling thread could take this many at once, as far as it can see: those in others' caches are not seen.
+    /// Whether the calling thread could allocate `count` buffers now. Other threads' caches do not count.
     #[inline]
     pub(crate) fn has(&self, count: u32) -> bool {
-        // SAFETY: a pool that lives.
+        // SAFETY: the pool is alive.
         unsafe { sys::shim_pool_within_reach(self.raw()) >= count }
     }
 
-    /// Buffers in all.
+    /// The total number of buffers.
     #[must_use]
     pub fn count(&self) -> u32 {
         self.0.count
     }
 
-    /// Bytes of a frame that one buffer takes.
+    /// The capacity of one buffer, in bytes of frame data.
     #[must_use]
     pub fn room(&self) -> u16 {
         self.0.room
     }
 
-    /// The EAL that it lives in.
+    /// The EAL that owns the pool's memory.
     #[must_use]
     pub fn eal(&self) -> &Eal {
         &self.0.eal
     }
 
-    /// For DPDK, while `self` lives.
+    /// The pointer for DPDK. It is valid while `self` lives.
     pub(crate) fn raw(&self) -> *mut sys::rte_mempool {
         self.0.raw.as_ptr()
     }
@@ -123,7 +123,8 @@ impl Pool {
 
 impl Drop for PoolState {
     fn drop(&mut self) {
-        // SAFETY: ours, not yet freed. Where all buffers are at home, no packet of it exists, and nobody can make one.
+        // SAFETY: this value owns the pool and has not freed it. If all buffers are free, no packet from the pool
+        // exists, and none can be allocated any more.
         unsafe {
             if sys::rte_mempool_avail_count(self.raw.as_ptr()) == self.count {
                 sys::rte_mempool_free(self.raw.as_ptr());
@@ -142,12 +143,12 @@ const ANY_SOCKET: i32 = -1;
 #[repr(transparent)]
 pub struct Mbuf(NonNull<sys::rte_mbuf>);
 
-// SAFETY: a packet belongs to its owner alone (B1); shared payloads behind it are counted atomically and only read.
+// SAFETY: a packet has one owner (B1). Its shared payloads are read-only and have atomic reference counts.
 unsafe impl Send for Mbuf {}
 
 impl Drop for Mbuf {
     fn drop(&mut self) {
-        // SAFETY: ours, and not used after this.
+        // SAFETY: this value owns the packet, which is not used afterwards.
         unsafe { sys::shim_mbuf_free(self.0.as_ptr()) };
     }
 }
@@ -160,21 +161,21 @@ impl Mbuf {
         self.get::<u32>(sys::SHIM_AT_PKT_LEN) as usize
     }
 
-    /// Segments of the chain.
+    /// The number of segments.
     #[must_use]
     pub fn segments(&self) -> usize {
         usize::from(self.get::<u16>(sys::SHIM_AT_NB_SEGS))
     }
 
-    /// The first segment's bytes: all of the frame where there is only one.
+    /// The bytes of the first segment. For a single-segment packet, this is the whole frame.
     #[must_use]
     pub fn first(&self) -> &[u8] {
         let len = usize::from(self.get::<u16>(sys::SHIM_AT_DATA_LEN));
-        // SAFETY: the segment has `data_len` bytes at `data`, written by DPDK or by us, and is borrowed with `self`.
+        // SAFETY: the segment has `data_len` initialized bytes at `data`, and is borrowed through `self`.
         unsafe { slice::from_raw_parts(self.data(), len) }
     }
 
-    /// The whole frame: in place where it has one segment, else gathered in `room`. None when it is longer than that.
+    /// The whole frame. A multi-segment frame is copied into `room`, and gives `None` if it does not fit.
     #[must_use]
     pub fn contiguous<'a>(&'a self, room: &'a mut [u8]) -> Option<&'a [u8]> {
         if self.segments() == 1 {
@@ -185,14 +186,14 @@ impl Mbuf {
             return None;
         }
         let wanted = u32::try_from(len).ok()?;
-        // SAFETY: `room` has `len` bytes; what is given back points into it, or into the first segment.
+        // SAFETY: `room` has at least `len` bytes. The result points into it or into the first segment.
         unsafe {
             let bytes = sys::shim_mbuf_read(self.0.as_ptr(), 0, wanted, room.as_mut_ptr().cast());
             (!bytes.is_null()).then(|| slice::from_raw_parts(bytes.cast::<u8>(), len))
         }
     }
 
-    /// Appends to a packet of one segment. False, and nothing is written, where the buffer has no room for all of it.
+    /// Appends to a single-segment packet. Returns false and writes nothing if the bytes do not fit.
     #[must_use]
     pub fn append(&mut self, bytes: &[u8]) -> bool {
         let used = self.get::<u16>(sys::SHIM_AT_DATA_LEN);
@@ -202,7 +203,7 @@ impl Mbuf {
         if bytes.len() > room || self.segments() != 1 {
             return false;
         }
-        // SAFETY: behind the data is room for `bytes`, which the buffer's own segment has to itself.
+        // SAFETY: the tailroom is large enough for `bytes`, and the segment is not shared.
         unsafe {
             let end = self.data().cast_mut().add(usize::from(used));
             end.copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
@@ -212,7 +213,7 @@ impl Mbuf {
         true
     }
 
-    /// Puts bytes before the data. False, and nothing is written, where there is no room.
+    /// Prepends bytes. Returns false and writes nothing if the headroom is too small.
     #[must_use]
     pub fn prepend(&mut self, bytes: &[u8]) -> bool {
         let offset = self.get::<u16>(sys::SHIM_AT_DATA_OFF);
@@ -232,20 +233,20 @@ impl Mbuf {
         true
     }
 
-    /// Hangs a payload behind a packet of one segment, without a copy.
+    /// Chains a payload to a single-segment packet, without copying it.
     pub fn attach(&mut self, payload: &Payload) {
         assert_eq!(self.segments(), 1, "one payload for one header");
         let more = payload.0.get::<u32>(sys::SHIM_AT_PKT_LEN);
         let total = self.get::<u32>(sys::SHIM_AT_PKT_LEN);
-        // SAFETY: the payload lives, and with the count raised for as long as this packet.
+        // SAFETY: the payload is alive, and the added reference keeps it alive as long as this packet.
         unsafe { sys::shim_mbuf_reference(payload.0.0.as_ptr(), 1) };
         self.set(sys::SHIM_AT_NEXT, payload.0.0.as_ptr());
         self.set(sys::SHIM_AT_NB_SEGS, 2_u16);
         self.set(sys::SHIM_AT_PKT_LEN, total + more);
     }
 
-    /// Asks the device for the checksums of IPv4's header and of UDP. `l2` and `l3` are the lengths of the Ethernet (with
-    /// VLAN) and the IPv4 header in bytes; IPv4's checksum field must be zero and UDP's that of the pseudo header.
+    /// Requests IPv4 and UDP checksum offload. `l2` and `l3` are the lengths of the Ethernet header (with its VLAN tag)
+    /// and the IPv4 header. The IPv4 checksum field must be zero, and the UDP field must hold the pseudo-header sum.
     pub fn ask_checksums(&mut self, (ipv4, udp): (bool, bool), l2: u8, l3: u8) {
         let mut flags = sys::SHIM_MBUF_TX_IPV4;
         flags |= if ipv4 { sys::SHIM_MBUF_TX_IP_CHECKSUM } else { 0 };
@@ -256,7 +257,7 @@ impl Mbuf {
         self.set(sys::SHIM_AT_OL_FLAGS, old | flags);
     }
 
-    /// What the device says of a received packet's checksums.
+    /// The device's verdict on the checksums of a received packet.
     #[must_use]
     pub fn checksums(&self) -> DeviceChecksums {
         let flags: u64 = self.get(sys::SHIM_AT_OL_FLAGS);
@@ -275,14 +276,14 @@ impl Mbuf {
         DeviceChecksums { ipv4, udp }
     }
 
-    /// The VLAN tag that the device has taken out of a received frame (its 16 bits), if it has.
+    /// The 16-bit VLAN tag that the device stripped from a received frame, if any.
     #[must_use]
     pub fn stripped_vlan(&self) -> Option<u16> {
         let flags: u64 = self.get(sys::SHIM_AT_OL_FLAGS);
         (flags & sys::SHIM_MBUF_VLAN_STRIPPED != 0).then(|| self.get(sys::SHIM_AT_VLAN_TCI))
     }
 
-    /// Makes a packet of one segment a payload that others can share.
+    /// Converts a single-segment packet into a payload that other packets can share.
     #[must_use]
     pub fn share(self) -> Payload {
         assert_eq!(self.segments(), 1, "a shared payload is one segment");
@@ -297,17 +298,17 @@ impl Mbuf {
     }
 
     fn field<T>(&self, at: usize) -> *mut T {
-        // SAFETY: `at` is one of `dpdk_sys`' places, which lie within the structure.
+        // SAFETY: `at` is one of the offsets from `dpdk_sys`, which lie within the structure.
         unsafe { self.0.as_ptr().byte_add(at).cast() }
     }
 
     fn get<T: Copy>(&self, at: usize) -> T {
-        // SAFETY: the field at this place is a `T` (each caller names the field's type), and initialised.
+        // SAFETY: the field at this offset is an initialized `T`. Each caller names the field's type.
         unsafe { self.field::<T>(at).read() }
     }
 
     fn set<T: Copy>(&mut self, at: usize, value: T) {
-        // SAFETY: as above; the first segment is ours alone.
+        // SAFETY: as in `get`. This value exclusively owns the first segment.
         unsafe { self.field::<T>(at).write(value) };
     }
 }
@@ -323,10 +324,10 @@ impl Payload {
         self.0.first()
     }
 
-    /// How many hold it, this value included.
+    /// The reference count, including this value.
     #[must_use]
     pub fn holders(&self) -> u16 {
-        // SAFETY: lives.
+        // SAFETY: the buffer is alive.
         unsafe { sys::shim_mbuf_references(self.0.0.as_ptr()) }
     }
 }
@@ -335,12 +336,12 @@ impl Payload {
 #[derive(Debug)]
 pub struct Burst {
     packets: [*mut sys::rte_mbuf; BURST],
-    /// The packets are those from `begin` to `end`: each pointer there is one that we own.
+    /// The burst owns the packets in `begin..end`.
     begin: usize,
     end: usize,
 }
 
-// SAFETY: as `Mbuf`.
+// SAFETY: as for `Mbuf`.
 unsafe impl Send for Burst {}
 
 impl Default for Burst {
@@ -350,13 +351,13 @@ impl Default for Burst {
 }
 
 impl Burst {
-    /// How many are left.
+    /// The number of packets.
     #[must_use]
     pub fn len(&self) -> usize {
         self.end - self.begin
     }
 
-    /// Whether none is left.
+    /// Whether the burst has no packets.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.begin == self.end
@@ -368,7 +369,7 @@ impl Burst {
         self.end == BURST && !self.is_empty()
     }
 
-    /// Takes the first.
+    /// Removes the first packet.
     #[inline]
     pub fn pop(&mut self) -> Option<Mbuf> {
         if self.is_empty() {
@@ -379,7 +380,7 @@ impl Burst {
         packet
     }
 
-    /// Has the processor fetch the frames now, side by side: a card or another core has written them, and each line would be waited for alone.
+    /// Prefetches all frames in parallel. A NIC or another core wrote them, so each cache line would miss in turn.
     #[inline]
     pub(crate) fn prefetch(&self) {
         for &packet in &self.packets[self.begin..self.end] {
@@ -389,11 +390,11 @@ impl Burst {
         }
     }
 
-    /// Adds one at the end, or gives it back where none fits.
+    /// Appends a packet.
     ///
     /// # Errors
     ///
-    /// The packet, when the burst is full.
+    /// Returns the packet if the burst is full.
     #[inline]
     pub fn push(&mut self, packet: Mbuf) -> Result<(), Mbuf> {
         if self.is_empty() {
@@ -408,7 +409,7 @@ impl Burst {
         Ok(())
     }
 
-    /// Frees all that are left; returns how many.
+    /// Frees all packets, and returns their number.
     pub fn clear(&mut self) -> usize {
         let count = self.len();
         while let Some(packet) = self.pop() {
@@ -417,11 +418,11 @@ impl Burst {
         count
     }
 
-    /// Lets DPDK fill an empty burst: `with` writes pointers and says how many, each of which is then ours.
+    /// Lets DPDK fill an empty burst. `with` writes pointers and returns their number. The burst then owns them.
     ///
     /// # Safety
     ///
-    /// `with` writes as many packets as it says, at most [`BURST`], that nobody else owns.
+    /// `with` must write as many packets as it returns, at most [`BURST`], and they must have no other owner.
     pub(crate) unsafe fn fill(
         &mut self,
         with: impl FnOnce(*mut *mut sys::rte_mbuf, u16) -> u16,
@@ -434,11 +435,11 @@ impl Burst {
         self.end
     }
 
-    /// Lets DPDK take packets from the front: `with` is given them, and says how many are no longer ours.
+    /// Lets DPDK take packets from the front. `with` gets the packets and returns how many it now owns.
     ///
     /// # Safety
     ///
-    /// `with` takes over as many as it says, the first ones, at most as many as it is given.
+    /// `with` must take ownership of as many leading packets as it returns, and of no more than it was given.
     pub(crate) unsafe fn hand_over(
         &mut self,
         with: impl FnOnce(*mut *mut sys::rte_mbuf, u16) -> u16,
@@ -454,13 +455,13 @@ impl Burst {
     }
 }
 
-/// Bytes of a line of the cache.
+/// The size of a cache line.
 const LINE: usize = 64;
 
 #[inline(always)]
 fn prefetch(byte: &u8) {
     #[cfg(target_arch = "x86_64")]
-    // SAFETY: a hint, of an instruction that every x86-64 has; it reads and writes nothing.
+    // SAFETY: every x86-64 CPU has this instruction. It is a hint that neither reads nor writes.
     unsafe {
         use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         _mm_prefetch::<_MM_HINT_T0>(core::ptr::from_ref(byte).cast());
@@ -469,7 +470,7 @@ fn prefetch(byte: &u8) {
     core::hint::black_box(*byte);
 }
 
-/// [`BURST`], as DPDK counts.
+/// [`BURST`] in DPDK's integer type.
 #[allow(clippy::cast_possible_truncation, reason = "32")]
 const MOST: u16 = BURST as u16;
 

@@ -1,10 +1,9 @@
-//! Packet buffers: pools of them ([`Pool`]), one packet ([`Mbuf`]), a payload that many packets share ([`Payload`]), and
-//! what moves in one call ([`Burst`]).
+//! Packet buffers: pools ([`Pool`]), packets ([`Mbuf`]), shared payloads ([`Payload`]) and bursts ([`Burst`]).
 //!
 //! Invariants:
-//! - B1. A packet has one owner, and its buffers go home when the owner lets go: no path can lose one.
-//! - B2. A shared payload is written by nobody.
-//! - B3. A pool's memory lives as long as any packet of it.
+//! - B1. A packet has one owner. Dropping it returns its buffers to their pool, so no code path can leak one.
+//! - B2. A shared payload is never written.
+//! - B3. A pool's memory lives as long as any of its packets.
 
 #[allow(unsafe_code, reason = "calls DPDK; see its header")]
 mod ffi;
@@ -14,63 +13,63 @@ use thiserror::Error;
 pub(super) use ffi::CACHE;
 pub use ffi::{Burst, Mbuf, Payload, Pool};
 
-/// Packets of one call.
+/// The maximum number of packets per receive or transmit call.
 pub const BURST: usize = 32;
 
-/// A pool or a ring was not made.
+/// A pool could not be created.
 #[derive(Debug, Error)]
 #[error(
     "cannot allocate {count} packet buffers of {bytes} bytes on NUMA socket {socket:?}: {cause}; \
          give the EAL more memory (-m {megabytes})"
 )]
 pub struct PoolError {
-    /// Buffers asked for.
+    /// The requested number of buffers.
     pub count: u32,
-    /// Bytes of each, with what DPDK keeps beside.
+    /// The size of each buffer in bytes, including DPDK's overhead.
     pub bytes: u32,
-    /// NUMA socket; none: any.
+    /// The NUMA socket, or `None` for any.
     pub socket: Option<u32>,
-    /// The answer.
+    /// DPDK's error.
     pub cause: std::io::Error,
-    /// Megabytes that it takes, and as much again for the rest.
+    /// The suggested value for `-m`: about twice the pool's size, in megabytes.
     pub megabytes: u64,
 }
 
-/// What a device says of the checksums of a packet that it received.
+/// A device's verdicts on the checksums of a received packet.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct DeviceChecksums {
-    /// Of the IPv4 header.
+    /// The IPv4 header checksum.
     pub ipv4: Verdict,
-    /// Of UDP.
+    /// The UDP checksum.
     pub udp: Verdict,
 }
 
-/// A device's judgement of one checksum.
+/// A device's verdict on one checksum.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Verdict {
-    /// It did not look.
+    /// The device did not verify it.
     #[default]
     Unknown,
-    /// Right.
+    /// The checksum is correct.
     Good,
-    /// Wrong.
+    /// The checksum is wrong.
     Bad,
-    /// There is none to look at, but the data is known to be right (a packet that never left the machine).
+    /// The packet has no valid checksum, but its data is intact, because it never left the machine.
     Trusted,
 }
 
-/// Buffers that a driver asks its pool for at once, at most, roughly. With fewer in the pool, it may leave frames where they
-/// wait. The pools of [`pools_for`](super::queue::pools_for) have twice as many to spare.
+/// The approximate maximum number of buffers that a driver allocates at once. With fewer free buffers, a driver may
+/// leave frames in its queue. [`pools_for`](super::queue::pools_for) adds twice as many spare buffers.
 #[allow(clippy::cast_possible_truncation, reason = "64")]
 pub(super) const REFILL_MAX: u32 = 2 * BURST as u32;
 
-/// Bytes of a frame beside its IPv4 packet: Ethernet header, two VLAN tags, check sequence and padding.
+/// The bytes that a frame adds to its IPv4 packet: Ethernet header, two VLAN tags, check sequence and padding.
 pub(super) const FRAME_OVERHEAD: u16 = 64;
 
-/// The size of buffers for frames of this MTU, as [`Pool::new`] takes it.
+/// The buffer size for frames of this MTU, to be passed to [`Pool::new`].
 ///
 /// It is a multiple of 1 KiB, because NICs round their buffer size down to 128 bytes or 1 KiB. i40e, ice and iavf would
-/// otherwise split the longest frames without telling their driver.
+/// otherwise split the longest frames without the driver expecting it.
 #[must_use]
 pub fn room_for(mtu: u16) -> u16 {
     let frame = mtu.saturating_add(FRAME_OVERHEAD).max(2_048);

@@ -6,8 +6,10 @@ use super::{Abilities, PortConfig, PortOptions};
 
 /// Drivers that work with one receive queue and two transmit queues.
 ///
-/// Not among them: virtio, netvsc and iavf enable queues in pairs, so the host may deliver to a receive queue that nobody reads.
-/// `net_e1000_em` advertises a second queue that older chips lack. tap and af_xdp refuse unequal numbers.
+/// These drivers do not:
+/// - virtio, netvsc and iavf enable queues in pairs, so the host may deliver to a receive queue that is not polled.
+/// - `net_e1000_em` advertises a second queue that older chips lack.
+/// - tap and af_xdp refuse unequal numbers of queues.
 const INDEPENDENT_QUEUES: [&str; 16] = [
     "mlx5_auxiliary",
     "mlx5_pci",
@@ -30,7 +32,7 @@ const INDEPENDENT_QUEUES: [&str; 16] = [
 /// Drivers whose host or physical function passes only the VLANs that were registered. The others pass all tagged frames.
 const FILTER_VLANS: [&str; 4] = ["net_e1000_igb_vf", "net_iavf", "net_ixgbe_vf", "net_virtio"];
 
-/// Drivers that tell the device its MTU only in `rte_eth_dev_set_mtu`.
+/// Drivers that pass the MTU to the device only in `rte_eth_dev_set_mtu`.
 const NEED_SET_MTU: [&str; 2] = ["net_ena", "net_gve"];
 
 /// Drivers that get their checksums from software. virtio and vhost send the frame without one, and rely on the peer to know

@@ -1,9 +1,10 @@
-//! Ports of DPDK: found, set up, started, stopped, asked; their queues.
+//! Finds, configures, starts, stops and queries DPDK ports, and provides their queues.
 //!
-//! Rules of this file:
-//! - A queue touches its port between [`Gate::enter`] and the drop of what it gives, and nowhere else; whoever stops,
-//!   closes or removes the port shuts the gate first, which waits until nobody is inside.
-//! - Each queue of a port exists once, as a value that is borrowed mutably by each call: no queue has two threads.
+//! Safety rules:
+//! - A queue uses its port only while it holds the guard from [`Visitor::enter`]. Code that stops, closes or removes
+//!   the port first shuts the gate, which waits until all queues have left.
+//! - Each queue of a port is represented by one value, which each call borrows mutably. So two threads never use a
+//!   queue at the same time.
 
 use core::ffi::{CStr, c_char, c_int, c_void};
 use core::ptr::null;
@@ -20,7 +21,7 @@ use super::{Abilities, Link, PortStats};
 use crate::dpdk::eal::error_of;
 use crate::dpdk::packet::{BURST, Burst, Mbuf, Pool};
 
-/// A port's number. It is valid while the port exists; every function here answers with an error for one that does not.
+/// A port ID. It is valid while the port exists. The functions here return an error for an invalid ID.
 pub(super) type PortId = u16;
 
 fn done(status: c_int) -> io::Result<()> {
@@ -34,21 +35,21 @@ fn text(text: &str) -> io::Result<CString> {
 /// Adds a device: `net_virtio_user0,path=/run/x`, `0000:01:00.0`.
 pub(super) fn attach(device: &str) -> io::Result<()> {
     let device = text(device)?;
-    // SAFETY: a string that DPDK copies.
+    // SAFETY: DPDK copies the string.
     done(unsafe { sys::rte_dev_probe(device.as_ptr()) })
 }
 
-/// Removes a device from its bus; its port is closed.
+/// Removes a device from its bus, which closes its port.
 pub(super) fn detach(bus: &str, name: &str) -> io::Result<()> {
     let (bus, name) = (text(bus)?, text(name)?);
-    // SAFETY: strings that live until the return.
+    // SAFETY: both strings outlive the call.
     done(unsafe { sys::rte_eal_hotplug_remove(bus.as_ptr(), name.as_ptr()) })
 }
 
-/// How a port's device was given to EAL (`name,arguments`), and its bus.
+/// The device string that the EAL was given (`name,arguments`), and the device's bus.
 pub(super) fn given(port: PortId) -> io::Result<(String, String)> {
     let (mut device, mut bus) = ([0; 1_024], [0; 64]);
-    // SAFETY: places of these sizes, each filled with a string and its zero.
+    // SAFETY: the buffers have the sizes that are passed, and each receives a zero-terminated string.
     unsafe {
         done(sys::shim_port_device(
             port,
@@ -66,7 +67,7 @@ pub(super) fn given(port: PortId) -> io::Result<(String, String)> {
 pub(super) fn find(name: &str) -> io::Result<PortId> {
     let name = text(name)?;
     let mut port = 0;
-    // SAFETY: a string and a place that live until the return.
+    // SAFETY: the string and the output variable outlive the call.
     done(unsafe { sys::rte_eth_dev_get_port_by_name(name.as_ptr(), &raw mut port) })?;
     Ok(port)
 }
@@ -74,7 +75,7 @@ pub(super) fn find(name: &str) -> io::Result<PortId> {
 /// All ports' names, in DPDK's order.
 pub(super) fn names() -> Vec<String> {
     let mut names = Vec::new();
-    // SAFETY: only numbers go in; `name` has room for what DPDK's longest name takes (64 bytes, `RTE_ETH_NAME_MAX_LEN`).
+    // SAFETY: the other arguments are integers, and `name` is longer than `RTE_ETH_NAME_MAX_LEN` (64 bytes).
     unsafe {
         let mut port = sys::rte_eth_find_next(0);
         while port < sys::SHIM_PORTS_MAX {
@@ -105,15 +106,15 @@ fn info(port: PortId) -> io::Result<sys::shim_port_info> {
         link_interrupt: false,
         removal_interrupt: false,
     };
-    // SAFETY: a place that lives until the return.
+    // SAFETY: the output variable outlives the call.
     done(unsafe { sys::shim_port_info(port, &raw mut info) })?;
     Ok(info)
 }
 
-/// What the device can do.
+/// The device's capabilities.
 pub(super) fn abilities(port: PortId) -> io::Result<Abilities> {
     let info = info(port)?;
-    // SAFETY: the driver's name is a constant of the driver's, or null.
+    // SAFETY: the name is a string constant of the driver, or null.
     let driver = unsafe {
         let is_named = !info.driver.is_null();
         if is_named {
@@ -139,7 +140,7 @@ pub(super) fn abilities(port: PortId) -> io::Result<Abilities> {
     })
 }
 
-/// Sets a port up, with queues, and starts it. Gives the descriptors that the queues have.
+/// Configures a port and its queues, and starts it. Returns the numbers of receive and transmit descriptors.
 pub(super) fn start(
     port: PortId,
     abilities: &Abilities,
@@ -168,7 +169,7 @@ pub(super) fn start(
         link_interrupt: false,
         removal_interrupt: abilities.removal_interrupt,
     };
-    // SAFETY: places and values that live until the return; the pool lives as long as the port's owner (`super::Port`).
+    // SAFETY: all pointers outlive the calls. The pool lives as long as the port's owner (`super::Port`).
     unsafe {
         done(sys::shim_port_configure(port, &raw const theirs))?;
         done(sys::rte_eth_dev_adjust_nb_rx_tx_desc(port, &raw mut rx, &raw mut tx))?;
@@ -184,39 +185,39 @@ pub(super) fn start(
     Ok((rx, tx))
 }
 
-/// Stops and closes a port. Its packets go home.
+/// Stops and closes a port. Its packets return to their pools.
 pub(super) fn stop(port: PortId) {
-    // SAFETY: the gate is shut: no queue of it is in use. Both refuse a port that does not exist.
+    // SAFETY: the gate is shut, so no queue is in use. Both functions reject a port that does not exist.
     unsafe {
         sys::rte_eth_dev_stop(port);
         sys::rte_eth_dev_close(port);
     }
 }
 
-/// The device's address.
+/// The device's MAC address.
 pub(super) fn mac(port: PortId) -> io::Result<[u8; 6]> {
     let mut mac = [0; 6];
-    // SAFETY: six bytes, as it writes.
+    // SAFETY: the call writes six bytes, which is the length of `mac`.
     done(unsafe { sys::shim_port_mac(port, mac.as_mut_ptr()) })?;
     Ok(mac)
 }
 
-/// Gives the device another address.
+/// Sets the device's MAC address.
 pub(super) fn set_mac(port: PortId, mut mac: [u8; 6]) -> io::Result<()> {
-    // SAFETY: an address of six bytes, which it copies.
+    // SAFETY: the call copies the six bytes of `mac`.
     done(unsafe { sys::rte_eth_dev_default_mac_addr_set(port, mac.as_mut_ptr().cast()) })
 }
 
-/// Lets frames to these addresses in.
+/// Sets the multicast filter to these addresses.
 pub(super) fn hear_groups(port: PortId, groups: &[[u8; 6]]) -> io::Result<()> {
     let count = u32::try_from(groups.len()).unwrap_or(u32::MAX);
-    // SAFETY: `count` addresses of six bytes each, one behind the other.
+    // SAFETY: `groups` holds `count` consecutive addresses of six bytes.
     done(unsafe { sys::shim_port_groups(port, groups.as_ptr().cast(), count) })
 }
 
-/// Lets the frames of a VLAN in. The port must be started.
+/// Adds a VLAN to the filter. The port must be started.
 pub(super) fn allow_vlan(port: PortId, vlan: u16) -> io::Result<()> {
-    // SAFETY: numbers.
+    // SAFETY: all arguments are integers.
     done(unsafe { sys::rte_eth_dev_vlan_filter(port, vlan, 1) })
 }
 
@@ -226,27 +227,27 @@ pub(super) fn mapped_bytes() -> u64 {
     unsafe { sys::rte_eal_get_physmem_size() }
 }
 
-/// Lets frames to all groups in.
+/// Enables all-multicast mode.
 pub(super) fn hear_all_groups(port: PortId) -> io::Result<()> {
-    // SAFETY: a number.
+    // SAFETY: the argument is an integer.
     done(unsafe { sys::rte_eth_allmulticast_enable(port) })
 }
 
-/// Lets all frames in.
+/// Enables promiscuous mode.
 pub(super) fn hear_all(port: PortId) -> io::Result<()> {
-    // SAFETY: a number.
+    // SAFETY: the argument is an integer.
     done(unsafe { sys::rte_eth_promiscuous_enable(port) })
 }
 
-/// The link, without waiting.
+/// Reads the link state without waiting.
 pub(super) fn link(port: PortId) -> io::Result<Link> {
     let mut link = sys::shim_link { megabits: 0, is_up: false, full_duplex: false };
-    // SAFETY: a place that lives until the return.
+    // SAFETY: the output variable outlives the call.
     done(unsafe { sys::shim_link_nowait(port, &raw mut link) })?;
     Ok(Link { is_up: link.is_up, megabits: link.megabits })
 }
 
-/// The driver's own totals.
+/// The driver's counters.
 pub(super) fn stats(port: PortId) -> io::Result<PortStats> {
     let mut stats = sys::shim_port_stats {
         received: 0,
@@ -256,7 +257,7 @@ pub(super) fn stats(port: PortId) -> io::Result<PortStats> {
         errors_out: 0,
         no_buffer: 0,
     };
-    // SAFETY: a place that lives until the return.
+    // SAFETY: the output variable outlives the call.
     done(unsafe { sys::shim_port_stats(port, &raw mut stats) })?;
     Ok(PortStats {
         received: stats.received,
@@ -268,12 +269,12 @@ pub(super) fn stats(port: PortId) -> io::Result<PortStats> {
     })
 }
 
-/// What a device has told by itself, from EAL's interrupt thread.
+/// Device events, set by the EAL's interrupt thread.
 #[derive(Debug, Default)]
 pub(super) struct Events {
-    /// It is gone.
+    /// The device was removed or reset.
     pub(super) removed: AtomicBool,
-    /// How often one was.
+    /// The number of such events.
     pub(super) removals: AtomicU64,
 }
 
@@ -283,7 +284,7 @@ extern "C" fn was_removed(
     events: *mut c_void,
     _unused: *mut c_void,
 ) -> c_int {
-    // SAFETY: what `listen` gave: lives for good.
+    // SAFETY: this is the `'static` reference that `listen` registered.
     unsafe { &*events.cast::<Events>() }.removal();
     0
 }
@@ -306,7 +307,8 @@ impl Events {
     }
 }
 
-/// Has the removal of a port's device noted: by its bus, as of a card on vfio-pci that its host wants back, and by its driver, where it `tells`.
+/// Registers for removal events. The bus reports them, for example when the host reclaims a NIC from vfio-pci. The
+/// driver reports them too if `tells` is set.
 pub(super) fn listen(
     port: PortId,
     device: &str,
@@ -315,12 +317,12 @@ pub(super) fn listen(
 ) -> io::Result<()> {
     let device = text(device)?;
     let events = core::ptr::from_ref(events).cast_mut().cast();
-    // SAFETY: a string that DPDK copies, a function of the right type, and what it reads, which lives for good.
+    // SAFETY: DPDK copies the string. The callback has the right type, and its argument is `'static`.
     let by_bus = done(unsafe {
         sys::rte_dev_event_callback_register(device.as_ptr(), Some(was_unplugged), events)
     });
     let register = |event| {
-        // SAFETY: a function of the right type, and what it reads, which lives for good.
+        // SAFETY: the callback has the right type, and its argument is `'static`.
         done(unsafe { sys::rte_eth_dev_callback_register(port, event, Some(was_removed), events) })
     };
     // A virtual function is dead after its physical function was reset, until it is set up again.
@@ -356,7 +358,7 @@ pub struct TxQueue {
     counts: Arc<Counts>,
 }
 
-/// The queues of a port, each once: one that receives, and a transmit queue for each element of `transmit`.
+/// Creates the only handles to a port's queues: one receive queue, and a transmit queue per element of `transmit`.
 pub(super) fn queues(
     gate: &Arc<Gate>,
     receive: &Arc<Counts>,
@@ -372,14 +374,14 @@ pub(super) fn queues(
 }
 
 impl RxQueue {
-    /// Receives up to [`BURST`] frames into an empty burst; returns how many. `None` while the port is away: whether
-    /// frames wait there is not known.
+    /// Receives up to [`BURST`] frames into an empty burst, and returns their number. Returns `None` while the device
+    /// is unavailable, because it is then unknown whether frames are waiting.
     #[inline]
     pub fn receive(&mut self, burst: &mut Burst) -> Option<usize> {
         let inside = self.visitor.enter()?;
         let port = inside.port();
-        // SAFETY: inside the gate the port is started with this queue, which only `self` receives from; DPDK gives up what
-        // it writes.
+        // SAFETY: inside the gate, the port is started and has this queue. Only `self` receives from it. DPDK gives up
+        // the packets that it writes.
         let count = unsafe { burst.fill(|packets, count| sys::rx_burst(port, 0, packets, count)) };
         add(&self.counts.passed, count);
         Some(count)
@@ -387,25 +389,26 @@ impl RxQueue {
 }
 
 impl TxQueue {
-    /// Hands frames from the front of a burst to the device; returns how many it took. None while the port is away.
+    /// Transmits frames from the front of a burst, and returns how many the device accepted. Returns 0 while the device
+    /// is unavailable.
     #[inline]
     pub fn transmit(&mut self, burst: &mut Burst) -> usize {
         let Some(inside) = self.visitor.enter() else { return 0 };
         let (port, queue) = (inside.port(), self.queue);
         add(&self.counts.offered, burst.len());
-        // SAFETY: inside the gate the port is started with this queue, which only `self` transmits on; what DPDK says that it
-        // took belongs to it.
+        // SAFETY: inside the gate, the port is started and has this queue. Only `self` transmits on it. DPDK owns the
+        // packets that it reports as accepted.
         let count =
             unsafe { burst.hand_over(|packets, count| sys::tx_burst(port, queue, packets, count)) };
         add(&self.counts.passed, count);
         count
     }
 
-    /// Hands one frame to the device; gives it back where it was not taken.
+    /// Transmits one frame.
     ///
     /// # Errors
     ///
-    /// The frame: the queue is full, or the port away.
+    /// Returns the frame if the queue is full or the device is unavailable.
     pub fn transmit_one(&mut self, frame: Mbuf) -> Result<(), Mbuf> {
         let mut burst = Burst::default();
         burst.push(frame)?;

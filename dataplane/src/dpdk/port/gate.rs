@@ -1,9 +1,9 @@
-//! Keeps queues out of a port while it is stopped, removed or brought back, without a lock on their side.
+//! Keeps queues away from a port while it is stopped, removed or restarted. The queues take no lock.
 //!
 //! Invariants:
-//! - G1. Between [`Visitor::enter`] and the drop of [`Inside`], [`Gate::shut`] does not return.
-//! - G2. After [`Gate::shut`] nobody enters before [`Gate::open`].
-//! - G3. An entry costs one exchange on a cache line of the visitor's own, and one load.
+//! - G1. [`Gate::shut`] does not return between [`Visitor::enter`] and the drop of [`Inside`].
+//! - G2. After [`Gate::shut`], no visitor enters before [`Gate::open`].
+//! - G3. Entering costs one atomic exchange on the visitor's own cache line, and one load.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// No port: the gate is shut.
 const SHUT: u32 = u32::MAX;
 
-/// Where all queues of a port go through.
+/// Guards all accesses of a port's queues.
 #[derive(Debug)]
 pub(super) struct Gate {
     /// The port's number, or [`SHUT`].
@@ -19,12 +19,12 @@ pub(super) struct Gate {
     visitors: Mutex<Vec<Arc<Presence>>>,
 }
 
-/// Whether a visitor is inside; on a cache line of its own.
+/// Whether a visitor is inside. Each flag has its own cache line.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Presence(AtomicBool);
 
-/// One queue's pass.
+/// One queue's handle to the gate.
 #[derive(Debug)]
 pub(super) struct Visitor {
     gate: Arc<Gate>,
@@ -48,14 +48,14 @@ impl Gate {
         Visitor { gate: Arc::clone(gate), present }
     }
 
-    /// The port's number, or none while the gate is shut.
+    /// The port ID, or `None` while the gate is shut.
     pub(super) fn port(&self) -> Option<u16> {
         u16::try_from(self.port.load(Ordering::Acquire)).ok()
     }
 
-    /// Lets nobody in any more, and waits until the last one is out; gives the port's number, if it was open.
+    /// Shuts the gate and waits until all visitors have left. Returns the port ID if the gate was open.
     pub(super) fn shut(&self) -> Option<u16> {
-        // In one order with the visitors' stores: either they see the gate shut, or we see them inside.
+        // Sequentially consistent with the visitors' stores: they see the gate shut, or this thread sees them inside.
         let port = self.port.swap(SHUT, Ordering::SeqCst);
         for visitor in self.visitors().iter() {
             while visitor.0.load(Ordering::SeqCst) {
@@ -65,7 +65,7 @@ impl Gate {
         u16::try_from(port).ok()
     }
 
-    /// Lets all in again, to a port that is started.
+    /// Opens the gate to a started port.
     pub(super) fn open(&self, port: u16) {
         self.port.store(port.into(), Ordering::SeqCst);
     }
@@ -76,11 +76,11 @@ impl Gate {
 }
 
 impl Visitor {
-    /// Goes in, if the gate is open.
+    /// Enters, if the gate is open.
     #[inline]
     pub(super) fn enter(&mut self) -> Option<Inside<'_>> {
         self.present.0.store(true, Ordering::SeqCst);
-        // Dropped, and so out again, where the gate is shut.
+        // If the gate is shut, dropping this guard clears the flag again.
         let mut inside = Inside { present: &self.present, port: 0 };
         inside.port = u16::try_from(self.gate.port.load(Ordering::SeqCst)).ok()?;
         Some(inside)
@@ -136,7 +136,8 @@ mod tests {
                             entered += 1;
                             inside.fetch_sub(1, Ordering::Relaxed);
                         }
-                        // Outside, so that it is not stopped inside where processors are few.
+                        // Yield outside the gate, so that the thread is not preempted inside it on a machine with few
+                        // CPUs.
                         std::thread::yield_now();
                     }
                     entered

@@ -1,4 +1,4 @@
-//! Watches a port from a thread of its own: the link, stalled queues, and a device or peer that is lost and comes back.
+//! Supervises a port from a separate thread. It watches the link and the queues, and recovers a lost device or peer.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
@@ -13,22 +13,22 @@ use super::start::{FOLLOWS_PEER, Up, bring_up, take_away};
 use super::{Device, Link, PortConfig, PortHistory, PortOptions, PortStats, vfio};
 use crate::dpdk::packet::Pool;
 
-/// How often the link is looked at.
+/// The interval between link checks.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// How often the device's counters are read.
 const SAMPLE: Duration = Duration::from_millis(100);
 
-/// From the loss of a device to its removal.
+/// The delay between the loss of a device and its removal.
 const GRACE: Duration = Duration::from_millis(50);
 
-/// How often a device that is away is tried.
+/// The interval between attempts to recover a lost device.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
 
 /// The pause between attempts doubles up to this on a PCI device, because the EAL logs each failure.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// What a port, its keeper and its watchers share.
+/// The state that a port shares with its supervisor and its watchers.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) config: PortConfig,
@@ -41,21 +41,21 @@ pub(super) struct Shared {
     pub(super) stalls: Mutex<Vec<Stall>>,
     pools: Vec<Pool>,
     pub(super) gate: Arc<Gate>,
-    /// Held by whoever asks the driver, and while the port is stopped, removed or closed: never by a queue.
+    /// Held during control calls to the driver, and while the port is stopped, removed or closed. Queues never take it.
     control: Mutex<()>,
-    /// How the device was given to EAL, and its bus: what it takes to bring it back.
+    /// The device string and the bus, which are needed to add the device again.
     pub(super) given: Option<(String, String)>,
-    /// Given to DPDK for good.
+    /// Leaked, because DPDK keeps a pointer to it.
     pub(super) events: &'static Events,
-    /// The port as it was opened: what its queues were made for.
+    /// The port's state when it was opened. The queues rely on these capabilities.
     pub(super) first: Up,
     pub(super) is_up: AtomicBool,
     pub(super) link_changes: AtomicU64,
-    /// Totals of the devices that were lost.
+    /// The counters from before the last loss of the device.
     before: Mutex<PortStats>,
-    /// The totals that were told last; held for a moment only.
+    /// The most recently read counters. The lock is held only briefly.
     told: Mutex<PortStats>,
-    /// The link as it was told last; as above.
+    /// The most recently read link state. The lock is held only briefly.
     told_link: Mutex<Link>,
     losses: AtomicU64,
     returns: AtomicU64,
@@ -97,7 +97,7 @@ impl Shared {
         }
     }
 
-    /// The driver's totals; while the port is stopped or removed, which may take long, those that were told last.
+    /// The driver's counters. Returns cached values while the port is being stopped or removed, which can take long.
     pub(super) fn stats(&self) -> PortStats {
         self.read_stats();
         *self.told_stats()
@@ -115,7 +115,7 @@ impl Shared {
         now.is_some()
     }
 
-    /// The same without a call to a NIC's driver, which can wait for firmware or for a physical function for seconds.
+    /// Like `stats`, but never calls a NIC's driver, which can wait seconds for firmware or for a physical function.
     pub(super) fn recent_stats(&self) -> PortStats {
         let is_sampled = self.config.is_watched && self.kernel_driver.is_some();
         if is_sampled { *self.told_stats() } else { self.stats() }
@@ -144,7 +144,7 @@ impl Shared {
         *self.stalls.lock().unwrap_or_else(PoisonError::into_inner) = monitor.stalls();
     }
 
-    /// The link, without waiting; while the port is stopped or removed, as it was told last.
+    /// The link state, without waiting. Returns the cached state while the port is being stopped or removed.
     pub(super) fn link(&self) -> Link {
         let mut told = self.told_link();
         if let Some(_held) = self.control_now() {
@@ -178,7 +178,7 @@ impl Shared {
         self.control.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks once at a port that is there; true when it must be taken away.
+    /// Checks a running port once. Returns true if the device must be removed.
     fn look(&self) -> bool {
         let _held = self.control();
         let Some(port) = self.gate.port() else { return true };
@@ -189,19 +189,19 @@ impl Shared {
         self.events.removed.swap(false, Ordering::AcqRel) || peer_died
     }
 
-    /// The port is away from now on.
+    /// Stops and removes a lost device.
     pub(super) fn lose(&self) {
         let _held = self.control();
         self.losses.fetch_add(1, Ordering::Relaxed);
         if let Some(port) = self.shut() {
-            // The driver's own handler of the lost peer may be about to run on EAL's interrupt thread.
+            // The driver's own handler for the lost peer may be about to run on the EAL's interrupt thread.
             std::thread::sleep(GRACE);
             ffi::stop(port);
         }
         self.remove();
     }
 
-    /// Keeps everybody out; gives the port, if it was there. Its totals are kept. With `control` held.
+    /// Shuts the gate and saves the counters. Returns the port if it was running. The caller holds `control`.
     fn shut(&self) -> Option<PortId> {
         self.is_up.store(false, Ordering::Relaxed);
         *self.told_link() = Link::default();
@@ -212,7 +212,7 @@ impl Shared {
         Some(port)
     }
 
-    /// Closes the port for good, and takes away a device that was added.
+    /// Closes the port permanently, and removes the device if this port added it.
     pub(super) fn close(&self) {
         let _held = self.control();
         if let Some(port) = self.shut() {
@@ -221,7 +221,7 @@ impl Shared {
         take_away(&self.config, &self.name);
     }
 
-    /// Tries to bring the device back; true when it is.
+    /// Tries to recover the device, and returns whether that succeeded.
     pub(super) fn bring_back(&self) -> bool {
         let _held = self.control();
         let line = match (&self.config.device, &self.given) {
@@ -234,13 +234,13 @@ impl Shared {
         match bring_up(&self.config, &self.options, &self.name, &self.pools)
             .map(|up| up.with_mac_of(&self.first))
         {
-            // Queues are given out, and rely on what the device could do: one that can do less must not be used.
+            // The existing queues rely on the original capabilities, so a device with fewer must not be used.
             Ok(up) if up.lacks(&self.first).is_none() => {
                 let tells = up.abilities.removal_interrupt;
                 let _unable = ffi::listen(up.port, &self.name, tells, self.events);
                 self.gate.open(up.port);
                 self.returns.fetch_add(1, Ordering::Relaxed);
-                // So that the next look notices when the peer dies at once.
+                // Mark the link as up, so that the next check notices a peer that dies immediately.
                 self.is_up.store(true, Ordering::Relaxed);
                 self.link_changes.fetch_add(1, Ordering::Relaxed);
                 true
@@ -253,11 +253,11 @@ impl Shared {
         }
     }
 
-    /// The keeper's thread.
+    /// The supervisor thread.
     fn keep(&self, ends: &AtomicBool) {
         let (start, mut monitor, mut sample_at) =
             (Instant::now(), Monitor::default(), Duration::ZERO);
-        // The pause before the next attempt, while the device is away.
+        // The pause before the next attempt, while the device is lost.
         let mut away = None;
         while !ends.load(Ordering::Acquire) {
             away = match away {
@@ -281,7 +281,7 @@ impl Shared {
         }
     }
 
-    /// Removes the device, whoever added it: it is lost.
+    /// Removes a lost device, even if the EAL added it.
     fn remove(&self) {
         if let Some((_, bus)) = &self.given {
             let _gone_already = ffi::detach(bus, &self.name);
@@ -289,7 +289,7 @@ impl Shared {
     }
 }
 
-/// The thread. Ended and joined when dropped.
+/// The supervisor thread. Dropping this stops and joins it.
 #[derive(Debug)]
 pub(super) struct Keeper {
     ends: Arc<AtomicBool>,

@@ -1,13 +1,14 @@
-//! A port: one device, set up with a receive queue and a transmit queue for each thread that has one of its own.
+//! A DPDK port: one device with one receive queue, and transmit queues for one or more threads.
 //!
 //! Invariants:
-//! - P1. A queue is used by one thread at a time, by its type; while a port is away, queues receive nothing and take nothing.
-//! - P2. A device that is removed, or whose peer died (`net_virtio_user`), is removed and brought back by a thread of its own,
-//!   off the hot path, as often as it takes.
-//!   What comes back is used only if it can do all that its queues were made for.
-//! - P3. Offloads are asked for where the device has the capability, and nowhere else: other drivers send wrong checksums
-//!   without a word.
-//! - P4. What a driver advertises is not trusted: `drivers.rs` limits it, and `monitor.rs` reports queues that do not work.
+//! - P1. The types ensure that only one thread at a time uses a queue. While the device is unavailable, its queues
+//!   neither receive nor accept frames.
+//! - P2. If a device is removed or its peer dies (`net_virtio_user`), a background thread removes the device and keeps
+//!   trying to add it again. The recovered device is used only if it has all capabilities that the queues rely on.
+//! - P3. An offload is requested only if the device has the capability. Other drivers would silently send wrong
+//!   checksums.
+//! - P4. A driver's advertised capabilities are not trusted. `drivers.rs` limits them, and `monitor.rs` reports queues
+//!   that do not work.
 
 mod drivers;
 #[allow(unsafe_code, reason = "calls DPDK; see its header")]
@@ -38,10 +39,10 @@ use self::keeper::{Keeper, Shared};
 use super::eal::Eal;
 use super::packet::Pool;
 
-/// Names of the devices that are open in this process: a device has one owner (P1).
+/// The names of the devices that are open in this process. A device has one owner (P1).
 static OPEN: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// A device that is ours until this is dropped.
+/// Exclusive ownership of a device, until this is dropped.
 #[derive(Debug)]
 struct Claim(String);
 
@@ -62,7 +63,8 @@ impl Drop for Claim {
     }
 }
 
-/// A port that is open. Closed, and its device removed where it was added, when dropped; its queues then give nothing.
+/// An open port. Dropping it closes the port, and removes the device if the port added it. Its queues then stop
+/// working.
 #[derive(Debug)]
 pub struct Port {
     shared: Arc<Shared>,
@@ -72,27 +74,27 @@ pub struct Port {
     tx_queues: u16,
     mac: [u8; 6],
     hearing: Hearing,
-    /// Given up last.
+    /// Dropped last.
     _claim: Claim,
 }
 
-/// The NUMA socket that a device is on, where EAL knows it already.
+/// The NUMA socket of a device, if the EAL already knows the device.
 pub(super) fn socket(device: &Device) -> Option<u32> {
     ffi::find(device_name(device)).and_then(ffi::abilities).ok()?.socket
 }
 
-/// Names of the ports that EAL found or was given.
+/// The names of all ports that the EAL knows.
 #[must_use]
 pub fn names(_eal: &Eal) -> Vec<String> {
     ffi::names()
 }
 
 impl Port {
-    /// Opens a port that receives into `pools[0]` and may be given packets of all `pools` to send; gives its queues.
+    /// Opens a port and returns it with its queues. It receives into `pools[0]`, and can send packets from all `pools`.
     ///
     /// # Errors
     ///
-    /// [`PortError`] says which step the device refused, and what to do.
+    /// [`PortError`] names the step that failed, and a remedy.
     pub fn open(
         config: PortConfig,
         pools: Vec<Pool>,
@@ -165,56 +167,56 @@ impl Port {
         &self.shared.name
     }
 
-    /// What the device can do.
+    /// The device's capabilities.
     #[must_use]
     pub fn abilities(&self) -> &Abilities {
         &self.abilities
     }
 
-    /// Its Ethernet address; all zero for a virtual device that has none.
+    /// The MAC address. It is all zeros for a virtual device that has none.
     #[must_use]
     pub fn mac(&self) -> [u8; 6] {
         self.mac
     }
 
-    /// Transmit queues that it has.
+    /// The number of transmit queues.
     #[must_use]
     pub fn tx_queues(&self) -> u16 {
         self.tx_queues
     }
 
-    /// Receive descriptors, as the device has adjusted them.
+    /// The number of receive descriptors, as adjusted by the driver.
     #[must_use]
     pub fn rx_descriptors(&self) -> u16 {
         self.rx_descriptors
     }
 
-    /// Frames that can wait at the device, at most.
+    /// The maximum number of frames that can wait in the device's receive queue.
     #[must_use]
     pub fn waiting_max(&self) -> usize {
         let line = self.shared.given.as_ref().map_or("", |(line, _)| line);
         waiting::waiting_max(&self.abilities.driver, line, self.rx_descriptors)
     }
 
-    /// How frames to groups get in.
+    /// How the device filters multicast frames.
     #[must_use]
     pub fn hearing(&self) -> Hearing {
         self.hearing
     }
 
-    /// The link now, without waiting; down while the device is away.
+    /// The current link state, without waiting. The link is down while the device is unavailable.
     #[must_use]
     pub fn link(&self) -> Link {
         self.shared.link()
     }
 
-    /// The driver's totals. Asks the driver: not for the hot path.
+    /// The driver's counters. This calls the driver, so keep it off the hot path.
     #[must_use]
     pub fn stats(&self) -> PortStats {
         self.shared.stats()
     }
 
-    /// The driver's totals, up to 100 ms old. Never waits for a NIC.
+    /// The driver's counters, up to 100 ms old. Never waits for a NIC.
     pub(super) fn recent_stats(&self) -> PortStats {
         self.shared.recent_stats()
     }
@@ -234,37 +236,37 @@ impl Port {
         self.shared.first.vlan_refusal.as_deref()
     }
 
-    /// What asks for the driver's totals from another thread.
+    /// Returns a handle for monitoring the port from another thread.
     #[must_use]
     pub fn watch(&self) -> PortWatch {
         PortWatch(Arc::clone(&self.shared))
     }
 
-    /// What happened to it.
+    /// Counts of link changes, device losses and recoveries.
     #[must_use]
     pub fn history(&self) -> PortHistory {
         self.shared.history()
     }
 }
 
-/// Sees a port from any thread, for metrics.
+/// Monitors a port from any thread, for example for metrics.
 #[derive(Clone, Debug)]
 pub struct PortWatch(Arc<Shared>);
 
 impl PortWatch {
-    /// The driver's totals. Asks the driver: not for the hot path.
+    /// The driver's counters. This calls the driver, so keep it off the hot path.
     #[must_use]
     pub fn stats(&self) -> PortStats {
         self.0.stats()
     }
 
-    /// What happened to the port.
+    /// Counts of link changes, device losses and recoveries.
     #[must_use]
     pub fn history(&self) -> PortHistory {
         self.0.history()
     }
 
-    /// Changes of the link that were seen: one load, for the hot path.
+    /// The number of observed link changes. This is one atomic load, so it suits the hot path.
     #[must_use]
     pub fn link_changes(&self) -> u64 {
         self.0.link_changes.load(Ordering::Relaxed)
@@ -276,7 +278,7 @@ impl PortWatch {
         &self.0.name
     }
 
-    /// Whether the device is there. It is not from its removal or reset until it is set up again.
+    /// Whether the device is available. It is unavailable from its removal or reset until it is set up again.
     #[must_use]
     pub fn is_present(&self) -> bool {
         self.0.gate.port().is_some()
@@ -288,7 +290,7 @@ impl PortWatch {
         self.0.stalls.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether the link was up when last looked at.
+    /// Whether the link was up at the last check.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.0.is_up.load(Ordering::Relaxed)
@@ -297,7 +299,7 @@ impl PortWatch {
 
 impl Drop for Port {
     fn drop(&mut self) {
-        // First: nobody brings the device back while it is taken away.
+        // Stop the supervisor first, so that it does not add the device again during its removal.
         drop(self.keeper.take());
         self.shared.close();
     }
@@ -311,7 +313,7 @@ fn device_name(device: &Device) -> &str {
     }
 }
 
-/// Tries until it goes, or the time is over; then the last error.
+/// Retries until the operation succeeds or the deadline passes. Returns the last result.
 fn retry<T>(deadline: Instant, mut what: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         let result = what();

@@ -1,7 +1,7 @@
-//! Finds queues that do not work, by comparing what the queues count with what the device counts. Pure: it is fed with samples.
+//! Detects stalled queues by comparing the queues' counters with the device's. It does no I/O, and works on samples.
 //!
-//! A driver can accept packets for a queue that the device never reads, or leave a receive queue without buffers, and report
-//! success. The samples are judged once per [`WINDOW`], and a stall is reported only when several windows agree.
+//! A driver can report success although the device never reads a transmit queue, or a receive queue has no buffers. The
+//! samples are evaluated once per [`WINDOW`], and a stall is reported only when several windows agree.
 
 use core::time::Duration;
 
@@ -9,7 +9,7 @@ use super::PortStats;
 
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// Windows with evidence before a transmit queue counts as stalled, or a receive queue whose frames the device has counted.
+/// The windows of evidence that are needed to report [`Stall::NothingSent`] or [`Stall::NotDelivered`].
 const WINDOWS: u32 = 2;
 
 /// Packets that a transmit queue must have lost. Fewer can be a coincidence where the device's counters lag.

@@ -1,4 +1,4 @@
-//! Sets a device up and starts it, at first and again after it was lost.
+//! Configures and starts a device, initially and after each loss.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -8,10 +8,10 @@ use super::ffi::{self, PortId};
 use super::{Abilities, Device, Hearing, PortConfig, PortOptions};
 use crate::dpdk::packet::{Pool, REFILL_MAX};
 
-/// The driver whose link goes down for good when its peer ends: the device is removed, and added again.
+/// The driver whose link stays down after its peer exits. The device must be removed and added again.
 pub(super) const FOLLOWS_PEER: &str = "net_virtio_user";
 
-/// The driver that spreads what comes over all queues that it was given, whoever reads how many of them.
+/// The driver that spreads incoming packets over all of its queues, even those that are not polled.
 const SPREADS_FLOWS: &str = "net_af_packet";
 
 /// A port that was started.
@@ -31,8 +31,8 @@ pub(super) struct Up {
 }
 
 impl Up {
-    /// With the address that the device had at first, where it can be told. `net_virtio_user` that was given none draws another
-    /// each time, cannot be told, and takes in all frames whatever it is.
+    /// Restores the device's original MAC address, if possible. Without a configured address, `net_virtio_user` picks a
+    /// new one each time and cannot change it. That is harmless, because it receives all frames.
     pub(super) fn with_mac_of(mut self, first: &Self) -> Self {
         let takes_all = self.abilities.driver == FOLLOWS_PEER;
         if self.mac != first.mac && (ffi::set_mac(self.port, first.mac).is_ok() || takes_all) {
@@ -41,8 +41,8 @@ impl Up {
         self
     }
 
-    /// What this device, that came back, has not got of what queues were made for on `first`. Not asked: what each packet
-    /// says of itself, as checksums that the device has looked at.
+    /// The first capability of `first` that this recovered device lacks. Receive offloads are not compared, because
+    /// each packet carries its own flags.
     pub(super) fn lacks(&self, first: &Self) -> Option<&'static str> {
         let (now, then) = (&self.abilities, &first.abilities);
         let has = |now: bool, then: bool| now || !then;
@@ -51,7 +51,7 @@ impl Up {
             (now.driver == then.driver, "the same driver"),
             (self.mac == first.mac, "the same address"),
             (self.tx_queues >= first.tx_queues, "as many transmit queues"),
-            // Ages count on what can wait at most.
+            // Packet ages rely on the maximum queue length.
             (self.rx_descriptors <= first.rx_descriptors, "as few receive descriptors"),
             (is_heard, "multicast reception"),
             (has(now.transmit_ipv4_checksum, then.transmit_ipv4_checksum), "IPv4 checksums"),
@@ -62,7 +62,7 @@ impl Up {
     }
 }
 
-/// Sets a device's port up as configured, and starts it; or says which step failed.
+/// Configures and starts a device's port. An error names the step that failed.
 pub(super) fn bring_up(
     config: &PortConfig,
     options: &PortOptions,
@@ -112,7 +112,7 @@ pub(super) fn bring_up(
     })
 }
 
-/// Has the groups' frames let in, by the narrowest filter that the device has.
+/// Enables multicast reception with the narrowest filter that the device supports.
 fn hear(port: PortId, config: &PortConfig, filters_groups: bool) -> Hearing {
     if config.promiscuous {
         return if ffi::hear_all(port).is_ok() { Hearing::All } else { Hearing::Unasked };
@@ -128,8 +128,8 @@ fn hear(port: PortId, config: &PortConfig, filters_groups: bool) -> Hearing {
     }
 }
 
-/// Removes the socket that a `net_vhost` device's last life left at its path, at which it could not listen again. One at
-/// which somebody listens stays.
+/// Removes a stale `net_vhost` socket that an earlier process left behind, because it would prevent listening. A socket
+/// that still has a listener stays.
 pub(super) fn clear_path(line: &str) {
     let Some(path) = line.split(',').find_map(|argument| argument.strip_prefix("iface=")) else {
         return;

@@ -7,15 +7,16 @@ use thiserror::Error;
 
 use crate::dpdk::cable::Plug;
 
-/// Which device a port stands on.
+/// The device of a port.
 #[derive(Clone, Debug)]
 pub enum Device {
-    /// One that EAL found or was given (`--vdev`, `-a`), by its name (`0000:01:00.0`, `net_af_packet0`).
+    /// A device that the EAL found or was given with `--vdev` or `-a`, by name (`0000:01:00.0`, `net_af_packet0`).
     Named(String),
-    /// One to add after EAL's start, as behind `--vdev`: `net_virtio_user0,path=/run/switch/3,queues=1`. The way for a
-    /// device whose peer may be absent at the start: it is tried again.
+    /// A device to add after the EAL has started, in the syntax of `--vdev`:
+    /// `net_virtio_user0,path=/run/switch/3,queues=1`. Adding is retried, so use this if the device's peer may start
+    /// later.
     Added(String),
-    /// One on a cable.
+    /// A port on a virtual link within this process.
     Plugged(Plug),
 }
 
@@ -24,30 +25,32 @@ pub enum Device {
 pub struct PortConfig {
     /// The device.
     pub device: Device,
-    /// Longest IPv4 packet, in bytes.
+    /// The maximum size of an IPv4 packet, in bytes.
     pub mtu: u16,
-    /// Receive descriptors.
+    /// The number of receive descriptors.
     pub rx_descriptors: u16,
-    /// Transmit descriptors of each queue.
+    /// The number of descriptors per transmit queue.
     pub tx_descriptors: u16,
-    /// Transmit queues wanted. A port has fewer where its device has fewer, and one unless its driver is known to support more.
+    /// The requested number of transmit queues. The port gets fewer if the device has fewer. It gets only one unless
+    /// its driver is known to support more.
     pub tx_queues: u16,
-    /// Whether checksums are left to the device where it can.
+    /// Whether to use checksum offload if the device supports it.
     pub checksums: bool,
-    /// Whether the device takes VLAN tags out, where it can.
+    /// Whether to use VLAN stripping if the device supports it.
     pub strip_vlan: bool,
-    /// Ethernet addresses of the groups to hear.
+    /// The multicast MAC addresses to receive.
     pub groups: Vec<[u8; 6]>,
-    /// Whether all frames are let in, as a switch needs.
+    /// Whether to enable promiscuous mode, which a switch needs.
     pub promiscuous: bool,
-    /// How long an added device is tried before it is an error.
+    /// How long to retry adding a [`Device::Added`].
     pub patience: Duration,
-    /// Whether link and removal are watched by a thread; without it a lost device stays lost.
+    /// Whether a thread watches the link and the device. Without it, a lost device is not recovered.
     pub is_watched: bool,
 }
 
 impl PortConfig {
-    /// An MTU of 1,500 bytes, 1,024 descriptors each way, two transmit queues, checksums by the device, watched.
+    /// The defaults: an MTU of 1,500 bytes, 1,024 descriptors per queue, two transmit queues, checksum offload and
+    /// monitoring.
     #[must_use]
     pub fn new(device: Device) -> Self {
         Self {
@@ -66,15 +69,16 @@ impl PortConfig {
     }
 }
 
-/// More settings of a port, beside [`PortConfig`].
+/// Additional port settings. See also [`PortConfig`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct PortOptions {
-    /// Transmit queues, whatever is known about the driver. A device that has fewer gives fewer.
+    /// Overrides the number of transmit queues that is considered safe for the driver. The device's maximum still
+    /// applies.
     pub tx_queues: Option<u16>,
     /// Whether the device may compute checksums, gather segments, strip VLAN tags and filter multicast groups.
     pub offloads: bool,
-    /// The VLAN to let in, on devices that filter VLANs.
+    /// The VLAN to accept, on devices that filter VLANs.
     pub vlan: Option<u16>,
 }
 
@@ -92,46 +96,46 @@ impl Default for PortOptions {
     }
 }
 
-/// What a device can do.
+/// A device's capabilities.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[allow(clippy::struct_excessive_bools, reason = "a device's list of abilities")]
 pub struct Abilities {
-    /// Its driver.
+    /// The driver's name.
     pub driver: String,
-    /// NUMA socket, where it has one.
+    /// The NUMA socket, if known.
     pub socket: Option<u32>,
-    /// Longest MTU, in bytes.
+    /// The maximum MTU, in bytes.
     pub mtu_max: u16,
-    /// Transmit queues.
+    /// The maximum number of transmit queues.
     pub tx_queues_max: u16,
-    /// Checks IPv4 header checksums of what it receives.
+    /// Verifies IPv4 header checksums.
     pub receive_ipv4_checksum: bool,
-    /// Checks UDP checksums of what it receives.
+    /// Verifies UDP checksums.
     pub receive_udp_checksum: bool,
-    /// Takes VLAN tags out.
+    /// Strips VLAN tags.
     pub strip_vlan: bool,
-    /// Writes IPv4 header checksums.
+    /// Computes IPv4 header checksums.
     pub transmit_ipv4_checksum: bool,
-    /// Writes UDP checksums.
+    /// Computes UDP checksums.
     pub transmit_udp_checksum: bool,
-    /// Sends a packet of several segments.
+    /// Sends multi-segment packets.
     pub multi_segments: bool,
-    /// Tells when the link changes.
+    /// Signals link changes with an interrupt.
     pub link_interrupt: bool,
-    /// Tells when it is removed.
+    /// Signals its removal with an interrupt.
     pub removal_interrupt: bool,
 }
 
 /// State of the link.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Link {
-    /// Frames can pass.
+    /// Whether the link is up.
     pub is_up: bool,
-    /// Speed in megabits per second; `u32::MAX`: unknown.
+    /// The speed in Mbit/s, or `u32::MAX` if it is unknown.
     pub megabits: u32,
 }
 
-/// The driver's totals since the port was opened; virtual devices do not count everything.
+/// The driver's counters since the port was opened. Virtual devices do not maintain all of them.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct PortStats {
     /// Frames received.
@@ -140,7 +144,7 @@ pub struct PortStats {
     pub sent: u64,
     /// Frames lost because the receive queue was full.
     pub missed: u64,
-    /// Frames that came damaged.
+    /// Frames received with errors.
     pub errors_in: u64,
     /// Frames that could not be sent.
     pub errors_out: u64,
@@ -149,7 +153,7 @@ pub struct PortStats {
 }
 
 impl PortStats {
-    /// Sums of both.
+    /// Adds two sets of counters.
     #[must_use]
     pub(super) fn and(self, other: Self) -> Self {
         Self {
@@ -163,42 +167,43 @@ impl PortStats {
     }
 }
 
-/// What happened to a port since it was opened.
+/// Events on a port since it was opened.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct PortHistory {
-    /// Changes of the link that were seen.
+    /// Observed link changes.
     pub link_changes: u64,
-    /// Times that the device, or its peer, was lost.
+    /// Losses of the device or its peer.
     pub losses: u64,
-    /// Times that it was brought back.
+    /// Successful recoveries.
     pub returns: u64,
-    /// Times that it came back with less than its queues rely on (offloads, queues, its address), and was not taken.
+    /// Recoveries that were rejected, because the device lacked an offload, a queue or the MAC address that its queues
+    /// rely on.
     pub refusals: u64,
 }
 
-/// How frames to groups get in.
+/// How a device filters multicast frames.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Hearing {
     /// The device filters the groups' addresses.
     Groups,
-    /// All groups' frames come in, and are filtered in software.
+    /// All-multicast mode. Frames are filtered in software.
     AllGroups,
-    /// All frames come in, and are filtered in software.
+    /// Promiscuous mode. Frames are filtered in software.
     All,
-    /// The device can be told none of it; virtual ones let everything in.
+    /// The device supports none of these modes. Virtual devices of this kind receive all frames.
     Unasked,
 }
 
-/// A port was not opened: which device, what was asked of it, its answer, what to do.
+/// A port could not be opened.
 #[derive(Debug, Error)]
 #[error("{device}: cannot {operation}: {cause}; {remedy}")]
 pub struct PortError {
     /// The device.
     pub device: String,
-    /// What was asked.
+    /// The operation that failed.
     pub operation: &'static str,
-    /// The answer.
+    /// The underlying error.
     pub cause: io::Error,
-    /// What to do.
+    /// The suggested remedy.
     pub remedy: &'static str,
 }

@@ -1,16 +1,17 @@
-//! How many frames can wait at a device: what ages count on where a queue is never seen empty (design HC8).
+//! The capacity of a device's receive queue. It bounds packet ages when the queue is never seen empty (design rule
+//! HC8).
 
-/// `net_af_packet`'s frames in the ring that it shares with the kernel, where `framecnt` is not given.
+/// The default `framecnt` of `net_af_packet`, which sizes the ring that it shares with the kernel.
 const PACKET_FRAMES: usize = 512;
 
-/// `net_virtio_user`'s, where `queue_size` is not given.
+/// The default `queue_size` of `net_virtio_user`.
 const VIRTIO_FRAMES: usize = 256;
 
-/// The longest virtio queue that there is (virtio 1.1, 2.6): `net_vhost` has what its peer chose.
+/// The maximum size of a virtqueue (virtio 1.1, 2.6). For `net_vhost`, the peer chooses the size.
 const VIRTIO_FRAMES_MAX: usize = 32_768;
 
-/// Frames that can wait at a device of this driver, given to EAL as `line` (`net_af_packet0,iface=eth1,framecnt=8192`), with so
-/// many receive descriptors. Drivers may hold as many again as there are descriptors, in rings of their own.
+/// The maximum number of frames that can wait in a device. `line` is its device string, such as
+/// `net_af_packet0,iface=eth1,framecnt=8192`. Internal rings of a driver may double the number of descriptors.
 pub(super) fn waiting_max(driver: &str, line: &str, descriptors: u16) -> usize {
     let given = |name: &str| {
         let mut pairs = line.split(',').filter_map(|argument| argument.split_once('='));

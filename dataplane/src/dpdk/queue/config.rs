@@ -1,4 +1,4 @@
-//! What a network on DPDK is opened with, and why it is not.
+//! The configuration and the errors of the DPDK back end.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
@@ -12,52 +12,55 @@ use crate::dpdk::packet::{Pool, PoolError};
 use crate::dpdk::port::{Device, PortConfig, PortError};
 use crate::net::{ConfigError, HOLD_FOR, MacAddress};
 
-/// A node's network on DPDK: addresses, device, memory.
+/// The addresses, device and memory of the DPDK back end.
 #[derive(Debug)]
 pub struct DpdkConfig {
-    /// The node's address and port, which no kernel has.
+    /// The node's address and port. The address must not be assigned to a kernel interface.
     pub own: SocketAddr,
-    /// Bits of the subnet's prefix: who shares them is asked for directly, by ARP.
+    /// The subnet's prefix length. Addresses in the subnet are resolved with ARP.
     pub prefix: u8,
-    /// Router for all others; none: they cannot be reached.
+    /// The router for other addresses. Without one, they are unreachable.
     pub gateway: Option<Ipv4Addr>,
-    /// The VLAN whose tag all frames carry; none: untagged.
+    /// The VLAN ID of all frames, or `None` for untagged frames.
     pub vlan: Option<u16>,
-    /// Multicast groups, and other ports of the own address; [`ArrivedAt::Group`](crate::backend::ArrivedAt::Group) is the place
-    /// in this list.
+    /// Multicast groups, and additional ports on the node's address.
+    /// [`ArrivedAt::Group`](crate::backend::ArrivedAt::Group) is an index into this list.
     pub groups: Vec<SocketAddr>,
     /// See [`StackConfig::hears_senders`](crate::net::StackConfig::hears_senders).
     pub hears_senders: bool,
-    /// Routers that a multicast packet may cross (its TTL).
+    /// The TTL of multicast packets.
     pub multicast_ttl: u8,
-    /// Longer datagrams leave in pieces (`pieces.rs`), in bytes of UDP payload; those that the MTU forbids do in any case.
+    /// The maximum UDP payload in bytes. Datagrams that exceed it or the MTU are split into [application-level
+    /// fragments](crate::pieces).
     pub datagram_max: usize,
-    /// How long a packet may wait for its neighbour, see [`StackConfig::hold_for`](crate::net::StackConfig::hold_for).
+    /// How long a packet may wait for ARP. See [`StackConfig::hold_for`](crate::net::StackConfig::hold_for).
     pub hold_for: Duration,
-    /// The Ethernet address; none: the device's, and where it has none, one made from the own address.
+    /// The MAC address. The default is the device's address. If the device has none, one is derived from the IP
+    /// address.
     pub mac: Option<MacAddress>,
-    /// The device, its queues and its MTU. The groups' addresses are filled in.
+    /// The device, its queues and its MTU. The multicast MAC addresses are filled in from `groups`.
     pub port: PortConfig,
-    /// Packets that can wait at the device, at most, which [`not_before`](crate::backend::Arrival::not_before) counts on:
-    /// more is safe. Never taken as less than the device can have, see [`Port::waiting_max`](crate::dpdk::port::Port::waiting_max).
+    /// The assumed capacity of the receive queue, in packets. [`not_before`](crate::backend::Arrival::not_before)
+    /// relies on it, and a larger value is safe. It is raised to at least
+    /// [`Port::waiting_max`](crate::dpdk::port::Port::waiting_max).
     pub receive_queue: usize,
-    /// Where packets come from; none: pools of its own, as large as it takes.
+    /// The packet pools. By default, the back end creates pools of the required size.
     pub pools: Option<Pools>,
-    /// The process' clock, started before EAL: what waits at first may have come since EAL's start.
+    /// The process's clock. Start it before the EAL, because packets can be queued from the EAL's start on.
     pub clock: Clock,
 }
 
-/// Where packets come from.
+/// The packet pools of a back end.
 #[derive(Clone, Debug)]
 pub struct Pools {
-    /// What is received.
+    /// The pool for received packets.
     pub receive: Pool,
-    /// What is sent.
+    /// The pool for sent packets.
     pub transmit: Pool,
 }
 
 impl DpdkConfig {
-    /// An untagged network without gateway and groups, with an MTU of 1,500 bytes, pools and a clock of its own.
+    /// The defaults: no VLAN, gateway or groups, an MTU of 1,500 bytes, new pools and a new clock.
     #[must_use]
     pub fn new(own: SocketAddr, prefix: u8, device: Device) -> Self {
         Self {
@@ -79,41 +82,41 @@ impl DpdkConfig {
     }
 }
 
-/// A network on DPDK was not opened.
+/// The DPDK back end could not be opened.
 #[derive(Debug, Error)]
 pub enum DpdkError {
-    /// The device.
+    /// The device could not be opened.
     #[error(transparent)]
     Port(#[from] PortError),
-    /// The memory.
+    /// A pool could not be created.
     #[error(transparent)]
     Pool(#[from] PoolError),
-    /// The addresses.
+    /// The address configuration is invalid.
     #[error(transparent)]
     Address(#[from] ConfigError),
-    /// IPv6.
+    /// An address is IPv6, which is not supported.
     #[error("{0}: the DPDK back end supports only IPv4; give an IPv4 address")]
     NotIpv4(SocketAddr),
-    /// No device at all.
+    /// The EAL found no device.
     #[error(
         "EAL found no Ethernet port; give it one before `--`: -a 0000:01:00.0 (a NIC bound to vfio-pci), or \
          --vdev net_af_packet0,iface=eth1"
     )]
     NoPort,
-    /// A device on an interface that is not there.
+    /// A virtual device refers to an interface that does not exist.
     #[error(transparent)]
     Interface(#[from] NoInterface),
-    /// A port that is not there.
+    /// The requested port does not exist.
     #[error(
         "there is no Ethernet port {asked}; give the name or number of one of these ports: {present}"
     )]
     UnknownPort {
-        /// What was asked for.
+        /// The requested port.
         asked: String,
-        /// Those that there are.
+        /// The available ports.
         present: String,
     },
-    /// No event counter for the waker.
+    /// The waker's eventfd could not be created.
     #[error("cannot create an eventfd: {0}; raise the limit on open files (`ulimit -n`)")]
     Waker(#[from] io::Error),
 }

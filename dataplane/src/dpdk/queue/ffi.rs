@@ -1,4 +1,4 @@
-//! The one thing that a waiting thread asks of libc.
+//! Sets the timer slack of a waiting thread.
 
 use core::cell::Cell;
 
@@ -6,10 +6,11 @@ thread_local! {
     static ASKED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Has the kernel end the calling thread's sleeps when they are over, not up to 50 microseconds later. Asks once.
+/// Minimizes the calling thread's timer slack, which otherwise extends each sleep by up to 50 microseconds. Only the
+/// first call on a thread makes a system call.
 pub(super) fn wake_on_time() {
     if !ASKED.replace(true) {
-        // SAFETY: no pointer goes in; it concerns this thread's timers only, and cannot fail with these arguments.
+        // SAFETY: the call takes no pointer, affects only this thread's timers, and cannot fail with these arguments.
         unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1_u64) };
     }
 }

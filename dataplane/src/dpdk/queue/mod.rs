@@ -1,12 +1,12 @@
-//! [`Queue`] on a DPDK port: the network thread's, and others' that only send.
+//! [`Queue`] on a DPDK port. The network thread's queue receives and sends, and other threads' queues only send.
 //!
 //! Invariants:
-//! - Q1. `not_before` is never later than a packet's arrival: only a poll that gave nothing counts as one that saw the queue
-//!   empty, for a driver may look at a part of its queue; and none while the pool is all but empty, for a driver that has
-//!   no buffer leaves frames where they wait.
-//! - Q2. After [`Dpdk::open`] and [`Dpdk::transmit_queue`] nothing is allocated but packets, from their pools.
-//! - Q3. No path keeps a packet: a queue that rests holds none but those whose neighbour is being looked for, which are not
-//!   of the pools.
+//! - Q1. `not_before` is never later than a packet's arrival. Only a poll that returns nothing proves that the queue
+//!   was empty, because a driver may read just a part of its queue. Even that poll proves nothing while the pool is
+//!   almost exhausted, because a driver without buffers leaves frames in the queue.
+//! - Q2. After [`Dpdk::open`] and [`Dpdk::transmit_queue`], the only allocations are packets from the pools.
+//! - Q3. No code path leaks a packet. An idle queue holds only packets that wait for ARP, and those do not use the
+//!   pools.
 
 mod config;
 #[allow(unsafe_code, reason = "one call to libc; see its header")]
@@ -36,17 +36,17 @@ use crate::net::{AddressingCounters, MacAddress, StackCounters};
 use crate::pieces::Cutter;
 use crate::udp::Waker;
 
-/// How long a thread that waits sleeps between two looks at its device, at most: what a packet that comes meanwhile can be
-/// late, and the time that the kernel takes to wake it.
+/// The longest sleep between two polls of a waiting thread. A packet can be delayed by this much, plus the kernel's
+/// wake-up latency.
 const NAP: Duration = Duration::from_micros(20);
 
-/// The same for a thread that only sends, while a packet of it waits for its neighbour.
+/// The longest sleep of a transmit-only thread while one of its packets waits for ARP.
 const NAP_HELD: Duration = Duration::from_millis(1);
 
-/// Frames on their way from one thread to the network thread, at most.
+/// The capacity of the ring that passes one thread's frames to the network thread.
 const HANDED_MAX: usize = 512;
 
-/// Names of a pool's two numbers: buffers that are out of it, and that are not.
+/// The metric names for a pool's used and free buffers.
 const RECEIVE_BUFFERS: [&str; 2] = ["receive_buffers_in_use", "receive_buffers_free"];
 const TRANSMIT_BUFFERS: [&str; 2] = ["transmit_buffers_in_use", "transmit_buffers_free"];
 
@@ -59,29 +59,29 @@ pub struct Dpdk {
     sender: Sender,
     cutter: Cutter,
     waker: Waker,
-    /// None in a queue that only sends.
+    /// `None` in a transmit-only queue.
     network: Option<Box<Network>>,
 }
 
-/// What only the network thread's queue has.
+/// The state that only the network thread's queue has.
 #[derive(Debug)]
 struct Network {
     pools: Pools,
-    /// Transmit queues that nobody has yet.
+    /// The device's unassigned transmit queues.
     spare: Vec<TxQueue>,
     receiver: Receiver,
-    /// Counts what the wire lost on the way here.
+    /// Counts the frames that a virtual link dropped before this port.
     plug: Option<Plug>,
     description: String,
 }
 
 impl Dpdk {
-    /// Opens the port, takes the memory, and begins to speak: the first [`Queue::receive`] announces the address and joins
-    /// the groups.
+    /// Opens the port and allocates the memory. The first [`Queue::receive`] announces the address and joins the
+    /// groups.
     ///
     /// # Errors
     ///
-    /// [`DpdkError`]: what the device refused, or what the addresses contradict, with what to do.
+    /// Fails if the device or a pool cannot be set up, or if the addresses are invalid. The error includes a remedy.
     pub fn open(eal: &Eal, config: DpdkConfig) -> Result<Self, DpdkError> {
         Self::open_with(eal, config, PortOptions::default())
     }
@@ -99,14 +99,14 @@ impl Dpdk {
         open::open(eal, config, options)
     }
 
-    /// A second queue that sends from the same address and port, for another thread; it receives nothing.
+    /// Creates a transmit-only queue for another thread, with the same source address and port.
     ///
-    /// It has a transmit queue of the device's for itself, as long as the device has one left; else its frames pass through
-    /// the thread of `self`, which [`Self::description`] says.
+    /// The new queue gets its own transmit queue on the device, if one is left. Otherwise its frames pass through the
+    /// thread of `self`. [`Self::description`] shows which case applies.
     ///
     /// # Errors
     ///
-    /// The process may open no more files; or `self` is itself a queue that only sends.
+    /// Fails if the process cannot open more files, or if `self` is transmit-only.
     pub fn transmit_queue(&mut self) -> io::Result<Self> {
         let only_sends =
             || io::Error::other("cannot create a transmit queue from a transmit-only queue");
@@ -135,8 +135,8 @@ impl Dpdk {
         })
     }
 
-    /// As [`Queue::send_all`], under somebody else's address, as a middlebox passes datagrams on: whoever answers answers that one.
-    /// Nothing leaves under one that is not IPv4.
+    /// Like [`Queue::send_all`], but with `from` as the source address, so that replies go there. A middlebox forwards
+    /// datagrams with this. Nothing is sent if `from` is not IPv4.
     pub fn send_as(&mut self, from: SocketAddr, to: &[SocketAddr], payload: &[u8]) -> usize {
         match from {
             SocketAddr::V4(from) => self.take(Some(from), to, payload, &[]),
@@ -157,70 +157,69 @@ impl Dpdk {
         if cutter.cuts(head, tail) { cutter.cut(head, tail, take) } else { take(head, tail) }
     }
 
-    /// What ends [`Queue::wait`] from another thread.
+    /// Returns a handle that interrupts [`Queue::wait`] from another thread.
     #[must_use]
     pub fn waker(&self) -> Waker {
         self.waker.clone()
     }
 
-    /// The address that packets leave from.
+    /// The source address of sent packets.
     #[must_use]
     pub fn own(&self) -> SocketAddr {
         self.own
     }
 
-    /// Has each frame in and out of this queue copied from now on.
+    /// Copies each frame that this queue receives or sends to `tap`, from now on.
     pub fn capture(&mut self, tap: Tap) {
         *self.sender.tap() = Some(tap);
     }
 
-    /// For the operator: device, driver, address, queues, what the device does of the work; empty for a queue that only
-    /// sends.
+    /// Describes the device, driver, address, queues and offloads for the operator. Empty for a transmit-only queue.
     #[must_use]
     pub fn description(&self) -> &str {
         self.network.as_ref().map_or("", |network| &network.description)
     }
 
-    /// What happened to frames that came; zero for a queue that only sends.
+    /// The network stack's counters for received frames. Zero for a transmit-only queue.
     #[must_use]
     pub fn stack_counters(&self) -> StackCounters {
         let network = self.network.as_ref();
         network.map(|network| network.receiver.stack.counters()).unwrap_or_default()
     }
 
-    /// The host last heard that says our address is its own: to be told to the operator.
+    /// The MAC address of the last host that claimed this node's IP address. Report it to the operator.
     #[must_use]
     pub fn duplicate(&self) -> Option<MacAddress> {
         self.network.as_ref()?.receiver.stack.duplicate()
     }
 
-    /// What happened to packets that were to be sent.
+    /// The counters for outgoing packets.
     #[must_use]
     pub fn addressing_counters(&self) -> AddressingCounters {
         self.sender.addressing().counters()
     }
 
-    /// The device's own totals; zero for a queue that only sends. Asks the driver.
+    /// The device's counters. This calls the driver. Zero for a transmit-only queue.
     #[must_use]
     pub fn port_stats(&self) -> PortStats {
         let network = self.network.as_ref();
         network.map(|network| network.receiver.port.stats()).unwrap_or_default()
     }
 
-    /// What sees the port from any thread, for metrics; none for a queue that only sends.
+    /// Returns a handle for monitoring the port from any thread. `None` for a transmit-only queue.
     #[must_use]
     pub fn watch(&self) -> Option<PortWatch> {
         self.network.as_ref().map(|network| network.receiver.port.watch())
     }
 
-    /// What happened to the port: changes of the link, losses and returns of the device.
+    /// Counts of link changes, device losses and recoveries.
     #[must_use]
     pub fn port_history(&self) -> PortHistory {
         let network = self.network.as_ref();
         network.map(|network| network.receiver.port.history()).unwrap_or_default()
     }
 
-    /// Until something is there to do: a packet, a wake, the end of the time. True when the counter was raised.
+    /// Sleeps until a packet arrives, the waker fires or the timeout expires. Returns true if the eventfd was signaled.
     fn sleep(&mut self, for_at_most: Duration) -> bool {
         ffi::wake_on_time();
         let end = self.clock.now().saturating_add(for_at_most);
@@ -280,7 +279,7 @@ impl Queue for Dpdk {
         }
     }
 
-    /// Looks at the device every 20 microseconds; a waker ends it at once.
+    /// Polls the device every 20 microseconds. A waker ends the wait at once.
     fn wait(&mut self, for_at_most: Duration) {
         if !self.waker.sleeps() {
             return;
@@ -290,7 +289,8 @@ impl Queue for Dpdk {
         self.waker.is_awake(raised);
     }
 
-    /// Totals. A NIC's are up to 100 ms old. Those of a virtual device come from its driver: not for every turn of a loop.
+    /// A NIC's counters are up to 100 ms old. For a virtual device this calls the driver, so do not call it in every
+    /// loop iteration.
     fn counters(&self) -> BackendCounters {
         let (sent, dropped_send) = self.sender.totals();
         let mut counters = BackendCounters { sent, dropped_send, ..BackendCounters::default() };
@@ -307,7 +307,8 @@ impl Queue for Dpdk {
         counters
     }
 
-    /// What the network stack saw, the device, its port and the pools; of a queue that only sends, what became of its packets.
+    /// Reports the counters of the network stack, the device, the port and the pools. A transmit-only queue reports
+    /// only the counters for its outgoing packets.
     fn details(&self, tell: &mut dyn FnMut(&'static str, u64)) {
         for (name, total) in self.addressing_counters().iter() {
             tell(name, total);

@@ -1,4 +1,4 @@
-//! A network on DPDK, opened: pools, port, stack, the network thread's queue.
+//! Opens the DPDK back end: its pools, port, network stack and receiving queue.
 
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::Path;
@@ -15,15 +15,16 @@ use crate::not_before::{NotBefore, Short};
 use crate::pieces::Cutter;
 use crate::udp::Waker;
 
-/// Threads that keep buffers of a pool for themselves: network, application, whoever opens and closes.
+/// The threads that cache buffers: the network thread, the application thread, and the one that opens and closes the
+/// port.
 const THREADS: u32 = 3;
 
-/// The pools that a port set up so takes, on a NUMA socket: a buffer for each descriptor, each place in a ring or a burst,
-/// and what threads keep for themselves (1.5 caches each).
+/// Creates the pools for a port on a NUMA socket. They have a buffer for each descriptor and each slot of a ring or
+/// burst, plus 1.5 caches per thread.
 ///
 /// # Errors
 ///
-/// [`PoolError`]: EAL has too little memory.
+/// Fails if the EAL has too little memory.
 pub fn pools_for(eal: &Eal, port: &PortConfig, socket: Option<u32>) -> Result<Pools, PoolError> {
     let room = room_for(port.mtu);
     let bursts = 4 * u32::try_from(BURST).unwrap_or(0);
@@ -39,12 +40,13 @@ pub fn pools_for(eal: &Eal, port: &PortConfig, socket: Option<u32>) -> Result<Po
     })
 }
 
-/// The device that an operator means: the number of a port from 0 on, a port's name, or the arguments of a device to add
-/// (`net_virtio_user0,path=/run/switch/3`).
+/// Resolves an operator's choice of device. `asked` is a port number (from 0), a port name, or the device string of a
+/// device to add (`net_virtio_user0,path=/run/switch/3`).
 ///
 /// # Errors
 ///
-/// [`DpdkError::NoPort`] or [`DpdkError::UnknownPort`], with those that there are; [`DpdkError::Interface`].
+/// Fails if the EAL has no port, if the port is unknown, or if the device's kernel interface does not exist.
+/// [`DpdkError::UnknownPort`] lists the available ports.
 pub fn choose_port(eal: &Eal, asked: &str) -> Result<Device, DpdkError> {
     if asked.contains(',') {
         interface::check(asked, Path::new("/"))?;
@@ -63,7 +65,7 @@ pub fn choose_port(eal: &Eal, asked: &str) -> Result<Device, DpdkError> {
     Err(DpdkError::UnknownPort { asked: asked.to_owned(), present: present.join(", ") })
 }
 
-/// Says why the EAL has no port, in its own words where it has logged a reason.
+/// The error for an EAL without ports. It quotes the EAL's log if that gives a reason.
 fn no_port(eal: &Eal) -> DpdkError {
     let complaints = eal.complaints();
     if complaints.is_empty() {
@@ -78,7 +80,7 @@ fn no_port(eal: &Eal) -> DpdkError {
     })
 }
 
-/// What the stack is to leave to the device.
+/// The work that the stack leaves to the device.
 pub(super) fn offload_of((ipv4, udp): (bool, bool)) -> Offload {
     Offload { ipv4, udp, vlan: false }
 }
@@ -117,9 +119,9 @@ pub(super) fn open(
     )?;
     let offload = port.setup().tx_checksums;
     let waiting = config.receive_queue.max(port.waiting_max());
-    // Drivers of virtual devices gather frames from EAL's start on: the clock was started before.
+    // Virtual devices queue frames from the EAL's start on. The clock was started before that.
     let moments = NotBefore::new(core::time::Duration::ZERO, waiting, Short::Unknown);
-    // The first is this thread's; the last ones are given out first.
+    // This thread uses the first queue. Other threads get theirs from the end of the list.
     let first = tx.remove(0);
     let addressing = stack.addressing(offload_of(offload));
     let cutter = Cutter::new(config.datagram_max.min(addressing.payload_max()));
@@ -150,7 +152,7 @@ pub(super) fn open(
     })
 }
 
-/// Configured, the device's, or made from the own address: `02:00` (locally administered), then its four bytes.
+/// The configured MAC address, or else the device's, or else `02:00` (locally administered) followed by the IP address.
 fn mac_of(config: &DpdkConfig, port: &Port, own: Ipv4Addr) -> MacAddress {
     let device = MacAddress(port.mac());
     let [a, b, c, d] = own.octets();

@@ -1,4 +1,4 @@
-//! Frames into the network thread, through the stack.
+//! The receive path of the network thread.
 
 use rtrb::Consumer;
 
@@ -11,31 +11,31 @@ use crate::net::{Checksum, Datagram, DeviceSays, Stack};
 use crate::not_before::{NotBefore, Read};
 use crate::pieces::{Joiner, Peers};
 
-/// What only the thread that receives has.
+/// The state of the receiving thread.
 #[derive(Debug)]
 pub(super) struct Receiver {
     queue: RxQueue,
-    /// Where the driver takes buffers from.
+    /// The pool that the driver allocates from.
     pool: Pool,
     pub(super) stack: Stack,
     joiner: Joiner,
     moments: NotBefore,
-    /// Read, and not yet handed up.
+    /// Frames that were read and not yet delivered.
     staged: Burst,
-    /// No packet of it was waiting before this moment.
+    /// A lower bound on the arrival time of the staged frames.
     staged_moment: Instant,
-    /// For frames of several segments.
+    /// The buffer for linearizing multi-segment frames.
     room: Box<[u8]>,
-    /// Frames of threads without a queue of their own, and the ones on their way.
+    /// Frames from threads that have no transmit queue on the device.
     handed: Vec<Handed>,
     watch: PortWatch,
     link_changes: u64,
     pub(super) received: u64,
-    /// Frames too long for any packet.
+    /// Frames that exceeded the maximum frame size.
     pub(super) too_long: u64,
-    /// Frames of the stack's own that were lost.
+    /// Control frames of the stack that could not be sent.
     pub(super) own_lost: u64,
-    /// Last, so that the queues are gone before it closes.
+    /// Declared last, so that the queues are dropped before the port closes.
     pub(super) port: Port,
 }
 
@@ -73,12 +73,13 @@ impl Receiver {
         }
     }
 
-    /// Frames from here are sent by this thread.
+    /// Adds a ring whose frames this thread transmits.
     pub(super) fn take_from(&mut self, ring: Consumer<Mbuf>) {
         self.handed.push(Handed { ring, burst: Burst::default() });
     }
 
-    /// Reads one burst, unless one waits to be handed up; whether one does then. `now` is a time from before the call.
+    /// Reads one burst, unless one is staged already. Returns whether a burst is staged. `now` must be read before the
+    /// call.
     #[inline]
     pub(super) fn poll(&mut self, now: Instant) -> bool {
         if !self.staged.is_empty() {
@@ -86,7 +87,7 @@ impl Receiver {
         }
         let read = match self.queue.receive(&mut self.staged) {
             None => {
-                // HC3c: what other threads sent meanwhile would come too late.
+                // HC3c: the frames that other threads queued in the meantime would arrive too late.
                 self.handed.iter_mut().for_each(Handed::forget);
                 Read::Failed
             }
@@ -101,7 +102,7 @@ impl Receiver {
         !self.staged.is_empty()
     }
 
-    /// Hands up the datagrams of the burst that was read; returns how many.
+    /// Delivers the datagrams of the staged burst, and returns their number.
     #[inline]
     pub(super) fn hand_up(
         &mut self,
@@ -133,7 +134,7 @@ impl Receiver {
         handed_up
     }
 
-    /// Sends what the stack owes to others, packets whose neighbour was found, and other threads' frames.
+    /// Sends the stack's control frames, packets whose next hop was resolved, and other threads' frames.
     #[inline]
     pub(super) fn serve(&mut self, now: Instant, sender: &mut Sender) {
         let changes = self.watch.link_changes();
@@ -151,7 +152,7 @@ impl Receiver {
         }
     }
 
-    /// Says that the groups are left.
+    /// Sends the IGMP messages that leave the groups.
     pub(super) fn leave(&mut self, now: Instant, sender: &mut Sender) {
         self.stack.leave(now, &mut |frame| {
             sender.send_frame(now, frame);
@@ -164,7 +165,7 @@ impl Handed {
         while self.burst.pop().is_some() || self.ring.pop().is_ok() {}
     }
 
-    /// Until the ring is empty, or the device takes no more for now.
+    /// Transmits until the ring is empty or the device accepts no more frames.
     fn pass_on(&mut self, sender: &mut Sender) {
         loop {
             if self.burst.is_empty() {
@@ -181,7 +182,7 @@ impl Handed {
     }
 }
 
-/// What the device says of a frame, in the stack's words.
+/// Converts a frame's offload flags to the stack's types.
 fn said_of(frame: &Mbuf) -> DeviceSays {
     let DeviceChecksums { ipv4, udp } = frame.checksums();
     DeviceSays { ipv4: in_words(ipv4), udp: in_words(udp), vlan: frame.stripped_vlan() }

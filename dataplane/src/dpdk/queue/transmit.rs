@@ -1,10 +1,10 @@
-//! Packets out of one thread: headers in front of payloads, until the flush.
+//! The transmit path of one thread. It builds frames and queues them until the flush.
 //!
 //! Invariants:
-//! - T1. No packet is sent twice; each one taken is counted once, as sent or as dropped. One whose neighbour is being looked
-//!   for is counted when it leaves, or when it is given up.
-//! - T2. A flush ends: it asks the device [`TRIES`] times more, at most, without progress.
-//! - T3. A buffer has one owner on every path: what the device did not take is freed here.
+//! - T1. No packet is sent twice. Each accepted packet is counted once, as sent or as dropped. A packet that waits for
+//!   ARP is counted when it is sent or expires.
+//! - T2. A flush terminates. It retries at most [`TRIES`] times without progress.
+//! - T3. A buffer has one owner on every code path. Frames that the device does not accept are freed here.
 
 use core::net::{SocketAddr, SocketAddrV4};
 use std::thread;
@@ -18,55 +18,55 @@ use crate::dpdk::packet::{Burst, Mbuf, Payload, Pool};
 use crate::dpdk::port::TxQueue;
 use crate::net::{self, Addressing, AddressingEvent, HEADERS_MAX, IPV4_HEADER_LEN, Refused};
 
-/// How often a device that took nothing is asked again: some microseconds on a card that drains, and a few turns for whoever
-/// drains a ring on the same processor.
+/// The retries when a device accepts nothing. They give a NIC a few microseconds to drain, or a few time slices to a
+/// ring's consumer on the same CPU.
 const TRIES: u32 = 16;
 
-/// Of these, tries before the processor is offered to others in between.
+/// The retries before the thread starts to yield between attempts.
 const TRIES_SPINNING: u32 = 8;
 
-/// Payloads at least this long go to many destinations as one buffer behind a header each, where the device takes packets
-/// of several segments. Measured per destination: header and reference 14 ns; a copy of 64 to 512 bytes 17 to 26, of 1,024
-/// 35, with one descriptor on a card instead of two.
+/// The minimum size of a payload that is shared between destinations instead of copied. Sharing needs multi-segment
+/// support. Measured per destination, a header with a reference takes 14 ns. A copy takes 17 to 26 ns for 64 to 512
+/// bytes and 35 ns for 1,024 bytes, but uses one NIC descriptor instead of two.
 const SHARED_MIN: usize = 512;
 
 /// Where frames go.
 #[derive(Debug)]
 pub(super) enum Outlet {
-    /// A queue of the thread's own.
+    /// The thread's own queue on the device.
     Device(TxQueue),
-    /// The device has too few: through the network thread.
+    /// A ring to the network thread, because the device has too few queues.
     Handed(Producer<Mbuf>),
 }
 
-/// What a sender is made of.
+/// The arguments of [`Sender::new`].
 #[derive(Debug)]
 pub(super) struct SenderParts {
     pub(super) outlet: Outlet,
     pub(super) pool: Pool,
     pub(super) addressing: Addressing,
-    /// The device's part of the checksums: IPv4, UDP.
+    /// Whether the IPv4 and UDP checksums are offloaded.
     pub(super) offload: (bool, bool),
-    /// The device takes packets of several segments.
+    /// Whether the device accepts multi-segment packets.
     pub(super) shares: bool,
     pub(super) clock: Clock,
 }
 
-/// One thread's way out.
+/// One thread's transmit state.
 #[derive(Debug)]
 pub(super) struct Sender {
     way: Way,
     addressing: Addressing,
     offload: (bool, bool),
     shares: bool,
-    /// Taken, and not yet flushed.
+    /// Frames that wait for the flush.
     burst: Burst,
     clock: Clock,
     sent: u64,
     dropped: u64,
 }
 
-/// What a whole frame needs to leave.
+/// The resources for sending a complete frame.
 #[derive(Debug)]
 struct Way {
     outlet: Outlet,
@@ -84,7 +84,8 @@ impl Sender {
         Self { way, addressing, offload, shares, burst, clock, sent: 0, dropped: 0 }
     }
 
-    /// Takes one packet for each of `to`, under another address than our own if there is one; returns how many were taken.
+    /// Queues one packet for each address in `to`, and returns how many were accepted. `from` overrides the source
+    /// address.
     pub(super) fn take_as(
         &mut self,
         from: Option<SocketAddrV4>,
@@ -135,7 +136,7 @@ impl Sender {
         true
     }
 
-    /// A frame, or none when the pool is empty or its buffers are too small.
+    /// Builds a frame. Returns `None` if the pool is empty or its buffers are too small.
     #[inline]
     fn build(
         &self,
@@ -165,7 +166,7 @@ impl Sender {
         (packet.append(head) && packet.append(tail)).then(|| packet.share())
     }
 
-    /// Hands all that was taken to the device; what it does not take is dropped.
+    /// Passes all queued frames to the device, and drops those that it does not accept.
     pub(super) fn flush(&mut self) {
         if !self.burst.is_empty() {
             self.sent += transmit(&mut self.way.outlet, &mut self.burst);
@@ -173,7 +174,7 @@ impl Sender {
         }
     }
 
-    /// Sends packets whose neighbour was found since; free when none waits.
+    /// Sends the held packets whose next hop has been resolved. Returns at once if none is held.
     pub(super) fn release(&mut self, now: Instant) {
         if self.addressing.held() == 0 {
             return;
@@ -186,17 +187,17 @@ impl Sender {
         });
     }
 
-    /// Packets that wait for their neighbour.
+    /// The number of packets that wait for ARP.
     pub(super) fn held(&self) -> usize {
         self.addressing.held()
     }
 
-    /// Sends a whole frame at once; false when it is lost. Not counted.
+    /// Sends a complete frame at once, without counting it. Returns false if it was dropped.
     pub(super) fn send_frame(&mut self, now: Instant, frame: &[u8]) -> bool {
         self.way.send(now, frame)
     }
 
-    /// Sends frames that another thread built, as many as the device takes now; the others stay in the burst.
+    /// Sends as many frames from another thread as the device accepts now. The others stay in the burst.
     pub(super) fn send_handed(&mut self, burst: &mut Burst) -> usize {
         match &mut self.way.outlet {
             Outlet::Device(queue) => queue.transmit(burst),
@@ -204,28 +205,28 @@ impl Sender {
         }
     }
 
-    /// Where frames are copied to, if anywhere.
+    /// The capture tap, if any.
     pub(super) fn tap(&mut self) -> &mut Option<Tap> {
         &mut self.way.tap
     }
 
-    /// Packets that were sent, and that were dropped.
+    /// The numbers of sent and dropped packets.
     pub(super) fn totals(&self) -> (u64, u64) {
         let given_up = self.addressing.counters().of(AddressingEvent::HeldExpired);
         (self.sent, self.dropped + given_up)
     }
 
-    /// The device's part of the checksums: IPv4, UDP.
+    /// Whether the IPv4 and UDP checksums are offloaded.
     pub(super) fn offload(&self) -> (bool, bool) {
         self.offload
     }
 
-    /// How each packet fared.
+    /// The header writer, which has the counters for outgoing packets.
     pub(super) fn addressing(&self) -> &Addressing {
         &self.addressing
     }
 
-    /// The same for another thread, with its own way out.
+    /// Creates a sender with the same settings for another thread.
     pub(super) fn sibling(&self, outlet: Outlet, addressing: Addressing) -> Self {
         Self::new(SenderParts {
             outlet,
@@ -253,11 +254,11 @@ impl Way {
     }
 }
 
-/// [`IPV4_HEADER_LEN`], as a device is told.
+/// [`IPV4_HEADER_LEN`] in the type that the offload request uses.
 #[allow(clippy::cast_possible_truncation, reason = "20")]
 const IPV4_HEADER_BYTES: u8 = IPV4_HEADER_LEN as u8;
 
-/// Hands a burst over, with some patience (T2); returns how many were taken.
+/// Transmits a burst with bounded retries (T2), and returns the number of accepted frames.
 fn transmit(outlet: &mut Outlet, burst: &mut Burst) -> u64 {
     let (mut taken, mut tries) = (0, 0);
     while !burst.is_empty() && tries <= TRIES {
@@ -274,7 +275,7 @@ fn transmit(outlet: &mut Outlet, burst: &mut Burst) -> u64 {
     taken
 }
 
-/// Hands frames to the network thread.
+/// Passes frames to the network thread.
 fn hand(ring: &mut Producer<Mbuf>, burst: &mut Burst) -> usize {
     let mut count = 0;
     while ring.slots() > 0 {

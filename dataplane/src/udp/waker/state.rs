@@ -1,12 +1,13 @@
-//! What a waking and a sleeping thread agree by (W1, W2 of [`super`]): one byte, changed by exchanges alone.
+//! The state that a waker shares with a sleeping thread (W1 and W2 in [`super`]). It is one byte, changed only by
+//! atomic exchanges.
 
 use crate::sync::{AtomicU8, Ordering};
 
-/// The thread does something, and nobody has woken it since it last looked.
+/// The thread is running, and has not been woken since it last checked for work.
 const AWAKE: u8 = 0;
-/// It sleeps, or is about to.
+/// The thread is sleeping, or is about to.
 const ASLEEP: u8 = 1;
-/// It was woken, and has not looked yet.
+/// The thread was woken, and has not checked for work yet.
 const WOKEN: u8 = 2;
 
 /// The state of one thread.
@@ -14,18 +15,18 @@ const WOKEN: u8 = 2;
 pub(crate) struct State(AtomicU8);
 
 impl State {
-    /// Of a thread that does something.
+    /// The state of a running thread.
     pub(crate) fn awake() -> Self {
         Self(AtomicU8::new(AWAKE))
     }
 
-    /// Somebody wakes it; true when it sleeps, and the kernel must be asked.
+    /// Marks the thread as woken. Returns true if it is sleeping, so that a system call is needed.
     pub(crate) fn wakes(&self) -> bool {
-        // What was handed over before is seen by whoever reads this exchange.
+        // The thread that reads this exchange also sees the work that was published before it.
         self.0.swap(WOKEN, Ordering::AcqRel) == ASLEEP
     }
 
-    /// It is about to sleep. False when it was woken already: it must look first, and is awake.
+    /// Marks the thread as sleeping. Returns false if it was already woken, and must check for work instead.
     pub(crate) fn sleeps(&self) -> bool {
         let sleeps = self.0.compare_exchange(AWAKE, ASLEEP, Ordering::AcqRel, Ordering::Acquire);
         if sleeps.is_err() {
@@ -34,7 +35,7 @@ impl State {
         sleeps.is_ok()
     }
 
-    /// It has slept, or will not, and looks at all that was handed over before.
+    /// Marks the thread as running. It must then check all work that was published before.
     pub(crate) fn is_awake(&self) {
         self.0.swap(AWAKE, Ordering::AcqRel);
     }

@@ -1,8 +1,8 @@
 //! Memory that is shared with the kernel, and the rings in it.
 //!
-//! Rules of this file:
-//! - A ring's end has one owner. The other end is the kernel's.
-//! - Whoever has a part of a mapping has the mapping, too.
+//! Safety rules:
+//! - Each end of a ring has one owner. The kernel owns the other end.
+//! - Code that holds a pointer into a mapping also holds the mapping.
 
 use core::ffi::c_void;
 use core::mem::size_of;
@@ -11,14 +11,14 @@ use core::sync::atomic::{AtomicU32, Ordering};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// Memory that the kernel knows, or a part of it.
+/// A memory mapping that is shared with the kernel.
 #[derive(Debug)]
 pub(in crate::xdp) struct Mapping {
     at: NonNull<u8>,
     len: usize,
 }
 
-// SAFETY: plain memory; who may touch which part of it is said by `Frame` and `Ring`.
+// SAFETY: this is plain memory. `Frame` and `Ring` control the access to its parts.
 unsafe impl Send for Mapping {}
 // SAFETY: as above.
 unsafe impl Sync for Mapping {}
@@ -32,14 +32,14 @@ pub(in crate::xdp) struct Ring<T> {
     flags: NonNull<AtomicU32>,
     entries: NonNull<T>,
     mask: u32,
-    /// Where we are, and how far the other side was when we last looked.
+    /// Our index, and the last index that was read from the other side.
     own: u32,
     other: u32,
-    /// What was published last.
+    /// The last published index.
     told: u32,
 }
 
-// SAFETY: its memory is shared with the kernel alone.
+// SAFETY: the ring's memory is shared only with the kernel.
 unsafe impl<T: Send> Send for Ring<T> {}
 
 impl<T: Copy> Ring<T> {
@@ -72,61 +72,61 @@ impl<T: Copy> Ring<T> {
         })
     }
 
-    /// As a producer: one entry more, for which there is room: no ring has fewer than there are frames for it.
+    /// Producer: adds an entry. There is always space, because a ring has a slot for each frame that can be in it.
     #[inline]
     pub(in crate::xdp) fn push(&mut self, entry: T) {
-        // SAFETY: masked, so within the ring; the kernel reads it after `publish` only.
+        // SAFETY: the masked index is within the ring. The kernel reads the entry only after `publish`.
         unsafe { self.entries.add((self.own & self.mask) as usize).write(entry) };
         self.own = self.own.wrapping_add(1);
     }
 
-    /// As a producer: the kernel may read what was pushed; how many entries that is.
+    /// Producer: makes the pushed entries visible to the kernel, and returns their number.
     #[inline]
     pub(in crate::xdp) fn publish(&mut self) -> u32 {
         let count = self.own.wrapping_sub(self.told);
         self.told = self.own;
         if count > 0 {
-            // SAFETY: mapped, aligned by the kernel, and changed by atomics alone.
+            // SAFETY: the index is mapped, is aligned by the kernel, and is accessed only atomically.
             unsafe { self.producer.as_ref() }.store(self.own, Ordering::Release);
         }
         count
     }
 
-    /// As a producer: entries that the kernel has not taken.
+    /// Producer: the number of entries that the kernel has not consumed.
     pub(in crate::xdp) fn left(&self) -> u32 {
         // SAFETY: as in `publish`.
         self.told.wrapping_sub(unsafe { self.consumer.as_ref() }.load(Ordering::Acquire))
     }
 
-    /// As a producer: where what was published ends.
+    /// Producer: the position after the last published entry.
     pub(in crate::xdp) fn mark(&self) -> u32 {
         self.told
     }
 
-    /// As a producer: whether the kernel has taken all up to a mark, which is not long ago.
+    /// Producer: whether the kernel has consumed all entries before a recent position.
     pub(in crate::xdp) fn has_passed(&self, mark: u32) -> bool {
         // SAFETY: as in `publish`.
         let taken = unsafe { self.consumer.as_ref() }.load(Ordering::Acquire);
         taken.wrapping_sub(mark) <= u32::MAX / 2
     }
 
-    /// As a producer: the entries that the kernel has not taken.
+    /// Producer: visits the entries that the kernel has not consumed.
     pub(in crate::xdp) fn each_left(&self, mut look: impl FnMut(T)) {
         for back in 1..=self.left().min(self.mask + 1) {
             let place = self.told.wrapping_sub(back) & self.mask;
-            // SAFETY: masked; we have written it, and the kernel only reads it.
+            // SAFETY: the masked index is within the ring. We wrote the entry, and the kernel only reads it.
             look(unsafe { self.entries.add(place as usize).read() });
         }
     }
 
-    /// As a consumer: entries that can be popped.
+    /// Consumer: the number of available entries.
     #[inline]
     pub(in crate::xdp) fn filled(&self) -> u32 {
         // SAFETY: as in `publish`.
         unsafe { self.producer.as_ref() }.load(Ordering::Acquire).wrapping_sub(self.own)
     }
 
-    /// As a consumer: the next entry.
+    /// Consumer: removes the next entry.
     #[inline]
     pub(in crate::xdp) fn pop(&mut self) -> Option<T> {
         if self.own == self.other {
@@ -136,20 +136,21 @@ impl<T: Copy> Ring<T> {
                 return None;
             }
         }
-        // SAFETY: masked; the kernel has written it before it moved the producer's index.
+        // SAFETY: the masked index is within the ring. The kernel wrote the entry before it advanced the producer
+        // index.
         let entry = unsafe { self.entries.add((self.own & self.mask) as usize).read() };
         self.own = self.own.wrapping_add(1);
         Some(entry)
     }
 
-    /// As a consumer: the kernel may write over what was popped.
+    /// Consumer: lets the kernel reuse the popped entries.
     #[inline]
     pub(in crate::xdp) fn release(&mut self) {
         // SAFETY: as in `publish`.
         unsafe { self.consumer.as_ref() }.store(self.own, Ordering::Release);
     }
 
-    /// The kernel looks at the ring only when it is called.
+    /// Whether the kernel needs a system call to process the ring (`XDP_RING_NEED_WAKEUP`).
     #[inline]
     pub(in crate::xdp) fn wants_call(&self) -> bool {
         // SAFETY: as in `publish`.
@@ -158,7 +159,7 @@ impl<T: Copy> Ring<T> {
 }
 
 impl Mapping {
-    /// Of a socket's ring, or of nothing, zeroed.
+    /// Maps a socket's ring, or zeroed anonymous memory if there is no socket.
     pub(in crate::xdp) fn new(
         socket: Option<BorrowedFd<'_>>,
         page: u64,
@@ -184,12 +185,12 @@ impl Mapping {
             .ok_or(io::ErrorKind::OutOfMemory.into())
     }
 
-    /// Where it begins, as the kernel is told.
+    /// The start address, for the kernel.
     pub(in crate::xdp) fn address(&self) -> u64 {
         self.at.as_ptr() as u64
     }
 
-    /// `len` bytes from `offset` on, if it has them.
+    /// A pointer to `len` bytes at `offset`, if they are within the mapping.
     #[inline]
     pub(in crate::xdp) fn part(&self, offset: u64, len: usize) -> Option<NonNull<u8>> {
         let offset = usize::try_from(offset).ok()?;
@@ -201,7 +202,7 @@ impl Mapping {
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // SAFETY: mapped once, unmapped once; whoever has a part of it has the mapping, too.
+        // SAFETY: the mapping is unmapped only once. Every holder of a pointer into it also holds the mapping.
         unsafe { libc::munmap(self.at.as_ptr().cast::<c_void>(), self.len) };
     }
 }
