@@ -1,6 +1,8 @@
 //! `hovercraft-lab`: see `hovercraft-lab --help`.
 #![forbid(unsafe_code)]
 
+mod plan;
+
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -10,21 +12,19 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use clap::Parser;
 use hovercraft_lab::action::{Action, Target};
-use hovercraft_lab::cli::{
-    self, Cli, Command, DurabilityName, IdleName, ThreadsName, WhereName, WireName,
-};
+use hovercraft_lab::cli::{self, Cli, Command, DurabilityName, ThreadsName, WhereName, WireName};
 use hovercraft_lab::cluster::{self, Lab, Plan, View};
-use hovercraft_lab::disks::{self, Disks};
 use hovercraft_lab::network::Nics;
 use hovercraft_lab::scenario::Scenario;
-use hovercraft_lab::state::{MARK, NODE_PROGRAM};
+use hovercraft_lab::state::MARK;
 use hovercraft_lab::torment;
 use hovercraft_lab::torment::draw::{ALL, OF_DISKS};
-use hovercraft_lab::wire::{self, Wire};
-use hovercraft_lab::{bench, ffi, floor, inproc, network, redis, run, slowdown, status};
+use hovercraft_lab::{bench, disks, ffi, floor, inproc, network, redis, run, slowdown, status};
 #[cfg(feature = "dpdk")]
 use hovercraft_node::Services;
 use stdio::{eprintln, print, println};
+
+use crate::plan::{SWITCH, beside_us, load_program, plan};
 
 /// Clusters of real nodes on this machine.
 #[derive(Debug, Parser)]
@@ -138,84 +138,6 @@ fn step_nodes(directory: Option<&Path>) -> anyhow::Result<()> {
 #[cfg(not(feature = "dpdk"))]
 fn step_nodes(_directory: Option<&Path>) -> anyhow::Result<()> {
     inproc::not_built()
-}
-
-/// What joins nodes with `--wire vhost`.
-const SWITCH: &str = "hovercraft-switch";
-
-/// The program of this name beside our own.
-fn beside_us(name: &str) -> anyhow::Result<PathBuf> {
-    Ok(std::env::current_exe()?.with_file_name(name))
-}
-
-fn load_program(given: Option<&Path>) -> anyhow::Result<PathBuf> {
-    given.map_or_else(|| beside_us("lancet"), |program| Ok(program.to_owned()))
-}
-
-fn plan(
-    name: &str,
-    options: &cli::Cluster,
-    audit: bool,
-    ends_with_us: bool,
-) -> anyhow::Result<Plan> {
-    let nodes = options.nodes.unwrap_or(run::NODES);
-    let node_program = match &options.node_program {
-        // For lives that another command starts from another folder.
-        Some(program) => std::path::absolute(program)?,
-        None => beside_us(NODE_PROGRAM)?,
-    };
-    let mut plan = Plan {
-        name: name.to_owned(),
-        mode: options.mode.into(),
-        aggregated: options.mode == cli::ModeName::HovercraftPlusPlus,
-        admitted: options.middlebox,
-        switches: options.switches,
-        nodes,
-        spare: 0,
-        service: options.service.clone(),
-        threads: String::new(),
-        idle: String::new(),
-        audit,
-        small_log: options.small_tables.then_some(cluster::SMALL_LOG),
-        loopback: options.loopback,
-        wire: options.wire.map(Wire::from).or(options.in_kernel.first().map(|_| Wire::Udp)),
-        faults: options.faults,
-        unicast: options.unicast,
-        in_kernel: options.in_kernel.clone(),
-        disks: match options.durability {
-            DurabilityName::Memory => Disks::None,
-            DurabilityName::Disk if audit || options.faults.is_some() => Disks::Simulated,
-            DurabilityName::Disk => Disks::Real,
-        },
-        bmv2: options.switch == cli::SwitchName::Bmv2,
-        node_program,
-        other_program: options.other_node_program.as_ref().map(std::path::absolute).transpose()?,
-        switch_program: beside_us(SWITCH)?,
-        lab_program: std::env::current_exe()?,
-        ends_with_us,
-    };
-    let network = wire::choose(&plan)?.0;
-
-    ensure!(
-        !plan.in_kernel.contains(&hovercraft_lab::kernel::Part::Switch)
-            || (plan.has_aggregator() && !network.is_aggregated_at_switch()),
-        "--in-kernel switch takes --mode hovercraft++ or --middlebox, and neither --wire vhost nor --switch bmv2"
-    );
-    let polls = network.is_dpdk();
-    let nodes = usize::from(nodes);
-    // On kernel UDP what a file without a word gets. A thread that polls a device wants a core; a core that several share is better given away
-    // by threads that have no other way to look at theirs.
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let one = network.is_one_process() || polls && cores <= 2 * nodes;
-    let (threads, idle) = match (polls, one) {
-        (false, false) => ("auto", "auto"),
-        (_, true) => ("inline", if polls { "yield" } else { "auto" }),
-        (true, false) => ("split", "yield"),
-    };
-    let chosen = options.threads.filter(|&name| name != ThreadsName::Auto);
-    plan.threads = chosen.map_or(threads, ThreadsName::word).to_owned();
-    plan.idle = options.idle.map_or(idle, IdleName::word).to_owned();
-    Ok(plan)
 }
 
 fn up(name: &str, options: &cli::Cluster) -> anyhow::Result<()> {

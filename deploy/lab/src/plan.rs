@@ -1,0 +1,89 @@
+//! Turns command-line options into the plan of a cluster. This module belongs to the program, not to the library.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+use hovercraft_lab::cli::{self, DurabilityName, IdleName, ThreadsName};
+use hovercraft_lab::cluster::{self, Plan};
+use hovercraft_lab::disks::Disks;
+use hovercraft_lab::run;
+use hovercraft_lab::state::NODE_PROGRAM;
+use hovercraft_lab::wire::{self, Wire};
+
+/// What joins nodes with `--wire vhost`.
+pub(crate) const SWITCH: &str = "hovercraft-switch";
+
+/// The program of this name beside our own.
+pub(crate) fn beside_us(name: &str) -> anyhow::Result<PathBuf> {
+    Ok(std::env::current_exe()?.with_file_name(name))
+}
+
+pub(crate) fn load_program(given: Option<&Path>) -> anyhow::Result<PathBuf> {
+    given.map_or_else(|| beside_us("lancet"), |program| Ok(program.to_owned()))
+}
+
+pub(crate) fn plan(
+    name: &str,
+    options: &cli::Cluster,
+    audit: bool,
+    ends_with_us: bool,
+) -> anyhow::Result<Plan> {
+    let nodes = options.nodes.unwrap_or(run::NODES);
+    let node_program = match &options.node_program {
+        // For lives that another command starts from another folder.
+        Some(program) => std::path::absolute(program)?,
+        None => beside_us(NODE_PROGRAM)?,
+    };
+    let mut plan = Plan {
+        name: name.to_owned(),
+        mode: options.mode.into(),
+        aggregated: options.mode == cli::ModeName::HovercraftPlusPlus,
+        admitted: options.middlebox,
+        switches: options.switches,
+        nodes,
+        spare: 0,
+        service: options.service.clone(),
+        threads: String::new(),
+        idle: String::new(),
+        audit,
+        small_log: options.small_tables.then_some(cluster::SMALL_LOG),
+        loopback: options.loopback,
+        wire: options.wire.map(Wire::from).or(options.in_kernel.first().map(|_| Wire::Udp)),
+        faults: options.faults,
+        unicast: options.unicast,
+        in_kernel: options.in_kernel.clone(),
+        disks: match options.durability {
+            DurabilityName::Memory => Disks::None,
+            DurabilityName::Disk if audit || options.faults.is_some() => Disks::Simulated,
+            DurabilityName::Disk => Disks::Real,
+        },
+        bmv2: options.switch == cli::SwitchName::Bmv2,
+        node_program,
+        other_program: options.other_node_program.as_ref().map(std::path::absolute).transpose()?,
+        switch_program: beside_us(SWITCH)?,
+        lab_program: std::env::current_exe()?,
+        ends_with_us,
+    };
+    let network = wire::choose(&plan)?.0;
+
+    ensure!(
+        !plan.in_kernel.contains(&hovercraft_lab::kernel::Part::Switch)
+            || (plan.has_aggregator() && !network.is_aggregated_at_switch()),
+        "--in-kernel switch takes --mode hovercraft++ or --middlebox, and neither --wire vhost nor --switch bmv2"
+    );
+    let polls = network.is_dpdk();
+    let nodes = usize::from(nodes);
+    // On kernel UDP what a file without a word gets. A thread that polls a device wants a core; a core that several share is better given away
+    // by threads that have no other way to look at theirs.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let one = network.is_one_process() || polls && cores <= 2 * nodes;
+    let (threads, idle) = match (polls, one) {
+        (false, false) => ("auto", "auto"),
+        (_, true) => ("inline", if polls { "yield" } else { "auto" }),
+        (true, false) => ("split", "yield"),
+    };
+    let chosen = options.threads.filter(|&name| name != ThreadsName::Auto);
+    plan.threads = chosen.map_or(threads, ThreadsName::word).to_owned();
+    plan.idle = options.idle.map_or(idle, IdleName::word).to_owned();
+    Ok(plan)
+}
