@@ -1,40 +1,34 @@
 #!/usr/bin/env bash
-# A cluster under load and faults for as long as asked, and whether anything in its nodes grows: memory, packet buffers, bodies,
-# requests that wait.
+# Builds the release programs and runs `hovercraft-lab soak`: a cluster under load and faults, which fails if a node's
+# memory, packet buffers, request bodies or unordered requests grow.
 #
 #   deploy/soak.sh [OPTION...]
 #
-#   --minutes N         length (default 30)
+#   --minutes N         duration (default 30)
 #   --wire NAME         af_packet, vhost or udp (default af_packet)
-#   --nodes 3|5         members (default 3)
-#   --rate N            requests per second, of two generators together (default 1000)
-#   --seed N            which faults, and when (default: a new one, which is printed)
-#   --json FILE         write the figures and the verdict as JSON, too
-#   --built             do not build first; the programs in the target folder are taken as they are
+#   --nodes 3|5         number of nodes (default 3)
+#   --rate N            requests per second, of both generators together (default 1000)
+#   --seed N            selects the faults and their timing (default: a random seed, which is printed)
+#   --json FILE         also write the samples and the verdict as JSON
+#   --built             do not build: use the programs in the target directory as they are
 #
-# Faults, one after the other, seconds each: frames lost on the bridge or on the clients' link, links of nodes and of clients
-# down, nodes stopped and continued, generators killed with -9, on vhost the switch killed with -9. In the middle the leader is
-# killed for good. Nodes are asked every 10 seconds (2 where N < 5). Slopes are fitted to the last two thirds of each half: in
-# the first third a half's bounded tables are still filling (those of bodies that the dead node will not fetch in the second).
-# Nodes have a log and tables so small that this takes a minute and a half at the default rate.
+# At half time the leader is killed and stays dead. Slopes are fitted to the last two thirds of each half.
+# `hovercraft-lab soak --help` describes the faults and the method.
 #
-# Needs root and jq, nftables and util-linux. `nice deploy/soak.sh` lets others go first.
+# Needs root and nftables. Run it as `nice deploy/soak.sh` to give other work priority.
 #
-# Exit status: 0 nothing grows; 1 something does, or a node or a generator failed, or the cluster did not carry on; 2 wrong
-# command line.
+# Exit status:
+#   0    nothing grows
+#   1    a metric grows, a node or generator failed, the cluster stalled, or the test could not run
+#   2    usage error
+#   130  interrupted by a signal
 set -euo pipefail
 
 here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/packages.sh
 . "$here/packages.sh"
-# shellcheck source=deploy/soak/cluster.sh
-. "$here/soak/cluster.sh"
-# shellcheck source=deploy/soak/faults.sh
-. "$here/soak/faults.sh"
-# shellcheck source=deploy/soak/judge.sh
-. "$here/soak/judge.sh"
 
-wrong() {
+usage_error() {
     printf 'soak.sh: %s; see --help\n' "$*" >&2
     exit 2
 }
@@ -48,34 +42,23 @@ while [ $# -gt 0 ]; do
         ;;
     --built) built=yes ;;
     --minutes | --wire | --nodes | --rate | --seed | --json)
-        [ $# -gt 1 ] || wrong "$1 needs a value"
-        case $1 in
-        --minutes) minutes=$2 ;;
-        --wire) wire=$2 ;;
-        --nodes) nodes=$2 ;;
-        --rate) rate=$2 ;;
-        --seed) seed=$2 ;;
-        --json) json=$2 ;;
-        esac
+        [ $# -gt 1 ] || usage_error "$1 needs a value"
+        printf -v "${1#--}" %s "$2"
         shift
         ;;
-    *) wrong "unknown argument '$1'" ;;
+    *) usage_error "unknown argument '$1'" ;;
     esac
     shift
 done
-[[ $minutes =~ ^[1-9][0-9]{0,3}$ ]] || wrong "--minutes: '$minutes' is not 1 to 9999"
-[[ $rate =~ ^[1-9][0-9]{1,6}$ ]] || wrong "--rate: '$rate' is not 10 to 9999999"
-[[ $seed =~ ^[0-9]{1,5}$ ]] || wrong "--seed: '$seed' is not 0 to 99999"
-case $nodes in 3 | 5) ;; *) wrong "--nodes: '$nodes' is not 3 or 5" ;; esac
-case $wire in af_packet | vhost | udp) ;; *) wrong "--wire: '$wire' is not af_packet, vhost or udp" ;; esac
-if [ -n "$json" ]; then json=$(readlink -f "$json") || wrong '--json: no such folder'; fi
+[[ $minutes =~ ^[1-9][0-9]{0,3}$ ]] || usage_error "--minutes: '$minutes' is not 1 to 9999"
+[[ $rate =~ ^[1-9][0-9]{1,6}$ ]] || usage_error "--rate: '$rate' is not 10 to 9999999"
+[[ $seed =~ ^[0-9]{1,5}$ ]] || usage_error "--seed: '$seed' is not 0 to 99999"
+case $nodes in 3 | 5) ;; *) usage_error "--nodes: '$nodes' is not 3 or 5" ;; esac
+case $wire in af_packet | vhost | udp) ;; *) usage_error "--wire: '$wire' is not af_packet, vhost or udp" ;; esac
+if [ -n "$json" ]; then json=$(readlink -f "$json") || usage_error '--json: no such directory'; fi
 
 [ "$(id -u)" -eq 0 ] || missing 'network namespaces need root'
-packages=()
-command -v jq >/dev/null || packages+=(jq)
-command -v nft >/dev/null || packages+=(nftables)
-command -v nsenter >/dev/null || packages+=(util-linux)
-[ "${#packages[@]}" -eq 0 ] || install "${packages[@]}"
+command -v nft >/dev/null || install nftables
 
 cd "$here/.."
 if [ -z "$built" ]; then
@@ -84,62 +67,5 @@ if [ -z "$built" ]; then
     cargo build --quiet --release --locked --features hovercraft-node/dpdk,lancet-rs/dpdk \
         -p hovercraft-node -p lancet-rs -p hovercraft-lab
 fi
-target=$(readlink -f "${CARGO_TARGET_DIR:-target}")
-programs=$target/release name=soak-$$
-RANDOM=$seed
-work=$(mktemp -d)
-trap 'finish; rm -rf "$work"' EXIT
-trap 'exit 130' INT TERM HUP
-
-# fail WORDS: the soak has failed, and goes on.
-fail() {
-    printf 'FAILED: %s\n' "$*" >&2
-    printf '%s\n' "$*" >>"$work/failures"
-}
-
-# turns SECONDS: faults and samples until then.
-turns() {
-    local end=$((SECONDS + $1))
-    while [ "$SECONDS" -lt "$end" ]; do
-        check_processes
-        fault_turn
-        if [ "$SECONDS" -ge "$next_sample" ]; then
-            sample
-            next_sample=$((next_sample + every))
-        fi
-        sleep 0.5
-    done
-    heal
-}
-
-touch "$work/samples" "$work/failures" "$work/faults"
-printf 'soak: %s minutes on %s, %s nodes, %s requests per second, seed %s\n' "$minutes" "$wire" "$nodes" "$rate" "$seed" >&2
-lab up --wire "$wire" --nodes "$nodes" --idle sleep --threads inline --small-tables >/dev/null
-find_cluster
-sleep 3
-# As many looks in a short rehearsal as it takes for a slope.
-every=$((minutes < 5 ? 2 : 10))
-began=$SECONDS next_sample=$SECONDS
-era='rest-before'
-sample
-start_generator 1
-start_generator 2 --plain
-half=$((minutes * 30))
-era='all-alive'
-turns "$half"
-kill_for_good
-era='one-dead'
-turns "$half"
-# A generator that was started a moment ago has nothing to report yet; and nothing disturbs the cluster any more.
-sleep 10
-check_processes
-stop_generators
-check_processes
-check_agreement
-era='rest-after'
-sample
-
-judge "$work" >"$work/result.json"
-[ -z "$json" ] || cp "$work/result.json" "$json"
-show "$work/result.json"
-jq -e .passed "$work/result.json" >/dev/null
+exec "${CARGO_TARGET_DIR:-target}/release/hovercraft-lab" --name "soak-$$" soak --minutes "$minutes" --wire "$wire" \
+    --nodes "$nodes" --rate "$rate" --seed "$seed" ${json:+--json "$json"}

@@ -40,6 +40,7 @@ pub mod report;
 pub mod run;
 pub mod scenario;
 pub mod slowdown;
+pub mod soak;
 pub mod state;
 pub mod status;
 pub mod torment;

@@ -235,14 +235,14 @@ impl Load {
                 Ok(Event::Other) => {}
                 Ok(Event::Ended { good }) => {
                     let fits = until.is_none() && good;
-                    ensure!(fits, "the load ended badly, or early:\n{}", self.last_words());
+                    ensure!(fits, "the load ended badly, or early:\n{}", self.log_tail());
                     return Ok(());
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
                     let status = self.end(interrupted)?;
                     let fits = until.is_none() && status.success();
-                    ensure!(fits, "the load generator ended with {status}:\n{}", self.last_words());
+                    ensure!(fits, "the load generator ended with {status}:\n{}", self.log_tail());
                     return Ok(());
                 }
             }
@@ -272,7 +272,22 @@ impl Load {
         let status = self.end(interrupted)?;
         // As shells count it: 128 and the signal.
         let ended = status.success() || status.code() == Some(128 + libc::SIGTERM);
-        ensure!(ended, "the load generator ended with {status}:\n{}", self.last_words());
+        ensure!(ended, "the load generator ended with {status}:\n{}", self.log_tail());
+        Ok(())
+    }
+
+    /// Whether the generator's process has exited. Discards the progress events that have arrived.
+    pub(crate) fn has_exited(&mut self) -> anyhow::Result<bool> {
+        self.events.try_iter().for_each(drop);
+        let child = self.child.as_mut().context("the load generator is not a separate process")?;
+        Ok(child.try_wait()?.is_some())
+    }
+
+    /// Kills the generator's process with `SIGKILL` and waits for it.
+    pub(crate) fn kill(self) -> anyhow::Result<()> {
+        let mut child = self.child.context("the load generator is not a separate process")?;
+        child.kill()?;
+        child.wait()?;
         Ok(())
     }
 
@@ -291,10 +306,10 @@ impl Load {
     }
 
     fn end(&mut self, interrupted: &dyn Fn() -> bool) -> anyhow::Result<ExitStatus> {
-        let last_words = self.last_words();
+        let log_tail = self.log_tail();
         let child = self.child.as_mut();
         let child =
-            child.with_context(|| format!("the process of the nodes ended:\n{last_words}"))?;
+            child.with_context(|| format!("the process of the nodes ended:\n{log_tail}"))?;
         loop {
             ensure!(!interrupted(), "interrupted");
             if let Some(status) = child.try_wait()? {
@@ -304,7 +319,8 @@ impl Load {
         }
     }
 
-    fn last_words(&self) -> String {
+    /// The last lines of the generator's log.
+    pub(crate) fn log_tail(&self) -> String {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(15)..].join("\n")

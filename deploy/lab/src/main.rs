@@ -10,30 +10,51 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use clap::Parser;
+use clap::{Parser, Subcommand};
 use hovercraft_lab::action::{Action, Target};
-use hovercraft_lab::cli::{self, Cli, Command, DurabilityName, ThreadsName, WhereName, WireName};
+use hovercraft_lab::cli::{self, Command, DurabilityName, ThreadsName, WhereName, WireName};
 use hovercraft_lab::cluster::{self, Lab, Plan, View};
 use hovercraft_lab::network::Nics;
 use hovercraft_lab::scenario::Scenario;
 use hovercraft_lab::state::MARK;
 use hovercraft_lab::torment;
 use hovercraft_lab::torment::draw::{ALL, OF_DISKS};
-use hovercraft_lab::{bench, disks, ffi, floor, inproc, network, redis, run, slowdown, status};
+use hovercraft_lab::{
+    bench, disks, ffi, floor, inproc, network, redis, run, slowdown, soak, status,
+};
 #[cfg(feature = "dpdk")]
 use hovercraft_node::Services;
 use stdio::{eprintln, print, println};
 
 use crate::plan::{SWITCH, beside_us, load_program, plan};
 
-/// Clusters of real nodes on this machine.
+const EXIT_STATUS: &str = "\
+Exit status:
+  0      success
+  1      the command failed, or a check of `run`, `chaos`, `soak` or `bench --failures` did not pass
+  2      usage error
+  128+N  `run` was interrupted by signal N (an interrupted `soak` exits with 130)
+`exec` exits with the status of its command.";
+
+/// Start, test and benchmark HovercRaft clusters on this machine.
 #[derive(Debug, Parser)]
-#[command(name = "hovercraft-lab", version)]
+#[command(name = "hovercraft-lab", version, after_help = EXIT_STATUS)]
 struct Arguments {
-    #[command(flatten)]
-    cli: Cli,
+    /// Name of the lab. Labs with different names can run at the same time.
+    #[arg(long, global = true, default_value = "default")]
+    name: String,
+    #[command(subcommand)]
+    command: AnyCommand,
     #[command(flatten)]
     nics: Nics,
+}
+
+// `Command` is a released exhaustive enum, so new commands are added here.
+#[derive(Debug, Subcommand)]
+enum AnyCommand {
+    #[command(flatten)]
+    Released(Box<Command>),
+    Soak(soak::Options),
 }
 
 fn main() -> ExitCode {
@@ -51,12 +72,16 @@ fn program((arguments, extra): (Arguments, bench::Options)) -> ExitCode {
 }
 
 fn dispatch(
-    Arguments { cli, nics }: Arguments,
+    Arguments { name, command, nics }: Arguments,
     extra: &bench::Options,
 ) -> anyhow::Result<ExitCode> {
-    ensure!(!nics.are_used() || matches!(cli.command, Command::Run(_)), "--pci: only with `run`");
-    let name = cli.name;
-    match cli.command {
+    let is_run = matches!(&command, AnyCommand::Released(it) if matches!(**it, Command::Run(_)));
+    ensure!(!nics.are_used() || is_run, "--pci: only with `run`");
+    let command = match command {
+        AnyCommand::Released(command) => *command,
+        AnyCommand::Soak(options) => return soak(&name, &options),
+    };
+    match command {
         Command::Up(options) => up(&name, &options)?,
         Command::Status { json } => {
             stdio::fail_in_json(json);
@@ -258,6 +283,18 @@ fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     }
     println!("{}", summary.text());
     Ok(if summary.holds() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn soak(name: &str, options: &soak::Options) -> anyhow::Result<ExitCode> {
+    ffi::catch_signals()?;
+    let cluster = plan(name, &options.cluster(), false, true)?;
+    match soak::run(options, &cluster, &load_program(options.load_program.as_deref())?) {
+        Err(error) if ffi::caught().is_some() => {
+            eprintln!("{error:#}");
+            Ok(ExitCode::from(130))
+        }
+        passed => Ok(if passed? { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
+    }
 }
 
 fn bench(name: &str, options: &cli::Bench, extra: &bench::Options) -> anyhow::Result<()> {

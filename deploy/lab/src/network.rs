@@ -42,6 +42,7 @@ mod impair;
 mod pci;
 mod words;
 
+pub(crate) use impair::{LinkEnd, LossPoint};
 pub use pci::Nics;
 
 /// Nodes have the host numbers 1 to 15; clients have this one.

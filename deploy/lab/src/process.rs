@@ -55,6 +55,14 @@ impl Identity {
         fs::read_dir(format!("/proc/{}/task", self.pid)).map_or(0, Iterator::count)
     }
 
+    /// The resident set size, or `None` if the process has exited.
+    pub(crate) fn resident_bytes(&self) -> Option<u64> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+        let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
+        Some(kib * 1_024)
+    }
+
     /// Whether it is stopped (`SIGSTOP`) and not ended.
     #[must_use]
     pub fn is_stopped(&self) -> bool {

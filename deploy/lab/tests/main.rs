@@ -11,6 +11,7 @@ mod output;
 mod quickstart;
 mod redis;
 mod signals;
+mod soak;
 mod support;
 mod torment;
 mod up_and_down;

@@ -95,6 +95,7 @@ impl Lab {
         let State { network, switch, faults, hosts, .. } = self.view.state;
         ensure!(network.has_switch(), NO_SWITCH);
         ensure!(switch.is_none_or(|switch| !switch.is_alive()), "the switch runs");
+        self.reap();
         let namespaces = self.view.state.namespaces.as_ref();
         let namespace: File = namespaces.context("the lab has no namespaces")?.outer()?;
         if network == Network::Bmv2 {

@@ -1,26 +1,83 @@
-//! Packet loss and rate limits in the kernel, inside the namespaces of a lab. They last until the lab ends.
+//! Packet loss, rate limits and link failures in the kernel, inside the namespaces of a lab.
+//!
+//! An impairment lasts until it is undone or the lab ends.
 
 use std::process::Command;
 
 use anyhow::Context as _;
 
-use super::Namespaces;
+use super::{Namespaces, UPLINK};
+
+/// The index of the outer namespace in `descriptors`.
+const OUTER: usize = 0;
 
 /// The index of the clients' namespace in `descriptors`. The hosts of the nodes follow it.
 const CLIENTS: usize = 1;
 
+/// Where [`Namespaces::start_loss`] drops packets.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LossPoint {
+    /// Frames that the lab's bridges forward.
+    Bridge,
+    /// UDP datagrams that arrive at the clients.
+    Clients,
+}
+
+impl LossPoint {
+    /// The namespace, the nftables table, the hook and the packets to match.
+    const fn rule(self) -> (usize, &'static str, &'static str, &'static str) {
+        match self {
+            Self::Bridge => (OUTER, "bridge loss", "forward", ""),
+            Self::Clients => (CLIENTS, "inet loss", "input", "meta l4proto udp"),
+        }
+    }
+}
+
+/// One end of the veth pair of a host. Host 0 is the clients' host.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LinkEnd {
+    /// The end at the bridge or switch. When it is down, the host loses its carrier.
+    Outer(u8),
+    /// The host's own interface.
+    Inner(u8),
+}
+
 impl Namespaces {
+    /// Drops this percentage of the packets until [`Self::stop_loss`] is called.
+    pub(crate) fn start_loss(&self, point: LossPoint, percent: u8) -> anyhow::Result<()> {
+        let (index, table, hook, packets) = point.rule();
+        let rule = format!("{packets} numgen random mod 100 < {percent} drop");
+        self.filter(index, table, &[(hook, &rule)])
+    }
+
+    pub(crate) fn stop_loss(&self, point: LossPoint) -> anyhow::Result<()> {
+        let (index, table, ..) = point.rule();
+        self.run_in(
+            index,
+            Command::new("nft").args(["-f", "-"]),
+            &format!("delete table {table}\n"),
+        )
+    }
+
+    pub(crate) fn set_link(&self, end: LinkEnd, is_up: bool) -> anyhow::Result<()> {
+        let (index, device) = match end {
+            LinkEnd::Outer(host) => (OUTER, format!("{UPLINK}{host}")),
+            LinkEnd::Inner(host) => (CLIENTS + usize::from(host), "eth0".to_owned()),
+        };
+        self.ip(index, &format!("link set {device} {}\n", if is_up { "up" } else { "down" }))
+    }
+
     /// Drops this percentage of the packets that arrive at each host, including that of the clients.
     pub(crate) fn lose_packets(&self, percent: u8) -> anyhow::Result<()> {
         let rule = format!("iifname eth0 numgen random mod 100 < {percent} drop");
         (CLIENTS..self.descriptors.len())
-            .try_for_each(|index| self.filter(index, &[("input", &rule)]))
+            .try_for_each(|index| self.filter(index, "inet lab", &[("input", &rule)]))
     }
 
     /// Drops all IP packets to and from a host.
     pub(crate) fn isolate(&self, host: u8) -> anyhow::Result<()> {
         let rules = [("input", "iifname eth0 drop"), ("output", "oifname eth0 drop")];
-        self.filter(CLIENTS + usize::from(host), &rules)
+        self.filter(CLIENTS + usize::from(host), "inet lab", &rules)
     }
 
     /// Limits the rate at which a host sends.
@@ -31,12 +88,12 @@ impl Namespaces {
     }
 
     /// Installs a rule at each hook, all in one transaction.
-    fn filter(&self, index: usize, rules: &[(&str, &str)]) -> anyhow::Result<()> {
+    fn filter(&self, index: usize, table: &str, rules: &[(&str, &str)]) -> anyhow::Result<()> {
         let chain = |(hook, rule): &(&str, &str)| {
             format!("chain {hook} {{ type filter hook {hook} priority 0; {rule}; }}\n")
         };
         let chains: String = rules.iter().map(chain).collect();
-        let table = format!("table inet lab {{\n{chains}}}\n");
+        let table = format!("table {table} {{\n{chains}}}\n");
         self.run_in(index, Command::new("nft").args(["-f", "-"]), &table)
             .context("cannot drop packets with nftables")
     }

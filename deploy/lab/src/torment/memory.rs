@@ -7,7 +7,6 @@
 //! then tables fill.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::time::Duration;
 
 use crate::process::Identity;
@@ -38,10 +37,9 @@ impl Resident {
     /// As it is now; none when the node has just ended.
     #[must_use]
     pub fn of(life: Identity, at: Duration) -> Option<Self> {
-        let status = fs::read_to_string(format!("/proc/{}/status", life.pid)).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-        let kib: u32 = line.trim().strip_suffix(" kB")?.parse().ok()?;
-        Some(Self { life, second: at.as_secs_f64(), bytes: f64::from(kib) * 1_024.0 })
+        #[expect(clippy::cast_precision_loss, reason = "a resident set is far below 2^53 bytes")]
+        let bytes = life.resident_bytes()? as f64;
+        Some(Self { life, second: at.as_secs_f64(), bytes })
     }
 
     /// What it holds, in 10⁶ bytes.
