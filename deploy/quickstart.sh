@@ -1,20 +1,26 @@
 #!/usr/bin/env bash
-# Builds everything, starts a cluster on this machine, drives it with load, kills its leader in the middle, and prints
-# what clients saw and whether the recorded history holds. Takes everything down again, and says how fast a cluster is here.
+# Builds HovercRaft, starts a cluster on this machine, applies load, and kills the leader during the load. It prints the
+# clients' throughput and latency and whether the history is linearizable. It then stops the cluster and runs a short
+# benchmark.
 #
-#   deploy/quickstart.sh [--mode raft|hovercraft|hovercraft++|unreplicated] [--nodes 3|5|7] [--service kv|synthetic|redis]
-#                        [--middlebox [LIMIT]] [--switch bmv2] [--wire udp|xdp|af_packet|vhost|inproc|pci] [--rate REQUESTS_PER_SECOND] [--seconds N] [--no-restart]
-#                        [--durability disk] [--in-kernel tc,quorum,fast_ack] [--keep] [--json FILE] [--nic MODEL] [--kernel NAME]
+#   deploy/quickstart.sh [--mode raft|hovercraft|hovercraft++|unreplicated] [--nodes 3|5|7]
+#                        [--service kv|synthetic|redis] [--middlebox [LIMIT]] [--switch bmv2]
+#                        [--wire udp|xdp|af_packet|vhost|inproc|pci] [--rate REQUESTS_PER_SECOND] [--seconds N]
+#                        [--no-restart] [--durability disk] [--in-kernel tc,quorum,fast_ack] [--keep] [--json FILE]
+#                        [--nic MODEL] [--kernel NAME]
 #
-# With --wire pci the nodes run on vfio-pci in a QEMU guest, which needs root. --nic is the model of their NICs: e1000, e1000e (the
-# default), igb, vmxnet3, virtio or virtio-mq. --kernel is 6.1 (the default) or 6.12. The guest is slow, so timeouts are ten times longer.
+# As root, each node gets its own network namespace, and uses DPDK if that can be installed. Otherwise the nodes use
+# kernel UDP on loopback addresses. The script prints which wire it chose, and why.
 #
-# With --durability disk all nodes lose their power in the middle, and are started again.
+# With --durability disk, all nodes lose power during the load and are restarted.
 #
-# As root each node has a network namespace of its own, and is on DPDK where that can be installed; otherwise nodes are
-# processes on loopback addresses, on the kernel's UDP. It says which wire it took, and why.
+# With --wire pci, the nodes run on vfio-pci in a QEMU guest, which needs root. --nic is the model of their NICs: e1000,
+# e1000e (the default), igb, vmxnet3, virtio or virtio-mq. --kernel is 6.1 (the default) or 6.12. The guest is slow, so
+# timeouts are ten times longer.
 #
-# HOVERCRAFT_PROGRAMS=FOLDER: nothing is built; the programs in that folder are run as they are.
+# Set HOVERCRAFT_PROGRAMS=DIRECTORY to skip the build and run the programs in that directory.
+#
+# Exit status: 0 if all checks passed, 1 if a check or the run failed, 2 if `hovercraft-lab run` rejected an option.
 set -euo pipefail
 
 here=$(dirname "$(readlink -f "$0")")
@@ -60,7 +66,7 @@ run() {
 
 [ -z "${HOVERCRAFT_PROGRAMS:-}" ] || run "$HOVERCRAFT_PROGRAMS"
 need_all
-# Paths in the arguments are the caller's, so the build goes elsewhere and comes back.
+# Build in a subshell, because paths in the arguments are relative to the caller's directory.
 (
     cd "$here/.."
     printf 'building (the first time takes some minutes)\n' >&2

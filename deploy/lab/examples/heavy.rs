@@ -1,7 +1,7 @@
-//! A node whose state is large: the service kv as clients see it, and beside it a store of a gigabyte, of which each write changes a value.
+//! A node with a large state: the kv service, plus a hidden 1 GB store in which every write changes one value.
 //!
-//! As `--node-program` of `hovercraft-lab run` it shows what it costs to bring a node back to such a state while requests go on. The
-//! large store is filled by the first write, on every node at the same place of the log; `HEAVY_MIB` says how large it gets.
+//! Use it as `--node-program` of `hovercraft-lab run` to measure catch-up under load. The first write fills the hidden
+//! store, at the same log index on every node. `HEAVY_MIB` sets its size.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
@@ -10,14 +10,14 @@ use hovercraft_node::Services;
 use kv::{Capacity, Kv, Request};
 use r2p2::service::{ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot};
 
-/// Bytes of each of its values.
+/// The value size of the hidden store in bytes.
 const VALUE: usize = 1_000;
 
-/// Two stores, of which clients see the first.
+/// Two stores. Clients see only the first.
 struct Heavy {
     kv: Kv,
     ballast: Kv,
-    /// Keys of the second.
+    /// The number of keys in the hidden store.
     keys: u64,
 }
 
@@ -77,7 +77,7 @@ impl Service for Heavy {
     }
 }
 
-/// The first store in frames, each its length and bytes, an empty one last; then the second.
+/// The snapshot format: the first store in length-prefixed frames, an empty frame, then the second store.
 struct Both {
     first: Option<Box<dyn Snapshot>>,
     second: Box<dyn Snapshot>,
@@ -106,7 +106,7 @@ impl Snapshot for Both {
     }
 }
 
-/// The frames of [`Both`] as the bytes that they hold.
+/// Reads the first store's bytes from the frames of [`Both`].
 struct First<'a> {
     snapshot: &'a mut dyn Snapshot,
     left: usize,

@@ -1,7 +1,7 @@
-//! Nodes that lie: the service kv, but of the values of a key a read gives the one before the last, now and then.
+//! A node with a planted bug: the kv service, except that some reads return a key's previous value.
 //!
-//! For the tests, which must see that the check of histories finds it on every wire. As a program of a node it is given to
-//! `hovercraft-lab run --node-program`; with `step-nodes` it is the process of all nodes of `--wire inproc`.
+//! Tests use it to show that the history check finds stale reads on every wire. Pass it to `hovercraft-lab run
+//! --node-program`. With `step-nodes` it runs as the process of `--wire inproc`.
 #![forbid(unsafe_code)]
 
 use std::collections::HashMap;
@@ -14,10 +14,10 @@ use hovercraft_node::Services;
 use kv::{Kv, Request, Response};
 use r2p2::service::{ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot};
 
-/// One read of so many may be stale.
+/// One read in this many may be stale.
 const STALE_EVERY: u64 = 50;
 
-/// A store, and of each key that was put the last value and the one before, if there was one.
+/// A store, with the last two values of each key that was put.
 #[derive(Default)]
 struct Stale {
     kv: Kv,

@@ -1,7 +1,7 @@
-//! What can be done to a lab that is up: to its processes, and to the packets between them.
+//! Actions on a running lab: faults of processes and of the network, and their repair.
 //!
-//! Commands, scenarios and `torment` do the same things in the same way. `act` says in words what was done, with the numbers of
-//! those that it was done to: who led then, for instance.
+//! Commands, scenarios and the chaos and soak tests share these actions. `act` returns a description of what it did,
+//! with roles such as `leader` resolved to node IDs.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,93 +15,93 @@ use crate::cluster::{DYING, Lab, View};
 use crate::faults::{self, Cut, Link, Way};
 use crate::process::{Identity, wait_for_end};
 
-/// Which process.
+/// The processes that an action applies to.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Target {
-    /// This node.
+    /// The node with this ID.
     Node(u8),
-    /// Whoever leads.
+    /// The current leader.
     Leader,
-    /// The first node that lives and does not lead.
+    /// The first running node that is not the leader.
     Follower,
-    /// All nodes that are stopped.
+    /// All paused nodes.
     Paused,
-    /// All nodes that have ended.
+    /// All nodes that have exited.
     Dead,
-    /// All nodes that live.
+    /// All running nodes.
     All,
-    /// What joins the nodes.
+    /// The switch that connects the nodes.
     Switch,
-    /// Through which appends go.
+    /// The aggregator that the leader uses.
     Aggregator,
 }
 
-/// What is done.
+/// A fault, or its repair.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Action {
-    /// `kill -9`.
+    /// Sends `SIGKILL`.
     Kill {
-        /// A number, or the leader.
+        /// The process to kill.
         node: Target,
     },
-    /// Nodes end at once, and their disks lose what was not synced.
+    /// Kills nodes at once. Their disks lose all writes that were not synced.
     PowerCut {
-        /// Whose; of all if not given.
+        /// The nodes that lose power. The default is all.
         #[serde(default = "Target::all")]
         node: Target,
     },
-    /// A new life of nodes, or of the switch; whoever lives is killed first.
+    /// Restarts nodes or the switch. A running process is killed first.
     Restart {
-        /// Whose; of all that have ended if not given.
+        /// The processes to restart. The default is all dead nodes.
         #[serde(default = "Target::dead")]
         node: Target,
     },
-    /// `SIGSTOP`.
+    /// Sends `SIGSTOP`.
     Pause {
-        /// A number, or the leader.
+        /// The node to pause.
         node: Target,
     },
-    /// `SIGCONT`.
+    /// Sends `SIGCONT`.
     Resume {
-        /// Whom; all that are stopped if not given.
+        /// The nodes to resume. The default is all paused nodes.
         #[serde(default = "Target::paused")]
         node: Target,
     },
-    /// The leader hands over to another member.
+    /// Transfers leadership to another member.
     Transfer {},
-    /// No packets on these links; all if none is named.
+    /// Drops all packets on links.
     Partition {
-        /// None = all links.
+        /// The links to cut. An empty list means all.
         #[serde(default)]
         links: Vec<Link>,
-        /// Only of packets to multicast groups.
+        /// Whether to drop only multicast packets.
         #[serde(default)]
         multicast: bool,
     },
-    /// These links are whole again, without loss and delay, too; all if none is named.
+    /// Removes partitions, packet loss and delay from links.
     Heal {
-        /// None = all links.
+        /// The links to heal. An empty list means all.
         #[serde(default)]
         links: Vec<Link>,
     },
-    /// Packets are lost.
+    /// Drops a random share of the packets.
     Loss {
-        /// Of a thousand.
+        /// Packets to drop per thousand.
         per_mille: u16,
-        /// Where; everywhere if none is named.
+        /// The affected links. An empty list means all.
         #[serde(default)]
         links: Vec<Link>,
     },
-    /// Packets come later.
+    /// Delays packets.
     Delay {
-        /// Milliseconds, of each packet.
+        /// The delay of every packet in milliseconds.
         ms: f64,
-        /// And up to so many more, drawn for each packet: they overtake one another.
+        /// The largest additional random delay in milliseconds. Jitter reorders packets.
         #[serde(default)]
         jitter_ms: f64,
-        /// Where; everywhere if none is named.
+        /// The affected links. An empty list means all.
         #[serde(default)]
         links: Vec<Link>,
     },
@@ -123,13 +123,15 @@ impl Target {
         Self::Paused
     }
 
-    /// The nodes that it stands for now.
+    /// Resolves the target to node IDs.
     ///
     /// # Errors
     ///
-    /// When there is none.
+    /// If no node matches.
     pub fn nodes(self, view: &View) -> anyhow::Result<Vec<u8>> {
-        let leader = || view.latest_leader().context("no node leads; see `hovercraft-lab status`");
+        let leader = || {
+            view.latest_leader().context("the cluster has no leader. See `hovercraft-lab status`")
+        };
         let nodes = match self {
             Self::Node(node) => {
                 view.process(node)?;
@@ -143,15 +145,15 @@ impl Target {
             Self::Paused => view.paused(),
             Self::Dead => view.dead(),
             Self::All => view.living(),
-            Self::Switch | Self::Aggregator => bail!("the {self} is no node"),
+            Self::Switch | Self::Aggregator => bail!("the {self} is not a node"),
         };
-        ensure!(!nodes.is_empty(), "no node is {self}");
+        ensure!(!nodes.is_empty(), "no node matches `{self}`");
         Ok(nodes)
     }
 }
 
 impl Action {
-    /// Whether the leader has to be known.
+    /// Whether the action refers to a role, so that the leader must be known.
     #[must_use]
     pub fn names_a_role(&self) -> bool {
         match self {
@@ -182,7 +184,7 @@ impl FromStr for Target {
             "switch" => Self::Switch,
             "aggregator" => Self::Aggregator,
             number => Self::Node(number.parse().map_err(
-                |_| "must be a node's number or `leader`, `follower`, `paused`, `dead`, `all`, `switch` or `aggregator`",
+                |_| "must be a node ID or `leader`, `follower`, `paused`, `dead`, `all`, `switch` or `aggregator`",
             )?),
         })
     }
@@ -217,21 +219,21 @@ impl fmt::Display for Target {
     }
 }
 
-/// What was done.
+/// The result of an action.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Done {
-    /// In words.
+    /// A description for the user.
     pub words: String,
-    /// To which nodes, when it was done to processes.
+    /// The affected nodes, if the action applied to processes.
     pub nodes: Vec<u8>,
 }
 
 impl Lab {
-    /// Does it.
+    /// Performs an action.
     ///
     /// # Errors
     ///
-    /// When there is nobody to whom it could be done, or it cannot be done in this lab.
+    /// If no process matches the target, or this lab does not support the action.
     pub fn act(&mut self, action: &Action) -> anyhow::Result<Done> {
         let node = match action {
             Action::Restart { node } => node,
@@ -254,7 +256,7 @@ impl Lab {
             }
             let program = self.view.state.switch_program.clone();
             self.start_switch(&program)?;
-            let words = "started the switch again; it loses and delays nothing".to_owned();
+            let words = "restarted the switch, without fault rules".to_owned();
             return Ok(Done { words, nodes: Vec::new() });
         }
         if *node == Target::Aggregator {
@@ -270,11 +272,11 @@ impl Lab {
 }
 
 impl View {
-    /// Does it to nodes or packets, if it starts no process.
+    /// Performs an action that starts no process.
     ///
     /// # Errors
     ///
-    /// When there is nobody to whom it could be done, or it cannot be done in this lab.
+    /// If no process matches the target, or this lab does not support the action.
     pub fn act(&self, action: &Action) -> anyhow::Result<Done> {
         let each = |links: &[Link], change: &dyn Fn(&mut Way)| -> anyhow::Result<String> {
             let ways = self.resolve(links)?;
@@ -286,7 +288,7 @@ impl View {
             Action::PowerCut { node } => return self.power_cut(*node, || ()),
             Action::Pause { node } => return self.signal(*node, libc::SIGSTOP, "stopped"),
             Action::Resume { node } => return self.signal(*node, libc::SIGCONT, "continued"),
-            Action::Restart { .. } => bail!("a process is started by who has the lab"),
+            Action::Restart { .. } => bail!("a restart needs the lab's lock: use `Lab::act`"),
             Action::Transfer {} => self.transfer()?,
             Action::Partition { links, multicast } => {
                 let cut = if *multicast { Cut::Groups } else { Cut::All };
@@ -296,7 +298,7 @@ impl View {
             }
             Action::Heal { links } => format!("healed {}", each(links, &Way::heal)?),
             Action::Loss { per_mille, links } => {
-                ensure!(*per_mille <= 1_000, "a loss is 0 to 1000 per mille");
+                ensure!(*per_mille <= 1_000, "the loss must be 0 to 1000 per mille");
                 let ways = each(links, &|way| way.loss_per_mille = *per_mille)?;
                 format!("lose {per_mille} per mille on {ways}")
             }
@@ -309,7 +311,7 @@ impl View {
         Ok(Done { words, nodes: Vec::new() })
     }
 
-    /// As [`Self::cut_power`].
+    /// Resolves the target and calls [`Self::cut_power`].
     pub(crate) fn power_cut(
         &self,
         target: Target,
@@ -318,31 +320,35 @@ impl View {
         let nodes = target.nodes(self)?;
         self.cut_power(&nodes, last_look)?;
         let lost = if self.has_simulated_disks() {
-            "is gone"
+            "were discarded"
         } else {
-            "stays, for their disks are real ones"
+            "were kept, because the disks are real"
         };
         Ok(Done {
-            words: format!("cut the power of {}: what was not synced {lost}", names(&nodes)),
+            words: format!("cut the power of {}: unsynced writes {lost}", names(&nodes)),
             nodes,
         })
     }
 
-    /// By the operator's own tool, where clients are.
+    /// Runs `hovercraft-ctl transfer` in the clients' network.
     fn transfer(&self) -> anyhow::Result<String> {
         let program = std::env::current_exe()?.with_file_name("hovercraft-ctl");
         let mut command = self.client_command(program.as_os_str(), false)?;
         let command = command.arg("--config").arg(self.path.join("cluster.ron")).arg("transfer");
         let output = command.output().with_context(|| format!("{}", program.display()))?;
         let said = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-        ensure!(output.status.success(), "no transfer: {}", said(&output.stderr));
+        ensure!(
+            output.status.success(),
+            "the leadership transfer failed: {}",
+            said(&output.stderr)
+        );
         Ok(said(&output.stdout))
     }
 
     fn signal(&self, target: Target, signal: i32, done: &str) -> anyhow::Result<Done> {
         let nodes = target.nodes(self)?;
         for &node in &nodes {
-            ensure!(self.kill(node, signal)?, "node {node} is dead already");
+            ensure!(self.kill(node, signal)?, "node {node} is already dead");
         }
         if !self.state.network.is_one_process() {
             self.wait_until(signal, &nodes)?;
@@ -352,7 +358,7 @@ impl View {
 }
 
 impl View {
-    /// Until the kernel has done to the nodes what was asked for, a moment later.
+    /// Waits until the signal has taken effect. Signals are delivered asynchronously.
     fn wait_until(&self, signal: i32, nodes: &[u8]) -> anyhow::Result<()> {
         let processes: anyhow::Result<Vec<Identity>> =
             nodes.iter().map(|&node| self.process(node)).collect();
@@ -364,23 +370,23 @@ impl View {
         };
         let deadline = Instant::now() + DYING;
         while !processes.iter().all(is_done) {
-            ensure!(Instant::now() < deadline, "{} did not follow signal {signal}", names(nodes));
+            ensure!(Instant::now() < deadline, "{} did not react to signal {signal}", names(nodes));
             thread::sleep(Duration::from_millis(1));
         }
         Ok(())
     }
 }
 
-/// For people.
+/// Formats node IDs for a message.
 fn names(nodes: &[u8]) -> String {
     let numbers: Vec<String> = nodes.iter().map(u8::to_string).collect();
     let noun = if nodes.len() == 1 { "node" } else { "nodes" };
     format!("{noun} {}", numbers.join(", "))
 }
 
-/// Of a time in milliseconds that the switch would take.
+/// Converts a delay to microseconds, if it is in the range that the switch accepts.
 fn microseconds(ms: f64) -> anyhow::Result<u64> {
-    ensure!((0.0..=60_000.0).contains(&ms), "{ms} ms: a delay is 0 to 60000 ms");
+    ensure!((0.0..=60_000.0).contains(&ms), "{ms} ms: the delay must be 0 to 60000 ms");
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,

@@ -1,7 +1,7 @@
-//! How long a node takes that was started again until it is a voter and has what the leader had when it started.
+//! Measures how long a restarted node takes to catch up.
 //!
-//! Nodes say so themselves: at `/status` a `standing` of `voter` (a node that says no standing: a role of leader or follower),
-//! and an applied index that has reached the commit index that the leader told at the start.
+//! A node has caught up when its `/status` shows the `standing` `voter`, and an applied index at or above the leader's
+//! commit index at the time of the restart. If a node reports no `standing`, the role of leader or follower counts.
 
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -11,21 +11,21 @@ use anyhow::{Context as _, anyhow, ensure};
 use crate::admin::Status;
 use crate::cluster::View;
 
-/// Time between two looks.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// A watch over a node that was started again.
+/// A thread that polls a restarted node.
 #[derive(Debug)]
 pub struct Watch {
     thread: JoinHandle<Result<Duration, String>>,
 }
 
 impl Watch {
-    /// Watches a node that was started a moment ago, at `began`, for so long at most.
+    /// Starts polling a node that was restarted at `began`, for at most `patience`.
     ///
     /// # Errors
     ///
-    /// When no thread can be started.
+    /// If the thread cannot be started.
     pub fn start(
         view: &View,
         node: u8,
@@ -39,13 +39,13 @@ impl Watch {
         Ok(Self { thread })
     }
 
-    /// Waits for it: the time, or why there is none.
+    /// Waits for the node to catch up, and returns the time that it took.
     ///
     /// # Errors
     ///
-    /// When the node did not catch up: how far it came.
+    /// If the node did not catch up. The error says how far it got.
     pub fn end(self) -> anyhow::Result<Duration> {
-        let watched = self.thread.join().map_err(|_| anyhow!("the watch over it panicked"))?;
+        let watched = self.thread.join().map_err(|_| anyhow!("the catch-up thread panicked"))?;
         watched.map_err(|why| anyhow!(why))
     }
 }
@@ -71,9 +71,9 @@ fn watch(
     }
 }
 
-/// As the leader says; after a power cut of all there is none for a while.
+/// The leader's commit index. After a power cut of all nodes there is no leader for a while.
 fn committed(view: &View) -> anyhow::Result<u64> {
-    let leader = view.latest_leader().context("no node leads that could be caught up with")?;
+    let leader = view.latest_leader().context("the cluster has no leader to catch up with")?;
     Ok(view.status(leader)?.commit)
 }
 
@@ -86,7 +86,7 @@ fn look(view: &View, node: u8, goal: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a node is to its cluster, by its own word.
+/// The node's own view of its membership.
 pub(crate) fn standing(status: &Status) -> &str {
     let said = status.more.get("standing").and_then(|standing| standing.as_str());
     said.unwrap_or(match status.role.as_str() {

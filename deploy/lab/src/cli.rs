@@ -21,27 +21,29 @@ use crate::bench;
 use crate::faults::Link;
 use crate::torment::draw::Kind;
 
-/// Clusters of real nodes on this machine.
+/// Start, test and benchmark HovercRaft clusters on this machine.
 #[derive(Debug, Parser)]
 #[command(name = "hovercraft-lab", version)]
 pub struct Cli {
-    /// Name of the lab; several can be up at once.
+    /// Name of the lab. Labs with different names can run at the same time.
     #[arg(long, global = true, default_value = "default")]
     pub name: String,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// How links are named.
+/// Help text on the syntax of links.
 const LINKS: &str = "\
-A link is A-B (both ways), A>B (one way) or A (all of its links). A and B are nodes' numbers, leader, follower (the first that
-does not lead), followers, nodes, clients or all; several are joined by commas: 1,2-3. What the wire dropped and delayed stands
-in `hovercraft-lab status`. Needs a lab started with --faults, or on --wire vhost.";
+A link is A-B (both directions), A>B (one direction) or A (all links of A). A and B are node IDs, leader, follower (the
+first node that is not the leader), followers, nodes, clients or all. Join several with commas: 1,2-3.
 
-/// How scenarios are written; `scenario.rs` says more.
+`hovercraft-lab status` shows how many packets were dropped and delayed. The lab must have been started with --faults or
+with --wire vhost.";
+
+/// Help text on the syntax of scenarios. `scenario.rs` has the full reference.
 const SCENARIOS: &str = "\
-A scenario is a file in RON, such as those in deploy/lab/scenarios:
+A scenario is a RON file, such as those in deploy/lab/scenarios:
 
   (
       about: \"The leader cannot reach one follower\",
@@ -54,388 +56,406 @@ A scenario is a file in RON, such as those in deploy/lab/scenarios:
       ],
   )
 
-Steps: kill(node), power_cut(node), restart(node), pause(node), resume(node), partition(links, multicast: true), loss(per_mille, links),
-delay(ms, jitter_ms, links), heal(links). A node is \"1\", \"leader\", \"follower\", \"paused\", \"dead\", \"all\" or \"switch\", looked up when the
-step is taken; restart() is for all that are dead, resume() for all that are paused; without links a step is for all of them. A
-link is \"A-B\", one way \"A>B\", or \"A\": all links of A; A and B are nodes, several joined by commas, or leader, follower,
-followers, nodes, clients, all. When the load has ended everything is healed and continued, and the history is checked.";
+Steps: kill(node), power_cut(node), restart(node), pause(node), resume(node), transfer(),
+partition(links, multicast: true), loss(per_mille, links), delay(ms, jitter_ms, links), heal(links).
 
-/// What to do.
+A node is \"1\", \"leader\", \"follower\", \"paused\", \"dead\", \"all\" or \"switch\". It is resolved when the step runs.
+restart() applies to all dead nodes, and resume() to all paused nodes.
+
+A link is \"A-B\" (both directions), \"A>B\" (one direction) or \"A\" (all links of A). A and B are node IDs joined by
+commas, or leader, follower, followers, nodes, clients or all. A step without links applies to all links.
+
+After the load, all links are healed, paused nodes are resumed, and the history is checked.";
+
+/// A command of `hovercraft-lab`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Start a cluster and leave it running.
     Up(Cluster),
-    /// Ask every node how it is.
+    /// Show the role, term and log indexes of every node.
     Status {
-        /// As JSON, one node per line.
+        /// Print JSON, one line per node.
         #[arg(long)]
         json: bool,
     },
     /// Send a signal to a node, or to the switch of `--wire vhost`.
     Kill {
-        /// Its number, `leader`, `follower`, or `switch`.
+        /// A node ID, `leader`, `follower`, `switch` or `aggregator`.
         #[arg(long)]
         node: Target,
         /// The signal, by name or number.
         #[arg(long, default_value = "KILL", value_parser = signal)]
         signal: i32,
     },
-    /// End nodes of a lab with --durability disk at once; with --faults their disks lose what was not synced. `restart` starts them again.
+    /// Simulate a power cut in a lab with --durability disk.
+    ///
+    /// The nodes are killed at once. With --faults their disks also lose all writes that were not synced. `restart`
+    /// starts the nodes again.
     PowerCut {
-        /// A number, `leader`, `follower`, or `all`.
+        /// A node ID, `leader`, `follower` or `all`.
         #[arg(long, default_value = "all")]
         node: Target,
     },
-    /// Start the switch of a lab again, after it was killed; it then loses and delays nothing.
+    /// Restart a killed switch. The new switch has no fault rules.
     StartSwitch,
-    /// Start a node again, which remembers nothing but what its disk has; one that lives is killed first.
+    /// Restart a node, killing it first if it is running. It keeps only the data on its disk.
     Restart {
-        /// Its number, `leader`, `follower`, `switch`, or all that are `dead`.
+        /// A node ID, `leader`, `follower`, `switch`, or `dead` for all dead nodes.
         #[arg(long, default_value = "dead")]
         node: Target,
-        /// From now on lives of nodes are this program: another release, as in an upgrade.
+        /// Use this program for all nodes that start from now on, as in a rolling upgrade.
         #[arg(long, value_name = "PROGRAM")]
         node_program: Option<PathBuf>,
     },
-    /// Start a node on a further host, as on a machine that was just bought, and print where it is, as `hovercraft-ctl members add` and
-    /// `members replace` want it.
+    /// Start a node on a spare host, and print its arguments for `hovercraft-ctl members add` or `members replace`.
     AddNode {
-        /// Number of a dead node, whose place it is to take; the lowest free one if not given.
+        /// ID of a dead node to replace [default: the lowest unused ID].
         #[arg(long)]
         id: Option<u8>,
     },
-    /// End a node for good that `hovercraft-ctl members remove` has removed.
+    /// Stop a node permanently, after `hovercraft-ctl members remove` has removed it.
     RemoveNode {
-        /// Its number.
+        /// The node's ID.
         #[arg(long)]
         id: u8,
     },
-    /// Stop a node where it stands (SIGSTOP).
+    /// Pause a node (SIGSTOP).
     Pause {
-        /// Its number, `leader` or `follower`.
+        /// A node ID, `leader` or `follower`.
         #[arg(long)]
         node: Target,
     },
-    /// Let a node go on that was stopped (SIGCONT).
+    /// Resume a paused node (SIGCONT).
     Resume {
-        /// Its number, or all that are `paused`.
+        /// A node ID, or `paused` for all paused nodes.
         #[arg(long, default_value = "paused")]
         node: Target,
     },
-    /// Drop all packets on links, until healed.
+    /// Drop all packets on links until they are healed.
     #[command(after_help = LINKS)]
     Partition {
-        /// From which all packets are dropped.
+        /// The links to cut.
         #[arg(required = true)]
         links: Vec<Link>,
-        /// Drop packets to multicast groups only: they then reach some of their members.
+        /// Drop only multicast packets, which then reach only part of their group.
         #[arg(long)]
         multicast: bool,
     },
-    /// Take cuts, loss and delay away again.
+    /// Remove partitions, packet loss and delay from links.
     #[command(after_help = LINKS)]
     Heal {
-        /// From which links; all if none is named.
+        /// The links to heal [default: all].
         links: Vec<Link>,
     },
-    /// Lose packets on links.
+    /// Drop a random share of the packets on links.
     #[command(after_help = LINKS)]
     Loss {
-        /// So many of a thousand.
+        /// Packets to drop per thousand.
         per_mille: u16,
-        /// Where; everywhere if none is named.
+        /// The links to affect [default: all].
         links: Vec<Link>,
     },
     /// Delay packets on links.
     #[command(after_help = LINKS)]
     Delay {
-        /// Milliseconds.
+        /// Delay in milliseconds.
         ms: f64,
-        /// Up to so many milliseconds more, drawn for each packet: they overtake one another.
+        /// Add a random delay of up to this many milliseconds to each packet, which reorders packets.
         #[arg(long, default_value_t = 0.0)]
         jitter: f64,
-        /// Where; everywhere if none is named.
+        /// The links to affect [default: all].
         links: Vec<Link>,
     },
-    /// Take a lab down, one that crashed too.
+    /// Stop a lab and remove its files. Also cleans up after a crash.
     Down,
-    /// Run a command where clients are, in the lab's own folder: `exec -- kvctl --config cluster.ron get k`.
+    /// Run a command in the clients' network and the lab's directory: `exec -- kvctl --config cluster.ron get k`.
     Exec {
         /// The command and its arguments.
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
     },
-    /// Start a cluster, drive it with load, kill its leader or play a scenario, check the history, take it down.
+    /// Start a cluster, apply load, kill the leader or play a scenario, check the history, and stop the cluster.
     #[command(after_long_help = SCENARIOS)]
     Run(Run),
     /// Run a chaos test: inject faults and change the membership under load, and check every history.
     #[command(name = "chaos", visible_alias = "torment")]
     Torment(Torment),
-    /// Measure clusters end to end, each beside an echo of packets of the same sizes.
+    /// Measure throughput and latency end to end, next to a UDP echo with the same packet sizes.
     Bench(Bench),
-    /// Measures the service redis beside Redis alone and Redis with WAIT 1, then YCSB-E; on loopback.
+    /// Compare the redis service with standalone Redis and Redis with WAIT 1, then run YCSB-E. Uses loopback.
     BenchRedis(bench::redis::Arguments),
-    /// The clients of a run or a torment of the service redis.
+    /// Run the Redis clients of `run` or `chaos`.
     #[command(name = crate::redis::load::LOAD, hide = true)]
     LoadRedis(crate::redis::load::Arguments),
-    /// Echo datagrams; used by `bench`.
+    /// Echo datagrams. Used by `bench`.
     #[command(name = "echo-datagrams", hide = true)]
     Echo {
-        /// Address that it answers at
+        /// The address to listen on.
         own: SocketAddrV4,
-        /// Bytes of each answer.
+        /// Reply size in bytes.
         reply: usize,
     },
-    /// Load on the echo; used by `bench`.
+    /// Send load to the echo server. Used by `bench`.
     #[command(name = "load-echo", hide = true)]
     LoadEcho {
-        /// Where the echo is.
+        /// The address of the echo server.
         to: SocketAddrV4,
-        /// Packets on their way at a time.
+        /// Packets in flight.
         open: usize,
-        /// Bytes of each.
+        /// Packet size in bytes.
         request: usize,
-        /// Milliseconds before the measurement.
+        /// Warm-up in milliseconds.
         warm: u64,
-        /// Milliseconds of it.
+        /// Measurement time in milliseconds.
         length: u64,
     },
-    /// Load on another system; used by `bench --beside`.
+    /// Send load to another system. Used by `bench --beside`.
     #[command(name = "load-beside", hide = true)]
     LoadBeside {
-        /// Whom to speak to.
+        /// The system under test.
         system: bench::System,
-        /// Where writes go.
+        /// The address that accepts writes.
         to: SocketAddrV4,
-        /// Writes open at a time.
+        /// Writes in flight.
         open: u32,
-        /// Bytes of each value.
+        /// Value size in bytes.
         value: usize,
-        /// Milliseconds before the measurement.
+        /// Warm-up in milliseconds.
         warm: u64,
-        /// Milliseconds of it.
+        /// Measurement time in milliseconds.
         length: u64,
     },
-    /// Step nodes and client of a lab in this process, or look whether that could be; used by `run --wire inproc`.
+    /// Run a lab's nodes and client in this process. Used by `run --wire inproc`.
     #[command(name = crate::inproc::STEP_NODES, hide = true)]
     StepNodes {
-        /// The lab's directory.
+        /// The lab's directory. Without it, the command only checks that DPDK starts.
         directory: Option<PathBuf>,
     },
-    /// Be the simulated disks of a lab.
+    /// Serve the simulated disks of a lab.
     #[command(name = crate::disks::SERVE, hide = true)]
     ServeDisks {
         /// The lab's directory.
         directory: PathBuf,
     },
-    /// Hold network namespaces open until ended; used by `up` and `run`.
+    /// Keep network namespaces open until this process is killed. Used by `up` and `run`.
     #[command(name = "hold-namespaces", hide = true)]
     Hold {
-        /// How many.
+        /// Number of namespaces.
         count: usize,
     },
 }
 
-/// What cluster to start.
+/// The options that describe a cluster.
 #[derive(Args, Clone, Debug)]
 pub struct Cluster {
-    /// How it replicates; `unreplicated` has one node. With `--switch bmv2` by default `hovercraft++`.
+    /// Replication mode. `unreplicated` has one node. With `--switch bmv2` the default is `hovercraft++`.
     #[arg(long, value_enum, default_value = "hovercraft", default_value_if("switch", ArgPredicate::Equals("bmv2".into()), "hovercraft++"))]
     pub mode: ModeName,
-    /// Nodes [default: 3, or the scenario's].
+    /// Number of nodes [default: 3, or the scenario's].
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(VOTERS_MAX)))]
     pub nodes: Option<u8>,
-    /// Service of the nodes: kv, synthetic, redis, or that of --node-program.
+    /// Service to replicate: kv, synthetic, redis, or a service of --node-program.
     #[arg(long, default_value = "kv")]
     pub service: String,
-    /// Where nodes keep their logs. Disks are simulated ones, whose power can be cut, for `run`, `torment` and with --faults; else folders in
-    /// $TMPDIR, or /var/tmp.
+    /// Where nodes keep their logs.
+    ///
+    /// `run`, `chaos` and labs with --faults use simulated disks, which support power cuts. Other labs use directories
+    /// in $TMPDIR, or in /var/tmp if that is not set.
     #[arg(long, value_enum, ignore_case = true, default_value = "memory")]
     pub durability: DurabilityName,
-    /// Network and application on two threads of a node, or on one; by default on one where nodes poll and cores are few.
+    /// Whether a node's network and application share a thread [default: inline on DPDK with few cores].
     #[arg(long, value_enum)]
     pub threads: Option<ThreadsName>,
-    /// What an empty poll of a node does; by default what suits the cores of this machine.
+    /// What a node does after an empty poll [default: chosen for the wire and the number of cores].
     #[arg(long, value_enum)]
     pub idle: Option<IdleName>,
-    /// What packets go over; by default DPDK where it is possible, else kernel UDP.
+    /// Network back end [default: DPDK if it is available, otherwise kernel UDP].
     #[arg(long, value_enum)]
     pub wire: Option<WireName>,
-    /// Loopback addresses even where network namespaces are possible.
+    /// Use loopback addresses even if network namespaces are available.
     #[arg(long, conflicts_with = "wire")]
     pub loopback: bool,
-    /// Put a switch that is a process between nodes, which `partition`, `loss` and `delay` can be told to; the seed of what is
-    /// drawn. On --wire vhost one is always there.
+    /// Connect the nodes through a software switch, which enables `partition`, `loss` and `delay`.
+    ///
+    /// SEED seeds the switch's random choices. --wire vhost always has this switch.
     #[arg(long, value_name = "SEED", num_args = 0..=1, default_missing_value = "1", conflicts_with = "loopback")]
     pub faults: Option<u64>,
-    /// A network without multicast: clients send each node a copy of their requests (`fan_out: unicast`).
+    /// Do not use multicast: clients send a copy of each request to every node (`fan_out: unicast`).
     #[arg(long, conflicts_with_all = ["middlebox", "switch"])]
     pub unicast: bool,
-    /// Leave these to programs in the kernel, on kernel UDP unless another wire is named; the cluster has no key then.
+    /// Offload these parts to BPF programs. Selects kernel UDP unless --wire is given, and disables the cluster key.
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     pub in_kernel: Vec<crate::kernel::Part>,
-    /// Put a middlebox before the nodes, which refuses ordered requests while so many are in the system.
+    /// Put a middlebox in front of the nodes. It rejects ordered requests while LIMIT of them are in flight.
     #[arg(long, value_name = "LIMIT", num_args = 0..=1, default_missing_value = "1000", value_parser = clap::value_parser!(u32).range(1..))]
     pub middlebox: Option<u32>,
-    /// So many aggregators and middleboxes, of which all but one stand by; with --mode hovercraft++ or --middlebox.
+    /// Number of aggregators and middleboxes. All but one are standbys. For --mode hovercraft++ or --middlebox.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=4))]
     pub switches: u8,
-    /// What aggregates and admits. `bmv2` joins all nodes and clients, on kernel UDP, is a tenth as fast, and has longer time-outs; it takes
-    /// `simple_switch` and `p4c-bm2-ss` on PATH.
+    /// Implementation of the aggregator and middlebox.
+    ///
+    /// `bmv2` connects all nodes and clients over kernel UDP. It has a tenth of the throughput and uses longer
+    /// timeouts. It needs `simple_switch` and `p4c-bm2-ss` on PATH.
     #[arg(long, value_enum, default_value = "hovercraft")]
     pub switch: SwitchName,
-    /// A log and tables so small that minutes of load go round all of them: then memory that grows is lost.
+    /// Use a log and tables that fill within minutes of load, so that any later memory growth is a leak.
     #[arg(long)]
     pub small_tables: bool,
-    /// Program of a node, for a service of your own; by default `hovercraft-node` beside this program.
+    /// Node program, for your own service [default: `hovercraft-node` in this program's directory].
     #[arg(long)]
     pub node_program: Option<PathBuf>,
-    /// Program of another release: every next life of a node is of the other one, so that both serve in one cluster.
+    /// Node program of another release. Node starts alternate between the two programs, to test a mixed cluster.
     #[arg(long, value_name = "PROGRAM")]
     pub other_node_program: Option<PathBuf>,
 }
 
-/// A run under load.
+/// The options of `run`.
 #[derive(Args, Clone, Debug)]
 pub struct Run {
-    /// A file that says what is done to the cluster, and when, instead of killing its leader; see --help.
+    /// A scenario file with timed faults to inject instead of killing the leader. --help describes the format.
     pub scenario: Option<PathBuf>,
-    /// What cluster to start.
+    /// The cluster to start.
     #[command(flatten)]
     pub cluster: Cluster,
     /// Requests per second [default: 2000, or the scenario's].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub rate: Option<u32>,
-    /// Length of the load [default: 20, or the scenario's].
+    /// Duration of the load [default: 20, or the scenario's].
     #[arg(long, value_parser = clap::value_parser!(u32).range(3..=3_600))]
     pub seconds: Option<u32>,
-    /// Leave the killed leader dead: else it is started again, and `catchup_ms` says how long it takes to vote and catch up.
+    /// Leave the killed leader dead. By default it is restarted, and `catchup_ms` reports its time to catch up.
     #[arg(long, conflicts_with = "scenario")]
     pub no_restart: bool,
-    /// Say at the end how fast a cluster can be here, unless this one is kept or the result is written as JSON.
+    /// Finish with a short benchmark of throughput and latency on this machine. Ignored with --keep or --json.
     #[arg(long)]
     pub headline: bool,
-    /// Leave the cluster running and say how to talk to it.
+    /// Leave the cluster running and print how to use it.
     #[arg(long)]
     pub keep: bool,
-    /// Write the result as JSON, too.
+    /// Also write the result to this file as JSON.
     #[arg(long)]
     pub json: Option<PathBuf>,
-    /// Load generator; by default `lancet` beside this program.
+    /// Load generator [default: `lancet` in this program's directory].
     #[arg(long)]
     pub load_program: Option<PathBuf>,
 }
 
-/// What to do to a cluster for minutes or hours.
+/// The options of `chaos`.
 #[derive(Args, Clone, Debug)]
 pub struct Torment {
-    /// What cluster to start.
+    /// The cluster to start.
     #[command(flatten)]
     pub cluster: Cluster,
-    /// How long.
+    /// Duration of the test.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_440))]
     pub minutes: u32,
-    /// Which faults, and in which order.
+    /// Seed that selects the faults and their order.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Requests per second.
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub rate: u32,
-    /// Kinds of faults; all if none is named.
+    /// Kinds of faults to inject [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
     pub kinds: Vec<Kind>,
-    /// Write the summary as JSON, too.
+    /// Also write the summary to this file as JSON.
     #[arg(long)]
     pub json: Option<PathBuf>,
-    /// Load generator; by default `lancet` beside this program.
+    /// Load generator [default: `lancet` in this program's directory].
     #[arg(long)]
     pub load_program: Option<PathBuf>,
 }
 
-/// What to measure.
+/// The options of `bench`.
 #[derive(Args, Clone, Debug)]
 pub struct Bench {
-    /// Requests open at a time.
+    /// Numbers of requests in flight to measure.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256], value_parser = clap::value_parser!(u32).range(1..=4_096))]
     pub open: Vec<u32>,
-    /// How clusters replicate.
+    /// Replication modes to measure.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [ModeName::Unreplicated, ModeName::Raft, ModeName::Hovercraft])]
     pub modes: Vec<ModeName>,
-    /// Across network namespaces (which need root), or on loopback addresses.
+    /// Networks to measure on. Namespaces need root.
     #[arg(long = "where", value_enum, value_delimiter = ',', default_values_t = [WhereName::Namespaces, WhereName::Loopback])]
     pub places: Vec<WhereName>,
-    /// Rounds of each cell, of which the medians are shown; each round measures the floor as well.
+    /// Rounds per row. The table shows medians. Each round also measures the baseline (the `floor` columns).
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub rounds: u32,
-    /// Length of a round.
+    /// Duration of a round.
     #[arg(long, default_value_t = 1.0, value_parser = seconds)]
     pub seconds: f64,
-    /// Bytes of a request, as the service sees it.
+    /// Request payload in bytes.
     #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u32).range(24..=1_400))]
     pub request: u32,
-    /// Bytes of a reply, as the service gives it.
+    /// Reply payload in bytes.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(8..=1_400))]
     pub reply: u32,
-    /// Nodes of a replicated cluster.
+    /// Number of nodes in a replicated cluster.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=15))]
     pub nodes: u8,
-    /// Network and application on two threads of a node, or on one.
+    /// Whether a node's network and application share a thread.
     #[arg(long, value_enum, default_value = "auto")]
     pub threads: ThreadsName,
-    /// What an empty poll of a node does; by default what suits the cores of this machine.
+    /// What a node does after an empty poll [default: chosen for the wire and the number of cores].
     #[arg(long, value_enum)]
     pub idle: Option<IdleName>,
-    /// With `disk` every system syncs what it writes, in $TMPDIR or /var/tmp, and the floor is as many loops of the same writes and syncs as
-    /// there are nodes.
+    /// Where the systems keep their logs.
+    ///
+    /// With `disk`, every system syncs its writes in $TMPDIR or /var/tmp. The baseline is then one loop of the same
+    /// writes and syncs per node.
     #[arg(long, value_enum, ignore_case = true, default_value = "memory")]
     pub durability: DurabilityName,
-    /// Measure these, too, on loopback: they have to be installed. Writes of as many bytes as a request has.
+    /// Also measure these systems, on loopback, with values of the request size. They must be installed.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub beside: Vec<bench::System>,
-    /// Leave these to programs in the kernel, in namespaces; the cluster has no key then.
+    /// Offload these parts to BPF programs in the rows that use namespaces. Disables the cluster key.
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     pub in_kernel: Vec<crate::kernel::Part>,
-    /// Write the rows as JSON, too.
+    /// Also write the rows to this file as JSON.
     #[arg(long)]
     pub json: Option<PathBuf>,
-    /// Program of a node; by default `hovercraft-node` beside this program.
+    /// Node program [default: `hovercraft-node` in this program's directory].
     #[arg(long)]
     pub node_program: Option<PathBuf>,
-    /// Load generator; by default `lancet` beside this program.
+    /// Load generator [default: `lancet` in this program's directory].
     #[arg(long)]
     pub load_program: Option<PathBuf>,
 }
 
 impl Cluster {
-    /// That it can be left running.
+    /// Checks that the cluster can be left running.
     ///
     /// # Errors
     ///
-    /// On a wire that only its own process reaches.
+    /// With `--wire inproc`, where other processes cannot reach the nodes.
     pub fn check_up(&self) -> anyhow::Result<()> {
         ensure!(
             self.wire != Some(WireName::Inproc),
-            "--wire inproc: nodes and client are one process, and nobody else reaches the nodes; choose another wire, or `run`"
+            "--wire inproc: nodes and client are one process, so other programs cannot reach the nodes. Choose another wire, or use `run`"
         );
         Ok(())
     }
 }
 
 impl Run {
-    /// That nothing is asked for which one process with everything in it has not got.
+    /// Checks that the options are compatible with the wire.
     ///
     /// # Errors
     ///
-    /// What that is.
+    /// If an option is not supported with `--wire inproc`. The error names it.
     pub fn check(&self) -> anyhow::Result<()> {
         let cluster = &self.cluster;
         if cluster.wire != Some(WireName::Inproc) {
             return Ok(());
         }
         let not_there = [
-            (self.keep, "--keep", "its client is one with the nodes and ends with the run"),
-            (self.load_program.is_some(), "--load-program", "the load is part of the process"),
-            (cluster.node_program.is_some(), "--node-program", "the nodes are this program"),
+            (self.keep, "--keep", "the nodes and the client exit with the run"),
+            (
+                self.load_program.is_some(),
+                "--load-program",
+                "the load runs inside the nodes' process",
+            ),
+            (cluster.node_program.is_some(), "--node-program", "the nodes run inside this program"),
             (
                 cluster.threads == Some(ThreadsName::Split),
                 "--threads split",
@@ -443,7 +463,7 @@ impl Run {
             ),
         ];
         for (asked, option, why) in not_there {
-            ensure!(!asked, "{option}: not with --wire inproc: {why}");
+            ensure!(!asked, "{option}: not supported with --wire inproc: {why}");
         }
         Ok(())
     }

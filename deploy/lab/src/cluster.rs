@@ -1,7 +1,7 @@
 //! A cluster of real processes on this machine.
 //!
-//! [`Lab::up`] starts one and has the lock on it; what it started ends with it, unless [`Lab::keep`] was called: on an
-//! error, a panic or a signal, too (guard). [`View`] looks at a lab that is up, from any command.
+//! [`Lab::up`] starts a cluster and holds its lock. Dropping the [`Lab`] stops the cluster, also after an error, a
+//! panic or a signal, unless [`Lab::keep`] was called. [`View`] gives any command access to a running lab.
 
 mod aggregator;
 mod bmv2;
@@ -37,125 +37,125 @@ use crate::wire::{self, Wire};
 
 pub use place::Place;
 
-/// How long processes may take to end by themselves.
+/// How long processes may take to shut down before they are killed.
 const PARTING: Duration = Duration::from_secs(2);
 
-/// How long a process may take to end that was killed.
+/// How long a killed process may take to exit.
 pub(crate) const DYING: Duration = Duration::from_secs(5);
 
-/// Nodes have the numbers 1 to 15, and hosts, too.
+/// Node IDs and host numbers range from 1 to 15.
 const HOSTS_MAX: u8 = 15;
 
-/// Entries of a small log: a minute and a half goes round it at 400 requests a second.
+/// The capacity of a small log in entries. It wraps around in about 90 seconds at 400 requests/s.
 pub const SMALL_LOG: u32 = 32_768;
 
-/// Hosts for nodes that come later, where such are expected: for one more node, and for one that moves meanwhile.
+/// Spare hosts in a lab whose membership may change: one for an added node, and one for a node that is being replaced.
 pub const SPARE: u8 = 2;
 
-/// What a lab is to be.
+/// The description of a lab to start.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The lab's name.
     pub name: String,
-    /// How the cluster replicates.
+    /// The replication mode.
     pub mode: Mode,
     /// Whether appends go through an aggregator: mode `hovercraft++`.
     pub aggregated: bool,
-    /// Ordered requests that a middlebox lets in at a time; none = there is none.
+    /// The middlebox's limit on ordered requests in flight, or `None` for no middlebox.
     pub admitted: Option<u32>,
-    /// How many aggregators and middleboxes there are, where there are any: all but one stand by.
+    /// The number of aggregators and middleboxes, if the lab has any. All but one are standbys.
     pub switches: u8,
-    /// Nodes, 1 to 9; mode `unreplicated` has one whatever is said here.
+    /// The number of nodes, 1 to 9. Mode `unreplicated` always has one.
     pub nodes: u8,
-    /// Further hosts, for nodes that come later ([`Lab::add_node`]); as many as there are numbers left for.
+    /// Spare hosts for [`Lab::add_node`]. A lab has at most 15 hosts.
     pub spare: u8,
-    /// Service of the nodes.
+    /// The service to replicate.
     pub service: String,
     /// `split` or `inline`.
     pub threads: String,
     /// `spin`, `yield` or `sleep`.
     pub idle: String,
-    /// Whether nodes keep what the check of histories asks for.
+    /// Whether nodes keep the audit records that the history check needs.
     pub audit: bool,
-    /// Entries of a log so small that minutes of load go round it; all tables are in proportion. The usual sizes if `None`.
+    /// The capacity of a small log in entries, with all tables sized in proportion. `None` keeps the default sizes.
     pub small_log: Option<u32>,
-    /// Loopback addresses even where namespaces are possible.
+    /// Whether to use loopback addresses even if namespaces are available.
     pub loopback: bool,
-    /// What packets go over; the best that there is if `None`.
+    /// The network back end. `None` selects the best one available.
     pub wire: Option<Wire>,
-    /// Whether packets can be cut, lost and delayed: the seed of what is drawn then. On vhost they always can.
+    /// Enables packet faults, with this seed. On vhost they are always enabled.
     pub faults: Option<u64>,
-    /// Whether there is no multicast: clients send each node a copy.
+    /// Whether clients send a copy to each node instead of using multicast.
     pub unicast: bool,
-    /// What runs in the kernel; with any the cluster has no key.
+    /// The parts to offload to BPF programs. If there are any, the cluster has no key.
     pub in_kernel: Vec<crate::kernel::Part>,
     /// Where nodes keep their logs.
     pub disks: Disks,
-    /// Whether BMv2 joins the nodes, and is their aggregator and middlebox.
+    /// Whether BMv2 connects the nodes and acts as their aggregator and middlebox.
     pub bmv2: bool,
-    /// Program of a node.
+    /// The node program.
     pub node_program: PathBuf,
-    /// Program of every second life, in a cluster of two releases.
+    /// The program for every second node start, in a cluster of two releases.
     pub other_program: Option<PathBuf>,
-    /// Program of the switch, where the wire has one.
+    /// The switch program, if the wire has a switch.
     pub switch_program: PathBuf,
-    /// Program that holds namespaces ([`crate::network::HOLD`]): ours.
+    /// The lab's own program, which holds the namespaces ([`crate::network::HOLD`]).
     pub lab_program: PathBuf,
-    /// Whether all ends with the thread that calls [`Lab::up`], even if that is killed.
+    /// Whether the lab's processes die with the thread that calls [`Lab::up`], even if it is killed.
     pub ends_with_us: bool,
 }
 
 /// A lab that this command started.
 #[derive(Debug)]
 pub struct Lab {
-    /// What is running.
+    /// The running cluster.
     pub view: View,
     directory: Directory,
     children: Vec<Child>,
     keep: bool,
-    /// Whether what it starts ends with the thread that called [`Lab::up`].
+    /// Whether the lab's processes die with the thread that called [`Lab::up`].
     ends_with_us: bool,
-    /// Switches, aggregators and middleboxes that ended because they were to.
+    /// Switches, aggregators and middleboxes that were killed on purpose.
     killed: Vec<Identity>,
 }
 
-/// A lab that is up.
+/// A running lab.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// Its directory: configuration, key, logs.
+    /// The directory with its configuration, key and logs.
     pub path: PathBuf,
     /// Its processes.
     pub state: State,
-    /// Its cluster.ron, checked.
+    /// Its validated cluster.ron.
     pub cluster: Cluster,
 }
 
 impl Plan {
-    /// Nodes that are really started.
+    /// The number of nodes to start.
     #[must_use]
     pub fn node_count(&self) -> u8 {
         if self.mode == Mode::Unreplicated { 1 } else { self.nodes }
     }
 
-    /// Hosts that the network has for nodes.
+    /// The number of hosts for nodes, including spares.
     #[must_use]
     pub fn host_count(&self) -> u8 {
         self.node_count().saturating_add(self.spare).min(HOSTS_MAX)
     }
 
-    /// Whether there is a process between the nodes, or between them and clients: aggregator, middlebox or both.
+    /// Whether the lab has an aggregator, a middlebox or both.
     #[must_use]
     pub fn has_aggregator(&self) -> bool {
         self.aggregated || self.admitted.is_some()
     }
 
-    /// Of these processes.
+    /// The number of aggregator and middlebox processes.
     #[must_use]
     pub fn aggregators(&self) -> u8 {
         if self.has_aggregator() { self.switches.max(1) } else { 0 }
     }
 
-    /// The mode as cluster.ron has it.
+    /// The mode's name in cluster.ron.
     #[must_use]
     pub const fn mode_word(&self) -> &'static str {
         match self.mode {
@@ -168,11 +168,11 @@ impl Plan {
 }
 
 impl Lab {
-    /// Takes away what a crash left behind, then starts network and nodes. `say` is told what deserves a line.
+    /// Cleans up after a crashed run, then starts the network and the nodes. Passes progress messages to `say`.
     ///
     /// # Errors
     ///
-    /// When a lab of this name was left running on purpose, or anything cannot be started; nothing is left then.
+    /// If a lab of this name is already up, or something cannot be started. No new process is left running.
     pub fn up(plan: &Plan, say: &mut dyn FnMut(&str)) -> anyhow::Result<Self> {
         Self::up_on(plan, &Nics::default(), None, say)
     }
@@ -189,19 +189,17 @@ impl Lab {
         let program = if inside { &plan.lab_program } else { &plan.node_program };
         ensure!(
             program.is_file(),
-            "no program {}; build it with `cargo build --release`",
+            "program {} not found. Build it with `cargo build --release`",
             program.display()
         );
         let directory = Directory::lock(&plan.name)?;
         if directory.state().ok().flatten().is_some_and(|state| state.kept && state.is_alive()) {
             let name = &plan.name;
-            bail!(
-                "the lab {name} is up already; take it down with `hovercraft-lab down --name {name}`"
-            );
+            bail!("the lab {name} is up already. Stop it with `hovercraft-lab down --name {name}`");
         }
         let ended = directory.clear(Duration::ZERO, false)?;
         if ended > 0 {
-            say(&format!("took away {ended} processes of an earlier run that did not end well"));
+            say(&format!("stopped {ended} processes that an earlier run left behind"));
         }
         let (network, reasons) = wire::choose(plan)?;
         crate::kernel::check(&plan.in_kernel, network)?;
@@ -249,7 +247,7 @@ impl Lab {
         if plan.has_aggregator() {
             ensure!(
                 !network.is_one_process(),
-                "--mode hovercraft++ and --middlebox: not on --wire inproc, where nobody else reaches the nodes"
+                "--mode hovercraft++ and --middlebox: not supported with --wire inproc, where other programs cannot reach the nodes"
             );
             self.start_aggregators()?;
         }
@@ -262,11 +260,11 @@ impl Lab {
         Ok(())
     }
 
-    /// Waits until every node answers and, in a replicated mode, all name the same leader. Its number, then.
+    /// Waits until every node answers and all agree on a leader. Returns its ID, or `None` in mode `unreplicated`.
     ///
     /// # Errors
     ///
-    /// When `patience` is over, a node ended, or `interrupted` says so.
+    /// If `patience` expires, a node exits, or `interrupted` returns true.
     pub fn wait_for_leader(
         &mut self,
         patience: Duration,
@@ -285,17 +283,17 @@ impl Lab {
             if Instant::now() >= deadline {
                 let logs: String =
                     self.view.nodes().map(|node| self.view.tail_of_log(node)).collect();
-                bail!("no leader that all nodes name within {patience:?}\n{logs}");
+                bail!("the nodes did not agree on a leader within {patience:?}\n{logs}");
             }
             thread::sleep(Duration::from_millis(50));
         }
     }
 
-    /// Leaves the lab running when this value goes.
+    /// Leaves the lab running after this value is dropped.
     ///
     /// # Errors
     ///
-    /// When that cannot be recorded.
+    /// If the state file cannot be written.
     pub fn keep(mut self) -> anyhow::Result<View> {
         self.view.state.kept = true;
         self.directory.record(&self.view.state)?;
@@ -303,11 +301,11 @@ impl Lab {
         Ok(self.view.clone())
     }
 
-    /// Takes everything away.
+    /// Stops all processes and removes the lab's files.
     ///
     /// # Errors
     ///
-    /// When a process cannot be ended.
+    /// If a process cannot be stopped.
     pub fn down(mut self) -> anyhow::Result<()> {
         self.keep = true;
         let cleared = self.directory.clear(PARTING, false);
@@ -317,7 +315,7 @@ impl Lab {
 
     fn reap(&mut self) {
         for child in &mut self.children {
-            // Ended or not ours to wait for any more: either way nothing is to be done.
+            // An error means that the child has already been reaped.
             let _ = child.try_wait();
         }
     }
@@ -335,11 +333,11 @@ impl Drop for Lab {
     }
 }
 
-/// Takes down the lab of this name; how many processes that ended.
+/// Stops the lab of this name. Returns the number of processes stopped.
 ///
 /// # Errors
 ///
-/// When another command works on it or a process cannot be ended.
+/// If another command holds the lab's lock, or a process cannot be stopped.
 pub fn down(name: &str) -> anyhow::Result<usize> {
     let directory = Directory::lock(name)?;
     let ended = directory.clear(PARTING, false)?;
@@ -348,28 +346,28 @@ pub fn down(name: &str) -> anyhow::Result<usize> {
 }
 
 impl View {
-    /// The lab of this name.
+    /// Opens the lab of this name.
     ///
     /// # Errors
     ///
-    /// When it is not up.
+    /// If it is not up.
     pub fn of(name: &str) -> anyhow::Result<Self> {
         let (path, state) = state::look(name)?;
         let cluster = Cluster::load(&path.join("cluster.ron"))?;
         Ok(Self { path, state, cluster })
     }
 
-    /// The only group of a lab.
+    /// The lab's only group.
     ///
     /// # Panics
     ///
-    /// Never: a checked cluster has a group.
+    /// Never: a validated cluster has a group.
     #[must_use]
     pub fn group(&self) -> &Group {
         &self.cluster.groups[0]
     }
 
-    /// Numbers of all nodes, dead ones too.
+    /// The IDs of all nodes, including dead ones.
     pub fn nodes(&self) -> impl Iterator<Item = u8> {
         self.state.nodes.iter().map(|&(node, _)| node)
     }
@@ -378,17 +376,17 @@ impl View {
     ///
     /// # Errors
     ///
-    /// When there is no such node.
+    /// If there is no such node.
     pub fn process(&self, node: u8) -> anyhow::Result<Identity> {
         let found = self.state.nodes.iter().find(|&&(other, _)| other == node);
         found.map(|&(_, process)| process).with_context(|| format!("the lab has no node {node}"))
     }
 
-    /// Asks a node's admin address.
+    /// Sends an HTTP request to a node's admin address.
     ///
     /// # Errors
     ///
-    /// When the node is dead or does not answer in time.
+    /// If the node is dead or does not answer in time.
     pub fn ask(&self, node: u8, method: &str, path: &str) -> anyhow::Result<Answer> {
         self.process(node)?;
         ensure!(self.living().contains(&node), "node {node} is dead");
@@ -398,18 +396,18 @@ impl View {
         admin::request(network, self.state.network.admin(host), method, path)
     }
 
-    /// What a node says of itself.
+    /// Fetches a node's `/status`.
     ///
     /// # Errors
     ///
-    /// When it does not.
+    /// If the node does not answer, or the reply cannot be parsed.
     pub fn status(&self, node: u8) -> anyhow::Result<Status> {
         let answer = self.ask(node, "GET", "/status")?;
         serde_json::from_slice(&answer.body)
-            .with_context(|| format!("node {node}'s status is not understood"))
+            .with_context(|| format!("cannot parse the status of node {node}"))
     }
 
-    /// The leader that every living node names, a leader itself; `Some(None)` for a server without replication.
+    /// The leader, if all running nodes agree on it and it has that role. Returns `Some(None)` in mode `unreplicated`.
     #[must_use]
     pub fn agreed_leader(&self) -> Option<Option<u8>> {
         let living = self.living();
@@ -424,15 +422,15 @@ impl View {
         agreed.then_some(Some(leader))
     }
 
-    /// A command that runs where clients are.
+    /// Creates a command that runs in the clients' network.
     ///
     /// # Errors
     ///
-    /// When the lab's network is gone, or is inside one process.
+    /// If the lab's namespaces are gone, or with `--wire inproc`.
     pub fn client_command(&self, program: &OsStr, ends_with_us: bool) -> anyhow::Result<Command> {
         ensure!(
             !self.state.network.is_one_process(),
-            "nodes and client are one process: nobody else reaches the nodes"
+            "--wire inproc: other programs cannot reach the nodes"
         );
         let mut command = Command::new(program);
         let namespaces = self.state.namespaces.as_ref();
@@ -441,7 +439,7 @@ impl View {
         Ok(command)
     }
 
-    /// How to reach it from a shell; `exec` runs in the lab's own directory.
+    /// Example commands for using the lab from a shell.
     #[must_use]
     pub fn how_to_talk(&self, name: &str) -> String {
         let name = if name == "default" { String::new() } else { format!(" --name {name}") };
@@ -456,15 +454,15 @@ impl View {
         };
         format!(
             "the cluster is up on {}\n\
-             talk to it:   {us} exec{name} -- {client}\n\
-             look at it:   {us} status{name}\n\
+             use it:       {us} exec{name} -- {client}\n\
+             show status:  {us} status{name}\n\
              kill a node:  {us} kill{name} --node leader\n\
-             take it down: {us} down{name}",
+             stop it:      {us} down{name}",
             self.state.wire().1
         )
     }
 
-    /// The last lines that a node logged.
+    /// The last lines of a node's log.
     #[must_use]
     pub fn tail_of_log(&self, node: u8) -> String {
         let is_one = self.state.network.is_one_process();
@@ -484,6 +482,8 @@ fn tail(path: &Path, count: usize) -> String {
 
 fn new_key() -> anyhow::Result<ClusterKey> {
     let mut bytes = [0_u8; 32];
-    File::open("/dev/urandom")?.read_exact(&mut bytes).context("no random bytes for a key")?;
+    File::open("/dev/urandom")?
+        .read_exact(&mut bytes)
+        .context("cannot read random bytes for the cluster key")?;
     Ok(ClusterKey::new(bytes))
 }

@@ -1,7 +1,7 @@
-//! The disks of a lab's nodes: folders of this machine, or simulated ones that lose what was not synced when their power is cut.
+//! The disks of a lab's nodes: real directories, or simulated disks that lose unsynced writes in a power cut.
 //!
-//! `data` in the lab's directory leads to either, and node N has `data/N`. Simulated ones are a file system (FUSE) of a process of the lab, in a
-//! mount namespace of its own that nodes reach through `/proc`: however that process ends, no mount is left.
+//! `data` in the lab's directory is a link to either, and node N uses `data/N`. Simulated disks are a FUSE file system
+//! in a private mount namespace, which nodes reach through `/proc`. No mount is left behind, however its process exits.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
@@ -20,16 +20,16 @@ mod fuse;
 
 pub use fuse::serve;
 
-/// Subcommand of our own program that is the simulated disks.
+/// The subcommand that serves the simulated disks.
 pub const SERVE: &str = "serve-disks";
 
-/// In the lab's directory.
+/// The name of the link in the lab's directory.
 pub(crate) const DATA: &str = "data";
 
-/// Beside the nodes' folders on simulated disks: takes a word and a node's number.
+/// The control file of the simulated disks. It accepts a command and a node ID.
 pub(crate) const CONTROL: &str = "control";
 
-/// For so long no sync ends before the power goes: writes are under way then, and whoever acknowledges them is found out.
+/// How long syncs are held before a power cut. This exposes a node that acknowledges unsynced writes.
 const UNSYNCED: Duration = Duration::from_millis(20);
 
 /// Where nodes keep their logs.
@@ -38,13 +38,13 @@ pub enum Disks {
     /// In memory.
     #[default]
     None,
-    /// In `$TMPDIR`, else in /var/tmp.
+    /// In `$TMPDIR`, or in /var/tmp if that is not set.
     Real,
-    /// On simulated disks; on real ones where those cannot be had.
+    /// On simulated disks, or on real ones if simulation is unavailable.
     Simulated,
 }
 
-/// A name for a new folder on a real disk: /tmp is often memory.
+/// A path for a new directory on a real disk. /tmp is often a tmpfs.
 pub(crate) fn real_folder() -> io::Result<PathBuf> {
     let above =
         std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).unwrap_or("/var/tmp".into());
@@ -53,15 +53,15 @@ pub(crate) fn real_folder() -> io::Result<PathBuf> {
     )
 }
 
-/// For this user alone.
+/// Creates a directory that only this user can access.
 pub(crate) fn make(folder: &Path) -> anyhow::Result<()> {
     DirBuilder::new()
         .mode(0o700)
         .create(folder)
-        .with_context(|| format!("cannot make {}", folder.display()))
+        .with_context(|| format!("cannot create {}", folder.display()))
 }
 
-/// Removes the real folders of the lab with this directory, if it has any.
+/// Removes a lab's real data directories, if it has any.
 pub(crate) fn remove(lab: &Path) -> io::Result<()> {
     let is_ours = |folder: &PathBuf| {
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
@@ -71,37 +71,41 @@ pub(crate) fn remove(lab: &Path) -> io::Result<()> {
 }
 
 impl View {
-    /// Whether a power cut takes what was not synced.
+    /// Whether a power cut discards unsynced writes.
     #[must_use]
     pub fn has_simulated_disks(&self) -> bool {
         self.path.join(DATA).join(CONTROL).exists()
     }
 
-    /// Tells the simulated disks of these nodes something, if there are such: `hold`, `off`, `on`, `fail`, `full`, `room` or `wipe`.
+    /// Sends a command to the simulated disks of these nodes. Does nothing if the disks are real.
+    ///
+    /// The commands are `hold`, `off`, `on`, `fail`, `full`, `room` and `wipe`.
     ///
     /// # Errors
     ///
-    /// When they do not take it.
+    /// If the disks reject the command.
     pub fn tell_disks(&self, word: &str, nodes: &[u8]) -> anyhow::Result<()> {
         for node in nodes.iter().filter(|_| self.has_simulated_disks()) {
             let mut control =
                 OpenOptions::new().write(true).open(self.path.join(DATA).join(CONTROL))?;
             control
                 .write_all(format!("{word} {node}").as_bytes())
-                .with_context(|| format!("{word}, the disk of node {node}"))?;
+                .with_context(|| format!("cannot send `{word}` to the disk of node {node}"))?;
         }
         Ok(())
     }
 
-    /// These nodes lose their power at once. `last_look` is called when they can make nothing durable any more, and still answer.
+    /// Cuts the power of these nodes at the same time.
+    ///
+    /// `last_look` is called when the nodes can no longer make writes durable but still answer requests.
     ///
     /// # Errors
     ///
-    /// When they have no disks, or do not end.
+    /// If the nodes have no disks, or do not exit.
     pub fn cut_power(&self, nodes: &[u8], last_look: impl FnOnce()) -> anyhow::Result<()> {
         ensure!(
             self.group().durability == Durability::Disk,
-            "a power cut is for labs with --durability disk; in memory it is a kill"
+            "a power cut needs a lab with --durability disk. Use `kill` for nodes without disks"
         );
         let processes: Vec<_> =
             nodes.iter().map(|&node| self.process(node)).collect::<anyhow::Result<_>>()?;
@@ -112,12 +116,12 @@ impl View {
         self.tell_disks("off", nodes)?;
         ensure!(
             wait_for_end(&processes, DYING).is_empty(),
-            "nodes {nodes:?} do not end, though killed"
+            "nodes {nodes:?} did not exit after SIGKILL"
         );
         self.tell_disks("on", nodes)
     }
 
-    /// A node that does not run gets an empty disk.
+    /// Erases the disk of a node that is not running.
     pub(crate) fn wipe(&self, node: u8) -> anyhow::Result<()> {
         let folder = self.path.join(DATA).join(node.to_string());
         if !self.has_simulated_disks() && folder.exists() {

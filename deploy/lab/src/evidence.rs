@@ -1,4 +1,4 @@
-//! The evidence of a run, gathered from the nodes that live, and what the checker says to it (design 8).
+//! Collects audit records and state hashes from the running nodes, and checks the clients' history against them.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Cursor};
@@ -24,77 +24,80 @@ use crate::process::Identity;
 use crate::redis;
 use crate::slowdown::stretched;
 
-/// How long nodes may take to apply what is committed.
+/// How long nodes may take to apply all committed entries.
 const SETTLING: Duration = Duration::from_secs(10);
 
-/// After this time nobody executes any more what a client has given up: its packets are gone, and nodes forget bodies that
-/// nobody has ordered.
+/// After this time an abandoned request can no longer be executed. Its packets are gone, and nodes have discarded its
+/// unordered body.
 const FORGOTTEN_US: u64 = 120_000_000;
 
-/// Evidence that is gathered while a cluster runs, and checked in parts: memory is that of one part, and the service's.
+/// Collects evidence from a running cluster and checks the history in parts.
+///
+/// It holds only one part and the service's state in memory.
 pub struct Auditor {
     known: KnownService,
-    /// It has executed everything up to `checked`, which no audit is asked for again. None for Redis, which is checked as a black box.
+    /// The reference service. It has executed all entries up to `checked`, whose audits are not fetched again. `None`
+    /// for Redis, which is checked as a black box.
     service: Option<Box<dyn Service>>,
     checked: u64,
     audits: Audits,
-    /// Up to which index the audit of each life of a node was read.
+    /// The last index read from the audit of each node incarnation.
     read: BTreeMap<(u8, Identity), u64>,
-    /// What earlier parts left unknown, and may be executed yet.
+    /// Operations of earlier parts with an unknown outcome, which may still be executed.
     unknown: Vec<Operation>,
 }
 
-/// Checks the history in `file` against what the living nodes say of themselves.
+/// Checks the history in `file` against the audits and states of the running nodes.
 ///
 /// # Errors
 ///
-/// When evidence cannot be had: a node does not answer, or the history cannot be read.
+/// If a node does not answer, or the history cannot be read.
 pub fn check(view: &View, file: &Path, interrupted: &dyn Fn() -> bool) -> anyhow::Result<Verdict> {
     Auditor::new(&view.group().service)?.check(view, read_history(file)?, interrupted)
 }
 
-/// A recorded history.
+/// Reads a recorded history.
 ///
 /// # Errors
 ///
-/// When it cannot be read.
+/// If the file cannot be read or parsed.
 pub fn read_history(file: &Path) -> anyhow::Result<Vec<Operation>> {
     let history: Result<Vec<Operation>, _> = Reader::open(file)?.collect();
     history.context("the recorded history cannot be read")
 }
 
 impl Auditor {
-    /// For a cluster that has executed nothing yet, with this service.
+    /// Creates an auditor for a cluster of this service that has not executed anything yet.
     ///
     /// # Errors
     ///
-    /// When the service is not known here.
+    /// If the lab does not know the service.
     pub fn new(service: &str) -> anyhow::Result<Self> {
         let (known, service) = reference(service)?;
         let (audits, read, unknown) = (Audits::new(), BTreeMap::new(), Vec::new());
         Ok(Self { known, service, checked: 0, audits, read, unknown })
     }
 
-    /// Reads what nodes did since the last look, of those that answer: before their audits go round, and before they die.
+    /// Fetches new audit records from the nodes that answer, before the records are overwritten or the nodes die.
     pub fn look(&mut self, view: &View) {
         for node in view.awake() {
-            // Another has it, too, or its absence is found by the check.
+            // Another node has the same records, or the check reports the gap.
             let _ = self.read_audit(view, node);
         }
     }
 
-    /// Cuts the power of nodes when their audits are read: what a snapshot on their disks covers, they will not do again.
+    /// Reads the nodes' audits, then cuts their power. They will not re-execute entries that a snapshot on disk covers.
     pub(crate) fn power_cut(&mut self, view: &View, target: Target) -> anyhow::Result<Done> {
-        // Most of it while they serve.
+        // Read most records while the nodes still serve requests.
         self.look(view);
         view.power_cut(target, || self.look(view))
     }
 
-    /// Checks a history that goes on where the last one ended.
+    /// Checks the next part of the history.
     ///
     /// # Errors
     ///
-    /// When evidence cannot be had: a node does not answer, or nodes do not settle.
+    /// If a node does not answer, or the nodes do not converge.
     pub fn check(
         &mut self,
         view: &View,
@@ -116,7 +119,7 @@ impl Auditor {
         history.append(&mut self.unknown);
         let reply_max = usize::try_from(group.limits.reply_max)?;
         let (known, begin) = (self.known, self.checked);
-        // A program of somebody's own answers as the service does, and may keep more.
+        // A custom node program gives the same replies as the service, but may keep additional state.
         let more_state = !view.state.has_our_nodes();
         let options = Options { known, reply_max, log, begin, more_state, ..Options::default() };
         let audits = core::mem::take(&mut self.audits);
@@ -127,7 +130,7 @@ impl Auditor {
         history.retain(|operation| {
             let is_young = operation.invoked_us + FORGOTTEN_US > now;
             let is_unknown = operation.outcome == OperationOutcome::Unknown;
-            // What was executed has had its time: another time would be one too many.
+            // Drop operations that have been executed, so that a second execution is reported.
             is_unknown && is_young && !audits.show(operation)
         });
         self.unknown = history;
@@ -147,17 +150,17 @@ impl Auditor {
     }
 }
 
-/// The service that the replay executes on: as the nodes', from empty, and in no hurry.
+/// The reference service for the replay: the nodes' service, empty, and without artificial service time.
 fn reference(service: &str) -> anyhow::Result<(KnownService, Option<Box<dyn Service>>)> {
     Ok(match service {
         "kv" => (KnownService::Kv, Some(Box::new(Kv::new(Capacity::default())))),
         "synthetic" => (KnownService::Other, Some(Box::new(Synthetic::new(Pace::NONE)))),
         redis::SERVICE => (KnownService::Other, None),
-        other => bail!("the history of the service {other} cannot be replayed here"),
+        other => bail!("the lab cannot replay the history of the service {other}"),
     })
 }
 
-/// Whether a node takes part in the cluster: one that was started again and not yet taken back has nothing to say.
+/// Whether a node participates in the cluster. A restarted node does not until it has been readmitted.
 #[must_use]
 pub fn takes_part(status: &Status) -> bool {
     let standing = status.more.get("standing").and_then(|standing| standing.as_str());
@@ -165,7 +168,7 @@ pub fn takes_part(status: &Status) -> bool {
     !is_out(&status.role) && !standing.is_some_and(is_out)
 }
 
-/// The nodes that live and take part, once all of them have applied the same and everything.
+/// Waits until all participating nodes have applied their whole log, to the same index. Returns their IDs.
 fn settled(view: &View, interrupted: &dyn Fn() -> bool) -> anyhow::Result<Vec<u8>> {
     let deadline = Instant::now() + stretched(SETTLING);
     loop {
@@ -189,7 +192,7 @@ fn settled(view: &View, interrupted: &dyn Fn() -> bool) -> anyhow::Result<Vec<u8
         let Some(unequal) = unequal else { return Ok(members) };
         ensure!(
             Instant::now() < deadline,
-            "the nodes do not settle within {SETTLING:?}: {unequal}"
+            "the nodes did not converge within {SETTLING:?}: {unequal}"
         );
         thread::sleep(Duration::from_millis(50));
     }
@@ -207,16 +210,17 @@ fn state(view: &View, node: u8, known: KnownService) -> anyhow::Result<NodeState
     };
     let answer = view.ask(node, "GET", &path)?;
     serde_json::from_slice(&answer.body)
-        .with_context(|| format!("node {node}'s state is not understood"))
+        .with_context(|| format!("cannot parse the state of node {node}"))
 }
 
-/// Adds a node's audit from this index on; its last index.
+/// Adds a node's audit from this index on. Returns the audit's last index.
 fn add_audit(audits: &mut Audits, view: &View, node: u8, from: u64) -> anyhow::Result<u64> {
     let answer = view.ask(node, "GET", &format!("/audit?from={from}"))?;
     let last = answer.header("audit-last").and_then(|last| last.parse::<u64>().ok());
-    let last = last.with_context(|| format!("node {node} does not say where its audit ends"))?;
+    let last =
+        last.with_context(|| format!("node {node} did not report the last index of its audit"))?;
     let name = format!("node {node}");
-    // The answer ends where the connection does; its last line tells whether that was the end.
+    // The reply ends when the connection closes. Its last line shows whether it is complete.
     let text = answer.body.trim_ascii_end();
     let final_line = text.rsplit(|&byte| byte == b'\n').next().unwrap_or_default();
     let reached =
@@ -224,6 +228,6 @@ fn add_audit(audits: &mut Audits, view: &View, node: u8, from: u64) -> anyhow::R
     ensure!(reached >= last, "{name} sent its audit up to {reached} of {last}");
     let lines = Reader::<_, AuditRecord>::new(BufReader::new(Cursor::new(&answer.body)));
     let cut = audits.add_lines(&name, lines).with_context(|| format!("the audit of {name}"))?;
-    ensure!(!cut, "{name} sent half a line");
+    ensure!(!cut, "{name} sent a truncated audit line");
     Ok(reached)
 }

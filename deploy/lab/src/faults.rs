@@ -1,17 +1,19 @@
-//! Faults on packets between the processes of a lab: which ways they are on, and what the wire says became of packets.
+//! Packet faults between the processes of a lab, and the switch's counters for them.
 //!
-//! A *way* leads from one port of the lab's switch to another: 0 is the clients', 1 to 15 the nodes'. All that passes between
-//! two processes goes through it, requests and replies of clients, multicast and address resolution included; what nodes are
-//! administered over does not.
+//! A [`Way`] is one direction of a link between two ports of the lab's switch. Port 0 belongs to the clients, and ports
+//! 1 to 15 to the nodes. All traffic crosses the switch, including client traffic, multicast and ARP. Admin traffic
+//! does not.
 //!
-//! A port belongs to a host. Where a node has moved, its ways are those of the host on which it is now: here they bear its number.
+//! A port belongs to a host. This module maps ports to node IDs, so a node that has moved has the links of its new
+//! host.
 //!
-//! [`Link`]s name ways as people do. Rules are the switch's alone (`hovercraft-switch`, `/faults`): nothing is remembered here,
-//! so any command sees and changes what is in force. What is told and counted comes from where frames are dropped.
+//! A [`Link`] is the user's notation for a set of directions. Only the switch stores rules (`hovercraft-switch`,
+//! `/faults`), so every command sees the rules in force. The counters also come from the switch, where frames are
+//! dropped.
 //!
 //! Invariants:
-//! 1. When a change returns it is in force (O2 of the switch).
-//! 2. Two commands that change rules at once do not lose each other's: they hold `faults.lock`.
+//! 1. A change is in force when the call returns (O2 of the switch).
+//! 2. Concurrent commands do not overwrite each other's rules, because they hold `faults.lock`.
 
 mod link;
 
@@ -26,22 +28,22 @@ use crate::wire::NO_FAULTS;
 
 pub use link::{Link, Side};
 
-/// Which packets a cut is for.
+/// The packets that a partition drops.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Cut {
-    /// For none.
+    /// No packets.
     #[default]
     None,
-    /// For those to a multicast group.
+    /// Multicast packets.
     Groups,
-    /// For all.
+    /// All packets.
     All,
 }
 
-/// A way's rule, and what became of the packets on it; field for field as the switch tells it.
+/// The rule and counters of one direction of a link, with the same fields as the switch's JSON.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-#[expect(missing_docs, reason = "the numbers are named as what they count")]
+#[expect(missing_docs, reason = "the field names are self-explanatory")]
 pub struct Way {
     pub from: u8,
     pub to: u8,
@@ -62,7 +64,7 @@ struct Table {
 }
 
 impl Way {
-    /// Whether packets go as they come.
+    /// Whether no fault is configured.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.cut == Cut::None
@@ -71,25 +73,25 @@ impl Way {
             && self.jitter_us == 0
     }
 
-    /// Packets that did not arrive.
+    /// The number of packets dropped.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.cut_frames + self.lost_frames + self.crowded_frames
     }
 
-    /// Takes the rule away.
+    /// Removes all faults from the rule.
     pub fn heal(&mut self) {
         (self.cut, self.loss_per_mille) = (Cut::None, 0);
         (self.delay_us, self.jitter_us) = (0, 0);
     }
 
-    /// As people write it.
+    /// The name in link notation, such as `clients>1`.
     #[must_use]
     pub fn name(&self) -> String {
         format!("{}>{}", place_name(self.from), place_name(self.to))
     }
 
-    /// As the switch reads it, which knows ports.
+    /// The rule in the switch's format, with port numbers instead of node IDs.
     fn rule(&self, port: impl Fn(u8) -> u8) -> String {
         let Self { loss_per_mille, delay_us, jitter_us, .. } = self;
         let (from, to) = (port(self.from), port(self.to));
@@ -107,7 +109,7 @@ fn place_name(place: u8) -> String {
     if place == 0 { "clients".to_owned() } else { place.to_string() }
 }
 
-/// Ways as people write them, those of both directions together: `1-2, clients>3`.
+/// Formats directions in link notation, merging opposite ones: `1-2, clients>3`.
 #[must_use]
 pub fn names(ways: &BTreeSet<(u8, u8)>) -> String {
     let both = |&(from, to): &(u8, u8)| ways.contains(&(to, from));
@@ -120,21 +122,21 @@ pub fn names(ways: &BTreeSet<(u8, u8)>) -> String {
 }
 
 impl View {
-    /// Every way, with its rule and counts.
+    /// Fetches the rule and counters of every direction.
     ///
     /// # Errors
     ///
-    /// When this lab's wire can have no faults, or its switch does not answer.
+    /// If this lab does not support packet faults, or its switch does not answer.
     pub fn ways(&self) -> anyhow::Result<Vec<Way>> {
         self.check_faults()?;
         Ok(self.of_nodes(table(&self.ask_switch("GET", "/faults")?.body)?))
     }
 
-    /// Changes the rules of these ways; returns all ways, as they are then.
+    /// Changes the rules of these directions. Returns the new state of all directions.
     ///
     /// # Errors
     ///
-    /// When this lab's wire can have no faults, or its switch does not follow.
+    /// If this lab does not support packet faults, or its switch does not apply the change.
     pub fn change_ways(
         &self,
         which: &BTreeSet<(u8, u8)>,
@@ -150,7 +152,7 @@ impl View {
         Ok(self.of_nodes(table(&self.ask_switch("POST", &path)?.body)?))
     }
 
-    /// Ways between ports as ways between those who are there now.
+    /// Translates port numbers to the IDs of the nodes that are on those ports now.
     fn of_nodes(&self, ways: Vec<Way>) -> Vec<Way> {
         let who = |port| if port == 0 { Some(0) } else { self.state.node_on(port) };
         let named = ways.into_iter();
@@ -159,11 +161,11 @@ impl View {
         named.collect()
     }
 
-    /// The ways of these links, all when there are none.
+    /// Resolves links to directions. An empty list means all links.
     ///
     /// # Errors
     ///
-    /// When a link names who is not there.
+    /// If a link names a node or role that does not exist.
     pub fn resolve(&self, links: &[Link]) -> anyhow::Result<BTreeSet<(u8, u8)>> {
         self.check_faults()?;
         let nodes: Vec<u8> = self.nodes().collect();
@@ -191,7 +193,7 @@ impl View {
 
 fn table(body: &[u8]) -> anyhow::Result<Vec<Way>> {
     let table: Table =
-        serde_json::from_slice(body).context("what the switch says of faults is not understood")?;
+        serde_json::from_slice(body).context("cannot parse the switch's fault table")?;
     Ok(table.ways)
 }
 

@@ -1,8 +1,8 @@
-//! System calls that std does not have: network namespaces, process handles, signals.
+//! System calls that std lacks: network namespaces, pidfds and signals.
 //!
-//! What leaves this file cannot be misused by safe code: descriptors are owned, commands are changed only by calls that a
-//! forked child may make, and the signal handler does nothing but store a number.
-#![allow(unsafe_code, reason = "the one file with system calls; every block says why it holds")]
+//! Safe code cannot misuse this interface. Descriptors are owned, pre-exec hooks make only calls that are safe after
+//! fork, and the signal handler only stores a number.
+#![allow(unsafe_code, reason = "system calls, each with a safety comment")]
 
 use std::fs::File;
 use std::io;
@@ -12,7 +12,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 use std::time::Duration;
 
-/// The last signal that asked us to stop; 0 = none.
+/// The last termination signal received, or 0.
 static CAUGHT: AtomicI32 = AtomicI32::new(0);
 
 /// Turns C's "-1 and errno" into a result.
@@ -20,14 +20,14 @@ fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-/// Whether we have the rights of root.
+/// Whether the process runs as root.
 #[must_use]
 pub fn is_root() -> bool {
     // SAFETY: takes nothing, cannot fail.
     unsafe { libc::geteuid() == 0 }
 }
 
-/// The user's number.
+/// The effective user ID.
 #[must_use]
 pub fn user() -> u32 {
     // SAFETY: takes nothing, cannot fail.
@@ -44,11 +44,11 @@ pub fn monotonic() -> Duration {
     Duration::new(seconds, u32::try_from(now.tv_nsec).unwrap_or(0))
 }
 
-/// What all threads of a process have run, user and system time together.
+/// The user and system CPU time of all threads of a process.
 ///
 /// # Errors
 ///
-/// When there is no such process.
+/// If there is no such process.
 pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     let no_process = || io::Error::from_raw_os_error(libc::ESRCH);
     let pid = libc::pid_t::try_from(pid).map_err(|_| no_process())?;
@@ -64,27 +64,27 @@ pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     Ok(Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0)))
 }
 
-/// Moves the calling thread into a fresh network namespace and returns a handle to it.
+/// Moves the calling thread into a new network namespace and returns a handle to it.
 ///
 /// # Errors
 ///
-/// Without the right to do so (`EPERM`), or where the kernel has no namespaces.
+/// Without the necessary privilege (`EPERM`), or if the kernel has no network namespaces.
 pub fn new_network() -> io::Result<File> {
     // SAFETY: changes the calling thread's network namespace; no memory is involved.
     checked(unsafe { libc::unshare(libc::CLONE_NEWNET) })?;
     File::open("/proc/thread-self/ns/net")
 }
 
-/// What this process mounts from now on nobody else has, and it goes with the process. Before any thread is started.
+/// Moves the process into a private mount namespace, whose mounts disappear with it. Call it before starting threads.
 ///
 /// # Errors
 ///
-/// Without the right to do so.
+/// Without the necessary privilege.
 pub fn own_mounts() -> io::Result<()> {
     // SAFETY: changes the calling process's mount namespace; no memory is involved.
     checked(unsafe { libc::unshare(libc::CLONE_NEWNS) })?;
     let (none, flags) = (core::ptr::null(), libc::MS_REC | libc::MS_PRIVATE);
-    // SAFETY: the path is a string that ends, and with these flags the other pointers are not read.
+    // SAFETY: the path is NUL-terminated, and with these flags the other pointers are not read.
     checked(unsafe { libc::mount(none, c"/".as_ptr(), none, flags, none.cast()) })?;
     Ok(())
 }
@@ -93,13 +93,13 @@ pub fn own_mounts() -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// Without the right to do so, or when `network` is none.
+/// Without the necessary privilege, or if `network` is not a network namespace.
 pub fn enter_network(network: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: the descriptor is open for the length of the call; no memory is involved.
     checked(unsafe { libc::setns(network.as_raw_fd(), libc::CLONE_NEWNET) }).map(drop)
 }
 
-/// Makes `command` start in a network namespace, and, if wanted, end with the thread that starts it.
+/// Makes `command` start in a network namespace. With `ends_with_us` it dies with the thread that starts it.
 pub fn prepare(command: &mut Command, network: Option<File>, ends_with_us: bool) {
     let parent = std::process::id();
     let in_child = move || {
@@ -110,7 +110,7 @@ pub fn prepare(command: &mut Command, network: Option<File>, ends_with_us: bool)
         if ends_with_us {
             // SAFETY: sets a number of the calling process; prctl may be called in a forked child.
             checked(unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) })?;
-            // SAFETY: takes nothing, cannot fail. When the parent ended before the call above, nobody will tell us.
+            // SAFETY: takes nothing, cannot fail. If the parent exited before the call above, no signal will arrive.
             if u32::try_from(unsafe { libc::getppid() }) != Ok(parent) {
                 return Err(io::Error::from_raw_os_error(libc::ESRCH));
             }
@@ -121,10 +121,10 @@ pub fn prepare(command: &mut Command, network: Option<File>, ends_with_us: bool)
     unsafe { command.pre_exec(in_child) };
 }
 
-/// Makes `command` inherit no descriptor but its standard input and output, whatever our own caller left open.
+/// Makes `command` inherit only the standard streams, even if this process inherited other descriptors.
 pub fn inherit_nothing(command: &mut Command) {
     let in_child = || {
-        // Marked, not closed: the channel over which std reports a failed exec is among them.
+        // Set close-on-exec instead of closing, because std reports a failed exec through one of these descriptors.
         let flags = libc::CLOSE_RANGE_CLOEXEC;
         // SAFETY: takes three numbers and changes the child's table of descriptors only; may be called in a forked child.
         let result = unsafe { libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, flags) };
@@ -134,26 +134,26 @@ pub fn inherit_nothing(command: &mut Command) {
     unsafe { command.pre_exec(in_child) };
 }
 
-/// A handle to a process, which stays with it even when the number is given away again.
+/// Opens a pidfd, which keeps referring to this process even if its PID is reused.
 ///
 /// # Errors
 ///
-/// When there is no such process (`ESRCH`).
+/// If there is no such process (`ESRCH`).
 pub fn open_process(pid: u32) -> io::Result<OwnedFd> {
     let pid = libc::pid_t::try_from(pid).map_err(|_| io::Error::from_raw_os_error(libc::ESRCH))?;
     // SAFETY: takes two numbers and returns a descriptor.
     let fd = unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) };
     let fd = libc::c_int::try_from(fd).map_err(|_| io::Error::from_raw_os_error(libc::EBADF))?;
     checked(fd)?;
-    // SAFETY: the kernel has just given us this descriptor, and nobody else knows it.
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// Sends a signal to the process of a handle.
+/// Sends a signal through a pidfd.
 ///
 /// # Errors
 ///
-/// When it has ended (`ESRCH`), or may not be signalled by us.
+/// If the process has exited (`ESRCH`), or the caller lacks permission.
 pub fn send_signal(process: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
     let no_info = core::ptr::null::<libc::siginfo_t>();
     let fd = process.as_raw_fd();
@@ -166,11 +166,11 @@ extern "C" fn remember(signal: libc::c_int) {
     CAUGHT.store(signal, Relaxed);
 }
 
-/// From now on, `SIGINT`, `SIGTERM` and `SIGHUP` are remembered for [`caught`] and end nothing by themselves.
+/// Installs a handler that records `SIGINT`, `SIGTERM` and `SIGHUP` for [`caught`] instead of terminating.
 ///
 /// # Errors
 ///
-/// None in practice: the signals exist and may be caught.
+/// Never in practice: these signals can be caught.
 pub fn catch_signals() -> io::Result<()> {
     for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
         // SAFETY: all-zero is a valid sigaction: no flags, an empty mask.
@@ -182,7 +182,7 @@ pub fn catch_signals() -> io::Result<()> {
     Ok(())
 }
 
-/// The last signal that asked us to stop.
+/// The last termination signal received.
 #[must_use]
 pub fn caught() -> Option<i32> {
     Some(CAUGHT.load(Relaxed)).filter(|&signal| signal != 0)

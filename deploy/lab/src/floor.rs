@@ -1,12 +1,12 @@
-//! The kernel's own floor: datagrams of a request's and a reply's size, echoed by a process that does nothing else.
+//! The benchmark's baseline, or floor: a UDP echo with the packet sizes of a request and a reply.
 //!
-//! Both ends are subcommands of `hovercraft-lab`, so that a run can put them where a node and its clients are. Each waits
-//! for a packet and takes up to 32 that stand behind it in one system call, and sends as many in one.
+//! Server and client are subcommands of `hovercraft-lab`, so they can run in the namespaces of a node and its clients.
+//! Both receive and send up to 32 packets per system call.
 //!
-//! The client keeps a number of packets open, as `lancet --open` does, prints a line on standard output when it is ready
-//! and its [`FloorReport`] at the end, both as JSON with an `event`.
+//! The client keeps a fixed number of packets in flight, like `lancet --open`. It prints one JSON line when it is ready
+//! and its [`FloorReport`] at the end. Both lines have an `event` key.
 
-#[allow(unsafe_code, reason = "the door to libc; see its header")]
+#[allow(unsafe_code, reason = "calls into libc, see the module's header")]
 mod ffi;
 
 use std::io::{self, Write as _};
@@ -21,56 +21,56 @@ use socket2::SockRef;
 use ffi::{BURST, Burst, PACKET_MAX};
 use stdio::println;
 
-/// Silence after which packets on their way are taken for lost: longer than a busy machine stops an echo.
+/// Packets in flight count as lost after this much silence. It is longer than a stall on a busy machine.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// How often the client asks for an echo before it gives up, and how long it waits for each.
+/// How often the client probes the server before it gives up, and how long it waits each time.
 const TRIES: u32 = 60;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Receive buffer asked for, in bytes; the system may give less.
+/// The requested receive buffer in bytes. The kernel may grant less.
 const RECEIVE_BUFFER: usize = 8 << 20;
 
-/// Bytes in front of each packet: its number.
+/// The size of the sequence number at the start of each packet.
 const NUMBER_LEN: usize = 8;
 
-/// What the client is to do.
+/// The client's parameters.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// Where the echo is.
+    /// The address of the echo server.
     pub to: SocketAddrV4,
-    /// Packets on their way at a time, at least one.
+    /// Packets in flight, at least one.
     pub open: usize,
-    /// Bytes of a packet to the echo, 8 to 2,048.
+    /// Request size in bytes, 8 to 2,048.
     pub request: usize,
-    /// Not measured, at the start.
+    /// Warm-up time, which is not measured.
     pub warm: Duration,
-    /// Measured.
+    /// Measurement time.
     pub length: Duration,
 }
 
-/// What the client found: counts of the whole run, the rest of its measured part.
+/// The client's result. Counts cover the whole run. Throughput and latency cover the measurement time.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct FloorReport {
     /// Packets sent.
     pub sent: u64,
-    /// Packets that came back.
+    /// Replies received.
     pub answered: u64,
-    /// Of these, per second.
+    /// Replies per second.
     pub rate: f64,
-    /// Median time from the send to the answer, in microseconds.
+    /// p50 round-trip time in microseconds.
     pub p50_us: f64,
-    /// 99 % came within.
+    /// p99 round-trip time in microseconds.
     pub p99_us: f64,
 }
 
-/// Sends every packet that comes to `own` back as `reply` bytes; never returns but by an error.
+/// Answers every packet that arrives at `own` with `reply` bytes. Returns only on an error.
 ///
 /// # Errors
 ///
-/// When the address cannot be used, or `reply` is no size of a packet.
+/// If the address cannot be bound, or `reply` is not a valid packet size.
 pub fn echo(own: SocketAddrV4, reply: usize) -> anyhow::Result<()> {
-    ensure!((NUMBER_LEN..=PACKET_MAX).contains(&reply), "{reply} bytes are no packet");
+    ensure!((NUMBER_LEN..=PACKET_MAX).contains(&reply), "invalid packet size: {reply} bytes");
     let socket = UdpSocket::bind(own).with_context(|| format!("cannot bind {own}"))?;
     widen(&socket)?;
     let mut burst = Burst::new();
@@ -81,14 +81,14 @@ pub fn echo(own: SocketAddrV4, reply: usize) -> anyhow::Result<()> {
     }
 }
 
-/// Keeps `load.open` packets on their way for as long as asked.
+/// Keeps `load.open` packets in flight for the requested time.
 ///
 /// # Errors
 ///
-/// When the echo does not answer at all, or the socket fails.
+/// If the server never answers, or the socket fails.
 pub fn load(load: Load) -> anyhow::Result<FloorReport> {
     let fits = load.open > 0 && (NUMBER_LEN..=PACKET_MAX).contains(&load.request);
-    ensure!(fits, "{} open packets of {} bytes are none", load.open, load.request);
+    ensure!(fits, "invalid load: {} packets in flight of {} bytes each", load.open, load.request);
     let mut client = Client::new(load)?;
     client.reach()?;
     println!(r#"{{"event":"begin"}}"#);
@@ -96,11 +96,11 @@ pub fn load(load: Load) -> anyhow::Result<FloorReport> {
     client.run()
 }
 
-/// Prints a report as the line that ends a run.
+/// Prints a report as the last line of a run.
 ///
 /// # Errors
 ///
-/// When nobody reads it.
+/// If standard output cannot be written.
 pub fn print(report: &FloorReport) -> anyhow::Result<()> {
     let mut line = serde_json::to_value(report)?;
     line["event"] = "report".into();
@@ -112,7 +112,7 @@ struct Client {
     load: Load,
     socket: UdpSocket,
     burst: Burst,
-    /// When each packet was sent, by its place; a number is a place plus a multiple of how many there are.
+    /// The send time of each slot's packet. A sequence number is the slot plus a multiple of the slot count.
     sent_at: Vec<Duration>,
     numbers: Vec<u64>,
     latencies: Vec<u32>,
@@ -136,10 +136,10 @@ impl Client {
         })
     }
 
-    /// Waits until the echo answers: it may just be starting.
+    /// Waits until the server answers. It may still be starting.
     fn reach(&mut self) -> anyhow::Result<()> {
         for _ in 0..TRIES {
-            // No packet that counts has this number.
+            // No measured packet has this sequence number.
             self.burst.buffers[0][..NUMBER_LEN].copy_from_slice(&u64::MAX.to_be_bytes());
             (self.burst.lengths[0], self.burst.peers[0]) = (self.load.request, self.load.to);
             self.burst.count = 1;
@@ -151,7 +151,7 @@ impl Client {
                 Err(error) => return Err(error.into()),
             }
         }
-        bail!("nothing comes back from {}", self.load.to)
+        bail!("no reply from {}", self.load.to)
     }
 
     fn run(&mut self) -> anyhow::Result<FloorReport> {
@@ -174,13 +174,13 @@ impl Client {
         Ok(self.finish(under_way, &mut free, start))
     }
 
-    /// Sends a packet for each free place.
+    /// Sends a packet for each free slot.
     fn send(&mut self, free: &mut Vec<usize>, start: Instant) -> io::Result<()> {
         while !free.is_empty() {
             let now = start.elapsed();
             for at in 0..BURST.min(free.len()) {
                 let Some(place) = free.pop() else { break };
-                // An answer to an earlier packet of this place is told by its number.
+                // A new sequence number distinguishes this packet from earlier ones of the slot.
                 self.numbers[place] += self.load.open as u64;
                 self.sent_at[place] = now;
                 let number = self.numbers[place].to_be_bytes();
@@ -204,7 +204,7 @@ impl Client {
             if self.numbers[place] != number {
                 continue;
             }
-            // Taken: a second answer with this number is none.
+            // Advance the sequence number, so that a duplicate reply is ignored.
             self.numbers[place] += self.load.open as u64;
             free.push(place);
             self.report.answered += 1;
@@ -215,7 +215,7 @@ impl Client {
         }
     }
 
-    /// Takes the last answers, and sums up.
+    /// Receives the last replies and computes the report.
     fn finish(
         &mut self,
         mut under_way: usize,
@@ -231,7 +231,7 @@ impl Client {
     }
 }
 
-/// The report with what `latencies`, in nanoseconds, say of a part so long.
+/// Fills in throughput and percentiles from `latencies`, in nanoseconds, measured over `length`.
 pub(crate) fn sum_up(latencies: &mut [u32], length: Duration, report: FloorReport) -> FloorReport {
     latencies.sort_unstable();
     let share = |percent: usize| {
@@ -243,7 +243,7 @@ pub(crate) fn sum_up(latencies: &mut [u32], length: Duration, report: FloorRepor
     FloorReport { rate, p50_us: share(50), p99_us: share(99), ..report }
 }
 
-/// Room for all that can be open: what the system gives by default holds some 250 packets.
+/// Enlarges the receive buffer for all packets in flight. The default holds about 250 packets.
 fn widen(socket: &UdpSocket) -> io::Result<()> {
     SockRef::from(socket).set_recv_buffer_size(RECEIVE_BUFFER)
 }
@@ -273,7 +273,7 @@ mod tests {
             timely!(report.rate > 100.0 && report.p50_us > 0.5, "{report:?}");
             assert!(report.p50_us <= report.p99_us, "{report:?}");
             timely!(report.p99_us < 2e5, "{report:?}");
-            // What is open, and how fast it comes back, is the rate (Little's law), within what a busy machine blurs.
+            // Little's law relates throughput, latency and packets in flight, within the noise of a busy machine.
             let open_on_average = report.rate * report.p50_us / 1e6;
             timely!(open_on_average < 2.0 * f64::from(u32::try_from(open).unwrap()), "{report:?}");
         }
@@ -285,7 +285,7 @@ mod tests {
         let Ok(SocketAddr::V4(to)) = silent.local_addr() else { panic!() };
         let ms = Duration::from_millis;
         let load = Load { to, open: 2, request: 56, warm: ms(0), length: ms(500) };
-        assert!(super::load(load).unwrap_err().to_string().starts_with("nothing comes back from"));
-        assert!(echo(to, 4).unwrap_err().to_string().contains("no packet"));
+        assert!(super::load(load).unwrap_err().to_string().starts_with("no reply from"));
+        assert!(echo(to, 4).unwrap_err().to_string().contains("invalid packet size"));
     }
 }

@@ -1,21 +1,22 @@
-//! `--wire inproc`: nodes and client of a lab in one process, on ports of DPDK, stepped in turn by one thread.
+//! `--wire inproc`: one thread of one process steps all nodes and the client in turn, on DPDK ports.
 //!
 //! ```text
 //!   node 1 ── port ─┐
-//!   node 2 ── port ─┼─ a wire that copies     a round: both halves of each node, the wire, the client
+//!   node 2 ── port ─┼─ a wire that copies     one round: both halves of each node, the wire, the client
 //!   client ── port ─┘
 //! ```
 //!
-//! Nothing outside reaches the nodes' ports, so the load runs inside, too: `lancet`'s, on a queue that steps everybody else
-//! (`client.rs`). All else is as with processes: admin addresses (on loopback), evidence, verdict. The lab starts the process
-//! (`hovercraft-lab step-nodes DIRECTORY`), tells it by a socket in its directory what to do (`Order`), and reads what the
-//! load says from its standard output.
+//! Other processes cannot reach these ports, so `lancet`'s load also runs inside, on a queue that steps the nodes
+//! (`client.rs`). Admin addresses (on loopback), evidence and verdict work as with separate processes. The lab starts
+//! `hovercraft-lab step-nodes DIRECTORY`, sends it commands (`Order`) over a socket in that directory, and reads the
+//! load's progress from its standard output.
 //!
 //! Invariants:
-//! 1. One thread at a time has the nodes and takes every turn (`world.rs`): the load's while there is one, else one that idles.
-//! 2. A node that is killed takes no turn more: its memory, its port and its admin address are gone when the answer comes. That
-//!    is what `kill -9` is here; nobody is told, frames that it had not yet given to the wire are lost.
-//! 3. A turn that breaks an invariant ends the process, and with it the cluster.
+//! 1. One thread at a time owns and steps all nodes (`world.rs`). It is the load's thread during a load, and an idle
+//!    thread otherwise.
+//! 2. A killed node is never stepped again. Its memory, port and admin address are gone before the command returns. As
+//!    with `kill -9`, peers are not notified, and frames that it had not yet sent are lost.
+//! 3. A broken invariant in any node aborts the process, and with it the cluster.
 
 #[cfg(feature = "dpdk")]
 mod client;
@@ -35,39 +36,39 @@ use serde::{Deserialize, Serialize};
 #[cfg(feature = "dpdk")]
 pub use serve::run;
 
-/// Subcommand of our own program that becomes the process.
+/// The subcommand that runs the nodes' process.
 pub const STEP_NODES: &str = "step-nodes";
 
-/// Where it is told what to do, in the lab's directory.
+/// The command socket in the lab's directory.
 pub(crate) const SOCKET: &str = "inproc.sock";
 
-/// What it logs, there.
+/// The log file in the lab's directory.
 pub(crate) const LOG: &str = "inproc.log";
 
-/// How long an answer may take.
+/// The timeout of a command.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What the process can be told: a line of JSON each, answered by one. What a load prints is followed by an event of its end.
+/// A command for the process. Command and reply are one line of JSON each. An `ended` event follows a load's output.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) enum Order {
-    /// Say which nodes live.
+    /// List the running nodes.
     Living,
-    /// End this node as `kill -9` would, and say which live.
+    /// Kill this node, and list the running nodes.
     Kill(u8),
-    /// Begin a load with these words as `lancet` takes them.
+    /// Start a load with these `lancet` arguments.
     Load(Vec<String>),
 }
 
-/// The nodes that live, or why the order was not followed.
+/// The running nodes, or the reason why the command failed.
 type Answer = Result<Vec<u8>, String>;
 
-/// Tells the process of the lab in `directory` what to do; the nodes that live then.
+/// Sends a command to the process of the lab in `directory`. Returns the nodes that are running afterwards.
 ///
 /// # Errors
 ///
-/// When it does not answer in time, or refuses.
+/// If the process does not answer in time, or rejects the command.
 pub(crate) fn tell(directory: &Path, order: &Order) -> anyhow::Result<Vec<u8>> {
-    let answer = exchange(directory, order).context("the process of the nodes does not answer")?;
+    let answer = exchange(directory, order).context("the nodes' process does not answer")?;
     answer.map_err(|why| anyhow!(why))
 }
 
@@ -83,11 +84,11 @@ fn exchange(directory: &Path, order: &Order) -> anyhow::Result<Answer> {
     Ok(serde_json::from_str(&answer)?)
 }
 
-/// The same in a program without DPDK.
+/// Replaces `run` in a build without DPDK.
 ///
 /// # Errors
 ///
-/// Always: how to get one that has it.
+/// Always. The error explains how to build with DPDK.
 #[cfg(not(feature = "dpdk"))]
 pub fn not_built() -> anyhow::Result<()> {
     anyhow::bail!(

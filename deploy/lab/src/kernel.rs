@@ -1,4 +1,4 @@
-//! What of a lab's cluster runs in the kernel.
+//! The BPF offloads of a lab's cluster.
 
 use anyhow::ensure;
 use clap::ValueEnum;
@@ -6,15 +6,15 @@ use hovercraft_config::GroupSettings;
 
 use crate::network::Network;
 
-/// A part that can.
+/// A part of the protocol that can be offloaded to a BPF program.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 #[non_exhaustive]
 pub enum Part {
-    /// Nothing: the same cluster without a key, to compare with.
+    /// No offload: the same cluster without a key, for comparison.
     None,
-    /// Copies for the members (`fan_out: tc`).
+    /// Copying requests to the members (`fan_out: tc`).
     Tc,
-    /// A leader's wait for the quorum (`kernel_quorum`).
+    /// The leader's wait for a quorum (`kernel_quorum`).
     Quorum,
     /// A follower's acknowledgement (`fast_ack`).
     #[value(name = "fast_ack", alias = "fast-ack")]
@@ -23,7 +23,7 @@ pub enum Part {
     Switch,
 }
 
-/// Writes the parts into a group.
+/// Enables these offloads in a group's settings.
 pub(crate) fn set(parts: &[Part], group: &mut GroupSettings) {
     group.kernel_quorum = parts.contains(&Part::Quorum);
     group.fast_ack = parts.contains(&Part::FastAck);
@@ -32,11 +32,11 @@ pub(crate) fn set(parts: &[Part], group: &mut GroupSettings) {
     }
 }
 
-/// A lab puts no program on an interface of the machine's own.
+/// Rejects offloads without namespaces. A lab never attaches programs to the host's own interfaces.
 pub(crate) fn check(parts: &[Part], network: Network) -> anyhow::Result<()> {
     ensure!(
         parts.iter().all(|&part| part == Part::None) || network.has_namespaces(),
-        "--in-kernel takes network namespaces, and so root: programs are put on the lab's own interfaces only"
+        "--in-kernel needs network namespaces, and therefore root: BPF programs are attached only to the lab's own interfaces"
     );
     Ok(())
 }

@@ -1,22 +1,23 @@
-//! Clusters on one machine: namespaces, processes, faults.
+//! Runs HovercRaft clusters on one machine, in network namespaces, and injects faults.
 //!
 //! ```text
 //! cli ─┬> run ─────> scenario, load (lancet), evidence (for history-checker), catchup, report
-//!      ├> torment ─> draw, change (by hovercraft-ctl), load, evidence, memory, summary
-//!      ├> bench ───> floor (the kernel's own echo)
-//!      ├> action ──> faults (on packets, by the switch's admin port), disks (which lose what was not synced)
-//!      └──────────> cluster ──> network (namespaces or loopback), state (what is left on disk), admin (asking nodes)
+//!      ├> chaos ───> draw, change (with hovercraft-ctl), load, evidence, memory, summary
+//!      ├> soak ────> load, action, network (packet loss and link failures in the kernel)
+//!      ├> bench ───> floor (a UDP echo as the baseline)
+//!      ├> action ──> faults (packet faults in the switch), disks (simulated power cuts)
+//!      └──────────> cluster ──> network (namespaces or loopback), state (files), admin (HTTP requests to nodes)
 //!                    ├────────────> process, ffi (system calls)
 //!                    └────────────> inproc (all nodes and the load in one process)
 //! ```
 //!
-//! How scenarios are written stands in [`scenario`]; how links are named, and what a way is, in [`faults`].
+//! The chaos test is in [`torment`]. [`scenario`] describes the scenario format, and [`faults`] the names of links.
 //!
 //! Invariants:
-//! 1. Nothing of the host's network or firewall is touched (network.rs), except a NIC that is given to the lab.
-//! 2. Only processes that a lab started are ended, known by number and start time (process.rs).
-//! 3. What `run` starts ends with it: by a guard on errors, panics and signals, by the kernel when it is killed, and by
-//!    the next run when even that failed (cluster.rs, state.rs).
+//! 1. The lab does not change the host's network or firewall (network.rs), except for a NIC that it is given.
+//! 2. The lab kills only processes that it started. It identifies them by PID and start time (process.rs).
+//! 3. Processes that `run` starts do not outlive it. A guard stops them after an error, a panic or a signal. The kernel
+//!    stops them if `run` is killed. The next run stops any that remain (cluster.rs, state.rs).
 #![deny(unsafe_code)]
 
 pub mod action;

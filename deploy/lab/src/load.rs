@@ -1,7 +1,7 @@
-//! The load generator at work: its command, its ticks, its report.
+//! Runs the load generator and reads its progress and its report.
 //!
-//! `lancet` prints one JSON object per second on standard output; that is read on a thread and handed over by a channel, so
-//! that the one who waits sees signals and the moment to kill a leader, too.
+//! `lancet` prints one JSON object per second on standard output. A thread reads them into a channel, so that the
+//! waiting caller can also react to signals and inject faults on time.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -23,41 +23,41 @@ use crate::inproc::LOG;
 use crate::process::Identity;
 use crate::redis;
 
-/// How often the waiting looks up.
+/// The polling interval while waiting.
 const TURN: Duration = Duration::from_millis(20);
 
-/// What load to make.
+/// The load to generate.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The load generator.
     pub program: PathBuf,
     /// Requests per second.
     pub rate: u32,
-    /// What to send, as `lancet --workload` takes it.
+    /// The value of `lancet --workload`.
     pub workload: String,
-    /// Names and lengths.
+    /// The name and duration of each phase.
     pub phases: Vec<(String, Duration)>,
-    /// More that `lancet` is told.
+    /// Further arguments for `lancet`.
     pub more: Vec<String>,
 }
 
-/// A line that `lancet` prints for programs.
+/// One line of `lancet --progress json`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 enum Event {
     /// The schedule begins.
     Begin {
-        /// Its zero on the monotonic clock.
+        /// The start time on the monotonic clock.
         monotonic_us: u64,
     },
     /// A second has passed.
     Progress(Tick),
-    /// A load inside the process of all nodes has ended.
+    /// The load has ended. Only `--wire inproc` sends this event.
     Ended {
-        /// Whether it went through.
+        /// Whether it succeeded.
         good: bool,
     },
-    /// Not for us.
+    /// An event that the lab ignores.
     #[serde(other)]
     Other,
 }
@@ -65,67 +65,69 @@ enum Event {
 /// One second of load.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Tick {
-    /// Since the start of the load.
+    /// Time since the start of the load.
     pub seconds: f64,
-    /// The phase that the schedule is in.
+    /// The current phase.
     pub phase: String,
-    /// Sent per second.
+    /// Requests sent per second.
     pub sent_rps: f64,
-    /// Answered per second.
+    /// Replies received per second.
     pub answered_rps: f64,
-    /// Median latency.
+    /// p50 latency in microseconds.
     pub p50_us: f64,
-    /// 99 % of the answers came within.
+    /// p99 latency in microseconds.
     pub p99_us: f64,
-    /// Sent and not ended.
+    /// Requests in flight.
     pub open: u64,
-    /// Packets refused.
+    /// NACKs received.
     pub nacks: u64,
-    /// Requests sent again.
+    /// Requests retried.
     pub retries: u64,
 }
 
-/// What `lancet` found out: the fields of its report that ours has, too.
+/// The fields of `lancet`'s report that the lab uses.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Report {
-    /// In order of time.
+    /// The phases in chronological order.
     pub phases: Vec<Phase>,
     /// The longest time without an acknowledged write, over all phases.
     pub longest_write_gap_ms: Option<f64>,
     /// Requests scheduled.
     pub operations: u64,
-    /// What makes the figures doubtful.
+    /// Reasons to distrust the figures.
     pub warnings: Vec<String>,
 }
 
-/// One phase. Times in microseconds, from the scheduled moment to the answer; none without an answer.
+/// The result of one phase.
+///
+/// Latencies are in microseconds, from a request's scheduled time to its reply. They are `None` if no reply arrived.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Phase {
-    /// What it is called.
+    /// The phase's name.
     pub name: String,
-    /// Scheduled per second.
+    /// Offered load in requests/s.
     pub offered_rps: f64,
-    /// Of these, answered.
+    /// Throughput in requests/s.
     pub achieved_rps: f64,
-    /// Median.
+    /// p50 latency.
     pub p50_us: Option<f64>,
-    /// 99 % are not above.
+    /// p99 latency.
     pub p99_us: Option<f64>,
-    /// 99.9 % are not above.
+    /// p99.9 latency.
     pub p999_us: Option<f64>,
-    /// Packets refused.
+    /// NACKs received.
     pub nacks: u64,
-    /// Requests sent again.
+    /// Requests retried.
     pub retries: u64,
 }
 
-/// A load that goes on.
+/// A running load generator.
 #[derive(Debug)]
 pub struct Load {
-    /// None inside the process of all nodes.
+    /// `None` with `--wire inproc`.
     child: Option<Child>,
     events: Receiver<Event>,
-    /// The schedule's zero on the monotonic clock.
+    /// The schedule's start time on the monotonic clock.
     began: Option<Duration>,
     log: PathBuf,
     report: PathBuf,
@@ -134,17 +136,17 @@ pub struct Load {
 }
 
 impl Plan {
-    /// Length of all phases.
+    /// The total duration of all phases.
     #[must_use]
     pub fn duration(&self) -> Duration {
         self.phases.iter().map(|(_, length)| *length).sum()
     }
 
-    /// What `lancet` is told: where it finds the cluster, and puts history and report.
+    /// The arguments of `lancet`. `files` are the configuration, the history and the report.
     fn words(&self, files: [&Path; 3]) -> anyhow::Result<Vec<String>> {
         let text = |file: &Path| file.to_str().map(str::to_owned);
         let texts: Option<Vec<String>> = files.into_iter().map(text).collect();
-        let texts = texts.context("the lab's directory has a name that is no text")?;
+        let texts = texts.context("the path of the lab's directory is not valid UTF-8")?;
         let [config, history, report] = [0, 1, 2].map(|place| texts[place].clone());
         let named = [
             ("--config", config),
@@ -167,11 +169,11 @@ impl Plan {
 }
 
 impl Load {
-    /// Starts the load where the lab's clients are: as a process, or inside that of all nodes.
+    /// Starts the load in the clients' network, or inside the nodes' process with `--wire inproc`.
     ///
     /// # Errors
     ///
-    /// When it cannot be started.
+    /// If the load generator cannot be started.
     pub fn start(lab: &mut Lab, plan: &Plan) -> anyhow::Result<Self> {
         let file = |name: &str| lab.view.path.join(name);
         let (report, history) = (file("lancet.json"), file("history.jsonl"));
@@ -181,7 +183,7 @@ impl Load {
         if lab.view.group().service == redis::SERVICE {
             ensure!(
                 !network.is_one_process(),
-                "--service redis: no door reaches nodes on --wire inproc"
+                "--service redis: the Redis proxy cannot reach nodes on --wire inproc"
             );
             program.set_file_name("hovercraft-lab");
             words.insert(0, redis::load::LOAD.to_owned());
@@ -214,11 +216,11 @@ impl Load {
         Ok(Self { child: Some(child), events, began: None, log, report, history })
     }
 
-    /// Waits until `until` of the schedule is over, or, without it, until the load has ended. Ticks go to `show`.
+    /// Waits until the schedule reaches `until`, or until the load ends if that is `None`. Passes each tick to `show`.
     ///
     /// # Errors
     ///
-    /// When the load ended too early or not well, or `interrupted` says so.
+    /// If the load ends early or fails, or `interrupted` returns true.
     pub fn wait(
         &mut self,
         until: Option<Duration>,
@@ -235,14 +237,14 @@ impl Load {
                 Ok(Event::Other) => {}
                 Ok(Event::Ended { good }) => {
                     let fits = until.is_none() && good;
-                    ensure!(fits, "the load ended badly, or early:\n{}", self.log_tail());
+                    ensure!(fits, "the load failed or ended early:\n{}", self.log_tail());
                     return Ok(());
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
                     let status = self.end(interrupted)?;
                     let fits = until.is_none() && status.success();
-                    ensure!(fits, "the load generator ended with {status}:\n{}", self.log_tail());
+                    ensure!(fits, "the load generator exited with {status}:\n{}", self.log_tail());
                     return Ok(());
                 }
             }
@@ -254,25 +256,25 @@ impl Load {
         }
     }
 
-    /// Where the schedule stands now; none before it has begun.
+    /// The time since the schedule began, or `None` before it has begun.
     #[must_use]
     pub fn now(&self) -> Option<Duration> {
         self.began.map(|began| ffi::monotonic().saturating_sub(began))
     }
 
-    /// Ends it early: it sends no more, waits for the answers under way, and reports.
+    /// Stops the load early. The generator stops sending, waits for the requests in flight, and writes its report.
     ///
     /// # Errors
     ///
-    /// When it is part of the nodes' process, or ended otherwise than asked.
+    /// With `--wire inproc`, or if the generator exits with an unexpected status.
     pub fn stop(&mut self, interrupted: &dyn Fn() -> bool) -> anyhow::Result<()> {
         let child =
-            self.child.as_ref().context("a load inside the nodes' process ends by itself")?;
+            self.child.as_ref().context("a load on --wire inproc cannot be stopped early")?;
         Identity::of(child.id())?.signal(libc::SIGTERM)?;
         let status = self.end(interrupted)?;
-        // As shells count it: 128 and the signal.
+        // The shell's convention: 128 plus the signal number.
         let ended = status.success() || status.code() == Some(128 + libc::SIGTERM);
-        ensure!(ended, "the load generator ended with {status}:\n{}", self.log_tail());
+        ensure!(ended, "the load generator exited with {status}:\n{}", self.log_tail());
         Ok(())
     }
 
@@ -291,11 +293,11 @@ impl Load {
         Ok(())
     }
 
-    /// What it found out, once it has ended.
+    /// Reads the report after the load has ended.
     ///
     /// # Errors
     ///
-    /// When there is no report or another one than we know.
+    /// If the report is missing or cannot be parsed.
     pub fn report(&self) -> anyhow::Result<Report> {
         self.report_as()
     }
@@ -308,8 +310,7 @@ impl Load {
     fn end(&mut self, interrupted: &dyn Fn() -> bool) -> anyhow::Result<ExitStatus> {
         let log_tail = self.log_tail();
         let child = self.child.as_mut();
-        let child =
-            child.with_context(|| format!("the process of the nodes ended:\n{log_tail}"))?;
+        let child = child.with_context(|| format!("the nodes' process exited:\n{log_tail}"))?;
         loop {
             ensure!(!interrupted(), "interrupted");
             if let Some(status) = child.try_wait()? {
@@ -327,7 +328,7 @@ impl Load {
     }
 }
 
-/// What a load takes that runs where the nodes are: the only client of its wire.
+/// Adds the arguments for `--wire inproc`, where the load is the only client.
 fn inside(mut words: Vec<String>, from: IpAddr) -> Vec<String> {
     let more = ["--sessions", "1", "--from", &from.to_string()];
     words.extend(more.map(str::to_owned));
@@ -335,7 +336,7 @@ fn inside(mut words: Vec<String>, from: IpAddr) -> Vec<String> {
     words
 }
 
-/// A load that is a process, where the lab's clients are.
+/// Starts the load generator as a process in the clients' network.
 fn beside(
     lab: &Lab,
     program: &Path,
@@ -343,7 +344,7 @@ fn beside(
     log: &Path,
 ) -> anyhow::Result<(Child, ChildStdout)> {
     let name = program.display();
-    ensure!(program.is_file(), "no program {name}; build it with `cargo build --release`");
+    ensure!(program.is_file(), "program {name} not found. Build it with `cargo build --release`");
     let mut command = lab.client_command(program.as_os_str())?;
     command.args(words).stdout(Stdio::piped()).stderr(File::create(log)?);
     let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
@@ -353,7 +354,7 @@ fn beside(
 
 fn read_report<R: DeserializeOwned>(file: &Path) -> anyhow::Result<R> {
     let text = fs::read(file).with_context(|| format!("no report in {}", file.display()))?;
-    serde_json::from_slice(&text).context("the load generator's report is not understood")
+    serde_json::from_slice(&text).context("cannot parse the load generator's report")
 }
 
 fn read_events(out: ChildStdout) -> Receiver<Event> {

@@ -1,4 +1,4 @@
-//! `hovercraft-lab`: see `hovercraft-lab --help`.
+//! The `hovercraft-lab` program. `hovercraft-lab --help` describes its commands.
 #![forbid(unsafe_code)]
 
 mod plan;
@@ -90,7 +90,7 @@ fn dispatch(
         Command::Kill { node, signal } => kill(&View::of(&name)?, node, signal)?,
         Command::StartSwitch => {
             Lab::of(&name)?.start_switch(&beside_us(SWITCH)?)?;
-            println!("the switch runs again");
+            println!("restarted the switch");
         }
         Command::Restart { node, node_program } => {
             let mut lab = Lab::of(&name)?;
@@ -102,14 +102,14 @@ fn dispatch(
         Command::AddNode { id } => {
             let place = Lab::of(&name)?.add_node(id)?;
             eprintln!(
-                "node {} runs; the cluster takes it with `hovercraft-ctl members …`, and:",
+                "node {} is running. Pass these arguments to `hovercraft-ctl members add` or `members replace`:",
                 place.node
             );
             println!("{place}");
         }
         Command::RemoveNode { id } => {
             Lab::of(&name)?.remove_node(id)?;
-            println!("node {id} has ended, and cluster.ron lists it no more");
+            println!("stopped node {id} and removed it from cluster.ron");
         }
         Command::PowerCut { node } => act(&name, &Action::PowerCut { node })?,
         Command::Pause { node } => act(&name, &Action::Pause { node })?,
@@ -124,7 +124,7 @@ fn dispatch(
         }
         Command::Down => match cluster::down(&name)? {
             0 => println!("the lab {name} was not up"),
-            ended => println!("the lab {name} is down: {ended} processes ended"),
+            ended => println!("the lab {name} is down: stopped {ended} processes"),
         },
         Command::Exec { command } => return exec(&View::of(&name)?, &command),
         Command::Run(options) => return run(&name, &options, &nics),
@@ -201,19 +201,19 @@ fn run(name: &str, options: &cli::Run, nics: &Nics) -> anyhow::Result<ExitCode> 
         }),
         length: Duration::from_secs(seconds.unwrap_or(run::SECONDS).into()),
         scenario,
-        // In one process a node cannot be started again.
+        // `--wire inproc` cannot restart a node.
         restart: !options.no_restart && cluster.wire != Some(WireName::Inproc),
         keep: options.keep,
         json: options.json.clone(),
     };
     let holds = run::run_on(&plan, nics, &|| ffi::caught().is_some());
-    // As shells count it: 128 and the signal.
+    // The shell's convention: 128 plus the signal number.
     if let (Err(error), Some(signal)) = (&holds, ffi::caught()) {
         eprintln!("{error:#}");
         return Ok(ExitCode::from(u8::try_from(128 + signal).unwrap_or(u8::MAX)));
     }
     let holds = holds?;
-    // The transport's rate would be taken for that of Redis.
+    // The headline measures the synthetic service. Its throughput could be mistaken for that of Redis.
     let has_headline = options.headline && options.cluster.service != redis::SERVICE;
     if holds && has_headline && !options.keep && options.json.is_none() {
         println!("{}", headline(name, options)?);
@@ -221,7 +221,7 @@ fn run(name: &str, options: &cli::Run, nics: &Nics) -> anyhow::Result<ExitCode> 
     Ok(if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// How fast a cluster can be here: on loopback, by the kernel's UDP.
+/// Measures throughput and latency on this machine, with kernel UDP on loopback.
 fn headline(name: &str, options: &cli::Run) -> anyhow::Result<String> {
     let nodes = options.cluster.nodes.unwrap_or(run::NODES);
     let bench = cli::Bench {
@@ -254,12 +254,15 @@ fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     cluster.faults = cluster.faults.or(Some(options.seed));
     ensure!(
         ["kv", redis::SERVICE].contains(&cluster.service.as_str()),
-        "--service {}: a torment is of kv or redis",
+        "--service {}: the chaos test supports only kv and redis",
         cluster.service
     );
-    ensure!(cluster.mode != cli::ModeName::Unreplicated, "one server has nobody to take over");
+    ensure!(
+        cluster.mode != cli::ModeName::Unreplicated,
+        "--mode unreplicated: the chaos test needs a replicated cluster"
+    );
     let (spare, small_log) = (cluster::SPARE, Some(torment::LOG));
-    // With disks one fault in four is a power cut.
+    // With disks, about one fault in four is a power cut.
     let cuts = OF_DISKS.repeat(if cluster.durability == DurabilityName::Disk { 3 } else { 0 });
     let plan = torment::Plan {
         cluster: Plan { spare, small_log, ..plan(name, &cluster, true, true)? },
@@ -401,41 +404,42 @@ fn kill(view: &View, target: Target, signal: i32) -> anyhow::Result<()> {
     let (was_alive, name) = match target {
         Target::Switch => (view.switch()?.signal(signal)?, "the switch".to_owned()),
         Target::Aggregator => {
-            // The leader has gone on to another one since it was stopped.
+            // The leader has switched to another aggregator since this one was paused.
             let stopped = view.stopped_aggregator().filter(|_| signal == libc::SIGCONT);
             let (number, aggregator) = stopped.map_or_else(|| view.aggregator(), Ok)?;
             (aggregator.signal(signal)?, format!("aggregator {number}"))
         }
         Target::Leader => {
             let leader = view.agreed_leader().flatten();
-            let leader = leader
-                .context("the living nodes name no common leader; see `hovercraft-lab status`")?;
+            let leader = leader.context(
+                "the running nodes do not agree on a leader. See `hovercraft-lab status`",
+            )?;
             (view.kill(leader, signal)?, format!("node {leader}"))
         }
         other => {
             let nodes = other.nodes(view)?;
-            ensure!(nodes.len() == 1, "{} nodes are {other}; name one", nodes.len());
+            ensure!(nodes.len() == 1, "{} nodes match `{other}`. Give one node ID", nodes.len());
             (view.kill(nodes[0], signal)?, format!("node {}", nodes[0]))
         }
     };
-    ensure!(was_alive, "{name} is dead already");
+    ensure!(was_alive, "{name} is already dead");
     println!("sent signal {signal} to {name}");
     Ok(())
 }
 
 fn exec(view: &View, command: &[OsString]) -> anyhow::Result<ExitCode> {
     let (program, arguments) = command.split_first().context("no command")?;
-    // Our own programs are found without a path.
+    // HovercRaft's own programs are found without a path.
     let ours = program.to_str().map(beside_us).transpose()?.filter(|program| program.is_file());
     let program = ours.map_or_else(|| program.clone(), PathBuf::into_os_string);
     let mut command = view.client_command(&program, false)?;
-    // So that `cluster.ron` is the lab's.
+    // This makes `cluster.ron` refer to the lab's file.
     command.current_dir(&view.path).args(arguments);
     if Path::new(&program).ends_with(redis::DOOR) {
-        // `down` ends it: it would keep its port from the next lab's door.
+        // The mark lets `down` stop the Redis proxy. Otherwise it would keep the port that the next lab's proxy needs.
         command.env(MARK, &view.path);
     }
-    // In this process: signals and status are the program's own.
+    // Replace this process, so that the command receives signals and sets the exit status itself.
     let error = command.exec();
     Err(error).with_context(|| format!("cannot run {}", program.to_string_lossy()))
 }

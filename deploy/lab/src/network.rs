@@ -1,4 +1,4 @@
-//! A network of its own for a lab: namespaces inside one outer namespace, or loopback addresses.
+//! A lab's private network: namespaces inside one outer namespace, or loopback addresses.
 //!
 //! ```text
 //!   outer namespace:   bridge hc0, no addresses, floods multicast
@@ -8,20 +8,21 @@
 //!                      node 1    node 2    node 3       clients
 //! ```
 //!
-//! Where nodes are on DPDK their `eth0` has no address, so that the kernel answers nothing in their place; they are
-//! administered over a second bridge, `hc1`, and interfaces `adm0` with 10.72.0.0/24. Where they are on a switch that is a
-//! process (`hovercraft-switch`), that one stands in the outer namespace, with 10.72.0.253 on `hc1`; there is no `hc0`, nodes
-//! have no `eth0`, and the clients' ends at the switch. Where faults are wanted the switch stands in the place of `hc0` on every
-//! wire (`…AtSwitch`): the outer ends are its ports.
+//! The `eth0` of a DPDK node has no address, so that the kernel does not answer in the node's place. Admin traffic then
+//! uses a second bridge, `hc1`, with interfaces `adm0` in 10.72.0.0/24.
 //!
-//! There may be more hosts than nodes: a node that is added or moved later goes to a free one.
+//! The software switch (`hovercraft-switch`) runs in the outer namespace, with the admin address 10.72.0.253 on `hc1`.
+//! It replaces `hc0` on every wire with packet faults (`…AtSwitch`), and the outer veth ends become its ports. On vhost
+//! the nodes have no `eth0`, and only the clients' veth ends at the switch.
 //!
-//! One process, the *holder*, makes all namespaces and keeps them open; `/proc/HOLDER/fd/N` is the way into each. Nothing
-//! is mounted or named, so when the holder ends, and the processes inside have ended, the kernel takes everything away.
+//! There may be more hosts than nodes. A node that is added or moved later gets a free host.
+//!
+//! One process, the *holder*, creates all namespaces and keeps them open as `/proc/HOLDER/fd/N`. They are neither
+//! mounted nor named, so the kernel removes them when the holder and the processes inside have exited.
 //!
 //! Invariants:
-//! 1. Nothing of the host's network is touched: every command runs inside a namespace that the holder made.
-//! 2. The bridge does not snoop: where nobody queries, a snooping bridge floods first and stops after seconds.
+//! 1. The host's network is never changed. Every command runs inside a namespace that the holder created.
+//! 2. IGMP snooping is off. Without a querier, a snooping bridge stops forwarding multicast after a few seconds.
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ffi::OsStr;
@@ -45,62 +46,62 @@ mod words;
 pub(crate) use impair::{LinkEnd, LossPoint};
 pub use pci::Nics;
 
-/// Nodes have the host numbers 1 to 15; clients have this one.
+/// The clients' host number. Nodes have 1 to 15.
 const CLIENT_HOST: u8 = 254;
 
-/// The switch has this one, for administration, and as an aggregator.
+/// The switch's host number, for its admin and aggregator addresses.
 const SWITCH_HOST: u8 = 253;
 
-/// The outer namespace's ends of the data plane's interfaces have this name, and a number: 0 for the clients'.
+/// The name prefix of the outer veth ends of the data plane. The host number follows, with 0 for the clients.
 pub(crate) const UPLINK: &str = "v";
 
 /// UDP port of the data plane, and of the group.
 const DATA_PORT: u16 = 8_000;
 
-/// UDP port of the first aggregator; the others have the next ones.
+/// UDP port of the first aggregator. Further aggregators use the following ports.
 const AGGREGATOR_PORT: u16 = 8_400;
 
-/// UDP port for what is measured beside the data plane.
+/// UDP port of the benchmark's echo server.
 const BESIDE_PORT: u16 = 7_007;
 
 /// TCP port for administration.
 const ADMIN_PORT: u16 = 9_000;
 
-/// Subcommand of our own program that becomes the holder.
+/// The subcommand that runs the holder.
 pub const HOLD: &str = "hold-namespaces";
 
-/// What the nodes of a lab are connected by.
+/// How the nodes of a lab are connected.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Network {
-    /// A namespace each, on one bridge.
+    /// Kernel UDP in a namespace per node, on one bridge.
     Namespaces,
-    /// A namespace each, at a switch that is a process.
+    /// Kernel UDP in a namespace per node, on the software switch.
     #[serde(rename = "namespaces_at_switch")]
     NamespacesAtSwitch,
-    /// A namespace each, on one bridge, the nodes on AF_XDP.
+    /// AF_XDP in a namespace per node, on one bridge.
     Xdp,
-    /// The same, at a switch that is a process.
+    /// AF_XDP in a namespace per node, on the software switch.
     #[serde(rename = "xdp_at_switch")]
     XdpAtSwitch,
-    /// A namespace each, on one bridge, the nodes on DPDK.
+    /// DPDK in a namespace per node, on one bridge.
     #[serde(rename = "af_packet")]
     AfPacket,
-    /// The same, at a switch that is a process.
+    /// DPDK in a namespace per node, on the software switch.
     #[serde(rename = "af_packet_at_switch")]
     AfPacketAtSwitch,
-    /// A namespace each, at BMv2's `simple_switch`, which runs the program of `p4/`.
+    /// Kernel UDP in a namespace per node, on BMv2's `simple_switch` with the program of `p4/`.
     Bmv2,
-    /// A namespace each, the nodes on DPDK at a switch that is a process.
+    /// DPDK in a namespace per node, on vhost ports of the software switch.
     Vhost,
-    /// Nodes and client in one process on DPDK ([`crate::inproc`]), administered on loopback addresses `127.71.N.x`.
+    /// DPDK with nodes and client in one process ([`crate::inproc`]). Admin addresses are `127.71.N.x`.
     Inproc {
-        /// Which of the loopback networks.
+        /// The N of the addresses.
         number: u8,
     },
     /// Loopback addresses `127.71.N.x` of the host.
     Loopback {
-        /// Which of the loopback networks.
+        /// The N of the addresses.
         number: u8,
     },
 }
@@ -108,7 +109,7 @@ pub enum Network {
 /// The namespaces of a lab.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Namespaces {
-    /// Who keeps them.
+    /// The process that keeps them open.
     pub holder: Identity,
     /// The holder's descriptors: the outer one, the clients', then the nodes' by host number.
     descriptors: Vec<i32>,
@@ -124,7 +125,7 @@ impl Network {
         })
     }
 
-    /// Address over which the host with this number is administered.
+    /// The admin IP address of the host with this number.
     fn admin_host(self, host: u8) -> IpAddr {
         match self {
             Self::Inproc { number } => Self::Loopback { number }.host(host),
@@ -133,12 +134,12 @@ impl Network {
         }
     }
 
-    /// Whether nodes in namespaces are administered over a bridge of its own.
+    /// Whether admin traffic uses a separate bridge.
     fn is_apart(self) -> bool {
         self.has_namespaces() && !matches!(self, Self::Namespaces | Self::Xdp)
     }
 
-    /// Whether nodes are at a switch that is a process.
+    /// Whether a switch process connects the nodes.
     #[must_use]
     pub fn has_switch(self) -> bool {
         matches!(
@@ -169,44 +170,44 @@ impl Network {
         matches!(self, Self::Xdp | Self::XdpAtSwitch)
     }
 
-    /// Whether all nodes are one process.
+    /// Whether all nodes run in one process.
     #[must_use]
     pub fn is_one_process(self) -> bool {
         matches!(self, Self::Inproc { .. })
     }
 
-    /// Where a client sends from, where it is no matter of the kernel's.
+    /// The clients' IP address.
     #[must_use]
     pub fn client(self) -> IpAddr {
         self.host(CLIENT_HOST)
     }
 
-    /// Where the node on this host has its data plane.
+    /// The data plane address of the node on this host.
     #[must_use]
     pub fn data(self, host: u8) -> SocketAddr {
         SocketAddr::new(self.host(host), DATA_PORT)
     }
 
-    /// Where something else can be beside a node's data plane.
+    /// The address of the benchmark's echo server on a node's host.
     #[must_use]
     pub fn beside(self, node: u8) -> SocketAddr {
         SocketAddr::new(self.host(node), BESIDE_PORT)
     }
 
-    /// Where the node on this host is administered.
+    /// The admin address of the node on this host.
     #[must_use]
     pub fn admin(self, host: u8) -> SocketAddr {
         SocketAddr::new(self.admin_host(host), ADMIN_PORT)
     }
 
-    /// Where the switch is administered.
+    /// The admin address of the switch.
     #[must_use]
     pub fn switch_admin(self) -> SocketAddr {
         self.admin(SWITCH_HOST)
     }
 
-    /// Where so many aggregators are: the first at the switch itself, where nodes are on vhost; else beside the clients, on the
-    /// kernel's UDP.
+    /// The addresses of `count` aggregators. On vhost and BMv2 the first is the switch itself. All others use kernel
+    /// UDP on the clients' host.
     #[must_use]
     pub fn aggregators(self, count: u8) -> Vec<SocketAddr> {
         let at = |place: u8| {
@@ -217,18 +218,18 @@ impl Network {
         (0..count).map(at).collect()
     }
 
-    /// Whether the process that joins the nodes is the first aggregator, too.
+    /// Whether the switch is also the first aggregator.
     #[must_use]
     pub fn is_aggregated_at_switch(self) -> bool {
         matches!(self, Self::Bmv2 | Self::Vhost)
     }
 
-    /// Ethernet address of the host with this number, where a switch is told of it.
+    /// The MAC address of the host with this number, for the tables of a P4 switch.
     fn mac(host: u8) -> String {
         format!("02:71:00:00:00:{host:02x}")
     }
 
-    /// What a programmable switch has to know of hosts and clients; none where there is none. Its ports have the numbers of the outer ends.
+    /// The host table of a P4 switch, or `None` without one. Its ports have the numbers of the outer veth ends.
     #[must_use]
     pub fn fabric(self, hosts: u8) -> Option<FabricSettings> {
         let host = |(port, host): (u8, u8)| HostSettings {
@@ -241,7 +242,7 @@ impl Network {
             .then(|| FabricSettings { mac: Self::mac(SWITCH_HOST), hosts: all.map(host).collect() })
     }
 
-    /// The group's address; loopback networks share the host's, so each has its own.
+    /// The multicast group. Loopback labs share the host's network, so each has its own group.
     #[must_use]
     pub fn multicast(self) -> SocketAddr {
         let number = match self {
@@ -252,29 +253,29 @@ impl Network {
     }
 }
 
-/// Whether this machine lets us make namespaces.
+/// Checks that network namespaces can be created.
 ///
 /// # Errors
 ///
-/// The reason why not.
+/// The reason why they cannot.
 pub fn namespaces_possible() -> anyhow::Result<()> {
     ensure!(ffi::is_root(), "network namespaces need root");
     let made = std::thread::spawn(ffi::new_network).join();
     let made = made.unwrap_or_else(|_| Err(io::ErrorKind::Other.into()));
-    made.map(drop).context("this machine lets root make no network namespaces")?;
+    made.map(drop).context("cannot create a network namespace, even as root")?;
     let version = Command::new("ip").arg("-V").stdin(Stdio::null()).output();
     version.map(drop).context("the program `ip` is missing (Debian package iproute2)")
 }
 
-/// What the holder does: makes `count` namespaces, prints its descriptors of them in one line, and waits to be ended.
+/// Runs the holder: creates `count` namespaces, prints their descriptors on one line, and waits to be killed.
 ///
 /// # Errors
 ///
-/// When a namespace cannot be made or nobody reads the line.
+/// If a namespace cannot be created, or the line cannot be written.
 pub fn hold(count: usize) -> anyhow::Result<()> {
     use std::os::fd::AsRawFd as _;
     let made: io::Result<Vec<File>> = (0..count).map(|_| ffi::new_network()).collect();
-    let networks = made.context("cannot make a network namespace")?;
+    let networks = made.context("cannot create a network namespace")?;
     let line: Vec<String> =
         networks.iter().map(|network| network.as_raw_fd().to_string()).collect();
     let mut out = io::stdout();
@@ -286,14 +287,14 @@ pub fn hold(count: usize) -> anyhow::Result<()> {
 }
 
 impl Namespaces {
-    /// Starts the holder (`program`, with [`HOLD`]) and connects the namespaces of `hosts` hosts for nodes and of clients.
+    /// Starts the holder (`program`, with [`HOLD`]) and connects the namespaces of the clients and of `hosts` hosts.
     ///
-    /// `mark` is set in the holder's environment, and its complaints go to `log`; with `ends_with_us` it does not outlive
-    /// the calling thread.
+    /// `mark` is set in the holder's environment, and its standard error goes to `log`. With `ends_with_us` it dies
+    /// with the calling thread.
     ///
     /// # Errors
     ///
-    /// When the holder or `ip` fails; the holder has been ended then.
+    /// If the holder or `ip` fails. The holder is then killed.
     pub fn create(
         program: &Path,
         hosts: u8,
@@ -333,17 +334,17 @@ impl Namespaces {
         Ok(Self { holder: Identity::of(child.id())?, descriptors })
     }
 
-    /// Bridges and veth pairs, addresses and routes.
+    /// Creates the bridges, veth pairs, addresses and routes.
     fn connect(&self, count: u8, network: Network) -> anyhow::Result<()> {
         let hosts =
             || std::iter::once((0, CLIENT_HOST)).chain((1..=count).map(|host| (host, host)));
         let (apart, has_switch) = (network.is_apart(), network.has_switch());
-        // There nodes have no interface that the kernel knows.
+        // On vhost, nodes have no kernel interface.
         let is_vhost = network == Network::Vhost;
         let bridges = [("hc0", UPLINK, "eth0"), ("hc1", "a", "adm0")];
         let mut outer = String::new();
         for (bridge, ours, theirs) in &bridges[..1 + usize::from(apart)] {
-            // Of the data plane's network a switch that is a process has the ends.
+            // A switch process replaces the data plane's bridge.
             let switched = has_switch && *bridge == "hc0";
             if !switched {
                 let _ = writeln!(outer, "link add {bridge} type bridge mcast_snooping 0");
@@ -365,7 +366,7 @@ impl Namespaces {
             let _ = writeln!(outer, "link set lo up\naddr add {admin}/24 dev hc1");
         }
         self.ip(0, &outer)?;
-        // Where containers have loaded `br_netfilter`, every frame would pass the bridge's firewall, on its sender's account.
+        // Container runtimes load `br_netfilter`. Every frame would then pass the firewall, at its sender's CPU cost.
         let no_firewall =
             "f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -w $f ] || echo 0 >$f";
         self.run_in(0, Command::new("sh").args(["-c", no_firewall]), "")?;
@@ -376,7 +377,7 @@ impl Namespaces {
                 let _ = writeln!(inner, "addr add {admin}/24 dev adm0\nlink set adm0 up");
             }
             if network.is_dpdk() && host != CLIENT_HOST {
-                // Nothing but the node speaks there, IPv6 neither.
+                // Keep the kernel silent on this interface, including IPv6.
                 let up = if is_vhost { "" } else { "link set eth0 addrgenmode none up\n" };
                 inner.push_str(up);
             } else {
@@ -385,7 +386,8 @@ impl Namespaces {
             }
             self.ip(usize::from(place) + 1, &inner)?;
         }
-        // A switch between kernels passes frames on without the word that their checksums are yet to be made. Nodes on DPDK know it.
+        // The switch forwards frames without their checksum offload metadata, so senders must compute checksums. DPDK
+        // nodes handle such frames themselves.
         for (place, _) in hosts().filter(|_| apart && !network.is_dpdk()) {
             let mut ethtool = Command::new("ethtool");
             self.run_in(usize::from(place) + 1, ethtool.args(["-K", "eth0", "tx", "off"]), "")?;
@@ -393,7 +395,7 @@ impl Namespaces {
         Ok(())
     }
 
-    /// Runs `ip` with these commands in the namespace of this place.
+    /// Runs `ip` with these commands in the namespace with this index.
     fn ip(&self, place: usize, commands: &str) -> anyhow::Result<()> {
         self.run_in(place, Command::new("ip").args(["-batch", "-"]), commands)
     }
@@ -408,40 +410,43 @@ impl Namespaces {
         }
         let output = child.wait_with_output()?;
         if !output.status.success() {
-            bail!("{name} refused:\n{commands}{}", String::from_utf8_lossy(&output.stderr));
+            bail!("{name} failed:\n{commands}{}", String::from_utf8_lossy(&output.stderr));
         }
         Ok(())
     }
 
-    /// A handle to the namespace of a host for nodes.
+    /// Opens the namespace of a node's host.
     ///
     /// # Errors
     ///
-    /// When the holder has ended.
+    /// If the holder has exited.
     pub fn node(&self, host: u8) -> anyhow::Result<File> {
         self.open(usize::from(host) + 1)
     }
 
-    /// A handle to the outer namespace.
+    /// Opens the outer namespace.
     ///
     /// # Errors
     ///
-    /// When the holder has ended.
+    /// If the holder has exited.
     pub fn outer(&self) -> anyhow::Result<File> {
         self.open(0)
     }
 
-    /// A handle to the clients' namespace.
+    /// Opens the clients' namespace.
     ///
     /// # Errors
     ///
-    /// When the holder has ended.
+    /// If the holder has exited.
     pub fn clients(&self) -> anyhow::Result<File> {
         self.open(1)
     }
 
     fn open(&self, place: usize) -> anyhow::Result<File> {
-        ensure!(self.holder.is_alive(), "the lab's network is gone; take it down and up again");
+        ensure!(
+            self.holder.is_alive(),
+            "the lab's network is gone. Run `hovercraft-lab down` and `up` again"
+        );
         let path = self.path(place)?;
         File::open(&path).with_context(|| format!("cannot open the namespace {path}"))
     }

@@ -10,10 +10,10 @@ use hovercraft_lab::run;
 use hovercraft_lab::state::NODE_PROGRAM;
 use hovercraft_lab::wire::{self, Wire};
 
-/// What joins nodes with `--wire vhost`.
+/// The software switch's program.
 pub(crate) const SWITCH: &str = "hovercraft-switch";
 
-/// The program of this name beside our own.
+/// The path of a program in this program's directory.
 pub(crate) fn beside_us(name: &str) -> anyhow::Result<PathBuf> {
     Ok(std::env::current_exe()?.with_file_name(name))
 }
@@ -30,7 +30,7 @@ pub(crate) fn plan(
 ) -> anyhow::Result<Plan> {
     let nodes = options.nodes.unwrap_or(run::NODES);
     let node_program = match &options.node_program {
-        // For lives that another command starts from another folder.
+        // Another command may restart the node from a different working directory.
         Some(program) => std::path::absolute(program)?,
         None => beside_us(NODE_PROGRAM)?,
     };
@@ -69,12 +69,12 @@ pub(crate) fn plan(
     ensure!(
         !plan.in_kernel.contains(&hovercraft_lab::kernel::Part::Switch)
             || (plan.has_aggregator() && !network.is_aggregated_at_switch()),
-        "--in-kernel switch takes --mode hovercraft++ or --middlebox, and neither --wire vhost nor --switch bmv2"
+        "--in-kernel switch needs --mode hovercraft++ or --middlebox, and does not work with --wire vhost or --switch bmv2"
     );
     let polls = network.is_dpdk();
     let nodes = usize::from(nodes);
-    // On kernel UDP what a file without a word gets. A thread that polls a device wants a core; a core that several share is better given away
-    // by threads that have no other way to look at theirs.
+    // Kernel UDP keeps the configuration defaults. A thread that polls a device needs its own core. It cannot block, so
+    // it yields to the other threads that share the core.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let one = network.is_one_process() || polls && cores <= 2 * nodes;
     let (threads, idle) = match (polls, one) {

@@ -1,10 +1,9 @@
-//! Processes that outlive the command that started them: known by number and start time.
+//! Processes that can outlive the command that started them, identified by PID and start time.
 //!
 //! Invariants:
-//! 1. A signal goes only to a process whose start time is the one recorded: a number that was given away again is left
-//!    alone. The handle is opened before the check, so the number cannot change hands between check and signal.
-//! 2. A process that has ended and was not yet waited for counts as ended; not before the last of its threads has, for until
-//!    then its addresses are taken.
+//! 1. A signal is sent only to a process with the recorded start time, so a reused PID is never signalled. The pidfd is
+//!    opened before the check, so the PID cannot be reused between the check and the signal.
+//! 2. A zombie counts as exited, but only after its last thread has exited. Until then its sockets are still bound.
 
 use std::fs;
 use std::io;
@@ -17,28 +16,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::ffi;
 
-/// A process for good: the kernel gives no two processes of one boot the same pair.
+/// Identifies a process. The pair is unique within one boot.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Identity {
-    /// Its number.
+    /// The process ID.
     pub pid: u32,
-    /// When it started, in clock ticks since boot.
+    /// The start time in clock ticks since boot.
     pub start: u64,
 }
 
 impl Identity {
-    /// The process that has this number now.
+    /// Identifies the process that currently has this PID.
     ///
     /// # Errors
     ///
-    /// When there is none.
+    /// If there is no such process.
     pub fn of(pid: u32) -> io::Result<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let (_, start) = state_and_start(&stat).ok_or(io::ErrorKind::InvalidData)?;
         Ok(Self { pid, start })
     }
 
-    /// Whether it still runs.
+    /// Whether the process has not exited.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
@@ -50,7 +49,7 @@ impl Identity {
         })
     }
 
-    /// Threads that have not ended, and the first, which stays until the process is waited for.
+    /// Counts the running threads and the main thread, which stays listed until the process is reaped.
     fn threads(&self) -> usize {
         fs::read_dir(format!("/proc/{}/task", self.pid)).map_or(0, Iterator::count)
     }
@@ -63,7 +62,7 @@ impl Identity {
         Some(kib * 1_024)
     }
 
-    /// Whether it is stopped (`SIGSTOP`) and not ended.
+    /// Whether the process is paused (`SIGSTOP`).
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
@@ -71,11 +70,11 @@ impl Identity {
         found.is_some_and(|(state, start)| start == self.start && state == 'T')
     }
 
-    /// Sends a signal; false when the process has ended already.
+    /// Sends a signal. Returns false if the process has already exited.
     ///
     /// # Errors
     ///
-    /// When it may not be signalled by us.
+    /// If the caller lacks permission to signal the process.
     pub fn signal(&self, signal: i32) -> io::Result<bool> {
         let ended = |error: io::Error| {
             if error.raw_os_error() == Some(libc::ESRCH) { Ok(false) } else { Err(error) }
@@ -91,7 +90,7 @@ impl Identity {
     }
 }
 
-/// Waits until all have ended; those that have not after `patience`.
+/// Waits until all processes have exited. Returns those that are still running after `patience`.
 #[must_use]
 pub fn wait_for_end(processes: &[Identity], patience: Duration) -> Vec<Identity> {
     let deadline = Instant::now() + patience;
@@ -104,13 +103,15 @@ pub fn wait_for_end(processes: &[Identity], patience: Duration) -> Vec<Identity>
     }
 }
 
-/// Asks all to end, then makes them. Those that could not be ended are returned. Each gets two signals, of different kinds, since equal
-/// ones count once: a node ends at the first one only when the others can do without it, and here nobody stays.
+/// Terminates the processes, and kills those that remain after `patience`. Returns any that survive.
+///
+/// After one signal a node exits only when the cluster can do without it. Each process therefore gets two. They are
+/// different signals, because the kernel merges identical pending ones.
 #[must_use]
 pub fn end_all(processes: &[Identity], patience: Duration) -> Vec<Identity> {
     let each = |processes: &[Identity], signal| {
         for process in processes {
-            // Who may not be signalled is found alive below.
+            // A process that cannot be signalled is returned as a survivor.
             let _ = process.signal(signal);
         }
     };
@@ -123,11 +124,11 @@ pub fn end_all(processes: &[Identity], patience: Duration) -> Vec<Identity> {
     wait_for_end(&alive, Duration::from_secs(5))
 }
 
-/// Processes that were started with `variable=value` in their environment.
+/// Finds the processes that were started with `variable=value` in their environment.
 ///
 /// # Errors
 ///
-/// When there is no /proc.
+/// If /proc cannot be read.
 pub fn find_by_environment(variable: &str, value: &Path) -> io::Result<Vec<Identity>> {
     let mut wanted = format!("{variable}=").into_bytes();
     wanted.extend_from_slice(value.as_os_str().as_encoded_bytes());
@@ -136,7 +137,7 @@ pub fn find_by_environment(variable: &str, value: &Path) -> io::Result<Vec<Ident
         let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else {
             continue;
         };
-        // Processes come and go, and others' environments are not ours to read.
+        // The process may have exited, or may belong to another user.
         let Ok(environment) = fs::read(format!("/proc/{pid}/environ")) else { continue };
         if pid != std::process::id()
             && environment.split(|&byte| byte == 0).any(|pair| pair == wanted)
@@ -147,13 +148,13 @@ pub fn find_by_environment(variable: &str, value: &Path) -> io::Result<Vec<Ident
     Ok(found)
 }
 
-/// Name of this boot: process numbers and start times mean nothing in another.
+/// The boot ID. PIDs and start times are valid only within one boot.
 #[must_use]
 pub fn boot() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
-/// State and start time out of /proc/PID/stat; the name in parentheses may hold anything.
+/// Parses the state and start time from /proc/PID/stat. The name in parentheses may contain any character.
 fn state_and_start(stat: &str) -> Option<(char, u64)> {
     let after_name = stat.get(stat.rfind(')')? + 1..)?;
     let mut fields = after_name.split_ascii_whitespace();
@@ -219,7 +220,7 @@ mod tests {
     #[test]
     fn processes_are_found_by_what_they_were_started_with() {
         let (mut child, identity) = sleeper();
-        // A process that is just beginning its program has no environment for a moment.
+        // A process has no environment for a moment during exec.
         let deadline = Instant::now() + Duration::from_secs(5);
         let found = || find_by_environment("HC_TEST_MARK", Path::new("/x y")).unwrap();
         while !found().contains(&identity) {

@@ -1,4 +1,4 @@
-//! Clusters with the service `redis`: doors, a load of Redis clients, and the check of what those saw.
+//! Support for the `redis` service: Redis proxies, a load of Redis clients, and a check of their history.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -15,29 +15,29 @@ use crate::process::Identity;
 pub(crate) mod check;
 pub mod load;
 
-/// What `service` says.
+/// The service's name in cluster.ron.
 pub const SERVICE: &str = "redis";
 
-/// The door's program.
+/// The Redis proxy's program.
 pub const DOOR: &str = "hovercraft-redis";
 
-/// No fault of a lab lasts so long.
+/// The clients' timeout. It is longer than any injected fault.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A door on a free port of loopback; ends when it is dropped.
+/// A Redis proxy on a free loopback port. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Door {
     child: Child,
-    /// Where it listens.
+    /// The listening address.
     pub address: SocketAddr,
 }
 
 impl Door {
-    /// Starts one before the cluster of this file.
+    /// Starts a proxy for the cluster in `config`.
     ///
     /// # Errors
     ///
-    /// It does not come to listen.
+    /// If the proxy does not start listening.
     pub fn start(program: &Path, config: &Path) -> anyhow::Result<Self> {
         let mut command = Command::new(program);
         command
@@ -51,7 +51,7 @@ impl Door {
             .arg(config);
         ffi::prepare(command.stdout(Stdio::null()).stderr(Stdio::piped()), None, true);
         let child = command.spawn().with_context(|| {
-            format!("cannot start {}; build it with `cargo build --release`", program.display())
+            format!("cannot start {}. Build it with `cargo build --release`", program.display())
         })?;
         let (mut door, mut line) = (Self { child, address: ([0; 4], 0).into() }, String::new());
         BufReader::new(door.child.stderr.as_mut().context("no output")?).read_line(&mut line)?;
@@ -75,11 +75,11 @@ impl Drop for Door {
     }
 }
 
-/// The `redis-server` of a node: its youngest, for one that a snapshot has replaced may not have ended yet.
+/// The newest `redis-server` of a node. An older one that a snapshot replaced may not have exited yet.
 ///
 /// # Errors
 ///
-/// It has none.
+/// If the node has no server.
 pub fn server_of(node: Identity) -> anyhow::Result<Identity> {
     let is_child = |pid: &u32| {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
@@ -92,7 +92,7 @@ pub fn server_of(node: Identity) -> anyhow::Result<Identity> {
     servers.max_by_key(|server| server.start).context("a node has no server")
 }
 
-/// A client that waits for its replies.
+/// A blocking Redis client.
 #[derive(Debug)]
 pub struct Client {
     pub(crate) socket: TcpStream,
@@ -100,14 +100,14 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects.
+    /// Connects to a server or proxy.
     ///
     /// # Errors
     ///
-    /// Nobody is there.
+    /// If the connection fails.
     pub fn to(address: SocketAddr) -> anyhow::Result<Self> {
         let socket =
-            TcpStream::connect(address).with_context(|| format!("nobody is at {address}"))?;
+            TcpStream::connect(address).with_context(|| format!("cannot connect to {address}"))?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         Ok(Self { socket, came: Vec::new() })
@@ -117,38 +117,38 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The connection is broken.
+    /// If the connection is broken.
     pub fn send(&mut self, words: &[&str]) -> anyhow::Result<()> {
         let mut bytes = Vec::new();
         resp::put_strings(&mut bytes, words);
         Ok(self.socket.write_all(&bytes)?)
     }
 
-    /// The next reply, and its bytes.
+    /// Reads the next reply. Returns it parsed and as bytes.
     ///
     /// # Errors
     ///
-    /// The connection is broken, or the reply is an error.
+    /// If the connection is broken, or the reply is an error.
     pub fn reply(&mut self) -> anyhow::Result<(Value, Vec<u8>)> {
         loop {
             let mut rest = &self.came[..];
             if let Some(value) = Value::take(&mut rest) {
                 ensure!(
                     !value.is_error(),
-                    "a client was told: {}",
+                    "a client received an error: {}",
                     String::from_utf8_lossy(value.bytes())
                 );
                 let len = self.came.len() - rest.len();
                 return Ok((value, self.came.drain(..len).collect()));
             }
             let mut buffer = [0; 16 << 10];
-            let len = self.socket.read(&mut buffer).context("a client gets no reply")?;
+            let len = self.socket.read(&mut buffer).context("a client received no reply")?;
             ensure!(len > 0, "a client's connection was closed");
             self.came.extend_from_slice(&buffer[..len]);
         }
     }
 
-    /// Both.
+    /// Sends a command and reads its reply.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! What a run comes to: a table for people, JSON for programs.
+//! The result of a run, as a table and as JSON.
 
 use std::fmt::Write as _;
 
@@ -9,54 +9,53 @@ use crate::faults::Way;
 pub use crate::load::Phase;
 use crate::load::{self, Tick};
 
-/// The result of a run. The fields are public and stay as they are: programs read them.
+/// The result of a run. The field names are released JSON keys.
 #[derive(Clone, Debug, Serialize)]
 pub struct Outcome {
-    /// What packets went over: `af_packet`, `vhost` or `pci` (nodes on DPDK), `inproc` (DPDK, all in one process), `udp` (kernel, a
-    /// namespace for each node) or `loopback`.
+    /// The wire: `af_packet`, `vhost`, `pci` or `inproc` (DPDK), `xdp`, `udp` (kernel UDP in namespaces) or `loopback`.
     pub wire: &'static str,
-    /// In order of time.
+    /// The phases in chronological order.
     pub phases: Vec<Phase>,
-    /// The longest gap between acknowledged writes; none where no leader was killed.
+    /// The longest gap between acknowledged writes, or `None` if no fault was injected.
     pub failover_ms: Option<f64>,
-    /// From the start of a node's next life until it was a voter again and had applied what the leader had committed when it
-    /// started; the longest of several. None where no node was started again, or one did not catch up.
+    /// The longest time from a node's restart until it was a voter and had applied all entries that were committed at
+    /// the restart. `None` if no node was restarted, or one did not catch up.
     pub catchup_ms: Option<f64>,
-    /// Why there is none.
+    /// The reason why `catchup_ms` is `None`.
     pub catchup_none_because: Option<String>,
     /// Requests scheduled.
     pub operations: u64,
-    /// Operations whose outcome or place could not be established.
+    /// Operations whose outcome or position in the log could not be determined.
     pub undecided: u64,
     /// Acknowledged writes that no node has executed.
     pub acknowledged_lost: u64,
     /// Writes executed a second time.
     pub executed_twice: u64,
-    /// Whether the history is one that a single server could have given: true, false or `"undecided"`.
+    /// Whether the history is linearizable: true, false or `"undecided"`.
     pub linearizable: Truth,
-    /// What was done to the cluster.
+    /// The steps that were taken.
     pub steps: Vec<Taken>,
-    /// Links between nodes and clients on which packets were dropped or delayed, as the wire counted them.
+    /// The switch's counters for each direction of a link on which it dropped or delayed packets.
     pub ways: Vec<Way>,
 }
 
 /// A step that was taken.
 #[derive(Clone, Debug, Serialize)]
 pub struct Taken {
-    /// Seconds since the begin of the load.
+    /// Seconds since the start of the load.
     pub at: f64,
-    /// What was done, to whom.
+    /// A description of the step.
     pub what: String,
 }
 
-/// Why most runs have no time to catch up.
+/// The usual value of `catchup_none_because`.
 const NOT_AGAIN: &str = "no node was started again";
 
 const HEADINGS: [&str; 8] =
     ["phase", "offered/s", "achieved/s", "p50", "p99", "p99.9", "NACKs", "retries"];
 
 impl Outcome {
-    /// What load and check say, together. `disturbed`: whether a leader was killed, or worse.
+    /// Combines the load's report and the verdict. `disturbed` is whether any fault was injected.
     #[must_use]
     pub fn new(wire: &'static str, load: load::Report, verdict: &Verdict, disturbed: bool) -> Self {
         Self {
@@ -75,13 +74,13 @@ impl Outcome {
         }
     }
 
-    /// Whether nothing was found that must not be.
+    /// Whether all checks passed.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.linearizable != Truth::False && self.acknowledged_lost == 0 && self.executed_twice == 0
     }
 
-    /// The table, a line per phase.
+    /// Formats a table with one row per phase.
     #[must_use]
     pub fn table(&self) -> String {
         let headings = HEADINGS.map(str::to_owned);
@@ -103,7 +102,7 @@ impl Outcome {
         text
     }
 
-    /// Fail-over and verdict.
+    /// Formats the fail-over time, the catch-up time and the verdict.
     #[must_use]
     pub fn sentences(&self, verdict: &Verdict) -> String {
         let failover = self.failover_ms.map_or_else(String::new, |ms| {
@@ -111,7 +110,7 @@ impl Outcome {
         });
         let catchup = match (self.catchup_ms, &self.catchup_none_because) {
             (Some(ms), _) => {
-                format!("catch-up: {ms:.0} ms from the start of the killed node's next life\n")
+                format!("catch-up: {ms:.0} ms from the restart of the killed node\n")
             }
             (None, Some(why)) if why != NOT_AGAIN => format!("catch-up: none, {why}\n"),
             _ => String::new(),
@@ -135,11 +134,11 @@ impl Phase {
     }
 }
 
-/// The live line.
+/// Formats the live progress line.
 #[must_use]
 pub fn live(tick: &Tick, total: f64) -> String {
     format!(
-        "{:5.1} of {total:.0} s  {:<13}  {:>6.0}/s sent  {:>6.0}/s answered  p50 {:>8}  p99 {:>8}  {} open  {} NACKs  {} retries",
+        "{:5.1} of {total:.0} s  {:<13}  {:>6.0}/s sent  {:>6.0}/s answered  p50 {:>8}  p99 {:>8}  {} in flight  {} NACKs  {} retries",
         tick.seconds,
         tick.phase,
         tick.sent_rps,
@@ -152,7 +151,7 @@ pub fn live(tick: &Tick, total: f64) -> String {
     )
 }
 
-/// Microseconds in a unit that suits them.
+/// Formats microseconds in a suitable unit.
 fn time(us: Option<f64>) -> String {
     match us {
         None => "-".to_owned(),

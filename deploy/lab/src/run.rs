@@ -1,4 +1,4 @@
-//! A cluster under load whose leader is killed in the middle, which is what the quickstart shows, or to which a scenario is played.
+//! `hovercraft-lab run`: applies load to a cluster and kills its leader, as in the quickstart, or plays a scenario.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,25 +22,25 @@ use crate::report::{Outcome, Taken, live};
 use crate::scenario::{Scenario, Step};
 use crate::slowdown::{self, stretched};
 
-/// How long a fresh cluster may take to find its leader.
+/// How long a new cluster may take to elect a leader.
 pub const ELECTION: Duration = Duration::from_secs(20);
 
-/// Nodes of a cluster, if nothing else is asked for.
+/// The default number of nodes.
 pub const NODES: u8 = 3;
 
-/// Requests per second, if nothing else is asked for.
+/// The default load in requests/s.
 pub const RATE: u32 = 2_000;
 
-/// The same through BMv2, which passes some thousand packets a second.
+/// The default load with BMv2, which forwards only a few thousand packets per second.
 pub const RATE_OF_BMV2: u32 = 300;
 
-/// Length of a load, if nothing else is asked for.
+/// The default duration of the load.
 pub const SECONDS: u32 = 20;
 
-/// How long a node may take to catch up that was started again.
+/// How long a restarted node may take to catch up.
 const CATCH_UP: Duration = Duration::from_secs(120);
 
-/// How long a step waits for a leader that it names.
+/// How long a step that refers to the leader waits for an election.
 const LEADERLESS: Duration = Duration::from_secs(5);
 
 /// What to run.
@@ -52,43 +52,43 @@ pub struct Plan {
     pub load_program: PathBuf,
     /// Requests per second.
     pub rate: u32,
-    /// Length of the load.
+    /// The duration of the load.
     pub length: Duration,
-    /// What is done to it; its leader is killed if `None`.
+    /// The faults to inject. With `None`, the leader is killed.
     pub scenario: Option<Scenario>,
-    /// Start the killed leader again.
+    /// Whether to restart the killed leader.
     pub restart: bool,
-    /// Leave the cluster running.
+    /// Whether to leave the cluster running.
     pub keep: bool,
-    /// Where to write the result as JSON, too.
+    /// A file for the result as JSON.
     pub json: Option<PathBuf>,
 }
 
-/// What is said while a run goes on: the live line on standard error, the rest on standard output.
+/// The live progress line on standard error. All other output goes to standard output.
 #[derive(Debug)]
 struct Screen {
-    /// Whether the live line is written over itself.
+    /// Whether the line is overwritten in place.
     terminal: bool,
-    /// Characters of the live line that stands there.
+    /// The length of the line currently shown.
     line: usize,
 }
 
-/// What was done so far.
+/// The steps taken so far.
 #[derive(Default)]
 struct Course {
     taken: Vec<Taken>,
-    /// Nodes that we killed, and did not start again.
+    /// Nodes that were killed and not restarted.
     killed: BTreeSet<u8>,
     watches: Vec<Watch>,
 }
 
 impl Plan {
-    /// Whether all nodes end in the middle, and not the leader alone.
+    /// Whether the run cuts the power of all nodes instead of killing the leader.
     fn cuts_power(&self) -> bool {
         self.cluster.disks != Disks::None && self.restart
     }
 
-    /// What is done, and when; nothing to a cluster that cannot lose a node.
+    /// The timed steps. By default, a cluster that cannot tolerate the loss of a node gets none.
     fn steps(&self) -> Vec<Step> {
         if let Some(scenario) = &self.scenario {
             return scenario.steps.clone();
@@ -108,7 +108,7 @@ impl Plan {
         core::iter::once(kill).chain(self.restart.then_some(again)).collect()
     }
 
-    /// Two fifths before, one fifth of which the kill is the beginning, two fifths after.
+    /// The phases of the report. By default the fault begins the third of five equal parts.
     fn phases(&self) -> Vec<(String, Duration)> {
         if let Some(scenario) = &self.scenario {
             return scenario.phases(self.length);
@@ -127,20 +127,20 @@ impl Plan {
     fn workload(&self) -> anyhow::Result<String> {
         Ok(match self.cluster.service.as_str() {
             same @ ("kv" | "redis") => same.to_owned(),
-            // 10 us of service time, as the paper's first measurements; half of them reads.
+            // 10 us of service time, as in the paper's first measurements. Half of the requests are reads.
             "synthetic" => "stssr_10_64_64_0.5".to_owned(),
             other => bail!(
-                "--service {other}: no load is known for it; choose kv, synthetic or redis, or drive it by hand after `hovercraft-lab up`"
+                "--service {other}: the lab has no workload for it. Choose kv, synthetic or redis, or send your own load after `hovercraft-lab up`"
             ),
         })
     }
 }
 
-/// Runs it; whether nothing was found that must not be.
+/// Performs the run, and returns whether all checks passed.
 ///
 /// # Errors
 ///
-/// When anything fails that is not the cluster's answer to load and kill; everything started has ended then.
+/// If the run itself fails, as opposed to a check. All its processes are then stopped.
 pub fn run(plan: &Plan, interrupted: &dyn Fn() -> bool) -> anyhow::Result<bool> {
     run_on(plan, &Nics::default(), interrupted)
 }
@@ -167,7 +167,7 @@ pub fn run_on(plan: &Plan, nics: &Nics, interrupted: &dyn Fn() -> bool) -> anyho
     let result = drive(plan, &load, &mut lab, &mut screen, interrupted);
     screen.clear();
     if interrupted() {
-        // Not even logs: nobody asked for them.
+        // An interrupted run leaves no logs either.
         lab.down()?;
         bail!("interrupted; everything was taken down");
     }
@@ -188,7 +188,7 @@ pub fn run_on(plan: &Plan, nics: &Nics, interrupted: &dyn Fn() -> bool) -> anyho
     Ok(outcome.holds())
 }
 
-/// Arguments that make `lancet` wait longer on a slow machine. It gives a request up well before its session expires.
+/// Arguments that make `lancet` wait longer on a slow machine. A request times out well before its session expires.
 fn slow_client() -> Vec<String> {
     if slowdown::factor() == 1 {
         return Vec::new();
@@ -214,13 +214,13 @@ fn drive(
         lab.view.state.wire().1
     );
     match leader {
-        Some(leader) => println!("node {leader} leads"),
+        Some(leader) => println!("node {leader} is the leader"),
         None => println!("one server without replication: there is no leader to kill"),
     }
     if let Some(scenario) = &plan.scenario {
         println!("{}", scenario.about);
     }
-    println!("{} requests per second for {:?}", plan.rate, plan.length);
+    println!("{} requests/s for {:?}", plan.rate, plan.length);
     let mut auditor = Auditor::new(&group.service)?;
     let mut running = Load::start(lab, load)?;
     let total = load.duration().as_secs_f64();
@@ -255,7 +255,7 @@ fn drive(
     let sentences = match (outcome.failover_ms, outcome.catchup_ms) {
         (Some(gap), Some(back)) if plan.cuts_power() && plan.scenario.is_none() => format!(
             "power cut: {gap:.0} ms, the longest gap between acknowledged writes\n\
-             catch-up: {back:.0} ms from their start until all nodes had a leader, and all that it had committed\n{verdict}"
+             catch-up: {back:.0} ms from the restart until all nodes had a leader and had applied its committed entries\n{verdict}"
         ),
         _ => outcome.sentences(&verdict),
     };
@@ -267,7 +267,7 @@ fn drive(
 }
 
 impl Course {
-    /// Takes a step; what was done, for people.
+    /// Performs a step and returns a description.
     fn take(
         &mut self,
         lab: &mut Lab,
@@ -275,7 +275,7 @@ impl Course {
         step: &Step,
         interrupted: &dyn Fn() -> bool,
     ) -> anyhow::Result<String> {
-        // An election may be under way.
+        // An election may be in progress.
         let deadline = Instant::now() + stretched(LEADERLESS);
         while step.action.names_a_role()
             && lab.view.latest_leader().is_none()
@@ -301,7 +301,7 @@ impl Course {
         }
         let how = match step.action {
             Action::Kill { .. } if lab.view.state.network.is_one_process() => {
-                ": it is no longer stepped, its memory is dropped"
+                ": it is no longer stepped, and its memory is dropped"
             }
             Action::Kill { .. } => " with SIGKILL",
             _ => "",
@@ -313,7 +313,7 @@ impl Course {
         Ok(said)
     }
 
-    /// Heals everything, when the load has ended. Nobody but those killed may have ended.
+    /// Removes all faults after the load, and checks that no process exited unexpectedly.
     fn end(&mut self, lab: &Lab) -> anyhow::Result<()> {
         let view = &lab.view;
         if !view.paused().is_empty() {
@@ -327,12 +327,12 @@ impl Course {
             view.dead().into_iter().filter(|node| !self.killed.contains(node)).collect();
         if !dead.is_empty() {
             let logs: String = dead.iter().map(|&node| view.tail_of_log(node)).collect();
-            bail!("nodes {dead:?} have ended, and nobody killed them:\n{logs}");
+            bail!("nodes {dead:?} exited unexpectedly:\n{logs}");
         }
         Ok(())
     }
 
-    /// The longest time that a node took that was started again.
+    /// The longest catch-up time of a restarted node.
     fn catchups(&mut self) -> Option<anyhow::Result<Duration>> {
         let ended = self.watches.drain(..).map(Watch::end);
         let times: anyhow::Result<Vec<Duration>> = ended.collect();
@@ -343,7 +343,7 @@ impl Course {
 impl Screen {
     fn show(&mut self, line: &str) {
         let mut out = std::io::stderr();
-        // Nobody may be looking, which is no reason to stop.
+        // A closed standard error does not stop the run.
         let _ = if self.terminal {
             write!(out, "\r{line:<width$}", width = self.line)
         } else {

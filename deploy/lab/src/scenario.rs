@@ -1,15 +1,16 @@
-//! Scenarios: files that say what is done to a cluster under load, and when. `hovercraft-lab run FILE` plays one, then heals
-//! everything, and checks the history as after any run.
+//! Scenarios: files that list timed faults for a cluster under load.
+//!
+//! `hovercraft-lab run FILE` plays a scenario, removes all faults, and checks the history as after any run.
 //!
 //! ```text
-//! // A file in RON (Rusty Object Notation); all but `steps` may be left out.
+//! // A RON file (Rusty Object Notation). Only `steps` is required.
 //! (
 //!     about: "The leader cannot reach one follower, which reaches it",
-//!     nodes: 3,            // of the cluster; --nodes wins
-//!     rate: 500,           // requests per second; --rate wins
-//!     seconds: 8,          // length of the load; --seconds wins
-//!     phases: [(name: "calm", until: "1s")],  // parts of the report; else before, during and behind the steps
-//!     steps: [             // in order of time
+//!     nodes: 3,            // --nodes overrides this
+//!     rate: 500,           // requests per second, --rate overrides this
+//!     seconds: 8,          // duration of the load, --seconds overrides this
+//!     phases: [(name: "calm", until: "1s")],  // rows of the report, by default before, during and after the steps
+//!     steps: [             // in chronological order
 //!         (at: "2s", do: partition(links: ["leader>follower"])),
 //!         (at: "4s", do: heal()),
 //!         (at: "5s", do: kill(node: "leader")),
@@ -18,22 +19,25 @@
 //! )
 //! ```
 //!
-//! | step | does |
+//! | step | effect |
 //! |---|---|
-//! | `kill(node: N)` | `kill -9` |
-//! | `restart(node: N)` | a new life, which remembers nothing; without `node` of all that are dead |
-//! | `pause(node: N)`, `resume(node: N)` | SIGSTOP, SIGCONT; `resume()` for all that are stopped |
-//! | `transfer()` | the leader hands over |
-//! | `partition(links: […], multicast: true)` | no packets on these links; with `multicast` none to groups |
-//! | `loss(per_mille: P, links: […])` | so many of a thousand packets are lost |
-//! | `delay(ms: M, jitter_ms: J, links: […])` | packets come later by M and up to J more |
-//! | `heal(links: […])` | cuts, loss and delay are taken away |
+//! | `kill(node: N)` | sends SIGKILL |
+//! | `power_cut(node: N)` | kills nodes and discards their unsynced writes (default: all nodes) |
+//! | `restart(node: N)` | restarts nodes, which keep only the data on their disks (default: all dead nodes) |
+//! | `pause(node: N)`, `resume(node: N)` | sends SIGSTOP or SIGCONT (`resume()`: to all paused nodes) |
+//! | `transfer()` | transfers leadership |
+//! | `partition(links: […], multicast: true)` | drops all packets on these links, or only multicast packets |
+//! | `loss(per_mille: P, links: […])` | drops P packets per thousand |
+//! | `delay(ms: M, jitter_ms: J, links: […])` | delays packets by M ms plus a random time of up to J ms |
+//! | `heal(links: […])` | removes partitions, loss and delay |
 //!
-//! A node N is `"1"`, `"leader"`, `"follower"` (the first that lives and does not lead), `"paused"`, `"dead"` or `"switch"`; who
-//! that is, is looked up when the step is taken. A link is `"A-B"`, or one way `"A>B"`, or `"A"` for all links of A; A and B are
-//! nodes or sets of them: `"1,2-3"`, `followers`, `nodes`, `clients`, `all`. Without `links` a step is for all of them.
+//! A node N is `"1"`, `"leader"`, `"follower"` (the first running node that is not the leader), `"paused"`, `"dead"`,
+//! `"all"` or `"switch"`. It is resolved when the step runs.
 //!
-//! Steps on links need packets that go through a switch: such a run has `--faults` by itself, and needs root, and `--wire udp`,
+//! A link is `"A-B"` (both directions), `"A>B"` (one direction) or `"A"` (all links of A). A and B are nodes or sets of
+//! nodes: `"1,2-3"`, `followers`, `nodes`, `clients`, `all`. A step without `links` applies to all links.
+//!
+//! Steps on links need the software switch, so they imply `--faults`. That needs root and `--wire udp`, `xdp`,
 //! `af_packet` or `vhost`.
 
 use std::path::Path;
@@ -45,69 +49,69 @@ use serde::Deserialize;
 
 use crate::action::Action;
 
-/// What is done to a cluster under load.
+/// Timed faults for a cluster under load.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// One line for people.
+    /// A one-line description.
     #[serde(default)]
     pub about: String,
-    /// Nodes of the cluster.
+    /// The number of nodes.
     #[serde(default)]
     pub nodes: Option<u8>,
     /// Requests per second.
     #[serde(default)]
     pub rate: Option<u32>,
-    /// Length of the load.
+    /// The duration of the load.
     #[serde(default)]
     pub seconds: Option<u32>,
-    /// Parts of the load's report, in order; what is behind them is called `after`.
+    /// The phases of the report in chronological order. The remaining time is the phase `after`.
     #[serde(default)]
     pub phases: Vec<Part>,
-    /// In order of time.
+    /// The steps in chronological order.
     pub steps: Vec<Step>,
 }
 
-/// A part of the load's report.
+/// A phase of the report.
 #[derive(Clone, Debug, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct Part {
-    /// What it is called.
+    /// The phase's name.
     pub name: String,
-    /// Its end, since the begin of the load.
+    /// Its end, measured from the start of the load.
     #[serde(deserialize_with = "time")]
     pub until: Duration,
 }
 
-/// Something that is done at some time.
+/// An action at a given time.
 #[derive(Clone, Debug, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct Step {
-    /// Since the begin of the load.
+    /// The time since the start of the load.
     #[serde(deserialize_with = "time")]
     pub at: Duration,
-    /// The fault, or what mends it.
+    /// The fault, or its repair.
     #[serde(rename = "do")]
     pub action: Action,
 }
 
 impl Scenario {
-    /// Reads a file.
+    /// Reads a scenario file.
     ///
     /// # Errors
     ///
-    /// When it cannot be read, or is none: where and why.
+    /// If the file cannot be read or is invalid. The error gives the position and the reason.
     pub fn load(file: &Path) -> anyhow::Result<Self> {
         let text = text::read(file);
         let text = text.with_context(|| format!("cannot read the scenario {}", file.display()))?;
         Self::parse(&text).with_context(|| format!("the scenario {}", file.display()))
     }
 
-    /// Reads the text of one.
+    /// Parses a scenario.
     ///
     /// # Errors
     ///
-    /// When it is none: where and why.
+    /// If the text is invalid. The error gives the position and the reason.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         let scenario: Self = ron::Options::default()
             .with_default_extension(ron::extensions::Extensions::IMPLICIT_SOME)
@@ -119,22 +123,22 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// That the load goes on behind the last step.
+    /// Checks that the load outlasts the last step and phase.
     ///
     /// # Errors
     ///
-    /// When it does not.
+    /// If it does not.
     pub fn check_length(&self, length: Duration) -> anyhow::Result<()> {
         let last = self.steps.last().map_or(Duration::ZERO, |step| step.at);
         let last = self.phases.last().map_or(last, |phase| phase.until.max(last));
         ensure!(
             last < length,
-            "the last step or phase ends at {last:?}, the load after {length:?}"
+            "the last step or phase ends at {last:?}, but the load lasts only {length:?}"
         );
         Ok(())
     }
 
-    /// Whether something is done to packets.
+    /// Whether any step injects packet faults.
     #[must_use]
     pub fn needs_faults(&self) -> bool {
         self.steps.iter().any(|step| {
@@ -149,7 +153,7 @@ impl Scenario {
         })
     }
 
-    /// How the load's report is divided: before the first step, up to the last, and behind it.
+    /// The phases of the report. The default is before, during and after the steps.
     #[must_use]
     pub fn phases(&self, length: Duration) -> Vec<(String, Duration)> {
         if !self.phases.is_empty() {
@@ -174,10 +178,11 @@ impl Scenario {
     }
 }
 
-/// A time as in `"2s"`, `"1.5s"` or `"300ms"`.
+/// Parses a duration such as `"2s"`, `"1.5s"` or `"300ms"`.
 fn time<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     let text = String::deserialize(deserializer)?;
-    let wrong = |_| serde::de::Error::custom(format!("{text:?} is no time such as 2s or 300ms"));
+    let wrong =
+        |_| serde::de::Error::custom(format!("{text:?} is not a duration such as 2s or 300ms"));
     text.parse().map(|span: Span| span.0).map_err(wrong)
 }
 
@@ -213,7 +218,7 @@ mod tests {
 
     #[test]
     fn what_is_no_step_says_why() {
-        assert!(parse(r#"(at: "2", do: heal())"#).unwrap_err().contains("is no time"));
+        assert!(parse(r#"(at: "2", do: heal())"#).unwrap_err().contains("is not a duration"));
         assert!(parse(r#"(at: "1s", do: kil(node: "1"))"#).unwrap_err().contains("kil"));
         assert!(parse(r#"(at: "1s", do: kill(node: "boss"))"#).unwrap_err().contains("leader"));
         assert!(parse(r#"(at: "1s", do: kill())"#).unwrap_err().contains("node"));

@@ -1,4 +1,4 @@
-//! What a lab leaves on disk, so that another command, or one after a crash, can find it and take it away.
+//! The files through which other commands find a lab, and clean it up after a crash.
 //!
 //! ```text
 //! $XDG_RUNTIME_DIR/hovercraft-lab/NAME/    or /tmp/hovercraft-lab-UID/NAME/
@@ -9,10 +9,10 @@
 //!
 //! Invariants:
 //! 1. Only the holder of the lock changes anything.
-//! 2. Every process of a lab has [`MARK`] with the lab's directory in its environment, so that even one that was started
-//!    and not recorded, because we were killed in between, is found.
-//! 3. The directory is its owner's alone: it has the key.
-//! 4. What stays behind holds no descriptor of the command that started it, or of that one's caller ([`detach`]).
+//! 2. Every process of a lab has [`MARK`] in its environment, set to the lab's directory. Cleanup therefore finds a
+//!    process even if the command was killed before it could record it.
+//! 3. Only the owner can access the directory, because it contains the cluster key.
+//! 4. Processes that stay running hold no descriptor of the command that started them, or of its caller ([`detach`]).
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
@@ -32,56 +32,56 @@ use crate::ffi;
 use crate::network::{Namespaces, Network, Nics};
 use crate::process::{self, Identity};
 
-/// Environment variable of every process of a lab: the lab's directory.
+/// The environment variable that marks every process of a lab with the lab's directory.
 pub const MARK: &str = "HOVERCRAFT_LAB";
 
-/// The program that comes with HovercRaft.
+/// The node program that ships with HovercRaft.
 pub const NODE_PROGRAM: &str = "hovercraft-node";
 
-/// How long a command waits for another one to be done with the lab.
+/// How long a command waits for the lab's lock.
 const LOCK_PATIENCE: Duration = Duration::from_millis(500);
 
-/// What is running.
+/// The contents of state.json.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct State {
-    /// In which boot: process numbers mean nothing in another.
+    /// The boot ID. PIDs are valid only within one boot.
     boot: String,
-    /// Whether it was left running on purpose.
+    /// Whether the lab was left running on purpose.
     pub kept: bool,
-    /// What connects the nodes.
+    /// How the nodes are connected.
     pub network: Network,
-    /// Their namespaces, when they have such.
+    /// The namespaces, if the network has any.
     pub namespaces: Option<Namespaces>,
-    /// The process that joins the nodes, when they are on one.
+    /// The switch's process, if the network has one.
     #[serde(default)]
     pub switch: Option<Identity>,
-    /// The processes of aggregators, by number, that do not join nodes, too.
+    /// The numbers and processes of the aggregators that are separate from the switch.
     #[serde(default)]
     pub aggregators: Vec<(u8, Identity)>,
-    /// The nodes' processes, by number.
+    /// The nodes' IDs and processes.
     pub nodes: Vec<(u8, Identity)>,
-    /// Hosts that the network has for nodes: 1 to this one.
+    /// The number of hosts for nodes. Hosts are numbered from 1.
     #[serde(default)]
     pub hosts: u8,
-    /// Where nodes are that are not on the host with their own number.
+    /// The host of each node whose host number differs from its ID.
     #[serde(default)]
     pub moved: BTreeMap<u8, u8>,
-    /// Seed of what the switch loses, when it may lose anything.
+    /// The seed of the switch's packet faults, if they are enabled.
     #[serde(default)]
     pub faults: Option<u64>,
-    /// Whether nodes have small tables, so that what they hold can be looked at.
+    /// Whether nodes have small tables, for leak checks.
     #[serde(default)]
     pub small_tables: bool,
-    /// Program of a node.
+    /// The node program.
     #[serde(default)]
     pub node_program: PathBuf,
-    /// Program of every second life of a node, in a cluster of two releases.
+    /// The program for every second node start, in a cluster of two releases.
     #[serde(default)]
     pub other_program: Option<PathBuf>,
     /// Whether aggregators run in XDP.
     #[serde(default)]
     pub switch_in_kernel: bool,
-    /// Program of the switch.
+    /// The switch program.
     #[serde(default)]
     pub switch_program: PathBuf,
     /// The PCI NICs of nodes and clients.
@@ -90,7 +90,7 @@ pub struct State {
 }
 
 impl State {
-    /// Nothing yet. `faults`: the seed of what the switch loses, when it may lose anything.
+    /// The state of a lab without processes. `faults` is the seed of packet faults, if they are enabled.
     #[must_use]
     pub fn new(network: Network, plan: &Plan, faults: Option<u64>) -> Self {
         Self {
@@ -113,7 +113,7 @@ impl State {
         }
     }
 
-    /// What packets go over: a word for programs, and a line for people.
+    /// The wire's name for JSON output, and its description for the user.
     pub(crate) fn wire(&self) -> (&'static str, String) {
         match self.nics.describe() {
             Some(line) => ("pci", line),
@@ -121,13 +121,13 @@ impl State {
         }
     }
 
-    /// Whether nodes are [`NODE_PROGRAM`], whose services are known here.
+    /// Whether the nodes run [`NODE_PROGRAM`], whose services the lab knows.
     #[must_use]
     pub fn has_our_nodes(&self) -> bool {
         self.node_program.file_name().is_some_and(|name| name == NODE_PROGRAM)
     }
 
-    /// On which host a node is.
+    /// The host of a node.
     #[must_use]
     pub fn host(&self, node: u8) -> u8 {
         self.moved.get(&node).copied().unwrap_or(node)
@@ -139,19 +139,19 @@ impl State {
         self.nodes.iter().map(|&(node, _)| node).find(|&node| self.host(node) == host)
     }
 
-    /// Every process recorded, the nodes before the switch and the holder of their namespaces.
+    /// All recorded processes: the nodes first, then the switch and the holder of the namespaces.
     fn processes(&self) -> Vec<Identity> {
         let holder = self.namespaces.iter().map(|namespaces| namespaces.holder);
         let nodes = self.nodes.iter().map(|&(_, process)| process);
         let aggregators = self.aggregators.iter().map(|&(_, process)| process);
         let mut processes: Vec<Identity> =
             nodes.chain(aggregators).chain(self.switch).chain(holder).collect();
-        // All nodes may be one.
+        // With `--wire inproc` all nodes are one process.
         processes.dedup();
         processes
     }
 
-    /// Whether any of its processes runs.
+    /// Whether any of the lab's processes is running.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.boot == process::boot() && self.processes().iter().any(Identity::is_alive)
@@ -166,11 +166,11 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Makes and locks the directory of the lab with this name.
+    /// Creates and locks the directory of the lab with this name.
     ///
     /// # Errors
     ///
-    /// When another command works on the lab for longer than a moment, or the directory is not ours.
+    /// If another command keeps holding the lock, or the directory is not private to this user.
     pub fn lock(name: &str) -> anyhow::Result<Self> {
         let path = directory_of(name)?;
         let deadline = Instant::now() + LOCK_PATIENCE;
@@ -181,51 +181,51 @@ impl Directory {
             let late = Instant::now() >= deadline;
             ensure!(
                 !late,
-                "another command works on the lab {name}; wait for it, or choose another --name"
+                "another command works on the lab {name}. Wait for it, or choose another --name"
             );
             thread::sleep(Duration::from_millis(20));
         }
     }
 
-    /// A file in it.
+    /// The path of a file in the directory.
     #[must_use]
     pub fn file(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
 
-    /// The lab's directory, as [`MARK`] has it.
+    /// The directory's path, which is also the value of [`MARK`].
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What is running, as far as it was recorded.
+    /// Reads the state file, if there is one.
     ///
     /// # Errors
     ///
-    /// When the record cannot be read.
+    /// If it cannot be read.
     pub fn state(&self) -> anyhow::Result<Option<State>> {
         read_state(&self.path)
     }
 
-    /// Records what is running, whole or not at all.
+    /// Replaces the state file atomically.
     ///
     /// # Errors
     ///
-    /// When it cannot be written.
+    /// If it cannot be written.
     pub fn record(&self, state: &State) -> anyhow::Result<()> {
         let (new, file) = (self.file("state.json.new"), self.file("state.json"));
         fs::write(&new, serde_json::to_vec_pretty(state)?)?;
         fs::rename(new, &file).with_context(|| format!("cannot write {}", file.display()))
     }
 
-    /// Ends every process of the lab and removes its files, but logs if `keep_logs`. Returns how many were ended.
+    /// Stops every process of the lab and removes its files, except logs with `keep_logs`. Returns the process count.
     ///
     /// # Errors
     ///
-    /// When a process cannot be ended: then the record stays.
+    /// If a process cannot be stopped. The state file is then kept.
     pub fn clear(&self, patience: Duration, keep_logs: bool) -> anyhow::Result<usize> {
-        // A record that cannot be read is no reason to leave processes behind: they are found by their mark.
+        // If the state file is unreadable, the processes are still found by their mark.
         let state = self.state().ok().flatten().filter(|state| state.boot == process::boot());
         let mut processes = state.as_ref().map(State::processes).unwrap_or_default();
         for found in process::find_by_environment(MARK, &self.path)? {
@@ -235,7 +235,7 @@ impl Directory {
         }
         processes.retain(Identity::is_alive);
         let left = process::end_all(&processes, patience);
-        ensure!(left.is_empty(), "cannot end the processes {left:?}");
+        ensure!(left.is_empty(), "cannot stop the processes {left:?}");
         crate::disks::remove(&self.path)?;
         for entry in fs::read_dir(&self.path)? {
             let name = entry?.file_name();
@@ -247,27 +247,27 @@ impl Directory {
         Ok(processes.len())
     }
 
-    /// Removes the directory of a lab that was cleared.
+    /// Removes the directory of a cleared lab.
     ///
     /// # Errors
     ///
-    /// When something is left in it.
+    /// If it is not empty.
     pub fn remove(&self) -> anyhow::Result<()> {
-        // Whoever waits for the lock finds it gone from its place, and makes a new one.
+        // A command that waits for the lock notices that the file is gone, and creates a new one.
         fs::remove_file(self.file("lock"))?;
         fs::remove_dir(&self.path).with_context(|| format!("cannot remove {}", self.path.display()))
     }
 }
 
-/// The lock, if nobody else has it.
+/// Takes the lock if it is free.
 fn try_lock(path: &Path) -> anyhow::Result<Option<File>> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.with_context(|| format!("cannot make {}", path.display()))?;
+    made.with_context(|| format!("cannot create {}", path.display()))?;
     own(path)?;
     let file = path.join("lock");
     let lock = match OpenOptions::new().create(true).truncate(false).write(true).open(&file) {
         Ok(lock) => lock,
-        // Whoever had it has just removed the directory.
+        // The previous holder has just removed the directory.
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error.into()),
     };
@@ -280,11 +280,11 @@ fn try_lock(path: &Path) -> anyhow::Result<Option<File>> {
     Ok((in_place == Some(lock.metadata()?.ino())).then_some(lock))
 }
 
-/// What is running in the lab of this name, without working on it.
+/// Reads the directory path and the state of the lab with this name, without locking it.
 ///
 /// # Errors
 ///
-/// When there is no lab of this name, or it is not ours.
+/// If there is no such lab, or its directory is not private to this user.
 pub fn look(name: &str) -> anyhow::Result<(PathBuf, State)> {
     let path = directory_of(name)?;
     if path.exists() {
@@ -292,12 +292,13 @@ pub fn look(name: &str) -> anyhow::Result<(PathBuf, State)> {
     }
     let state = read_state(&path)?.filter(State::is_alive);
     let state = state
-        .with_context(|| format!("no lab {name} is up; start one with `hovercraft-lab up`"))?;
+        .with_context(|| format!("no lab {name} is up. Start one with `hovercraft-lab up`"))?;
     Ok((path, state))
 }
 
-/// Takes `command` out of our caller's reach: no input, no signals from the keyboard, and none of the descriptors that
-/// the caller left open, so that nobody who waits for their end waits for the lab's. Output is for the caller to set.
+/// Detaches `command` from this program's caller: no standard input, no terminal signals, and no inherited descriptors.
+///
+/// A caller that waits for a pipe to close therefore does not wait for the lab. Standard output and error are not set.
 pub fn detach(command: &mut Command) {
     command.stdin(Stdio::null()).process_group(0);
     ffi::inherit_nothing(command);
@@ -311,7 +312,9 @@ fn read_state(path: &Path) -> anyhow::Result<Option<State>> {
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
     };
     let state = serde_json::from_slice(&text);
-    state.map(Some).with_context(|| format!("{} is damaged; take the lab down", file.display()))
+    state
+        .map(Some)
+        .with_context(|| format!("{} is corrupt. Run `hovercraft-lab down`", file.display()))
 }
 
 fn directory_of(name: &str) -> anyhow::Result<PathBuf> {
@@ -326,12 +329,16 @@ fn directory_of(name: &str) -> anyhow::Result<PathBuf> {
     Ok(base.join(name))
 }
 
-/// Invariant 3; /tmp is everybody's.
+/// Enforces invariant 3. All users share /tmp.
 fn own(path: &Path) -> anyhow::Result<()> {
     for path in [path.parent().unwrap_or(path), path] {
         let found = fs::symlink_metadata(path)?;
         let ours = found.is_dir() && found.uid() == ffi::user() && found.mode() & 0o022 == 0;
-        ensure!(ours, "{} is not ours alone; remove it, or set XDG_RUNTIME_DIR", path.display());
+        ensure!(
+            ours,
+            "{} is not private to this user. Remove it, or set XDG_RUNTIME_DIR",
+            path.display()
+        );
     }
     Ok(())
 }

@@ -1,18 +1,18 @@
-//! How the nodes of a lab are, and the links between them: what `hovercraft-lab status` prints.
+//! The output of `hovercraft-lab status`: the state of the nodes and of the links between them.
 //!
-//! As JSON: a line for each node, what it says of itself or `{"id":N,"error":"…"}`; behind them, where packets go through a
-//! switch, one line `{"ways":[…]}` with a [`Way`] for each direction between two of them.
+//! The JSON form has one line per node, with its status or `{"id":N,"error":"…"}`. If the lab has a switch, a last line
+//! `{"ways":[…]}` has a [`Way`] for each direction of each link.
 
 use std::fmt::Write as _;
 
 use crate::cluster::View;
 use crate::faults::{Cut, Way};
 
-/// A line per node, and what the wire counted.
+/// Formats one line per node, followed by the switch's counters.
 ///
 /// # Errors
 ///
-/// When a node's word cannot be written as JSON.
+/// If a node's status cannot be serialized.
 pub fn of(view: &View, json: bool) -> anyhow::Result<String> {
     let mut text = String::new();
     if !json {
@@ -62,7 +62,7 @@ pub fn of(view: &View, json: bool) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// The ways that have a rule, or on which packets did not just pass; as the wire counted them.
+/// Formats the switch's counters for the directions that have a rule, or on which it dropped or delayed packets.
 fn table(ways: &[Way]) -> String {
     let touched = |way: &&Way| !way.is_whole() || way.dropped() + way.delayed_frames > 0;
     let mut text = String::new();

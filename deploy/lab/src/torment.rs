@@ -1,25 +1,27 @@
-//! A cluster of real processes under load and faults, for as long as asked: `hovercraft-lab torment`.
+//! `hovercraft-lab chaos`, also named `torment`: a cluster of real processes under load and random faults.
 //!
 //! ```text
-//!   period  |--- load: one size of values ------------------------| heal, settle, check |--- the next …
+//!   period  |--- load with one value size -------------------------| heal, settle, check |--- next period …
 //!   faults      pause      cut 1>3        loss 7 %      switch
 //!               |--hold--| rest |--hold--| rest …            QUIET
-//!   calm    |--- short values, no faults ---| check, nothing | look at memory |--- …   once for all sizes, where memory is judged
+//!   calm    |--- small values, no faults ---| check, idle | sample memory |   after each cycle of value sizes
 //! ```
 //!
-//! Faults are drawn from the seed ([`draw`]), one at a time, each held and then undone. Changes of the members are drawn among them
-//! (`change.rs`), and stay: the cluster moves from host to host, grows and shrinks. Every operation of every period is
-//! recorded and checked exactly, by log index, on one replay that goes through all periods ([`Auditor`]): memory is that of one
-//! period. What comes out is [`Summary`].
+//! The seed selects the faults ([`draw`]). They are injected one at a time, held, and undone. Membership changes
+//! (`change.rs`) are drawn among them and are permanent, so the cluster moves between hosts, grows and shrinks.
+//!
+//! Every operation is recorded and checked exactly, by log index, against one replay that spans all periods
+//! ([`Auditor`]). Only one period's history is in memory at a time. The result is a [`Summary`].
 //!
 //! Invariants:
-//! 1. Equal seeds draw equal faults in equal order; whom a drawn `leader` is and how many faults fit in a period, the machine
-//!    decides.
-//! 2. A node that ended and that nobody killed ends the torment, and is reported; so does a history that does not hold.
-//! 3. Killed nodes are so few that those that take part are a majority, but for power cuts.
-//! 4. At the end everybody takes part and follows one leader.
-//! 5. Where memory is judged the two eldest are spared from shortly before the second half on, whoever leads, so that they live long enough
-//!    for that, and all looks follow on the same calm ([`memory`]). With power cuts nobody does, and it is not judged.
+//! 1. The same seed draws the same faults in the same order. Which node is the leader, and how many faults fit in a
+//!    period, depends on timing.
+//! 2. An unexpected exit of a node or a failed history check ends the test and is reported.
+//! 3. A majority of the nodes keeps participating, except in a power cut.
+//! 4. At the end all nodes participate and follow one leader.
+//! 5. If memory is judged, the two oldest nodes are not killed from shortly before the second half on, even if one is
+//!    the leader. Every memory sample follows an identical calm phase ([`memory`]). With power cuts no node runs long
+//!    enough, so memory is not judged.
 
 mod change;
 pub mod draw;
@@ -48,7 +50,7 @@ use draw::{Deed, Draw, Fault, Kind};
 use memory::{JUDGED, Resident, spares};
 use summary::{Event, Summary};
 
-/// What to do.
+/// The parameters of a chaos test.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The cluster.
@@ -57,42 +59,43 @@ pub struct Plan {
     pub load_program: PathBuf,
     /// `hovercraft-ctl`.
     pub ctl_program: PathBuf,
-    /// How long.
+    /// The duration of the test.
     pub length: Duration,
-    /// Of the faults.
+    /// The seed of the faults.
     pub seed: u64,
-    /// Which faults.
+    /// The kinds of faults to inject.
     pub kinds: Vec<Kind>,
     /// Requests per second.
     pub rate: u32,
 }
 
-/// Entries of a log: at the usual rate all tables, and the audits, which have 16 for each of these, are full in less than six minutes.
+/// The log capacity in entries. At the default rate, all tables fill in under six minutes. That includes the audits,
+/// which hold 16 records per log entry.
 pub const LOG: u32 = 8_192;
 
 /// Length of a period.
 const PERIOD: Duration = Duration::from_secs(20);
 
-/// At the end of a period nothing is done any more.
+/// No fault is active during this last part of a period.
 const QUIET: Duration = Duration::from_secs(3);
 
-/// Within this after its end everybody takes part again.
+/// All nodes must participate again within this time after the last fault.
 const WHOLE_AGAIN: Duration = Duration::from_secs(120);
 
-/// Time between two looks at nodes.
+/// The interval at which nodes are polled.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Bytes of a value, one after the other in periods: of several packets, of one just too long, and of one with room.
+/// The value sizes in bytes that periods cycle through: several packets, just over one packet, and two that fit in one.
 const VALUES: [u32; 4] = [9_000, 1_440, 1_000, 32];
 
-/// Load of a calm: it goes round all logs twice, and over all keys.
+/// The load of a calm phase. It wraps every log twice and touches all keys.
 const CALM: Duration = Duration::from_secs(8);
 const CALM_RATE: u32 = 2 * LOG / 8;
 
-/// Without load, until pools and the allocator have given back what they do not need.
+/// Idle time in which pools and the allocator release unused memory.
 const REST: Duration = Duration::from_secs(20);
 
-/// Lives by which memory is judged.
+/// The number of nodes that are never killed while memory is judged.
 const SPARED: usize = 2;
 
 struct Torment<'a> {
@@ -108,11 +111,11 @@ struct Torment<'a> {
     interrupted: &'a dyn Fn() -> bool,
 }
 
-/// Runs it, and takes the cluster down; its logs stay when something was found.
+/// Runs the test and stops the cluster. The logs are kept if a check failed.
 ///
 /// # Errors
 ///
-/// When anything fails that is not the cluster's answer to what is done to it.
+/// If the test itself fails, as opposed to a check.
 pub fn run(
     plan: &Plan,
     say: &mut dyn FnMut(&str),
@@ -121,7 +124,7 @@ pub fn run(
     let cuts_power = plan.kinds.iter().any(|kind| draw::OF_DISKS.contains(kind));
     ensure!(
         !cuts_power || plan.cluster.disks != Disks::None,
-        "--kinds power-cut and blackout are for --durability disk"
+        "--kinds power-cut and blackout need --durability disk"
     );
     let mut lab = Lab::up(&plan.cluster, say)?;
     lab.wait_for_leader(ELECTION, interrupted)?;
@@ -143,10 +146,10 @@ pub fn run(
     let mut number = 0;
     while torment.summary.holds() && torment.began.elapsed() < plan.length {
         let value = VALUES[number % VALUES.len()];
-        // Behind a shorter one, pools would still be giving back what longer values took.
+        // After a shortened period, pools would still be releasing the memory of larger values.
         let whole = torment.began.elapsed() + PERIOD <= plan.length;
         let verdict = torment.period(number, value);
-        // What was found before may be why there is no verdict.
+        // An earlier finding may explain why there is no verdict.
         let found = |error, text: &String| anyhow::Error::context(error, text.clone());
         let verdict =
             verdict.map_err(|error| torment.summary.findings.iter().fold(error, found))?;
@@ -171,7 +174,7 @@ pub fn run(
 }
 
 impl Torment<'_> {
-    /// One load, faults meanwhile, and the check of what clients saw.
+    /// Runs one period: load, faults, and the history check.
     fn period(&mut self, number: usize, value: u32) -> anyhow::Result<Verdict> {
         let left = self.plan.length.saturating_sub(self.began.elapsed());
         let length = PERIOD.min(left).max(2 * QUIET);
@@ -189,7 +192,7 @@ impl Torment<'_> {
                     self.undo(&fault)?;
                 }
                 Deed::Fault(_) => {}
-                // Which took its time.
+                // A membership change takes an unpredictable time.
                 Deed::Change(_) => at = running.now().unwrap_or(at).max(at),
             }
             at += hold + fault.rest;
@@ -197,8 +200,8 @@ impl Torment<'_> {
         self.check(running)
     }
 
-    /// Nothing is done to a cluster under load, then there is none: what nodes hold now does not depend on what came before. Says
-    /// how much that is.
+    /// Runs a fault-free load and an idle time, so that memory use does not depend on earlier periods. Then samples
+    /// each node's memory and returns a progress line.
     fn calm(&mut self, number: usize) -> anyhow::Result<String> {
         let mut running = self.load(number, VALUES[3], CALM_RATE, CALM)?;
         self.wait(&mut running, CALM)?;
@@ -219,7 +222,7 @@ impl Torment<'_> {
         Ok(text)
     }
 
-    /// Starts a load with values of so many bytes.
+    /// Starts a load with values of this size.
     fn load(
         &mut self,
         number: usize,
@@ -242,7 +245,7 @@ impl Torment<'_> {
         Load::start(&mut self.lab, &load)
     }
 
-    /// Waits for the end of a load, and checks what clients saw.
+    /// Waits for the load to end, and checks its history.
     fn check(&mut self, mut running: Load) -> anyhow::Result<Verdict> {
         running.wait(None, &mut |_| {}, self.interrupted)?;
         if let Some(event) = self.events.last_mut() {
@@ -261,7 +264,7 @@ impl Torment<'_> {
         Ok(verdict)
     }
 
-    /// Nothing is done to them any more: all must take part again, and follow one leader.
+    /// After the last fault, waits until all nodes participate and follow one leader.
     fn end_whole(&mut self) -> anyhow::Result<()> {
         let deadline = Instant::now() + WHOLE_AGAIN;
         while !(self.interrupted)() {
@@ -275,7 +278,7 @@ impl Torment<'_> {
             }
             if Instant::now() > deadline {
                 let finding = format!(
-                    "{WHOLE_AGAIN:?} after the last fault the cluster is not whole: nodes {out:?} take no part, leader {:?}",
+                    "{WHOLE_AGAIN:?} after the last fault the cluster has not recovered: nodes {out:?} do not participate, leader {:?}",
                     view.latest_leader()
                 );
                 self.summary.find(finding);
@@ -286,7 +289,7 @@ impl Torment<'_> {
         bail!("interrupted")
     }
 
-    /// Until this moment of the load's schedule.
+    /// Polls the nodes until the load's schedule reaches `until`.
     fn wait(&mut self, running: &mut Load, until: Duration) -> anyhow::Result<()> {
         let mut next = Instant::now();
         loop {
@@ -302,7 +305,7 @@ impl Torment<'_> {
         }
     }
 
-    /// Audits, and whether everybody lives who should.
+    /// Fetches audits, and records processes that exited unexpectedly.
     fn look(&mut self) {
         let view = &self.lab.view;
         self.auditor.look(view);
@@ -315,7 +318,7 @@ impl Torment<'_> {
         }
     }
 
-    /// Begins a fault; false when it could not be, as there is nobody to whom it could be done now.
+    /// Injects a fault. Returns false if it currently has no valid target.
     fn begin(&mut self, fault: &Fault) -> anyhow::Result<bool> {
         let began = ffi::monotonic();
         let begun = match &fault.deed {
@@ -342,7 +345,7 @@ impl Torment<'_> {
         }
         match self.lab.act(action) {
             Ok(_) => Ok(true),
-            // The leader that was drawn may have gone between the look and the deed.
+            // The leader may have changed between the check and the action.
             Err(_) if by_role => Ok(false),
             Err(error) => Err(error).context(format!("{action:?}")),
         }
@@ -357,14 +360,14 @@ impl Torment<'_> {
     }
 
     fn cut_power(&mut self, drawn: Target) -> anyhow::Result<bool> {
-        // An election may be under way.
+        // An election may be in progress.
         let Ok(nodes) = drawn.nodes(&self.lab.view) else { return Ok(false) };
         let target = if drawn == Target::All { drawn } else { Target::Node(nodes[0]) };
         self.killed.extend(self.auditor.power_cut(&self.lab.view, target)?.nodes);
         Ok(true)
     }
 
-    /// Who has to go when this one is drawn: another one where that is a life by which memory is judged.
+    /// The node to kill for a drawn target. Another node is chosen if the target is spared (invariant 5).
     fn victim(&self, drawn: Target) -> Option<u8> {
         let view = &self.lab.view;
         let mut elders = view.state.nodes.clone();
@@ -380,7 +383,7 @@ impl Torment<'_> {
         let ended = matches!(fault.kind, Kind::Kill | Kind::PowerCut | Kind::Blackout);
         let undone = match fault.kind {
             Kind::Pause | Kind::PauseLeader => {
-                ensure!(!view.paused().is_empty(), "a stopped node went on by itself");
+                ensure!(!view.paused().is_empty(), "a paused node resumed unexpectedly");
                 Action::Resume { node: Target::Paused }
             }
             _ if ended => Action::Restart { node: Target::Dead },
@@ -389,7 +392,7 @@ impl Torment<'_> {
             _ => Action::Heal { links: Vec::new() },
         };
         if ended && view.dead().iter().any(|node| !self.killed.contains(node)) {
-            // It is reported, not started again.
+            // A node that exited unexpectedly is reported, not restarted.
             self.look();
             return Ok(());
         }

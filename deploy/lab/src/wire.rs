@@ -1,4 +1,4 @@
-//! What the nodes' packets go over: chosen by hand, or the best that this machine has; and what a node is told of it.
+//! Selects a lab's network back end, and builds the matching command lines for nodes and the switch.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -15,48 +15,48 @@ use crate::inproc::STEP_NODES;
 use crate::network::{self, Network, UPLINK};
 use crate::slowdown::stretched;
 
-/// Wires that can be asked for.
+/// A network back end that the user can select.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Wire {
-    /// The kernel's UDP.
+    /// Kernel UDP sockets.
     Udp,
-    /// AF_XDP on a veth for each node, beside clients on the kernel's UDP.
+    /// AF_XDP on a veth for each node. Clients use kernel UDP.
     Xdp,
-    /// DPDK on a veth for each node (`net_af_packet`), beside clients on the kernel's UDP.
+    /// DPDK on a veth for each node (`net_af_packet`). Clients use kernel UDP.
     AfPacket,
-    /// DPDK at a switch that is a process, with an uplink to clients on the kernel's UDP.
+    /// DPDK through the software switch. Clients use kernel UDP on an uplink.
     Vhost,
     /// DPDK in one process that steps nodes and client in turn.
     Inproc,
 }
 
-/// Memory of a node on DPDK, in MiB: its packets. No hugepages: a killed node would leave them behind.
+/// The DPDK memory of a node in MiB. The lab uses no hugepages, because a killed node would leave them allocated.
 const MEMORY: &str = "256";
 
-/// The same, of the switch.
+/// The DPDK memory of the switch in MiB.
 const SWITCH_MEMORY: &str = "256";
 
-/// The same, of the process of all nodes.
+/// The DPDK memory of the `--wire inproc` process in MiB.
 #[cfg(feature = "dpdk")]
 const MEMORY_OF_ALL: &str = "512";
 
-/// Longest path of a socket, in bytes (`sockaddr_un`, with its zero).
+/// The longest socket path in bytes (`sockaddr_un` without the terminating zero).
 const SOCKET_MAX: usize = 107;
 
-/// The network for a lab, and what should be said about why it is not a better one.
+/// Selects the network for a lab. Also returns messages that explain any fallback.
 ///
 /// # Errors
 ///
-/// When a wire was asked for that this machine has not got.
+/// If the requested wire is unavailable on this machine.
 pub fn choose(plan: &Plan) -> anyhow::Result<(Network, Vec<String>)> {
-    // Any number serves; labs of other names and users should rarely have the same.
+    // A hash of the name and user, so that different labs rarely get the same addresses.
     let bytes = plan.name.bytes().chain(ffi::user().to_le_bytes());
     let number = bytes.fold(7_u8, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte)).max(1);
     let loopback = Network::Loopback { number };
     ensure!(!(plan.bmv2 && plan.loopback), "--switch bmv2: not on loopback addresses");
     if plan.loopback {
         let is_kernel = matches!(plan.wire, None | Some(Wire::Udp));
-        ensure!(is_kernel, "neither DPDK nor AF_XDP has a way to loopback addresses");
+        ensure!(is_kernel, "DPDK and AF_XDP cannot use loopback addresses");
         ensure!(plan.faults.is_none(), "--faults: {NO_FAULTS}");
         return Ok((loopback, Vec::new()));
     }
@@ -67,18 +67,15 @@ pub fn choose(plan: &Plan) -> anyhow::Result<(Network, Vec<String>)> {
     }
     let namespaces = network::namespaces_possible();
     if plan.bmv2 {
-        namespaces.context("--switch bmv2 joins nodes in namespaces")?;
+        namespaces.context("--switch bmv2 needs network namespaces")?;
         ensure!(matches!(plan.wire, None | Some(Wire::Udp)), "--switch bmv2: on --wire udp only");
-        ensure!(plan.faults.is_none(), "--faults: BMv2 loses nothing on purpose");
-        ensure!(
-            plan.has_aggregator(),
-            "--switch bmv2: there is none to run: --mode hovercraft++ or --middlebox N"
-        );
+        ensure!(plan.faults.is_none(), "--faults: BMv2 does not support packet faults");
+        ensure!(plan.has_aggregator(), "--switch bmv2 needs --mode hovercraft++ or --middlebox N");
         p4_control::bmv2::present()?;
         return Ok((Network::Bmv2, Vec::new()));
     }
     if plan.faults.is_some() {
-        namespaces.context("--faults: what can have faults is nodes in namespaces")?;
+        namespaces.context("--faults needs network namespaces")?;
         return at_switch(plan).map(|network| (network, Vec::new()));
     }
     let wire = match (plan.wire, namespaces) {
@@ -112,14 +109,14 @@ pub fn choose(plan: &Plan) -> anyhow::Result<(Network, Vec<String>)> {
     })
 }
 
-/// Why faults on packets are not had everywhere.
-pub(crate) const NO_FAULTS: &str = "packets can be cut, lost and delayed where a switch forwards them: start the lab as root with \
+/// Explains what packet faults require.
+pub(crate) const NO_FAULTS: &str = "partitions, loss and delay need the software switch: start the lab as root with \
      `--faults` on --wire udp, xdp, af_packet or vhost";
 
-/// A network whose packets go through a process that can lose them.
+/// Selects a network with the software switch, which can inject faults.
 fn at_switch(plan: &Plan) -> anyhow::Result<Network> {
     let switch = dpdk_possible(&plan.switch_program);
-    switch.context("--faults: the switch that loses packets cannot be had")?;
+    switch.context("--faults: the software switch is unavailable")?;
     Ok(match plan.wire {
         Some(Wire::Udp) => Network::NamespacesAtSwitch,
         Some(Wire::Xdp) => Network::XdpAtSwitch,
@@ -137,25 +134,25 @@ fn at_switch(plan: &Plan) -> anyhow::Result<Network> {
     })
 }
 
-/// How long a program may take to say its version.
+/// The timeout for probing a program.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Time between two looks at a process that starts or ends.
+/// The polling interval for a process that is starting or exiting.
 pub(crate) const LOOK: Duration = Duration::from_millis(1);
 
-/// Whether this program of ours can step nodes on DPDK.
+/// Checks that this build of the lab can run nodes on DPDK.
 fn inproc_possible(program: &Path) -> anyhow::Result<()> {
     ask(program, &[STEP_NODES])
 }
 
-/// Whether this program, a node's or the switch's, can be on DPDK beside clients in the kernel.
+/// Checks that a node or switch program can use DPDK together with kernel UDP clients.
 fn dpdk_possible(program: &Path) -> anyhow::Result<()> {
     ask(program, &["--dpdk", "--", "--version"])?;
     let version = Command::new("ethtool").arg("--version").stdin(Stdio::null()).output();
     version.map(drop).context("the program `ethtool` is missing (Debian package ethtool)")
 }
 
-/// Runs a program that says whether it can do something; the reason if it cannot.
+/// Runs a program as a probe. If it fails, the error is the first line of its standard error.
 fn ask(program: &Path, words: &[&str]) -> anyhow::Result<()> {
     let mut asked = Command::new(program);
     asked.args(words).stdin(Stdio::null());
@@ -166,7 +163,7 @@ fn ask(program: &Path, words: &[&str]) -> anyhow::Result<()> {
         if Instant::now() > deadline {
             let _ = asked.kill();
             let _ = asked.wait();
-            bail!("{} {} does not end", program.display(), words.join(" "));
+            bail!("{} {} did not exit in time", program.display(), words.join(" "));
         }
         thread::sleep(LOOK);
     }
@@ -174,13 +171,13 @@ fn ask(program: &Path, words: &[&str]) -> anyhow::Result<()> {
     if !asked.status.success() {
         let said = String::from_utf8_lossy(&asked.stderr);
         let first = said.lines().next();
-        bail!("{}", first.unwrap_or("the program says nothing of DPDK"));
+        bail!("{}", first.unwrap_or("the DPDK probe failed without a message"));
     }
     Ok(())
 }
 
 impl Network {
-    /// What stands before `--` on a node's command line.
+    /// The arguments before `--` on a node's command line.
     #[must_use]
     pub fn back_end(self, threads: Threads) -> Vec<String> {
         if !self.is_dpdk() {
@@ -194,11 +191,11 @@ impl Network {
         words
     }
 
-    /// What stands behind `--` on a node's command line, beside configuration and number; sockets are in `directory`.
+    /// The arguments after `--` on a node's command line, apart from configuration and ID. Sockets are in `directory`.
     ///
     /// # Errors
     ///
-    /// When the path of a socket is too long.
+    /// If a socket path is too long.
     pub fn node_arguments(self, directory: &Path, host: u8) -> anyhow::Result<Vec<String>> {
         if self != Self::Vhost {
             return Ok(Vec::new());
@@ -212,11 +209,11 @@ impl Network {
         Ok(vec!["--port".to_owned(), device])
     }
 
-    /// The command line of the switch: first the clients' port, then one for each host of a node. `faults`: the seed of what it loses.
+    /// The switch's command line, with the clients' port first and then one per host. `faults` is the seed of faults.
     ///
     /// # Errors
     ///
-    /// When the path of a socket is too long.
+    /// If a socket path is too long.
     pub fn switch_arguments(
         self,
         directory: &Path,
@@ -252,13 +249,13 @@ impl Network {
     }
 }
 
-/// The EAL's arguments of the process of all nodes.
+/// The EAL arguments of the `--wire inproc` process.
 #[cfg(feature = "dpdk")]
 pub(crate) fn eal_of_inproc() -> Vec<String> {
     eal(1, MEMORY_OF_ALL)
 }
 
-/// The choice of DPDK on a command line, with its own arguments.
+/// `--dpdk` and the EAL arguments.
 fn dpdk(lcores: u8, memory: &str) -> Vec<String> {
     let choice = ["--dpdk".to_owned()];
     choice.into_iter().chain(eal(lcores, memory)).collect()
@@ -271,27 +268,27 @@ pub(crate) fn lcores(count: u8) -> String {
     each.collect::<Vec<_>>().join(",")
 }
 
-/// DPDK's own arguments for virtual devices.
+/// The EAL arguments for virtual devices.
 fn eal(threads: u8, memory: &str) -> Vec<String> {
     let lcores = lcores(threads);
     let words = ["--lcores", &lcores, "--no-huge", "-m", memory, "--no-pci"];
     words.into_iter().chain(["--no-shconf", "--no-telemetry"]).map(str::to_owned).collect()
 }
 
-/// Where a node and the switch meet.
+/// The vhost socket between a node and the switch.
 fn socket(directory: &Path, host: u8) -> anyhow::Result<String> {
     check_socket(&directory.join(format!("switch-{host}.sock")))
 }
 
-/// The path of a socket, if it can be one.
+/// Checks that a path is usable for a socket.
 ///
 /// # Errors
 ///
-/// When it is too long.
+/// If it is too long, is not UTF-8, or contains a comma.
 pub(crate) fn check_socket(path: &Path) -> anyhow::Result<String> {
     let text = path.to_str().filter(|path| path.len() <= SOCKET_MAX && !path.contains(','));
     text.map(str::to_owned).with_context(|| {
         let path = path.display();
-        format!("{path}: a socket's path takes {SOCKET_MAX} bytes and no comma; set XDG_RUNTIME_DIR, or choose a shorter --name")
+        format!("{path}: a socket path may have at most {SOCKET_MAX} bytes and no comma. Set XDG_RUNTIME_DIR, or choose a shorter --name")
     })
 }

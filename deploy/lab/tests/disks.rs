@@ -1,4 +1,4 @@
-//! Real nodes on simulated disks: power cuts under load, and disks that are full, stand still or fail (HC15).
+//! Real nodes on simulated disks: power cuts under load, and disks that are full, stall or fail (HC15).
 
 use std::process::Command;
 use std::thread;

@@ -1,4 +1,4 @@
-//! Commands in the documentation: some are run as they stand there, on real processes; of all the options exist.
+//! Runs some commands of the documentation as written, and checks that all documented options exist.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -30,7 +30,7 @@ fn docs() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
 }
 
-/// Labs that nobody else sees, for the commands name none; taken down with the value.
+/// A private runtime directory, because the documented commands use the default lab name. Dropping it stops the lab.
 struct Apart(PathBuf);
 
 impl Apart {
@@ -99,7 +99,7 @@ fn a_broken_node_is_replaced_as_readme_says() {
     let (health, replace, list) =
         (places(" health"), places("members replace"), places("members list"));
     let (code, found) = &said[health[0]];
-    // Where node 2 led, nobody may lead yet.
+    // If node 2 was the leader, there may be no new leader yet.
     assert!([3, 4].contains(code) && found.contains("node 2 (voter): answers:"), "{all}");
     assert!(found.contains("members replace --id 2"), "{all}");
     for (place, (code, _)) in said.iter().enumerate() {

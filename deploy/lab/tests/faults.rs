@@ -1,7 +1,7 @@
-//! Faults on the packets of real nodes under load, on each wire that can have them: what was asked for is what the wire counts
-//! and what nodes show, and the history holds.
+//! Packet faults on real nodes under load, on every wire that supports them.
 //!
-//! One test after the other, since each cluster wants the machine for itself.
+//! The switch's counters and the nodes' behaviour must match each fault, and the history must be linearizable. The
+//! tests run one at a time, because each cluster needs the whole machine.
 
 use std::process::{Command, Stdio};
 use std::thread;
@@ -17,10 +17,10 @@ use hovercraft_lab::load::{self, Load};
 use hovercraft_lab::wire::Wire;
 use testing::timely;
 
-/// How long anything may take that is to come by itself.
+/// The timeout for an expected event.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// How long nothing is to happen that must not.
+/// How long to watch for an event that must not happen.
 const WATCH: Duration = Duration::from_millis(600);
 
 struct Cluster {
@@ -72,7 +72,7 @@ impl Cluster {
 
     /// Whether the leader applies more, and whether this node does. A stall, or the election that it causes, changes the result.
     fn progress(&self, node: u8) -> (bool, bool) {
-        // What was under way has arrived.
+        // Let packets in flight arrive.
         thread::sleep(WATCH / 6);
         let before = (self.applied(self.leader), self.applied(node));
         thread::sleep(WATCH);
@@ -179,13 +179,13 @@ fn loss_and_delay(cluster: &mut Cluster) {
 
 /// A leader that is stopped for longer than its followers wait, and goes on in the belief that it leads.
 fn pause(cluster: &mut Cluster) {
-    // Nobody leads during an election.
+    // There is no leader during an election.
     let begin = Instant::now();
     let said = loop {
         match cluster.lab.act(&Action::Pause { node: Target::Leader }) {
             Ok(done) => break done.words,
             Err(why) => assert!(
-                why.to_string().contains("no node leads") && begin.elapsed() < PATIENCE,
+                why.to_string().contains("has no leader") && begin.elapsed() < PATIENCE,
                 "{why:#}"
             ),
         }
@@ -274,7 +274,7 @@ fn two_labs_side_by_side_have_faults_of_their_own() {
         |cluster: &Cluster| cluster.lab.view.path.file_name().unwrap().to_str().unwrap().to_owned();
     let (a, b) = (name(&first), name(&second));
     let cut = format!("{}>{}", first.leader, first.followers[0]);
-    // By another command, as somebody would who looks on.
+    // Use a separate command, as a user would.
     assert_eq!(lab(&["--name", &a, "partition", &cut]), (Some(0), format!("cut {cut}\n")));
     let put = |name: &str| {
         let kvctl = program("kvctl");

@@ -106,7 +106,7 @@ fn what_is_told_of_a_cluster_is_printed_with_care() {
     for words in OF_A_CLUSTER {
         let _ = fs::remove_file(&report);
         is_printed_with_care(&line(words));
-        // Whoever reads no more still gets the file.
+        // The file is written even if the pipe's reader has gone.
         assert!(!words.contains("REPORT") || report.exists());
     }
     lab.down().unwrap();

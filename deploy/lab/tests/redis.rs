@@ -1,4 +1,4 @@
-//! The service `redis` on real nodes, behind real doors.
+//! The `redis` service on real nodes, behind real Redis proxies.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -66,7 +66,7 @@ fn a_cluster_begins_with_a_dump_and_its_clients_outlive_each_of_its_servers() {
     )
     .unwrap();
     lab.wait_for_leader(ELECTION, &|| false).unwrap();
-    // Later lives have only what the others give them.
+    // Restarted nodes get all their data from the other nodes.
     lab.go_on_with(&program("hovercraft-node")).unwrap();
     std::fs::remove_file(dump).unwrap();
     let config = lab.view.path.join("cluster.ron");

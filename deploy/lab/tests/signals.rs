@@ -1,4 +1,4 @@
-//! The program itself, with nodes that never elect anybody, ended in the ways that people and machines end it.
+//! Terminates `hovercraft-lab` with signals. Its nodes are dummies that never elect a leader.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, Command, Stdio};
@@ -68,8 +68,8 @@ fn a_run_that_is_killed_takes_its_processes_along() {
     assert!(!directory(&idle.plan.name).exists());
 }
 
-/// Whoever reads what `up` says reads its end when `up` has ended, though the lab goes on: also through a descriptor that
-/// the caller left open. (These nodes never elect a leader, so `up` is ended by force.)
+/// The output of `up` reaches end-of-file when `up` exits, although the lab keeps running. The same holds for a
+/// descriptor that the caller left open. These nodes never elect a leader, so the test kills `up`.
 #[test]
 fn what_up_leaves_running_holds_nothing_of_its_caller() {
     for (test, network) in [("pipe", "--wire=udp"), ("loopback-pipe", "--loopback")] {
@@ -100,5 +100,5 @@ fn a_lab_that_is_not_up_has_no_status() {
     let output = command.args(["status", "--name", "nobodys"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(said, "hovercraft-lab: no lab nobodys is up; start one with `hovercraft-lab up`\n");
+    assert_eq!(said, "hovercraft-lab: no lab nobodys is up. Start one with `hovercraft-lab up`\n");
 }

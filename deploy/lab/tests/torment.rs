@@ -1,4 +1,5 @@
-//! A scenario, and a torment of seconds, with real nodes: what was to be done was done, and the histories hold.
+//! A scenario and a short chaos test on real nodes. The faults must be injected, and the histories must be
+//! linearizable.
 
 use std::path::Path;
 use std::time::Duration;

@@ -111,7 +111,7 @@ fn what_a_crash_left_is_taken_away_even_if_it_was_not_recorded() {
     let mut said = Vec::new();
     let lab = Lab::up(&idle.plan, &mut |line| said.push(line.to_owned())).unwrap();
     assert_eq!(wait_for_end(&left, Duration::ZERO), []);
-    assert_eq!(said, ["took away 2 processes of an earlier run that did not end well"]);
+    assert_eq!(said, ["stopped 2 processes that an earlier run left behind"]);
     lab.down().unwrap();
 }
 
@@ -195,7 +195,7 @@ fn the_host_is_neither_reached_nor_reachable() {
     let lab = up(&idle);
     let inside: SocketAddr = "10.71.0.1:9000".parse().unwrap();
     let listener = within(&lab, 1, || TcpListener::bind(inside).unwrap());
-    // Whoever answers at this address outside, if anybody does, is not the node.
+    // Anything that answers at this address outside the namespace is not the node.
     let _ = std::net::TcpStream::connect_timeout(&inside, SECOND / 4);
     listener.set_nonblocking(true).unwrap();
     assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);

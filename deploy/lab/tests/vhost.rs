@@ -16,7 +16,7 @@ use hovercraft_lab::wire::Wire;
 /// Nodes of each cluster.
 const NODES: u8 = 3;
 
-/// How long anything may take that is to come by itself.
+/// The timeout for an expected event.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn plan(test: &str) -> Option<Plan> {
@@ -85,7 +85,7 @@ fn a_switch_killed_and_started_again_carries_the_same_cluster() {
     assert!(first.signal(libc::SIGKILL).unwrap());
     assert_eq!(process::wait_for_end(&[first], PATIENCE), []);
     assert!(lab.check_switches().is_err());
-    // The nodes live on, and nobody is served.
+    // The nodes keep running, but no request is served.
     let unheard = kvctl(&lab, &["--timeout", "1", "put", "meanwhile", "2"]);
     assert!(unheard.is_err(), "who carried this? {unheard:?}");
     assert_eq!(lab.view.living().len(), usize::from(NODES));

@@ -1,4 +1,4 @@
-//! What holds on every wire, and what is of one process with all nodes alone.
+//! Properties that hold on every wire, and those that are specific to `--wire inproc`.
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use hovercraft_lab::process::wait_for_end;
 use hovercraft_lab::run;
 use hovercraft_lab::wire::Wire;
 
-/// How long anything may take that is to come by itself.
+/// The timeout for an expected event.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Nodes that lie (`examples/stale.rs`).
+/// Nodes that serve stale reads (`examples/stale.rs`).
 fn stale() -> PathBuf {
     let programs = Path::new(env!("CARGO_BIN_EXE_hovercraft-lab")).parent().unwrap();
     let stale = programs.join("examples/stale");
@@ -29,7 +29,7 @@ fn lab(arguments: &[&str]) -> (Option<i32>, String) {
     (output.status.code(), said)
 }
 
-/// A cluster whose nodes now and then answer what was true before is found out, whatever carries its packets: processes, and nodes in one.
+/// The history check finds stale reads on every wire, with separate processes and with `--wire inproc`.
 #[test]
 fn a_stale_answer_is_found_on_every_wire() {
     let _alone = alone();
@@ -83,13 +83,13 @@ fn a_node_killed_in_one_process_is_gone_and_the_others_go_on() {
     assert!(TcpStream::connect(admin).is_ok());
     let refused = view.kill(leader, libc::SIGSTOP).unwrap_err().to_string();
     assert!(refused.contains("a single one can be killed"), "{refused}");
-    // By another command, as somebody would who looks on.
+    // Use a separate command, as a user would.
     let number = leader.to_string();
     let killed = lab(&["--name", &name, "kill", "--node", &number]);
     assert_eq!(killed, (Some(0), format!("sent signal 9 to node {leader}\n")));
     assert!(TcpStream::connect(admin).is_err(), "who answers for the dead?");
     let again = lab(&["--name", &name, "kill", "--node", &number]);
-    assert_eq!(again.1, format!("hovercraft-lab: node {leader} is dead already\n"));
+    assert_eq!(again.1, format!("hovercraft-lab: node {leader} is already dead\n"));
     let others: Vec<u8> = view.nodes().filter(|&node| node != leader).collect();
     assert_eq!(view.living(), others);
     assert!(view.status(leader).unwrap_err().to_string().contains("is dead"));
@@ -97,7 +97,7 @@ fn a_node_killed_in_one_process_is_gone_and_the_others_go_on() {
     assert!(others.contains(&next));
     assert!(process.is_alive());
     let talked = lab(&["--name", &name, "exec", "--", "true"]);
-    assert!(talked.1.contains("nobody else reaches the nodes"), "{talked:?}");
+    assert!(talked.1.contains("other programs cannot reach the nodes"), "{talked:?}");
     lab_up.down().unwrap();
     assert_eq!(wait_for_end(&[process], Duration::ZERO), []);
     assert!(!support::directory(&name).exists());
@@ -110,7 +110,7 @@ fn what_one_process_has_not_got_is_refused() {
     for option in ["--keep", "--threads=split", "--node-program=x", "--load-program=x"] {
         let (code, said) = lab(&["--name", "refused", "run", "--wire", "inproc", option]);
         let wanted = format!(
-            "hovercraft-lab: {}: not with --wire",
+            "hovercraft-lab: {}: not supported with --wire",
             option.replace("=x", "").replace('=', " ")
         );
         assert!(code == Some(1) && said.starts_with(&wanted), "{option}: {said}");

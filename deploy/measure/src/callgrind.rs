@@ -1,7 +1,7 @@
-//! Runs a program under valgrind's callgrind and reads what it counted.
+//! Runs a program under valgrind's callgrind and reads its instruction counts.
 //!
-//! Two ways to leave out what a program does before and after the work: run it twice, with two lengths, and subtract
-//! ([`Counts::minus`]); or count only while one function is on the stack (`toggle`), which must not be inlined.
+//! There are two ways to exclude setup and teardown. Run the program with two amounts of work and subtract
+//! ([`Counts::minus`]). Or count only while one function is on the stack (`toggle`). That function must not be inlined.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,13 @@ mod sources;
 /// Instructions executed in user space by one run, all threads together.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Counts {
-    /// Instructions counted in all.
+    /// The total number of instructions.
     pub total: u64,
-    /// By function, as callgrind names it: demangled, with its path, without hash. Functions that were inlined are part of
-    /// their callers; deeper levels of a recursion stand by themselves, with `'2` at the end of their name.
+    /// Counts by function name: demangled, with its path and without a hash. Inlined functions count for their callers.
+    /// Deeper levels of a recursion are separate entries whose names end in `'2`.
     pub functions: BTreeMap<String, Function>,
-    /// By source file of the workspace, wherever its lines were inlined. Code of others (the standard library, libc) counts for
-    /// who needed it; what is left stands under the empty name.
+    /// Counts by source file of the workspace, wherever its lines were inlined. External code (the standard library,
+    /// libc) counts for the file that called it. The remainder has the empty name.
     pub sources: BTreeMap<String, u64>,
 }
 
@@ -32,55 +32,57 @@ pub struct Counts {
 pub struct Function {
     /// Times it was called while counting.
     pub calls: u64,
-    /// Instructions of its own code.
+    /// Instructions in its own code.
     pub own: u64,
-    /// Instructions of its own code and of all that it called. Too high for members of an indirect recursion.
+    /// Instructions including its callees. The figure is too high for functions in an indirect recursion.
     pub inclusive: u64,
 }
 
-/// The name in [`Counts::sources`] of DPDK's own code: its libraries, and what its headers have inlined into C.
+/// The key in [`Counts::sources`] for DPDK's libraries, and for code that its headers inline into C files.
 pub const DPDK: &str = "DPDK";
 
-/// Why there are no counts.
+/// A failure to count instructions.
 #[derive(Debug, Error)]
 pub enum Error {
-    /// There is no callgrind on this machine.
-    #[error("valgrind is missing, which counts instructions; on Debian: apt-get install valgrind")]
+    /// Valgrind is not installed.
+    #[error(
+        "valgrind is missing, and is needed to count instructions. On Debian: apt-get install valgrind"
+    )]
     Missing,
-    /// It could not be started, or its output not be read.
+    /// Callgrind could not be started, or its output could not be read.
     #[error("running {} under callgrind: {error}", .program.display())]
     Io {
-        /// What was to be run.
+        /// The program to run.
         program: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         error: io::Error,
     },
-    /// The program failed under it.
+    /// The program failed under callgrind.
     #[error("{} under callgrind: {status}: {stderr}", .program.display())]
     Failed {
-        /// What was run.
+        /// The program that was run.
         program: PathBuf,
-        /// How it ended.
+        /// Its exit status.
         status: process::ExitStatus,
-        /// What it wrote, standard output and error.
+        /// Its standard output and standard error.
         stderr: String,
     },
-    /// Its output is not what it is known to write, or nothing was counted: no function named `toggle` was called.
+    /// Callgrind's output cannot be parsed, or no function matching `toggle` was called.
     #[error("callgrind's counts of {}: {what}", .program.display())]
     Unreadable {
-        /// What was run.
+        /// The program that was run.
         program: PathBuf,
-        /// The line at fault, or what is missing.
+        /// The invalid line, or what is missing.
         what: String,
     },
 }
 
 impl Counts {
-    /// What is left when the counts of a shorter run are taken away; functions that did nothing more are left out.
+    /// Subtracts the counts of a shorter run. Functions without a difference are omitted.
     ///
     /// # Panics
     ///
-    /// When the other run was the longer one.
+    /// If the other run has more instructions.
     #[must_use]
     pub fn minus(&self, shorter: &Self) -> Self {
         assert!(self.total >= shorter.total, "{} is more than {}", shorter.total, self.total);
@@ -102,8 +104,9 @@ impl Counts {
         Self { total: self.total - shorter.total, functions, sources }
     }
 
-    /// The function whose name, generic arguments left out, is `path` or ends with it after a `::`; the sum when there are
-    /// several (copies of a generic one), zeroes when there is none.
+    /// The counts of the function whose name, without generic arguments, is `path` or ends with `::` and `path`.
+    ///
+    /// Several matches, such as instances of a generic function, are summed. No match gives zeros.
     #[must_use]
     pub fn function(&self, path: &str) -> Function {
         let mut sum = Function::default();
@@ -126,19 +129,20 @@ pub fn available() -> bool {
     version.is_ok_and(|output| output.status.success())
 }
 
-/// Why nothing can be counted here, to be told beside figures that lack it; `None` where it can.
+/// The reason why instructions cannot be counted on this machine, or `None` if they can.
 #[must_use]
 pub fn missing() -> Option<String> {
     (!available()).then(|| Error::Missing.to_string())
 }
 
-/// Runs `program` with `args` under callgrind, some fifty times slower than by itself, in the environment of the caller.
-/// With `toggle`, a pattern of function names in callgrind's spelling (`*` stands for anything), only what happens
-/// while such a function is on the stack is counted.
+/// Runs `program` with `args` under callgrind, in the caller's environment. It runs about 50 times slower.
+///
+/// `toggle` is a callgrind pattern for function names, in which `*` matches anything. If it is given, instructions are
+/// counted only while a matching function is on the stack.
 ///
 /// # Errors
 ///
-/// [`enum@Error`]; a program that fails is one, too.
+/// See [`enum@Error`]. A program that fails is also an error.
 pub fn instructions(program: &Path, args: &[&str], toggle: Option<&str>) -> Result<Counts, Error> {
     if !available() {
         return Err(Error::Missing);
@@ -171,7 +175,7 @@ fn said(output: &Output) -> String {
     both.join("\n").trim().to_owned()
 }
 
-/// Where callgrind writes; gone when dropped.
+/// Callgrind's output file. Dropping this value deletes it.
 struct CountsFile(PathBuf);
 
 impl CountsFile {
@@ -184,7 +188,7 @@ impl CountsFile {
 
 impl Drop for CountsFile {
     fn drop(&mut self) {
-        // It is not there when callgrind did not start.
+        // The file does not exist if callgrind did not start.
         _ = fs::remove_file(&self.0);
     }
 }

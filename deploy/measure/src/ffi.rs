@@ -1,5 +1,6 @@
-//! The one door to libc: reading a clock. By libc and not by a crate that looks into the vDSO itself, which is not there
-//! under valgrind.
+//! The crate's unsafe code: the CPU clock and the counting allocator.
+//!
+//! The clock is read through libc. A crate that calls the vDSO directly would fail under valgrind, which has none.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -22,7 +23,7 @@ thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The system's allocator, counting by thread.
+/// The system allocator, with a per-thread count of allocations.
 #[derive(Debug)]
 pub struct CountingAllocator;
 

@@ -1,41 +1,41 @@
-//! What benchmarks and guards measure with: the CPU clock of a thread, and instruction counts by callgrind.
+//! Measurement tools for benchmarks and performance tests: thread CPU time, allocation counts and instruction counts.
 //!
-//! Times compare only within one run on a shared machine; instruction counts of code that runs in one thread are the same
-//! to within a few on every run, so that tests can hold bounds on them.
+//! On a shared machine, times are comparable only within one run. Callgrind's instruction counts of single-threaded
+//! code vary by only a few instructions between runs, so tests can assert bounds on them.
 //!
 //! ```no_run
 //! use std::path::Path;
 //!
 //! let program = Path::new("target/release/some-program");
 //! let run = |length: &str| measure::callgrind::instructions(program, &["--length", length], None);
-//! let per_step = run("3000")?.minus(&run("1000")?).total / 2000; // without what setting up costs
+//! let per_step = run("3000")?.minus(&run("1000")?).total / 2000; // excludes the setup cost
 //! # Ok::<(), measure::callgrind::Error>(())
 //! ```
 #![deny(unsafe_code)]
 
 pub mod callgrind;
-#[allow(unsafe_code, reason = "the one door to libc; see its header")]
+#[allow(unsafe_code, reason = "calls into libc, see the module's header")]
 mod ffi;
 
 use std::time::Duration;
 
-/// Tells a test what a warm path allocates: `#[global_allocator] static COUNTING: CountingAllocator = CountingAllocator;`.
+/// Lets a test count allocations: `#[global_allocator] static COUNTING: CountingAllocator = CountingAllocator;`.
 pub use ffi::CountingAllocator;
 
-/// Allocations of this thread so far, in a program with a [`CountingAllocator`]; else 0.
+/// The number of allocations by this thread so far. It is 0 in a program without a [`CountingAllocator`].
 #[must_use]
 pub fn allocations() -> u64 {
     ffi::allocations()
 }
 
-/// Allocations of this thread while it does `work`.
+/// The number of allocations by this thread during `work`.
 pub fn allocations_in(work: impl FnOnce()) -> u64 {
     let before = allocations();
     work();
     allocations() - before
 }
 
-/// CPU time that the calling thread has used, user and system. One system call; works under valgrind, too.
+/// The user and system CPU time of the calling thread. It costs one system call, and works under valgrind.
 #[must_use]
 pub fn thread_cpu() -> Duration {
     ffi::thread_cpu()

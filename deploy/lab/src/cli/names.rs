@@ -1,78 +1,77 @@
-//! Words of the command line that stand for a choice.
+//! The enum values of the command line.
 
 use clap::ValueEnum;
 use hovercraft_config::Mode;
 
 use crate::wire::Wire;
 
-/// Networks as typed.
+/// A value of `--where`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum WhereName {
     /// A network namespace for each node.
     Namespaces,
-    /// The same, the nodes on AF_XDP.
+    /// A network namespace for each node, with the nodes on AF_XDP.
     Xdp,
     /// Loopback addresses.
     Loopback,
 }
 
-/// Wires as typed.
+/// A value of `--wire`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum WireName {
-    /// The kernel's UDP.
+    /// Kernel UDP sockets.
     Udp,
-    /// AF_XDP on a veth for each node; clients on kernel UDP.
+    /// AF_XDP on a veth for each node. Clients use kernel UDP.
     Xdp,
-    /// DPDK on a veth for each node; clients on kernel UDP.
+    /// DPDK on a veth for each node. Clients use kernel UDP.
     #[value(name = "af_packet")]
     AfPacket,
-    /// DPDK on a switch that is a process (virtio-user to vhost), with an uplink to clients on kernel UDP.
+    /// DPDK through a software switch (virtio-user to vhost). Clients use kernel UDP on an uplink.
     Vhost,
-    /// DPDK in one process that steps nodes and client in turn, on a wire that copies; with `run` only. A killed node is one
-    /// that is no longer stepped.
+    /// DPDK with the nodes and the client in one process, for `run` only. A killed node is no longer polled.
     Inproc,
 }
 
-/// Modes as typed.
+/// A value of `--mode`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum ModeName {
-    /// One server.
+    /// One server without replication.
     Unreplicated,
-    /// Leader sends bodies and answers.
+    /// The leader replicates request bodies and sends all replies.
     Raft,
-    /// Clients' multicast brings bodies, leader sends metadata.
+    /// Clients multicast request bodies, and the leader replicates only metadata.
     Hovercraft,
-    /// The same, by way of an aggregator.
+    /// Like `hovercraft`, with an aggregator between the leader and the followers.
     #[value(name = "hovercraft++")]
     HovercraftPlusPlus,
 }
 
-/// Thread forms as typed.
+/// A value of `--threads`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum ThreadsName {
-    /// Two threads.
+    /// Network and application on separate threads.
     Split,
-    /// One.
+    /// Network and application on one thread.
     Inline,
-    /// What suits the wire and the cores of this machine.
+    /// Chosen for the wire and the number of cores.
     Auto,
 }
 
-/// Idle policies as typed.
+/// A value of `--idle`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum IdleName {
-    /// Poll again.
+    /// Poll again at once.
     Spin,
-    /// Let others run.
+    /// Yield the CPU to other threads.
     Yield,
-    /// Wait for a packet.
+    /// Sleep until a packet arrives.
     Sleep,
 }
 
-/// Switches as typed.
+/// A value of `--switch`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum SwitchName {
-    /// Our own, in software.
+    /// The software switch, `hovercraft-switch`.
     Hovercraft,
     /// The P4 program of `p4/` on BMv2's `simple_switch`.
     Bmv2,
@@ -101,7 +100,7 @@ impl From<ModeName> for Mode {
 }
 
 impl ThreadsName {
-    /// As cluster.ron has it.
+    /// The value in cluster.ron.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -113,7 +112,7 @@ impl ThreadsName {
 }
 
 impl IdleName {
-    /// As cluster.ron has it.
+    /// The value in cluster.ron.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -125,7 +124,7 @@ impl IdleName {
 }
 
 impl WhereName {
-    /// As typed.
+    /// The value on the command line.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -136,11 +135,11 @@ impl WhereName {
     }
 }
 
-/// Durabilities as typed.
+/// A value of `--durability`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum DurabilityName {
-    /// Logs in memory.
+    /// Keep logs in memory.
     Memory,
-    /// Logs on disk, synced.
+    /// Write logs to disk and sync them.
     Disk,
 }

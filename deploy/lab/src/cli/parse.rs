@@ -1,12 +1,12 @@
-//! Values of options that are neither plain numbers nor one of a few words.
+//! Parsers for option values that are neither integers nor enums.
 
-/// A length of a round: long enough to count, short enough for rounds to alternate.
+/// Parses the duration of a round. It must be long enough to measure, and short enough for rounds to interleave.
 pub(crate) fn seconds(text: &str) -> Result<f64, String> {
-    let seconds: f64 = text.parse().map_err(|_| "no number".to_owned())?;
+    let seconds: f64 = text.parse().map_err(|_| "not a number".to_owned())?;
     if (0.1..=60.0).contains(&seconds) { Ok(seconds) } else { Err("must be 0.1 to 60".to_owned()) }
 }
 
-/// Signals that a test of faults wants, by name; all by number.
+/// Parses a signal number, or the name of a signal that is useful for fault injection.
 pub(super) fn signal(text: &str) -> Result<i32, String> {
     let name = text.to_ascii_uppercase();
     match name.strip_prefix("SIG").unwrap_or(&name) {

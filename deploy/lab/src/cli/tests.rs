@@ -71,6 +71,6 @@ fn a_node_is_a_number_or_the_leader() {
     let wanted = Ok((Target::Node(3), libc::SIGSTOP));
     assert_eq!(target("lab kill --node 3 --signal sigstop --name x"), wanted);
     assert_eq!(target("lab kill --node 3 --signal 19"), wanted);
-    assert!(target("lab kill --node x").unwrap_err().contains("a node's number or `leader`"));
+    assert!(target("lab kill --node x").unwrap_err().contains("a node ID or `leader`"));
     assert!(target("lab kill --node 1 --signal 0").unwrap_err().contains("from 1 to 64"));
 }

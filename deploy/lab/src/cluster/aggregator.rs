@@ -1,5 +1,6 @@
-//! The aggregators of a lab in mode `hovercraft++`, the middleboxes of one that has such: processes where clients are, or the switch that
-//! joins the nodes; started, and started again.
+//! Starts and restarts a lab's aggregators and middleboxes.
+//!
+//! They are separate processes in the clients' network, or part of the switch that connects the nodes.
 
 use std::process::Command;
 
@@ -9,11 +10,11 @@ use super::{DYING, Lab, View};
 use crate::network::Namespaces;
 use crate::process::{Identity, wait_for_end};
 
-/// What one hears of an aggregator that is not there.
-const NONE: &str = "this lab has no aggregator: it was started neither with --mode hovercraft++ nor with --middlebox";
+/// The error for a lab without an aggregator.
+const NONE: &str = "this lab has no aggregator: start it with --mode hovercraft++ or --middlebox";
 
 impl View {
-    /// Their processes, dead or alive, by number.
+    /// The aggregators' numbers and processes, including dead ones.
     fn aggregators(&self) -> Vec<(u8, Identity)> {
         let at_switch = self.state.network.is_aggregated_at_switch();
         let switch = self.state.switch.filter(|_| at_switch && !self.group().switches.is_empty());
@@ -21,11 +22,11 @@ impl View {
         switch.map(|switch| (1, switch)).into_iter().chain(beside).collect()
     }
 
-    /// The one by way of which the leader sends; else the first that lives, or did.
+    /// The aggregator that the leader uses. Falls back to the first running one, then to the first one.
     ///
     /// # Errors
     ///
-    /// When the lab has none.
+    /// If the lab has no aggregator.
     pub fn aggregator(&self) -> anyhow::Result<(u8, Identity)> {
         let all = self.aggregators();
         let leader = self.latest_leader().and_then(|leader| self.status(leader).ok());
@@ -35,7 +36,7 @@ impl View {
         used.or_else(alive).or(all.first()).copied().context(NONE)
     }
 
-    /// One that stands still.
+    /// A paused aggregator, if there is one.
     #[must_use]
     pub fn stopped_aggregator(&self) -> Option<(u8, Identity)> {
         self.aggregators().into_iter().find(|(_, process)| process.is_stopped())
@@ -43,11 +44,11 @@ impl View {
 }
 
 impl Lab {
-    /// Starts those that do not run.
+    /// Starts the aggregators that are not running.
     ///
     /// # Errors
     ///
-    /// When one cannot be started.
+    /// If one cannot be started.
     pub fn start_aggregators(&mut self) -> anyhow::Result<()> {
         let count = self.view.group().switches.len();
         for number in (1..).take(count) {
@@ -59,11 +60,11 @@ impl Lab {
         Ok(())
     }
 
-    /// Starts those again that have ended, or stand still; where none has, the one in use is killed first. Says so.
+    /// Restarts the aggregators that are dead or paused, or else the one in use. Returns a description.
     ///
     /// # Errors
     ///
-    /// When the lab has none, or one cannot be started.
+    /// If the lab has no aggregator, or one cannot be started.
     pub fn restart_aggregators(&mut self) -> anyhow::Result<String> {
         let is_gone = |(_, process): &(u8, Identity)| !process.is_alive() || process.is_stopped();
         let mut gone: Vec<_> = self.view.aggregators().into_iter().filter(is_gone).collect();
@@ -73,7 +74,7 @@ impl Lab {
         for &(number, process) in gone.iter().filter(|(_, process)| process.is_alive()) {
             process.signal(libc::SIGKILL)?;
             let left = wait_for_end(&[process], DYING);
-            ensure!(left.is_empty(), "aggregator {number} does not end, though killed");
+            ensure!(left.is_empty(), "aggregator {number} did not exit after SIGKILL");
         }
         self.start_aggregators()?;
         let numbers: Vec<String> = gone.iter().map(|(number, _)| number.to_string()).collect();
@@ -88,7 +89,7 @@ impl Lab {
         let namespaces = self.view.state.namespaces.as_ref();
         let network = namespaces.map(Namespaces::clients).transpose()?;
         let mut command = Command::new(&self.view.state.switch_program);
-        // A card has the program of one.
+        // An interface can have the XDP program of only one aggregator.
         let in_kernel = self.view.state.switch_in_kernel;
         let is_alone = self.view.group().switches.len() == 1 && !in_kernel;
         let back_end = if self.view.state.network.is_xdp() && is_alone { "--xdp" } else { "--udp" };

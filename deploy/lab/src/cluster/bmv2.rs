@@ -1,4 +1,4 @@
-//! The switch of a lab that is BMv2's `simple_switch`: compiled, started, and told its tables.
+//! Uses BMv2's `simple_switch` as the lab's switch: compiles the P4 program, starts it, and fills its tables.
 
 use core::time::Duration;
 use std::fs::{self, File};
@@ -17,26 +17,26 @@ use super::Lab;
 use crate::ffi;
 use crate::network::UPLINK;
 
-/// Port of its Thrift server, which listens on every interface: of the outer namespace, where nobody else is.
+/// The Thrift server's port. The server listens on all interfaces, but only inside the lab's outer namespace.
 const THRIFT: u16 = 9_090;
 
-/// How long it may take until it listens.
+/// How long the switch may take to start listening.
 const STARTING: Duration = Duration::from_secs(10);
 
-/// Packets take a tenth of a millisecond, and on a busy machine sometimes a hundred.
+/// Longer timeouts for BMv2. It forwards a packet in about 0.1 ms, but can take 100 ms on a busy machine.
 pub(super) fn timing() -> TimingSettings {
     let ms = |ms| Span(Duration::from_millis(ms));
     TimingSettings { heartbeat: ms(50), election_min: ms(600), election_max: ms(1_200) }
 }
 
 impl Lab {
-    /// Starts it in the outer namespace, a port for each interface there.
+    /// Starts the switch in the outer namespace, with a port for each interface there.
     pub(super) fn start_bmv2(&mut self, namespace: File) -> Result<()> {
         let compiled = self.directory.file("switch.json");
         if !compiled.is_file() {
             let sources = self.directory.file("p4");
             let done = program::compile(&sources, &compiled);
-            // The lab's directory has files only.
+            // The lab's directory must contain no subdirectories.
             fs::remove_dir_all(sources)?;
             done?;
         }
@@ -52,17 +52,17 @@ impl Lab {
         self.view.state.switch = Some(started);
         self.directory.record(&self.view.state)?;
         let plan = Plan::of(&cluster::fabric(&self.view.cluster, 0)?, TICK)?;
-        // The runtime's CLI has to be where the switch is.
+        // The runtime CLI must run in the switch's namespace.
         let told = thread::spawn(move || -> Result<()> {
             ffi::enter_network(namespace.as_fd())?;
             let deadline = Instant::now() + STARTING;
             while std::net::TcpStream::connect(("127.0.0.1", THRIFT)).is_err() {
-                ensure!(Instant::now() < deadline, "simple_switch does not listen");
+                ensure!(Instant::now() < deadline, "simple_switch did not start listening");
                 thread::sleep(Duration::from_millis(20));
             }
             Runtime::connect(THRIFT)?.apply(&plan).map(drop)
         });
-        let told = told.join().ok().context("the thread that speaks to the switch panicked")?;
-        told.context("the switch was not told its tables")
+        let told = told.join().ok().context("the thread that configures the switch panicked")?;
+        told.context("cannot fill the switch's tables")
     }
 }

@@ -1,4 +1,4 @@
-//! A lab's nodes get their disks.
+//! Sets up the data directories of a lab's nodes.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -25,23 +25,23 @@ impl Lab {
         }
         ensure!(
             !self.view.state.network.is_one_process(),
-            "--durability disk: not on --wire inproc, where no node can be started again"
+            "--durability disk: not supported with --wire inproc, which cannot restart a node"
         );
         if plan.disks == Disks::Simulated {
             match self.simulate_disks(plan) {
                 Ok(place) => {
                     say(
-                        "the nodes' disks are simulated, in memory: a power cut tears what was not synced",
+                        "the nodes' disks are simulated in memory: a power cut loses or tears unsynced writes",
                     );
                     return Ok(symlink(place, self.directory.file(DATA))?);
                 }
                 Err(why) => say(&format!(
-                    "no simulated disks ({why:#}): a power cut kills nodes, and what was not synced stays"
+                    "no simulated disks ({why:#}): a power cut kills nodes but keeps their unsynced writes"
                 )),
             }
         }
         let folder = disks::real_folder()?;
-        // First: whoever clears up after us finds it by this.
+        // Create the link first. Cleanup after a crash finds the directory through it.
         symlink(&folder, self.directory.file(DATA))?;
         disks::make(&folder)
     }

@@ -1,4 +1,4 @@
-//! Nodes that are one process, and what differs with them: who lives, how one is killed, where the load runs.
+//! The operations that differ with `--wire inproc`: listing running nodes, killing one, and starting the load.
 
 use std::fs::File;
 use std::process::{ChildStdout, Command, Stdio};
@@ -12,11 +12,11 @@ use crate::inproc::{self, LOG, Order, SOCKET, STEP_NODES};
 use crate::process::{Identity, wait_for_end};
 use crate::wire;
 
-/// How long the process of all nodes may take to start.
+/// How long the nodes' process may take to start.
 const STARTING: Duration = Duration::from_secs(20);
 
 impl View {
-    /// Numbers of the nodes that live.
+    /// The IDs of the running nodes.
     #[must_use]
     pub fn living(&self) -> Vec<u8> {
         let living = self.state.nodes.iter().filter(|(_, process)| process.is_alive());
@@ -24,29 +24,31 @@ impl View {
         if living.is_empty() || !self.state.network.is_one_process() {
             return living;
         }
-        // A process that does not answer has nodes of which nothing is known but that.
+        // If the process does not answer, assume that its nodes are running.
         inproc::tell(&self.path, &Order::Living).unwrap_or(living)
     }
 
-    /// Sends a signal to a node; whether it lived. One that is killed has ended when this returns, and its addresses are free. A
-    /// node among others in one process knows one signal only, `KILL`: it is stepped no more, and its memory is dropped.
+    /// Sends a signal to a node, and returns whether it was running.
+    ///
+    /// After `SIGKILL` the node has exited and its addresses are free. `--wire inproc` supports only `SIGKILL`, which
+    /// stops polling the node and drops its memory.
     ///
     /// # Errors
     ///
-    /// When there is no such node, or it cannot be signalled.
+    /// If there is no such node, or it cannot be signalled.
     pub fn kill(&self, node: u8, signal: i32) -> anyhow::Result<bool> {
         let process = self.process(node)?;
         if !self.state.network.is_one_process() {
             let lived = process.signal(signal)?;
             if lived && signal == libc::SIGKILL {
-                // Who does not end is found alive by whoever needs it dead.
+                // Callers that need the node to be dead check that themselves.
                 let _left = wait_for_end(&[process], DYING);
             }
             return Ok(lived);
         }
         ensure!(
             signal == libc::SIGKILL,
-            "all nodes are one process: a single one can be killed (--signal KILL), and nothing else"
+            "all nodes are one process: a single one can be killed (--signal KILL), but cannot receive other signals"
         );
         let lives = self.living().contains(&node);
         if lives {
@@ -57,7 +59,7 @@ impl View {
 }
 
 impl Lab {
-    /// Starts the process of all nodes.
+    /// Starts the process that runs all nodes.
     pub(super) fn start_inproc(&mut self, plan: &Plan) -> anyhow::Result<()> {
         let directory = self.directory.path().to_owned();
         let socket = directory.join(SOCKET);
@@ -71,27 +73,27 @@ impl Lab {
         self.wait_for_socket(started)
     }
 
-    /// Until the process follows orders, or has ended: the memory of all nodes is taken first.
+    /// Waits until the process accepts commands or exits. It allocates the memory of all nodes first.
     fn wait_for_socket(&self, process: Identity) -> anyhow::Result<()> {
         let begin = Instant::now();
         while inproc::tell(&self.view.path, &Order::Living).is_err() {
             let late = begin.elapsed() > STARTING;
             let log = || self.view.tail_of_log(1);
-            ensure!(process.is_alive(), "the process of the nodes ended:\n{}", log());
-            ensure!(!late, "the process of the nodes does not start:\n{}", log());
+            ensure!(process.is_alive(), "the nodes' process exited:\n{}", log());
+            ensure!(!late, "the nodes' process did not start in time:\n{}", log());
             thread::sleep(wire::LOOK);
         }
         Ok(())
     }
 
-    /// Begins a load in the process of all nodes; what it prints, which goes on behind its end.
+    /// Starts a load inside the nodes' process. Returns that process's output, which stays open after the load.
     ///
     /// # Errors
     ///
-    /// When the process refuses, or a load began before.
+    /// If the process rejects the command, or has already run a load.
     pub fn start_load_inside(&mut self, words: Vec<String>) -> anyhow::Result<ChildStdout> {
         let said = self.children.iter_mut().find_map(|child| child.stdout.take());
-        let said = said.context("the process of the nodes had a load before")?;
+        let said = said.context("the nodes' process has already run a load")?;
         inproc::tell(&self.view.path, &Order::Load(words))?;
         Ok(said)
     }

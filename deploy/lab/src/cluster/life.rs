@@ -1,4 +1,4 @@
-//! Processes of a lab, and what is done to nodes: started, started again, stopped and continued.
+//! Starts a lab's processes, restarts nodes, and reports which nodes are running, paused or dead.
 
 use std::ffi::OsStr;
 use std::fs::{File, OpenOptions};
@@ -11,35 +11,35 @@ use crate::ffi;
 use crate::process::{Identity, wait_for_end};
 use crate::state::{self, MARK};
 
-/// Settings of the nodes' allocator, jemalloc.
+/// The environment variable that configures jemalloc in the nodes.
 const ALLOCATOR: &str = "_RJEM_MALLOC_CONF";
 
-/// Its threads keep nothing above 1 KiB for themselves: a megabyte of long values or none, as it happens, where growth is looked for.
+/// Limits thread caches to allocations of 1 KiB. Cached large values would add a megabyte of noise to leak checks.
 const NO_LONG_CACHES: &str = "lg_tcache_max:10";
 
 impl View {
-    /// Numbers of the living nodes that are stopped (`SIGSTOP`).
+    /// The IDs of the paused nodes (`SIGSTOP`).
     #[must_use]
     pub fn paused(&self) -> Vec<u8> {
         let paused = self.state.nodes.iter().filter(|(_, process)| process.is_stopped());
         paused.map(|&(node, _)| node).collect()
     }
 
-    /// Numbers of the living nodes that can answer.
+    /// The IDs of the nodes that are running and not paused.
     #[must_use]
     pub fn awake(&self) -> Vec<u8> {
         let paused = self.paused();
         self.living().into_iter().filter(|node| !paused.contains(node)).collect()
     }
 
-    /// Numbers of the nodes that have ended.
+    /// The IDs of the nodes that have exited.
     #[must_use]
     pub fn dead(&self) -> Vec<u8> {
         let living = self.living();
         self.nodes().filter(|node| !living.contains(node)).collect()
     }
 
-    /// Of those that take themselves for the leader the one of the highest term, whatever others think.
+    /// The node with the highest term among those that claim to be the leader. Other nodes may disagree.
     #[must_use]
     pub fn latest_leader(&self) -> Option<u8> {
         let statuses = self.awake().into_iter().filter_map(|node| self.status(node).ok());
@@ -49,7 +49,7 @@ impl View {
 }
 
 impl Lab {
-    /// Starts a node: the first time, or after it has ended.
+    /// Starts a node that is not running.
     pub(super) fn start_node(&mut self, node: u8) -> anyhow::Result<()> {
         let mut command = Command::new(self.view.state.next_program());
         if self.view.state.small_tables && std::env::var_os(ALLOCATOR).is_none() {
@@ -72,39 +72,39 @@ impl Lab {
         self.directory.record(&self.view.state)
     }
 
-    /// Starts a node again, after killing it if it lives: it remembers nothing but what its disk has.
+    /// Restarts a node, killing it first if it is running. The node keeps only the data on its disk.
     ///
     /// # Errors
     ///
-    /// When there is no such node, or it cannot be started.
+    /// If there is no such node, or it cannot be started.
     pub fn restart(&mut self, node: u8) -> anyhow::Result<()> {
         let process = self.view.process(node)?;
         ensure!(
             !self.view.state.network.is_one_process(),
-            "all nodes are one process, and none can be started again; that can be had on --wire udp, af_packet or vhost"
+            "--wire inproc cannot restart a node. Use another wire"
         );
         self.view.kill(node, libc::SIGKILL)?;
         let left = wait_for_end(&[process], DYING);
-        ensure!(left.is_empty(), "node {node} does not end, though killed");
-        // Those that ended are waited for, so that a long run leaves no entries in the table of processes.
+        ensure!(left.is_empty(), "node {node} did not exit after SIGKILL");
+        // Reap exited children, so that a long run does not accumulate zombies.
         self.children.retain_mut(|child| !matches!(child.try_wait(), Ok(Some(_))));
         self.start_node(node)
     }
 
-    /// Starts a process that belongs to the lab, its output in a log of the lab's directory.
+    /// Starts a process of the lab. Its output goes to `log` in the lab's directory.
     pub(super) fn spawn(
         &mut self,
         command: &mut Command,
         network: Option<File>,
         log: &str,
     ) -> anyhow::Result<Identity> {
-        // Behind what an earlier life said.
+        // Append to the log of earlier incarnations.
         let log = OpenOptions::new().create(true).append(true).open(self.directory.file(log))?;
         command.stdout(log.try_clone()?);
         self.spawn_speaking(command, network, log)
     }
 
-    /// The same, with an output that is the caller's to set: the log has its complaints.
+    /// Like [`Self::spawn`], but only standard error goes to the log. The caller sets standard output.
     pub(super) fn spawn_speaking(
         &mut self,
         command: &mut Command,
@@ -119,14 +119,14 @@ impl Lab {
         let child = command.spawn().with_context(|| format!("cannot start {name}"))?;
         let identity = Identity::of(child.id());
         self.children.push(child);
-        identity.with_context(|| format!("{name} ended at once"))
+        identity.with_context(|| format!("{name} exited immediately"))
     }
 
-    /// Starts a process of ours beside a node, in its namespace; its output goes to `log` in the lab's directory.
+    /// Starts a process in a node's namespace. Its output goes to `log` in the lab's directory.
     ///
     /// # Errors
     ///
-    /// When the lab's network is gone or the program cannot be started.
+    /// If the lab's namespaces are gone, or the program cannot be started.
     pub fn start_beside(
         &mut self,
         node: u8,
@@ -138,11 +138,11 @@ impl Lab {
         self.spawn(command, network, log)
     }
 
-    /// A command that runs where clients are, ends with us, and is found by its mark if it does not.
+    /// Creates a command that runs in the clients' network and dies with the caller. It has the lab's [`MARK`].
     ///
     /// # Errors
     ///
-    /// When the lab's network is gone.
+    /// If the lab's namespaces are gone.
     pub fn client_command(&self, program: &OsStr) -> anyhow::Result<Command> {
         let mut command = self.view.client_command(program, true)?;
         command.env(MARK, self.directory.path());

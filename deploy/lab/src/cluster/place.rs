@@ -1,7 +1,7 @@
-//! Nodes that come to a lab that is up, move to another host, or leave it: what an operator does to machines when members change.
+//! Adds, moves and removes the nodes of a running lab, as an operator does with machines.
 //!
-//! The cluster is told by `hovercraft-ctl members`, not from here. The lab's cluster.ron has everybody who is there now, so that nodes
-//! and clients that start later find them.
+//! This module does not change the cluster's membership. `hovercraft-ctl members` does that. The lab's cluster.ron
+//! lists all current nodes, so that nodes and clients that start later find them.
 
 use std::fmt;
 use std::fs;
@@ -13,14 +13,14 @@ use hovercraft_config::{Cluster, MemberSettings, Settings};
 use super::{DYING, HOSTS_MAX, Lab};
 use crate::process::wait_for_end;
 
-/// Where a node is to be found: as `hovercraft-ctl members` takes it.
+/// A node's ID and addresses. They are displayed as arguments for `hovercraft-ctl members`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Place {
-    /// Its number.
+    /// The node's ID.
     pub node: u8,
-    /// Where its data plane is.
+    /// Its data plane address.
     pub data: SocketAddr,
-    /// Where it is administered.
+    /// Its admin address.
     pub admin: SocketAddr,
 }
 
@@ -31,28 +31,26 @@ impl fmt::Display for Place {
 }
 
 impl Lab {
-    /// Starts a node on a free host, with a file that lists it and all others: with the number of one that has ended, or with the
-    /// lowest free one.
+    /// Starts a node on a free host and adds it to cluster.ron. It gets the ID of a dead node, or the lowest free ID.
     ///
     /// # Errors
     ///
-    /// When no host or number is free, the node with this number lives, or all nodes are one process.
+    /// If no host or ID is free, a node with this ID is running, or with `--wire inproc`.
     pub fn add_node(&mut self, node: Option<u8>) -> anyhow::Result<Place> {
         let state = &self.view.state;
         ensure!(
             !state.network.is_one_process(),
-            "all nodes are one process, and none can come later; that can be had on every other --wire"
+            "--wire inproc cannot add a node. Use another wire"
         );
         let is_free = |&node: &u8| self.view.process(node).is_err();
-        let node = node.or_else(|| (1..=HOSTS_MAX).find(is_free)).context("no number is free")?;
+        let node = node.or_else(|| (1..=HOSTS_MAX).find(is_free)).context("no node ID is free")?;
         ensure!(
             (1..=HOSTS_MAX).contains(&node),
-            "node {node}: nodes have the numbers 1 to {HOSTS_MAX}"
+            "node {node}: node IDs range from 1 to {HOSTS_MAX}"
         );
-        ensure!(!self.view.living().contains(&node), "node {node} lives; kill it first");
+        ensure!(!self.view.living().contains(&node), "node {node} is running. Kill it first");
         let free = (1..=state.hosts).find(|&host| state.node_on(host).is_none());
-        let host =
-            free.context("no host is free; take a node away with `hovercraft-lab remove-node`")?;
+        let host = free.context("no host is free. Free one with `hovercraft-lab remove-node`")?;
         let place =
             Place { node, data: state.network.data(host), admin: state.network.admin(host) };
         self.view.wipe(node)?;
@@ -60,7 +58,7 @@ impl Lab {
             (self.view.state.moved.insert(node, host), self.view.cluster.clone());
         let started = self.list(node, Some(place)).and_then(|()| self.start_node(node));
         if started.is_err() {
-            // As if nobody had asked.
+            // Roll back.
             match moved {
                 Some(before) => self.view.state.moved.insert(node, before),
                 None => self.view.state.moved.remove(&node),
@@ -70,28 +68,31 @@ impl Lab {
         started.map(|()| place)
     }
 
-    /// Ends a node, which is no member any more, for good: its host is free then.
+    /// Permanently stops a node that is no longer a member, and frees its host.
     ///
     /// # Errors
     ///
-    /// When there is no such node, it is the only one, or it does not end.
+    /// If there is no such node, it is the only node, or it does not exit.
     pub fn remove_node(&mut self, node: u8) -> anyhow::Result<()> {
         let process = self.view.process(node)?;
         ensure!(
             !self.view.state.network.is_one_process(),
-            "all nodes are one process; `kill` ends one"
+            "--wire inproc cannot remove a node. Use `kill` to stop one"
         );
-        ensure!(self.view.nodes().count() > 1, "node {node} is the only one; `down` ends the lab");
+        ensure!(
+            self.view.nodes().count() > 1,
+            "node {node} is the only node. Use `down` to stop the lab"
+        );
         self.view.kill(node, libc::SIGKILL)?;
         let left = wait_for_end(&[process], DYING);
-        ensure!(left.is_empty(), "node {node} does not end, though killed");
+        ensure!(left.is_empty(), "node {node} did not exit after SIGKILL");
         self.list(node, None)?;
         self.view.state.nodes.retain(|&(other, _)| other != node);
         self.view.state.moved.remove(&node);
         self.directory.record(&self.view.state)
     }
 
-    /// Writes cluster.ron anew: this node is there, or nowhere.
+    /// Rewrites cluster.ron with this node at `place`, or without the node.
     fn list(&mut self, node: u8, place: Option<Place>) -> anyhow::Result<()> {
         let mut settings = Settings::from(&self.view.cluster);
         let members = &mut settings.groups[0].members;
@@ -104,7 +105,7 @@ impl Lab {
         self.write(&settings)
     }
 
-    /// Whole or not at all: a client may be reading it.
+    /// Replaces the file atomically, because a client may be reading it.
     fn write(&mut self, settings: &Settings) -> anyhow::Result<()> {
         let (new, file) =
             (self.directory.file("cluster.ron.new"), self.directory.file("cluster.ron"));

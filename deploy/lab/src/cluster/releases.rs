@@ -1,4 +1,4 @@
-//! Two releases in one lab, as in an upgrade: every next life of a node is of the other one.
+//! Runs two releases in one lab, as in a rolling upgrade. Node starts alternate between the two programs.
 
 use std::mem;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,9 @@ use hovercraft_config::Settings;
 use super::Lab;
 use crate::state::State;
 
-/// Fields that the first release does not know, or has other defaults of, and the one that would keep its rules for good. In a lab all have their defaults.
+/// The fields that are left out of cluster.ron. A lab uses their defaults.
+///
+/// The first release does not know them or has other defaults for them. One would pin the cluster to its protocol.
 const LATER: &[&str] = &[
     "data_dir: None",
     "snapshot_after: \"64MiB\"",
@@ -24,7 +26,7 @@ const LATER: &[&str] = &[
 ];
 
 impl State {
-    /// Program of the life of a node that begins now.
+    /// The program for the node that starts now.
     pub(super) fn next_program(&mut self) -> PathBuf {
         let program = self.node_program.clone();
         if let Some(other) = &mut self.other_program {
@@ -34,21 +36,21 @@ impl State {
     }
 }
 
-/// A lab's cluster.ron, as nodes of any release can read it.
+/// Formats a lab's cluster.ron so that nodes of every release can read it.
 pub(super) fn text_of(settings: &Settings) -> String {
     let is_known = |line: &&str| !LATER.iter().any(|name| line.trim_start().starts_with(name));
     settings.to_ron().split_inclusive('\n').filter(is_known).collect()
 }
 
 impl Lab {
-    /// Program of all lives of nodes that begin from now on.
+    /// Uses this program for all nodes that start from now on.
     ///
     /// # Errors
     ///
-    /// When there is none, or it cannot be recorded.
+    /// If the program does not exist, or the state file cannot be written.
     pub fn go_on_with(&mut self, program: &Path) -> anyhow::Result<()> {
         let program = std::path::absolute(program)?;
-        anyhow::ensure!(program.is_file(), "no program {}", program.display());
+        anyhow::ensure!(program.is_file(), "program {} not found", program.display());
         self.view.state.node_program = program;
         self.view.state.other_program = None;
         self.directory.record(&self.view.state)

@@ -1,4 +1,4 @@
-//! What stands in a lab's cluster.ron.
+//! The settings in a lab's cluster.ron.
 
 use hovercraft_config::{
     GroupSettings, LimitSettings, MemberSettings, MiddleboxSettings, Mode, Name, ResourceSettings,

@@ -1,4 +1,4 @@
-//! The switch of a lab whose nodes are on it: started, watched, started again.
+//! Starts, monitors and restarts the switch that connects a lab's nodes.
 
 use std::fs::File;
 use std::path::Path;
@@ -12,25 +12,24 @@ use crate::network::{Namespaces, Network};
 use crate::process::Identity;
 use crate::state::{Directory, State};
 
-/// What one hears of a switch that is not there.
-const NO_SWITCH: &str =
-    "this lab has no switch: it was started neither on --wire vhost nor with --faults";
+/// The error for a lab without a switch.
+const NO_SWITCH: &str = "this lab has no switch: start it with --wire vhost or --faults";
 
 impl View {
-    /// The process of the switch, dead or alive.
+    /// The switch's process, which may have exited.
     ///
     /// # Errors
     ///
-    /// When the lab has none.
+    /// If the lab has no switch.
     pub fn switch(&self) -> anyhow::Result<Identity> {
         self.state.switch.context(NO_SWITCH)
     }
 
-    /// Asks the switch's admin address.
+    /// Sends an HTTP request to the switch's admin address.
     ///
     /// # Errors
     ///
-    /// When it is dead or does not answer in time.
+    /// If the switch is dead or does not answer in time.
     pub fn ask_switch(&self, method: &str, path: &str) -> anyhow::Result<Answer> {
         ensure!(self.switch()?.is_alive(), "the switch is dead");
         let namespaces = self.state.namespaces.as_ref();
@@ -40,13 +39,14 @@ impl View {
 }
 
 impl Lab {
-    /// A lab that another command left up, to change what runs in it. It stays up.
+    /// Locks a lab that another command left running, in order to change it. The lab stays up afterwards.
     ///
     /// # Errors
     ///
-    /// When it is not up, or another command works on it.
+    /// If it is not up, or another command holds its lock.
     pub fn of(name: &str) -> anyhow::Result<Self> {
-        // Whoever had the lock may have changed what stands there; without a lab there is nothing to lock.
+        // Check that the lab exists before locking it. Read it again afterwards, because the previous holder of the
+        // lock may have changed it.
         View::of(name)?;
         let directory = Directory::lock(name)?;
         let view = View::of(name)?;
@@ -54,7 +54,7 @@ impl Lab {
         Ok(Self { view, directory, children, keep: true, ends_with_us: false, killed })
     }
 
-    /// Switch, aggregators and middleboxes that ended by themselves: what each is, and its last words.
+    /// The name and log tail of each switch, aggregator or middlebox that exited unexpectedly.
     #[must_use]
     pub fn ended_switches(&self) -> Vec<(String, String)> {
         let state = &self.view.state;
@@ -69,32 +69,32 @@ impl Lab {
         ended.map(|(name, _, log)| (name, tail(&self.view.path.join(log), 15))).collect()
     }
 
-    /// That none did.
+    /// Checks that no switch, aggregator or middlebox has exited unexpectedly.
     ///
     /// # Errors
     ///
-    /// When one has, with its last words.
+    /// If one has. The error includes the tail of its log.
     pub fn check_switches(&self) -> anyhow::Result<()> {
         let ended = self.ended_switches();
-        ended.first().map_or(Ok(()), |(name, log)| bail!("{name} ended by itself:\n{log}"))
+        ended.first().map_or(Ok(()), |(name, log)| bail!("{name} exited unexpectedly:\n{log}"))
     }
 
-    /// Says so.
+    /// Kills a switch or aggregator, and returns a description.
     pub(crate) fn kill_switch(&mut self, name: &str, process: Identity) -> anyhow::Result<String> {
-        ensure!(process.signal(libc::SIGKILL)?, "{name} is dead already");
+        ensure!(process.signal(libc::SIGKILL)?, "{name} is already dead");
         self.killed.push(process);
         Ok(format!("killed {name}"))
     }
 
-    /// Starts the switch, if the lab's network has one: the first time, or after it has ended.
+    /// Starts or restarts the switch.
     ///
     /// # Errors
     ///
-    /// When it runs already or cannot be started.
+    /// If the lab has no switch, or the switch is already running or cannot be started.
     pub fn start_switch(&mut self, program: &Path) -> anyhow::Result<()> {
         let State { network, switch, faults, hosts, .. } = self.view.state;
         ensure!(network.has_switch(), NO_SWITCH);
-        ensure!(switch.is_none_or(|switch| !switch.is_alive()), "the switch runs");
+        ensure!(switch.is_none_or(|switch| !switch.is_alive()), "the switch is already running");
         self.reap();
         let namespaces = self.view.state.namespaces.as_ref();
         let namespace: File = namespaces.context("the lab has no namespaces")?.outer()?;

@@ -1,6 +1,6 @@
-//! The simulator's disks as a file system, for real nodes and their real system calls: a folder for each node's number, and `control`.
+//! Serves the simulator's disks to real nodes as a FUSE file system, with a directory per node ID and a `control` file.
 //!
-//! The kernel is to remember nothing of it, neither names nor pages: a power cut changes both.
+//! The kernel must cache neither names nor pages, because a power cut changes both.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -20,7 +20,7 @@ use hovercraft_storage::{Files as _, Name, SimulatedDisk, StorageError};
 use super::CONTROL;
 use crate::ffi;
 
-/// Is the simulated disks, at `place` as this process sees it, until it is ended.
+/// Mounts the simulated disks at `place` in a private mount namespace, and serves them until the process is killed.
 ///
 /// # Errors
 ///
@@ -50,7 +50,7 @@ enum Inode {
 
 struct Disk {
     files: SimulatedDisk,
-    /// Syncs that will never end; none while they do.
+    /// Syncs that will never complete. `None` while syncs work normally.
     held: Option<Vec<ReplyEmpty>>,
 }
 
@@ -156,7 +156,7 @@ impl State {
             "hold" => disk.held = disk.held.take().or(Some(Vec::new())),
             "off" => {
                 disk.files.end_after(Some(0));
-                // A process does not end while it waits for one.
+                // A process cannot exit while it waits for a sync.
                 disk.held.take().into_iter().flatten().for_each(|reply| reply.error(Errno::EIO));
             }
             "on" => disk.files.cut_power(),
@@ -321,7 +321,7 @@ impl Filesystem for Mounted {
         let mut state = self.state();
         if let Ok(Inode::Folder(node)) = state.inode(number) {
             let files = (1..).zip(state.disk(node).files.list().unwrap_or_default());
-            // Until the answer is full.
+            // Add entries until the reply is full.
             let _ = files.filter(|(next, _)| *next > offset).any(|(next, (name, _))| {
                 reply.add(INodeNo(u64::MAX), next, FileType::RegularFile, name.to_string())
             });

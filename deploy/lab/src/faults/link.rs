@@ -1,4 +1,4 @@
-//! Links as people name them: `1-2`, `leader>follower`, `clients-nodes`, `1,2-3`, `3`.
+//! The notation for links: `1-2`, `leader>follower`, `clients-nodes`, `1,2-3`, `3`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,16 +7,16 @@ use std::str::FromStr;
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 
-/// Who stands at one end of a link.
+/// One end of a link.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Side {
-    /// This node.
+    /// The node with this ID.
     Node(u8),
-    /// Whoever leads.
+    /// The current leader.
     Leader,
-    /// The first node that does not.
+    /// The first node that is not the leader.
     Follower,
-    /// All nodes that do not.
+    /// All nodes except the leader.
     Followers,
     /// All nodes.
     Nodes,
@@ -26,7 +26,7 @@ pub enum Side {
     All,
 }
 
-/// Ways between two sets: `A-B` both ways, `A>B` one way; `A` alone is `A-all`. Sets are joined by commas.
+/// The links between two sets: `A-B` for both directions, `A>B` for one. `A` means `A-all`. Commas join sets.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Link {
@@ -36,9 +36,9 @@ pub struct Link {
 }
 
 impl Side {
-    /// Ports that it stands for: 0 the clients', others the nodes'.
+    /// Resolves the side to node IDs, with 0 for the clients.
     fn places(self, nodes: &[u8], leader: Option<u8>) -> anyhow::Result<Vec<u8>> {
-        let leads = || leader.context("no node leads; name one by its number");
+        let leads = || leader.context("the cluster has no leader. Give a node ID instead");
         let others = |leader: u8| nodes.iter().copied().filter(move |&node| node != leader);
         Ok(match self {
             Self::Node(node) => {
@@ -56,27 +56,27 @@ impl Side {
 }
 
 impl Link {
-    /// Every way.
+    /// All links in both directions.
     pub const ALL: Self = Self { from: Vec::new(), to: Vec::new(), one_way: false };
 
-    /// Both ways between two, or from one to the other.
+    /// A link between two sides, in both directions unless `one_way` is set.
     #[must_use]
     pub fn new(from: Side, to: Side, one_way: bool) -> Self {
         Self { from: vec![from], to: vec![to], one_way }
     }
 
-    /// Whether the leader has to be known.
+    /// Whether the link refers to a role, so that the leader must be known.
     #[must_use]
     pub fn names_a_role(&self) -> bool {
         let is_role = |side: &Side| matches!(side, Side::Leader | Side::Follower | Side::Followers);
         self.from.iter().chain(&self.to).any(is_role)
     }
 
-    /// Its ways, in a lab with these nodes and this leader.
+    /// Resolves the link to directions, in a lab with these nodes and this leader.
     ///
     /// # Errors
     ///
-    /// When it names who is not there, or leads nowhere.
+    /// If it names a node or role that does not exist, or does not connect two different ports.
     pub fn ways(&self, nodes: &[u8], leader: Option<u8>) -> anyhow::Result<BTreeSet<(u8, u8)>> {
         let places = |sides: &[Side]| -> anyhow::Result<BTreeSet<u8>> {
             let sides = if sides.is_empty() { &[Side::All] } else { sides };
@@ -87,7 +87,7 @@ impl Link {
         let (from, to) = (places(&self.from)?, places(&self.to)?);
         let there = from.iter().flat_map(|&from| to.iter().map(move |&to| (from, to)));
         let there: BTreeSet<(u8, u8)> = there.filter(|(from, to)| from != to).collect();
-        ensure!(!there.is_empty(), "{self}: that is no link between two");
+        ensure!(!there.is_empty(), "{self}: a link needs two different ends");
         let back = there.iter().map(|&(from, to)| (to, from)).filter(|_| !self.one_way);
         Ok(there.iter().copied().chain(back).collect())
     }
@@ -106,7 +106,7 @@ impl FromStr for Side {
             "all" => Self::All,
             number => Self::Node(number.parse().map_err(|_| {
                 format!(
-                    "{number:?} is neither a node's number nor leader, follower, followers, nodes, clients or all"
+                    "{number:?} is neither a node ID nor leader, follower, followers, nodes, clients or all"
                 )
             })?),
         })
@@ -172,7 +172,7 @@ impl fmt::Display for Link {
 mod tests {
     use super::*;
 
-    /// In a lab of three nodes, of which 2 leads.
+    /// Resolves a link in a lab of three nodes whose leader is node 2.
     fn ways(text: &str) -> Result<Vec<(u8, u8)>, String> {
         let link: Link = text.parse()?;
         assert_eq!(link.to_string().parse(), Ok(link.clone()));
@@ -205,6 +205,6 @@ mod tests {
         assert!(ways("1-boss").unwrap_err().contains("\"boss\" is neither"));
         assert!(ways("").is_err());
         let none = "leader-1".parse::<Link>().unwrap().ways(&[1, 2], None).unwrap_err();
-        assert!(none.to_string().contains("no node leads"));
+        assert!(none.to_string().contains("has no leader"));
     }
 }

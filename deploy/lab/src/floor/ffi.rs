@@ -1,7 +1,7 @@
-//! Bursts of datagrams in one system call, in and out of the same buffers.
+//! Sends and receives bursts of datagrams with one system call, using the same buffers.
 //!
-//! Rules of this file: C structs are built for one call, on the stack, from references that outlive the call; what the
-//! kernel writes is read only as far as the kernel says that it wrote.
+//! C structs are built on the stack for one call, from references that outlive it. Only the bytes that the kernel
+//! reports as written are read.
 
 use core::mem::{size_of, zeroed};
 use core::ptr::null_mut;
@@ -9,18 +9,18 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsRawFd as _;
 
-/// Packets of one system call.
+/// Packets per system call.
 pub(super) const BURST: usize = 32;
 
 /// Longest packet, in bytes.
 pub(super) const PACKET_MAX: usize = 2_048;
 
-/// Packets of one burst: from whom they came, or to whom they go.
+/// The packets of one burst, with their source or destination addresses.
 pub(super) struct Burst {
     pub(super) peers: [SocketAddrV4; BURST],
     pub(super) lengths: [usize; BURST],
     pub(super) buffers: Box<[[u8; PACKET_MAX]; BURST]>,
-    /// How many of them are meant.
+    /// The number of packets in use.
     pub(super) count: usize,
 }
 
@@ -38,7 +38,7 @@ impl Burst {
         Self { peers: [nobody; BURST], lengths: [0; BURST], buffers, count: 0 }
     }
 
-    /// Waits for a packet, as long as the socket's time-out allows, and takes those that stand behind it as well.
+    /// Waits for a packet until the socket's timeout, and also receives the packets queued behind it.
     pub(super) fn receive(&mut self, socket: &UdpSocket) -> io::Result<()> {
         self.lengths = [PACKET_MAX; BURST];
         self.count = 0;
@@ -62,7 +62,7 @@ impl Burst {
         Ok(())
     }
 
-    /// Sends the burst, waiting for room.
+    /// Sends the burst. Blocks while the send buffer is full.
     pub(super) fn send(&mut self, socket: &UdpSocket) -> io::Result<()> {
         let mut raw = Raw::new();
         self.fill(&mut raw, self.count);

@@ -1,7 +1,6 @@
-//! The client's queue: whoever waits on it, or looks what has come, steps everybody else meanwhile.
+//! The client's queue. Polling it or waiting on it steps the nodes and the wire.
 //!
-//! So the load generator's own loop is the loop of all: it sends, flushes, takes a turn, and in each of its looks at the port
-//! the nodes and the wire have had a round.
+//! The load generator's loop therefore drives the whole cluster. Each poll of its port runs one round.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,24 +16,24 @@ use super::world::{Borrowed, Shelf};
 /// UDP port of the client.
 const PORT: u16 = 4_000;
 
-/// A port of the wire, and all that is on it.
+/// The client's port, together with the world that it steps.
 struct Stepping {
     port: Dpdk,
     world: Borrowed,
 }
 
-/// The connection of a load, which has the world until it ends.
+/// Connects a load, which owns the world until it ends.
 ///
 /// # Errors
 ///
-/// When the client has no port, or nobody answers.
+/// If the client's port cannot be created, or no node answers.
 pub(super) fn connect(
     shelf: &Shelf,
     opening: Opening<'_>,
 ) -> Result<Connections, ConnectionsError> {
     let Opening { plan, options, tick, .. } = opening;
     let open = || {
-        let from = plan.from.context("the load has no address to send from")?;
+        let from = plan.from.context("the load has no source address")?;
         let own = SocketAddr::new(from, PORT);
         let mut world = shelf.borrow()?;
         let port = world.client(own, options.clock)?;
@@ -66,7 +65,7 @@ impl Queue for Stepping {
         self.port.flush();
     }
 
-    /// Until somebody found something to do, which may be for us, or the time is over.
+    /// Steps the world until a round does some work, which may have produced a reply, or until the timeout.
     fn wait(&mut self, for_at_most: Duration) {
         let end = self.now() + for_at_most;
         while !self.world.step() && self.now() < end {

@@ -1,12 +1,12 @@
-//! The process of the nodes: its threads, and what it is told.
+//! The nodes' process: its threads and its commands.
 //!
-//! | thread | does |
+//! | thread | job |
 //! |---|---|
-//! | main | looks at the nodes and logs what happened to them |
-//! | hc-idle | steps them while there is no load |
-//! | lancet's | a load, which steps them meanwhile |
-//! | hc-orders | follows orders of the lab |
-//! | hc-admin, for each node | its admin address |
+//! | main | monitors the nodes and logs their events |
+//! | hc-idle | steps the nodes while there is no load |
+//! | lancet's | runs a load and steps the nodes |
+//! | hc-orders | executes the lab's commands |
+//! | hc-admin, one per node | serves the node's admin address |
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -33,20 +33,20 @@ use super::world::{Kill, Made, Shelf, World};
 use super::{Answer, Order, PATIENCE, SOCKET};
 use crate::wire;
 
-/// What orders are about.
+/// The state that commands operate on.
 struct Process {
     attendants: Mutex<Vec<(u8, Attendant)>>,
     kills: Mutex<Sender<Kill>>,
     shelf: Shelf,
-    /// A load goes on.
+    /// Whether a load is running.
     loaded: AtomicBool,
 }
 
-/// Steps the nodes of the lab in `directory` until it is ended; without one, looks whether that could be.
+/// Steps the nodes of the lab in `directory` until the process is killed. With `None`, only checks that DPDK starts.
 ///
 /// # Errors
 ///
-/// What this machine has not got, or what ended it.
+/// If DPDK or a node cannot be started, or a thread panics.
 pub fn run(services: &Services, directory: Option<&Path>) -> anyhow::Result<()> {
     let eal = Eal::start(&wire::eal_of_inproc()).context("--wire inproc")?;
     let Some(directory) = directory else { return Ok(()) };
@@ -71,12 +71,12 @@ pub fn run(services: &Services, directory: Option<&Path>) -> anyhow::Result<()> 
         process.attendants().iter_mut().for_each(|(_, attendant)| attendant.look());
         thread::sleep(LOOK_EVERY);
     }
-    bail!("a thread broke an invariant and ended: the nodes are stepped no more")
+    bail!("a thread broke an invariant and ended: the nodes have stopped")
 }
 
 fn follow(process: &Arc<Process>, listener: &UnixListener) {
     for stream in listener.incoming().flatten() {
-        // Who went away wants no answer.
+        // The client may have disconnected.
         let _ = answer(process, &stream);
     }
 }
@@ -106,17 +106,19 @@ impl Process {
         self.attendants().iter().map(|&(node, _)| node).collect()
     }
 
-    /// Invariant 2 of the module above.
+    /// Implements invariant 2 of the parent module.
     fn kill(&self, node: u8) -> anyhow::Result<()> {
         let mut attendants = self.attendants();
         let place = attendants.iter().position(|&(known, _)| known == node);
-        let attendant = attendants.remove(place.context("no such node lives")?);
+        let attendant = attendants.remove(place.context("no such node is running")?);
         drop(attendants);
         let (done, killed) = channel();
         let order = Kill { node, done };
         self.kills.lock().unwrap_or_else(PoisonError::into_inner).send(order)?;
-        killed.recv_timeout(PATIENCE).context("nobody steps the nodes")?;
-        // What it still had to answer, nobody answers now.
+        killed
+            .recv_timeout(PATIENCE)
+            .context("the thread that steps the nodes does not respond")?;
+        // Pending admin requests get no reply.
         drop(attendant);
         Ok(())
     }
@@ -125,7 +127,7 @@ impl Process {
         let arguments = Arguments::of(words.iter().map(Into::into))?;
         let plan = Plan::new(&arguments)?;
         if process.loaded.swap(true, Ordering::AcqRel) {
-            bail!("a load goes on already");
+            bail!("a load is already running");
         }
         let process = Arc::clone(process);
         thread::Builder::new().name("hc-load".to_owned()).spawn(move || {

@@ -1,9 +1,9 @@
-//! The nodes and what carries their packets: a value that is stepped by whoever has it.
+//! The nodes and their wire, as one value that its owner steps.
 //!
 //! Invariants:
-//! - W1. There is one [`World`]; who steps it owns it. A load borrows it from the thread that idles ([`Shelf`]), and it comes
-//!   back when the load ends, whatever that ends by.
-//! - W2. Every receiver has a copy of its own of a frame (`dataplane::dpdk::cable`): no two nodes share a packet's memory.
+//! - W1. There is one [`World`], and only its owner steps it. A load borrows it from the idle thread ([`Shelf`]) and
+//!   returns it when the load ends, for any reason.
+//! - W2. Every receiver gets its own copy of a frame (`dataplane::dpdk::cable`). No two nodes share a packet buffer.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,34 +22,34 @@ use hovercraft_config::{Cluster, Idle};
 use hovercraft_node::stepped::{AnyQueue, Attendant, Stepped, dpdk_config};
 use hovercraft_node::{Plan, Services};
 
-/// Frames that wait at a port, and packets of the wire's pool for each port.
+/// The queue length of a port, and the number of buffers per port in the wire's pool.
 const INBOX: u32 = 2_047;
 
-/// Bytes of a frame that a buffer of the wire takes.
+/// The data size of a wire buffer in bytes.
 const ROOM: u16 = 2_112;
 
-/// What a round that found nothing to do sleeps, where it is to sleep.
+/// The sleep after an idle round, if the idle policy is to sleep.
 const SLEEP: Duration = Duration::from_micros(50);
 
-/// A node's end; where to say that it has come.
+/// A request to kill a node, with a channel for the confirmation.
 pub(super) struct Kill {
     pub(super) node: u8,
     pub(super) done: Sender<()>,
 }
 
-/// The nodes that live, by number, and their wire.
+/// The running nodes by ID, and their wire.
 pub(super) struct World {
     nodes: Vec<(u8, Stepped)>,
     kills: Receiver<Kill>,
     idle: Idle,
-    /// Of the network's addresses.
+    /// The network's prefix length.
     prefix: u8,
     eal: Eal,
-    /// Last, so that the ports are gone before it.
+    /// Declared last, so that the ports are dropped first.
     wire: Wire,
 }
 
-/// What makes a world, beside it.
+/// A new world, and the handles that control it.
 pub(super) struct Made {
     pub(super) world: World,
     pub(super) attendants: Vec<(u8, Attendant)>,
@@ -57,13 +57,13 @@ pub(super) struct Made {
 }
 
 impl World {
-    /// The nodes of the only group, none of them stepped yet.
+    /// Creates the nodes of the only group, without stepping them.
     pub(super) fn make(eal: &Eal, services: &Services, cluster: &Cluster) -> anyhow::Result<Made> {
         let group = &cluster.groups[0];
         let ports = u32::try_from(group.members.len() + 1)?;
         let mut wire = Wire::new(Pool::new(eal, ports * (INBOX + 1), ROOM, None)?);
         let (mut nodes, mut attendants) = (Vec::new(), Vec::new());
-        // Of all nodes: one process has one clock.
+        // All nodes share one clock.
         let clock = Clock::start();
         for member in &group.members {
             let id = member.id.number();
@@ -88,13 +88,13 @@ impl World {
         open(&self.eal, config)
     }
 
-    /// A round: a turn of each node, then what they and the client sent is there. Whether anybody found something to do.
+    /// Runs one round: steps each node, then delivers all sent frames. Returns whether any work was done.
     pub(super) fn step(&mut self) -> bool {
         while let Ok(Kill { node, done }) = self.kills.try_recv() {
             self.nodes.retain(|(id, _)| *id != node);
-            // Its port goes off the wire.
+            // Detach its port from the wire.
             self.wire.settle();
-            // Whoever asked may have gone.
+            // The requester may have timed out.
             let _ = done.send(());
         }
         let mut busy = false;
@@ -104,7 +104,7 @@ impl World {
         busy | (self.wire.settle() > 0)
     }
 
-    /// After a round that found nothing to do.
+    /// Applies the idle policy after a round without work.
     pub(super) fn pause(&self) {
         match self.idle {
             Idle::Spin => core::hint::spin_loop(),
@@ -123,12 +123,12 @@ fn queues(eal: &Eal, wire: &mut Wire, plan: &Plan, clock: Clock) -> anyhow::Resu
 }
 
 fn open(eal: &Eal, mut config: DpdkConfig) -> anyhow::Result<Dpdk> {
-    // A plug does not go away by itself.
+    // An in-process port cannot be unplugged.
     config.port.is_watched = false;
     Ok(Dpdk::open(eal, config)?)
 }
 
-/// Where the world is between two that step it (W1).
+/// Passes the world between the threads that step it (W1).
 pub(super) struct Shelf {
     wanted: AtomicBool,
     lend: Sender<World>,
@@ -136,21 +136,21 @@ pub(super) struct Shelf {
     give_back: Sender<World>,
 }
 
-/// A world that goes back when this is dropped.
+/// A borrowed world. Dropping it returns the world.
 pub(super) struct Borrowed {
-    /// Taken when it goes back.
+    /// `None` only during drop.
     world: Option<World>,
     home: Sender<World>,
 }
 
 impl Shelf {
-    /// And where the idling thread gets it back.
+    /// Also returns the channel on which the idle thread gets the world back.
     pub(super) fn new() -> (Self, Receiver<World>) {
         let ((lend, lent), (give_back, back)) = (channel(), channel());
         (Self { wanted: AtomicBool::new(false), lend, lent: Mutex::new(lent), give_back }, back)
     }
 
-    /// Steps the world, and lends it to whoever wants it; never returns, unless whoever had it broke an invariant.
+    /// Steps the world and lends it out on request. Returns only if a borrower broke an invariant.
     pub(super) fn idle(&self, mut world: World, back: &Receiver<World>) {
         loop {
             if self.wanted.swap(false, Ordering::AcqRel) {
@@ -164,11 +164,11 @@ impl Shelf {
         }
     }
 
-    /// Waits for the world to come to rest, and takes it.
+    /// Waits until the idle thread releases the world, and borrows it.
     pub(super) fn borrow(&self) -> anyhow::Result<Borrowed> {
         let lent = self.lent.lock().unwrap_or_else(PoisonError::into_inner);
         self.wanted.store(true, Ordering::Release);
-        let world = lent.recv().context("nobody steps the nodes any more")?;
+        let world = lent.recv().context("the thread that steps the nodes has exited")?;
         Ok(Borrowed { world: Some(world), home: self.give_back.clone() })
     }
 }
@@ -190,11 +190,11 @@ impl core::ops::DerefMut for Borrowed {
 impl Drop for Borrowed {
     fn drop(&mut self) {
         if thread::panicking() {
-            // A turn broke an invariant: nothing that it left is to be stepped again.
+            // A node broke an invariant, so the world must not be stepped again.
             std::process::abort();
         }
         if let Some(world) = self.world.take() {
-            // Nobody waits for it: the process ends.
+            // The receiver is gone only when the process is exiting.
             let _ = self.home.send(world);
         }
     }

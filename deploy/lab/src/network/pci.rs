@@ -18,7 +18,7 @@ use crate::wire::{self, Wire};
 #[derive(Args, Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Nics {
-    /// With `run`: put the nodes on DPDK on these NICs, one for each node. They must be bound to vfio-pci (deploy/host.sh).
+    /// With `run`: use DPDK on these NICs, one per node. They must be bound to vfio-pci (deploy/host.sh).
     #[arg(
         long,
         global = true,
@@ -46,14 +46,14 @@ impl Nics {
         let is_direct = plan.faults.is_none() && !plan.bmv2 && !plan.loopback;
         ensure!(
             is_direct && plan.wire == Some(Wire::AfPacket),
-            "nodes on PCI NICs have no other wire, and no switch that injects faults"
+            "nodes on PCI NICs support neither another wire nor packet faults"
         );
         let (nics, hosts) = (self.pci.len(), plan.host_count());
         ensure!(nics >= hosts.into(), "--pci names {nics} NICs for {hosts} nodes");
         Ok(())
     }
 
-    /// What stands before `--` on the command line of the node on this host.
+    /// The arguments before `--` on the command line of the node on this host.
     pub(crate) fn back_end(&self, host: u8, threads: Threads) -> Option<Vec<String>> {
         let nic = self.pci.get(usize::from(host).checked_sub(1)?)?;
         let lcores = wire::lcores(if threads == Threads::Inline { 1 } else { 2 });
@@ -64,7 +64,7 @@ impl Nics {
     pub(crate) fn describe(&self) -> Option<String> {
         let (nodes, clients) = (self.pci.join(", "), self.client_nic.as_ref()?);
         Some(format!(
-            "nodes on DPDK on the PCI NICs {nodes}, real IP multicast; clients on kernel UDP on {clients}"
+            "nodes on DPDK on the PCI NICs {nodes}, real IP multicast, clients on kernel UDP on {clients}"
         ))
     }
 }

@@ -1,9 +1,9 @@
-//! Networks in words.
+//! Names and descriptions of networks.
 
 use super::Network;
 
 impl Network {
-    /// In a word, for programs.
+    /// The name of the wire in JSON output.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -16,7 +16,7 @@ impl Network {
         }
     }
 
-    /// One line for people.
+    /// A one-line description for the user.
     #[must_use]
     pub fn describe(self) -> String {
         match self {
@@ -25,28 +25,28 @@ impl Network {
                     .to_owned()
             }
             Self::Xdp => {
-                "nodes on AF_XDP, each with a veth in a network namespace of its own on one bridge (10.71.0.0/24), real IP multicast; \
+                "nodes on AF_XDP, each with a veth in its own network namespace on one bridge (10.71.0.0/24), real IP multicast, \
                  clients on kernel UDP"
                     .to_owned()
             }
             Self::XdpAtSwitch => {
-                "nodes on AF_XDP, each with a veth in a network namespace of its own (10.71.0.0/24) at a switch that is a process \
-                 (net_af_packet), real IP multicast, faults wherever wanted; clients on kernel UDP"
+                "nodes on AF_XDP, each with a veth in its own network namespace (10.71.0.0/24) on a software switch \
+                 (net_af_packet), real IP multicast, fault injection on all links, clients on kernel UDP"
                     .to_owned()
             }
             Self::AfPacket => {
-                "nodes on DPDK (net_af_packet, no hugepages), each with a veth in a network namespace of its own on one bridge \
-                 (10.71.0.0/24), real IP multicast; clients on kernel UDP"
+                "nodes on DPDK (net_af_packet, no hugepages), each with a veth in its own network namespace on one bridge \
+                 (10.71.0.0/24), real IP multicast, clients on kernel UDP"
                     .to_owned()
             }
             Self::NamespacesAtSwitch => {
-                "kernel UDP, a network namespace for each node (10.71.0.0/24) at a switch that is a process (net_af_packet), real \
-                 IP multicast, faults wherever wanted"
+                "kernel UDP, a network namespace for each node (10.71.0.0/24) on a software switch (net_af_packet), real \
+                 IP multicast, fault injection on all links"
                     .to_owned()
             }
             Self::AfPacketAtSwitch => {
-                "nodes on DPDK (net_af_packet, no hugepages), each with a veth in a network namespace of its own (10.71.0.0/24) at \
-                 a switch that is a process (net_af_packet), real IP multicast, faults wherever wanted; clients on kernel UDP"
+                "nodes on DPDK (net_af_packet, no hugepages), each with a veth in its own network namespace (10.71.0.0/24) on \
+                 a software switch (net_af_packet), real IP multicast, fault injection on all links, clients on kernel UDP"
                     .to_owned()
             }
             Self::Bmv2 => {
@@ -54,13 +54,13 @@ impl Network {
                     .to_owned()
             }
             Self::Vhost => {
-                "nodes on DPDK (net_virtio_user, no hugepages) at a switch that is a process (net_vhost), each in a network \
-                 namespace of its own (10.71.0.0/24), real IP multicast; clients on kernel UDP, over an uplink of the switch"
+                "nodes on DPDK (net_virtio_user, no hugepages) on a software switch (net_vhost), each in its own network \
+                 namespace (10.71.0.0/24), real IP multicast, clients on kernel UDP, over an uplink of the switch"
                     .to_owned()
             }
             Self::Inproc { .. } => {
                 "nodes and client on DPDK (net_ring, no hugepages) in one process, stepped in turn by one thread, on a wire that \
-                 copies; a killed node is one that is no longer stepped, its memory dropped"
+                 copies frames (killing a node stops stepping it and drops its memory)"
                     .to_owned()
             }
             Self::Loopback { number } => format!(

@@ -1,5 +1,7 @@
-//! Whether what Redis clients saw is linearizable, as a black box: for each key a search for an order that real time, each connection's
-//! own order and a model of the commands allow. And whether the nodes' digests are equal.
+//! A black-box linearizability check for Redis clients. It also compares the nodes' digests.
+//!
+//! For each key it searches for an order that is consistent with real time, with each connection's own order, and with
+//! a model of the commands.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -8,30 +10,30 @@ use evidence::state::NodeState;
 use history_checker::{Truth, Verdict, Violation, ViolationKind};
 use redis_machine::resp::{self, Value, integer};
 
-/// Scripts of the load: one whose result depends on the order of all calls, one on a list, one by chance.
+/// The load's Lua scripts. One depends on the order of all calls, one rotates a list, and one uses random numbers.
 pub(super) const MIX: &str = "local n = (3 * (redis.call('get', KEYS[1]) or 0) + ARGV[1]) % 1000003 redis.call('set', KEYS[1], n) return n";
 pub(super) const ROTATE: &str =
     "local e = redis.call('lpop', KEYS[1]) if e then redis.call('rpush', KEYS[1], e) end return e";
 pub(super) const DRAW: &str = "local all = redis.call('smembers', KEYS[1]) if not all[1] then return false end \
     local e = all[math.random(table.getn(all))] redis.call('srem', KEYS[1], e) return e";
 
-/// Orders that are tried for each operation before the search gives up.
+/// The number of orders to try per operation before the search gives up.
 const EFFORT: usize = 1_000;
 
 struct Step<'a> {
     operation: &'a Operation,
     /// The command, or the script.
     name: &'a str,
-    /// Behind the key.
+    /// The arguments after the key.
     words: Vec<&'a [u8]>,
     reply: Value,
 }
 
-/// A key's value: no string or one, a list, or a sorted set.
+/// A key's value: an optional string, a list, or a set in sorted order.
 type Model<'a> = Vec<&'a [u8]>;
 
 impl Step<'_> {
-    /// The value behind it, if its reply fits the value before.
+    /// Returns the value after this step, or `None` if its reply does not match the value before.
     fn apply<'a>(&'a self, before: &Model<'a>) -> Option<Model<'a>> {
         let (mut value, first) = (before.clone(), before.first().copied());
         let reply = if self.name == "blpop" { self.reply.at(1) } else { &self.reply };
@@ -93,7 +95,9 @@ impl Step<'_> {
     }
 }
 
-/// The steps of one key, by connection. An error has what stood next where the search came furthest, or nothing if it gave up.
+/// Searches for a valid order of one key's steps, which are grouped by connection.
+///
+/// The error lists the candidates at the deepest point reached. It is `None` if the search gave up.
 fn search(lanes: &[Vec<Step<'_>>]) -> Result<(), Option<String>> {
     let total: usize = lanes.iter().map(Vec::len).sum();
     let next = |places: &[usize]| -> Vec<(usize, &Step<'_>)> {
@@ -112,7 +116,7 @@ fn search(lanes: &[Vec<Step<'_>>]) -> Result<(), Option<String>> {
         else {
             return Ok(());
         };
-        // The one that ended first is tried first.
+        // Try the step that completed first.
         steps.sort_by_key(|(_, step)| core::cmp::Reverse(step.operation.completed_us));
         for (lane, step) in
             steps.into_iter().filter(|(_, step)| Some(step.operation.invoked_us) <= first_end)
@@ -137,7 +141,7 @@ fn search(lanes: &[Vec<Step<'_>>]) -> Result<(), Option<String>> {
     Err(Some(stuck.collect::<Vec<_>>().join(", ")))
 }
 
-/// Of a counter: by how much its last reading is above the increments that were acknowledged.
+/// The last value read from a counter, minus the acknowledged increments.
 fn surplus(lanes: &[Vec<Step<'_>>]) -> Option<i64> {
     let increments = lanes.iter().flatten().filter(|step| step.name == "incr").count();
     let last = lanes
@@ -158,7 +162,8 @@ fn step(operation: &Operation) -> Option<(&[u8], Step<'_>)> {
     Some((key, Step { operation, name: str::from_utf8(name).ok()?, words: words.to_vec(), reply }))
 }
 
-/// `history` has each connection's operations in their order, all answered; `states` are of nodes that have applied everything.
+/// Checks a history. It must hold only answered operations, in order per connection. `states` must come from nodes that
+/// have applied all entries.
 pub(crate) fn check(history: &[Operation], states: &[NodeState]) -> Verdict {
     let mut keys: BTreeMap<&[u8], BTreeMap<u64, Vec<Step<'_>>>> = BTreeMap::new();
     let (mut found, mut undecided_because, mut lost, mut twice) = (Vec::new(), Vec::new(), 0, 0);
@@ -167,9 +172,7 @@ pub(crate) fn check(history: &[Operation], states: &[NodeState]) -> Verdict {
             Some((key, step)) => {
                 keys.entry(key).or_default().entry(operation.client).or_default().push(step)
             }
-            None => {
-                undecided_because.push(format!("operation {} is not understood", operation.number))
-            }
+            None => undecided_because.push(format!("cannot parse operation {}", operation.number)),
         }
     }
     for (key, lanes) in keys {
@@ -237,7 +240,7 @@ mod tests {
 
     use super::*;
 
-    /// Client, when it asked, command and reply; each takes 10 microseconds.
+    /// Each tuple is a client, a start time, a command and a reply. Each operation takes 10 microseconds.
     fn verdict(seen: &[(u64, u64, &str, &str)]) -> Verdict {
         let history = seen.iter().map(|&(client, invoked_us, command, reply)| {
             let mut request = Vec::new();

@@ -1,5 +1,7 @@
-//! Redis clients behind two doors, on a few strings, counters, lists and sets. Takes `lancet`'s place in a run or a torment, with its
-//! words, events, report and history. An error or a broken connection ends it: no fault of a lab may cause one.
+//! Redis clients that use a few strings, counters, lists and sets through two proxies.
+//!
+//! This load replaces `lancet` in `run` and `chaos`, with the same arguments, events, report and history. An error
+//! reply or a broken connection fails it, because no injected fault may cause either.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -22,13 +24,13 @@ use crate::ffi;
 use crate::floor::{FloorReport, sum_up};
 use crate::load::Phase;
 
-/// The lab's own command for it.
+/// The subcommand that runs this load.
 pub const LOAD: &str = "load-redis";
 
 const CLIENTS: u32 = 8;
 const KEYS: u32 = 3;
 
-/// `@` is the number of a key, `%` a value of the wanted length that no other has, `#` one of a few members.
+/// Command templates. `@` is a key number, `%` a unique value of the requested size, and `#` one of a few members.
 const READS: [&[&str]; 5] = [
     &["get", "s@"],
     &["get", "n@"],
@@ -50,12 +52,12 @@ const WRITES: [&[&str]; 15] = [
     &["srem", "t@", "m#"],
     &["spop", "t@"],
     &["eval", DRAW, "1", "t@"],
-    // Nobody reads these: they are for the digests.
+    // These keys are never read. They only affect the digests.
     &["psetex", "brief#", "#0", "%"],
     &["psetex", "lasting#", "#000", "%"],
 ];
 
-/// As `lancet` takes them.
+/// The subset of `lancet`'s arguments that the lab passes.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Arguments {
     #[arg(long)]
@@ -72,7 +74,7 @@ pub struct Arguments {
     value: usize,
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Of these there is one kind only.
+    /// Accepted and ignored, like `--progress` and `--idle`.
     #[arg(long = "workload", aliases = ["progress", "idle"])]
     _others: Vec<String>,
 }
@@ -86,7 +88,7 @@ fn micros(time: Duration) -> u64 {
     time.as_micros().try_into().unwrap_or(u64::MAX)
 }
 
-/// One connection, and what it saw.
+/// One connection and its history.
 struct Witness {
     client: Client,
     id: u64,
@@ -153,11 +155,11 @@ impl Witness {
     }
 }
 
-/// Runs it.
+/// Runs the load.
 ///
 /// # Errors
 ///
-/// A door does not start, a client gets an error, or a file cannot be written.
+/// If a proxy does not start, a client receives an error, or a file cannot be written.
 pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let program = std::env::current_exe()?.with_file_name(DOOR);
     let doors =
@@ -167,7 +169,7 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let draw = StdRng::seed_from_u64(arguments.seed.rotate_left(8) ^ id);
         witnesses.push(Witness { client: Client::to(door.address)?, id, draw, seen: Vec::new() });
     }
-    // The check begins with keys that are not there.
+    // The check assumes that the keys do not exist at the start.
     for key in (0..KEYS).flat_map(|key| READS.map(|read| read[1].replace('@', &key.to_string()))) {
         witnesses[0].client.ask(&["del", &key])?;
     }
@@ -205,7 +207,7 @@ fn report(arguments: &Arguments, mut from: Duration, history: &[Operation]) -> s
             sum_up(&mut took, *length, FloorReport::default());
         let p999_us = took.get(took.len() * 999 / 1_000).map(|&ns| f64::from(ns) / 1e3);
         let (p50_us, p99_us) = (p999_us.and(Some(p50_us)), p999_us.and(Some(p99_us)));
-        // A Redis client is never refused, and repeats nothing.
+        // A Redis client gets no NACKs and never retries.
         Phase {
             name: name.clone(),
             offered_rps: arguments.rate.into(),
@@ -228,6 +230,6 @@ fn report(arguments: &Arguments, mut from: Duration, history: &[Operation]) -> s
         "phases": phases.collect::<Vec<_>>(),
         "longest_write_gap_ms": gap.map(|gap| gap.as_secs_f64() * 1e3),
         "operations": history.len(),
-        "warnings": ["Redis clients wait for their replies: times count from the send, not from the schedule"],
+        "warnings": ["Redis clients are closed-loop: latency is measured from the send time, not from the scheduled time"],
     })
 }

@@ -1,8 +1,10 @@
-//! Changes of the members and of who leads, under load: machines come and go as an operator's would ([`Lab::add_node`]), and the
-//! cluster is told by the operator's tool, `hovercraft-ctl`, from where clients are.
+//! Membership changes and leadership transfers under load.
 //!
-//! While it works no fault holds. So a change that is not done within [`PATIENCE`] is a finding; only leadership may stay where it
-//! is, for want of another who has the log.
+//! Nodes are started and stopped as an operator would do it ([`Lab::add_node`]). `hovercraft-ctl` makes the change from
+//! the clients' network.
+//!
+//! No fault is active meanwhile, so a change that does not finish within [`PATIENCE`] is a finding. Only a leadership
+//! transfer may fail, because no other node may have the whole log.
 //!
 //! [`Lab::add_node`]: crate::cluster::Lab::add_node
 
@@ -17,12 +19,11 @@ use super::draw::Change;
 use super::{LOOK, Torment};
 use crate::action::{Action, Target};
 
-/// How long a change may take, as `hovercraft-ctl` reads it: a node has to start, and to get a snapshot, on a machine that may be
-/// busy with other things.
+/// The `--timeout` of a change. A node has to start and receive a snapshot, possibly on a busy machine.
 const PATIENCE: &str = "90s";
 
 impl Torment<'_> {
-    /// Makes it; false when it could not be, as things stand now.
+    /// Makes a change. Returns false if it is currently impossible.
     pub(super) fn change(&mut self, change: Change) -> anyhow::Result<bool> {
         match change {
             Change::Transfer { named } => self.transfer(named),
@@ -66,14 +67,14 @@ impl Torment<'_> {
         let Some(node) = victim else { return Ok(false) };
         self.must("remove", &format!("--id {node}"))?;
         if self.summary.holds() {
-            // What it did last is read before it goes.
+            // Fetch the node's last audit records before stopping it.
             self.look();
             self.lab.remove_node(node)?;
         }
         Ok(true)
     }
 
-    /// A change of the members that nothing stands in the way of; a finding if it is not done.
+    /// Makes a membership change that must succeed, and records a finding if it fails.
     fn must(&mut self, what: &str, whom: &str) -> anyhow::Result<bool> {
         if !self.summary.holds() {
             return Ok(true);
@@ -86,12 +87,12 @@ impl Torment<'_> {
         Ok(true)
     }
 
-    /// Runs `hovercraft-ctl`, and looks after the nodes meanwhile. What it said, when it did not do what it was told.
+    /// Runs `hovercraft-ctl` and polls the nodes meanwhile. The inner error is its output if it failed.
     fn operate(&mut self, words: &[&str]) -> anyhow::Result<Result<(), String>> {
         let program = &self.plan.ctl_program;
         ensure!(
             program.is_file(),
-            "no program {}; build it with `cargo build --release`",
+            "program {} not found. Build it with `cargo build --release`",
             program.display()
         );
         let log = self.lab.view.path.join("ctl.log");

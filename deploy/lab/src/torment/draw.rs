@@ -1,4 +1,4 @@
-//! Which fault comes next, by a seed.
+//! Draws a sequence of faults from a seed.
 
 use std::time::Duration;
 
@@ -14,54 +14,54 @@ use crate::faults::Link;
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// A follower is stopped, and goes on.
+    /// Pause a follower and resume it.
     Pause,
-    /// The leader is, for longer than followers wait or shorter.
+    /// Pause the leader, for more or less than the election timeout.
     PauseLeader,
-    /// One way of one link is cut: the leader is not heard by a follower, or the other way about.
+    /// Cut one direction of the link between the leader and a follower.
     OneWay,
-    /// The leader hears nobody, or nobody hears it.
+    /// Drop all packets to the leader, or all packets from it.
     DeafLeader,
-    /// The leader and a follower cannot reach each other, and both reach all others.
+    /// Cut the link between the leader and one follower. Both still reach all others.
     Partial,
-    /// A node is cut off from everybody.
+    /// Isolate a node from all nodes and clients.
     Isolated,
-    /// A node is cut off from all nodes, and clients reach it.
+    /// Isolate a node from the other nodes only.
     FromNodes,
-    /// A node is cut off from clients only.
+    /// Isolate a node from the clients only.
     FromClients,
-    /// Multicast of clients does not reach a node.
+    /// Drop the clients' multicast to one node.
     Multicast,
-    /// All clients are cut off.
+    /// Isolate all clients.
     Clients,
-    /// Packets are lost everywhere.
+    /// Drop random packets on all links.
     Loss,
-    /// Packets are late, and overtake one another, everywhere.
+    /// Delay and reorder packets on all links.
     Delay,
-    /// The switch is killed with -9, and started again.
+    /// Kill the switch and restart it.
     Switch,
-    /// Aggregator and middlebox, one process, are killed with -9 and started again; where there are any.
+    /// Kill the process of the aggregator and middlebox and restart it, if the lab has one.
     Aggregator,
-    /// A node is killed with -9, and started again.
+    /// Kill a node and restart it.
     Kill,
-    /// Another member leads.
+    /// Transfer leadership.
     Transfer,
-    /// A node is killed with -9, and one on another host takes its place.
+    /// Kill a node and replace it with one on another host.
     Replace,
-    /// A further node gets the log, and a vote.
+    /// Add a node and promote it to voter.
     Grow,
-    /// A member of a cluster that has grown is removed, and ended.
+    /// Remove a member from a cluster that has grown, and stop it.
     Shrink,
-    /// A node loses its power, and is started again; with --durability disk.
+    /// Cut a node's power and restart it. Needs --durability disk.
     PowerCut,
-    /// All do at once.
+    /// Cut the power of all nodes and restart them. Needs --durability disk.
     Blackout,
 }
 
-/// Those for nodes with disks alone.
+/// The kinds that need disks.
 pub const OF_DISKS: [Kind; 2] = [Kind::PowerCut, Kind::Blackout];
 
-/// All others.
+/// All other kinds.
 pub const ALL: [Kind; 19] = [
     Kind::Pause,
     Kind::PauseLeader,
@@ -84,47 +84,47 @@ pub const ALL: [Kind; 19] = [
     Kind::Shrink,
 ];
 
-/// What is done.
+/// A fault or a membership change.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Deed {
-    /// To a process or to packets; undone when it has held.
+    /// A process or network fault, which is undone after its hold time.
     Fault(Action),
-    /// By an operator; waited for, and it stays.
+    /// An operator's change. The test waits for it and does not undo it.
     Change(Change),
 }
 
-/// What an operator does to the members.
+/// A change of membership or leadership.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Change {
-    /// Somebody else is to lead: whoever has most of the log, or the first that does not lead.
+    /// Transfers leadership to the node with the longest log, or to the first follower.
     Transfer {
-        /// Whether that one is named.
+        /// Whether the command names the follower.
         named: bool,
     },
-    /// This one is killed with -9, and its number goes to a node on another host.
+    /// Kills a node and gives its ID to a node on another host.
     Replace {
-        /// Whose.
+        /// The node to replace.
         node: Target,
     },
-    /// A node with a free number is added, and promoted.
+    /// Adds a node with an unused ID and promotes it.
     Grow,
-    /// This one is removed, then ended.
+    /// Removes a node and stops it.
     Shrink {
-        /// A number, or the leader.
+        /// The node to remove.
         node: Target,
     },
 }
 
-/// A fault, how long it holds, and how long the cluster rests behind it.
+/// A fault with its timing.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
-    /// What kind.
+    /// The kind that was drawn.
     pub kind: Kind,
-    /// What is done.
+    /// The action to perform.
     pub deed: Deed,
-    /// Until it is undone.
+    /// The time until the fault is undone.
     pub hold: Duration,
-    /// Until the next.
+    /// The pause before the next fault.
     pub rest: Duration,
 }
 
@@ -133,23 +133,23 @@ pub struct Fault {
 pub struct Draw {
     random: StdRng,
     kinds: Vec<Kind>,
-    /// Those of `kinds` that are to come before any comes again.
+    /// The kinds that remain in the current round.
     left: Vec<Kind>,
 }
 
 impl Draw {
-    /// Of these kinds; equal seeds draw alike.
+    /// Draws faults of these kinds. The same seed gives the same sequence.
     ///
     /// # Panics
     ///
-    /// Without kinds.
+    /// If `kinds` is empty.
     #[must_use]
     pub fn new(seed: u64, kinds: &[Kind]) -> Self {
         assert!(!kinds.is_empty(), "no kinds of faults");
         Self { random: StdRng::seed_from_u64(seed), kinds: kinds.to_vec(), left: Vec::new() }
     }
 
-    /// The next one. Every kind comes once in a round of all of them, in an order of its own.
+    /// Draws the next fault. Each round has every kind once, in random order.
     #[must_use]
     pub fn draw(&mut self) -> Fault {
         if self.left.is_empty() {
@@ -246,7 +246,7 @@ mod tests {
             assert_eq!(kinds, ALL);
             for fault in round {
                 let Deed::Fault(Action::Partition { links, .. }) = fault.deed else { continue };
-                // A link that could not be read would be everything.
+                // A link that failed to parse would mean all links.
                 assert_ne!(links, [Link::ALL], "{:?}", fault.kind);
             }
         }

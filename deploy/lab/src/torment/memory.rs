@@ -1,40 +1,42 @@
-//! Whether the memory of nodes grows: a look at each in a calm that is always the same, and a line through the looks.
+//! Detects memory growth in a chaos test, by linear regression over samples of resident memory.
 //!
-//! What a node holds depends on the values in its log and store, and on what was done to it just before: megabytes, where growth is
-//! a tenth of one. So torments that judge it ([`JUDGED`]) make a calm now and then, and look at its end. No two lives begin alike:
-//! the line has one slope for all, and a height of its own for each life. How far the looks are from it says how far the slope may
-//! be wrong: that, and no fixed time, decides whether a torment was long enough for a verdict. Half an hour is the least, for until
-//! then tables fill.
+//! A node's memory use varies by megabytes with its stored values and with recent faults. The growth to detect is a
+//! tenth of a megabyte. A test that is long enough ([`JUDGED`]) therefore samples only at the end of identical calm
+//! phases.
+//!
+//! Each node incarnation starts at a different level, so the fit has one common slope and one intercept per
+//! incarnation. The slope's standard error decides whether the test was long enough for a verdict. The minimum is half
+//! an hour, because tables are still filling before that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::process::Identity;
 
-/// From this length on growth can be judged: somebody lives through the second half with full tables.
+/// The shortest test in which growth is judged. Some node then runs through the second half with full tables.
 pub const JUDGED: Duration = Duration::from_secs(30 * 60);
 
-/// Growth above this is a finding, in percent an hour.
+/// The largest growth that passes, in percent per hour.
 pub const MOST: f64 = 1.0;
 
-/// Looks beyond those that the heights and the slope take, for an error that means something.
+/// The degrees of freedom that a meaningful standard error needs.
 const FREE_MIN: usize = 10;
 
-/// A life that has touched what it ever will: tables are full ([`super::LOG`]) after five minutes, and buffers have been as long as they
-/// get after a quarter of an hour.
+/// The warm-up time of a node. Its tables are full after 5 minutes ([`super::LOG`]), and its buffers have reached their
+/// final size after 15.
 const WARM: Duration = Duration::from_secs(15 * 60);
 
-/// A look at a node's memory.
+/// A sample of a node's resident memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Resident {
     life: Identity,
-    /// Since the torment began.
+    /// The time since the test began.
     second: f64,
     bytes: f64,
 }
 
 impl Resident {
-    /// As it is now; none when the node has just ended.
+    /// Takes a sample. Returns `None` if the node has just exited.
     #[must_use]
     pub fn of(life: Identity, at: Duration) -> Option<Self> {
         #[expect(clippy::cast_precision_loss, reason = "a resident set is far below 2^53 bytes")]
@@ -42,43 +44,43 @@ impl Resident {
         Some(Self { life, second: at.as_secs_f64(), bytes })
     }
 
-    /// What it holds, in 10⁶ bytes.
+    /// The resident memory in 10⁶ bytes.
     #[must_use]
     pub fn megabytes(&self) -> f64 {
         self.bytes / 1e6
     }
 }
 
-/// How fast memory grows, in percent of the mean an hour.
+/// The rate of memory growth, in percent of the mean per hour.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Growth {
-    /// By the line.
+    /// The fitted slope.
     pub slope: f64,
-    /// Standard error of that; none when there are too few looks to tell.
+    /// The slope's standard error, or `None` with too few samples.
     pub error: Option<f64>,
 }
 
 impl Growth {
-    /// Whether it is more than [`MOST`] whatever the noise: two standard errors above.
+    /// Whether the slope exceeds [`MOST`] by more than two standard errors.
     #[must_use]
     pub fn grows_clearly(&self) -> bool {
         self.error.is_some_and(|error| self.slope - 2.0 * error > MOST)
     }
 
-    /// Whether a slope of [`MOST`] would stand out of the noise: it is two standard errors at least.
+    /// Whether the noise is low enough to detect a slope of [`MOST`], which must be at least two standard errors.
     #[must_use]
     pub fn is_clear(&self) -> bool {
         self.error.is_some_and(|error| 2.0 * error <= MOST)
     }
 }
 
-/// Whether the oldest lives are spared at this moment of a torment of this length: they are to be warm when the second half begins.
+/// Whether the oldest nodes are spared at this time. They must be warmed up when the second half begins.
 #[must_use]
 pub fn spares(now: Duration, length: Duration) -> bool {
     length >= JUDGED && now + WARM >= length / 2
 }
 
-/// Growth over the second half of a torment; none without enough looks at lives that are old enough for their tables to be full.
+/// The growth over the second half of a test, or `None` without enough samples of warmed-up nodes.
 #[must_use]
 pub fn growth(looks: &[Resident], length: Duration) -> Option<Growth> {
     let mut begins: BTreeMap<Identity, f64> = BTreeMap::new();
@@ -94,13 +96,13 @@ pub fn growth(looks: &[Resident], length: Duration) -> Option<Growth> {
     Some(Growth { slope: percent(line.slope), error: line.error.map(percent) })
 }
 
-/// In bytes per second: the line of least squares with one slope for all lives and a height of each one's own.
+/// The least-squares fit in bytes per second, with a common slope and one intercept per incarnation.
 fn line(looks: &[&Resident]) -> Option<Growth> {
     let mut lives: BTreeMap<Identity, Vec<&Resident>> = BTreeMap::new();
     for look in looks {
         lives.entry(look.life).or_default().push(look);
     }
-    // Each look as seen from the middle of its life.
+    // Centre each sample on the mean of its incarnation.
     let mut centred = Vec::with_capacity(looks.len());
     for looks in lives.values() {
         let (second, bytes) = (mean(looks, |look| look.second), mean(looks, |look| look.bytes));
@@ -131,7 +133,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    /// A look every 100 seconds; `bytes` by the life's age.
+    /// One sample every 100 seconds. `bytes` maps the node's age to its memory.
     fn looks(start: u64, seconds: core::ops::Range<u32>, bytes: fn(f64) -> f64) -> Vec<Resident> {
         let life = Identity { pid: 1, start };
         let from = f64::from(seconds.start);
@@ -154,7 +156,7 @@ mod tests {
 
     #[test]
     fn noise_is_told_from_growth() {
-        // Up and down by 5 % from look to look: half an hour says nothing of 1 % an hour.
+        // With 5 % of noise per sample, half an hour cannot show a growth of 1 % per hour.
         let noisy = |age: f64| 1e8 * (1.0 + 0.05 * (age / 100.0 * 2.4).floor().sin());
         let found = growth(&looks(1, 0..3_600, noisy), HOUR).unwrap();
         assert!(!found.is_clear() && found.error.unwrap() > 1.0, "{found:?}");

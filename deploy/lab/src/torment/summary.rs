@@ -1,4 +1,4 @@
-//! What a torment comes to.
+//! The result of a chaos test.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,60 +11,60 @@ use crate::cluster::View;
 use crate::torment::draw::Kind;
 use crate::torment::memory::{Growth, JUDGED, MOST, Resident, growth};
 
-/// The result of a torment. The fields are public and stay as they are: programs read them.
+/// The result of a chaos test. The field names are released JSON keys.
 #[derive(Clone, Debug, Serialize)]
 pub struct Summary {
-    /// What packets went over.
+    /// The name of the wire.
     pub wire: &'static str,
-    /// Nodes of the cluster.
+    /// The number of nodes.
     pub nodes: usize,
-    /// Of the faults.
+    /// The seed of the faults.
     pub seed: u64,
-    /// How long it went on.
+    /// The duration of the test.
     pub seconds: f64,
-    /// Operations of clients.
+    /// The number of client operations.
     pub operations: u64,
-    /// How often what was done.
+    /// How often each kind of fault was injected.
     pub faults: BTreeMap<Kind, u64>,
-    /// How often a kind was drawn that could not be had then: no leader, nobody who could be spared, nothing to shrink.
+    /// How often each kind was skipped, because there was no leader, no node to spare, or nothing to shrink.
     pub passed_over: BTreeMap<Kind, u64>,
-    /// The longest time between two acknowledged writes, from the begin of a fault of this kind to that of the next fault.
+    /// The longest gap between acknowledged writes, from the start of a fault of this kind to the start of the next.
     pub longest_gap_ms: BTreeMap<Kind, f64>,
     /// Acknowledged writes that no node has executed.
     pub acknowledged_lost: u64,
     /// Writes executed a second time.
     pub executed_twice: u64,
-    /// Nodes, aggregators and switches that ended and that nobody killed.
+    /// Nodes, aggregators and switches that exited unexpectedly.
     pub died_unasked: u64,
-    /// Operations whose outcome or place could not be established.
+    /// Operations whose outcome or position in the log could not be determined.
     pub undecided: u64,
-    /// Whether the history is one that a single server could have given: true, false or `"undecided"`.
+    /// Whether the history is linearizable: true, false or `"undecided"`.
     pub linearizable: Truth,
-    /// How much a node's memory grows over the second half; none without enough looks. [`crate::torment::memory`] has the rest.
+    /// Memory growth over the second half, or `None` with too few samples. See [`crate::torment::memory`].
     pub rss_slope_percent_per_hour: Option<f64>,
-    /// The standard error of that; none without enough looks.
+    /// The standard error of that slope, or `None` with too few samples.
     pub rss_slope_error: Option<f64>,
-    /// Whether the torment was long enough to judge it.
+    /// Whether the test was long enough to judge memory growth.
     pub rss_judged: bool,
-    /// What was found that must not be, in words.
+    /// A description of each failed check.
     pub findings: Vec<String>,
     #[serde(skip)]
     dead: Vec<String>,
 }
 
-/// A fault that was: moments of the monotonic clock.
+/// An injected fault, with times on the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Event {
-    /// What it was.
+    /// The kind of fault.
     pub kind: Kind,
-    /// Since the load began.
+    /// When the fault began.
     pub began: Duration,
-    /// When the next one began, or the load ended.
+    /// When the next fault began, or the load ended.
     pub until: Option<Duration>,
 }
 
 impl Summary {
-    /// Nothing yet.
+    /// An empty summary.
     #[must_use]
     pub fn new(view: &View, seed: u64) -> Self {
         Self::of(view.state.network.word(), view.nodes().count(), seed)
@@ -93,24 +93,24 @@ impl Summary {
         }
     }
 
-    /// Whether nothing was found that must not be.
+    /// Whether all checks passed.
     #[must_use]
     pub fn holds(&self) -> bool {
         let lost = self.acknowledged_lost + self.executed_twice + self.died_unasked;
         lost == 0 && self.linearizable == Truth::True && self.findings.is_empty()
     }
 
-    /// Something was found that must not be.
+    /// Records a failed check.
     pub fn find(&mut self, finding: String) {
         self.findings.push(finding);
     }
 
-    /// A fault of this kind could not be had.
+    /// Records that a fault of this kind was skipped.
     pub fn passed_over(&mut self, kind: Kind) {
         *self.passed_over.entry(kind).or_default() += 1;
     }
 
-    /// Faults of a period, and when its writes were acknowledged, in microseconds of the same clock.
+    /// Adds a period's faults. `writes` are the times of its acknowledged writes, in microseconds of the same clock.
     pub fn add_events(&mut self, events: impl Iterator<Item = Event>, mut writes: Vec<u64>) {
         writes.sort_unstable();
         for Event { kind, began, until } in events {
@@ -130,7 +130,7 @@ impl Summary {
         }
     }
 
-    /// What the check of a period says.
+    /// Adds a period's verdict.
     pub fn add_verdict(&mut self, verdict: &Verdict) {
         self.operations += verdict.operations;
         self.acknowledged_lost += verdict.acknowledged_lost;
@@ -138,23 +138,23 @@ impl Summary {
         self.undecided += verdict.undecided;
         if verdict.linearizable != Truth::True {
             self.findings.push(verdict.to_string());
-            // What was false stays so.
+            // Keep the first verdict that is not true.
             if self.linearizable == Truth::True {
                 self.linearizable = verdict.linearizable;
             }
         }
     }
 
-    /// A process has ended, with these last words; it is counted once.
+    /// Records a process that exited unexpectedly, with the tail of its log. Each process counts once.
     pub fn died(&mut self, name: &str, log: &str) {
         if !self.dead.iter().any(|known| known == name) {
             self.dead.push(name.to_owned());
             self.died_unasked += 1;
-            self.findings.push(format!("{name} ended by itself:\n{log}"));
+            self.findings.push(format!("{name} exited unexpectedly:\n{log}"));
         }
     }
 
-    /// It is over.
+    /// Records the duration and judges memory growth.
     pub fn end(&mut self, length: Duration, looks: &[Resident]) {
         self.seconds = length.as_secs_f64();
         self.judge(length, growth(looks, length));
@@ -168,11 +168,11 @@ impl Summary {
         if let Some(Growth { slope, .. }) =
             growth.filter(|growth| self.rss_judged && growth.slope > MOST)
         {
-            self.find(format!("memory of nodes grows by {slope:.2} % an hour, more than {MOST} %"));
+            self.find(format!("node memory grows by {slope:.2} % per hour, more than {MOST} %"));
         }
     }
 
-    /// For people.
+    /// Formats the summary for the user.
     #[must_use]
     pub fn text(&self) -> String {
         let mut text =
@@ -185,7 +185,8 @@ impl Summary {
         }
         if !self.passed_over.is_empty() {
             let count = self.passed_over.values().sum::<u64>();
-            let _ = writeln!(text, "{count} more were drawn when they could not be had");
+            let _ =
+                writeln!(text, "{count} more faults were skipped because they had no valid target");
         }
         for finding in &self.findings {
             let _ = writeln!(text, "FOUND: {finding}");
@@ -193,7 +194,7 @@ impl Summary {
         let number =
             |figure: Option<f64>| figure.map_or_else(|| "?".to_owned(), |it| format!("{it:.2}"));
         let [slope, error] = [self.rss_slope_percent_per_hour, self.rss_slope_error].map(number);
-        let judged = if self.rss_judged { "" } else { ", too short a time to judge it" };
+        let judged = if self.rss_judged { "" } else { ", not judged: the test was too short" };
         let _ = write!(
             text,
             "{} operations in {:.0} s; acknowledged and lost: {}, executed twice: {}, died unasked: {}, undecided: {}, \

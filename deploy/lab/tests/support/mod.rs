@@ -85,8 +85,8 @@ pub(crate) fn in_full() -> bool {
     std::env::var_os("HOVERCRAFT_TESTS").is_some_and(|size| size == "long")
 }
 
-/// The folder of the programs that are tried: those built beside the tests, by `cargo nextest run --workspace` or `cargo build`, or
-/// others, such as a release build, in `HOVERCRAFT_PROGRAMS`.
+/// The directory of the programs under test: `HOVERCRAFT_PROGRAMS`, for example a release build, or else the one that
+/// `cargo nextest run --workspace` or `cargo build` fills.
 pub(crate) fn programs() -> PathBuf {
     let beside = || Path::new(env!("CARGO_BIN_EXE_hovercraft-lab")).parent().unwrap().to_owned();
     std::env::var_os("HOVERCRAFT_PROGRAMS").map_or_else(beside, PathBuf::from)

@@ -1,12 +1,13 @@
-//! The part of callgrind's format that names functions and their costs (valgrind's manual, "Callgrind Format
-//! Specification"): one event, one position.
+//! Parses the functions and costs in callgrind's output, for one event type and one position type.
+//!
+//! The format is in valgrind's manual, under "Callgrind Format Specification".
 //!
 //! ```text
-//! fn=(7) name             the lines that follow are of this function; later it is called by "(7)" alone
-//! 41 120                  its own code, by line
-//! cfn=(9) other           it calls this one,
-//! calls=3 12              so often,
-//! +1 900                  at this cost, what that calls included
+//! fn=(7) name             the following lines belong to this function, later abbreviated as "(7)"
+//! 41 120                  the cost of one of its own lines
+//! cfn=(9) other           a function that it calls
+//! calls=3 12              the number of calls
+//! +1 900                  their inclusive cost
 //! ```
 
 use std::collections::BTreeMap;
@@ -14,10 +15,10 @@ use std::collections::BTreeMap;
 use super::sources::{self, Share};
 use super::{Counts, DPDK, Function};
 
-/// Stands for all files of DPDK's libraries, which have no names of files in them.
+/// The file ID for all code in DPDK's libraries, which contain no file names.
 const DPDK_FILE: u64 = u64::MAX;
 
-/// Reads a whole file; the line at fault when it is not one of callgrind's.
+/// Parses a whole file. The error quotes the first invalid line.
 pub(super) fn counts(text: &str) -> Result<Counts, String> {
     let mut reader = Reader::default();
     for line in text.lines() {
@@ -29,7 +30,7 @@ pub(super) fn counts(text: &str) -> Result<Counts, String> {
     let mut functions: BTreeMap<String, Function> = BTreeMap::new();
     for (id, function) in reader.functions {
         let name = reader.names.get(&id).ok_or_else(|| format!("function {id} has no name"))?;
-        // One name may stand in several files.
+        // One name may occur in several files.
         let sum = functions.entry(name.clone()).or_default();
         sum.calls += function.calls;
         sum.own += function.own;
@@ -44,15 +45,15 @@ struct Reader {
     functions: BTreeMap<u64, Function>,
     files: BTreeMap<u64, String>,
     objects: BTreeMap<u64, String>,
-    /// The object that the function is of is one of DPDK's.
+    /// Whether the current function is in a DPDK library.
     in_dpdk: bool,
     shares: BTreeMap<u64, Share>,
-    /// The file that the lines are of.
+    /// The file of the current lines.
     file: u64,
     current: u64,
     /// The function called, once it is named.
     callee: u64,
-    /// The next line of cost is that of a call.
+    /// Whether the next cost line belongs to a call.
     calling: bool,
     total: Option<u64>,
 }
@@ -94,7 +95,7 @@ impl Reader {
         let called = std::mem::take(&mut self.calling);
         let function = self.functions.entry(self.current).or_default();
         function.own += if called { 0 } else { cost };
-        // What a function spends in calls of itself is in its own cost already.
+        // The cost of recursive calls is already part of the function's own cost.
         let again = called && self.callee == self.current;
         function.inclusive += if again { 0 } else { cost };
         let share = self.shares.entry(self.current).or_default();
@@ -108,7 +109,7 @@ impl Reader {
     }
 }
 
-/// The number of a name, `(7) name` or `(7)`; a name is kept.
+/// Parses the ID in `(7) name` or `(7)`, and stores the name if there is one.
 fn number(text: &str, names: &mut BTreeMap<u64, String>) -> Option<u64> {
     let (id, name) = text.strip_prefix('(')?.split_once(')')?;
     let id = id.parse().ok()?;
@@ -118,7 +119,7 @@ fn number(text: &str, names: &mut BTreeMap<u64, String>) -> Option<u64> {
     Some(id)
 }
 
-/// `a::b<c>::d` and `<a::b<c> as e<f>>::d` as `a::b::d`.
+/// Simplifies `a::b<c>::d` and `<a::b<c> as e<f>>::d` to `a::b::d`.
 pub(super) fn without_generics(name: &str) -> String {
     let mut plain = String::with_capacity(name.len());
     let mut rest = name;
@@ -137,7 +138,7 @@ pub(super) fn without_generics(name: &str) -> String {
     plain.replace("::::", "::")
 }
 
-/// Where the bracket closes that `text` begins with; its length when it does not.
+/// The position of the bracket that closes the one at the start of `text`, or the text's length.
 fn end_of_bracket(text: &str) -> usize {
     let (mut depth, mut before) = (0, ' ');
     for (at, letter) in text.char_indices() {
@@ -209,7 +210,7 @@ totals: 1111
         assert_eq!(counts.function("hing::it"), Function::default(), "names are whole");
     }
 
-    /// Lines of others count for who needed them.
+    /// External lines count for their callers.
     #[test]
     fn instructions_by_source_file() {
         let text = "\
@@ -245,12 +246,12 @@ fn=(4)
 totals: 210
 ";
         let sources = counts(text).unwrap().sources;
-        // 40 + 80 + 20 of others, three quarters of them for a.rs.
+        // 40 + 80 + 20 external instructions, three quarters of them for a.rs.
         let expected = [("", 0), ("ours/src/a.rs", 135), ("ours/src/b.rs", 75)];
         assert_eq!(sources, expected.map(|(file, cost)| (file.to_owned(), cost)).into());
     }
 
-    /// DPDK's libraries, and what they inline into a C file of ours: their own, whoever called.
+    /// DPDK's libraries and its inlined C code count for DPDK, regardless of the caller.
     #[test]
     fn instructions_of_dpdk_have_their_own_name() {
         let text = "\

@@ -1,25 +1,25 @@
-//! Whose source lines the instructions are of.
+//! Attributes instructions to source files.
 //!
-//! The compiler inlines, so functions say little; but every cost has a line, and its file. Lines of the workspace count for
-//! their file. Lines of others (the standard library, crates, libc) count for who needed them: inlined ones for the files
-//! of the function in proportion, whole functions for their callers. DPDK's are told apart, as [`DPDK`].
+//! Inlining makes per-function counts misleading, but every cost has a source line. A workspace line counts for its
+//! file. Inlined external lines (the standard library, crates, libc) are shared in proportion among the function's
+//! workspace files. Whole external functions count for their callers. DPDK is reported separately, as [`DPDK`].
 
 use std::collections::BTreeMap;
 
 use super::DPDK;
 
-/// What is known of one function.
+/// The costs of one function.
 #[derive(Debug, Default)]
 pub(super) struct Share {
-    /// Own code, by number of the file.
+    /// The cost of its own code, by file ID.
     pub(super) files: BTreeMap<u64, u64>,
-    /// What it called: function, instructions included.
+    /// Its callees, each with the inclusive cost.
     pub(super) calls: Vec<(u64, u64)>,
-    /// Where it was defined.
+    /// The file that defines it.
     pub(super) home: u64,
 }
 
-/// Instructions by file of the workspace. `names` are the files'; what nobody of the workspace asked for is under "".
+/// Instructions by workspace file. `names` maps file IDs to names. Costs without a workspace caller are under "".
 pub(super) fn by_source(
     functions: &BTreeMap<u64, Share>,
     names: &BTreeMap<u64, String>,
@@ -39,12 +39,12 @@ pub(super) fn by_source(
 
 struct Graph<'a> {
     names: &'a BTreeMap<u64, String>,
-    /// Of each foreign function: which part of what it includes is foreign code.
+    /// For each external function, the share of its inclusive cost that is external code.
     foreign: BTreeMap<u64, f64>,
 }
 
 impl Graph<'_> {
-    /// A function's own code and the foreign code that it called, by file of ours.
+    /// Attributes a function's own code and its external callees to workspace files.
     #[expect(
         clippy::cast_precision_loss,
         clippy::cast_possible_truncation,
@@ -81,7 +81,7 @@ fn is_ours(share: &Share, names: &BTreeMap<u64, String>) -> bool {
     share.files.keys().chain([&share.home]).any(|file| our_file(names, *file).is_some())
 }
 
-/// Files of the workspace are named relative to it, or stand in it; those of others are absolute, or under `./`.
+/// Workspace files have relative paths or are inside the workspace. External files are absolute or start with `./`.
 fn our_file(names: &BTreeMap<u64, String>, file: u64) -> Option<&str> {
     let name = names.get(&file)?;
     if name == DPDK || name.contains("/include/dpdk/") || name.contains("/dpdk-sys/shim.") {
