@@ -147,7 +147,7 @@ impl Target {
             Self::All => view.living(),
             Self::Switch | Self::Aggregator => bail!("the {self} is not a node"),
         };
-        ensure!(!nodes.is_empty(), "no node matches `{self}`");
+        ensure!(!nodes.is_empty(), "no node is {self}");
         Ok(nodes)
     }
 }

@@ -54,6 +54,7 @@ At half time the leader is killed and stays dead.
 Nodes are sampled every 10 seconds, or every 2 seconds in a run of under 5 minutes. Slopes are fitted to the last two
 thirds of each half, because bounded tables are still filling in the first third. Nodes run with --small-tables, which
 fill in 90 seconds at the default rate. Memory is judged only if the first third of a half is long enough for that.
+A run of a few minutes has so few samples that it can mistake the effect of a fault for growth.
 
 Needs root, iproute2 and nftables.
 
