@@ -98,8 +98,8 @@ pub trait Queue: Send {
 
     /// Reports additional metrics of this back end, most of them counters. The names and their order are always the
     /// same. Like [`Self::counters`], this may make system calls.
-    fn details(&self, tell: &mut dyn FnMut(&'static str, u64)) {
-        let _nothing = tell;
+    fn details(&self, report: &mut dyn FnMut(&'static str, u64)) {
+        let _nothing = report;
     }
 }
 
@@ -137,7 +137,7 @@ impl<Q: Queue + ?Sized> Queue for Box<Q> {
         (**self).counters()
     }
 
-    fn details(&self, tell: &mut dyn FnMut(&'static str, u64)) {
-        (**self).details(tell);
+    fn details(&self, report: &mut dyn FnMut(&'static str, u64)) {
+        (**self).details(report);
     }
 }

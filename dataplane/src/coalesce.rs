@@ -32,13 +32,13 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use crate::backend::{Arrival, ArrivedAt, BackendCounters, Instant, Queue};
-use crate::heard::Heard;
-use crate::pieces::is_published;
+use crate::peer_cache::PeerCache;
+use crate::pieces::is_standard_r2p2;
 
-mod letters;
+mod probes;
 mod shared;
 
-use letters::{Letter, Letters};
+use probes::{Probe, Probes};
 use shared::{PACKET_MIN, Shared, is_shared, packets};
 
 /// The maximum size of a coalesced datagram. A probe of this size must arrive before coalescing starts.
@@ -51,15 +51,15 @@ const SHORT_MAX: usize = DATAGRAM_MAX / 2 - 4;
 const FILLING: usize = 8;
 
 /// The maximum number of probes that are handled per burst.
-const LETTERS_MAX: usize = 32;
+const PROBES_MAX: usize = 32;
 
 /// The seconds after which a peer is probed again, and after which its confirmation expires.
 const ASK_AGAIN: u64 = 20;
 const FORGET: u64 = 60;
 
 /// The intervals between checks for confirmations: while one is missing, and otherwise.
-const LOOK_SOON: Duration = Duration::from_millis(5);
-const LOOK_LATER: Duration = Duration::from_secs(1);
+const CHECK_SOON: Duration = Duration::from_millis(5);
+const CHECK_LATER: Duration = Duration::from_secs(1);
 
 /// The pause between the first two probes. It doubles up to [`ASK_AGAIN`].
 const ASK_SOON: Duration = Duration::from_millis(100);
@@ -69,10 +69,10 @@ const ASK_SOON: Duration = Duration::from_millis(100);
 pub struct Coalescing<Q> {
     queue: Q,
     /// The peers that accept coalesced datagrams.
-    takes: Heard,
-    letters: Letters,
+    takes: PeerCache,
+    probes: Probes,
     /// The probes of the current burst.
-    came: Vec<(SocketAddr, Letter)>,
+    came: Vec<(SocketAddr, Probe)>,
     filling: Box<[Shared; FILLING]>,
     /// The number of entries of `filling` that are in use.
     filled: usize,
@@ -120,7 +120,7 @@ impl<Q: Queue> Coalescing<Q> {
     /// Wraps a back end.
     #[must_use]
     pub fn new(queue: Q) -> Self {
-        Self::with(queue, Heard::new())
+        Self::with(queue, PeerCache::new())
     }
 
     /// Wraps another thread's queue that sends from the same address. Both share the table of peers.
@@ -129,12 +129,12 @@ impl<Q: Queue> Coalescing<Q> {
         Coalescing::with(queue, self.takes.clone())
     }
 
-    fn with(queue: Q, takes: Heard) -> Self {
+    fn with(queue: Q, takes: PeerCache) -> Self {
         Self {
             queue,
             takes,
-            letters: Letters::new(),
-            came: Vec::with_capacity(LETTERS_MAX),
+            probes: Probes::new(),
+            came: Vec::with_capacity(PROBES_MAX),
             filling: Box::new([const { Shared::NEW }; FILLING]),
             filled: 0,
             turn: 0,
@@ -174,7 +174,7 @@ impl<Q: Queue> Coalescing<Q> {
             self.takes.set(now, group, all);
         }
         let asking = &mut self.asking;
-        asking.look_at = now + if all { LOOK_LATER } else { LOOK_SOON };
+        asking.look_at = now + if all { CHECK_LATER } else { CHECK_SOON };
         if !members.iter().any(is_due) {
             asking.in_vain = 0;
         } else if now >= asking.ask_at {
@@ -182,7 +182,7 @@ impl<Q: Queue> Coalescing<Q> {
             asking.ask_at = now + pause.min(Duration::from_secs(ASK_AGAIN));
             asking.in_vain += 1;
             for &member in members {
-                self.queue.send(member, self.letters.question(member), &[]);
+                self.queue.send(member, self.probes.question(member), &[]);
             }
             self.queue.flush();
         }
@@ -199,7 +199,7 @@ impl<Q: Queue> Coalescing<Q> {
     fn may_share(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
         let SocketAddr::V4(to) = to else { return false };
         let fits = (PACKET_MIN..=SHORT_MAX).contains(&(head.len() + tail.len()));
-        if !fits || is_published(head) {
+        if !fits || is_standard_r2p2(head) {
             return false;
         }
         let now = *self.now.get_or_insert_with(|| self.queue.now());
@@ -238,8 +238,8 @@ impl<Q: Queue> Coalescing<Q> {
     /// Handles the probes of a burst.
     #[cold]
     fn answer(&mut self) {
-        while let Some((from, letter)) = self.came.pop() {
-            let (said, answer) = self.letters.take(from, letter);
+        while let Some((from, probe)) = self.came.pop() {
+            let (said, answer) = self.probes.take(from, probe);
             if let (true, SocketAddr::V4(from)) = (said, from) {
                 self.takes.set(self.queue.now(), from, true);
                 self.asking.look_at = Instant::ZERO;
@@ -270,10 +270,10 @@ impl<Q: Queue> Queue for Coalescing<Q> {
                 handed_up += 1;
                 return take(&arrival);
             }
-            let letter = Letter::parse(arrival.bytes).filter(|_| arrival.to == ArrivedAt::Own);
-            if let Some(letter) = letter {
-                if came.len() < LETTERS_MAX {
-                    came.push((arrival.from, letter));
+            let probe = Probe::parse(arrival.bytes).filter(|_| arrival.to == ArrivedAt::Own);
+            if let Some(probe) = probe {
+                if came.len() < PROBES_MAX {
+                    came.push((arrival.from, probe));
                 }
                 return;
             }
@@ -340,10 +340,10 @@ impl<Q: Queue> Queue for Coalescing<Q> {
         counters
     }
 
-    fn details(&self, tell: &mut dyn FnMut(&'static str, u64)) {
-        tell("coalesced_received", self.more_received);
-        tell("coalesced_sent", self.more_sent);
-        self.queue.details(tell);
+    fn details(&self, report: &mut dyn FnMut(&'static str, u64)) {
+        report("coalesced_received", self.more_received);
+        report("coalesced_sent", self.more_sent);
+        self.queue.details(report);
     }
 }
 

@@ -18,7 +18,7 @@ pub use ffi::interface_number;
 ///
 /// Fails if there is no route.
 pub fn source_towards(to: SocketAddr) -> io::Result<IpAddr> {
-    let socket = way(None, to)?;
+    let socket = connected_socket(None, to)?;
     let local = socket.local_addr()?.as_socket();
     local.map(|local| local.ip()).ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
 }
@@ -82,7 +82,7 @@ pub fn link_is_up(name: &str) -> Option<bool> {
 ///
 /// veth, bridges, macvlan, ipvlan, netkit and tap forward a batch unsegmented. A reader of raw frames behind them, such
 /// as DPDK's `af_packet` or generic XDP, sees one long packet.
-pub(crate) fn takes_runs(socket: BorrowedFd<'_>, name: &str) -> bool {
+pub(crate) fn supports_gso(socket: BorrowedFd<'_>, name: &str) -> bool {
     // Loopback has no driver name.
     ffi::driver(socket, name).map_or(name == "lo", |(driver, bus)| ends_at_nic(&driver, &bus))
 }
@@ -111,7 +111,7 @@ pub(crate) fn is_ethernet(name: &str) -> bool {
 /// Whether the interface does not end at a NIC.
 #[cfg(feature = "xdp")]
 pub(crate) fn is_virtual(name: &str) -> bool {
-    Socket::new(Domain::IPV4, Type::DGRAM, None).is_ok_and(|any| !takes_runs(any.as_fd(), name))
+    Socket::new(Domain::IPV4, Type::DGRAM, None).is_ok_and(|any| !supports_gso(any.as_fd(), name))
 }
 
 /// The path MTU from `own` to `to`, in bytes. It reflects the MTUs of the interface and the route, and recent ICMP
@@ -121,10 +121,10 @@ pub(crate) fn is_virtual(name: &str) -> bool {
 ///
 /// Fails if no interface has `own`, or if there is no route.
 pub fn path_mtu(own: IpAddr, to: SocketAddr) -> io::Result<usize> {
-    ffi::path_mtu(way(Some(own), to)?.as_fd())
+    ffi::path_mtu(connected_socket(Some(own), to)?.as_fd())
 }
 
-fn way(own: Option<IpAddr>, to: SocketAddr) -> io::Result<Socket> {
+fn connected_socket(own: Option<IpAddr>, to: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(to), Type::DGRAM, Some(Protocol::UDP))?;
     if let Some(own) = own {
         socket.bind(&SocketAddr::new(own, 0).into())?;
@@ -147,10 +147,10 @@ mod tests {
         assert_eq!(source_towards(to).unwrap(), own);
         assert!(path_mtu(own, to).unwrap() >= 1_500);
         assert_eq!(interface_towards(own).as_deref(), Some("lo"));
-        assert_eq!(interface_of([192, 0, 2, 7].into()), None, "nobody's (RFC 5737)");
-        let socket = way(None, to).unwrap();
-        assert!(takes_runs(socket.as_fd(), "lo"));
-        assert!(!takes_runs(socket.as_fd(), "none-such"));
+        assert_eq!(interface_of([192, 0, 2, 7].into()), None, "a documentation address (RFC 5737)");
+        let socket = connected_socket(None, to).unwrap();
+        assert!(supports_gso(socket.as_fd(), "lo"));
+        assert!(!supports_gso(socket.as_fd(), "none-such"));
         assert_eq!((link_is_up("lo"), link_is_up("none-such")), (Some(true), None));
     }
 

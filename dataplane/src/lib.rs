@@ -25,13 +25,13 @@ pub mod coalesce;
 #[cfg(feature = "dpdk")]
 pub mod dpdk;
 pub mod error;
-mod heard;
 mod interface;
 mod limits;
 #[cfg(any(feature = "dpdk", feature = "xdp"))]
 mod memlock;
 pub mod net;
 mod not_before;
+mod peer_cache;
 pub mod pieces;
 pub mod processors;
 pub mod sim;

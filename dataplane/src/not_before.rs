@@ -151,64 +151,80 @@ mod tests {
 
     /// A queue of four bursts.
     fn four_bursts() -> NotBefore {
-        let moments = NotBefore::new(at(1), 4 * BURST, Short::Emptied);
-        assert_eq!(moments.queue_packets(), 4 * BURST);
-        moments
+        let arrival_bound = NotBefore::new(at(1), 4 * BURST, Short::Emptied);
+        assert_eq!(arrival_bound.queue_packets(), 4 * BURST);
+        arrival_bound
     }
 
     #[test]
     fn hc8_a_packet_came_after_the_last_empty_poll() {
-        let mut moments = four_bursts();
-        assert_eq!(moments.of_burst(at(10), Read::Packets(3)), at(1), "nothing waits unbound");
-        moments.of_burst(at(20), Read::Empty);
-        assert_eq!(moments.of_burst(at(30), Read::Packets(1)), at(20));
+        let mut arrival_bound = four_bursts();
+        assert_eq!(
+            arrival_bound.of_burst(at(10), Read::Packets(3)),
+            at(1),
+            "nothing waits unbound"
+        );
+        arrival_bound.of_burst(at(20), Read::Empty);
+        assert_eq!(arrival_bound.of_burst(at(30), Read::Packets(1)), at(20));
     }
 
     #[test]
     fn hc8_a_short_burst_saw_the_queue_empty_behind_it() {
-        let mut moments = four_bursts();
-        moments.of_burst(at(10), Read::Packets(3));
-        assert_eq!(moments.of_burst(at(20), Read::Packets(BURST)), at(10));
-        assert_eq!(moments.of_burst(at(30), Read::Packets(BURST)), at(10), "no news of emptiness");
+        let mut arrival_bound = four_bursts();
+        arrival_bound.of_burst(at(10), Read::Packets(3));
+        assert_eq!(arrival_bound.of_burst(at(20), Read::Packets(BURST)), at(10));
+        assert_eq!(
+            arrival_bound.of_burst(at(30), Read::Packets(BURST)),
+            at(10),
+            "no news of emptiness"
+        );
     }
 
     #[test]
     fn hc8_a_burst_cut_short_by_an_error_saw_nothing() {
-        let mut moments = four_bursts();
-        moments.of_burst(at(10), Read::Packets(3));
-        moments.of_burst(at(20), Read::Failed);
-        assert_eq!(moments.of_burst(at(30), Read::Packets(2)), at(1), "N2");
+        let mut arrival_bound = four_bursts();
+        arrival_bound.of_burst(at(10), Read::Packets(3));
+        arrival_bound.of_burst(at(20), Read::Failed);
+        assert_eq!(arrival_bound.of_burst(at(30), Read::Packets(2)), at(1), "N2");
     }
 
     #[test]
     fn hc8_under_overload_a_packet_came_after_the_one_a_queue_before_it() {
-        let mut moments = four_bursts();
+        let mut arrival_bound = four_bursts();
         for burst in 1..=4 {
-            assert_eq!(moments.of_burst(at(burst * 10), Read::Packets(BURST)), at(1));
+            assert_eq!(arrival_bound.of_burst(at(burst * 10), Read::Packets(BURST)), at(1));
         }
-        assert_eq!(moments.of_burst(at(50), Read::Packets(BURST)), at(10));
-        assert_eq!(moments.of_burst(at(60), Read::Packets(5)), at(20), "the rest of a burst too");
-        assert_eq!(moments.of_burst(at(70), Read::Packets(BURST)), at(60));
+        assert_eq!(arrival_bound.of_burst(at(50), Read::Packets(BURST)), at(10));
+        assert_eq!(
+            arrival_bound.of_burst(at(60), Read::Packets(5)),
+            at(20),
+            "the rest of a burst too"
+        );
+        assert_eq!(arrival_bound.of_burst(at(70), Read::Packets(BURST)), at(60));
         for burst in 8..11 {
-            assert_eq!(moments.of_burst(at(burst * 10), Read::Packets(BURST)), at(60));
+            assert_eq!(arrival_bound.of_burst(at(burst * 10), Read::Packets(BURST)), at(60));
         }
-        assert_eq!(moments.of_burst(at(110), Read::Packets(BURST)), at(70), "older ones are gone");
+        assert_eq!(
+            arrival_bound.of_burst(at(110), Read::Packets(BURST)),
+            at(70),
+            "older ones are gone"
+        );
     }
 
     #[test]
     fn hc8_short_bursts_that_tell_nothing_make_groups() {
-        let mut moments = NotBefore::new(at(1), 2 * BURST, Short::Unknown);
-        moments.of_burst(at(5), Read::Empty);
+        let mut arrival_bound = NotBefore::new(at(1), 2 * BURST, Short::Unknown);
+        arrival_bound.of_burst(at(5), Read::Empty);
         let mut time = 10;
         let mut read = |packets| {
             time += 10;
-            moments.of_burst(at(time), Read::Packets(packets))
+            arrival_bound.of_burst(at(time), Read::Packets(packets))
         };
         // Two groups: 20, 30, 40 and 50, 60; the third has the first one's beginning, all of it.
         assert_eq!([16, 15, 1, 30, 2].map(&mut read), [at(5); 5]);
         assert_eq!([1, 31, 32].map(&mut read), [at(20), at(20), at(50)]);
-        assert_eq!(moments.of_burst(at(200), Read::Empty), at(200));
-        assert_eq!(moments.of_burst(at(210), Read::Packets(1)), at(200));
+        assert_eq!(arrival_bound.of_burst(at(200), Read::Empty), at(200));
+        assert_eq!(arrival_bound.of_burst(at(210), Read::Packets(1)), at(200));
     }
 
     /// N1 against a queue that is simulated packet by packet: any mix of arrivals, drops, reads, errors.
@@ -225,7 +241,7 @@ mod tests {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (random >> 33) % below
         };
-        let mut moments = NotBefore::new(at(1), 4 * BURST, short);
+        let mut arrival_bound = NotBefore::new(at(1), 4 * BURST, short);
         let (mut queue, mut error) = (std::collections::VecDeque::new(), false);
         let (mut now, mut tight) = (1, 0_u64);
         for _ in 0..200_000 {
@@ -252,7 +268,7 @@ mod tests {
                 0 => Read::Empty,
                 _ => Read::Packets(count),
             };
-            let moment = moments.of_burst(before, read);
+            let moment = arrival_bound.of_burst(before, read);
             for arrived in queue.drain(..count) {
                 assert!(moment <= arrived, "{moment:?} is later than {arrived:?}");
                 tight += u64::from(arrived.saturating_sub(moment) < at(200));

@@ -22,7 +22,7 @@ use crate::backend::{Arrival, ArrivedAt, Instant};
 
 mod peers;
 
-pub(crate) use peers::{Letter, Peers};
+pub(crate) use peers::{Peers, Probe};
 
 /// The combined length of the IPv4 and UDP headers.
 pub const HEADERS: usize = 28;
@@ -35,20 +35,20 @@ const MARK: [u8; 2] = [16, 0x81];
 
 /// The longest datagram that is fragmented, which is R2P2's maximum, and the maximum number of fragments.
 const WHOLE_MAX: usize = 1_472;
-const PIECES_MAX: usize = 8;
+const FRAGMENTS_MAX: usize = 8;
 
 /// The maximum number of incomplete datagrams, and so of concurrent senders.
 const WHOLES: usize = 64;
 
 /// Fragments one thread's datagrams.
 #[derive(Debug)]
-pub(crate) struct Cutter {
+pub(crate) struct Fragmenter {
     most: usize,
     number: u32,
     whole: Box<[u8; WHOLE_MAX]>,
 }
 
-impl Cutter {
+impl Fragmenter {
     /// Datagrams of up to `most` bytes are not fragmented.
     #[must_use]
     pub(crate) fn new(most: usize) -> Self {
@@ -56,14 +56,14 @@ impl Cutter {
         let [a, b, c, d, ..] = RandomState::new().hash_one(0).to_be_bytes();
         let number = u32::from_be_bytes([a, b, c, d]);
         Self {
-            most: most.max(WHOLE_MAX / PIECES_MAX + HEAD_LEN),
+            most: most.max(WHOLE_MAX / FRAGMENTS_MAX + HEAD_LEN),
             number,
             whole: Box::new([0; WHOLE_MAX]),
         }
     }
 
     /// The maximum length of a fragment.
-    pub(crate) const PIECE_MAX: usize = WHOLE_MAX;
+    pub(crate) const FRAGMENT_MAX: usize = WHOLE_MAX;
 
     /// The longest datagram that is not fragmented, in bytes.
     pub(crate) fn most(&self) -> usize {
@@ -77,15 +77,15 @@ impl Cutter {
 
     /// Whether the datagram that consists of `head` and `tail` must be fragmented.
     #[inline]
-    pub(crate) fn cuts(&self, head: &[u8], tail: &[u8]) -> bool {
+    pub(crate) fn must_fragment(&self, head: &[u8], tail: &[u8]) -> bool {
         let len = head.len() + tail.len();
-        len > self.most && len <= WHOLE_MAX && !is_published(head)
+        len > self.most && len <= WHOLE_MAX && !is_standard_r2p2(head)
     }
 
     /// Calls `send` with the header and bytes of each fragment. Returns the smallest result of these calls, or 0 if the
     /// datagram is too long.
     #[cold]
-    pub(crate) fn cut(
+    pub(crate) fn fragment(
         &mut self,
         head: &[u8],
         tail: &[u8],
@@ -97,16 +97,16 @@ impl Cutter {
         whole[head.len()..].copy_from_slice(tail);
         self.number = self.number.wrapping_add(1);
         let count = len.div_ceil(self.most - HEAD_LEN).max(1);
-        let pieces = whole.chunks(len.div_ceil(count)).enumerate();
-        let sent =
-            pieces.map(|(index, piece)| send(&head_of(self.number, len, count, index), piece));
+        let fragments = whole.chunks(len.div_ceil(count)).enumerate();
+        let sent = fragments
+            .map(|(index, fragment)| send(&head_of(self.number, len, count, index), fragment));
         sent.min().unwrap_or(0)
     }
 }
 
 /// Whether a standard R2P2 program may receive this packet: it has the standard header, and is not a message between
 /// nodes.
-pub(crate) fn is_published(head: &[u8]) -> bool {
+pub(crate) fn is_standard_r2p2(head: &[u8]) -> bool {
     matches!(head, [_, 8, kind, ..] if kind >> 4 < 5)
 }
 
@@ -125,13 +125,13 @@ fn head_of(number: u32, len: usize, count: usize, index: usize) -> [u8; HEAD_LEN
 
 /// Whether a packet is a fragment or a fragmentation probe.
 #[inline]
-fn is_piece(bytes: &[u8]) -> bool {
+fn is_fragment(bytes: &[u8]) -> bool {
     matches!(bytes, [_, a, b, ..] if [*a, *b] == MARK)
 }
 
 /// Reassembles the fragments that one thread receives.
 #[derive(Debug)]
-pub(crate) struct Joiner {
+pub(crate) struct Reassembler {
     wholes: [Option<Whole>; WHOLES],
     bytes: Box<[u8]>,
     next: usize,
@@ -144,18 +144,18 @@ pub(crate) struct HandedUp {
     /// The number of delivered datagrams: 0 or 1.
     pub(crate) whole: usize,
     /// A probe reply to send to the source.
-    pub(crate) answer: Option<Letter>,
+    pub(crate) answer: Option<Probe>,
 }
 
 /// The result of processing one fragment.
 #[derive(Debug)]
-enum Came<'a> {
+enum Outcome<'a> {
     /// The fragment completed a datagram.
     Whole(Arrival<'a>),
     /// The datagram is still incomplete, or the fragment is invalid.
     Part,
     /// The packet was a probe for fragment support, and this is the reply.
-    Question(Letter),
+    Question(Probe),
 }
 
 /// An incomplete datagram.
@@ -176,7 +176,7 @@ struct Name {
     count: usize,
 }
 
-impl Joiner {
+impl Reassembler {
     /// `peers` records which peers accept fragments.
     #[must_use]
     pub(crate) fn new(peers: Peers) -> Self {
@@ -192,43 +192,43 @@ impl Joiner {
         came: Arrival<'_>,
         take: &mut dyn FnMut(Arrival<'_>),
     ) -> HandedUp {
-        if !is_piece(came.bytes) {
+        if !is_fragment(came.bytes) {
             take(came);
             return HandedUp { whole: 1, answer: None };
         }
         match self.take(now, &came) {
-            Came::Whole(whole) => {
+            Outcome::Whole(whole) => {
                 take(whole);
                 HandedUp { whole: 1, answer: None }
             }
-            Came::Question(answer) => HandedUp { whole: 0, answer: Some(answer) },
-            Came::Part => HandedUp::default(),
+            Outcome::Question(answer) => HandedUp { whole: 0, answer: Some(answer) },
+            Outcome::Part => HandedUp::default(),
         }
     }
 
-    /// Processes a packet for which [`is_piece`] holds.
+    /// Processes a packet for which [`is_fragment`] holds.
     #[cold]
-    fn take(&mut self, now: Instant, piece: &Arrival<'_>) -> Came<'_> {
-        if let Some(answer) = self.peers.take(now, piece.bytes) {
-            return Came::Question(answer);
+    fn take(&mut self, now: Instant, fragment: &Arrival<'_>) -> Outcome<'_> {
+        if let Some(answer) = self.peers.take(now, fragment.bytes) {
+            return Outcome::Question(answer);
         }
-        self.join(piece).map_or(Came::Part, Came::Whole)
+        self.join(fragment).map_or(Outcome::Part, Outcome::Whole)
     }
 
-    fn join(&mut self, piece: &Arrival<'_>) -> Option<Arrival<'_>> {
-        let (name, index, piece_bytes) = parse(piece)?;
+    fn join(&mut self, fragment: &Arrival<'_>) -> Option<Arrival<'_>> {
+        let (name, index, fragment_bytes) = parse(fragment)?;
         let is_known = |whole: &Option<Whole>| whole.is_some_and(|whole| whole.name == name);
         let place = self.wholes.iter().position(is_known).unwrap_or_else(|| {
             self.next = (self.next + 1) % WHOLES;
             self.next
         });
         let before = self.wholes[place].filter(|whole| whole.name == name);
-        let before = before.unwrap_or(Whole { name, here: 0, not_before: piece.not_before });
+        let before = before.unwrap_or(Whole { name, here: 0, not_before: fragment.not_before });
         let here = before.here | 1 << index;
-        let not_before = before.not_before.min(piece.not_before);
+        let not_before = before.not_before.min(fragment.not_before);
         let bytes = &mut self.bytes[place * WHOLE_MAX..][..name.len];
         let start = index * name.len.div_ceil(name.count);
-        bytes[start..start + piece_bytes.len()].copy_from_slice(piece_bytes);
+        bytes[start..start + fragment_bytes.len()].copy_from_slice(fragment_bytes);
         if usize::try_from(here.count_ones()) != Ok(name.count) {
             self.wholes[place] = Some(Whole { name, here, not_before });
             return None;
@@ -239,18 +239,18 @@ impl Joiner {
 }
 
 /// Returns a fragment's key, index and bytes, if its length matches its header (P1).
-fn parse<'a>(piece: &Arrival<'a>) -> Option<(Name, usize, &'a [u8])> {
-    let (head, bytes) = piece.bytes.split_at_checked(HEAD_LEN)?;
+fn parse<'a>(fragment: &Arrival<'a>) -> Option<(Name, usize, &'a [u8])> {
+    let (head, bytes) = fragment.bytes.split_at_checked(HEAD_LEN)?;
     let &[.., a, b, c, d, e, f, count, index] = head else { return None };
     let len = usize::from(u16::from_be_bytes([e, f]));
     let (count, index) = (usize::from(count), usize::from(index));
-    if !(1..=PIECES_MAX).contains(&count) || len > WHOLE_MAX || index >= count {
+    if !(1..=FRAGMENTS_MAX).contains(&count) || len > WHOLE_MAX || index >= count {
         return None;
     }
     let start = index * len.div_ceil(count);
     let own = len.div_ceil(count).min(len.checked_sub(start)?);
     let number = u32::from_be_bytes([a, b, c, d]);
-    let name = Name { from: piece.from, to: piece.to, number, len, count };
+    let name = Name { from: fragment.from, to: fragment.to, number, len, count };
     (own > 0 && bytes.len() == own).then_some((name, index, bytes))
 }
 
@@ -265,14 +265,14 @@ mod tests {
         Arrival { from, to: ArrivedAt::Own, not_before: Duration::from_millis(at), bytes }
     }
 
-    fn pieces(cutter: &mut Cutter, datagram: &[u8]) -> Vec<Vec<u8>> {
-        let mut pieces = Vec::new();
+    fn fragments(fragmenter: &mut Fragmenter, datagram: &[u8]) -> Vec<Vec<u8>> {
+        let mut fragments = Vec::new();
         let (head, tail) = datagram.split_at(datagram.len().min(32));
-        cutter.cut(head, tail, |head, bytes| {
-            pieces.push([head, bytes].concat());
+        fragmenter.fragment(head, tail, |head, bytes| {
+            fragments.push([head, bytes].concat());
             1
         });
-        pieces
+        fragments
     }
 
     proptest! {
@@ -284,38 +284,38 @@ mod tests {
         ) {
             prop_assume!(len > most);
             let datagram: Vec<u8> = (0..=250).cycle().take(len).collect();
-            let pieces = pieces(&mut Cutter::new(most), &datagram);
-            prop_assert!(pieces.iter().all(|piece| piece.len() <= most && is_piece(piece)));
-            order.retain(|&at| at < pieces.len());
-            let mut joiner = Joiner::new(Peers::new());
+            let fragments = fragments(&mut Fragmenter::new(most), &datagram);
+            prop_assert!(fragments.iter().all(|fragment| fragment.len() <= most && is_fragment(fragment)));
+            order.retain(|&at| at < fragments.len());
+            let mut reassembler = Reassembler::new(Peers::new());
             let last = order.pop().unwrap();
             for &at in order.iter().chain(&order) {
-                prop_assert!(joiner.join(&arrival(&pieces[at], 5 + at as u64)).is_none());
+                prop_assert!(reassembler.join(&arrival(&fragments[at], 5 + at as u64)).is_none());
             }
-            let whole = joiner.join(&arrival(&pieces[last], 5 + last as u64)).unwrap();
+            let whole = reassembler.join(&arrival(&fragments[last], 5 + last as u64)).unwrap();
             prop_assert_eq!(whole.bytes, &datagram[..]);
             prop_assert_eq!(whole.not_before, Duration::from_millis(5), "P2");
         }
 
         #[test]
         fn p1_any_bytes_are_taken_or_left(mut all in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..200)) {
-            let mut joiner = Joiner::new(Peers::new());
-            for piece in &mut all {
-                if let [_, _, .., count, index] = &mut piece[..] {
+            let mut reassembler = Reassembler::new(Peers::new());
+            for fragment in &mut all {
+                if let [_, _, .., count, index] = &mut fragment[..] {
                     (*count, *index) = (*count % 10, *index % 10);
                 }
-                let _ = joiner.take(Duration::ZERO, &arrival(piece, 1));
+                let _ = reassembler.take(Duration::ZERO, &arrival(fragment, 1));
             }
         }
     }
 
     #[test]
-    fn p4_published_programs_get_whole_datagrams() {
-        let cutter = Cutter::new(1_000);
-        let cuts = |head: [u8; 4]| cutter.cuts(&head, &[0; 1_400]);
-        assert!(!cuts([0xCC, 8, 0x11, 0xC0]), "a plain answer");
-        assert!(cuts([0xCC, 8, 0x51, 0xC0]), "an append");
-        assert!(cuts([0xCC, 40, 0x11, 0xC0]), "an answer in a session");
-        assert!(!cutter.cuts(&[0xCC, 40, 0x11, 0xC0], &[0; 996]));
+    fn p4_standard_r2p2_packets_are_not_fragmented() {
+        let fragmenter = Fragmenter::new(1_000);
+        let must_fragment = |head: [u8; 4]| fragmenter.must_fragment(&head, &[0; 1_400]);
+        assert!(!must_fragment([0xCC, 8, 0x11, 0xC0]), "a plain answer");
+        assert!(must_fragment([0xCC, 8, 0x51, 0xC0]), "an append");
+        assert!(must_fragment([0xCC, 40, 0x11, 0xC0]), "an answer in a session");
+        assert!(!fragmenter.must_fragment(&[0xCC, 40, 0x11, 0xC0], &[0; 996]));
     }
 }

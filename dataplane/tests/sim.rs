@@ -92,10 +92,10 @@ fn s3_every_copy_is_accounted_for() {
         network.send(network.now(), sender, group(), &number.to_be_bytes());
     }
     let counters = network.counters();
-    let put_under_way = counters.sent + counters.duplicated;
+    let put_in_flight = counters.sent + counters.duplicated;
     let undelivered = network.undelivered() as u64;
     assert!(undelivered > 1_000);
-    assert_eq!(put_under_way, counters.delivered + counters.overflowed + undelivered);
+    assert_eq!(put_in_flight, counters.delivered + counters.overflowed + undelivered);
     assert_eq!(counters.sent + counters.lost + counters.blocked, 2_000 * 4 + 500 * 3);
 }
 
@@ -231,7 +231,7 @@ fn a_paused_endpoint_gets_what_waited_with_its_true_arrival_time() {
 }
 
 #[test]
-fn a_new_life_finds_an_empty_inbox() {
+fn a_restarted_endpoint_finds_an_empty_inbox() {
     let (mut network, sender, members) = members(1, Weather::CALM, 1);
     network.send(us(0), sender, own(1), &1_u32.to_be_bytes());
     network.advance_to(us(10));

@@ -14,7 +14,7 @@ use aya::programs::tc::{self, NlOptions, SchedClassifierLink, TcAttachOptions, T
 use aya::programs::{Link as _, ProgramFd, SchedClassifier, TcAttachType};
 use aya::{Ebpf, include_bytes_aligned};
 
-use super::told;
+use super::flatten_error;
 use crate::interface::interface_number;
 
 /// The upper half of our filters' handles: "HC".
@@ -49,15 +49,15 @@ impl Filter {
         for direction in [TcAttachType::Ingress, TcAttachType::Egress] {
             remove(interface, direction, handle)?;
         }
-        let mut loaded =
-            Ebpf::load(include_bytes_aligned!("trampoline.bpf.o")).map_err(|error| told(&error))?;
+        let mut loaded = Ebpf::load(include_bytes_aligned!("trampoline.bpf.o"))
+            .map_err(|error| flatten_error(&error))?;
         let map = loaded.map_mut("target").ok_or(io::ErrorKind::NotFound)?;
         let set = ProgramArray::try_from(map).and_then(|mut target| target.set(0, program, 0));
-        set.map_err(|error| told(&error))?;
+        set.map_err(|error| flatten_error(&error))?;
         let trampoline = loaded.program_mut("hovercraft").ok_or(io::ErrorKind::NotFound)?;
         let trampoline: &mut SchedClassifier =
-            trampoline.try_into().map_err(|error| told(&error))?;
-        trampoline.load().map_err(|error| told(&error))?;
+            trampoline.try_into().map_err(|error| flatten_error(&error))?;
+        trampoline.load().map_err(|error| flatten_error(&error))?;
         let mut attach = |priority| {
             let options = NlOptions { priority, handle, ..NlOptions::default() };
             trampoline.attach_with_options(interface, direction, TcAttachOptions::Netlink(options))
@@ -65,7 +65,7 @@ impl Filter {
         let [best, others @ ..] = if is_first { FIRST } else { LAST };
         let attached =
             others.into_iter().fold(attach(best), |result, next| result.or_else(|_| attach(next)));
-        attached.map_err(|error| told(&error))?;
+        attached.map_err(|error| flatten_error(&error))?;
         // The older ingress qdisc takes the place of clsact. It accepts an egress filter, and runs it on ingress.
         if direction == TcAttachType::Egress && remove(interface, TcAttachType::Ingress, handle)? {
             return Err(io::Error::other(format!(

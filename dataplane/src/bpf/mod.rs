@@ -207,14 +207,14 @@ pub fn now() -> Duration {
 }
 
 fn refused(error: &dyn core::error::Error) -> io::Error {
-    let error = told(error);
+    let error = flatten_error(error);
     let takes = "BPF offload needs Linux 6.1, CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON";
     io::Error::new(error.kind(), format!("{error}; {takes}"))
 }
 
 /// Flattens an error and its causes into one message. The innermost I/O error, which is the kernel's, determines the
 /// kind.
-pub(crate) fn told(error: &dyn core::error::Error) -> io::Error {
+pub(crate) fn flatten_error(error: &dyn core::error::Error) -> io::Error {
     let (mut text, mut kind) = (error.to_string(), io::ErrorKind::Other);
     for cause in core::iter::successors(error.source(), |cause| cause.source()) {
         kind = cause.downcast_ref().map_or(kind, io::Error::kind);
@@ -245,11 +245,11 @@ mod tests {
         let log = format!(
             "load failed\n{instructions}math with unbounded value\nprocessed 300 insns\n\n"
         );
-        let said = told(&io::Error::other(log)).to_string();
+        let said = flatten_error(&io::Error::other(log)).to_string();
         assert!(
             said.starts_with("load failed / ... / 298: ") && said.contains("unbounded"),
             "{said}"
         );
-        assert_eq!(told(&io::Error::other("short")).to_string(), "short");
+        assert_eq!(flatten_error(&io::Error::other("short")).to_string(), "short");
     }
 }

@@ -58,9 +58,9 @@ impl Record {
         (self.at, self.direction) = (at, direction);
         (self.len, self.kept) = (0, 0);
         for part in parts {
-            let room = &mut self.bytes[self.kept..];
-            let fits = part.len().min(room.len());
-            room[..fits].copy_from_slice(&part[..fits]);
+            let space = &mut self.bytes[self.kept..];
+            let fits = part.len().min(space.len());
+            space[..fits].copy_from_slice(&part[..fits]);
             self.kept += fits;
             self.len += part.len();
         }

@@ -82,8 +82,8 @@ impl Shared {
     #[inline]
     pub(super) fn put(&mut self, head: &[u8], tail: &[u8]) -> bool {
         let len = head.len() + tail.len();
-        let Some(room) = self.bytes.get_mut(self.len..self.len + 2 + len) else { return false };
-        let (length, packet) = room.split_at_mut(2);
+        let Some(space) = self.bytes.get_mut(self.len..self.len + 2 + len) else { return false };
+        let (length, packet) = space.split_at_mut(2);
         length.copy_from_slice(&u16::try_from(len).unwrap_or(0).to_be_bytes());
         let (first, second) = packet.split_at_mut(head.len());
         first.copy_from_slice(head);

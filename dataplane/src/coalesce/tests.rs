@@ -151,10 +151,10 @@ fn s2_nobody_speaks_for_another() {
         let now = network.now();
         let forger = network.add_endpoint(SocketAddr::from(([10, 0, 9, host], 9)), &[]);
         for kind in 1..=3 {
-            let mut letter = [5; DATAGRAM_MAX];
-            letter[..4].copy_from_slice(&shared::head(kind));
+            let mut probe = [5; DATAGRAM_MAX];
+            probe[..4].copy_from_slice(&shared::head(kind));
             let len = if kind == 3 { 20 } else { DATAGRAM_MAX };
-            network.send_as(now, (forger, from), to, &letter[..len]);
+            network.send_as(now, (forger, from), to, &probe[..len]);
         }
     }
     for _ in 0..5 {
@@ -175,7 +175,7 @@ fn s2_nobody_speaks_for_another() {
 }
 
 #[test]
-fn s3_what_is_published_or_long_leaves_alone() {
+fn s3_standard_or_long_packets_are_not_coalesced() {
     let mut lab = Lab::new(2_000, 1);
     lab.pass(Duration::from_millis(50));
     let to = lab.at[0];
@@ -218,6 +218,6 @@ proptest! {
         bytes[..len].copy_from_slice(&head[..len]);
         let inside: usize = packets(&bytes).map(|packet| packet.len() + 2).sum();
         prop_assert!(inside + len <= bytes.len() && (kind == 4 || inside == 0));
-        let _ = Letter::parse(&bytes);
+        let _ = Probe::parse(&bytes);
     }
 }

@@ -74,25 +74,25 @@ pub fn interface_number(name: &str) -> io::Result<u32> {
 
 /// The MTU of an interface, by its name.
 pub(super) fn interface_mtu(socket: BorrowedFd<'_>, name: &str) -> io::Result<usize> {
-    let mut asked = ask_of(name);
-    // SAFETY: the kernel reads the name and writes the MTU in `asked`, which outlives the call.
-    let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU, &raw mut asked) };
+    let mut request = request_for(name);
+    // SAFETY: the kernel reads the name and writes the MTU in `request`, which outlives the call.
+    let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU, &raw mut request) };
     if result != 0 {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: the call has written this field.
-    usize::try_from(unsafe { asked.ifr_ifru.ifru_mtu }).map_err(io::Error::other)
+    usize::try_from(unsafe { request.ifr_ifru.ifru_mtu }).map_err(io::Error::other)
 }
 
 /// Whether an interface is up and has a carrier.
 pub(super) fn is_running(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
-    let mut asked = ask_of(name);
-    // SAFETY: the kernel reads the name and writes the flags in `asked`, which outlives the call.
-    if unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFFLAGS, &raw mut asked) } != 0 {
+    let mut request = request_for(name);
+    // SAFETY: the kernel reads the name and writes the flags in `request`, which outlives the call.
+    if unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFFLAGS, &raw mut request) } != 0 {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: the call has written this field.
-    Ok(i32::from(unsafe { asked.ifr_ifru.ifru_flags }) & libc::IFF_RUNNING != 0)
+    Ok(i32::from(unsafe { request.ifr_ifru.ifru_flags }) & libc::IFF_RUNNING != 0)
 }
 
 /// The name of an interface's driver, and the address of its device on a bus.
@@ -100,10 +100,10 @@ pub(super) fn driver(socket: BorrowedFd<'_>, name: &str) -> io::Result<(String, 
     // SAFETY: all zeros is a valid value for this struct of integers and bytes.
     let mut info: DriverInfo = unsafe { zeroed() };
     info.command = ETHTOOL_GDRVINFO;
-    let mut asked = ask_of(name);
-    asked.ifr_ifru.ifru_data = (&raw mut info).cast();
+    let mut request = request_for(name);
+    request.ifr_ifru.ifru_data = (&raw mut info).cast();
     // SAFETY: the kernel reads the name, and writes at most a `DriverInfo` to `info`. Both outlive the call.
-    let result = unsafe { libc::ioctl(socket.as_raw_fd(), SIOCETHTOOL, &raw mut asked) };
+    let result = unsafe { libc::ioctl(socket.as_raw_fd(), SIOCETHTOOL, &raw mut request) };
     if result != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -116,13 +116,13 @@ pub(super) fn driver(socket: BorrowedFd<'_>, name: &str) -> io::Result<(String, 
 /// The Ethernet address of an interface, by its name.
 #[cfg(feature = "xdp")]
 pub(super) fn mac(socket: BorrowedFd<'_>, name: &str) -> io::Result<[u8; 6]> {
-    let mut asked = ask_of(name);
-    // SAFETY: the kernel reads the name and writes the address in `asked`, which outlives the call.
-    if unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFHWADDR, &raw mut asked) } != 0 {
+    let mut request = request_for(name);
+    // SAFETY: the kernel reads the name and writes the address in `request`, which outlives the call.
+    if unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFHWADDR, &raw mut request) } != 0 {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: the call has written this field.
-    let address = unsafe { asked.ifr_ifru.ifru_hwaddr.sa_data };
+    let address = unsafe { request.ifr_ifru.ifru_hwaddr.sa_data };
     Ok(core::array::from_fn(|place| {
         let [byte] = address[place].to_be_bytes();
         byte
@@ -133,11 +133,11 @@ pub(super) fn mac(socket: BorrowedFd<'_>, name: &str) -> io::Result<[u8; 6]> {
 #[cfg(feature = "xdp")]
 pub(super) fn receive_queues(socket: BorrowedFd<'_>, name: &str) -> io::Result<u32> {
     let mut channels = [ETHTOOL_GCHANNELS, 0, 0, 0, 0, 0, 0, 0, 0];
-    let mut asked = ask_of(name);
-    asked.ifr_ifru.ifru_data = channels.as_mut_ptr().cast();
+    let mut request = request_for(name);
+    request.ifr_ifru.ifru_data = channels.as_mut_ptr().cast();
     // SAFETY: the kernel reads the name, and writes at most a `struct ethtool_channels` (nine integers) to `channels`.
     // Both outlive the call.
-    if unsafe { libc::ioctl(socket.as_raw_fd(), SIOCETHTOOL, &raw mut asked) } != 0 {
+    if unsafe { libc::ioctl(socket.as_raw_fd(), SIOCETHTOOL, &raw mut request) } != 0 {
         return Err(io::Error::last_os_error());
     }
     // `rx_count` and `combined_count`.
@@ -161,15 +161,15 @@ struct DriverInfo {
 const _: () = assert!(size_of::<DriverInfo>() == 196);
 
 /// An ioctl request for the named interface.
-fn ask_of(name: &str) -> libc::ifreq {
+fn request_for(name: &str) -> libc::ifreq {
     // SAFETY: all zeros is a valid value for this C struct of integers and bytes.
-    let mut asked: libc::ifreq = unsafe { zeroed() };
+    let mut request: libc::ifreq = unsafe { zeroed() };
     // The last byte stays zero, and ends the name.
-    let room = asked.ifr_name.len() - 1;
-    for (place, byte) in asked.ifr_name.iter_mut().take(room).zip(name.bytes()) {
+    let capacity = request.ifr_name.len() - 1;
+    for (place, byte) in request.ifr_name.iter_mut().take(capacity).zip(name.bytes()) {
         *place = libc::c_char::from_be_bytes([byte]);
     }
-    asked
+    request
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "4")]

@@ -25,7 +25,7 @@ const FORGOTTEN: Duration = Duration::from_secs(10);
 
 /// The MAC addresses that were learned from received datagrams.
 #[derive(Debug)]
-pub(crate) struct Heard {
+pub(crate) struct LearnedMacs {
     table: TableWriter,
     slots: Box<[(Ipv4Addr, MacAddress, Instant)]>,
     /// The slot that was last checked for expiry.
@@ -34,7 +34,7 @@ pub(crate) struct Heard {
 
 /// A received datagram.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Came<'a> {
+pub(crate) struct Received<'a> {
     pub(crate) mac: MacAddress,
     pub(crate) from: SocketAddrV4,
     pub(crate) to: SocketAddrV4,
@@ -49,7 +49,7 @@ pub(crate) struct Headers {
     payload_max: usize,
 }
 
-impl Heard {
+impl LearnedMacs {
     pub(crate) fn new() -> Self {
         let nobody = (Ipv4Addr::UNSPECIFIED, MacAddress::NOBODY, Instant::ZERO);
         Self { table: TableWriter::new(), slots: vec![nobody; SLOTS].into_boxed_slice(), next: 0 }
@@ -61,7 +61,7 @@ impl Heard {
 
     /// Learns the source of a received datagram.
     #[inline]
-    pub(crate) fn hear(&mut self, now: Instant, ip: Ipv4Addr, mac: MacAddress) {
+    pub(crate) fn learn(&mut self, now: Instant, ip: Ipv4Addr, mac: MacAddress) {
         let first = bucket(ip);
         let places = first..first + BUCKET;
         let known = places.clone().find(|&place| self.slots[place].0 == ip);
@@ -100,7 +100,7 @@ impl Heard {
 /// Parses a frame that has no VLAN tag or IP options. Returns `None` for a bad checksum or an invalid source address. A
 /// sender on this machine leaves the UDP checksum to its NIC, so the pseudo-header sum is also accepted.
 #[inline]
-pub(crate) fn parse(frame: &[u8]) -> Option<Came<'_>> {
+pub(crate) fn parse(frame: &[u8]) -> Option<Received<'_>> {
     let (ethernet, packet) = Ethernet::ref_from_prefix(frame).ok()?;
     let (ipv4, behind) = Ipv4::ref_from_prefix(packet).ok()?;
     let (udp, _) = Udp::ref_from_prefix(behind).ok()?;
@@ -111,12 +111,14 @@ pub(crate) fn parse(frame: &[u8]) -> Option<Came<'_>> {
     let sum = udp.checksum.get();
     let pseudo = udp_pseudo_header(from, to, len);
     let is_whole = sum == 0 || sum == pseudo.value() || pseudo.and(Sum::of(datagram)).is_intact();
-    (is_whole && is_one_host(from) && Sum::of(&packet[..IPV4_LEN]).is_intact()).then_some(Came {
-        mac: ethernet.from,
-        from: SocketAddrV4::new(from, udp.from.get()),
-        to: SocketAddrV4::new(to, udp.to.get()),
-        bytes,
-    })
+    (is_whole && is_one_host(from) && Sum::of(&packet[..IPV4_LEN]).is_intact()).then_some(
+        Received {
+            mac: ethernet.from,
+            from: SocketAddrV4::new(from, udp.from.get()),
+            to: SocketAddrV4::new(to, udp.to.get()),
+            bytes,
+        },
+    )
 }
 
 impl Headers {
@@ -173,7 +175,7 @@ mod tests {
             let mut frame = [&front[..len], head, tail].concat();
             frame.resize(frame.len().max(60), 0);
             let whole = [head, tail].concat();
-            let came = Came { mac: FIRST, from: own, to, bytes: &whole };
+            let came = Received { mac: FIRST, from: own, to, bytes: &whole };
             assert_eq!(parse(&frame), Some(came));
             for place in ETHERNET_LEN..len + whole.len() {
                 let mut damaged = frame.clone();
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_that_is_left_to_a_card_is_taken() {
+    fn an_offloaded_checksum_is_accepted() {
         let (own, to) = ("10.0.0.1:8000".parse().unwrap(), "10.0.0.2:9000".parse().unwrap());
         let headers = Headers::new(FIRST, own, 1_500, 1);
         let mut front = [0; HEADERS_MAX];
@@ -202,12 +204,12 @@ mod tests {
     #[test]
     fn k1_k2_who_is_heard_keeps_the_address_and_who_is_not_is_forgotten() {
         let ip = Ipv4Addr::new(10, 0, 0, 7);
-        let mut heard = Heard::new();
+        let mut heard = LearnedMacs::new();
         let reader = heard.reader();
-        heard.hear(at(1), ip, FIRST);
-        heard.hear(at(1), ip, SECOND);
+        heard.learn(at(1), ip, FIRST);
+        heard.learn(at(1), ip, SECOND);
         assert_eq!(reader.find(ip), Some(FIRST), "K2");
-        heard.hear(at(3), ip, SECOND);
+        heard.learn(at(3), ip, SECOND);
         assert_eq!(reader.find(ip), Some(SECOND));
         (0..SLOTS).for_each(|_| heard.forget(at(12)));
         assert_eq!(reader.find(ip), Some(SECOND));
@@ -220,10 +222,10 @@ mod tests {
         let first = Ipv4Addr::new(10, 0, 0, 1);
         let rivals = (0..).map(|n| Ipv4Addr::from_bits(0x0a00_0000 + n));
         let rivals = rivals.filter(|&ip| bucket(ip) == bucket(first)).take(BUCKET + 1);
-        let mut heard = Heard::new();
+        let mut heard = LearnedMacs::new();
         let rivals: Vec<Ipv4Addr> = rivals.collect();
         for (second, &ip) in (1..).zip(&rivals) {
-            heard.hear(at(second), ip, FIRST);
+            heard.learn(at(second), ip, FIRST);
         }
         let known = rivals.iter().filter(|&&ip| heard.reader().find(ip).is_some());
         assert!(known.eq(&rivals[1..]));

@@ -86,7 +86,7 @@ pub struct Faults<T> {
     rules: Box<[Rule]>,
     counts: Arc<Counts>,
     late: BinaryHeap<Reverse<Late<T>>>,
-    room: usize,
+    capacity: usize,
     sent: u64,
     random: Random,
 }
@@ -137,18 +137,18 @@ impl Counts {
 }
 
 impl<T> Faults<T> {
-    /// Creates fault-free links between `ends` ports, with capacity for `room` delayed frames. Equal seeds give equal
+    /// Creates fault-free links between `ends` ports, with capacity for `capacity` delayed frames. Equal seeds give equal
     /// faults.
     #[must_use]
-    pub fn new(ends: usize, room: usize, seed: u64) -> Self {
-        let ways = ends * ends;
-        let numbers = core::iter::repeat_with(Default::default).take(ways).collect();
+    pub fn new(ends: usize, capacity: usize, seed: u64) -> Self {
+        let links = ends * ends;
+        let numbers = core::iter::repeat_with(Default::default).take(links).collect();
         Self {
             ends,
-            rules: vec![Rule::default(); ways].into_boxed_slice(),
+            rules: vec![Rule::default(); links].into_boxed_slice(),
             counts: Arc::new(Counts { ends, numbers }),
-            late: BinaryHeap::with_capacity(room),
-            room,
+            late: BinaryHeap::with_capacity(capacity),
+            capacity,
             sent: 0,
             random: Random::new(seed),
         }
@@ -160,8 +160,8 @@ impl<T> Faults<T> {
     ///
     /// Panics if there is no such port.
     pub fn set(&mut self, from: usize, to: usize, rule: Rule) {
-        let way = self.way(from, to);
-        self.rules[way] = rule;
+        let link = self.link(from, to);
+        self.rules[link] = rule;
     }
 
     /// The frame counts, which any thread may read.
@@ -185,10 +185,10 @@ impl<T> Faults<T> {
         now: Instant,
         frame: T,
     ) -> Option<T> {
-        let way = self.way(from, to);
-        let rule = self.rules[way];
+        let link = self.link(from, to);
+        let rule = self.rules[link];
         if rule.is_nothing() {
-            self.count(way, PASSED);
+            self.count(link, PASSED);
             return Some(frame);
         }
         let is_cut = match rule.cut {
@@ -197,22 +197,22 @@ impl<T> Faults<T> {
             Cut::All => true,
         };
         if is_cut {
-            self.count(way, CUT);
+            self.count(link, CUT);
             return None;
         }
         if self.random.chance(u32::from(rule.loss) * 1_000) {
-            self.count(way, LOST);
+            self.count(link, LOST);
             return None;
         }
         if rule.delay.is_zero() && rule.jitter.is_zero() {
-            self.count(way, PASSED);
+            self.count(link, PASSED);
             return Some(frame);
         }
-        if self.late.len() == self.room {
-            self.count(way, CROWDED);
+        if self.late.len() == self.capacity {
+            self.count(link, CROWDED);
             return None;
         }
-        self.count(way, DELAYED);
+        self.count(link, DELAYED);
         let jitter = u64::try_from(rule.jitter.as_nanos()).unwrap_or(u64::MAX);
         let due = now + rule.delay + Instant::from_nanos(self.random.up_to(jitter));
         self.sent += 1;
@@ -234,14 +234,14 @@ impl<T> Faults<T> {
         !self.late.is_empty()
     }
 
-    fn way(&self, from: usize, to: usize) -> usize {
+    fn link(&self, from: usize, to: usize) -> usize {
         assert!(from < self.ends && to < self.ends, "no such end");
         from * self.ends + to
     }
 
     /// There is only one writer, so no atomic read-modify-write is needed.
-    fn count(&self, way: usize, place: usize) {
-        let number = &self.counts.numbers[way][place];
+    fn count(&self, link: usize, place: usize) {
+        let number = &self.counts.numbers[link][place];
         number.store(number.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
     }
 }

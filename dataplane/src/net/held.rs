@@ -65,9 +65,9 @@ impl Held {
         }
         let packet = free.first_mut()?;
         let len = head.len() + tail.len();
-        let room = packet.buffer.get_mut(HEADERS_MAX..HEADERS_MAX + len)?;
-        room[..head.len()].copy_from_slice(head);
-        room[head.len()..].copy_from_slice(tail);
+        let space = packet.buffer.get_mut(HEADERS_MAX..HEADERS_MAX + len)?;
+        space[..head.len()].copy_from_slice(head);
+        space[head.len()..].copy_from_slice(tail);
         (packet.hop, packet.from, packet.to, packet.len) = (hop, from, to, len);
         packet.until = now + self.hold_for;
         packet.is_asked = false;

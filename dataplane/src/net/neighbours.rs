@@ -2,7 +2,7 @@
 //!
 //! | State | Entered when | Next step |
 //! |---|---|---|
-//! | `LookedFor` | A sender needs the address | Up to three requests, one second apart (RFC 1122, 2.3.2.1) |
+//! | `Resolving` | A sender needs the address | Up to three requests, one second apart (RFC 1122, 2.3.2.1) |
 //! | `Heard` | A datagram arrives, or ARP changes the address | If used, a broadcast request. Expires after 1 min unused |
 //! | `Told` | The neighbour sends us an ARP request | If used, a revalidation. Expires after 1 min unused |
 //! | `Confirmed` | The neighbour replies | If used after 30 s, a revalidation. Expires after 10 min unused |
@@ -23,7 +23,7 @@
 //! - B2. A full bucket evicts the oldest entry of the first of these classes that has one. First: `Heard` entries.
 //!   Second: unused `Told` entries, but not for a new `Heard` entry. Third: old and unused `Confirmed` entries, but
 //!   only for an address that a sender needs. The gateway is never evicted.
-//! - B3. A scan sends at most [`QUESTIONS`] requests, and scans are [`LOOK_INTERVAL`] apart. Addresses that senders
+//! - B3. A scan sends at most [`REQUESTS_MAX`] requests, and scans are [`SCAN_INTERVAL`] apart. Addresses that senders
 //!   need are requested at once, at most sixteen per poll (see [`super::table`]).
 //! - B4. Each entry of `agreed` is another host in the subnet that is `Told` or `Confirmed` at that MAC address.
 //!   Changing or removing any entry's address clears `agreed`.
@@ -38,7 +38,7 @@ use super::table::{BUCKET, NeighbourReader, SLOTS, TableWriter, bucket};
 use crate::backend::Instant;
 
 /// The time between ARP requests for one neighbour.
-const QUESTION_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of unanswered requests.
 const TRIES: u8 = 3;
 /// How long an ARP reply is valid without revalidation.
@@ -52,9 +52,9 @@ const DOUBT: Duration = Duration::from_secs(5);
 /// How often an old or unconfirmed entry is checked for use.
 const USE_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum time between two scans of the table.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const SCAN_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of requests per scan.
-const QUESTIONS: usize = 16;
+const REQUESTS_MAX: usize = 16;
 /// The number of senders whose datagrams skip validation. It covers a cluster's members and a few clients.
 const AGREED: usize = 16;
 /// Matches no datagram.
@@ -73,7 +73,7 @@ pub(super) struct Neighbours {
     entries: Box<[Entry]>,
     /// No entry needs attention before this time.
     next_due: Option<Instant>,
-    last_look: Option<Instant>,
+    last_scan: Option<Instant>,
     /// A cache of senders that match the table, indexed by address (B4).
     agreed: [(Ipv4Addr, MacAddress); AGREED],
 }
@@ -91,7 +91,7 @@ struct Entry {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum State {
-    LookedFor,
+    Resolving,
     Heard,
     Told,
     Confirmed,
@@ -115,7 +115,7 @@ impl Neighbours {
     pub(super) fn new(own: Ipv4Addr, gateway: Option<Ipv4Addr>) -> Self {
         let nothing = Entry {
             mac: MacAddress::NOBODY,
-            state: State::LookedFor,
+            state: State::Resolving,
             tries: 0,
             since: Instant::ZERO,
             due: Instant::ZERO,
@@ -127,12 +127,12 @@ impl Neighbours {
             ips: vec![Ipv4Addr::UNSPECIFIED; SLOTS].into_boxed_slice(),
             entries: vec![nothing; SLOTS].into_boxed_slice(),
             next_due: None,
-            last_look: None,
+            last_scan: None,
             agreed: NONE_AGREED,
         };
         if let Some(gateway) = gateway {
             // The first poll resolves the gateway, before any sender needs it.
-            neighbours.claim(Instant::ZERO, gateway, State::LookedFor);
+            neighbours.claim(Instant::ZERO, gateway, State::Resolving);
         }
         neighbours
     }
@@ -192,7 +192,7 @@ impl Neighbours {
             State::Heard if entry.mac == mac => self.entries[place].since = now,
             State::Heard => self.publish(now, place, mac, State::Heard),
             // Requests continue until the entry is confirmed or removed.
-            State::LookedFor => {
+            State::Resolving => {
                 counters.count(StackEvent::NeighbourFound);
                 let tries = entry.tries;
                 self.publish(now, place, mac, State::Heard);
@@ -224,7 +224,7 @@ impl Neighbours {
         };
         let entry = self.entries[place];
         match entry.state {
-            State::LookedFor => {
+            State::Resolving => {
                 counters.count(StackEvent::NeighbourFound);
                 let state = if answer { State::Confirmed } else { State::Told };
                 self.publish(now, place, mac, state);
@@ -253,21 +253,21 @@ impl Neighbours {
     pub(super) fn poll(&mut self, now: Instant, outbox: &mut Outbox, counters: &mut StackCounters) {
         if self.table.is_asked() {
             for ip in self.table.take_asked().into_iter().flatten() {
-                self.look_for(now, ip, outbox, counters);
+                self.resolve(now, ip, outbox, counters);
             }
         }
         if self.deadline().is_some_and(|due| due <= now) {
-            self.look(now, outbox, counters);
+            self.scan(now, outbox, counters);
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let earliest = self.last_look.map_or(Instant::ZERO, |look| look + LOOK_INTERVAL);
+        let earliest = self.last_scan.map_or(Instant::ZERO, |scan| scan + SCAN_INTERVAL);
         Some(self.next_due?.max(earliest))
     }
 
     /// Starts resolving an address, unless it already has an entry.
-    pub(super) fn look_for(
+    pub(super) fn resolve(
         &mut self,
         now: Instant,
         ip: Ipv4Addr,
@@ -278,29 +278,29 @@ impl Neighbours {
         if self.place_of(ip).is_some() {
             return;
         }
-        match self.claim(now, ip, State::LookedFor) {
+        match self.claim(now, ip, State::Resolving) {
             Some(place) => self.ask(now, place, MacAddress::BROADCAST, outbox, counters),
             None => counters.count(StackEvent::NeighboursFull),
         }
     }
 
     /// Scans the whole table, which takes about a microsecond.
-    fn look(&mut self, now: Instant, outbox: &mut Outbox, counters: &mut StackCounters) {
-        self.last_look = Some(now);
+    fn scan(&mut self, now: Instant, outbox: &mut Outbox, counters: &mut StackCounters) {
+        self.last_scan = Some(now);
         self.next_due = None;
-        let mut questions = 0;
+        let mut requests = 0;
         for place in 0..SLOTS {
             if self.ips[place].is_unspecified() {
                 continue;
             }
-            if self.entries[place].due > now || questions == QUESTIONS || outbox.is_full() {
+            if self.entries[place].due > now || requests == REQUESTS_MAX || outbox.is_full() {
                 self.wake(place, self.entries[place].due);
                 continue;
             }
             match self.next(now, place) {
                 Next::Wait(until) => self.wake(place, until),
                 Next::Ask(to) => {
-                    questions += 1;
+                    requests += 1;
                     self.ask(now, place, to, outbox, counters);
                 }
                 Next::Forget(why) => {
@@ -317,7 +317,7 @@ impl Neighbours {
         let entry = self.entries[place];
         let age = now.saturating_sub(entry.since);
         if entry.tries >= TRIES {
-            let missing = entry.state == State::LookedFor;
+            let missing = entry.state == State::Resolving;
             let why =
                 if missing { StackEvent::NeighbourMissing } else { StackEvent::NeighbourLost };
             return Next::Forget(Some(why));
@@ -326,7 +326,7 @@ impl Neighbours {
         let asking = entry.tries > 0;
         let is_gateway = self.gateway == Some(self.ips[place]);
         match entry.state {
-            State::LookedFor => Next::Ask(MacAddress::BROADCAST),
+            State::Resolving => Next::Ask(MacAddress::BROADCAST),
             State::Heard if asking || is_gateway || self.table.take_use(place) => {
                 Next::Ask(MacAddress::BROADCAST)
             }
@@ -354,7 +354,7 @@ impl Neighbours {
         if outbox.arp(ArpOperation::Request, self.own, target, to) {
             counters.count(StackEvent::ArpAsked);
             self.entries[place].tries += 1;
-            self.wake(place, now + QUESTION_INTERVAL);
+            self.wake(place, now + REQUEST_INTERVAL);
         } else {
             counters.count(StackEvent::OwnDropped);
             self.wake(place, now);
@@ -397,9 +397,9 @@ impl Neighbours {
         self.table.clear(place);
         self.agreed = NONE_AGREED;
         if self.gateway == Some(self.ips[place]) {
-            self.entries[place].state = State::LookedFor;
+            self.entries[place].state = State::Resolving;
             self.entries[place].tries = 0;
-            self.wake(place, now + QUESTION_INTERVAL);
+            self.wake(place, now + REQUEST_INTERVAL);
         } else {
             self.ips[place] = Ipv4Addr::UNSPECIFIED;
         }
@@ -424,7 +424,7 @@ impl Neighbours {
         let place = free
             .or_else(|| oldest(State::Heard, &|_| true))
             .or_else(|| oldest(State::Told, &is_unused).filter(|_| state != State::Heard))
-            .or_else(|| oldest(State::Confirmed, &is_old).filter(|_| state == State::LookedFor))?;
+            .or_else(|| oldest(State::Confirmed, &is_old).filter(|_| state == State::Resolving))?;
         self.table.clear(place);
         self.agreed = NONE_AGREED;
         self.ips[place] = ip;

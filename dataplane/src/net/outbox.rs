@@ -146,8 +146,8 @@ impl Outbox {
         let frame = &mut self.memory[place * self.stride..][..self.stride];
         let mut len = 0;
         for part in [ethernet.as_bytes(), tag].iter().chain(parts) {
-            let Some(room) = frame.get_mut(len..len + part.len()) else { return false };
-            room.copy_from_slice(part);
+            let Some(space) = frame.get_mut(len..len + part.len()) else { return false };
+            space.copy_from_slice(part);
             len += part.len();
         }
         let padded = len.max(FRAME_MIN);

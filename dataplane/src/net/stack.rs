@@ -228,7 +228,7 @@ impl Stack {
                 neighbours.heard(now, (packet.from, from_mac), counters);
             } else {
                 // Start resolving the sender before the reply is sent.
-                neighbours.look_for(now, packet.from, outbox, counters);
+                neighbours.resolve(now, packet.from, outbox, counters);
             }
         }
         let from = SocketAddr::V4(SocketAddrV4::new(packet.from, udp.from));

@@ -22,7 +22,7 @@ use crate::sync::{AtomicU32, AtomicU64, Ordering, fence};
 pub(super) const SLOTS: usize = BUCKET << BUCKETS_BITS;
 
 /// The maximum number of attempts to read a changing slot.
-const LOOKS: usize = 4;
+const READ_ATTEMPTS: usize = 4;
 /// A flag in a slot's `mac`, above the 48 address bits. It means that a sender has used the entry.
 const USED: u64 = 1 << 63;
 
@@ -151,7 +151,7 @@ impl Slot {
     }
 
     fn read(&self, ip: u32) -> Option<MacAddress> {
-        for _ in 0..LOOKS {
+        for _ in 0..READ_ATTEMPTS {
             let version = self.version.load(Ordering::Acquire);
             if self.ip.load(Ordering::Relaxed) != ip {
                 return None;

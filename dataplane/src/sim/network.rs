@@ -23,7 +23,7 @@ pub struct SimNetwork {
     by_address: BTreeMap<SocketAddr, EndpointId>,
     /// The directed links that drop all packets.
     blocked: BTreeSet<(EndpointId, EndpointId)>,
-    under_way: BinaryHeap<Packet>,
+    in_flight: BinaryHeap<Packet>,
     next_number: u64,
     spare: Vec<Vec<u8>>,
     capture: Capture,
@@ -94,7 +94,7 @@ impl SimNetwork {
             endpoints: Vec::new(),
             by_address: BTreeMap::new(),
             blocked: BTreeSet::new(),
-            under_way: BinaryHeap::new(),
+            in_flight: BinaryHeap::new(),
             next_number: 0,
             spare: Vec::new(),
             capture: Capture::new(),
@@ -137,7 +137,7 @@ impl SimNetwork {
         to: SocketAddr,
         bytes: &[u8],
     ) {
-        self.tell(now);
+        self.set_time(now);
         self.endpoints[from.0.0].counters.sent += 1;
         if let Some(&member) = self.by_address.get(&to) {
             self.send_copy(from, (member, ArrivedAt::Own), bytes);
@@ -185,8 +185,8 @@ impl SimNetwork {
     #[must_use]
     pub fn next_due(&self) -> Option<Instant> {
         let waiting = self.endpoints.iter().filter_map(|e| e.waiting()).map(|(due, _)| due).min();
-        let under_way = self.under_way.peek().map(|packet| packet.due);
-        waiting.into_iter().chain(under_way).min()
+        let in_flight = self.in_flight.peek().map(|packet| packet.due);
+        waiting.into_iter().chain(in_flight).min()
     }
 
     /// Advances the time to `now`, and moves the packets that are due into the inboxes.
@@ -195,9 +195,9 @@ impl SimNetwork {
     ///
     /// Panics if `now` is earlier than the network's time.
     pub fn advance_to(&mut self, now: Instant) {
-        self.tell(now);
-        while self.under_way.peek().is_some_and(|packet| packet.due <= now) {
-            let Some(packet) = self.under_way.pop() else { return };
+        self.set_time(now);
+        while self.in_flight.peek().is_some_and(|packet| packet.due <= now) {
+            let Some(packet) = self.in_flight.pop() else { return };
             let endpoint = &mut self.endpoints[packet.to.0];
             if endpoint.inbox.len() < endpoint.inbox_max {
                 endpoint.inbox.push_back(packet);
@@ -306,7 +306,7 @@ impl SimNetwork {
     /// The number of packets that are in flight or in an inbox.
     #[must_use]
     pub fn undelivered(&self) -> usize {
-        self.under_way.len() + self.endpoints.iter().map(|e| e.inbox.len()).sum::<usize>()
+        self.in_flight.len() + self.endpoints.iter().map(|e| e.inbox.len()).sum::<usize>()
     }
 
     /// A hash of all events. Equal runs have equal hashes (S1).
@@ -325,7 +325,7 @@ impl SimNetwork {
         self.capture.last()
     }
 
-    fn tell(&mut self, now: Instant) {
+    fn set_time(&mut self, now: Instant) {
         assert!(now >= self.now, "time runs backwards: {now:?} after {:?}", self.now);
         self.now = now;
     }
@@ -367,7 +367,7 @@ impl SimNetwork {
             buffer.extend_from_slice(bytes);
             let number = self.next_number;
             self.next_number += 1;
-            self.under_way.push(Packet {
+            self.in_flight.push(Packet {
                 sender: from,
                 from: address,
                 at,

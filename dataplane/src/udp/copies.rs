@@ -71,7 +71,7 @@ struct Mark {
 
 /// The observed route to one destination (C1).
 #[derive(Clone, Copy, Debug, Default)]
-struct Way {
+struct Route {
     to: u64,
     next_hop: u64,
     longest: usize,
@@ -82,7 +82,7 @@ struct Way {
 pub(super) struct Copies {
     program: Arc<Program>,
     clock: Clock,
-    ways: [Way; 2 * DESTINATIONS_MAX],
+    routes: [Route; 2 * DESTINATIONS_MAX],
     mark: u32,
 }
 
@@ -96,8 +96,8 @@ impl Udp {
     pub fn copy_by_tc(&mut self) -> io::Result<Arc<Program>> {
         let program = Arc::new(Program::attach(&OBJECT, self.own.ip())?);
         program.shared()[OWN].store(word_of(self.own), Relaxed);
-        let (clock, ways) = (self.clock, Default::default());
-        let copies = Copies { program: Arc::clone(&program), clock, ways, mark: 0 };
+        let (clock, routes) = (self.clock, Default::default());
+        let copies = Copies { program: Arc::clone(&program), clock, routes, mark: 0 };
         self.outbox.copies = Some(Box::new(copies));
         Ok(program)
     }
@@ -117,17 +117,18 @@ impl Copies {
         for (place, packet) in packets.iter().enumerate() {
             let to = SocketAddr::V4(packet.to);
             let word = word_of(to);
-            let is_it =
-                |way: &&Way| way.to == word && now < way.until && bytes.len() <= way.longest;
-            match self.ways.iter().find(is_it) {
+            let is_it = |route: &&Route| {
+                route.to == word && now < route.until && bytes.len() <= route.longest
+            };
+            match self.routes.iter().find(is_it) {
                 // This host may be in the group.
                 _ if to.ip().is_multicast() => left |= 1 << place,
                 None => left |= u32::from(!self.send_marked(socket, now, to, bytes, 0).0) << place,
                 Some(_) if first.is_none() => first = Some((place, to)),
-                Some(way) => {
+                Some(route) => {
                     let words = &self.program.shared()[TO + 2 * listed.count_ones() as usize..];
                     words[0].store(word, Relaxed);
-                    words[1].store(way.next_hop, Relaxed);
+                    words[1].store(route.next_hop, Relaxed);
                     listed |= 1 << place;
                 }
             }
@@ -158,15 +159,15 @@ impl Copies {
         let sent = SockRef::from(&socket).sendmsg(&message, libc::MSG_DONTWAIT).is_ok();
         let seen = shared[TICKET].swap(0, AcqRel) == 0;
         // Use this destination's entry, or else the oldest one.
-        let way = self.ways.iter_mut().min_by_key(|way| (way.to != word, way.until));
-        match way {
-            Some(way) if seen => {
+        let route = self.routes.iter_mut().min_by_key(|route| (route.to != word, route.until));
+        match route {
+            Some(route) if seen => {
                 let (next_hop, longest) = (shared[NEXT_HOP].load(Relaxed), bytes.len().max(SHORT));
-                if copies == 0 || next_hop != way.next_hop {
-                    *way = Way { to: word, next_hop, longest, until: now + FRESH };
+                if copies == 0 || next_hop != route.next_hop {
+                    *route = Route { to: word, next_hop, longest, until: now + FRESH };
                 }
             }
-            Some(way) if way.to == word => *way = Way::default(),
+            Some(route) if route.to == word => *route = Route::default(),
             _ => {}
         }
         (sent || seen, seen)

@@ -23,7 +23,7 @@ pub(super) use crate::not_before::BURST;
 pub(super) type Buffer = [u8; PACKET_MAX];
 
 /// The size of a receive buffer. A GRO batch is no longer than the longest UDP datagram.
-const RUN_MAX: usize = 1 << 16;
+const BATCH_MAX: usize = 1 << 16;
 
 /// Describes a filled buffer. It holds one packet, or a GRO batch from one sender in which all packets but the last
 /// have the same length.
@@ -77,7 +77,7 @@ struct Slots {
     messages: [libc::mmsghdr; BURST],
     controls: [Control; BURST],
     /// The kernel backs these pages only when they are first written.
-    buffers: [[u8; RUN_MAX]; BURST],
+    buffers: [[u8; BATCH_MAX]; BURST],
 }
 
 // SAFETY: the pointers in `Slots` point into `Slots`, which the `Inbox` owns as a `Box` would.
@@ -96,7 +96,7 @@ impl Inbox {
             unsafe {
                 let part = &raw mut (*at).parts[place];
                 (*part).iov_base = (&raw mut (*at).buffers[place]).cast();
-                (*part).iov_len = RUN_MAX;
+                (*part).iov_len = BATCH_MAX;
                 let header = &raw mut (*at).messages[place].msg_hdr;
                 (*header).msg_name = (&raw mut (*at).names[place]).cast();
                 (*header).msg_namelen = length_of::<libc::sockaddr_in>();
@@ -131,11 +131,11 @@ impl Inbox {
             // SAFETY: `place` is below `BURST`, and the kernel has finished writing these elements.
             let (name, message) = unsafe { (&(*at).names[place], &mut (*at).messages[place]) };
             let address = Ipv4Addr::from(u32::from_be(name.sin_addr.s_addr));
-            let len = usize::try_from(message.msg_len).unwrap_or(RUN_MAX).min(RUN_MAX);
+            let len = usize::try_from(message.msg_len).unwrap_or(BATCH_MAX).min(BATCH_MAX);
             // SAFETY: the kernel has written `msg_controllen` bytes to the control buffer, whose pointer `new` set.
-            let (each, stamp) = unsafe { said_of(&message.msg_hdr) };
+            let (each, stamp) = unsafe { metadata_of(&message.msg_hdr) };
             let from = SocketAddrV4::new(address, u16::from_be(name.sin_port)).into();
-            *received = Received { from, len, each: each.unwrap_or(RUN_MAX), stamp };
+            *received = Received { from, len, each: each.unwrap_or(BATCH_MAX), stamp };
             message.msg_hdr.msg_namelen = length_of::<libc::sockaddr_in>();
             message.msg_hdr.msg_controllen = CONTROL;
         }
@@ -143,7 +143,7 @@ impl Inbox {
     }
 
     /// The buffer of the last burst that `received[place]` describes.
-    pub(super) fn buffer(&self, place: usize) -> &[u8; RUN_MAX] {
+    pub(super) fn buffer(&self, place: usize) -> &[u8; BATCH_MAX] {
         // SAFETY: the index is bounds-checked, any bytes are valid, and nothing writes the buffer while `self` is
         // borrowed.
         unsafe { &(*self.slots.as_ptr()).buffers[place] }
@@ -162,7 +162,7 @@ impl Drop for Inbox {
 /// # Safety
 ///
 /// `header` must have a control buffer of `msg_controllen` bytes that the kernel has written.
-unsafe fn said_of(header: &libc::msghdr) -> (Option<usize>, Option<Duration>) {
+unsafe fn metadata_of(header: &libc::msghdr) -> (Option<usize>, Option<Duration>) {
     let (mut each, mut stamp) = (None, None);
     // SAFETY: the caller guarantees a complete and aligned buffer. Each message is read only within its own length.
     unsafe {
@@ -194,7 +194,7 @@ unsafe fn said_of(header: &libc::msghdr) -> (Option<usize>, Option<Duration>) {
 }
 
 /// Enables or disables UDP GRO (Linux 5.0). It delivers consecutive packets of one sender and one length as a batch.
-pub(super) fn take_runs(socket: BorrowedFd<'_>, takes: bool) -> io::Result<()> {
+pub(super) fn set_gro(socket: BorrowedFd<'_>, takes: bool) -> io::Result<()> {
     set(socket, (libc::SOL_UDP, UDP_GRO), takes.into())
 }
 
@@ -262,7 +262,7 @@ pub(super) fn send_burst<'a>(
                 // SAFETY: the message's first iovec was written when the message was started.
                 let each = unsafe { (*header.msg_iov).iov_len };
                 // SAFETY: all zeros is a valid `Control`, and the buffer lives until this function returns.
-                unsafe { say_length(controls[count - 1].write(zeroed()), header, each) };
+                unsafe { set_segment_size(controls[count - 1].write(zeroed()), header, each) };
             }
             continue;
         }
@@ -291,7 +291,7 @@ pub(super) fn send_burst<'a>(
 /// # Safety
 ///
 /// `control` must live as long as `header` is used.
-unsafe fn say_length(control: &mut Control, header: &mut libc::msghdr, each: usize) {
+unsafe fn set_segment_size(control: &mut Control, header: &mut libc::msghdr, each: usize) {
     header.msg_control = (&raw mut *control).cast();
     // SAFETY: `control` is large enough and aligned for a control message with two bytes of data.
     unsafe {

@@ -9,14 +9,14 @@ use std::os::fd::BorrowedFd;
 use super::transmit::Outbox;
 use crate::backend::Instant;
 use crate::interface::interface_mtu;
-use crate::pieces::{Cutter, HEADERS, Peers};
+use crate::pieces::{Fragmenter, HEADERS, Peers};
 
 /// One thread's state for long datagrams.
 #[derive(Debug)]
 pub(super) struct Long {
     /// The configured maximum size of a datagram on all paths.
     datagram_max: usize,
-    cutter: Cutter,
+    fragmenter: Fragmenter,
     pub(super) peers: Peers,
 }
 
@@ -25,20 +25,20 @@ impl Long {
     pub(super) fn new(socket: BorrowedFd<'_>, name: Option<&str>, datagram_max: usize) -> Self {
         let mtu = name.and_then(|name| interface_mtu(socket, name));
         let interface_max = mtu.map_or(usize::MAX, |mtu| mtu.saturating_sub(HEADERS));
-        let cutter = Cutter::new(datagram_max.min(interface_max));
-        Self { datagram_max, cutter, peers: Peers::new() }
+        let fragmenter = Fragmenter::new(datagram_max.min(interface_max));
+        Self { datagram_max, fragmenter, peers: Peers::new() }
     }
 
     /// For another thread that sends from the same address.
     pub(super) fn sibling(&self) -> Self {
-        let (cutter, peers) = (self.cutter.sibling(), self.peers.clone());
-        Self { datagram_max: self.datagram_max, cutter, peers }
+        let (fragmenter, peers) = (self.fragmenter.sibling(), self.peers.clone());
+        Self { datagram_max: self.datagram_max, fragmenter, peers }
     }
 
     /// Whether the datagram that consists of `head` and `tail` must be fragmented.
     #[inline]
     pub(super) fn is(&self, head: &[u8], tail: &[u8]) -> bool {
-        self.cutter.cuts(head, tail)
+        self.fragmenter.must_fragment(head, tail)
     }
 
     /// Queues the datagram for each address in `to`, and returns for how many that succeeded.
@@ -56,12 +56,16 @@ impl Long {
             let mut take = |head: &[u8], tail: &[u8]| {
                 outbox.take(socket, core::slice::from_ref(to), head, tail)
             };
-            let way = self.peers.way(now, *to);
-            if let Some(question) = way.question.filter(|_| !forced) {
+            let plan = self.peers.plan(now, *to);
+            if let Some(question) = plan.question.filter(|_| !forced) {
                 take(&question, &[]);
             }
-            let pieces = way.pieces || forced;
-            sent += if pieces { self.cutter.cut(head, tail, take) } else { take(head, tail) };
+            let fragments = plan.fragments || forced;
+            sent += if fragments {
+                self.fragmenter.fragment(head, tail, take)
+            } else {
+                take(head, tail)
+            };
         }
         sent
     }

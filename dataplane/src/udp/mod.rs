@@ -5,7 +5,7 @@
 //!
 //! Each system call (`recvmmsg`, `sendmmsg`) moves up to 32 packets. They are copied once, between kernel memory and
 //! preallocated buffers. Packets of the same length to the same address pass through the kernel as one batch
-//! (`UDP_SEGMENT` and `UDP_GRO`, see `udp/runs.rs`).
+//! (`UDP_SEGMENT` and `UDP_GRO`, see `udp/batches.rs`).
 //!
 //! ```no_run
 //! use dataplane::backend::Queue;
@@ -32,6 +32,7 @@
 //! - U3. Nothing is allocated after [`Udp::open`]. Only [`Queue::wait`] blocks, and a flush for up to a millisecond if
 //!   the send buffer is full.
 
+mod batches;
 #[cfg(feature = "xdp")]
 mod copies;
 mod expect;
@@ -42,7 +43,6 @@ mod memberships;
 mod open;
 mod passing;
 mod receive;
-mod runs;
 mod stamps;
 mod transmit;
 mod waker;
@@ -148,7 +148,7 @@ impl Udp {
     /// merged batch as one datagram.
     pub fn take_no_runs(&self) {
         // A kernel that refuses the option has no UDP GRO.
-        self.receivers.iter().for_each(|one| drop(ffi::take_runs(one.socket(), false)));
+        self.receivers.iter().for_each(|one| drop(ffi::set_gro(one.socket(), false)));
     }
 
     /// The queue's clock. Copies share its epoch.

@@ -7,17 +7,17 @@ use std::os::fd::AsFd;
 use socket2::{Domain, InterfaceIndexOrAddress, Protocol, Socket, Type};
 
 use super::Udp;
+use super::batches::Batches;
 use super::ffi::{self, Forced};
 use super::long::Long;
 use super::memberships::Memberships;
-use super::receive::{Inbox, Receiver, moments};
-use super::runs::Runs;
+use super::receive::{Inbox, Receiver, arrival_bound};
 use super::transmit::Outbox;
 use super::waker::Waker;
 use crate::backend::ArrivedAt;
 use crate::clock::Clock;
 use crate::error::BackendError;
-use crate::interface::{interface_of, takes_runs};
+use crate::interface::{interface_of, supports_gso};
 use crate::limits::GROUPS_MAX;
 
 /// The configuration of the kernel UDP back end.
@@ -74,24 +74,24 @@ pub(super) fn open(config: UdpConfig) -> Result<Udp, BackendError> {
         return Err(refuse(config.own, "join the groups", "configure at most 32 groups")(cause));
     }
     // Read the time before binding, when no packet can be queued yet (`not_before`, N1).
-    let born = config.clock.now();
+    let opened_at = config.clock.now();
     let (socket, own_receives) = bind_own(own, &config)?;
     let interface = *own.ip();
     let own = local_address(&socket, config.own)?;
     let send = sized(&socket, Forced::Send, config.send_buffer, own)?;
     let second = socket.try_clone().map_err(refuse(own, "duplicate the socket", FILES))?;
     let name = interface_of(interface.into());
-    let runs = name.as_deref().is_some_and(|name| takes_runs(socket.as_fd(), name));
-    let runs = Runs::new(runs);
+    let batches = name.as_deref().is_some_and(|name| supports_gso(socket.as_fd(), name));
+    let batches = Batches::new(batches);
     let long = Long::new(socket.as_fd(), name.as_deref(), config.datagram_max);
     let mut smallest = own_receives;
     let mut receivers =
-        vec![Receiver::new(second, ArrivedAt::Own, moments(born, 2 * own_receives))];
+        vec![Receiver::new(second, ArrivedAt::Own, arrival_bound(opened_at, 2 * own_receives))];
     for (place, &group) in (0_u8..).zip(&config.groups) {
         let (socket, receives) = join_group(group, interface, config.receive_buffer)?;
         smallest = smallest.min(receives);
-        let moments = moments(born, 2 * receives);
-        receivers.push(Receiver::new(socket, ArrivedAt::Group(place), moments));
+        let arrival_bound = arrival_bound(opened_at, 2 * receives);
+        receivers.push(Receiver::new(socket, ArrivedAt::Group(place), arrival_bound));
     }
     Ok(Udp {
         own,
@@ -99,7 +99,7 @@ pub(super) fn open(config: UdpConfig) -> Result<Udp, BackendError> {
         socket,
         receivers,
         inbox: Inbox::new(long.peers.clone()),
-        outbox: Outbox::new(runs),
+        outbox: Outbox::new(batches),
         long,
         waker: Waker::new().map_err(refuse(own, "create an eventfd", FILES))?,
         buffers: BufferSizes { receive: smallest, send },
@@ -187,7 +187,7 @@ fn new_socket(address: SocketAddr) -> Result<Socket, BackendError> {
     let socket = socket.map_err(refuse(address, "create a socket", FILES))?;
     socket.set_nonblocking(true).map_err(refuse(address, "create a socket", FILES))?;
     // A kernel without UDP GRO delivers each packet separately.
-    let _ = ffi::take_runs(socket.as_fd(), true);
+    let _ = ffi::set_gro(socket.as_fd(), true);
     Ok(socket)
 }
 

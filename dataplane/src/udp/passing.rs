@@ -11,11 +11,11 @@ use std::os::fd::AsFd;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::runs::Runs;
+use super::batches::Batches;
 use super::transmit::Outbox;
 use crate::error::BackendError;
 use crate::net::headers;
-use crate::pieces::Cutter;
+use crate::pieces::Fragmenter;
 
 /// A raw socket that forwards datagrams with their original source address, so that replies go directly to the sender.
 ///
@@ -24,7 +24,7 @@ use crate::pieces::Cutter;
 pub struct Passing {
     socket: Socket,
     outbox: Outbox,
-    cutter: Cutter,
+    fragmenter: Fragmenter,
     multicast_ttl: u8,
 }
 
@@ -70,31 +70,32 @@ impl Passing {
         set(socket.set_nonblocking(true))?;
         set(socket.set_multicast_if_v4(&interface))?;
         set(socket.set_multicast_loop_v4(true))?;
-        let (outbox, cutter) = (Outbox::new(Runs::new(false)), Cutter::new(datagram_max));
-        Ok(Self { socket, outbox, cutter, multicast_ttl })
+        let (outbox, fragmenter) =
+            (Outbox::new(Batches::new(false)), Fragmenter::new(datagram_max));
+        Ok(Self { socket, outbox, fragmenter, multicast_ttl })
     }
 
     /// Queues a datagram for the next flush, and returns whether it was accepted.
     pub fn send(&mut self, from: SocketAddr, to: SocketAddr, payload: &[u8]) -> bool {
         let (SocketAddr::V4(from), SocketAddr::V4(target)) = (from, to) else { return false };
         let ttl = if target.ip().is_multicast() { self.multicast_ttl } else { TTL };
-        let Self { socket, outbox, cutter, .. } = self;
+        let Self { socket, outbox, fragmenter, .. } = self;
         let mut take = |payload: &[u8]| {
             let Some(head) = headers::headers(from, target, ttl, payload) else { return 0 };
             outbox.take(socket.as_fd(), &[to], &head, payload)
         };
         // The receivers are nodes, which can reassemble fragments from any sender.
-        if payload.len() <= cutter.most() {
+        if payload.len() <= fragmenter.most() {
             return take(payload) == 1;
         }
-        let mut piece = [0; Cutter::PIECE_MAX];
+        let mut fragment = [0; Fragmenter::FRAGMENT_MAX];
         let mut gathered = |head: &[u8], tail: &[u8]| {
-            let Some(whole) = piece.get_mut(..head.len() + tail.len()) else { return 0 };
+            let Some(whole) = fragment.get_mut(..head.len() + tail.len()) else { return 0 };
             whole[..head.len()].copy_from_slice(head);
             whole[head.len()..].copy_from_slice(tail);
             take(whole)
         };
-        cutter.cut(payload, &[], &mut gathered) == 1
+        fragmenter.fragment(payload, &[], &mut gathered) == 1
     }
 
     /// Passes the queued datagrams to the kernel.

@@ -14,7 +14,7 @@ use super::stamps::{Stamps, Times};
 use crate::backend::{Arrival, ArrivedAt, Instant};
 use crate::clock::Clock;
 use crate::not_before::{NotBefore, Read, Short};
-use crate::pieces::{Joiner, Letter, Peers};
+use crate::pieces::{Peers, Probe, Reassembler};
 
 /// The minimum kernel memory that a queued packet uses: `sk_buff`, `skb_shared_info` and the data (64-bit Linux).
 const PACKET_CHARGE_MIN: usize = 512;
@@ -24,7 +24,7 @@ const OVERSHOOT: usize = 2;
 
 /// The arrival time tracker for a socket that is created after `now`. `bytes` is its receive buffer as the kernel
 /// counts it.
-pub(super) fn moments(now: Instant, bytes: usize) -> NotBefore {
+pub(super) fn arrival_bound(now: Instant, bytes: usize) -> NotBefore {
     NotBefore::new(now, OVERSHOOT * bytes / PACKET_CHARGE_MIN, Short::Emptied)
 }
 
@@ -33,7 +33,7 @@ pub(super) fn moments(now: Instant, bytes: usize) -> NotBefore {
 pub(super) struct Receiver {
     socket: Socket,
     address: ArrivedAt,
-    moments: NotBefore,
+    arrival_bound: NotBefore,
     /// Set if kernel timestamps are enabled.
     stamps: Option<Stamps>,
     expect: Expect,
@@ -54,21 +54,21 @@ struct Drops {
 pub(super) struct Inbox {
     memory: ffi::Inbox,
     described: Box<[Received; BURST]>,
-    joiner: Joiner,
+    reassembler: Reassembler,
     /// Pending replies to fragmentation probes.
-    pub(super) answers: Vec<(SocketAddr, Letter)>,
+    pub(super) answers: Vec<(SocketAddr, Probe)>,
     received: u64,
     too_long: u64,
 }
 
 impl Receiver {
-    /// `moments` must have been created before the socket was bound.
-    pub(super) fn new(socket: Socket, address: ArrivedAt, moments: NotBefore) -> Self {
+    /// `arrival_bound` must have been created before the socket was bound.
+    pub(super) fn new(socket: Socket, address: ArrivedAt, arrival_bound: NotBefore) -> Self {
         let expect = Expect::default();
         Self {
             socket,
             address,
-            moments,
+            arrival_bound,
             stamps: None,
             expect,
             was_full: false,
@@ -101,7 +101,7 @@ impl Receiver {
     ) {
         if !readable {
             // The wait checked the queue after `before`, and found neither a packet nor an error.
-            self.moments.of_burst(before, Read::Empty);
+            self.arrival_bound.of_burst(before, Read::Empty);
             if let (Some(stamps), Some(times)) = (&mut self.stamps, times) {
                 stamps.read(Read::Empty, times, times);
             }
@@ -130,7 +130,7 @@ impl Receiver {
             // An asynchronous error, for example about a sent packet. The call has cleared it.
             Err(_) => Read::Failed,
         };
-        let not_before = self.moments.of_burst(before, read);
+        let not_before = self.arrival_bound.of_burst(before, read);
         if let (Some(stamps), Some(times)) = (&mut self.stamps, times) {
             stamps.read(read, times, Times::at(clock.now()));
         }
@@ -151,7 +151,7 @@ impl Receiver {
                     continue;
                 }
                 let arrival = Arrival { from: described.from, to: self.address, not_before, bytes };
-                let came = inbox.joiner.hand_up(before, arrival, take);
+                let came = inbox.reassembler.hand_up(before, arrival, take);
                 handed_up += came.whole;
                 if let Some(answer) = came.answer.filter(|_| inbox.answers.len() < BURST) {
                     inbox.answers.push((described.from, answer));
@@ -180,7 +180,7 @@ impl Inbox {
         let nothing = Received { from: nobody, len: 0, each: 0, stamp: None };
         Self {
             memory: ffi::Inbox::new(),
-            joiner: Joiner::new(peers),
+            reassembler: Reassembler::new(peers),
             answers: Vec::with_capacity(BURST),
             described: Box::new([nothing; BURST]),
             received: 0,
@@ -200,9 +200,9 @@ impl Inbox {
 }
 
 /// Splits a GRO batch into packets of `each` bytes. The last may be shorter. An empty datagram gives one empty packet.
-fn packets(run: &[u8], each: usize) -> impl Iterator<Item = &[u8]> {
-    let alone = run.is_empty().then_some(run);
-    alone.into_iter().chain(run.chunks(each.max(1)))
+fn packets(batch: &[u8], each: usize) -> impl Iterator<Item = &[u8]> {
+    let alone = batch.is_empty().then_some(batch);
+    alone.into_iter().chain(batch.chunks(each.max(1)))
 }
 
 #[cfg(test)]
@@ -218,21 +218,24 @@ mod tests {
     #[test]
     fn packets_that_waited_are_told_apart_once_they_are_stamped() {
         let mut queue = Udp::open(UdpConfig::new("127.79.0.8:0".parse().unwrap())).unwrap();
-        let stranger = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let outside_socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let mut round = || {
             let sent = [(); 2].map(|()| {
-                stranger.send_to(b"x", queue.own()).unwrap();
+                outside_socket.send_to(b"x", queue.own()).unwrap();
                 let sent = queue.now();
                 thread::sleep(Duration::from_millis(20));
                 sent
             });
-            let mut moments = Vec::new();
-            while moments.len() < 2 {
-                queue.receive(&mut |arrival| moments.push(arrival.not_before));
+            let mut arrival_bound = Vec::new();
+            while arrival_bound.len() < 2 {
+                queue.receive(&mut |arrival| arrival_bound.push(arrival.not_before));
             }
             queue.stamp_arrivals();
-            assert!(moments[0] <= sent[0] && moments[1] <= sent[1], "D1: {moments:?} {sent:?}");
-            moments[1].saturating_sub(moments[0])
+            assert!(
+                arrival_bound[0] <= sent[0] && arrival_bound[1] <= sent[1],
+                "D1: {arrival_bound:?} {sent:?}"
+            );
+            arrival_bound[1].saturating_sub(arrival_bound[0])
         };
         assert_eq!(round(), Duration::ZERO, "only a stamp tells");
         // The kernel enables timestamps asynchronously.
@@ -247,10 +250,10 @@ mod tests {
             let own = "127.79.0.7:0".parse().unwrap();
             let mut queue =
                 Udp::open(UdpConfig { receive_buffer: bytes, ..UdpConfig::new(own) }).unwrap();
-            let counted_on = queue.receivers[0].moments.queue_packets();
-            let stranger = UdpSocket::bind("127.0.0.1:0").unwrap();
+            let counted_on = queue.receivers[0].arrival_bound.queue_packets();
+            let outside_socket = UdpSocket::bind("127.0.0.1:0").unwrap();
             for _ in 0..2 * counted_on {
-                stranger.send_to(&[], queue.own()).unwrap();
+                outside_socket.send_to(&[], queue.own()).unwrap();
             }
             let mut waited = 0;
             while let count @ 1.. = queue.receive(&mut |_| ()) {

@@ -10,10 +10,10 @@ use core::time::Duration;
 use std::io;
 use std::os::fd::BorrowedFd;
 
+use super::batches::{Batches, Place};
 #[cfg(feature = "xdp")]
 use super::copies::{Copies, DESTINATIONS_MAX};
 use super::ffi::{self, BURST, Buffer, Leaving, PACKET_MAX, Readiness};
-use super::runs::{Place, Runs};
 
 /// The maximum number of times that a flush waits for space in the send buffer.
 const RETRIES: u32 = 4;
@@ -27,7 +27,7 @@ pub(super) struct Outbox {
     payloads: Box<[Buffer]>,
     payloads_used: usize,
     packets: Vec<Packet>,
-    runs: Runs,
+    batches: Batches,
     pub(super) sent: u64,
     pub(super) dropped: u64,
     lost_interface: bool,
@@ -51,12 +51,12 @@ impl Packet {
 }
 
 impl Outbox {
-    pub(super) fn new(runs: Runs) -> Self {
+    pub(super) fn new(batches: Batches) -> Self {
         Self {
             payloads: vec![[0; PACKET_MAX]; BURST].into_boxed_slice(),
             payloads_used: 0,
             packets: Vec::with_capacity(BURST),
-            runs,
+            batches,
             sent: 0,
             dropped: 0,
             lost_interface: false,
@@ -101,7 +101,7 @@ impl Outbox {
 
     /// For another thread that sends from the same address.
     pub(super) fn sibling(&self) -> Self {
-        Self::new(self.runs.clone())
+        Self::new(self.batches.clone())
     }
 
     /// Passes all packets to the kernel, or counts them as dropped.
@@ -145,7 +145,7 @@ impl Outbox {
     fn send(&mut self, socket: BorrowedFd<'_>, which: Range<usize>) {
         let taken = &self.packets[which];
         let mut places = [Place::default(); BURST];
-        let mut rest = self.runs.arrange(taken, &mut places);
+        let mut rest = self.batches.arrange(taken, &mut places);
         let mut retries = RETRIES;
         while !rest.is_empty() {
             let packets = rest.iter().map(|&Place { packet, joins }| {
@@ -153,8 +153,8 @@ impl Outbox {
                 Leaving { to, bytes: &self.payloads[payload][..len], joins }
             });
             match ffi::send_burst(socket, packets) {
-                Ok(runs) if runs > 0 => {
-                    let sent = packets_of(rest, runs);
+                Ok(batches) if batches > 0 => {
+                    let sent = packets_of(rest, batches);
                     self.sent += sent as u64;
                     rest = &mut rest[sent..];
                 }
@@ -170,8 +170,8 @@ impl Outbox {
                 other => {
                     let code = other.err().and_then(|error| error.raw_os_error());
                     let first = packets_of(rest, 1);
-                    if first > 1 && takes_no_run(code) {
-                        self.runs.were_refused(taken[usize::from(rest[0].packet)].len);
+                    if first > 1 && rejects_batch(code) {
+                        self.batches.were_refused(taken[usize::from(rest[0].packet)].len);
                         rest[..first].iter_mut().for_each(|place| place.joins = false);
                         continue;
                     }
@@ -190,14 +190,14 @@ impl Outbox {
     }
 }
 
-/// The number of packets in the first `runs` batches.
-fn packets_of(places: &[Place], runs: usize) -> usize {
+/// The number of packets in the first `batches` batches.
+fn packets_of(places: &[Place], batches: usize) -> usize {
     let begin = places.iter().enumerate().filter(|(_, place)| !place.joins);
-    begin.map(|(at, _)| at).nth(runs).unwrap_or(places.len())
+    begin.map(|(at, _)| at).nth(batches).unwrap_or(places.len())
 }
 
 /// Whether the error means that the kernel or the path rejects such a batch. Its packets may succeed individually.
-fn takes_no_run(code: Option<i32>) -> bool {
+fn rejects_batch(code: Option<i32>) -> bool {
     matches!(code, Some(libc::EINVAL | libc::EMSGSIZE | libc::EIO | libc::EOPNOTSUPP))
 }
 
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn t1_a_run_that_is_forbidden_is_dropped_whole_and_the_next_one_leaves() {
         let [socket, other] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
-        let mut outbox = Outbox::new(Runs::new(true));
+        let mut outbox = Outbox::new(Batches::new(true));
         for to in ["255.255.255.255:9".parse().unwrap(), other.local_addr().unwrap()] {
             for _ in 0..3 {
                 outbox.take(socket.as_fd(), &[to], b"abc", &[]);
@@ -230,6 +230,6 @@ mod tests {
         }
         outbox.flush(socket.as_fd());
         assert_eq!((outbox.sent, outbox.dropped), (3, 3));
-        assert!(outbox.runs.takes(3), "runs go on");
+        assert!(outbox.batches.takes(3), "runs go on");
     }
 }

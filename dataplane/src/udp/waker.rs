@@ -134,7 +134,7 @@ mod tests {
                 if own.sleeps() {
                     let counter = core::iter::once(own.counter());
                     let ready = ffi::wait_for(counter, Readiness::Readable, ENDLESS);
-                    assert_ne!(ready, Some(0), "nobody woke it");
+                    assert_ne!(ready, Some(0), "the wake was lost");
                     own.is_awake(ready == Some(1));
                 }
             }

@@ -66,7 +66,7 @@ pub(super) struct Receiver {
     socket: Arc<OwnedFd>,
     memory: Arc<Mapping>,
     frame: u64,
-    come: Ring<libc::xdp_desc>,
+    receive_ring: Ring<libc::xdp_desc>,
     empty: Ring<u64>,
 }
 
@@ -108,11 +108,11 @@ pub(super) fn open(interface: u32, queue: u32, sizes: Sizes) -> io::Result<Opene
     let len = frames as usize * sizes.frame as usize;
     let memory = Arc::new(Mapping::new(None, 0, len)?);
     // SAFETY: all zeros is a valid value for this struct of integers.
-    let mut told: libc::xdp_umem_reg = unsafe { zeroed() };
-    told.addr = memory.address();
-    told.len = len as u64;
-    told.chunk_size = sizes.frame;
-    set(fd, libc::XDP_UMEM_REG, &told)?;
+    let mut registration: libc::xdp_umem_reg = unsafe { zeroed() };
+    registration.addr = memory.address();
+    registration.len = len as u64;
+    registration.chunk_size = sizes.frame;
+    set(fd, libc::XDP_UMEM_REG, &registration)?;
     set(fd, libc::XDP_UMEM_FILL_RING, &fill_ring)?;
     // The completion ring serves both sending threads.
     set(fd, libc::XDP_UMEM_COMPLETION_RING, &(2 * sizes.transmit))?;
@@ -123,7 +123,7 @@ pub(super) fn open(interface: u32, queue: u32, sizes: Sizes) -> io::Result<Opene
         (libc::XDP_UMEM_PGOFF_FILL_RING, libc::XDP_UMEM_PGOFF_COMPLETION_RING);
     let mut empty = Ring::new(fd, &offsets.fr, filling, fill_ring)?;
     let done = Ring::new(fd, &offsets.cr, completing, 2 * sizes.transmit)?;
-    let come = Ring::new(fd, &offsets.rx, at(libc::XDP_PGOFF_RX_RING), sizes.receive)?;
+    let receive_ring = Ring::new(fd, &offsets.rx, at(libc::XDP_PGOFF_RX_RING), sizes.receive)?;
     let ring = Ring::new(fd, &offsets.tx, at(libc::XDP_PGOFF_TX_RING), sizes.transmit)?;
     let frame = u64::from(sizes.frame);
     let mut all = (0..u64::from(frames)).map(|place| Frame(place * frame));
@@ -134,8 +134,13 @@ pub(super) fn open(interface: u32, queue: u32, sizes: Sizes) -> io::Result<Opene
     let free = all.by_ref().take(sizes.transmit as usize).collect();
     let spare = all.collect();
     take_queue(fd, interface, queue, sizes.zero_copy)?;
-    let receiver =
-        Receiver { socket: Arc::clone(&socket), memory: Arc::clone(&memory), frame, come, empty };
+    let receiver = Receiver {
+        socket: Arc::clone(&socket),
+        memory: Arc::clone(&memory),
+        frame,
+        receive_ring,
+        empty,
+    };
     let done = Done { memory: Arc::clone(&memory), frame, ring: done };
     let sender = Sender { socket, memory, frame: sizes.frame as usize, ring, free };
     Ok(Opened { receiver, sender, spare, done })
@@ -180,14 +185,14 @@ impl Receiver {
     /// The number of frames in the receive ring.
     #[inline]
     pub(super) fn waiting(&self) -> usize {
-        self.come.filled() as usize
+        self.receive_ring.filled() as usize
     }
 
     /// Calls `take` for up to `most` received frames, and returns their number.
     pub(super) fn read(&mut self, most: usize, take: &mut dyn FnMut(&[u8])) -> usize {
         let mut count = 0;
         while count < most
-            && let Some(libc::xdp_desc { addr, len, .. }) = self.come.pop()
+            && let Some(libc::xdp_desc { addr, len, .. }) = self.receive_ring.pop()
         {
             count += 1;
             if let Some(bytes) = self.memory.part(addr, len as usize) {
@@ -198,9 +203,9 @@ impl Receiver {
             self.empty.push(addr - addr % self.frame);
         }
         if count > 0 {
-            self.come.release();
+            self.receive_ring.release();
             self.empty.publish();
-            if self.empty.wants_call() {
+            if self.empty.needs_wakeup() {
                 // SAFETY: the call gets no buffer.
                 unsafe {
                     let fd = self.socket.as_raw_fd();
@@ -234,11 +239,11 @@ impl Sender {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         let (Ok(length), true) = (u32::try_from(len), len <= self.frame) else { return false };
         let Some(Frame(addr)) = self.free.pop() else { return false };
-        let Some(room) = self.memory.part(addr, len) else { return false };
+        let Some(space) = self.memory.part(addr, len) else { return false };
         let mut at = 0;
         for part in parts {
-            // SAFETY: `room` has `len` bytes, the total length of all parts. Its `Frame` grants exclusive access.
-            unsafe { room.as_ptr().add(at).copy_from_nonoverlapping(part.as_ptr(), part.len()) };
+            // SAFETY: `space` has `len` bytes, the total length of all parts. Its `Frame` grants exclusive access.
+            unsafe { space.as_ptr().add(at).copy_from_nonoverlapping(part.as_ptr(), part.len()) };
             at += part.len();
         }
         self.ring.push(libc::xdp_desc { addr, len: length, options: 0 });
@@ -253,7 +258,7 @@ impl Sender {
     /// Submits the queued frames. Returns their number, and the number of frames that the NIC has not consumed yet.
     pub(super) fn flush(&mut self) -> (u32, u32) {
         let (count, mut tries) = (self.ring.publish(), 0);
-        while self.ring.wants_call() && self.ring.left() > 0 && tries < TRIES {
+        while self.ring.needs_wakeup() && self.ring.left() > 0 && tries < TRIES {
             let before = self.ring.left();
             // SAFETY: the call gets no buffer.
             unsafe {
@@ -284,7 +289,7 @@ impl Sender {
     }
 
     /// Cancels the frames that the NIC has not consumed, by zeroing their Ethernet headers. Returns their number.
-    pub(super) fn spoil(&mut self) -> u32 {
+    pub(super) fn cancel(&mut self) -> u32 {
         self.ring.each_left(|desc| {
             if let Some(begin) = self.memory.part(desc.addr, ADDRESSED) {
                 // SAFETY: the range is within the UMEM. The kernel may read it concurrently, and then sends the frame

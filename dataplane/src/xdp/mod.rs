@@ -51,14 +51,14 @@ use self::program::Program;
 use crate::backend::{Arrival, ArrivedAt, BackendCounters, Instant, Queue};
 use crate::clock::Clock;
 pub use crate::interface::interface_number;
-use crate::net::beside_kernel::{Headers, Heard, parse};
+use crate::net::beside_kernel::{Headers, LearnedMacs, parse};
 use crate::net::{HEADERS_MAX, MacAddress, NeighbourReader};
 use crate::not_before::{BURST, NotBefore, Read};
-use crate::pieces::{Joiner, Letter};
+use crate::pieces::{Probe, Reassembler};
 use crate::udp::{Memberships, Udp, Waker};
 
 /// The interval at which the kernel's sockets are polled while the loop is busy with the rings.
-const LOOK_EVERY: Duration = Duration::from_micros(100);
+const POLL_SOCKETS_EVERY: Duration = Duration::from_micros(100);
 
 /// The longest sleep of a loop that needs precise arrival times.
 const NAP: Duration = Duration::from_millis(1);
@@ -77,7 +77,7 @@ const AVOIDED: Duration = Duration::from_millis(200);
 pub struct Xdp {
     kernel: Udp,
     /// The UDP sockets have packets to flush.
-    kernel_owes: bool,
+    sockets_need_flush: bool,
     clock: Clock,
     outlet: Outlet,
     /// `None` in a transmit-only queue.
@@ -110,10 +110,10 @@ struct Network {
     ports: Vec<Port>,
     /// The node's address, followed by the groups.
     listens: Vec<SocketAddrV4>,
-    heard: Heard,
+    heard: LearnedMacs,
     learns_from: Option<Vec<SocketAddr>>,
-    joiner: Joiner,
-    answers: Vec<(SocketAddr, Letter)>,
+    reassembler: Reassembler,
+    answers: Vec<(SocketAddr, Probe)>,
     /// The frames for the other thread. `back` returns the frames at or above its offset to that thread.
     spare: Vec<Frame>,
     back: Option<(u64, Producer<Frame>)>,
@@ -133,7 +133,7 @@ struct Network {
 struct Port {
     receiver: Receiver,
     done: Done,
-    moments: NotBefore,
+    arrival_bound: NotBefore,
 }
 
 impl Xdp {
@@ -174,7 +174,7 @@ impl Xdp {
         let known = (headers.clone(), network.heard.reader());
         let outlet = Outlet { back: Some(back), ..Outlet::new(sender, known, *clock, *copies) };
         let kernel = self.kernel.transmit_queue()?;
-        Ok(Self { kernel, kernel_owes: false, clock: self.clock, outlet, network: None })
+        Ok(Self { kernel, sockets_need_flush: false, clock: self.clock, outlet, network: None })
     }
 
     /// See [`Udp::memberships`].
@@ -295,7 +295,7 @@ impl Outlet {
     /// X3.
     #[cold]
     fn give_up(&mut self) {
-        let lost = u64::from(self.sender.spoil());
+        let lost = u64::from(self.sender.cancel());
         (self.sent, self.dropped) = (self.sent.saturating_sub(lost), self.dropped + lost);
         let until =
             if self.sender.is_unbound() { Instant::MAX } else { self.clock.now() + AVOIDED };
@@ -322,13 +322,13 @@ impl Network {
     }
 
     fn receive(&mut self, now: Instant, take: &mut dyn FnMut(Arrival<'_>)) -> usize {
-        let Self { ports, listens, heard, learns_from, joiner, answers, damaged, .. } = self;
+        let Self { ports, listens, heard, learns_from, reassembler, answers, damaged, .. } = self;
         let mut handed_up = 0;
-        for Port { receiver, moments, .. } in ports {
+        for Port { receiver, arrival_bound, .. } in ports {
             // The arrival bound depends on the burst's size, so count the frames before reading them.
             let waiting = receiver.waiting().min(BURST);
             let read = if waiting == 0 { Read::Empty } else { Read::Packets(waiting) };
-            let not_before = moments.of_burst(now, read);
+            let not_before = arrival_bound.of_burst(now, read);
             receiver.read(waiting, &mut |frame| {
                 let Some(came) = parse(frame) else {
                     *damaged += 1;
@@ -341,10 +341,10 @@ impl Network {
                 };
                 let from = came.from.into();
                 if learns_from.as_ref().is_none_or(|direct| direct.contains(&from)) {
-                    heard.hear(now, *came.from.ip(), came.mac);
+                    heard.learn(now, *came.from.ip(), came.mac);
                 }
                 let arrival = Arrival { from, to, not_before, bytes: came.bytes };
-                let whole = joiner.hand_up(now, arrival, take);
+                let whole = reassembler.hand_up(now, arrival, take);
                 handed_up += whole.whole;
                 if let Some(answer) = whole.answer.filter(|_| answers.len() < BURST) {
                     answers.push((from, answer));
@@ -369,7 +369,7 @@ impl Queue for Xdp {
         network.reclaim(outlet);
         let mut received = network.receive(now, take);
         if now >= network.look_at {
-            network.look_at = now + LOOK_EVERY;
+            network.look_at = now + POLL_SOCKETS_EVERY;
             received += kernel.receive(take);
         }
         while let Some((to, answer)) = network.answers.pop() {
@@ -387,14 +387,14 @@ impl Queue for Xdp {
         let Self { outlet, kernel, .. } = self;
         let payload = outlet.headers.payload(head, tail).filter(|_| !kernel.is_long(head, tail));
         let Some(payload) = payload else {
-            self.kernel_owes = true;
+            self.sockets_need_flush = true;
             return kernel.send_all(to, head, tail);
         };
         let mut taken = 0;
         for &to in to {
             let by_ring = outlet.take(to, payload, head, tail);
             if !by_ring {
-                self.kernel_owes = true;
+                self.sockets_need_flush = true;
             }
             taken += usize::from(by_ring || kernel.send(to, head, tail));
         }
@@ -403,7 +403,7 @@ impl Queue for Xdp {
 
     fn flush(&mut self) {
         self.outlet.flush();
-        if core::mem::take(&mut self.kernel_owes) {
+        if core::mem::take(&mut self.sockets_need_flush) {
             self.kernel.flush();
         }
     }
@@ -428,7 +428,7 @@ impl Queue for Xdp {
             let mut came = false;
             for port in &mut network.ports {
                 if port.receiver.waiting() == 0 {
-                    port.moments.of_burst(before, Read::Empty);
+                    port.arrival_bound.of_burst(before, Read::Empty);
                 } else {
                     came = true;
                 }
@@ -460,14 +460,14 @@ impl Queue for Xdp {
     }
 
     /// Reports the packet counts of the rings and of the sockets.
-    fn details(&self, tell: &mut dyn FnMut(&'static str, u64)) {
+    fn details(&self, report: &mut dyn FnMut(&'static str, u64)) {
         let by_kernel = self.kernel.counters();
-        tell("rings_sent", self.outlet.sent);
-        tell("rings_dropped", self.outlet.dropped);
-        tell("sockets_sent", by_kernel.sent);
+        report("rings_sent", self.outlet.sent);
+        report("rings_dropped", self.outlet.dropped);
+        report("sockets_sent", by_kernel.sent);
         if let Some(network) = &self.network {
-            tell("rings_received", network.received);
-            tell("sockets_received", by_kernel.received);
+            report("rings_received", network.received);
+            report("sockets_received", by_kernel.received);
         }
     }
 }

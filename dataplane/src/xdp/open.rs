@@ -16,9 +16,9 @@ use crate::interface::{
 };
 use crate::memlock;
 use crate::net::MacAddress;
-use crate::net::beside_kernel::{Headers, Heard};
+use crate::net::beside_kernel::{Headers, LearnedMacs};
 use crate::not_before::{BURST, NotBefore, Short};
-use crate::pieces::Joiner;
+use crate::pieces::Reassembler;
 use crate::udp::{Udp, UdpConfig};
 
 /// The maximum number of NIC queues that get a ring. Packets on other queues go through the kernel.
@@ -151,13 +151,13 @@ struct Rings {
 
 pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpError> {
     let XdpConfig { interface: name, sockets, ring, learns_from } = config;
-    let card = Refusals(name.clone());
+    let nic = Refusals(name.clone());
     let (groups, clock, ttl) = (sockets.groups.clone(), sockets.clock, sockets.multicast_ttl);
     // Open the sockets first. An interface that was not named was looked up by this address, so a foreign address is
     // the real cause of a missing interface.
     let kernel = Udp::open(sockets)?;
     kernel.take_no_runs();
-    let (number, known) = find(&kernel, &card)?;
+    let (number, known) = find(&kernel, &nic)?;
     let mac = MacAddress(known.mac);
     let frame = FRAMES.into_iter().find(|&frame| known.mtu + BESIDE <= frame as usize);
     let Some(frame) = frame else {
@@ -172,7 +172,7 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
     let mut program = Program::attach(number).map_err(|cause| {
         let is_there =
             matches!(cause.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::ResourceBusy);
-        card.of("attach an XDP program", if is_there { OCCUPIED } else { CAPABILITIES })(cause)
+        nic.of("attach an XDP program", if is_there { OCCUPIED } else { CAPABILITIES })(cause)
     })?;
     let queues = known.receive_queues.min(QUEUES_MAX);
     let sizes = |frame, zero_copy| {
@@ -190,13 +190,13 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
                 Some(libc::EBUSY) => OCCUPIED,
                 _ => CAPABILITIES,
             };
-            card.of("open an AF_XDP socket", remedy)(cause)
+            nic.of("open an AF_XDP socket", remedy)(cause)
         })?;
     for &address in &listens {
         let given = program.listen(address);
-        given.map_err(card.of("redirect its packets to AF_XDP", CAPABILITIES))?;
+        given.map_err(nic.of("redirect its packets to AF_XDP", CAPABILITIES))?;
     }
-    let heard = Heard::new();
+    let heard = LearnedMacs::new();
     let headers = Headers::new(mac, own, known.mtu, ttl);
     let outlet = Outlet::new(sender, (headers, heard.reader()), clock, !zero_copy);
     let description = format!(
@@ -210,7 +210,7 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
         listens,
         heard,
         learns_from,
-        joiner: Joiner::new(kernel.peers()),
+        reassembler: Reassembler::new(kernel.peers()),
         answers: Vec::with_capacity(BURST),
         spare,
         back: None,
@@ -222,18 +222,18 @@ pub(super) fn open(config: XdpConfig, options: XdpOptions) -> Result<Xdp, XdpErr
         description,
         _program: program,
     };
-    Ok(Xdp { kernel, kernel_owes: false, clock, outlet, network: Some(Box::new(network)) })
+    Ok(Xdp { kernel, sockets_need_flush: false, clock, outlet, network: Some(Box::new(network)) })
 }
 
 /// The interface's index and properties, if it can carry the packets of the sockets' address.
-fn find(kernel: &Udp, card: &Refusals) -> Result<(u32, Interface), XdpError> {
-    let name = &card.0;
+fn find(kernel: &Udp, nic: &Refusals) -> Result<(u32, Interface), XdpError> {
+    let name = &nic.0;
     let number = interface_number(name);
-    let number = number.map_err(card.of("find it", "`ip link` lists the interfaces"))?;
+    let number = number.map_err(nic.of("find it", "`ip link` lists the interfaces"))?;
     let known = interface(kernel.as_fd(), name);
-    let known = known.map_err(card.of("read its MAC address", "give an Ethernet interface"))?;
+    let known = known.map_err(nic.of("read its MAC address", "give an Ethernet interface"))?;
     if !MacAddress(known.mac).is_one_interface() {
-        let refuse = card.of("use it", "give an Ethernet interface, not loopback");
+        let refuse = nic.of("use it", "give an Ethernet interface, not loopback");
         return Err(refuse(io::ErrorKind::Unsupported.into()));
     }
     let own = kernel.own().ip();
@@ -241,7 +241,7 @@ fn find(kernel: &Udp, card: &Refusals) -> Result<(u32, Interface), XdpError> {
         // A NIC strips VLAN tags before XDP, so the program cannot tell a VLAN's packets from the NIC's own.
         Some(owner) if owner != *name && !sends_through_others(kernel.as_fd(), &owner) => {
             let cause = io::Error::other(format!("{own} is an address of {owner}"));
-            Err(card.of("use it", OTHER_INTERFACE)(cause))
+            Err(nic.of("use it", OTHER_INTERFACE)(cause))
         }
         _ => Ok((number, known)),
     }
@@ -256,13 +256,13 @@ fn ring_within(bytes: u64, queues: u32, frame: u32, zero_copy: bool) -> u32 {
     1 << frames.clamp(64, 1 << 16).ilog2()
 }
 
-/// Opens a ring for each NIC queue, with zero copy if that is allowed and the driver supports it. `born` is a time from
+/// Opens a ring for each NIC queue, with zero copy if that is allowed and the driver supports it. `opened_at` is a time from
 /// before any packet could be queued (X1).
 fn rings(
     program: &mut Program,
     (interface, queues): (u32, u32),
     (mut zero_copy, copy): (Option<Sizes>, Sizes),
-    born: Instant,
+    opened_at: Instant,
 ) -> io::Result<Rings> {
     let mut port = |queue| {
         let open = |sizes: Sizes| {
@@ -278,8 +278,9 @@ fn rings(
             }
         };
         program.give(queue, opened.receiver.as_fd())?;
-        let moments = NotBefore::new(born, sizes.receive as usize + BURST, Short::Emptied);
-        let port = Port { receiver: opened.receiver, done: opened.done, moments };
+        let arrival_bound =
+            NotBefore::new(opened_at, sizes.receive as usize + BURST, Short::Emptied);
+        let port = Port { receiver: opened.receiver, done: opened.done, arrival_bound };
         io::Result::Ok((port, opened.sender, opened.spare, sizes))
     };
     let (first, sender, spare, sizes) = port(0)?;

@@ -9,7 +9,7 @@ use aya::maps::{HashMap, MapError, XskMap};
 use aya::programs::{ProgramError, Xdp, XdpMode};
 use aya::{Ebpf, EbpfError, include_bytes_aligned};
 
-use crate::bpf::told;
+use crate::bpf::flatten_error;
 
 /// The program, attached to one interface.
 #[derive(Debug)]
@@ -53,13 +53,13 @@ impl Program {
 }
 
 fn of_load(error: EbpfError) -> io::Error {
-    told(&error)
+    flatten_error(&error)
 }
 
 fn of_program(error: ProgramError) -> io::Error {
-    told(&error)
+    flatten_error(&error)
 }
 
 fn of_map(error: MapError) -> io::Error {
-    told(&error)
+    flatten_error(&error)
 }

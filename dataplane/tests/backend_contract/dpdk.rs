@@ -336,7 +336,7 @@ pub(crate) struct Switched {
     switch: Switch,
     /// Asks questions from a port of the switch.
     asker: Plug,
-    folder: PathBuf,
+    directory: PathBuf,
     working: Working,
     peers: u8,
     groups: u8,
@@ -344,8 +344,9 @@ pub(crate) struct Switched {
 
 impl Switched {
     pub(crate) fn new() -> Self {
-        let folder = std::env::temp_dir().join(format!("hovercraft-switch-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let directory =
+            std::env::temp_dir().join(format!("hovercraft-switch-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
         let pool = pool(40_000);
         let mut switch = Switch::new(pool.clone());
         let port = |device| PortConfig {
@@ -358,11 +359,11 @@ impl Switched {
         let asker = Wire::new(pool.clone()).plug_in(PlugConfig::default()).unwrap();
         switch.add(port(Device::Plugged(asker.clone()))).unwrap();
         for number in 1..=PEERS_MAX {
-            let line = format!("net_vhost{number},iface={}/{number},queues=1", folder.display());
+            let line = format!("net_vhost{number},iface={}/{number},queues=1", directory.display());
             switch.add(port(Device::Added(line))).unwrap();
         }
         let (clock, working) = (Clock::start(), Working::default());
-        Self { clock, pool, switch, asker, folder, working, peers: 0, groups: 0 }
+        Self { clock, pool, switch, asker, directory, working, peers: 0, groups: 0 }
     }
 
     fn settle(&mut self) {
@@ -372,7 +373,7 @@ impl Switched {
 
 impl Drop for Switched {
     fn drop(&mut self) {
-        let _left_behind = std::fs::remove_dir_all(&self.folder);
+        let _left_behind = std::fs::remove_dir_all(&self.directory);
     }
 }
 
@@ -385,7 +386,7 @@ impl Lab for Switched {
         self.peers += 1;
         let number = self.peers;
         let size = if inbox == Inbox::Small { 64 } else { 2_048 };
-        let path = self.folder.join(number.to_string());
+        let path = self.directory.join(number.to_string());
         let mac = mac(number).map(|byte| format!("{byte:02x}")).join(":");
         let queues = format!("queues=1,queue_size={size},mac={mac}");
         let line = format!("net_virtio_user{number},path={},{queues}", path.display());

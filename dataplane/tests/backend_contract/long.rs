@@ -12,7 +12,7 @@ use super::namespaces::Namespace;
 
 /// As an answer in a session begins, and as a published program's does.
 const OURS: [u8; 4] = [0xCC, 40, 0x11, 0xC0];
-const PUBLISHED: [u8; 4] = [0xCC, 8, 0x11, 0xC0];
+const STANDARD_R2P2: [u8; 4] = [0xCC, 8, 0x11, 0xC0];
 
 fn open(last: u8, datagram_max: usize) -> Udp {
     let own = at(Ipv4Addr::new(127, 81, 0, last), 0);
@@ -44,7 +44,7 @@ fn what_no_path_carries_leaves_in_pieces() {
     assert_eq!(send(&mut sender, receiver.own(), OURS), 2);
     let whole = next(&mut receiver);
     assert_eq!((whole.len(), &whole[..4]), (1_472, &OURS[..]));
-    assert_eq!(send(&mut sender, receiver.own(), PUBLISHED), 1, "it may know no pieces");
+    assert_eq!(send(&mut sender, receiver.own(), STANDARD_R2P2), 1, "it may know no pieces");
     assert_eq!(next(&mut receiver).len(), 1_472);
 }
 

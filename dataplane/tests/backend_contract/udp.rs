@@ -23,9 +23,9 @@ fn packets_that_travel_as_one_arrive_as_they_were_sent() {
     let open = |last, groups| Udp::open(UdpConfig { groups, ..UdpConfig::new(loopback(last)) });
     let mut sender = open(20, vec![]).unwrap();
     let mut member = open(21, vec![group]).unwrap();
-    let stranger = UdpSocket::bind(loopback(22)).unwrap();
-    stranger.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    let to = [member.own(), stranger.local_addr().unwrap(), group];
+    let outside_socket = UdpSocket::bind(loopback(22)).unwrap();
+    outside_socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    let to = [member.own(), outside_socket.local_addr().unwrap(), group];
     // Runs of equal ones, shorter and longer ones among them, and empty ones.
     let sent: Vec<Vec<u8>> = (0..200_u8)
         .map(|n| match n % 50 {
@@ -52,7 +52,7 @@ fn packets_that_travel_as_one_arrive_as_they_were_sent() {
     assert!(came.iter().all(|came| *came == sent));
     let mut buffer = [0; 2_048];
     for bytes in &sent {
-        let (length, _) = stranger.recv_from(&mut buffer).unwrap();
+        let (length, _) = outside_socket.recv_from(&mut buffer).unwrap();
         assert_eq!(buffer[..length], *bytes);
     }
     assert_eq!((sender.counters().sent, member.counters().received), (600, 400));
@@ -156,10 +156,10 @@ fn a_flooded_socket_does_not_starve_another() {
 #[test]
 fn a_datagram_longer_than_a_buffer_is_dropped_and_counted() {
     let mut queue = Udp::open(UdpConfig::new(loopback(6))).unwrap();
-    let stranger = UdpSocket::bind("127.0.0.1:0").unwrap();
-    stranger.send_to(&[1; 2_049], queue.own()).unwrap();
-    stranger.send_to(&[2; 65_000], queue.own()).unwrap();
-    stranger.send_to(&[3; 2_048], queue.own()).unwrap();
+    let outside_socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    outside_socket.send_to(&[1; 2_049], queue.own()).unwrap();
+    outside_socket.send_to(&[2; 65_000], queue.own()).unwrap();
+    outside_socket.send_to(&[3; 2_048], queue.own()).unwrap();
     let came = receive(&mut queue);
     assert_eq!((came.len(), came[0].bytes[0], came[0].to), (1, 3, ArrivedAt::Own));
     let counters = queue.counters();

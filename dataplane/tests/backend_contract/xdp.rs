@@ -135,7 +135,7 @@ fn whoever_was_heard_is_sent_to_by_the_rings_and_all_else_is_the_kernels() {
 }
 
 #[test]
-fn a_card_has_one_program_and_is_free_when_its_node_is_gone() {
+fn a_nic_has_one_program_and_is_free_when_its_node_is_gone() {
     let bridged = match Bridged::new(1) {
         Ok(bridged) => bridged,
         Err(why) => {
@@ -158,7 +158,7 @@ fn a_card_has_one_program_and_is_free_when_its_node_is_gone() {
 
 /// X3: what is sent to a card that is down is lost and does not leave later; packets go on when it is up again.
 #[test]
-fn x3_a_card_that_was_down_sends_nothing_old() {
+fn x3_a_nic_that_was_down_sends_nothing_old() {
     let bridged = match Bridged::new(2) {
         Ok(bridged) => bridged,
         Err(why) => return skipped("x3_a_card_that_was_down_sends_nothing_old", &why),
@@ -193,7 +193,7 @@ fn hosts(test: &str) -> Option<Bridged> {
 }
 
 /// The first host's card is made anew, with so many queues.
-fn renew_card(bridged: &Bridged, queues: u8) {
+fn recreate_nic(bridged: &Bridged, queues: u8) {
     let (host, queues) = (bridged.host(0), format!("numrxqueues {queues} numtxqueues {queues}"));
     host.ip("link delete net").unwrap();
     let pair =
@@ -205,9 +205,9 @@ fn renew_card(bridged: &Bridged, queues: u8) {
 }
 
 #[test]
-fn every_queue_of_a_card_is_read() {
+fn every_queue_of_a_nic_is_read() {
     let Some(bridged) = hosts("every_queue_of_a_card_is_read") else { return };
-    renew_card(&bridged, 4);
+    recreate_nic(&bridged, 4);
     let mut node = peer(&bridged, 1, 8_000).unwrap();
     assert!(node.description().contains("4 of 4 receive queues"), "{}", node.description());
     for _ in 0..64 {
@@ -222,11 +222,11 @@ fn every_queue_of_a_card_is_read() {
 }
 
 #[test]
-fn a_card_that_is_made_anew_costs_one_flush_and_then_the_sockets_serve() {
+fn a_recreated_nic_costs_one_flush_and_then_the_sockets_serve() {
     let Some(bridged) = hosts("a_card_that_is_made_anew") else { return };
     let (mut a, mut b) = (peer(&bridged, 1, 8_000).unwrap(), peer(&bridged, 2, 8_000).unwrap());
     pass(&mut b, &mut a, b"here");
-    renew_card(&bridged, 1);
+    recreate_nic(&bridged, 1);
     a.send(b.own(), b"lost", &[]);
     a.flush();
     std::thread::sleep(Duration::from_millis(300));

@@ -21,9 +21,9 @@ const CHILD: &str = "HOVERCRAFT_TEST_VHOST";
 const PORTS: usize = 3;
 
 /// This test's own folder, removed at its end.
-struct Folder(PathBuf);
+struct Directory(PathBuf);
 
-impl Folder {
+impl Directory {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("hovercraft-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&path).unwrap();
@@ -31,7 +31,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for Directory {
     fn drop(&mut self) {
         let _left_behind = std::fs::remove_dir_all(&self.0);
     }
@@ -41,11 +41,11 @@ impl Drop for Folder {
 struct Process(Child);
 
 impl Process {
-    /// This test binary as `role`, in `folder`.
-    fn start(role: &str, folder: &Path) -> Self {
+    /// This test binary as `role`, in `directory`.
+    fn start(role: &str, directory: &Path) -> Self {
         let child = Command::new(std::env::current_exe().unwrap())
             .args(["vhost::what_a_child_does", "--exact", "--nocapture"])
-            .env(CHILD, format!("{role} {}", folder.display()))
+            .env(CHILD, format!("{role} {}", directory.display()))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .spawn()
@@ -71,22 +71,22 @@ impl Drop for Process {
 #[test]
 fn what_a_child_does() {
     let Ok(order) = std::env::var(CHILD) else { return };
-    let (role, folder) = order.split_once(' ').unwrap();
+    let (role, directory) = order.split_once(' ').unwrap();
     std::thread::spawn(|| {
         std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).unwrap();
         std::process::exit(0);
     });
     match role {
-        "switch" => switch(Path::new(folder)),
-        _ => echo(Path::new(folder), role.parse().unwrap()),
+        "switch" => switch(Path::new(directory)),
+        _ => echo(Path::new(directory), role.parse().unwrap()),
     }
 }
 
-fn switch(folder: &Path) {
+fn switch(directory: &Path) {
     let ports = u32::try_from(PORTS).unwrap();
     let mut switch = Switch::new(pool(Switch::buffers(ports, 1_024, 1_024)));
     for number in 0..PORTS {
-        let device = format!("net_vhost{number},iface={}/{number},queues=1", folder.display());
+        let device = format!("net_vhost{number},iface={}/{number},queues=1", directory.display());
         let device = Device::Added(device);
         switch
             .add(PortConfig { promiscuous: true, tx_queues: 1, ..PortConfig::new(device) })
@@ -101,8 +101,8 @@ fn switch(folder: &Path) {
 }
 
 /// A host that answers whatever comes.
-fn echo(folder: &Path, number: u8) {
-    let mut queue = node(folder, number);
+fn echo(directory: &Path, number: u8) {
+    let mut queue = node(directory, number);
     loop {
         let mut answers = Vec::new();
         queue.receive(&mut |arrival| answers.push((arrival.from, arrival.bytes.to_vec())));
@@ -114,8 +114,9 @@ fn echo(folder: &Path, number: u8) {
     }
 }
 
-fn node(folder: &Path, number: u8) -> Dpdk {
-    let line = format!("net_virtio_user{number},path={}/{},queues=1", folder.display(), number - 1);
+fn node(directory: &Path, number: u8) -> Dpdk {
+    let line =
+        format!("net_virtio_user{number},path={}/{},queues=1", directory.display(), number - 1);
     let config = DpdkConfig {
         groups: vec![group()],
         clock: Clock::start(),
@@ -143,20 +144,20 @@ fn ask(queue: &mut Dpdk, to: std::net::SocketAddr, what: &[u8]) -> Duration {
 
 #[test]
 fn p2_nodes_and_switch_survive_each_others_death() {
-    let folder = Folder::new("vhost");
-    let switch = Process::start("switch", &folder.0);
-    let mut queue = node(&folder.0, 1);
-    let other = Process::start("2", &folder.0);
+    let directory = Directory::new("vhost");
+    let switch = Process::start("switch", &directory.0);
+    let mut queue = node(&directory.0, 1);
+    let other = Process::start("2", &directory.0);
     println!("{}", queue.description());
     println!("first answer after {:?}", ask(&mut queue, address(2), b"one"));
     ask(&mut queue, group(), b"group");
     // A node dies; the switch carries on, and the node's next life is heard.
     other.kill();
-    let _other = Process::start("2", &folder.0);
+    let _other = Process::start("2", &directory.0);
     println!("a node's next life answers after {:?}", ask(&mut queue, address(2), b"two"));
     // The switch dies; its next life finds its socket, and both nodes find it.
     switch.kill();
-    let _switch = Process::start("switch", &folder.0);
+    let _switch = Process::start("switch", &directory.0);
     println!("the switch's next life carries after {:?}", ask(&mut queue, address(2), b"three"));
     // The keeper's thread counts a return after it has opened the port.
     let begin = Instant::now();

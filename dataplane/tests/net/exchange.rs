@@ -22,7 +22,7 @@ struct Host {
 struct Segment {
     now: Duration,
     hosts: Vec<Host>,
-    under_way: VecDeque<(Duration, Vec<u8>)>,
+    in_flight: VecDeque<(Duration, Vec<u8>)>,
     random: u64,
     loss_percent: u64,
     frames: u64,
@@ -36,8 +36,8 @@ impl Segment {
             Host { stack, addressing, came: Vec::new() }
         };
         let hosts = (1..=hosts).map(host).collect();
-        let (now, under_way) = (Duration::ZERO, VecDeque::new());
-        Self { now, hosts, under_way, random: seed, loss_percent, frames: 0 }
+        let (now, in_flight) = (Duration::ZERO, VecDeque::new());
+        Self { now, hosts, in_flight, random: seed, loss_percent, frames: 0 }
     }
 
     fn draw(&mut self) -> u64 {
@@ -73,7 +73,7 @@ impl Segment {
             for _ in 0..copies {
                 if self.draw() % 100 >= self.loss_percent {
                     let delay = Duration::from_micros(5 + self.draw() % 200);
-                    self.under_way.push_back((self.now + delay, frame.clone()));
+                    self.in_flight.push_back((self.now + delay, frame.clone()));
                 }
             }
         }
@@ -84,7 +84,7 @@ impl Segment {
         let end = self.now + time;
         while self.now < end {
             let mut still = VecDeque::new();
-            for (at, frame) in std::mem::take(&mut self.under_way) {
+            for (at, frame) in std::mem::take(&mut self.in_flight) {
                 if at > self.now {
                     still.push_back((at, frame));
                     continue;
@@ -96,7 +96,7 @@ impl Segment {
                     }
                 }
             }
-            self.under_way = still;
+            self.in_flight = still;
             let mut frames = Vec::new();
             for host in &mut self.hosts {
                 host.stack.poll(self.now, &mut |frame| frames.push(frame.to_vec()));

@@ -72,11 +72,11 @@ unsafe impl Send for Ring {}
 unsafe impl Sync for Ring {}
 
 impl Ring {
-    /// A ring for `room` packets, rounded up to a power of two minus one.
-    pub(super) fn new(eal: &Eal, room: u32) -> io::Result<Self> {
+    /// A ring for `capacity` packets, rounded up to a power of two minus one.
+    pub(super) fn new(eal: &Eal, capacity: u32) -> io::Result<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = CString::new(format!("ring{}", NEXT.fetch_add(1, Ordering::Relaxed)))?;
-        let count = room.saturating_add(1).next_power_of_two();
+        let count = capacity.saturating_add(1).next_power_of_two();
         // SAFETY: the EAL is started (`eal`), and DPDK copies the name.
         let raw = unsafe { sys::rte_ring_create(name.as_ptr(), count, ANY_SOCKET, 0) };
         let raw = NonNull::new(raw).ok_or_else(|| error_of(-1))?;
@@ -109,8 +109,8 @@ impl Ring {
     }
 
     fn take_some(&self, burst: &mut Burst, at_most: u16) -> usize {
-        let take = |first: *mut *mut sys::rte_mbuf, room: u16| {
-            let count = room.min(at_most);
+        let take = |first: *mut *mut sys::rte_mbuf, capacity: u16| {
+            let count = capacity.min(at_most);
             // SAFETY: `first` has space for `count` pointers, and the ring is alive.
             let taken = unsafe {
                 sys::shim_ring_take(self.raw.as_ptr(), first.cast::<*mut c_void>(), count.into())

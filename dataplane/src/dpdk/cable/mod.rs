@@ -151,13 +151,13 @@ fn deliver(pool: &Pool, end: &End, frame: &Mbuf) {
 
 impl Plug {
     /// Creates two directly connected ports. Frames that one port transmits, on any queue, reach the other without a
-    /// copy. Each direction holds `room` frames.
+    /// copy. Each direction holds `capacity` frames.
     ///
     /// # Errors
     ///
     /// See [`Wire::plug_in`].
-    pub fn pair(pool: &Pool, room: u32, tx_queues: u16) -> io::Result<[Self; 2]> {
-        let ring = || Ring::new(pool.eal(), room).map(Arc::new);
+    pub fn pair(pool: &Pool, capacity: u32, tx_queues: u16) -> io::Result<[Self; 2]> {
+        let ring = || Ring::new(pool.eal(), capacity).map(Arc::new);
         let (one, other) = (ring()?, ring()?);
         let plug = |inbox: &Arc<Ring>, outbox: &Arc<Ring>| {
             let outboxes = vec![Arc::clone(outbox); tx_queues.into()];

@@ -159,13 +159,13 @@ fn cores_of_mask(mask: &str) -> Vec<Core> {
 fn cores_of_map(map: &str) -> Vec<Core> {
     let mut cores = Vec::new();
     let mut depth = 0_u32;
-    let is_end = |letter: char| {
-        match letter {
+    let is_end = |character: char| {
+        match character {
             '(' => depth += 1,
             ')' => depth = depth.saturating_sub(1),
             _ => {}
         }
-        letter == ',' && depth == 0
+        character == ',' && depth == 0
     };
     for part in map.split(is_end) {
         let set = |text: &str| list_of(text.trim().trim_matches(['(', ')']));

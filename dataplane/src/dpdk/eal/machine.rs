@@ -59,8 +59,8 @@ fn cpus_of(list: &str) -> Vec<u32> {
 }
 
 /// Megabytes in the pages that the file `count` counts, in each directory named like `hugepages-2048kB`.
-fn huge(folder: &Path, count: &str) -> u64 {
-    let Ok(sizes) = fs::read_dir(folder) else { return 0 };
+fn huge(directory: &Path, count: &str) -> u64 {
+    let Ok(sizes) = fs::read_dir(directory) else { return 0 };
     let megabytes = sizes.filter_map(|size| {
         let size = size.ok()?;
         let name = size.file_name().into_string().ok()?;

@@ -149,7 +149,7 @@ impl Eal {
 
     /// Registers the calling thread for the rest of its lifetime, unless it is registered already.
     #[inline]
-    pub(super) fn knows_this_thread(&self) {
+    pub(super) fn ensure_registered(&self) {
         // A thread that is exiting still works, without its caches.
         let _ending = GUARD.try_with(|guard| {
             guard.get_or_init(|| self.register_thread());

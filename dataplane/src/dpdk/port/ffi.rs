@@ -209,7 +209,7 @@ pub(super) fn set_mac(port: PortId, mut mac: [u8; 6]) -> io::Result<()> {
 }
 
 /// Sets the multicast filter to these addresses.
-pub(super) fn hear_groups(port: PortId, groups: &[[u8; 6]]) -> io::Result<()> {
+pub(super) fn set_multicast_filter(port: PortId, groups: &[[u8; 6]]) -> io::Result<()> {
     let count = u32::try_from(groups.len()).unwrap_or(u32::MAX);
     // SAFETY: `groups` holds `count` consecutive addresses of six bytes.
     done(unsafe { sys::shim_port_groups(port, groups.as_ptr().cast(), count) })
@@ -228,13 +228,13 @@ pub(super) fn mapped_bytes() -> u64 {
 }
 
 /// Enables all-multicast mode.
-pub(super) fn hear_all_groups(port: PortId) -> io::Result<()> {
+pub(super) fn enable_all_multicast(port: PortId) -> io::Result<()> {
     // SAFETY: the argument is an integer.
     done(unsafe { sys::rte_eth_allmulticast_enable(port) })
 }
 
 /// Enables promiscuous mode.
-pub(super) fn hear_all(port: PortId) -> io::Result<()> {
+pub(super) fn enable_promiscuous(port: PortId) -> io::Result<()> {
     // SAFETY: the argument is an integer.
     done(unsafe { sys::rte_eth_promiscuous_enable(port) })
 }

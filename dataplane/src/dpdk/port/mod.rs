@@ -14,9 +14,9 @@ mod drivers;
 #[allow(unsafe_code, reason = "calls DPDK; see its header")]
 mod ffi;
 mod gate;
-mod keeper;
 mod monitor;
 mod start;
+mod supervisor;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -35,7 +35,7 @@ pub use types::{
 };
 
 use self::drivers::Setup;
-use self::keeper::{Keeper, Shared};
+use self::supervisor::{Shared, Supervisor};
 use super::eal::Eal;
 use super::packet::Pool;
 
@@ -68,7 +68,7 @@ impl Drop for Claim {
 #[derive(Debug)]
 pub struct Port {
     shared: Arc<Shared>,
-    keeper: Option<Keeper>,
+    supervisor: Option<Supervisor>,
     abilities: Abilities,
     rx_descriptors: u16,
     tx_queues: u16,
@@ -138,7 +138,7 @@ impl Port {
             refuse(operation, remedy)(cause)
         });
         if opened.is_err() {
-            start::take_away(&config, &name);
+            start::remove_added(&config, &name);
         }
         let up = opened?;
         let tx_queues = up.tx_queues;
@@ -147,10 +147,10 @@ impl Port {
         let rx_descriptors = up.rx_descriptors;
         let shared = Arc::new(Shared::new(config, options, name, pools, up));
         let (receive, transmit) = ffi::queues(&shared.gate, &shared.received, &shared.transmitted);
-        let keeper = is_watched.then(|| Keeper::start(&shared));
+        let supervisor = is_watched.then(|| Supervisor::start(&shared));
         let port = Self {
             shared,
-            keeper,
+            supervisor,
             abilities,
             rx_descriptors,
             tx_queues,
@@ -300,7 +300,7 @@ impl PortWatch {
 impl Drop for Port {
     fn drop(&mut self) {
         // Stop the supervisor first, so that it does not add the device again during its removal.
-        drop(self.keeper.take());
+        drop(self.supervisor.take());
         self.shared.close();
     }
 }
@@ -320,6 +320,6 @@ fn retry<T>(deadline: Instant, mut what: impl FnMut() -> io::Result<T>) -> io::R
         if result.is_ok() || Instant::now() >= deadline {
             return result;
         }
-        std::thread::sleep(keeper::RETRY);
+        std::thread::sleep(supervisor::RETRY);
     }
 }

@@ -211,11 +211,11 @@ mod tests {
         };
         assert_eq!(bench.run(4, broken).0, [Stall::NothingSent(1)]);
         assert_eq!(bench.run(9, serve).0, [Stall::NothingSent(1)], "no packet, no news");
-        let mended = |sample: &mut Sample, tick| {
+        let fixed = |sample: &mut Sample, tick| {
             broken(sample, tick);
             sample.device.sent += 1;
         };
-        assert_eq!(bench.run(3, mended).0, []);
+        assert_eq!(bench.run(3, fixed).0, []);
     }
 
     #[test]

@@ -115,13 +115,13 @@ pub(super) fn bring_up(
 /// Enables multicast reception with the narrowest filter that the device supports.
 fn hear(port: PortId, config: &PortConfig, filters_groups: bool) -> Hearing {
     if config.promiscuous {
-        return if ffi::hear_all(port).is_ok() { Hearing::All } else { Hearing::Unasked };
+        return if ffi::enable_promiscuous(port).is_ok() { Hearing::All } else { Hearing::Unasked };
     }
-    if filters_groups && ffi::hear_groups(port, &config.groups).is_ok() {
+    if filters_groups && ffi::set_multicast_filter(port, &config.groups).is_ok() {
         Hearing::Groups
-    } else if ffi::hear_all_groups(port).is_ok() {
+    } else if ffi::enable_all_multicast(port).is_ok() {
         Hearing::AllGroups
-    } else if ffi::hear_all(port).is_ok() {
+    } else if ffi::enable_promiscuous(port).is_ok() {
         Hearing::All
     } else {
         Hearing::Unasked
@@ -141,7 +141,7 @@ pub(super) fn clear_path(line: &str) {
 }
 
 /// Removes a device that was added. One that is gone already is no error.
-pub(super) fn take_away(config: &PortConfig, name: &str) {
+pub(super) fn remove_added(config: &PortConfig, name: &str) {
     if matches!(config.device, Device::Added(_)) {
         let _gone_already = ffi::detach("vdev", name);
     }

@@ -113,7 +113,7 @@ fn a_port_is_closed_and_asked_by_one_at_a_time() {
     let mut burst = Burst::default();
     assert!(rx.receive(&mut burst).unwrap() > 0 && port.link().is_up);
     let (shared, watch) = (Arc::clone(&port.shared), port.watch());
-    *shared.told_link() = Link { is_up: true, megabits: 77 };
+    *shared.cached_link() = Link { is_up: true, megabits: 77 };
     let asking = shared.control();
     assert_eq!(port.link().megabits, 77, "what was told last");
     let closing = std::thread::spawn(move || drop(port));
@@ -143,10 +143,10 @@ fn p2_a_device_that_comes_back_with_less_stays_away() {
         let had = shared.first.clone();
         more(&mut shared.first);
         shared.lose();
-        assert!(!shared.bring_back());
+        assert!(!shared.recover());
         assert_eq!(rx.receive(&mut burst), None);
         shared.first = had;
-        assert!(shared.bring_back());
+        assert!(shared.recover());
         assert!(rx.receive(&mut burst).unwrap() > 0);
         burst.clear();
         let PortHistory { losses, returns, refusals, .. } = port.history();
@@ -176,9 +176,9 @@ fn p2_each_ability_that_queues_rely_on_is_asked_for() {
     first.abilities.transmit_udp_checksum = true;
     first.abilities.multi_segments = true;
     assert_eq!(first.lacks(&first), None);
-    for (what, take_away) in less {
+    for (what, remove_added) in less {
         let mut back = first.clone();
-        take_away(&mut back);
+        remove_added(&mut back);
         assert_eq!(back.lacks(&first), Some(what));
     }
     // More than there was is no harm, nor is another way to hear.

@@ -33,7 +33,7 @@ use crate::backend::{Arrival, BackendCounters, Instant, Queue};
 use crate::capture::Tap;
 use crate::clock::Clock;
 use crate::net::{AddressingCounters, MacAddress, StackCounters};
-use crate::pieces::Cutter;
+use crate::pieces::Fragmenter;
 use crate::udp::Waker;
 
 /// The longest sleep between two polls of a waiting thread. A packet can be delayed by this much, plus the kernel's
@@ -57,7 +57,7 @@ pub struct Dpdk {
     eal: Eal,
     clock: Clock,
     sender: Sender,
-    cutter: Cutter,
+    fragmenter: Fragmenter,
     waker: Waker,
     /// `None` in a transmit-only queue.
     network: Option<Box<Network>>,
@@ -129,7 +129,7 @@ impl Dpdk {
             eal: self.eal.clone(),
             clock: self.clock,
             sender: self.sender.sibling(outlet, addressing),
-            cutter: self.cutter.sibling(),
+            fragmenter: self.fragmenter.sibling(),
             waker,
             network: None,
         })
@@ -152,9 +152,13 @@ impl Dpdk {
         head: &[u8],
         tail: &[u8],
     ) -> usize {
-        let Self { sender, cutter, .. } = self;
+        let Self { sender, fragmenter, .. } = self;
         let mut take = |head: &[u8], tail: &[u8]| sender.take_as(from, to, head, tail);
-        if cutter.cuts(head, tail) { cutter.cut(head, tail, take) } else { take(head, tail) }
+        if fragmenter.must_fragment(head, tail) {
+            fragmenter.fragment(head, tail, take)
+        } else {
+            take(head, tail)
+        }
     }
 
     /// Returns a handle that interrupts [`Queue::wait`] from another thread.
@@ -255,7 +259,7 @@ impl Queue for Dpdk {
 
     fn receive(&mut self, take: &mut dyn FnMut(Arrival<'_>)) -> usize {
         let Some(network) = &mut self.network else { return 0 };
-        self.eal.knows_this_thread();
+        self.eal.ensure_registered();
         let now = self.clock.now();
         network.receiver.poll(now);
         let handed_up = network.receiver.hand_up(now, &mut self.sender, take);
@@ -272,7 +276,7 @@ impl Queue for Dpdk {
     }
 
     fn flush(&mut self) {
-        self.eal.knows_this_thread();
+        self.eal.ensure_registered();
         self.sender.flush();
         if self.sender.held() > 0 {
             self.sender.release(self.clock.now());
@@ -284,7 +288,7 @@ impl Queue for Dpdk {
         if !self.waker.sleeps() {
             return;
         }
-        self.eal.knows_this_thread();
+        self.eal.ensure_registered();
         let raised = self.sleep(for_at_most);
         self.waker.is_awake(raised);
     }
@@ -309,30 +313,30 @@ impl Queue for Dpdk {
 
     /// Reports the counters of the network stack, the device, the port and the pools. A transmit-only queue reports
     /// only the counters for its outgoing packets.
-    fn details(&self, tell: &mut dyn FnMut(&'static str, u64)) {
+    fn details(&self, report: &mut dyn FnMut(&'static str, u64)) {
         for (name, total) in self.addressing_counters().iter() {
-            tell(name, total);
+            report(name, total);
         }
         let Some(network) = self.network.as_deref() else { return };
         for (name, total) in self.stack_counters().iter() {
-            tell(name, total);
+            report(name, total);
         }
         let PortStats { missed, no_buffer, errors_in, errors_out, .. } =
             network.receiver.port.recent_stats();
         let PortHistory { link_changes, losses, returns, refusals } = self.port_history();
-        tell("device_missed", missed);
-        tell("device_no_buffer", no_buffer);
-        tell("device_errors_in", errors_in);
-        tell("device_errors_out", errors_out);
-        tell("device_losses", losses);
-        tell("device_returns", returns);
-        tell("device_refusals", refusals);
-        tell("link_changes", link_changes);
+        report("device_missed", missed);
+        report("device_no_buffer", no_buffer);
+        report("device_errors_in", errors_in);
+        report("device_errors_out", errors_out);
+        report("device_losses", losses);
+        report("device_returns", returns);
+        report("device_refusals", refusals);
+        report("link_changes", link_changes);
         let Pools { receive, transmit } = &network.pools;
         for (pool, [in_use, free]) in [(receive, RECEIVE_BUFFERS), (transmit, TRANSMIT_BUFFERS)] {
             let available = pool.available();
-            tell(in_use, pool.count().saturating_sub(available).into());
-            tell(free, available.into());
+            report(in_use, pool.count().saturating_sub(available).into());
+            report(free, available.into());
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::dpdk::packet::{BURST, CACHE, FRAME_OVERHEAD, Pool, PoolError, room_fo
 use crate::dpdk::port::{self, Device, Port, PortConfig, PortError, PortOptions};
 use crate::net::{MacAddress, Offload, Stack, StackConfig, macs_of_groups};
 use crate::not_before::{NotBefore, Short};
-use crate::pieces::Cutter;
+use crate::pieces::Fragmenter;
 use crate::udp::Waker;
 
 /// The threads that cache buffers: the network thread, the application thread, and the one that opens and closes the
@@ -101,7 +101,7 @@ pub(super) fn open(
         Some(pools) => pools,
         None => pools_for(eal, &config.port, port::socket(&config.port.device))?,
     };
-    let born = config.clock.now();
+    let opened_at = config.clock.now();
     let both = vec![pools.receive.clone(), pools.transmit.clone()];
     let (port, rx, mut tx) = Port::open_with(config.port.clone(), options, both)?;
     let stack = Stack::new(
@@ -115,16 +115,16 @@ pub(super) fn open(
             hold_for: config.hold_for,
             ..StackConfig::new(mac_of(&config, &port, *own.ip()), own, config.prefix)
         },
-        born,
+        opened_at,
     )?;
     let offload = port.setup().tx_checksums;
     let waiting = config.receive_queue.max(port.waiting_max());
     // Virtual devices queue frames from the EAL's start on. The clock was started before that.
-    let moments = NotBefore::new(core::time::Duration::ZERO, waiting, Short::Unknown);
+    let arrival_bound = NotBefore::new(core::time::Duration::ZERO, waiting, Short::Unknown);
     // This thread uses the first queue. Other threads get theirs from the end of the list.
     let first = tx.remove(0);
     let addressing = stack.addressing(offload_of(offload));
-    let cutter = Cutter::new(config.datagram_max.min(addressing.payload_max()));
+    let fragmenter = Fragmenter::new(config.datagram_max.min(addressing.payload_max()));
     let sender = Sender::new(SenderParts {
         outlet: Outlet::Device(first),
         pool: pools.transmit.clone(),
@@ -135,7 +135,8 @@ pub(super) fn open(
     });
     let description = describe(&port, &stack, offload);
     let frame_max = usize::from(mtu) + usize::from(FRAME_OVERHEAD);
-    let receiver = Receiver::new((port, rx), pools.receive.clone(), stack, moments, frame_max);
+    let receiver =
+        Receiver::new((port, rx), pools.receive.clone(), stack, arrival_bound, frame_max);
     let plug = match config.port.device {
         Device::Plugged(plug) => Some(plug),
         Device::Named(_) | Device::Added(_) => None,
@@ -146,7 +147,7 @@ pub(super) fn open(
         eal: eal.clone(),
         clock: config.clock,
         sender,
-        cutter,
+        fragmenter,
         waker: Waker::new()?,
         network: Some(Box::new(network)),
     })

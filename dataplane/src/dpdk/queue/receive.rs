@@ -9,7 +9,7 @@ use crate::dpdk::packet::{Burst, DeviceChecksums, Mbuf, Pool, REFILL_MAX, Verdic
 use crate::dpdk::port::{Port, PortWatch, RxQueue};
 use crate::net::{Checksum, Datagram, DeviceSays, Stack};
 use crate::not_before::{NotBefore, Read};
-use crate::pieces::{Joiner, Peers};
+use crate::pieces::{Peers, Reassembler};
 
 /// The state of the receiving thread.
 #[derive(Debug)]
@@ -18,14 +18,14 @@ pub(super) struct Receiver {
     /// The pool that the driver allocates from.
     pool: Pool,
     pub(super) stack: Stack,
-    joiner: Joiner,
-    moments: NotBefore,
+    reassembler: Reassembler,
+    arrival_bound: NotBefore,
     /// Frames that were read and not yet delivered.
     staged: Burst,
     /// A lower bound on the arrival time of the staged frames.
-    staged_moment: Instant,
+    staged_not_before: Instant,
     /// The buffer for linearizing multi-segment frames.
-    room: Box<[u8]>,
+    space: Box<[u8]>,
     /// Frames from threads that have no transmit queue on the device.
     handed: Vec<Handed>,
     watch: PortWatch,
@@ -50,7 +50,7 @@ impl Receiver {
         (port, queue): (Port, RxQueue),
         pool: Pool,
         stack: Stack,
-        moments: NotBefore,
+        arrival_bound: NotBefore,
         frame_max: usize,
     ) -> Self {
         let watch = port.watch();
@@ -58,11 +58,11 @@ impl Receiver {
             queue,
             pool,
             stack,
-            joiner: Joiner::new(Peers::new()),
-            moments,
+            reassembler: Reassembler::new(Peers::new()),
+            arrival_bound,
             staged: Burst::default(),
-            staged_moment: Instant::ZERO,
-            room: vec![0; frame_max].into_boxed_slice(),
+            staged_not_before: Instant::ZERO,
+            space: vec![0; frame_max].into_boxed_slice(),
             handed: Vec::new(),
             link_changes: 0,
             watch,
@@ -98,7 +98,7 @@ impl Receiver {
                 Read::Packets(count)
             }
         };
-        self.staged_moment = self.moments.of_burst(now, read);
+        self.staged_not_before = self.arrival_bound.of_burst(now, read);
         !self.staged.is_empty()
     }
 
@@ -112,17 +112,17 @@ impl Receiver {
     ) -> usize {
         let mut handed_up = 0;
         while let Some(frame) = self.staged.pop() {
-            let Some(bytes) = frame.contiguous(&mut self.room) else {
+            let Some(bytes) = frame.contiguous(&mut self.space) else {
                 self.too_long += 1;
                 continue;
             };
             if let Some(tap) = sender.tap() {
                 tap.frame(now, Direction::In, &[bytes]);
             }
-            if let Some(datagram) = self.stack.take(now, bytes, said_of(&frame)) {
+            if let Some(datagram) = self.stack.take(now, bytes, metadata_of(&frame)) {
                 let Datagram { from, to, bytes } = datagram;
-                let arrival = Arrival { from, to, not_before: self.staged_moment, bytes };
-                let came = self.joiner.hand_up(now, arrival, take);
+                let arrival = Arrival { from, to, not_before: self.staged_not_before, bytes };
+                let came = self.reassembler.hand_up(now, arrival, take);
                 handed_up += came.whole;
                 if let Some(answer) = came.answer {
                     sender.take_as(None, &[from], &answer, &[]);
@@ -183,12 +183,12 @@ impl Handed {
 }
 
 /// Converts a frame's offload flags to the stack's types.
-fn said_of(frame: &Mbuf) -> DeviceSays {
+fn metadata_of(frame: &Mbuf) -> DeviceSays {
     let DeviceChecksums { ipv4, udp } = frame.checksums();
-    DeviceSays { ipv4: in_words(ipv4), udp: in_words(udp), vlan: frame.stripped_vlan() }
+    DeviceSays { ipv4: to_checksum(ipv4), udp: to_checksum(udp), vlan: frame.stripped_vlan() }
 }
 
-fn in_words(verdict: Verdict) -> Checksum {
+fn to_checksum(verdict: Verdict) -> Checksum {
     match verdict {
         Verdict::Good | Verdict::Trusted => Checksum::Good,
         Verdict::Bad => Checksum::Bad,

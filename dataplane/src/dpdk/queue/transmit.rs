@@ -55,7 +55,7 @@ pub(super) struct SenderParts {
 /// One thread's transmit state.
 #[derive(Debug)]
 pub(super) struct Sender {
-    way: Way,
+    output: Output,
     addressing: Addressing,
     offload: (bool, bool),
     shares: bool,
@@ -68,7 +68,7 @@ pub(super) struct Sender {
 
 /// The resources for sending a complete frame.
 #[derive(Debug)]
-struct Way {
+struct Output {
     outlet: Outlet,
     pool: Pool,
     /// For frames that do not wait for the flush.
@@ -79,9 +79,9 @@ struct Way {
 impl Sender {
     pub(super) fn new(parts: SenderParts) -> Self {
         let SenderParts { outlet, pool, addressing, offload, shares, clock } = parts;
-        let way = Way { outlet, pool, at_once: Burst::default(), tap: None };
+        let output = Output { outlet, pool, at_once: Burst::default(), tap: None };
         let burst = Burst::default();
-        Self { way, addressing, offload, shares, burst, clock, sent: 0, dropped: 0 }
+        Self { output, addressing, offload, shares, burst, clock, sent: 0, dropped: 0 }
     }
 
     /// Queues one packet for each address in `to`, and returns how many were accepted. `from` overrides the source
@@ -124,7 +124,7 @@ impl Sender {
             self.dropped += 1;
             return false;
         };
-        if let Some(tap) = &mut self.way.tap {
+        if let Some(tap) = &mut self.output.tap {
             let behind = shared.map_or(&[][..], Payload::bytes);
             tap.frame(self.clock.now(), Direction::Out, &[packet.first(), behind]);
         }
@@ -145,7 +145,7 @@ impl Sender {
         head: &[u8],
         tail: &[u8],
     ) -> Option<Mbuf> {
-        let mut packet = self.way.pool.take()?;
+        let mut packet = self.output.pool.take()?;
         if !packet.append(headers) {
             return None;
         }
@@ -162,14 +162,14 @@ impl Sender {
     }
 
     fn shared(&self, head: &[u8], tail: &[u8]) -> Option<Payload> {
-        let mut packet = self.way.pool.take()?;
+        let mut packet = self.output.pool.take()?;
         (packet.append(head) && packet.append(tail)).then(|| packet.share())
     }
 
     /// Passes all queued frames to the device, and drops those that it does not accept.
     pub(super) fn flush(&mut self) {
         if !self.burst.is_empty() {
-            self.sent += transmit(&mut self.way.outlet, &mut self.burst);
+            self.sent += transmit(&mut self.output.outlet, &mut self.burst);
             self.dropped += self.burst.clear() as u64;
         }
     }
@@ -179,9 +179,9 @@ impl Sender {
         if self.addressing.held() == 0 {
             return;
         }
-        let Self { way, addressing, sent, dropped, .. } = self;
+        let Self { output, addressing, sent, dropped, .. } = self;
         addressing.release(now, &mut |frame| {
-            let is_sent = way.send(now, frame);
+            let is_sent = output.send(now, frame);
             *sent += u64::from(is_sent);
             *dropped += u64::from(!is_sent);
         });
@@ -194,12 +194,12 @@ impl Sender {
 
     /// Sends a complete frame at once, without counting it. Returns false if it was dropped.
     pub(super) fn send_frame(&mut self, now: Instant, frame: &[u8]) -> bool {
-        self.way.send(now, frame)
+        self.output.send(now, frame)
     }
 
     /// Sends as many frames from another thread as the device accepts now. The others stay in the burst.
     pub(super) fn send_handed(&mut self, burst: &mut Burst) -> usize {
-        match &mut self.way.outlet {
+        match &mut self.output.outlet {
             Outlet::Device(queue) => queue.transmit(burst),
             Outlet::Handed(ring) => hand(ring, burst),
         }
@@ -207,7 +207,7 @@ impl Sender {
 
     /// The capture tap, if any.
     pub(super) fn tap(&mut self) -> &mut Option<Tap> {
-        &mut self.way.tap
+        &mut self.output.tap
     }
 
     /// The numbers of sent and dropped packets.
@@ -230,7 +230,7 @@ impl Sender {
     pub(super) fn sibling(&self, outlet: Outlet, addressing: Addressing) -> Self {
         Self::new(SenderParts {
             outlet,
-            pool: self.way.pool.clone(),
+            pool: self.output.pool.clone(),
             addressing,
             offload: self.offload,
             shares: self.shares,
@@ -239,7 +239,7 @@ impl Sender {
     }
 }
 
-impl Way {
+impl Output {
     fn send(&mut self, now: Instant, frame: &[u8]) -> bool {
         let Some(mut packet) = self.pool.take() else { return false };
         if !packet.append(frame) || self.at_once.push(packet).is_err() {

@@ -36,7 +36,7 @@ pub(in crate::xdp) struct Ring<T> {
     own: u32,
     other: u32,
     /// The last published index.
-    told: u32,
+    published: u32,
 }
 
 // SAFETY: the ring's memory is shared only with the kernel.
@@ -67,7 +67,7 @@ impl<T: Copy> Ring<T> {
             mask: size - 1,
             own: 0,
             other: 0,
-            told: 0,
+            published: 0,
             _mapping: mapping,
         })
     }
@@ -83,8 +83,8 @@ impl<T: Copy> Ring<T> {
     /// Producer: makes the pushed entries visible to the kernel, and returns their number.
     #[inline]
     pub(in crate::xdp) fn publish(&mut self) -> u32 {
-        let count = self.own.wrapping_sub(self.told);
-        self.told = self.own;
+        let count = self.own.wrapping_sub(self.published);
+        self.published = self.own;
         if count > 0 {
             // SAFETY: the index is mapped, is aligned by the kernel, and is accessed only atomically.
             unsafe { self.producer.as_ref() }.store(self.own, Ordering::Release);
@@ -95,12 +95,12 @@ impl<T: Copy> Ring<T> {
     /// Producer: the number of entries that the kernel has not consumed.
     pub(in crate::xdp) fn left(&self) -> u32 {
         // SAFETY: as in `publish`.
-        self.told.wrapping_sub(unsafe { self.consumer.as_ref() }.load(Ordering::Acquire))
+        self.published.wrapping_sub(unsafe { self.consumer.as_ref() }.load(Ordering::Acquire))
     }
 
     /// Producer: the position after the last published entry.
     pub(in crate::xdp) fn mark(&self) -> u32 {
-        self.told
+        self.published
     }
 
     /// Producer: whether the kernel has consumed all entries before a recent position.
@@ -113,7 +113,7 @@ impl<T: Copy> Ring<T> {
     /// Producer: visits the entries that the kernel has not consumed.
     pub(in crate::xdp) fn each_left(&self, mut look: impl FnMut(T)) {
         for back in 1..=self.left().min(self.mask + 1) {
-            let place = self.told.wrapping_sub(back) & self.mask;
+            let place = self.published.wrapping_sub(back) & self.mask;
             // SAFETY: the masked index is within the ring. We wrote the entry, and the kernel only reads it.
             look(unsafe { self.entries.add(place as usize).read() });
         }
@@ -152,7 +152,7 @@ impl<T: Copy> Ring<T> {
 
     /// Whether the kernel needs a system call to process the ring (`XDP_RING_NEED_WAKEUP`).
     #[inline]
-    pub(in crate::xdp) fn wants_call(&self) -> bool {
+    pub(in crate::xdp) fn needs_wakeup(&self) -> bool {
         // SAFETY: as in `publish`.
         unsafe { self.flags.as_ref() }.load(Ordering::Relaxed) & libc::XDP_RING_NEED_WAKEUP != 0
     }

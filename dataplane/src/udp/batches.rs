@@ -20,11 +20,11 @@ pub(super) struct Place {
 
 /// The maximum length of packets that are batched.
 #[derive(Clone, Debug)]
-pub(super) struct Runs {
+pub(super) struct Batches {
     longest: usize,
 }
 
-impl Runs {
+impl Batches {
     /// `possible` states whether the interface supports batches.
     pub(super) fn new(possible: bool) -> Self {
         Self { longest: if possible { PACKET_MAX } else { 0 } }
@@ -95,41 +95,44 @@ mod tests {
     use super::*;
 
     /// The batches for these packets, each given as the last octet of its address and its length.
-    fn runs(longest: usize, packets: &[(u8, usize)]) -> Vec<Vec<u8>> {
+    fn batches(longest: usize, packets: &[(u8, usize)]) -> Vec<Vec<u8>> {
         let packet = |&(host, len): &(u8, usize)| {
             let first = if host >= 200 { 239 } else { 10 };
             Packet::new(format!("{first}.0.0.{host}:7").parse().unwrap(), len)
         };
         let packets: Vec<Packet> = packets.iter().map(packet).collect();
         let mut places = [Place::default(); BURST];
-        let mut runs: Vec<Vec<u8>> = Vec::new();
-        let allowed = Runs { longest };
+        let mut batches: Vec<Vec<u8>> = Vec::new();
+        let allowed = Batches { longest };
         for &mut Place { packet, joins } in allowed.arrange(&packets, &mut places) {
             if joins {
-                runs.last_mut().unwrap().push(packet);
+                batches.last_mut().unwrap().push(packet);
             } else {
-                runs.push(vec![packet]);
+                batches.push(vec![packet]);
             }
         }
-        runs
+        batches
     }
 
     #[test]
     fn packets_of_one_length_to_one_address_go_together() {
-        assert_eq!(runs(2_000, &[]), [[0_u8; 0]; 0]);
-        assert_eq!(runs(2_000, &[(1, 8)]), [[0]]);
-        assert_eq!(runs(2_000, &[(1, 8), (1, 8), (1, 8)]), [[0, 1, 2]]);
-        assert_eq!(runs(2_000, &[(1, 8), (2, 8), (1, 8), (2, 8)]), [[0, 2], [1, 3]]);
-        assert_eq!(runs(2_000, &[(1, 8), (1, 7), (1, 7), (1, 9)]), [vec![0, 1], vec![2], vec![3]]);
-        assert_eq!(runs(2_000, &[(1, 8), (1, 0), (1, 0)]), [[0], [1], [2]]);
-        assert_eq!(runs(7, &[(1, 8), (1, 8), (1, 7), (1, 7)]), [vec![0], vec![1], vec![2, 3]]);
-        assert_eq!(runs(2_000, &[(1, 8); BURST]), [(0..32).collect::<Vec<u8>>()]);
+        assert_eq!(batches(2_000, &[]), [[0_u8; 0]; 0]);
+        assert_eq!(batches(2_000, &[(1, 8)]), [[0]]);
+        assert_eq!(batches(2_000, &[(1, 8), (1, 8), (1, 8)]), [[0, 1, 2]]);
+        assert_eq!(batches(2_000, &[(1, 8), (2, 8), (1, 8), (2, 8)]), [[0, 2], [1, 3]]);
+        assert_eq!(
+            batches(2_000, &[(1, 8), (1, 7), (1, 7), (1, 9)]),
+            [vec![0, 1], vec![2], vec![3]]
+        );
+        assert_eq!(batches(2_000, &[(1, 8), (1, 0), (1, 0)]), [[0], [1], [2]]);
+        assert_eq!(batches(7, &[(1, 8), (1, 8), (1, 7), (1, 7)]), [vec![0], vec![1], vec![2, 3]]);
+        assert_eq!(batches(2_000, &[(1, 8); BURST]), [(0..32).collect::<Vec<u8>>()]);
     }
 
     #[test]
     fn r2_none_overtakes_one_to_a_group() {
-        assert_eq!(runs(2_000, &[(1, 8), (200, 8), (1, 8)]), [[0], [1], [2]]);
-        assert_eq!(runs(2_000, &[(200, 8), (1, 8), (200, 8)]), [vec![0, 2], vec![1]]);
+        assert_eq!(batches(2_000, &[(1, 8), (200, 8), (1, 8)]), [[0], [1], [2]]);
+        assert_eq!(batches(2_000, &[(200, 8), (1, 8), (200, 8)]), [vec![0, 2], vec![1]]);
     }
 
     #[test]
@@ -143,7 +146,7 @@ mod tests {
             let count = draw(33);
             let hosts = [1_u8, 2, 200];
             let packets: Vec<(u8, usize)> = (0..count).map(|_| (hosts[draw(3)], draw(3))).collect();
-            let all: Vec<u8> = runs(2_000, &packets).concat();
+            let all: Vec<u8> = batches(2_000, &packets).concat();
             assert_eq!(all.len(), count);
             for host in hosts {
                 let of = |at: &&u8| packets[usize::from(**at)].0 == host;

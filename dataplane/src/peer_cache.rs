@@ -18,9 +18,9 @@ const SECONDS: u64 = BIT - 1;
 
 /// The cache. Clones share their contents.
 #[derive(Clone, Debug)]
-pub(crate) struct Heard(Arc<[AtomicU64; PLACES]>);
+pub(crate) struct PeerCache(Arc<[AtomicU64; PLACES]>);
 
-impl Heard {
+impl PeerCache {
     pub(crate) fn new() -> Self {
         Self(Arc::new([const { AtomicU64::new(0) }; PLACES]))
     }

@@ -9,12 +9,12 @@ use std::time::Instant;
 use super::ffi::{self, Counts, Events, PortId};
 use super::gate::Gate;
 use super::monitor::{Monitor, Sample, Stall, Transmitted};
-use super::start::{FOLLOWS_PEER, Up, bring_up, take_away};
+use super::start::{FOLLOWS_PEER, Up, bring_up, remove_added};
 use super::{Device, Link, PortConfig, PortHistory, PortOptions, PortStats, vfio};
 use crate::dpdk::packet::Pool;
 
 /// The interval between link checks.
-const LOOK: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How often the device's counters are read.
 const SAMPLE: Duration = Duration::from_millis(100);
@@ -54,9 +54,9 @@ pub(super) struct Shared {
     /// The counters from before the last loss of the device.
     before: Mutex<PortStats>,
     /// The most recently read counters. The lock is held only briefly.
-    told: Mutex<PortStats>,
+    cached: Mutex<PortStats>,
     /// The most recently read link state. The lock is held only briefly.
-    told_link: Mutex<Link>,
+    cached_link: Mutex<Link>,
     losses: AtomicU64,
     returns: AtomicU64,
     refusals: AtomicU64,
@@ -89,8 +89,8 @@ impl Shared {
             is_up: AtomicBool::new(false),
             link_changes: AtomicU64::new(0),
             before: Mutex::default(),
-            told: Mutex::default(),
-            told_link: Mutex::default(),
+            cached: Mutex::default(),
+            cached_link: Mutex::default(),
             losses: AtomicU64::new(0),
             returns: AtomicU64::new(0),
             refusals: AtomicU64::new(0),
@@ -100,7 +100,7 @@ impl Shared {
     /// The driver's counters. Returns cached values while the port is being stopped or removed, which can take long.
     pub(super) fn stats(&self) -> PortStats {
         self.read_stats();
-        *self.told_stats()
+        *self.cached_stats()
     }
 
     /// Returns whether the driver answered. Some have no counters.
@@ -110,7 +110,7 @@ impl Shared {
         let before = *self.before.lock().unwrap_or_else(PoisonError::into_inner);
         // A driver that fails to answer has not reset its counters.
         if now.is_some() || self.gate.port().is_none() {
-            *self.told_stats() = now.unwrap_or_default().and(before);
+            *self.cached_stats() = now.unwrap_or_default().and(before);
         }
         now.is_some()
     }
@@ -118,11 +118,11 @@ impl Shared {
     /// Like `stats`, but never calls a NIC's driver, which can wait seconds for firmware or for a physical function.
     pub(super) fn recent_stats(&self) -> PortStats {
         let is_sampled = self.config.is_watched && self.kernel_driver.is_some();
-        if is_sampled { *self.told_stats() } else { self.stats() }
+        if is_sampled { *self.cached_stats() } else { self.stats() }
     }
 
-    fn told_stats(&self) -> MutexGuard<'_, PortStats> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cached_stats(&self) -> MutexGuard<'_, PortStats> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Feeds the monitor, and publishes its verdict. A port without a link has no stalls.
@@ -135,7 +135,7 @@ impl Shared {
         let transmitted = self.transmitted.iter().map(totals).collect();
         let delivered = load(&self.received.passed);
         let is_stale = !self.read_stats();
-        let sample = Sample { delivered, transmitted, device: *self.told_stats(), is_stale };
+        let sample = Sample { delivered, transmitted, device: *self.cached_stats(), is_stale };
         if self.is_up.load(Ordering::Relaxed) {
             monitor.observe(now, sample);
         } else {
@@ -146,15 +146,15 @@ impl Shared {
 
     /// The link state, without waiting. Returns the cached state while the port is being stopped or removed.
     pub(super) fn link(&self) -> Link {
-        let mut told = self.told_link();
+        let mut cached = self.cached_link();
         if let Some(_held) = self.control_now() {
-            *told = self.gate.port().and_then(|port| ffi::link(port).ok()).unwrap_or_default();
+            *cached = self.gate.port().and_then(|port| ffi::link(port).ok()).unwrap_or_default();
         }
-        *told
+        *cached
     }
 
-    pub(super) fn told_link(&self) -> MutexGuard<'_, Link> {
-        self.told_link.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn cached_link(&self) -> MutexGuard<'_, Link> {
+        self.cached_link.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn control_now(&self) -> Option<MutexGuard<'_, ()>> {
@@ -179,7 +179,7 @@ impl Shared {
     }
 
     /// Checks a running port once. Returns true if the device must be removed.
-    fn look(&self) -> bool {
+    fn check(&self) -> bool {
         let _held = self.control();
         let Some(port) = self.gate.port() else { return true };
         let is_up = ffi::link(port).is_ok_and(|link| link.is_up);
@@ -204,7 +204,7 @@ impl Shared {
     /// Shuts the gate and saves the counters. Returns the port if it was running. The caller holds `control`.
     fn shut(&self) -> Option<PortId> {
         self.is_up.store(false, Ordering::Relaxed);
-        *self.told_link() = Link::default();
+        *self.cached_link() = Link::default();
         let port = self.gate.shut()?;
         let last = ffi::stats(port).unwrap_or_default();
         let mut before = self.before.lock().unwrap_or_else(PoisonError::into_inner);
@@ -218,11 +218,11 @@ impl Shared {
         if let Some(port) = self.shut() {
             ffi::stop(port);
         }
-        take_away(&self.config, &self.name);
+        remove_added(&self.config, &self.name);
     }
 
     /// Tries to recover the device, and returns whether that succeeded.
-    pub(super) fn bring_back(&self) -> bool {
+    pub(super) fn recover(&self) -> bool {
         let _held = self.control();
         let line = match (&self.config.device, &self.given) {
             (Device::Plugged(_), _) | (Device::Named(_), None) => return false,
@@ -254,21 +254,21 @@ impl Shared {
     }
 
     /// The supervisor thread.
-    fn keep(&self, ends: &AtomicBool) {
+    fn supervise(&self, ends: &AtomicBool) {
         let (start, mut monitor, mut sample_at) =
             (Instant::now(), Monitor::default(), Duration::ZERO);
         // The pause before the next attempt, while the device is lost.
         let mut away = None;
         while !ends.load(Ordering::Acquire) {
             away = match away {
-                None if self.look() => {
+                None if self.check() => {
                     self.lose();
                     Some(RETRY)
                 }
                 None => None,
                 // A PCI device that is gone, or has another driver now, is not probed.
                 Some(_) if vfio::kernel_driver(&self.name) != self.kernel_driver => Some(RETRY),
-                Some(_) if self.bring_back() => None,
+                Some(_) if self.recover() => None,
                 Some(pause) if self.kernel_driver.is_some() => Some(RETRY_MAX.min(2 * pause)),
                 Some(pause) => Some(pause),
             };
@@ -277,7 +277,7 @@ impl Shared {
                 sample_at = now + SAMPLE;
                 self.sample(&mut monitor, now);
             }
-            std::thread::park_timeout(away.unwrap_or(LOOK));
+            std::thread::park_timeout(away.unwrap_or(CHECK_INTERVAL));
         }
     }
 
@@ -291,22 +291,22 @@ impl Shared {
 
 /// The supervisor thread. Dropping this stops and joins it.
 #[derive(Debug)]
-pub(super) struct Keeper {
+pub(super) struct Supervisor {
     ends: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Keeper {
+impl Supervisor {
     pub(super) fn start(shared: &Arc<Shared>) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
-        let (told, shared) = (Arc::clone(&ends), Arc::clone(shared));
-        let keep = move || shared.keep(&told);
-        let thread = std::thread::Builder::new().name("dpdk-keeper".to_owned()).spawn(keep);
+        let (cached, shared) = (Arc::clone(&ends), Arc::clone(shared));
+        let supervise = move || shared.supervise(&cached);
+        let thread = std::thread::Builder::new().name("dpdk-keeper".to_owned()).spawn(supervise);
         Self { ends, thread: thread.ok() }
     }
 }
 
-impl Drop for Keeper {
+impl Drop for Supervisor {
     fn drop(&mut self) {
         self.ends.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {
