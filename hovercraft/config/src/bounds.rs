@@ -1,4 +1,4 @@
-//! What a check is made of: one bound, one choice, one address; each failure with the place of its field.
+//! Building blocks of validation: ranges, choices and addresses. Each error carries the position of its field.
 
 use core::net::SocketAddr;
 use core::ops::RangeInclusive;
@@ -13,16 +13,16 @@ use crate::quantity::{Quantity, Size, Span};
 use crate::settings::Name;
 use crate::words::Words;
 
-/// A file under check.
+/// The file that is being validated.
 pub(crate) struct Check<'a> {
     pub(crate) file: &'a Path,
     pub(crate) positions: &'a Positions,
 }
 
-/// What to do about a number below its bounds, and above.
+/// The remedies for a value that is too small and for one that is too large.
 pub(crate) type Remedies = [&'static str; 2];
 
-/// Where nothing but the number itself can be changed.
+/// The remedies for a bound that depends on no other field.
 pub(crate) const PLAIN: Remedies = ["raise it", "lower it"];
 
 impl Check<'_> {
@@ -89,7 +89,7 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// A plain number within `bounds`.
+    /// A number without a unit, within `bounds`.
     pub(crate) fn count<T: TryFrom<u64>>(
         &self,
         field: &str,
@@ -142,16 +142,16 @@ impl Check<'_> {
         Err(self.error(field, Problem::Bound { found: quantity(value), bound, remedy }))
     }
 
-    /// A number within its bounds that the machine's word cannot hold.
+    /// The error for a number that is within its bounds but does not fit the target type.
     fn beyond_this_machine(&self, field: &str, found: Quantity) -> ConfigError {
         let most = Quantity::Count(u64::try_from(usize::MAX).unwrap_or(u64::MAX));
         self.error(field, Problem::Bound { found, bound: Bound::AtMost(most), remedy: "lower it" })
     }
 }
 
-/// A limit's own error in the units of the file.
+/// Converts a [`LimitError`] to the units of the file.
 pub(crate) fn limit_problem(error: &LimitError, limits: &Limits) -> Problem {
-    // The limits' own check speaks of durations in milliseconds.
+    // `Limits::check` reports durations in milliseconds.
     let time = match error.field {
         "unordered_expiry" => Some(limits.unordered_expiry),
         "packet_life" => Some(limits.packet_life),

@@ -1,6 +1,6 @@
-//! From [`File`] to [`Cluster`]: every bound, in the order of the file.
+//! Validates a [`File`] and converts it to a [`Cluster`]. Fields are checked in the order of the file.
 //!
-//! The first thing wrong is reported. A field that the file leaves out is reported at its parent's place.
+//! The first error is returned. An error in an omitted field is reported at the position of its parent.
 
 use core::net::SocketAddr;
 use core::ops::RangeInclusive;
@@ -24,20 +24,20 @@ use crate::settings::{
 };
 use crate::words::{HOVERCRAFT_PLUS_PLUS, IDLES, MODES, REPLIERS, ROUTINGS, THREADS};
 
-/// No memory is larger than this.
+/// The upper bound of memory sizes.
 const TIB: u64 = 1 << 40;
 
-/// A socket's buffer: 64 KiB to 1 GiB.
+/// The size of a socket buffer: 64 KiB to 1 GiB.
 const BUFFER: RangeInclusive<u64> = 1 << 16..=1 << 30;
 
-/// Zero: not at all.
+/// Zero disables the wait.
 const STOP_WAIT: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3_600);
 
 const PATH_MTU: RangeInclusive<u64> = 576..=65_535;
 const PATH_MTU_REMEDIES: Remedies =
     ["every IPv4 network carries as much", "an IPv4 packet has no more"];
 
-/// Largest number of a core.
+/// The highest core number.
 const CORE_MAX: u64 = 1_023;
 
 /// Checks a whole file.
@@ -81,7 +81,7 @@ pub(crate) fn cluster(
     Ok(Cluster { file, name, key_file, clients, own_key: None, groups, fabric, names, warnings })
 }
 
-/// What must differ across the file, with the field where it stands first.
+/// Values that must be unique in the file, each with the field of its first occurrence.
 #[derive(Default)]
 pub(crate) struct Taken {
     names: Vec<(String, String)>,
@@ -116,11 +116,11 @@ impl Check<'_> {
         let limits = self.limits(&format!("{base}.limits"), &settings.limits)?;
         let resources =
             self.resources(&format!("{base}.resources"), &settings.resources, &limits)?;
-        // HC4 and HC12: what a replier may be behind must fit into the log beside the reserve.
+        // HC4 and HC12: a replier's backlog must fit into the log without using the reserve.
         let room = (resources.log_entries - resources.log_reserve) as u64;
         let remedies = ["raise it", "lower it, or raise resources.log_entries"];
         let bounds = 1..=room.min(65_536);
-        // The default makes way for a small log.
+        // The default shrinks to fit a small log.
         let usual = settings.bound == GroupFile::default().bound;
         let wanted = if usual { settings.bound.min(room) } else { settings.bound };
         let bound = self.count(&format!("{base}.bound"), wanted, bounds, remedies)?;
@@ -272,7 +272,7 @@ impl Check<'_> {
         Ok(Member { id, data, admin })
     }
 
-    /// An address between which requests travel.
+    /// Checks a data plane address.
     fn data_host(
         &self,
         field: &str,
@@ -288,7 +288,7 @@ impl Check<'_> {
         Ok(found)
     }
 
-    /// An address that one host has, and no other member.
+    /// Checks a unicast address that no other member uses.
     fn host(
         &self,
         field: &str,
@@ -327,7 +327,7 @@ impl Check<'_> {
             replies_bytes_max: settings.replies_bytes_max.0,
         };
         limits.check().map_err(|error| {
-            // Some bounds are of two fields together; the first is where to look.
+            // Some bounds involve two fields. The error points at the first.
             let first = error.field.split(' ').next().unwrap_or_default();
             let position = self.positions.find(&format!("{base}.{first}"));
             let field = format!("{base}.{}", error.field);
@@ -337,7 +337,7 @@ impl Check<'_> {
         Ok(limits)
     }
 
-    /// A file that says for how long repetitions are known has clients that repeat (HC7c).
+    /// A file that sets `plain_window` is assumed to have sessionless clients that retry (HC7c).
     fn copies_within(&self, base: &str, settings: &LimitSettings) -> Duration {
         let written = |name| self.positions.has(&format!("{base}.{name}"));
         match (written("copies_within"), written("plain_window")) {
@@ -421,7 +421,7 @@ impl Check<'_> {
         })
     }
 
-    /// Whether the file chose them, too.
+    /// Returns the thread layout, and whether the file sets it explicitly.
     fn threads(&self, base: &str, settings: &GroupFile) -> Result<(Threads, bool), ConfigError> {
         let chosen = self.choice(&format!("{base}.threads"), &settings.threads, &THREADS)?;
         let two = settings.cores.as_ref().is_some_and(|cores| cores.len() == 2);

@@ -1,4 +1,4 @@
-//! `clients`: who may do what (design HC16), and which of these keys a program speaks under.
+//! The `clients` section: access rights (design HC16), and the choice of the key that a program authenticates with.
 
 use core::net::Ipv4Addr;
 use std::ffi::OsString;
@@ -17,7 +17,7 @@ use crate::key::KeyFile;
 use crate::settings::Name;
 use crate::words::Words;
 
-/// The variable that says which key a program speaks under: a name in cluster.ron, or a file.
+/// The environment variable that selects a program's client key. It holds a key name from cluster.ron, or a file path.
 pub const KEY_VARIABLE: &str = "HOVERCRAFT_KEY";
 
 const RIGHTS: Words<Right> = Words {
@@ -36,7 +36,7 @@ const WITHOUT_KEY: Words<Right> = Words {
 pub(crate) struct ClientsSettings {
     /// Keys, each in a file of its own.
     keys: Vec<ClientKeySettings>,
-    /// Who is let in without one.
+    /// Addresses that are admitted without a key.
     addresses: Vec<ClientAddressSettings>,
 }
 
@@ -44,11 +44,11 @@ pub(crate) struct ClientsSettings {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 struct ClientKeySettings {
-    /// What people call it.
+    /// The key's name.
     name: String,
     /// `read`, `write` or `operate`.
     may: Name,
-    /// File with its 64 hex digits, relative to this file.
+    /// The file with the key's 64 hex digits, relative to this file.
     file: String,
 }
 
@@ -56,17 +56,17 @@ struct ClientKeySettings {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 struct ClientAddressSettings {
-    /// As `10.0.0.7` or `10.0.0.0/24`.
+    /// For example `10.0.0.7` or `10.0.0.0/24`.
     from: String,
     /// `read` or `write`.
     may: Name,
 }
 
-/// Who is let in; [`Cluster::load_access`] has it with the keys themselves.
+/// The clients that are admitted. [`Cluster::load_access`] loads their keys.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Clients {
     pub(crate) written: ClientsSettings,
-    /// Of the keys, in their order.
+    /// The right of each key, in the same order.
     rights: Vec<Right>,
     addresses: Vec<AddressGrant>,
 }
@@ -124,7 +124,7 @@ impl Check<'_> {
     }
 }
 
-/// Not `10.0.0.7/24`, of which nobody knows whether it means one machine or all.
+/// Parses an address or a network. `10.0.0.7/24` is rejected because it could mean the host or the network.
 fn network(text: &str) -> Option<(Ipv4Addr, u8)> {
     let (ip, prefix) = text.split_once('/').unwrap_or((text, "32"));
     let (ip, prefix): (Ipv4Addr, u8) = (ip.trim().parse().ok()?, prefix.trim().parse().ok()?);
@@ -132,7 +132,8 @@ fn network(text: &str) -> Option<(Ipv4Addr, u8)> {
 }
 
 impl Cluster {
-    /// Who is let in, by this file and those of all its keys, with a warning for each that others may read.
+    /// Loads the access list from this file and its key files. Returns a warning for each key file that other users can
+    /// read.
     ///
     /// # Errors
     ///
@@ -169,12 +170,15 @@ impl Cluster {
         Ok((list, warnings))
     }
 
-    /// The key that this program speaks under: [`Self::own_key`], else what `HOVERCRAFT_KEY` names, else of the keys whose files can be read
-    /// here the first with the highest right. `None` where one may do without.
+    /// Loads the key that this program authenticates with. Returns `None` if it can connect without a key.
+    ///
+    /// [`Self::own_key`] has priority, then `HOVERCRAFT_KEY`. Otherwise the key is the first one with the highest right
+    /// whose file is readable on this host.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`]: the key cannot be read, or none can and no address is let in.
+    /// [`ConfigError`] if the selected key cannot be read, or if no key is readable and no address is admitted without
+    /// one.
     pub fn load_own_key(&self) -> Result<Option<KeyFile>, ConfigError> {
         let named = self.own_key.clone().map(OsString::from).or_else(|| env::var_os(KEY_VARIABLE));
         let mut keys = self.clients.iter().flat_map(|all| all.written.keys.iter().zip(&all.rights));
@@ -182,7 +186,7 @@ impl Cluster {
             (Some(name), _) => {
                 let path =
                     keys.find(|(key, _)| name == *key.name).map(|(key, _)| self.beside(&key.file));
-                // What it says is not repeated: it may be the key itself.
+                // The error omits the value, because it might be the secret itself.
                 let remedy =
                     "it takes the name of one of clients.keys, or the path of a key's file";
                 let path = path.or_else(|| Some(PathBuf::from(name)).filter(|path| path.exists()));

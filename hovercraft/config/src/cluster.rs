@@ -1,4 +1,4 @@
-//! A cluster that holds together.
+//! A validated cluster configuration.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
@@ -25,72 +25,72 @@ use crate::settings::{Name, ron_options};
 use crate::storage::Storage;
 use crate::{mistakes, text, words};
 
-/// A checked cluster.ron.
+/// A validated cluster.ron.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Cluster {
     /// The file that it came from.
     pub file: PathBuf,
-    /// What people call it.
+    /// The cluster's name.
     pub name: String,
-    /// The key file as the file has it; see [`Cluster::load_keys`].
+    /// The key file's path as written. See [`Cluster::load_keys`].
     pub key_file: Option<String>,
-    /// Who may do what; none: everybody who reaches the ports.
+    /// Client access rights. With `None`, any client that reaches the ports is admitted.
     pub clients: Option<Clients>,
-    /// For a program to set: name or file of the key that its clients speak under; see [`Cluster::load_own_key`].
+    /// The name or file of this program's client key. The program sets it. See [`Cluster::load_own_key`].
     pub own_key: Option<String>,
     /// At least one group.
     pub groups: Vec<Group>,
-    /// Who is where at a programmable switch.
+    /// The hosts attached to a programmable switch.
     pub fabric: Option<Fabric>,
-    /// Hosts that the file has by name.
+    /// The addresses that were given as host names.
     pub names: Vec<Named>,
-    /// What holds together and still deserves a word to the operator.
+    /// Warnings for the operator.
     pub warnings: Vec<Warning>,
 }
 
-/// One replicated group: equal on all its nodes, but for [`Group::node`].
+/// One replicated group. All fields except [`Group::node`] must be equal on all its nodes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Group {
-    /// What people call it; no two groups have the same.
+    /// The group's name, unique in the file.
     pub name: String,
-    /// How it replicates.
+    /// The replication mode.
     pub mode: Mode,
-    /// Where clients send in mode `hovercraft`; none: a copy to each member.
+    /// The address that clients send to in mode `hovercraft`. With `None`, they send a copy to each member.
     pub multicast: Option<SocketAddr>,
-    /// How clients' requests come to all nodes in mode `hovercraft`.
+    /// How client requests reach all nodes in mode `hovercraft`.
     pub fan_out: FanOut,
-    /// Bytes of the longest IP packet that every path carries whole.
+    /// The path MTU: the largest IP packet that every path carries unfragmented, in bytes.
     pub mtu: u16,
-    /// Switches, the first one preferred; see [`Group::aggregators`] and [`Group::middleboxes`].
+    /// The switches, preferred one first. See [`Group::aggregators`] and [`Group::middleboxes`].
     pub switches: Vec<SocketAddr>,
-    /// Whether appends go through the switches: mode `hovercraft++`, which is `hovercraft` with that.
+    /// Whether appends go through the switches. Mode `hovercraft++` is mode `hovercraft` with this flag.
     pub aggregated: bool,
-    /// What clients meet first, at the switches (HC10).
+    /// Admission control and routing of client requests at the switches (HC10).
     pub middlebox: Option<Middlebox>,
     /// The service that its nodes run.
     pub service: String,
-    /// Who answers (HC4).
+    /// How the replying node is chosen (HC4).
     pub replier: ReplierPolicy,
-    /// Entries that a replier may be behind (HC4).
+    /// The maximum backlog of a replier, in entries (HC4).
     pub bound: u32,
-    /// First members, lowest id first; 1 to 15.
+    /// The 1 to 15 initial members, in ascending order of ID.
     pub members: Vec<Member>,
-    /// What decides at apply (HC7a).
+    /// The replicated limits, which take effect when an entry is applied (HC7a).
     pub limits: Limits,
-    /// Heartbeat and election.
+    /// The heartbeat interval and election timeouts.
     pub timing: Timing,
-    /// What an acknowledgement promises.
+    /// Whether acknowledged writes are in memory or on disk.
     pub durability: Durability,
-    /// What a node may have for itself.
+    /// The settings that may differ between nodes.
     pub node: NodeConfig,
 }
 
-/// One first member.
+/// An initial member.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Member {
-    /// Its number, 1 to 15.
+    /// Its node ID, 1 to 15.
     pub id: NodeId,
     /// Address and UDP port of the data plane.
     pub data: SocketAddr,
@@ -98,48 +98,48 @@ pub struct Member {
     pub admin: SocketAddr,
 }
 
-/// What a node may have for itself.
+/// The settings that may differ between the nodes of a group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct NodeConfig {
-    /// Memory.
+    /// Memory and queue sizes.
     pub resources: Resources,
-    /// Network and application on two threads or one.
+    /// Whether the network and the application run on two threads or one.
     pub threads: Threads,
-    /// Whether the file says so; else two cores have two.
+    /// Whether the file sets `threads` explicitly. Otherwise a node with two cores runs two threads.
     pub threads_chosen: bool,
-    /// What an empty poll does.
+    /// What a thread does after an empty poll.
     pub idle: Idle,
-    /// Cores that the threads are pinned to, network first; empty: not pinned.
+    /// The cores that the threads are pinned to, network thread first. Empty if they are not pinned.
     pub cores: Vec<usize>,
-    /// Its network, where it is on DPDK.
+    /// Network settings for DPDK.
     pub dpdk: Dpdk,
     /// Workarounds for its NIC, on DPDK and AF_XDP.
     pub nic: Nic,
-    /// Whether to keep what the check of histories asks for (design 8).
+    /// Whether to record the data that the history checker needs (design 8).
     pub audit: bool,
-    /// Whether a leader's kernel keeps acknowledgements until they make a majority (design HC17).
+    /// Whether the leader's kernel holds acknowledgements until they form a majority (design HC17). Experimental.
     pub kernel_quorum: bool,
     /// Whether a follower's kernel acknowledges appends (design HC17).
     pub fast_ack: bool,
-    /// Trace events that each thread keeps (design 5); 0 = none.
+    /// The number of trace events that each thread keeps (design 5). 0 disables tracing.
     pub trace_events: usize,
-    /// How long a node that was asked to end waits until the others can do without it.
+    /// How long a node that is shutting down waits until the cluster can do without it.
     pub stop_wait: Duration,
-    /// Its folder, with `durability: disk`.
+    /// The data directory, with `durability: disk`.
     pub storage: Storage,
 }
 
-/// What the switches do with clients' requests (HC10).
+/// Admission control and routing of client requests at the switches (HC10).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Middlebox {
-    /// Requests in the system, above which new ones are refused.
+    /// The number of requests in the system above which new ones are refused.
     pub limit: u32,
-    /// How often the leader says how many there are.
+    /// How often the leader reports that number.
     pub resync: Duration,
-    /// Who gets a request that is not ordered.
+    /// How a server is chosen for a request that needs no ordering.
     pub routing: Routing,
-    /// Such requests that one server has at a time, at most, with `jbsq`.
+    /// The maximum number of such requests in flight at one server, with `jbsq`.
     pub slots: u32,
 }
 
@@ -148,123 +148,123 @@ pub struct Middlebox {
 pub enum Mode {
     /// One server, no replication.
     Unreplicated,
-    /// Leader sends bodies and answers.
+    /// The leader replicates request bodies and sends all replies.
     Raft,
-    /// Clients' multicast brings bodies, leader sends metadata.
+    /// Clients send request bodies to all nodes. The leader replicates only metadata.
     Hovercraft,
 }
 
-/// How clients' requests come to all nodes.
+/// How client requests reach all nodes.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 #[non_exhaustive]
 pub enum FanOut {
-    /// By the group's address.
+    /// Clients send to the multicast address.
     Multicast,
-    /// As a copy for each node.
+    /// Clients send a copy to each node.
     Unicast,
-    /// By the group's address if there is one, and as copies where that is silent.
+    /// Clients use the multicast address if there is one, and send copies if it yields no reply.
     Auto,
-    /// The same; copies, of appends too, are made by a program on the interface's way out.
+    /// Like `Auto`, but a tc egress program in the kernel makes the copies. It also copies appends.
     Tc,
 }
 
-/// Who answers a request (HC4).
+/// How the node that replies to a request is chosen (HC4).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum ReplierPolicy {
-    /// The shortest queue, ties by rotation; the leader under a light load.
+    /// The node with the shortest queue. Ties rotate. Under light load the leader replies.
     Jbsq,
-    /// The same, by rotation then, too.
+    /// Like `Jbsq`, but repliers also rotate under light load.
     JbsqRotating,
-    /// Any whose queue has room.
+    /// A random node whose queue is not full.
     Random,
     /// The leader.
     Leader,
 }
 
-/// What an acknowledgement promises (HC1c, HC11).
+/// What an acknowledgement guarantees (HC1c, HC11).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Durability {
-    /// A majority has it in memory.
+    /// A majority has the write in memory.
     Memory,
-    /// A majority has it on disk, synced.
+    /// A majority has synced the write to disk.
     Disk,
 }
 
 /// Threads of a node (design 5).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Threads {
-    /// Network and application on a thread each.
+    /// The network and the application each have a thread.
     Split,
-    /// Both on one.
+    /// Both share one thread.
     Inline,
 }
 
-/// What an empty poll does (design 5).
+/// What a thread does after an empty poll (design 5).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Idle {
     /// Poll again.
     Spin,
-    /// Let others run, then poll again.
+    /// Yield to other threads, then poll again.
     Yield,
     /// Wait for a packet.
     Sleep,
-    /// Each thread for itself: poll again on a core of its own (pinned, alone there, isolated from the scheduler), else
-    /// let others run.
+    /// Each thread decides. It spins if it has a dedicated core (pinned, alone there, and isolated from the scheduler).
+    /// Otherwise it lets other threads run.
     Auto,
 }
 
-/// What a node on DPDK must be told of its network, for the kernel does not know it there.
+/// Network settings for a node on DPDK, which bypasses the kernel's network configuration.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Dpdk {
-    /// Bits of the network's prefix: who shares them with the own data address is asked for directly, by ARP.
+    /// The subnet's prefix length. Hosts in the subnet of the data address are resolved directly by ARP.
     pub prefix: u8,
-    /// Router for all others; none: they cannot be reached.
+    /// The router for other subnets. With `None`, they are unreachable.
     pub gateway: Option<Ipv4Addr>,
-    /// The VLAN that every frame belongs to, 1 to 4,094; none: frames have no tag.
+    /// The VLAN ID of every frame, 1 to 4,094. With `None`, frames are untagged.
     pub vlan: Option<u16>,
-    /// Bytes of the largest IP packet.
+    /// The largest IP packet, in bytes.
     pub mtu: u16,
-    /// Packets that wait in a device's receive queue, at most.
+    /// The size of the NIC's receive queue, in packets.
     pub receive_descriptors: u16,
-    /// Packets in a device's transmit queue, at most.
+    /// The size of the NIC's transmit queue, in packets.
     pub transmit_descriptors: u16,
 }
 
-/// Heartbeat and election.
+/// The heartbeat interval and election timeouts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Timing {
-    /// Silence after which a leader speaks.
+    /// An idle leader sends a heartbeat after this time.
     pub heartbeat: Duration,
-    /// Shortest silence after which a follower stands for election.
+    /// The minimum election timeout.
     pub election_min: Duration,
-    /// Longest one.
+    /// The maximum election timeout.
     pub election_max: Duration,
 }
 
-/// Memory of a node, taken at its start (HC12).
+/// A node's memory and queue sizes, fixed at startup (HC12).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Resources {
-    /// Entries that the log holds.
+    /// The capacity of the log, in entries.
     pub log_entries: usize,
-    /// Of these, entries kept for no-ops and configurations.
+    /// The entries of the log that are reserved for no-ops and configurations.
     pub log_reserve: usize,
-    /// Bytes of bodies in the log, applied ones kept included (HC1d).
+    /// Bytes of request bodies in the log, including applied ones that are still retained (HC1d).
     pub body_bytes: usize,
-    /// Requests received and not yet ordered (HC8).
+    /// The maximum number of requests that are received but not yet ordered (HC8).
     pub unordered_max: usize,
-    /// Bytes of these.
+    /// The maximum bytes of those requests.
     pub unordered_bytes: usize,
-    /// Requests unordered, or appended and not applied, above which a leader refuses new ones (HC10).
+    /// The leader refuses new requests when more than this many are unordered or not yet applied (HC10).
     pub in_system_max: usize,
-    /// Appends that wait for a missing body (HC1a).
+    /// The maximum number of appends that wait for a missing body (HC1a).
     pub parked_max: usize,
-    /// Life of a partial plain message (HC6d).
+    /// How long an incomplete standard R2P2 message is kept (HC6d).
     pub reassembly_ttl: Duration,
-    /// Partial messages.
+    /// The maximum number of incomplete messages.
     pub reassembly_max: usize,
-    /// Bytes of partial messages.
+    /// The maximum bytes of incomplete messages.
     pub reassembly_bytes: usize,
-    /// Bytes of long answers, kept for the packets of them that a client asks for again.
+    /// Bytes of multi-packet replies that are kept for retransmission.
     pub kept_replies_bytes: usize,
     /// The kernel's receive buffer of each socket, in bytes.
     pub receive_buffer: usize,
@@ -273,12 +273,12 @@ pub struct Resources {
 }
 
 impl Cluster {
-    /// Reads and checks a cluster.ron.
+    /// Reads and validates a cluster.ron.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] for everything wrong: file, line, column, field, bound and remedy. Behind a bracket or comma that is missing nothing is
-    /// read.
+    /// [`ConfigError`] with the file, line, column, field, bound and remedy of every error. Parsing stops at a missing
+    /// bracket or comma.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let text = text::read(path).map_err(|error| ConfigError {
             file: path.to_owned(),
@@ -290,7 +290,7 @@ impl Cluster {
         Self::from_str_at(path, &text)
     }
 
-    /// Checks the text of a cluster.ron; `path` is for errors and for the key file beside it.
+    /// Validates the text of a cluster.ron. `path` appears in errors and is the base of relative paths.
     ///
     /// # Errors
     ///
@@ -312,11 +312,11 @@ impl Cluster {
             cluster.warnings.extend(found.warnings);
             Ok(cluster)
         };
-        // Name servers are asked once.
+        // Host names are resolved only in the first pass.
         read(text, true).map_err(|first| mistakes::all(text, first, |text| read(text, false)))
     }
 
-    /// The group at this place of the file, from 0.
+    /// The group at this zero-based index in the file.
     #[must_use]
     pub fn group(&self, place: usize) -> Option<&Group> {
         self.groups.get(place)
@@ -328,7 +328,7 @@ impl Cluster {
         self.groups.iter().find(|group| group.name == name)
     }
 
-    /// Place of the group, and the member, that has `address` as data or admin address.
+    /// The group index and the member whose data or admin address is `address`.
     #[must_use]
     pub fn member_at(&self, address: SocketAddr) -> Option<(usize, &Member)> {
         self.groups.iter().enumerate().find_map(|(place, group)| {
@@ -337,14 +337,14 @@ impl Cluster {
         })
     }
 
-    /// Where the key file is; `None` without a key.
+    /// The path of the key file, or `None` if there is no key.
     #[must_use]
     pub fn key_path(&self) -> Option<PathBuf> {
         let directory = self.file.parent().unwrap_or(Path::new(""));
         self.key_file.as_ref().map(|key| directory.join(key))
     }
 
-    /// Reads the key file, when there is one, with a warning when others may read it too.
+    /// Reads the key file, if one is configured. Also returns a warning if other users can read it.
     ///
     /// # Errors
     ///
@@ -359,11 +359,11 @@ impl Cluster {
         }
     }
 
-    /// Reads the key file again, for a node that runs under the keys `now`.
+    /// Reloads the key file for a node that currently uses the keys `now`.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] naming the key file, and the line or the step that was left out.
+    /// [`ConfigError`] naming the key file, and the invalid line or the skipped rotation step.
     pub fn reload_keys(
         &self,
         now: &ClusterKeys,
@@ -389,14 +389,14 @@ impl Cluster {
     }
 }
 
-/// What ron cannot read, with the field where it stands.
+/// Converts a RON parse error to an error that names the field.
 fn unreadable(path: &Path, text: &str, positions: &Positions, error: SpannedError) -> ConfigError {
     let found = Position { line: error.span.start.line, column: error.span.start.col };
     let position = position::after_blanks(text, found);
     let place = positions.path_at(position);
     let within = |name: &str| {
         let parent = match error.code {
-            // ron has read to the end of the last field before it misses one, or to the bracket behind it.
+            // ron reports a missing field at the end of the last field, or at the closing bracket.
             ron::Error::MissingStructField { .. } => positions.around(position),
             _ => place,
         };
@@ -412,7 +412,7 @@ fn unreadable(path: &Path, text: &str, positions: &Positions, error: SpannedErro
         }
         _ => (place.to_owned(), Problem::Syntax(error.code)),
     };
-    // A field that is not there stands where its parent does.
+    // A missing field is reported at the position of its parent.
     let missing = matches!(problem, Problem::Missing { .. });
     let position = if missing { positions.find(&field) } else { position };
     ConfigError {
@@ -433,7 +433,7 @@ impl Group {
 }
 
 impl Group {
-    /// The longest datagram that leaves whole, in bytes of UDP payload.
+    /// The largest UDP payload that is sent without fragmentation, in bytes.
     #[must_use]
     pub fn datagram_max(&self) -> usize {
         usize::from(self.mtu) - pieces::HEADERS
@@ -451,7 +451,7 @@ impl Group {
         if self.middlebox.is_some() { &self.switches } else { &[] }
     }
 
-    /// What such a switch goes by, in the words of its core.
+    /// The settings for the group's middlebox, if it has one.
     #[must_use]
     pub fn admission(&self) -> Option<middlebox::Settings> {
         let Middlebox { limit, resync, routing, slots } = self.middlebox?;
@@ -466,7 +466,7 @@ impl Group {
         })
     }
 
-    /// The word for how it replicates, as the file has it.
+    /// The mode's keyword in the file.
     #[must_use]
     pub fn mode_name(&self) -> Name {
         match self.mode {

@@ -1,4 +1,4 @@
-//! Errors and warnings for an operator: file, line, column, field, what was found, what would be right, what to do.
+//! Configuration errors and warnings. An error names the file, line, column, field, value, valid range and remedy.
 
 use core::fmt;
 use core::net::SocketAddr;
@@ -11,190 +11,190 @@ use crate::key::{KeyError, StepError};
 use crate::position::Position;
 use crate::quantity::Quantity;
 
-/// Why a file makes no cluster.
+/// An error in a configuration file.
 #[derive(Debug, Error)]
 pub struct ConfigError {
     /// The file.
     pub file: PathBuf,
-    /// Where in it; none when it could not be read at all.
+    /// The position in the file. `None` if the file could not be read.
     pub position: Option<Position>,
-    /// Path of the field, as `groups[0].members[1].data`; empty for the whole file.
+    /// The path of the field, such as `groups[0].members[1].data`. Empty if the error concerns the whole file.
     pub field: String,
-    /// What is wrong with it.
+    /// The problem with the field.
     pub problem: Box<Problem>,
-    /// What else is wrong in the file.
+    /// Further errors in the same file.
     pub more: Vec<ConfigError>,
 }
 
-/// What is wrong with a field.
+/// The problem with a field.
 #[derive(Debug, Error)]
 pub enum Problem {
     /// The file could not be read.
     #[error("cannot be read: {0}; give the path of a cluster.ron")]
     Unreadable(io::Error),
-    /// Nobody gave a file, and there is none where it would be then.
+    /// No file was specified, and none exists at the default path.
     #[error(
         "there is no such file; name the cluster's with --config FILE or in {}, or put it at {}",
         crate::CLUSTER_FILE_VARIABLE,
         crate::CLUSTER_FILE
     )]
     NoFile,
-    /// It is not RON, or a value is of another kind than its field.
+    /// The text is not valid RON, or a value has the wrong type.
     #[error("cannot be read: {0}; correct the text here")]
     Syntax(ron::Error),
-    /// A field that nobody knows.
+    /// An unknown field.
     #[error("is no field here; known are {}", known.join(", "))]
     UnknownField {
-        /// The fields that may stand here.
+        /// The fields that are valid here.
         known: &'static [&'static str],
     },
     /// A field that is given twice.
     #[error("is given twice; take one out")]
     Twice,
-    /// A number beyond its bound.
+    /// A number is out of range.
     #[error("{found} must be {bound}; {remedy}")]
     Bound {
-        /// What was found.
+        /// The value in the file.
         found: Quantity,
-        /// What would be right.
+        /// The bound that it violates.
         bound: Bound,
-        /// What to do.
+        /// How to fix it.
         remedy: &'static str,
     },
-    /// None of the words known here.
+    /// The value is not one of the valid choices.
     #[error("{found} is not known; choose {choices}")]
     Choice {
-        /// What was found.
+        /// The value in the file.
         found: String,
-        /// What would be right.
+        /// The valid choices.
         choices: &'static str,
     },
-    /// A word that is known and not served.
+    /// The value is not supported here, usually because it conflicts with another setting.
     #[error("{found} is not served: {remedy}")]
     NotServed {
-        /// What was found.
+        /// The value in the file.
         found: String,
-        /// Why, and what to do.
+        /// The reason, and how to fix it.
         remedy: &'static str,
     },
-    /// A field that must be given.
+    /// A required field is missing.
     #[error("is missing; {remedy}")]
     Missing {
-        /// What to do.
+        /// How to fix it.
         remedy: &'static str,
     },
-    /// Equal to another field that it must differ from.
+    /// A value that must be unique occurs twice.
     #[error("{found} stands in line {} already; {remedy}", first.line)]
     Duplicate {
-        /// What was found.
+        /// The value in the file.
         found: String,
-        /// Where it stands first.
+        /// The position of its first occurrence.
         first: Position,
-        /// What to do.
+        /// How to fix it.
         remedy: &'static str,
     },
-    /// No address and port.
+    /// The value is not an address with a port.
     #[error("\"{found}\" is no address and port; write it as \"10.71.0.1:8000\"")]
     NoAddress {
-        /// What was found.
+        /// The value in the file.
         found: String,
     },
-    /// A name that the resolver does not know, and no other member's is known.
+    /// A host name cannot be resolved, and no other member of the group can be resolved either.
     #[error(
         "{found:?} cannot be looked up: {cause}; see that the name is right and this machine's resolver knows it, or write the address"
     )]
     UnknownName {
-        /// What was found.
+        /// The value in the file.
         found: String,
-        /// What the resolver says.
+        /// The resolver's error.
         cause: String,
     },
-    /// A name of this machine, for itself alone.
+    /// This host's own name resolves to a loopback address.
     #[error(
         "{found:?} is {address} on this machine (see /etc/hosts), where nobody else reaches it; give the name its network address there, or write that here"
     )]
     OwnName {
-        /// What was found.
+        /// The value in the file.
         found: String,
-        /// What it leads to.
+        /// The address that it resolves to.
         address: SocketAddr,
     },
     /// An address that cannot be used here.
     #[error("{found} cannot be used: {remedy}")]
     Address {
-        /// What was found.
+        /// The address in the file.
         found: SocketAddr,
-        /// Why, and what to do.
+        /// The reason, and how to fix it.
         remedy: &'static str,
     },
-    /// A name with other letters than it may have.
+    /// A name has an invalid length or invalid characters.
     #[error("{found:?} must be 1 to 63 letters, digits, `-` or `_`; rename it")]
     BadName {
-        /// What was found.
+        /// The value in the file.
         found: String,
     },
-    /// A router's address that no machine can have.
+    /// The gateway is not a unicast IPv4 address.
     #[error("{found:?} is no machine's IPv4 address; give the router's, or leave the field out")]
     NoGateway {
-        /// What stands there.
+        /// The value in the file.
         found: String,
     },
-    /// No machine's address.
+    /// The value is not a unicast IPv4 address.
     #[error("{found:?} is no machine's IPv4 address; write it as \"10.71.0.1\"")]
     NoHost {
-        /// What stands there.
+        /// The value in the file.
         found: String,
     },
-    /// No interface's Ethernet address.
+    /// The value is not a unicast Ethernet address.
     #[error("{found:?} is no interface's Ethernet address; write it as \"02:00:00:00:00:01\"")]
     NoMac {
-        /// What stands there.
+        /// The value in the file.
         found: String,
     },
-    /// The key file.
+    /// The key file is unreadable or invalid.
     #[error("{}: {error}", path.display())]
     Key {
-        /// The key file, as it was looked for.
+        /// The path that was tried.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem with the file.
         error: KeyError,
     },
-    /// The key file, for a node that runs under other keys.
+    /// The reloaded key file skips a step of key rotation.
     #[error("{}: {error}", path.display())]
     KeyStep {
         /// The key file.
         path: PathBuf,
-        /// Which step was left out.
+        /// The step that was skipped.
         error: StepError,
     },
 }
 
-/// A bound with its number.
+/// A bound on a value.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum Bound {
-    /// At least this.
+    /// The minimum.
     #[error("at least {0}")]
     AtLeast(Quantity),
-    /// At most this.
+    /// The maximum.
     #[error("at most {0}")]
     AtMost(Quantity),
-    /// From the first to the second, both included.
+    /// An inclusive range.
     #[error("{0} to {1}")]
     Within(Quantity, Quantity),
-    /// Exactly this.
+    /// The only valid value.
     #[error("exactly {0}")]
     Exactly(Quantity),
 }
 
-/// What holds together and still deserves a word to the operator.
+/// A valid setting that the operator should know about.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum Warning {
-    /// No key file.
+    /// No key file is configured.
     #[error(
         "no key_file: messages between nodes are not authenticated, and whoever reaches their ports can disturb them (HC13)"
     )]
     NoKey,
-    /// Others may read the key.
+    /// Other users can read the key file.
     #[error("{}: mode {mode:03o} lets others read the cluster key; run `chmod 600` on it", path.display())]
     KeyReadable {
         /// The key file.
@@ -202,23 +202,23 @@ pub enum Warning {
         /// Its permission bits.
         mode: u32,
     },
-    /// A host that is not there, as far as the resolver knows.
+    /// A host name cannot be resolved.
     #[error("{name} cannot be looked up: {cause}. It counts as absent until it can")]
     UnknownName {
         /// The name with its port.
         name: String,
-        /// What the resolver says.
+        /// The resolver's error.
         cause: String,
     },
-    /// An even number of members bears no more failures than one fewer.
+    /// An even number of members tolerates no more failures than the next lower odd number.
     #[error("group {group}: {members} members bear no more failures than {}", members - 1)]
     EvenMembers {
         /// The group's name.
         group: String,
-        /// How many.
+        /// The number of members.
         members: usize,
     },
-    /// More members than may vote.
+    /// The group lists more members than the maximum number of voters.
     #[error(
         "group {group}: {members} members, of which {} may vote: no cluster is born with more; list those, and add the others to it",
         crate::VOTERS_MAX
@@ -226,7 +226,7 @@ pub enum Warning {
     ManyMembers {
         /// The group's name.
         group: String,
-        /// How many.
+        /// The number of members.
         members: usize,
     },
 }

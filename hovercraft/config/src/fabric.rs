@@ -1,4 +1,4 @@
-//! Who is where at a programmable switch (`p4/`): nodes do not need it, whoever writes the switch's tables does.
+//! The hosts attached to a programmable switch (`p4/`). Only the tool that writes the switch's tables needs them.
 
 use core::net::Ipv4Addr;
 
@@ -18,14 +18,14 @@ pub struct Fabric {
     pub hosts: Vec<Host>,
 }
 
-/// Who is behind a port.
+/// A host attached to a switch port.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Host {
     /// Its data address.
     pub address: Ipv4Addr,
     /// Its Ethernet address.
     pub mac: MacAddress,
-    /// As the switch counts its ports.
+    /// The port, in the switch's numbering.
     pub port: u16,
 }
 

@@ -1,4 +1,4 @@
-//! How clients' requests come to all nodes: the group's address, or none.
+//! The settings `multicast` and `fan_out`, which decide how client requests reach all nodes.
 
 use core::net::SocketAddr;
 

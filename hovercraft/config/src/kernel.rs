@@ -1,4 +1,4 @@
-//! What a group may leave to the kernel (design HC17c).
+//! The BPF offload settings `kernel_quorum` and `fast_ack` (design HC17c).
 
 use crate::bounds::Check;
 use crate::cluster::{Durability, Group, Mode};

@@ -1,15 +1,15 @@
-//! Cluster keys: 32 bytes each that nodes, switches and tools share (HC13).
+//! Cluster keys: 32-byte secrets that nodes, switches and tools share (HC13).
 //!
 //! ```text
-//! # A line that begins with `#`, and an empty one, says nothing.
-//! 64 hex digits: what this node sends is authenticated under this key
-//! 64 hex digits: what comes under this one is accepted as well; may be left out
+//! # Empty lines and lines that begin with `#` are ignored.
+//! 64 hex digits: the node authenticates outgoing messages with this key
+//! 64 hex digits: optional, the node also accepts messages authenticated with this key
 //! ```
 //!
-//! A new key takes the old one's place without a gap in three steps, each on all nodes before the next: it is added as the second, it
-//! is made the first, the old one goes. [`KeyFile::follows`] keeps a node from leaving one out.
+//! Key rotation without downtime has three steps. Finish each step on all nodes before the next: add the new key as the
+//! second, swap the two, then remove the old key. [`KeyFile::follows`] prevents a node from skipping a step.
 //!
-//! Whoever can read the file can speak as a node, hence the warning when others may.
+//! Any user who can read the file can impersonate a node, so loading warns about loose permissions.
 
 use core::fmt;
 use std::fs;
@@ -22,20 +22,20 @@ use thiserror::Error;
 
 use crate::text;
 
-/// The key, not shown by `Debug`.
+/// A cluster key. `Debug` does not show it.
 #[derive(Clone, Eq, PartialEq)]
 pub struct ClusterKey([u8; 32]);
 
 /// The keys of one file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct KeyFile {
-    /// To send under, and to accept.
+    /// The key for sending. It is also accepted.
     pub first: ClusterKey,
-    /// To accept as well.
+    /// An additional key that is accepted.
     pub second: Option<ClusterKey>,
 }
 
-/// What to do about a key file that cannot be read.
+/// The remedy for a key file that cannot be read.
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::NotFound => {
@@ -48,13 +48,13 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// Why a file holds no keys.
+/// An error in a key file.
 #[derive(Debug, Error)]
 pub enum KeyError {
     /// It could not be read.
     #[error("cannot be read: {0}; {todo}", todo = remedy(.0))]
     Unreadable(#[from] io::Error),
-    /// No line with digits.
+    /// The file contains no key.
     #[error("holds no key; create it with `openssl rand -hex 32`")]
     Empty,
     /// Too few or too many digits.
@@ -62,23 +62,23 @@ pub enum KeyError {
         "line {line}: has {found} characters, must have 64 hex digits; make a key with `openssl rand -hex 32`"
     )]
     Length {
-        /// Which, from 1.
+        /// The line number, from 1.
         line: usize,
-        /// Characters found, without blanks at the ends.
+        /// The number of characters, without surrounding whitespace.
         found: usize,
     },
-    /// Something else than a hex digit.
+    /// A character is not a hex digit.
     #[error("line {line}: character {at} is no hex digit; make a key with `openssl rand -hex 32`")]
     Digit {
-        /// Which line, from 1.
+        /// The line number, from 1.
         line: usize,
-        /// Which character, from 1.
+        /// The character's position, from 1.
         at: usize,
     },
-    /// The same key as in a line before.
+    /// The second key equals the first.
     #[error("line {line}: the first key again; leave it out, or put another one there")]
     Twice {
-        /// Which, from 1.
+        /// The line number, from 1.
         line: usize,
     },
     /// A third key.
@@ -86,12 +86,12 @@ pub enum KeyError {
         "line {line}: a third key, where two are accepted at most; leave out the one that no node sends under any more"
     )]
     Third {
-        /// Which, from 1.
+        /// The line number, from 1.
         line: usize,
     },
 }
 
-/// Why a key file is not taken by a node that runs under other keys: it would no longer understand the others, or they it.
+/// A reloaded key file skips a rotation step. The node and its peers would reject each other's messages.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum StepError {
     /// The first key is one that this node does not accept now.
@@ -100,29 +100,29 @@ pub enum StepError {
          {first} second, on every node; then {first} first"
     )]
     Unknown {
-        /// What the file has.
+        /// The first key in the file.
         first: KeyCheck,
-        /// What is in force.
+        /// The node's current sending key.
         sends: KeyCheck,
     },
-    /// The key under which it sends now is not in the file.
+    /// The node's current sending key is not in the file.
     #[error(
         "{sends}, under which this node sends now, is not in it: keep it as the second until every node sends under {first}"
     )]
     Dropped {
-        /// What the file has.
+        /// The first key in the file.
         first: KeyCheck,
-        /// What is in force.
+        /// The node's current sending key.
         sends: KeyCheck,
     },
 }
 
 impl KeyFile {
-    /// From the text of a file.
+    /// Parses the text of a key file.
     ///
     /// # Errors
     ///
-    /// [`KeyError`] with the line, never the text itself.
+    /// [`KeyError`] with the line number. It never includes the text.
     pub fn from_text(text: &str) -> Result<Self, KeyError> {
         let lines = text.lines().enumerate().map(|(at, line)| (at + 1, line.trim()));
         let mut lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
@@ -142,7 +142,7 @@ impl KeyFile {
         }
     }
 
-    /// Reads the keys, and the file's permission bits when they let others at it.
+    /// Reads the keys. Also returns the file's permission bits if they give other users access.
     ///
     /// # Errors
     ///
@@ -153,18 +153,18 @@ impl KeyFile {
         Ok((keys, (mode & ClusterKey::OPEN != 0).then_some(mode)))
     }
 
-    /// As the replica takes them.
+    /// The keys in the form that the replica uses.
     #[must_use]
     pub fn keys(&self) -> ClusterKeys {
         ClusterKeys::new(*self.first.bytes(), self.second.as_ref().map(|key| *key.bytes()))
     }
 
-    /// Whether a running node may go from the keys `now` to these: the first is the same, whatever the second is, or the second
-    /// becomes the first and the first the second, or the second is dropped.
+    /// Checks that a running node may switch from the keys `now` to these. It may keep the first key with any second
+    /// key, swap the two keys, or drop the second.
     ///
     /// # Errors
     ///
-    /// [`StepError`]: a step was left out.
+    /// [`StepError`] if a rotation step was skipped.
     pub fn follows(&self, now: &ClusterKeys) -> Result<(), StepError> {
         let (first, sends) = (KeyCheck::of(self.first.bytes()), KeyCheck::of(now.first()));
         let second = self.second.as_ref().map(ClusterKey::bytes);
@@ -182,7 +182,7 @@ impl ClusterKey {
     /// Permission bits that let others read or write.
     const OPEN: u32 = 0o077;
 
-    /// A key of these bytes.
+    /// Creates a key from its bytes.
     #[must_use]
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
@@ -194,7 +194,7 @@ impl ClusterKey {
         &self.0
     }
 
-    /// From the 64 hex digits of one line.
+    /// Parses the 64 hex digits of one line.
     fn from_digits(line: usize, digits: &str) -> Result<Self, KeyError> {
         let found = digits.chars().count();
         if found != 64 {

@@ -1,8 +1,8 @@
-//! cluster.ron: read, checked, shown.
+//! Reads, validates and prints the cluster configuration, cluster.ron.
 //!
-//! The file is birth certificate and contact list of a cluster (design 3): nodes, clients and tools read the same one.
-//! [`Settings`] is what the file says and may be nonsense; [`Cluster`] is proof that it holds together and is made by
-//! [`Cluster::load`] or [`Cluster::from_str_at`] alone.
+//! The file holds the settings that bootstrap a cluster and the addresses of its members (design 3). Nodes, clients and
+//! tools read the same file. [`Settings`] is its content before validation. [`Cluster`] is a validated configuration,
+//! and only [`Cluster::load`] and [`Cluster::from_str_at`] create one.
 //!
 //! ```text
 //! text --ron--> File (private) --check--> Cluster --to_ron--> text with all defaults
@@ -10,10 +10,10 @@
 //! ```
 //!
 //! Invariants:
-//! 1. Every field has a default in one `Default` impl or is demanded by name; unknown fields are errors.
-//! 2. An error names file, line, column and field, what was found, what would be right, and what to do.
+//! 1. Every field is required or has its default in one `Default` impl. Unknown fields are errors.
+//! 2. An error names the file, line, column, field, value, valid range and remedy.
 //! 3. Printing a cluster and reading it again gives the same cluster ([`Cluster::to_ron`]).
-//! 4. What must be equal on all nodes stands in [`Group`]; what a node may have for itself stands in [`NodeConfig`].
+//! 4. [`Group`] holds the settings that must be equal on all nodes. [`NodeConfig`] holds those that may differ.
 #![forbid(unsafe_code)]
 
 pub mod advice;

@@ -1,32 +1,32 @@
-//! All mistakes of a text at once, though whoever reads it stops at the first.
+//! Collects all errors of a file, although parsing and validation stop at the first.
 //!
-//! What is wrong is blanked out in a copy, in which all else stays where it was, and the copy is read again: until nothing is found, or nothing
-//! but what the blanks have made.
+//! The invalid field is blanked out in a copy, so that all other positions stay the same, and the copy is read again.
+//! This repeats until the only remaining errors are those that the blanks caused.
 
 use crate::Cluster;
 use crate::error::{ConfigError, Problem};
 use crate::position::{Positions, parent};
 
-/// More than anybody mends at a time.
+/// The maximum number of errors reported at once.
 const MISTAKES_MAX: usize = 32;
 
-/// How often the copy is read again, at most: blanks make errors of their own.
+/// The maximum number of passes. It exceeds `MISTAKES_MAX` because blanks cause errors of their own.
 const ROUNDS_MAX: usize = 4 * MISTAKES_MAX;
 
-/// How alike two names are of which one is meant by the other, of 1.
+/// The similarity, from 0 to 1, at which an unknown name counts as a typo of a field.
 const ALIKE: f64 = 0.8;
 
-/// Stands in for a group's address that is missing.
+/// A placeholder for a missing multicast address.
 const ANY_ADDRESS: &str = "multicast: \"239.255.255.255:65535\"";
 
-/// `first`, and what else is wrong; `read` is how the text was read.
+/// Returns `first` with all further errors attached. `read` is the function that produced `first`.
 pub(crate) fn all(
     text: &str,
     first: ConfigError,
     read: impl Fn(&str) -> Result<Cluster, ConfigError>,
 ) -> ConfigError {
     let original = Positions::of(text);
-    // Nobody knows what is meant behind a bracket that is missing.
+    // The text after a missing bracket cannot be interpreted.
     if !original.is_whole() {
         return first;
     }
@@ -48,7 +48,7 @@ pub(crate) fn all(
     first
 }
 
-/// Whether a field is another one of the same value, mistyped.
+/// Whether `typo` is a misspelling of `field` in the same struct.
 fn is_meant_by(field: &str, typo: &str) -> bool {
     let within = parent(field);
     within == parent(typo)
@@ -57,25 +57,25 @@ fn is_meant_by(field: &str, typo: &str) -> bool {
 
 struct Copy {
     text: String,
-    /// Paths of what was blanked out, or put in, as the original has them.
+    /// The paths that were blanked out or inserted, as in the original text.
     blanks: Vec<String>,
-    /// Fields that nobody knows: by one of them another may be meant that is missing there.
+    /// Unknown fields. Each may be a misspelling of a field that is reported missing.
     typos: Vec<String>,
     original: Positions,
 }
 
 impl Copy {
-    /// Blanks out what the error is about. The field's name in the original, unless a blank has made the error; and whether there was anything
-    /// to blank out.
+    /// Blanks out the field of the error. Returns the field's path in the original text, unless a blank caused the
+    /// error. Also returns whether anything was blanked out.
     fn blank(&mut self, error: &ConfigError) -> (Option<String>, bool) {
         let positions = Positions::of(&self.text);
-        // Of fields that do not go together the first one is named first.
+        // An error about conflicting fields begins with the first of them.
         let (field, others) = error.field.split_once(' ').unwrap_or((&error.field, ""));
         let mut there = field;
         while !positions.has(there) && !there.is_empty() {
             there = parent(there);
         }
-        // In a list from which something was taken the numbers are others.
+        // Removing an element from a list shifts the indexes of later elements.
         let place = self.original.starting_at(positions.find(there), there);
         let name = format!("{place}{}", &field[there.len()..]);
         let is_missing = matches!(*error.problem, Problem::Missing { .. });
@@ -104,7 +104,7 @@ impl Copy {
         true
     }
 
-    /// Behind all other fields of the group, which stay where they are.
+    /// Appends the placeholder address to the group, so that its other fields keep their positions.
     fn add_address(&mut self, positions: &Positions, group: &str) {
         let Some(last) = positions.last_within(group) else { return };
         let comma = if self.text[..last].ends_with(',') { "" } else { ", " };

@@ -1,8 +1,11 @@
-//! Hosts by name: looked up here, when a file is read, and by a node again for members that do not answer. Everything else knows addresses.
+//! Host name resolution. Names are resolved when the file is read, and a node resolves a member's name again when that
+//! member does not respond. All other code uses addresses.
 //!
 //! Invariants:
-//! - N1. A name that is not known yet, or no more, keeps nobody from starting: its host is [`nowhere`], as long as one member of its group is known.
-//! - N2. A host's own name must not lead to its loopback interface, as `/etc/hosts` of Debian has it: nobody else would reach it.
+//! - N1. An unresolvable name does not prevent startup, as long as one member of its group resolves. Its host gets the
+//!   address [`nowhere`].
+//! - N2. A host's own name must not resolve to loopback, as it does in Debian's `/etc/hosts`. Other hosts could not
+//!   reach that address.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use std::io;
@@ -13,27 +16,27 @@ use crate::error::{ConfigError, Problem, Warning};
 use crate::file::File;
 use crate::position::Positions;
 
-/// An address, and the name with a port by which the file has it.
+/// An address, and the `host:port` that it was resolved from.
 pub type Named = (SocketAddr, String);
 
-/// What a file says by name, and what the operator should hear of it.
+/// The resolved names of a file, and the warnings about them.
 pub(crate) struct Found {
     pub(crate) names: Vec<Named>,
     pub(crate) warnings: Vec<Warning>,
 }
 
-/// The addresses of a name with a port, those of IPv4 first. Asks the system's resolver, which may take seconds.
+/// Resolves `host:port` and lists IPv4 addresses first. The system resolver may block for seconds.
 ///
 /// # Errors
 ///
-/// The resolver's.
+/// The resolver's error.
 pub fn look_up(name: &str) -> io::Result<Vec<SocketAddr>> {
     let mut found: Vec<SocketAddr> = name.to_socket_addrs()?.collect();
     found.sort_by_key(SocketAddr::is_ipv6);
     if found.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(found) }
 }
 
-/// `host:port`, where the host is no address.
+/// Whether the text is `host:port` with a host name instead of an address.
 fn is_name(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let letter = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
@@ -41,14 +44,14 @@ fn is_name(text: &str) -> bool {
     named && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
-/// An address that no network leads to (RFC 1112, section 4), another one for each host that is not known.
+/// An unroutable address (RFC 1112, section 4), distinct for each unresolved host.
 fn nowhere(number: usize, name: &str) -> SocketAddr {
     let port = name.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(1);
     let host = u32::try_from(number).unwrap_or(0) & 0xff_ffff;
     SocketAddr::from((Ipv4Addr::from_bits(0xf000_0001 + host), port))
 }
 
-/// Puts addresses in the place of names; any, if name servers are not to be asked.
+/// Replaces names with addresses. Uses placeholder addresses if resolution is turned off.
 pub(crate) fn look_up_all(
     file: &Path,
     positions: &Positions,
@@ -111,7 +114,7 @@ pub(crate) fn look_up_all(
     Ok(found)
 }
 
-/// Puts names in the place of the addresses that were found for them.
+/// Replaces resolved addresses with their names.
 pub(crate) fn write(names: &[Named], settings: &mut File) {
     for group in &mut settings.groups.0 {
         let members = group.members.iter_mut();

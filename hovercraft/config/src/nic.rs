@@ -11,7 +11,7 @@ use crate::file::{DpdkFile, XdpFile};
 /// Descriptors of a device's queue.
 const QUEUE: RangeInclusive<u64> = 64..=16_384;
 
-/// Bytes of an IP packet: from what the largest packet between nodes needs, to jumbo frames.
+/// The MTU ranges from the largest packet between nodes to jumbo frames.
 const MTU: RangeInclusive<u64> = hovercraft_types::PACKET_MAX as u64 + 28..=9_000;
 
 const MTU_REMEDIES: Remedies =

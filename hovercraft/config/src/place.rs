@@ -1,6 +1,6 @@
-//! Where the cluster.ron is that a program goes by.
+//! Locates a program's cluster.ron.
 //!
-//! 1. `--config FILE`; 2. the file that `HOVERCRAFT_CONFIG` names; 3. [`CLUSTER_FILE`], where packages and operators put it.
+//! `--config FILE` has priority, then the file in `HOVERCRAFT_CONFIG`, then [`CLUSTER_FILE`].
 
 use std::env;
 use std::ffi::OsString;
@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{ConfigError, Problem};
 
-/// Where the file is that nobody has named.
+/// The default path of the configuration file.
 pub const CLUSTER_FILE: &str = "/etc/hovercraft/cluster.ron";
 
-/// The variable that names another.
+/// The environment variable that overrides the default path.
 pub const CLUSTER_FILE_VARIABLE: &str = "HOVERCRAFT_CONFIG";
 
-/// The file that programs go by without `--config`, whether it is there or not.
+/// The path that programs use without `--config`. The file may not exist.
 #[must_use]
 pub fn usual_cluster_file() -> PathBuf {
     usual(env::var_os(CLUSTER_FILE_VARIABLE), Path::new(CLUSTER_FILE))
@@ -24,11 +24,11 @@ fn usual(named: Option<OsString>, usual: &Path) -> PathBuf {
     named.filter(|name| !name.is_empty()).map_or_else(|| usual.to_owned(), PathBuf::from)
 }
 
-/// The file to go by, where `--config` gave this one, or none.
+/// Returns the path of the configuration file. `given` is the value of `--config`.
 ///
 /// # Errors
 ///
-/// [`Problem::NoFile`]: nobody gave one, and where it would be then is none.
+/// [`Problem::NoFile`] if no file was specified and none exists at the default path.
 pub fn cluster_file(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
     choose(given, env::var_os(CLUSTER_FILE_VARIABLE), Path::new(CLUSTER_FILE))
 }
@@ -42,7 +42,7 @@ fn choose(
     if let Some(given) = given.filter(|given| **given != *file) {
         return Ok(given.to_owned());
     }
-    // One that is there and cannot be looked at has an error of its own when it is read.
+    // An inaccessible file causes a more specific error when it is read.
     if file.try_exists().unwrap_or(true) {
         return Ok(file);
     }

@@ -1,17 +1,17 @@
-//! Where in a text the fields of a RON value stand.
+//! Maps the fields of a RON value to their positions in the text.
 //!
-//! ron tells line and column of what it cannot read; what reads well and still is nonsense is found later, by field.
-//! [`Positions`] walks the text once and remembers the place of every value under its path, as `groups[0].limits.request_max`.
+//! ron reports positions only for syntax errors. For validation errors, [`Positions`] scans the text once and records
+//! the position of every value under its path, such as `groups[0].limits.request_max`.
 //!
 //! Invariants:
-//! 1. Any text is walked to its end or to the first thing that is not RON: no panic, no endless loop, and what was seen
-//!    up to there is kept.
-//! 2. Paths stand in the order of the text, a parent before its children.
+//! 1. Scanning stops at the end of the text or at the first invalid token. It never panics or loops forever, and it
+//!    keeps the positions found so far.
+//! 2. Paths are in the order of the text, a parent before its children.
 
 use core::fmt;
 use core::ops::Range;
 
-/// Line and column, both from 1; the column counts characters.
+/// A line and a column, both from 1. The column counts characters.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Position {
     /// Line, from 1.
@@ -20,7 +20,7 @@ pub struct Position {
     pub column: usize,
 }
 
-/// Path of every value of a text, and where it stands.
+/// The path and position of every value in a text.
 #[derive(Clone, Debug, Default)]
 pub struct Positions {
     values: Vec<Value>,
@@ -32,53 +32,53 @@ struct Value {
     path: String,
     start: Position,
     end: Position,
-    /// Its bytes, with its name in front and the comma behind it.
+    /// Its byte range, including the field name and the trailing comma.
     extent: Range<usize>,
 }
 
-/// Nesting beyond this is not walked: ron refuses it too.
+/// The maximum nesting depth. ron rejects deeper nesting too.
 const DEPTH_MAX: usize = 64;
 
 impl Positions {
-    /// Walks `text`.
+    /// Scans `text`.
     #[must_use]
     pub fn of(text: &str) -> Self {
         let mut scanner = Scanner::new(text);
-        // What is not RON ends the walk; ron itself says what is wrong there.
+        // Invalid syntax ends the scan. ron reports the error.
         let is_whole = scanner.document().is_ok();
         Self { values: scanner.values, is_whole }
     }
 
-    /// Path of the innermost value that goes on behind `position`.
+    /// The path of the innermost value that continues after `position`.
     pub(crate) fn around(&self, position: Position) -> &str {
         let goes_on = |value: &&Value| value.start <= position && position < value.end;
         self.values.iter().rev().find(goes_on).map_or("", |value| &value.path)
     }
 
-    /// Whether the text could be walked to its end.
+    /// Whether the scan reached the end of the text.
     pub(crate) fn is_whole(&self) -> bool {
         self.is_whole
     }
 
-    /// The bytes of `path`, with its name in front and the comma behind it.
+    /// The byte range of `path`, including the field name and the trailing comma.
     pub(crate) fn extent(&self, path: &str) -> Option<Range<usize>> {
         self.values.iter().find(|value| value.path == path).map(|value| value.extent.clone())
     }
 
-    /// Where the last value within `path` ends, with the comma behind it.
+    /// The end of the last value within `path`, including its trailing comma.
     pub(crate) fn last_within(&self, path: &str) -> Option<usize> {
         let within = self.values.iter().filter(|value| parent(&value.path) == path);
         within.map(|value| value.extent.end).max()
     }
 
-    /// The value that starts at `position` and stands as deep as `path` does in another text; else `path`.
+    /// The path of the value at `position` that has the same depth as `path`. Falls back to `path`.
     pub(crate) fn starting_at<'a>(&'a self, position: Position, path: &'a str) -> &'a str {
         let depth = |path: &str| path.matches(['.', '[']).count();
         let is_it = |value: &&Value| value.start == position && depth(&value.path) == depth(path);
         self.values.iter().find(is_it).map_or(path, |value| &value.path)
     }
 
-    /// Where the value of `path` stands; else its nearest parent that is in the text; else the beginning.
+    /// The position of `path`. Falls back to its nearest parent in the text, then to the start of the text.
     #[must_use]
     pub fn find(&self, path: &str) -> Position {
         let mut path = path;
@@ -99,7 +99,7 @@ impl Positions {
         self.values.iter().any(|value| value.path == path)
     }
 
-    /// Path of the innermost value that holds `position`; empty for the whole.
+    /// The path of the innermost value that contains `position`. It is empty for the top-level value.
     #[must_use]
     pub fn path_at(&self, position: Position) -> &str {
         let holds = |value: &&Value| value.start <= position && position <= value.end;
@@ -112,7 +112,7 @@ pub(crate) fn parent(path: &str) -> &str {
     path.rfind(['.', '[']).map_or("", |end| &path[..end])
 }
 
-/// `position`, or where the blanks that begin there end.
+/// The first position at or after `position` that is not whitespace.
 pub(crate) fn after_blanks(text: &str, position: Position) -> Position {
     let mut scanner = Scanner::new(text);
     while scanner.at < position
@@ -224,7 +224,7 @@ impl<'a> Scanner<'a> {
         result
     }
 
-    /// Bytes before the present place.
+    /// The number of bytes scanned so far.
     fn passed(&self) -> usize {
         self.len - self.rest.len()
     }
@@ -322,7 +322,7 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// `( name: value, … )`, or `( value, … )`, whose only value keeps the parent's path: `Some(x)` is no step.
+    /// Scans `( name: value, … )` or `( value, … )`. A single value, as in `Some(x)`, keeps its parent's path.
     fn fields(&mut self, depth: usize) -> Result<(), NotRon> {
         self.advance(1);
         let mut place = 0_usize;

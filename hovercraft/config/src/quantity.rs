@@ -1,11 +1,12 @@
-//! Durations and sizes as people write them: `"400ms"`, `"256KiB"`.
+//! Durations and sizes with units, such as `"400ms"` and `"256KiB"`.
 //!
-//! One grammar for files and command lines: a number, which may have a fraction, and a unit, in any of its usual spellings. What is counted
-//! in bytes is memory: `MB` and `MiB` are the same here.
+//! Files and command lines share one grammar: a number with an optional fraction, then a unit in any common spelling.
+//! Sizes use binary units, so `MB` means the same as `MiB`.
 //!
 //! Invariants:
 //! 1. `parse(print(x)) == x` for every value.
-//! 2. In a file a duration without a unit is refused; on a command line it is seconds. A size without one is bytes.
+//! 2. A duration without a unit is an error in a file, and means seconds on a command line. A size without a unit means
+//!    bytes.
 
 use core::fmt;
 use core::str::FromStr;
@@ -22,10 +23,10 @@ pub struct Span(pub Duration);
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Size(pub u64);
 
-/// What an error found, or its bound: printed as the file has it.
+/// A value or bound in an error message, printed in the file's notation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Quantity {
-    /// A plain number.
+    /// A number without a unit.
     Count(u64),
     /// Bytes.
     Bytes(u64),
@@ -33,21 +34,21 @@ pub enum Quantity {
     Time(Duration),
 }
 
-/// Why a text is no duration or size.
+/// An error in parsing a duration or size.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum QuantityError {
-    /// No digits in front.
+    /// The text does not begin with a digit.
     #[error("must begin with a number")]
     NoNumber,
-    /// No unit, or one that is not known.
+    /// The unit is missing or unknown.
     #[error("must end in one of the units {0}")]
     Unit(&'static str),
-    /// Beyond 64 bits.
+    /// The value does not fit in 64 bits.
     #[error("is too large")]
     TooLarge,
 }
 
-/// A unit: as it is printed, what it stands for, and other spellings in small letters.
+/// A unit: its printed form, its factor, and its other spellings in lowercase.
 type Unit = (&'static str, u64, &'static [&'static str]);
 
 const TIMES: &[Unit] = &[
@@ -66,14 +67,14 @@ const SIZES: &[Unit] = &[
     ("B", 1, &["b", "byte", "bytes"]),
 ];
 
-/// What a unit stands for.
+/// The factor of a unit.
 fn factor_of(unit: &str, units: &[Unit]) -> Option<u64> {
     let small = unit.to_lowercase();
     let is_it = |(name, _, others): &&Unit| *name == small || others.contains(&small.as_str());
     units.iter().find(is_it).map(|&(_, factor, _)| factor)
 }
 
-/// Number and unit of `text`, multiplied; `bare` for a number alone.
+/// Multiplies the number in `text` by its unit. `bare` applies to a number without a unit.
 fn parse(
     text: &str,
     units: &[Unit],
@@ -95,7 +96,7 @@ fn parse(
     let factor = if unit.is_empty() { bare } else { factor_of(unit, units) };
     let factor = factor.ok_or(QuantityError::Unit(names))?;
     let value = digits(whole)?.checked_mul(factor).ok_or(QuantityError::TooLarge)?;
-    // Beyond nine digits nothing is left of the largest unit.
+    // Fraction digits after the ninth are ignored.
     let fraction = &fraction[..fraction.len().min(9)];
     let scale = 10_u128.pow(u32::try_from(fraction.len()).unwrap_or(0));
     let part = u128::from(digits(fraction)?) * u128::from(factor) / scale;
@@ -122,11 +123,11 @@ impl FromStr for Span {
 }
 
 impl Span {
-    /// As it is typed on a command line: a number alone is seconds.
+    /// Parses a command-line duration. A number without a unit means seconds.
     ///
     /// # Errors
     ///
-    /// [`QuantityError`] for what is no duration.
+    /// [`QuantityError`] if the text is not a duration.
     pub fn typed(text: &str) -> Result<Self, QuantityError> {
         Self::read(text, Some(1_000_000_000))
     }

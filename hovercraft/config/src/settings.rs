@@ -1,7 +1,7 @@
-//! What cluster.ron says, field by field; may be nonsense until checked.
+//! The fields of cluster.ron before validation.
 //!
-//! Every struct has its defaults in its one `Default` impl and refuses fields that it does not know. Choices are kept as
-//! [`Name`]s and numbers as 64 bits, so that a wrong one is reported with its bound and not as a failure of the parser.
+//! Every struct has its defaults in its `Default` impl and rejects unknown fields. Choices are stored as [`Name`]s and
+//! numbers as 64 bits, so that an invalid value is reported with its valid range instead of as a parse error.
 
 use core::fmt;
 use core::time::Duration;
@@ -19,13 +19,14 @@ use crate::quantity::{Size, Span};
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// What people call the cluster.
+    /// The cluster's name.
     pub name: String,
-    /// File with the cluster key as 64 hex digits, relative to this file; none: messages are not authenticated (HC13).
+    /// The file with the cluster key as 64 hex digits, relative to this file. With `None`, messages are not
+    /// authenticated (HC13).
     pub key_file: Option<String>,
     /// Replicated groups, at least one.
     pub groups: Vec<GroupSettings>,
-    /// Who is where at a programmable switch, for `hovercraft-ctl switch`; none: there is none.
+    /// The hosts attached to a programmable switch, for `hovercraft-ctl switch`. `None` if there is no such switch.
     pub fabric: Option<FabricSettings>,
 }
 
@@ -33,61 +34,65 @@ pub struct Settings {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GroupSettings {
-    /// What people call the group.
+    /// The group's name.
     pub name: String,
     /// `unreplicated`, `raft`, `hovercraft` or `"hovercraft++"`.
     pub mode: Name,
     /// Multicast address and port of the group, for mode `hovercraft`.
     pub multicast: Option<String>,
-    /// How clients' requests come to all nodes in that mode: `multicast`; `unicast`, a copy for each; `auto`: by the group if there is one, and as
-    /// copies where that is silent; `tc`: the same, and the kernel makes the copies, of appends too.
+    /// How client requests reach all nodes in that mode: `multicast`, `unicast`, `auto` or `tc`. See
+    /// [`FanOut`](crate::FanOut).
     pub fan_out: Name,
-    /// Bytes of the longest IP packet that every path between nodes, clients and switches carries whole; longer ones are sent in pieces. The same for
-    /// all of them.
+    /// The path MTU between nodes, clients and switches, in bytes. Longer packets are fragmented by the application.
+    /// All of them must use the same value.
     pub mtu: u64,
-    /// Switches, by the address and UDP port of each: aggregators of mode `"hovercraft++"`, and what `middlebox` says. The first is
-    /// preferred.
+    /// The address and UDP port of each switch, preferred one first. Switches aggregate in mode `"hovercraft++"` and
+    /// run the `middlebox`.
     pub switches: Vec<String>,
-    /// Admission and routing by the switches; none: clients send to the group, or to a server, themselves (HC10).
+    /// Admission control and routing at the switches (HC10). With `None`, clients send directly to the nodes.
     pub middlebox: Option<MiddleboxSettings>,
-    /// Service that the nodes run: `kv`, `synthetic`, or the name that a binary of your own gives to its service.
+    /// The service that the nodes run: `kv`, `synthetic`, or the name of the service in your own binary.
     pub service: Name,
-    /// Who answers: `jbsq`, `jbsq_rotating`, `random` or `leader` (HC4).
+    /// How the replying node is chosen: `jbsq`, `jbsq_rotating`, `random` or `leader` (HC4).
     pub replier: Name,
-    /// Requests that a replier may be behind before it gets no more, in entries (HC4); the default is less where the log is small.
+    /// The backlog in entries at which a replier is assigned no more requests (HC4). The default shrinks to fit a small
+    /// log.
     pub bound: u64,
-    /// First members.
+    /// The initial members.
     pub members: Vec<MemberSettings>,
-    /// What decides at apply: part of the replicated configuration (HC7a).
+    /// The replicated limits, which take effect when an entry is applied (HC7a).
     pub limits: LimitSettings,
-    /// Heartbeat and election.
+    /// The heartbeat interval and election timeouts.
     pub timing: TimingSettings,
     /// `memory` or `disk`.
     pub durability: Name,
-    /// A node's folder with `durability: disk`, relative to this file; `{id}` stands for the member's number.
+    /// The data directory for `durability: disk`, relative to this file. `{id}` expands to the node ID.
     pub data_dir: Option<String>,
-    /// Bytes of log on disk after which a snapshot takes its place, or as many as the last snapshot has.
+    /// A node takes a snapshot when its log on disk exceeds this size, or the size of the last snapshot if that is
+    /// larger.
     pub snapshot_after: Size,
-    /// Memory of a node.
+    /// A node's memory and queue sizes.
     pub resources: ResourceSettings,
-    /// `split`: network and application on a thread each; `inline`: both on one, until the service takes long; `auto`: two threads where
-    /// `cores`, or DPDK's arguments, name two cores.
+    /// `split` gives the network and the application a thread each. `inline` runs both on one thread until the service
+    /// is slow. `auto` runs two threads if `cores` or DPDK's arguments list two cores.
     pub threads: Name,
-    /// What an empty poll does: `spin`, `yield`, `sleep`, or `auto`: spin on a core of one's own, else poll for 50 us, then sleep.
+    /// What a thread does after an empty poll: `spin`, `yield`, `sleep` or `auto`. `auto` spins on a dedicated core.
+    /// Otherwise it polls for 50 us and then sleeps.
     pub idle: Name,
-    /// Cores that the threads are pinned to, network first; none: not pinned.
+    /// The cores that the threads are pinned to, network thread first. With `None`, they are not pinned.
     pub cores: Option<Vec<u64>>,
-    /// What a node on DPDK must be told of its network, for the kernel does not know it there.
+    /// Network settings for a node on DPDK, which bypasses the kernel's network configuration.
     pub dpdk: DpdkSettings,
-    /// Whether nodes keep what the check of histories asks for (design 8).
+    /// Whether nodes record the data that the history checker needs (design 8).
     pub audit: bool,
-    /// Whether a leader's kernel keeps acknowledgements until they make a majority (design HC17).
+    /// Whether the leader's kernel holds acknowledgements until they form a majority (design HC17). Experimental.
     pub kernel_quorum: bool,
     /// Whether a follower's kernel acknowledges appends (design HC17).
     pub fast_ack: bool,
-    /// What nodes keep of the last steps of requests.
+    /// Request tracing.
     pub trace: TraceSettings,
-    /// How long a node that was asked to end waits until the others can do without it (design HC11e); zero: not at all.
+    /// How long a node that is shutting down waits until the cluster can do without it (design HC11e). Zero disables
+    /// the wait.
     pub stop_wait: Span,
 }
 
@@ -119,7 +124,7 @@ pub struct MiddleboxSettings {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TraceSettings {
-    /// Events that each thread keeps, 64 bytes each; 0 = none.
+    /// The number of events that each thread keeps, 64 bytes each. 0 disables tracing.
     pub events: u64,
 }
 
@@ -127,7 +132,7 @@ pub struct TraceSettings {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberSettings {
-    /// Its number, 1 to 15.
+    /// Its node ID, 1 to 15.
     pub id: u64,
     /// Address and UDP port of the data plane.
     pub data: String,
@@ -162,11 +167,11 @@ pub struct LimitSettings {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TimingSettings {
-    /// Silence after which a leader speaks.
+    /// An idle leader sends a heartbeat after this time.
     pub heartbeat: Span,
-    /// Shortest silence after which a follower stands for election.
+    /// The minimum election timeout.
     pub election_min: Span,
-    /// Longest one.
+    /// The maximum election timeout.
     pub election_max: Span,
 }
 
@@ -190,7 +195,7 @@ pub struct ResourceSettings {
     pub send_buffer: Size,
 }
 
-/// A word of the file, with or without quotes: `kv`, `"hovercraft++"`.
+/// A keyword or name in the file, with or without quotes: `kv`, `"hovercraft++"`.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Name(pub String);
 
@@ -313,17 +318,17 @@ impl From<&Limits> for LimitSettings {
     }
 }
 
-/// `key: "x"` may stand for `key: Some("x")`.
+/// Allows `key: "x"` in place of `key: Some("x")`.
 pub(crate) fn ron_options() -> ron::Options {
     ron::Options::default().with_default_extension(Extensions::IMPLICIT_SOME)
 }
 
 impl Settings {
-    /// The file's text, every field written out.
+    /// Prints the settings as RON, including every default.
     ///
     /// # Panics
     ///
-    /// Never: all fields are numbers, texts and lists, which RON can write.
+    /// Never. All fields are numbers, strings and lists, which RON can write.
     #[must_use]
     pub fn to_ron(&self) -> String {
         File::from(self.clone()).to_ron()
@@ -337,7 +342,7 @@ impl From<&str> for Name {
 }
 
 impl Name {
-    /// Whether it can stand without quotes.
+    /// Whether the name can be written without quotes.
     fn is_bare(&self) -> bool {
         let first = self.0.chars().next().is_some_and(|c| c.is_ascii_alphabetic() || c == '_');
         let rest = self.0.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
@@ -369,7 +374,7 @@ impl<'de> Deserialize<'de> for Name {
         if text.starts_with('"') {
             return raw.into_rust().map(Self).map_err(|error| de::Error::custom(error.code));
         }
-        // As `text::straight` has it where the quotes were left out.
+        // `text::straight` rewrites an unquoted `hovercraft++` to this identifier.
         let text = if text == "hovercraftpp" { "hovercraft++" } else { text };
         let name = Self(text.strip_prefix("r#").unwrap_or(text).to_owned());
         let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '+' | '-' | '.');

@@ -1,4 +1,4 @@
-//! Where a node keeps its log: in memory, or in a folder.
+//! Storage settings: a node keeps its log in memory or in a data directory.
 
 use core::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -12,25 +12,25 @@ use crate::error::{ConfigError, Problem};
 use crate::file::GroupFile;
 use crate::words::DURABILITIES;
 
-/// Stands for the member's number in a `data_dir`.
+/// Expands to the node ID in `data_dir`.
 const ID: &str = "{id}";
 
 const SNAPSHOT_AFTER: RangeInclusive<u64> = 1 << 20..=1 << 40;
 
-/// A node's folder.
+/// The settings of a node's data directory.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Storage {
-    /// As the file has it; none in memory. See [`Cluster::data_dir`].
+    /// The path as written, or `None` with `durability: memory`. See [`Cluster::data_dir`].
     pub data_dir: Option<String>,
-    /// Bytes of log after which a snapshot takes its place, or as many as the last snapshot has.
+    /// The log size in bytes that triggers a snapshot. The size of the last snapshot applies if it is larger.
     pub snapshot_after: u64,
     /// The node refuses to start when its directory does not exist, instead of creating it.
     pub require_data_dir: bool,
 }
 
 impl Cluster {
-    /// The folder of a group's member; `None` where the log is in memory.
+    /// The data directory of a member, or `None` with `durability: memory`.
     #[must_use]
     pub fn data_dir(&self, group: &Group, member: NodeId) -> Option<PathBuf> {
         let written = group.node.storage.data_dir.as_ref()?;

@@ -1,11 +1,11 @@
-//! Text files as people save them: by an editor on Windows, pasted from a web page, with another system's ends of lines.
+//! Tolerant reading of text files that were saved on Windows, pasted from a web page, or have other line endings.
 //!
-//! Every file that people write is read by [`read`]; what is RON goes through [`straight`], too. Both keep each sign in its line and column,
-//! so that errors point to where they are in the file; only a byte-order mark is no sign.
+//! [`read`] reads every file that users write. RON files also pass through [`straight`]. Both keep every character in
+//! its line and column, so that error positions match the file. A byte-order mark does not count as a character.
 //!
 //! Invariants:
-//! - X1. What is plain already comes back as it was.
-//! - X2. Within quotes and comments nothing is changed but their quotes.
+//! - X1. Text that needs no normalization is returned unchanged.
+//! - X2. In strings and comments, only the delimiters are changed.
 
 use std::borrow::Cow;
 use std::io::{self, Read as _};
@@ -13,14 +13,14 @@ use std::path::Path;
 
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
-/// Bytes of the longest file that is read.
+/// The maximum file size, in bytes.
 const LEN_MAX: u64 = 1 << 20;
 
-/// Reads a file of text: UTF-8, UTF-16, or what Windows writes in Western Europe; lines end with `\n`.
+/// Reads a text file in UTF-8, UTF-16 or Windows-1252, and converts line endings to `\n`.
 ///
 /// # Errors
 ///
-/// When it cannot be read, or is longer than 1 MiB.
+/// If the file cannot be read or is longer than 1 MiB.
 pub fn read(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(LEN_MAX + 1).read_to_end(&mut bytes)?;
@@ -31,13 +31,13 @@ pub fn read(path: &Path) -> io::Result<String> {
     Ok(decode(&bytes))
 }
 
-/// The text of these bytes.
+/// Decodes bytes as [`read`] does.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> String {
     let marked = Encoding::for_bom(bytes);
     let text = match (marked, bytes) {
         (Some((encoding, length)), _) => encoding.decode_without_bom_handling(&bytes[length..]).0,
-        // What people write begins with signs of ASCII.
+        // These files begin with ASCII characters.
         (None, [first, 0, ..]) if *first != 0 => UTF_16LE.decode_without_bom_handling(bytes).0,
         (None, [0, first, ..]) if *first != 0 => UTF_16BE.decode_without_bom_handling(bytes).0,
         _ => str::from_utf8(bytes)
@@ -50,22 +50,22 @@ pub fn decode(bytes: &[u8]) -> String {
     }
 }
 
-/// Where in a RON text a sign stands.
+/// The lexical context of a character in a RON text.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Within {
     Nothing,
-    /// Begun by a straight quote.
+    /// A string that began with a straight quote.
     Quotes,
-    /// Begun by a curly one.
+    /// A string that began with a curly quote.
     Curls,
     Line,
     Block,
-    /// Of another kind of comment.
+    /// A comment that began with `#`.
     Hash,
 }
 
-/// RON as it was meant: spaces of any width and invisible signs are spaces, curly quotes are quotes, `#` begins a comment as `//` does, and
-/// `hovercraft++` needs no quotes.
+/// Normalizes RON text. Unicode spaces and invisible characters become spaces, and curly quotes become straight quotes.
+/// `#` begins a comment like `//`, and `hovercraft++` needs no quotes.
 #[must_use]
 pub fn straight(text: &str) -> Cow<'_, str> {
     let odd = |sign: char| !sign.is_ascii() || matches!(sign, '#' | '+');
@@ -84,7 +84,7 @@ pub fn straight(text: &str) -> Cow<'_, str> {
                 '“' | '”' | '„' | '‟' | '″' => (within, write) = (Within::Curls, '"'),
                 '/' if next == Some('/') => within = Within::Line,
                 '/' if next == Some('*') => within = Within::Block,
-                // `#![enable(…)]` and raw text are RON's own.
+                // `#![enable(…)]` and raw strings are RON syntax.
                 '#' if next != Some('!') && !matches!(before, 'r' | '#' | '"') => {
                     (within, write) = (Within::Hash, ' ');
                 }

@@ -1,17 +1,17 @@
-//! Words of the file and what they mean.
+//! The keywords of the file and the values that they select.
 
 use crate::cluster::{Durability, FanOut, Idle, Mode, ReplierPolicy, Threads};
 use crate::settings::Name;
 use hovercraft_types::middlebox::Routing;
 
-/// A choice: its words, their meanings, and the words as an error lists them.
+/// The keywords of one field with their values, and the list that an error shows.
 pub(crate) struct Words<T: 'static> {
     pub(crate) words: &'static [(&'static str, T)],
     pub(crate) choices: &'static str,
 }
 
 impl<T: Copy + PartialEq> Words<T> {
-    /// The word for `value`.
+    /// The keyword for `value`.
     pub(crate) fn name(&self, value: T) -> Name {
         let word = self.words.iter().find(|&&(_, meaning)| meaning == value);
         word.map_or_else(Name::default, |&(word, _)| word.into())
@@ -55,7 +55,7 @@ pub(crate) const DURABILITIES: Words<Durability> = Words {
     words: &[("memory", Durability::Memory), ("disk", Durability::Disk)],
     choices: "memory or disk",
 };
-/// None: as many as `cores` names.
+/// `None` selects one thread for each entry of `cores`.
 pub(crate) const THREADS: Words<Option<Threads>> = Words {
     words: &[("auto", None), ("split", Some(Threads::Split)), ("inline", Some(Threads::Inline))],
     choices: "split, inline or auto",

@@ -1,4 +1,4 @@
-//! From what was checked back to what a file says: the effective configuration.
+//! Converts a validated cluster back to a file, to print the effective configuration.
 
 use core::net::SocketAddr;
 
