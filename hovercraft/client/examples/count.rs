@@ -1,4 +1,4 @@
-//! Adds one to a counter (`apps/counter`) as often as it is told, each time in a task of its own, and reads it.
+//! Increments a counter (`apps/counter`) a given number of times, with one future for each call, and then reads it.
 //!
 //! ```sh
 //! cargo run -p hovercraft-client --example count -- cluster.ron 10000

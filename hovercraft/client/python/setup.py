@@ -1,4 +1,4 @@
-"""A wheel for any Python 3 of this machine's kind: the library in it is no extension of one version's."""
+"""Builds a wheel for any Python 3 on this platform. The bundled library is not an extension module."""
 
 from setuptools import Distribution, setup
 

@@ -11,14 +11,15 @@
 //! # }
 //! ```
 //!
-//! One session and one thread are behind it, whatever runs the futures; clones share them. Calls that are open at a time share datagrams, so
-//! thousands of tasks may each wait for one.
+//! All clones of a client share one session and one background thread. Concurrent calls share datagrams, so thousands
+//! of tasks can each have a call in flight.
 //!
 //! Invariants:
-//! - F1. A call whose future was never polled is never sent, nor is one whose future is dropped while the session has no room for it. One that was
-//!   sent may be executed, whether somebody still waits for it or not.
-//! - F2. Every call ends: within [`Options::request_timeout`] of its first poll without room, and of its submission with it.
-//! - F3. With the last clone and the last call the session is closed and the thread ends.
+//! - F1. A call is never sent if its future was never polled, or is dropped while the session's window is full. A call
+//!   that was sent may be executed even if its future is dropped.
+//! - F2. Every call ends. It waits at most [`Options::request_timeout`] from its first poll for space in the window,
+//!   and at most as long from its submission for the reply.
+//! - F3. When the last clone is dropped and the last call has ended, the session is closed and the thread exits.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -41,10 +42,13 @@ use crate::options::Options;
 /// How long the thread waits for packets and calls when nothing else is due.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// How long it takes at most to close the session.
+/// The timeout for closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A client for asynchronous code. See the module.
+/// A client for asynchronous code, on any executor.
+///
+/// All clones share one session and one background thread. Thousands of calls can be in flight at once. The session is
+/// closed when the last clone is dropped and the last call has ended.
 #[derive(Clone, Debug)]
 pub struct AsyncClient {
     inbox: Arc<Inbox>,
@@ -52,7 +56,7 @@ pub struct AsyncClient {
 
 type Ended = oneshot::Sender<Result<Answer, CallError>>;
 
-/// A call on its way to the thread.
+/// A call that is queued for the thread.
 #[derive(Debug)]
 struct Call {
     kind: Kind,
@@ -60,19 +64,19 @@ struct Call {
     ended: Ended,
 }
 
-/// What tasks hand to the thread.
+/// The queue from the tasks to the thread.
 #[derive(Debug)]
 struct Inbox {
     calls: Mutex<Vec<Call>>,
     waker: Waker,
     process: Process,
-    /// The thread does not exist after `fork`: a child connects again, with this.
+    /// The thread does not exist after `fork`. A child process reconnects with these settings.
     settings: (Cluster, Options),
     child: OnceLock<AsyncClient>,
 }
 
 impl Drop for Inbox {
-    /// The thread sees that nobody is left (F3).
+    /// Wakes the thread so that it notices that all clones are gone (F3).
     fn drop(&mut self) {
         self.waker.wake();
     }
@@ -97,7 +101,7 @@ impl AsyncClient {
                     child: OnceLock::new(),
                 });
                 let desk = Desk::new(client, Arc::downgrade(&inbox), options.request_timeout);
-                // Who waited for it may be gone: then the last clone goes with the message.
+                // If the caller has stopped waiting, the last clone is dropped with the message.
                 let _ = connected.send(Ok(Self { inbox }));
                 desk.run();
             }
@@ -108,13 +112,14 @@ impl AsyncClient {
         outcome.await.unwrap_or_else(|_| Err(no_thread(io::ErrorKind::BrokenPipe.into())))
     }
 
-    /// Sends a request and waits for its end.
+    /// Sends a request and waits for its reply.
     ///
-    /// A future that is dropped takes nothing back that was sent (F1): as after [`CallError::Unknown`], the request may be executed.
+    /// Dropping the future does not cancel a request that was already sent. As after [`CallError::Unknown`], the
+    /// request may still be executed.
     ///
     /// # Errors
     ///
-    /// [`CallError`]; [`CallError::may_have_been_executed`] says what may be concluded from it.
+    /// [`CallError`]. Use [`CallError::may_have_been_executed`] to decide whether it is safe to send the request again.
     pub async fn call(&self, kind: Kind, body: &[u8]) -> Result<Answer, CallError> {
         let (ended, end) = oneshot::channel();
         let mut inbox = &self.inbox;
@@ -123,13 +128,13 @@ impl AsyncClient {
                 let (cluster, options) = &inbox.settings;
                 let connected =
                     Self::connect(cluster, options).await.map_err(|_| CallError::NotSent)?;
-                // Of two tasks that connect at once, one closes its session again.
+                // If two tasks connect at once, one of them closes its session again.
                 let _ = inbox.child.set(connected);
             }
             inbox = &inbox.child.get().ok_or(CallError::NotSent)?.inbox;
         }
         inbox.take(Call { kind, body: body.to_vec(), ended });
-        // The thread ends before its calls only by a panic.
+        // The thread exits with calls in flight only if it panics.
         end.await.unwrap_or(Err(CallError::Unknown))
     }
 }
@@ -156,17 +161,17 @@ fn connect(cluster: &Cluster, options: &Options) -> Result<(Client, Waker), Conn
     Ok((Client::on(socket, address, cluster, options)?, waker))
 }
 
-/// What the thread has.
+/// The state of the background thread.
 struct Desk {
     client: Client,
     inbox: Weak<Inbox>,
     timeout: Duration,
-    /// Who waits for the call of a tag.
+    /// The reply channel of each call in flight, indexed by tag.
     ends: Vec<Option<Ended>>,
     free: Vec<u64>,
-    /// Calls for which there was no room yet, and until when there has to be.
+    /// Calls that wait for space in the window, with their deadlines.
     waiting: VecDeque<(Call, Instant)>,
-    /// Taken from the inbox, which gets its memory back.
+    /// Swapped with the inbox's vector, so that both allocations are reused.
     taken: Vec<Call>,
 }
 
@@ -176,7 +181,7 @@ impl Desk {
         Self { client, inbox, timeout, ends: Vec::new(), free: Vec::new(), waiting, taken }
     }
 
-    /// Until nobody is left, and every call has ended (F3).
+    /// Runs until all clones are dropped and every call has ended (F3).
     fn run(mut self) {
         loop {
             let is_alone = !self.take_calls();
@@ -201,7 +206,7 @@ impl Desk {
         }
     }
 
-    /// Takes what tasks handed over; false when nobody is left who could.
+    /// Takes the queued calls. Returns false when all clones are dropped.
     fn take_calls(&mut self) -> bool {
         let Some(inbox) = self.inbox.upgrade() else { return false };
         let mut calls = inbox.calls.lock().unwrap_or_else(PoisonError::into_inner);
@@ -212,7 +217,7 @@ impl Desk {
         true
     }
 
-    /// Submits calls in their order, as long as there is room; whether there was any.
+    /// Submits calls in order while the window has space. Returns whether it submitted any.
     fn submit(&mut self) -> bool {
         let mut submitted = false;
         while let Some((call, until)) = self.waiting.pop_front() {
@@ -236,7 +241,7 @@ impl Desk {
         submitted
     }
 
-    /// Who waits for `tag`, the last free one or a new one.
+    /// Stores the reply channel for `tag`, which is the last free tag or a new one.
     fn keep(&mut self, tag: u64, ended: Ended) {
         if self.free.pop().is_none() {
             self.ends.push(Some(ended));
@@ -250,7 +255,7 @@ impl Desk {
         let end = usize::try_from(tag).ok().and_then(|at| self.ends.get_mut(at));
         if let Some(ended) = end.and_then(Option::take) {
             self.free.push(tag);
-            // Nobody waits any more for a call that was dropped.
+            // The receiver is gone if the call was dropped.
             let _ = ended.send(result);
         }
     }

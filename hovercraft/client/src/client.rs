@@ -1,4 +1,4 @@
-//! The client itself: one queue of the data plane, one session.
+//! The synchronous client: one data plane queue and one session.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -26,79 +26,79 @@ mod opening;
 
 use fork::{Reopen, system_seed};
 
-/// Longest wait in one go, so that a clock that was wrong about a deadline costs little.
+/// The longest single wait. It bounds the delay if a deadline was miscalculated.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// Bursts that one turn reads, at most: sending goes on under a flood of answers.
+/// The maximum number of bursts that one turn reads, so that a flood of replies does not block sending.
 const BURSTS: usize = 4;
 
 /// Whether a request may change state.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Kind {
-    /// It may: executed by every node.
+    /// The request may change state. Every node executes it.
     Write,
-    /// It only reads: ordered like a write, executed by the node that answers.
+    /// The request only reads. It is ordered like a write, but only the replying node executes it.
     Read,
 }
 
 /// A reply.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Answer {
-    /// The service's bytes.
+    /// The service's reply.
     pub body: Body,
-    /// Log index at which the request was executed; 0 = outside the log, or not said (plain R2P2).
+    /// The log index at which the request was executed. 0 if it bypassed the log, or with standard R2P2.
     pub index: u64,
-    /// What the service says of the request: [`Outcome::Failed`] when it refused or failed in its own terms, and `body` says how.
-    /// Always [`Outcome::Done`] with plain R2P2, which does not tell.
+    /// The service's result. [`Outcome::Failed`] means an application-level error, which `body` describes. Standard
+    /// R2P2 does not carry this field, so there it is always [`Outcome::Done`].
     pub outcome: Outcome,
-    /// Who answered.
+    /// The node that replied.
     pub from: SocketAddr,
 }
 
 impl Answer {
-    /// Whether the service says that it failed.
+    /// Whether the service reported a failure.
     #[must_use]
     pub fn is_failed(&self) -> bool {
         self.outcome == Outcome::Failed
     }
 }
 
-/// How a request ended.
+/// The result of a submitted request.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Completion {
-    /// What [`Client::submit`] was given.
+    /// The tag that was passed to [`Client::submit`].
     pub tag: u64,
-    /// The session under which it was sent; 0 = none.
+    /// The session in which the request was sent, or 0 without a session.
     pub session: u64,
-    /// The request's number, or a plain client's id.
+    /// The request's sequence number, or its ID with standard R2P2.
     pub number: u64,
-    /// Its reply, or why there is none.
+    /// The reply, or the reason that there is none.
     pub result: Result<Answer, CallError>,
-    /// When that was known: read from the clock after the answer was read from the socket.
+    /// The completion time. The clock is read after the reply is read from the socket.
     pub at: Instant,
 }
 
-/// A client of one group, on kernel UDP unless it is given another queue. See the crate's documentation.
+/// A client of one group. It uses kernel UDP unless it is given another queue. See the [crate documentation](crate).
 #[derive(Debug)]
 pub struct Client<Q = Udp> {
     endpoint: Endpoint,
     queue: Coalescing<Q>,
-    /// Where requests for everybody go.
+    /// The destination of requests for all nodes.
     group: Option<SocketAddr>,
-    /// Packets may share datagrams: none is a published program's.
+    /// Whether packets may be coalesced. Standard R2P2 peers do not support it.
     shares: bool,
-    /// Where requests come from.
+    /// The source address of requests.
     address: SocketAddr,
-    /// Longest request that the cluster takes, in bytes.
+    /// The longest request that the cluster accepts, in bytes.
     request_max: usize,
-    /// Of a request.
+    /// The request timeout.
     timeout: Duration,
-    /// Requests carry no tag: published servers and routers end when they meet one (wire.md 1.7).
+    /// Requests carry no policy tag, because standard R2P2 servers and routers exit when they receive one.
     untagged: bool,
-    /// The session that events taken next speak of.
+    /// The session that the next events belong to.
     session: u64,
     closed: bool,
-    /// Taken from the endpoint and not yet given out.
+    /// Completions that the caller has not yet received.
     ready: VecDeque<Completion>,
     process: Process,
     /// None for a queue that the caller opened.
@@ -106,11 +106,11 @@ pub struct Client<Q = Udp> {
 }
 
 impl Client {
-    /// Binds a socket, and opens a session where there are sessions.
+    /// Binds a socket and, in the replicated modes, opens a session.
     ///
     /// # Errors
     ///
-    /// [`ConnectError`]; without sessions it is not known whether anybody is there.
+    /// [`ConnectError`]. Without a session, success does not prove that a server is reachable.
     pub fn connect(cluster: &Cluster, options: &Options) -> Result<Self, ConnectError> {
         let queue = Self::socket(cluster, options)?;
         let address = queue.own();
@@ -128,7 +128,7 @@ impl Client {
         Ok(client)
     }
 
-    /// The socket that [`Self::connect`] would bind.
+    /// Opens the socket that [`Self::connect`] would use.
     ///
     /// # Errors
     ///
@@ -139,12 +139,12 @@ impl Client {
 }
 
 impl<Q: Queue> Client<Q> {
-    /// On a queue that sends from `address`, and receives what is sent there; opens a session where there are sessions.
-    /// Of the options those of the socket, and its clock, are the queue's own matter.
+    /// Connects through a queue that sends from and receives at `address`. Opens a session in the replicated modes. The
+    /// socket and clock options are ignored, because the queue has its own.
     ///
     /// # Errors
     ///
-    /// [`ConnectError`]; without sessions it is not known whether anybody is there.
+    /// [`ConnectError`]. Without a session, success does not prove that a server is reachable.
     pub fn on(
         queue: Q,
         address: SocketAddr,
@@ -154,7 +154,7 @@ impl<Q: Queue> Client<Q> {
         Self::on_unless(queue, address, cluster, options, &|| false)
     }
 
-    /// The same, given up as soon as `stopped` says so, with [`ConnectError::NoAnswer`].
+    /// Like [`Self::on`], but gives up with [`ConnectError::NoAnswer`] as soon as `stopped` returns true.
     ///
     /// # Errors
     ///
@@ -204,19 +204,21 @@ impl<Q: Queue> Client<Q> {
         Ok(client)
     }
 
-    /// Sends a request and waits for its end. Requests that were submitted go on meanwhile, and their completions are
-    /// kept for the next [`Self::poll`]. Takes up to two time-outs: one to be sent, one to be answered.
+    /// Sends a request and waits for its reply.
+    ///
+    /// Requests from [`Self::submit`] make progress meanwhile, and their completions are kept for the next
+    /// [`Self::poll`]. The call blocks for at most two request timeouts: one to send the request and one for the reply.
     ///
     /// # Errors
     ///
-    /// [`CallError`]; [`CallError::may_have_been_executed`] says what may be concluded from it.
+    /// [`CallError`]. Use [`CallError::may_have_been_executed`] to decide whether it is safe to send the request again.
     pub fn call(&mut self, kind: Kind, body: &[u8]) -> Result<Answer, CallError> {
         self.follow_fork();
         let number = self.submit_within(self.timeout, kind, body)?;
         self.flush();
         let mut before = self.ready.len();
         loop {
-            // Completions are looked at once each: others' stay in their order.
+            // Each completion is inspected once. Those of other requests keep their order.
             let found = self.ready.iter().skip(before).position(|ready| ready.number == number);
             if let Some(completion) = found.and_then(|place| self.ready.remove(before + place)) {
                 return completion.result;
@@ -226,22 +228,23 @@ impl<Q: Queue> Client<Q> {
         }
     }
 
-    /// Takes a request, to be sent at the next [`Self::flush`], [`Self::turn`] or [`Self::poll`]; `tag` comes back with
-    /// its completion. Returns the request's number.
+    /// Queues a request for the next [`Self::flush`], [`Self::turn`] or [`Self::poll`], and returns its number. Its
+    /// completion carries `tag`.
     ///
     /// # Errors
     ///
-    /// [`SubmitError`]: it was not taken.
+    /// [`SubmitError`] if the request was not accepted.
     pub fn submit(&mut self, kind: Kind, body: &[u8], tag: u64) -> Result<u64, SubmitError> {
         self.follow_fork();
         self.submit_at(self.now(), kind, body, tag)
     }
 
-    /// [`Self::submit`] for who has read [`Self::now`] since the last turn, once for a burst. Time-outs count from then.
+    /// Like [`Self::submit`], with one clock reading for a burst of requests. `now` must come from [`Self::now`] after
+    /// the last turn. Timeouts count from `now`.
     ///
     /// # Errors
     ///
-    /// The same.
+    /// As [`Self::submit`].
     pub fn submit_at(
         &mut self,
         now: Instant,
@@ -268,11 +271,11 @@ impl<Q: Queue> Client<Q> {
         })
     }
 
-    /// Hands what was submitted, and what is due, to the network. Does not wait.
+    /// Sends submitted requests and due retries. Does not block.
     pub fn flush(&mut self) {
         self.follow_fork();
         while let Some(packet) = self.endpoint.poll_transmit() {
-            // A packet that could not be sent is like one that was lost: counted, and repeated.
+            // A packet that cannot be sent is counted and then treated as lost.
             let to = if packet.copies.is_empty() { &[packet.to] } else { packet.copies };
             if packet.repeats() {
                 self.queue.send_alone(to, packet.head, packet.tail);
@@ -286,14 +289,14 @@ impl<Q: Queue> Client<Q> {
         self.queue.flush();
     }
 
-    /// Reads what has come, lets time pass, sends what is due. Does not wait.
+    /// Reads received packets, runs timers and sends due packets. Does not block.
     pub fn turn(&mut self) {
         let mut ready = core::mem::take(&mut self.ready);
         self.turn_with(|completion| ready.push_back(completion));
         self.ready = ready;
     }
 
-    /// [`Self::turn`] that gives `take` every completion, those that waited first.
+    /// Like [`Self::turn`], but passes every completion to `take`, beginning with those already queued.
     #[inline]
     pub fn turn_with(&mut self, mut take: impl FnMut(Completion)) {
         self.follow_fork();
@@ -308,7 +311,7 @@ impl<Q: Queue> Client<Q> {
                 break;
             }
         }
-        // Read after the packets: no completion is told earlier than it happened.
+        // Read the clock after the packets, so that no completion is timestamped too early.
         let now = queue.now();
         endpoint.tick(now);
         if self.shares && endpoint.open() > 1 {
@@ -320,12 +323,12 @@ impl<Q: Queue> Client<Q> {
         }
     }
 
-    /// The next completion that an earlier [`Self::turn`] found.
+    /// The next completion from an earlier [`Self::turn`].
     pub fn next_completion(&mut self) -> Option<Completion> {
         self.ready.pop_front()
     }
 
-    /// Waits for a completion, at most for `timeout`; gives all there are.
+    /// Waits up to `timeout` for a completion, then returns all that are available.
     pub fn poll(&mut self, timeout: Duration) -> impl Iterator<Item = Completion> + '_ {
         self.follow_fork();
         let until = self.queue.now() + timeout;
@@ -340,69 +343,71 @@ impl<Q: Queue> Client<Q> {
         self.ready.drain(..)
     }
 
-    /// Waits until a packet is there, at most for `for_at_most`; [`Self::turn`] then reads it.
+    /// Waits up to `for_at_most` for a packet. Call [`Self::turn`] to read it.
     pub fn wait(&mut self, for_at_most: Duration) {
         self.queue.wait(for_at_most);
     }
 
-    /// The nodes that are asked, where requests do not go to the group: the file's, until the cluster named its members.
+    /// The nodes that unicast requests go to. They come from cluster.ron until the cluster reports its members.
     #[must_use]
     pub fn servers(&self) -> &[SocketAddr] {
         self.endpoint.servers()
     }
 
-    /// When [`Self::turn`] next has something to do without a packet having come; `None` when nothing is under way. A client with
-    /// a session asks every few seconds who the members are: it should take its turns though no request is open.
+    /// The time of the next timer, at which [`Self::turn`] should be called. `None` if no timer is pending.
+    ///
+    /// A client with a session refreshes the member list every few seconds, so it needs turns even without requests in
+    /// flight.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let is_due = !self.ready.is_empty() || self.process.has_forked();
         if is_due { Some(self.now()) } else { self.endpoint.deadline() }
     }
 
-    /// The time, by the clock of the options.
+    /// The current time, from [`Options::clock`].
     #[must_use]
     pub fn now(&self) -> Instant {
         self.queue.now()
     }
 
-    /// The session; 0 without one.
+    /// The session ID, or 0 without a session.
     #[must_use]
     pub fn session(&self) -> u64 {
         self.session
     }
 
-    /// The address that requests come from.
+    /// The source address of requests.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Requests without an end.
+    /// The number of requests in flight.
     #[must_use]
     pub fn open(&self) -> usize {
         self.endpoint.open()
     }
 
-    /// Totals of requests.
+    /// Request counters.
     #[must_use]
     pub fn counters(&self) -> &ClientCounters {
         self.endpoint.counters()
     }
 
-    /// Packets that had no effect, by reason.
+    /// Counters of dropped packets, by reason.
     #[must_use]
     pub fn drops(&self) -> DropCounters {
         self.endpoint.drops()
     }
 
-    /// Totals of packets. Asks the kernel: not for every turn.
+    /// Packet counters. This makes a system call, so do not call it on every turn.
     #[must_use]
     pub fn packets(&self) -> BackendCounters {
         self.queue.counters()
     }
 
-    /// Waits until the open requests have ended, and closes the session; gives up after `timeout`, and the session is
-    /// then left to expire. Whether it was closed.
+    /// Waits for the requests in flight, then closes the session. Returns whether it was closed within `timeout`.
+    /// Otherwise the session expires later.
     pub fn close(mut self, timeout: Duration) -> bool {
         if self.process.has_forked() {
             return true; // The session is the parent's.
@@ -416,7 +421,7 @@ impl<Q: Queue> Client<Q> {
         self.closed
     }
 
-    /// Submits as soon as there is room: it comes with the end of other requests, or with a new session.
+    /// Submits as soon as the window has space, which happens when other requests end or a new session opens.
     fn submit_within(
         &mut self,
         timeout: Duration,
@@ -433,7 +438,7 @@ impl<Q: Queue> Client<Q> {
         }
     }
 
-    /// Waits for a packet, the endpoint's next moment or `at_most`; then takes a turn.
+    /// Waits for a packet, the endpoint's next deadline or `at_most`, then runs a turn.
     fn turn_or_wait(&mut self, at_most: Duration) {
         let due = self.endpoint.deadline().map(|at| at.saturating_sub(self.queue.now()));
         let wait = due.unwrap_or(at_most).min(at_most).min(WAIT_MAX);
@@ -470,7 +475,7 @@ impl<Q: Queue> Client<Q> {
     }
 }
 
-/// For a caller that waits for many clients at once: readable when [`Client::turn`] has a packet to read.
+/// For an external event loop. The descriptor is readable when [`Client::turn`] has a packet to read.
 impl AsFd for Client {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.queue.inner().as_fd()

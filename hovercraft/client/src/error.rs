@@ -1,4 +1,4 @@
-//! What can go wrong, by what the caller may conclude from it.
+//! Errors, grouped by what the caller may conclude from them.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -10,45 +10,46 @@ use r2p2::client::ConfigError;
 use r2p2::refusal::Reason;
 use thiserror::Error;
 
-/// Why there is no client.
+/// An error in connecting to a cluster.
 #[derive(Debug, Error)]
 pub enum ConnectError {
     /// The configuration has no such group.
     #[error("no group at place {place}: the configuration has {groups}")]
     NoGroup {
-        /// The place that was asked for, from 0.
+        /// The requested group index, from 0.
         place: usize,
-        /// How many there are.
+        /// The number of groups in the configuration.
         groups: usize,
     },
-    /// No address of this machine leads to the cluster; or, with [`io::ErrorKind::PermissionDenied`], the key for it cannot be read.
+    /// This host has no route to the cluster. If `cause` is [`io::ErrorKind::PermissionDenied`], the client key may be
+    /// unreadable instead.
     #[error("no way to {to}: {cause}")]
     NoRoute {
         /// The first member.
         to: SocketAddr,
-        /// What the system says.
+        /// The underlying error.
         cause: io::Error,
     },
-    /// The options do not hold together.
+    /// The options are invalid.
     #[error(transparent)]
     Options(#[from] ConfigError),
-    /// The socket.
+    /// The socket could not be set up.
     #[error(transparent)]
     Backend(#[from] BackendError),
-    /// Nobody opened a session in time.
+    /// No node replied to the request for a session before the timeout.
     #[error(
         "nobody opened a session within {0:?}: is a majority of the cluster running, does the file name one of its members, and do packets reach it from here? Where clients have keys, does it know this one (`hovercraft-ctl clients list`)?"
     )]
     NoAnswer(Duration),
-    /// The cluster is there, and opened no session in time.
+    /// The cluster replied, but refused to open a session until the timeout.
     #[error("no session within {after:?}: {}", opening_text(*reason))]
     Refused {
-        /// How long it was asked.
+        /// How long the client tried.
         after: Duration,
-        /// What it said last; [`Reason::AboveWindow`]: as many are open as may be.
+        /// The last refusal. [`Reason::AboveWindow`] means that the session limit is reached.
         reason: Reason,
     },
-    /// Members answer what is sent to themselves, and nobody what goes to their multicast group.
+    /// Members reply to unicast packets, but no reply arrives for packets sent to their multicast address.
     #[error(
         "nobody opened a session within {waited:?}. Members answer from here, but not what is sent to their multicast address {group}: either it does not get \
          there: {advice}. Or a firewall or NAT on this side drops answers of members that this client did not write to: let UDP in from {from}",
@@ -56,16 +57,16 @@ pub enum ConnectError {
         from = .members.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(", ")
     )]
     GroupSilent {
-        /// Time waited.
+        /// How long the client waited.
         waited: Duration,
-        /// Where requests go.
+        /// The multicast address.
         group: SocketAddr,
-        /// Where answers come from.
+        /// The addresses that replies come from.
         members: Vec<SocketAddr>,
     },
 }
 
-/// Why no session was opened, in words.
+/// Describes why a session was refused.
 fn opening_text(reason: Reason) -> &'static str {
     match reason {
         Reason::AboveWindow => {
@@ -76,36 +77,36 @@ fn opening_text(reason: Reason) -> &'static str {
     }
 }
 
-/// How a request ended without a reply.
+/// The reason that a request ended without a reply.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum CallError {
-    /// Refused, in a way that repeating does not change. [`Self::may_have_been_executed`] says what that proves.
+    /// The cluster refused the request, and a retry would not help. See [`Self::may_have_been_executed`].
     #[error("{}{}", if *.0 == Reason::NotKept { "" } else { "refused: " }, reason_text(*.0))]
     Refused(Reason),
-    /// No word within the time-out: it may have been executed, or may yet be.
+    /// No reply arrived before the timeout. The request may have been executed, or may still be.
     #[error("no answer in time")]
     Unknown,
-    /// It was not executed, and will not be. It never left this machine, or an overloaded cluster refused it and confirmed that.
+    /// The request was not executed and never will be. It never left this host, or an overloaded cluster refused it and
+    /// confirmed the refusal.
     #[error("not sent or not admitted: the cluster is overloaded, or gave no session in time")]
     NotSent,
-    /// It was not taken.
+    /// The client did not accept the request.
     #[error(transparent)]
     Submit(#[from] SubmitError),
 }
 
-/// Why a request was not taken. Nothing was sent.
+/// The reason that the client did not accept a request. Nothing was sent.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum SubmitError {
-    /// As many requests are open as the session's window or the client holds, or no session is open: poll, then try
-    /// again.
+    /// The session's window or the client's capacity is exhausted, or no session is open. Poll, then try again.
     #[error("too many requests are open")]
     Full,
-    /// Longer than a message can be, or than the cluster takes.
+    /// The request exceeds the maximum message size or the cluster's `limits.request_max`.
     #[error("a request of {len} bytes: must be at most {max}")]
     TooLarge {
         /// Its length, in bytes.
         len: usize,
-        /// The bound, in bytes.
+        /// The limit, in bytes.
         max: usize,
     },
 }
@@ -117,11 +118,17 @@ impl CallError {
         *self == Self::Refused(Reason::NotKept)
     }
 
-    /// Whether a write that ended so may have been executed, or may yet be.
+    /// Whether a write that ended with this error may have been executed, or may still be.
     ///
-    /// A refusal speaks of one packet and not of the request (HC10), unless the reason was decided from the request
-    /// itself or when it was applied: too large, no read, or of a session that had expired (HC7b; said only by the session's
-    /// own cluster, and of a request that went out once: of several copies the first may have been executed before the session expired).
+    /// In general a refusal applies to one packet, and another copy of the request may still succeed (HC10). Three
+    /// refusals prove that the request was not executed, because they follow from the request itself or are decided
+    /// when it is applied:
+    ///
+    /// - The request is too large.
+    /// - It is marked as a read, but would change state.
+    /// - Its session has expired (HC7b). The client reports this only if the refusal comes from the session's own
+    ///   cluster and the request was sent once. After a retry, the first copy may have been executed before the session
+    ///   expired.
     #[must_use]
     pub fn may_have_been_executed(&self) -> bool {
         match self {
@@ -134,7 +141,7 @@ impl CallError {
     }
 }
 
-/// A refusal in words.
+/// Describes a refusal for an error message.
 #[must_use]
 pub fn reason_text(reason: Reason) -> &'static str {
     match reason {

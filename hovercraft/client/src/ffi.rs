@@ -1,4 +1,4 @@
-//! Tells a process from its parent without a system call.
+//! Detects a `fork` without a system call.
 
 use std::sync::Once;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,12 +9,12 @@ extern "C" fn in_child() {
     FORKS.fetch_add(1, Ordering::Relaxed);
 }
 
-/// A process, as far as `fork` is concerned.
+/// The identity of a process across `fork`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Process(u64);
 
 impl Process {
-    /// This one.
+    /// The current process.
     pub(crate) fn current() -> Self {
         static REGISTERED: Once = Once::new();
         REGISTERED.call_once(|| {

@@ -1,4 +1,5 @@
-//! A client over UDP: blocking calls, submit/poll with thousands open in one session, and futures ([`AsyncClient`]).
+//! A UDP client for a HovercRaft cluster. It offers blocking calls, submit/poll with thousands of requests in flight in
+//! one session, and futures ([`AsyncClient`]).
 //!
 //! ```no_run
 //! use std::path::Path;
@@ -29,19 +30,38 @@
 //! # }
 //! ```
 //!
-//! Where requests go follows from the group's mode: to all nodes by multicast (`hovercraft`), to a node, by preference
-//! the one that answered last (`raft`), or to the server (`unreplicated`). In the replicated modes a client has a session
-//! of its own, in which a write is executed at most once, and exactly once when it is answered (HC7b); it is opened by
-//! [`Client::connect`], and anew when it was lost. With [`Options::plain`] it speaks to published R2P2 servers, too, and repeats nothing.
+//! # Routing
 //!
-//! The file is where a client begins: one with a session asks the cluster who its members are, again and again, and goes on though
-//! all nodes of its file are replaced, one by one. [`Client`] has no thread: who makes no calls for longer than that learns nothing.
+//! The group's mode decides where a request goes. In mode `hovercraft` it goes to all nodes, by multicast or as copies.
+//! In mode `raft` it goes to one node, preferably the one that replied last. In mode `unreplicated` it goes to the
+//! server.
 //!
-//! Invariants:
-//! - U1. Every request taken ends in one [`Completion`], within [`Options::request_timeout`] of its submission.
-//! - U2. What is not known is said to be unknown: a time-out, and a refusal that may speak of one copy of several, is
-//!   never reported as "not executed" ([`CallError::may_have_been_executed`]).
-//! - U3. A request is sent when it is submitted and flushed, or not taken: none waits unseen for room in the window.
+//! cluster.ron provides only the initial members. A client with a session periodically asks the cluster for the current
+//! ones, so it keeps working when all nodes in its file are replaced one by one. [`Client`] has no background thread.
+//! If the application does not call it during such a replacement, it misses the new members.
+//!
+//! # Sessions and retries
+//!
+//! In the replicated modes each client has its own session. The client retries lost requests, and the cluster detects
+//! the duplicates. A write is executed at most once, and exactly once if it gets a reply (HC7b). [`Client::connect`]
+//! opens the session, and the client opens a new one if it is lost.
+//!
+//! With [`Options::plain`] the client uses standard R2P2 and never retries. It then also works with standard R2P2
+//! servers.
+//!
+//! # Cargo features
+//!
+//! - `tc` (default): with `fan_out: tc`, a BPF program copies each request to all nodes. Without this feature, or
+//!   without the privileges to load the program, the client sends the copies itself.
+//! - `test-server`: a single-node server for tests.
+//!
+//! # Invariants
+//!
+//! - U1. Every accepted request produces one [`Completion`], within [`Options::request_timeout`] of its submission.
+//! - U2. An unknown outcome is reported as unknown. A timeout is never reported as "not executed", and neither is a
+//!   refusal that may apply to only one of several copies ([`CallError::may_have_been_executed`]).
+//! - U3. A submitted request is either rejected at once or sent by the next flush. The client has no hidden queue for
+//!   requests that exceed the window.
 #![deny(unsafe_code)]
 
 mod asynchronous;

@@ -1,44 +1,49 @@
-//! How to reach a cluster.
+//! Client options.
 
 use core::net::IpAddr;
 use core::time::Duration;
 
 use dataplane::clock::Clock;
 
-/// Settings of a [`Client`](crate::Client); [`Options::default`] suits applications and tools.
+/// The settings of a [`Client`](crate::Client). [`Options::default`] suits applications and tools.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Place of the group in the configuration, from 0.
+    /// The index of the group in the configuration, from 0.
     pub group: usize,
-    /// Speak the published R2P2 only: no session, 16-bit ids, no log index in answers, and each request is sent once. In mode
-    /// `unreplicated`, which has no sessions, requests carry 64-bit numbers unless this is set; with it they may go to a published
-    /// server, and the service executes reads as it does writes, for nothing tells them apart.
+    /// Use standard R2P2 only: no session, 16-bit request IDs, no log index in replies, and no retries.
+    ///
+    /// Mode `unreplicated` has no sessions, and its requests carry 64-bit numbers unless this is set. With this set,
+    /// they can go to a standard R2P2 server. The service then executes reads like writes, because they look the same
+    /// on the wire.
     pub plain: bool,
-    /// How long to wait for a session to be opened.
+    /// The timeout for opening a session.
     pub connect_timeout: Duration,
-    /// Time after which a request is given up; its outcome is then unknown. Keep it below half of the cluster's session
-    /// expiry.
+    /// The timeout of a request. After it, the outcome is unknown. Keep it below half of the cluster's
+    /// `limits.session_expiry`.
     pub request_timeout: Duration,
-    /// Silence after which a request is retried for the first time; the time doubles with each try. A plain request is not retried:
-    /// after so long new ones go to another server. The default is [`Self::RETRY_AUTO`].
+    /// The time without a reply before the first retry. It doubles with each retry. The default is
+    /// [`Self::RETRY_AUTO`].
+    ///
+    /// A standard R2P2 request is not retried. Instead, new requests go to another server after this time.
     pub retry_after: Duration,
-    /// Longest time between two tries.
+    /// The maximum time between two attempts.
     pub retry_max: Duration,
-    /// Requests open at a time, 1 to 32,768; a session's window may allow fewer.
+    /// The maximum number of requests in flight, 1 to 32,768. The session's window may allow fewer.
     pub open_max: usize,
-    /// Mixed into the system's randomness, from which nonces, first numbers and jitter come. Equal seeds never share a session.
+    /// Mixed into the system's randomness for nonces, initial request numbers and jitter. Clients with equal seeds
+    /// never share a session.
     pub seed: Option<u64>,
-    /// Address of this machine to send from; the one that leads to the cluster if `None`.
+    /// The local address to send from. With `None`, the route to the cluster decides.
     pub from: Option<IpAddr>,
-    /// Wanted socket buffers, in bytes of kernel memory each way.
+    /// The requested size of the socket's send and receive buffers, each in bytes of kernel memory.
     pub socket_buffer: usize,
     /// The clock of [`Client::now`](crate::Client::now) and of completions.
     pub clock: Clock,
 }
 
 impl Options {
-    /// The value of [`Self::retry_after`] that derives retry times from measured round trips. As a duration it is the fallback timer of
-    /// 50 ms. The additional nanosecond tells it from an explicit 50 ms.
+    /// The value of [`Self::retry_after`] that derives retry times from measured round trips. As a duration it is the
+    /// fallback timer of 50 ms. The additional nanosecond distinguishes it from an explicit 50 ms.
     pub const RETRY_AUTO: Duration = Duration::from_nanos(50_000_001);
 }
 

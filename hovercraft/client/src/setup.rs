@@ -1,4 +1,4 @@
-//! What cluster.ron and the options make of a client: its socket, and its endpoint's settings.
+//! Derives a client's socket and endpoint settings from cluster.ron and the options.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -12,7 +12,7 @@ use r2p2::signed::ClientKey;
 use crate::error::ConnectError;
 use crate::options::Options;
 
-/// Time between two questions who the members are.
+/// The interval at which the member list is refreshed.
 const MEMBERS_EVERY: Duration = Duration::from_secs(5);
 
 pub(crate) fn group<'a>(
@@ -58,7 +58,7 @@ pub(crate) fn open_socket(group: &Group, options: &Options) -> Result<Udp, Conne
 #[cfg(feature = "tc")]
 fn with_tc(mut socket: Udp, group: &Group) -> Udp {
     if group.fan_out == FanOut::Tc && group.mode == Mode::Hovercraft && group.multicast.is_none() {
-        // Most clients may load no program: they send each copy, and `Udp::copies_by_tc` says so.
+        // Most clients lack the privileges to load it. They send each copy, as `Udp::copies_by_tc` reports.
         let _ = socket.copy_by_tc();
     }
     socket
@@ -84,13 +84,14 @@ pub(crate) fn endpoint_config(group: &Group, options: &Options) -> ClientConfig 
         retry_max,
         give_up_after: options.request_timeout,
         plain_window: group.limits.plain_window,
-        // A repetition may wait on a node until its age reaches the unordered expiry: it has to be ordered within the window.
+        // A retry may wait on a node for up to `unordered_expiry`, and must still be ordered within the window.
         packet_life: group.limits.packet_life + group.limits.unordered_expiry,
         ..defaults
     }
 }
 
-/// What all nodes of a group have at once; published programs, which know no copies, ask one node then.
+/// The destination that reaches all nodes. Standard R2P2 clients send no copies, so without multicast they use one
+/// node.
 fn everybody(group: &Group, mode: Numbering) -> Option<SocketAddr> {
     if group.mode != Mode::Hovercraft {
         return None;

@@ -1,12 +1,13 @@
-//! A server of one node for tests: sessions, plain clients, and faults on demand. Feature `test-server`.
+//! A single-node server for tests, with sessions, standard R2P2 and fault injection. It needs the feature
+//! `test-server`.
 //!
-//! It runs a service on a thread of its own, behind r2p2's server endpoint on a loopback socket. To a client it looks like
-//! a group whose every request is ordered at once: each one executed takes a log index of its own, a repetition is answered
-//! from the kept reply, an unknown session is refused. Only mode `unreplicated` reports no index.
+//! It runs a service on its own thread, behind r2p2's server endpoint on a loopback socket. To a client it looks like a
+//! group that orders every request at once. Each executed request gets its own log index, except in mode
+//! `unreplicated`. A duplicate gets the cached reply, and an unknown session is refused.
 //!
-//! Log time passes as it does in a cluster, from 0 on; [`TestServer::let_pass`] lets a lease end without a wait.
+//! Log time starts at 0 and advances as in a cluster. [`TestServer::let_pass`] lets a lease expire without waiting.
 //!
-//! Faults ([`Faults`]) strike every n-th request, so that tests need no chance.
+//! [`Faults`] affect every n-th request, so tests are deterministic.
 
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,35 +29,35 @@ use r2p2::request_id::RequestId;
 use r2p2::server::{Server, ServerConfig};
 use r2p2::service::{Context, Outcome, Reply, Service};
 
-/// Longest wait of the thread: how late it may notice that it is to stop.
+/// The thread's longest wait, which bounds the delay of stopping it.
 const WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// Longest reply.
 const REPLY_MAX: usize = 1 << 20;
 
-/// Port of the multicast group, in mode `hovercraft`; the group's address differs between servers.
+/// The multicast port in mode `hovercraft`. Each server has its own multicast address.
 const GROUP_PORT: u16 = 17_800;
 
-/// What goes wrong, and what happened. Each n-th request is struck; 0 = none.
+/// Faults to inject, and counters. A fault with the value n affects every n-th request. 0 disables it.
 #[derive(Debug, Default)]
 pub struct Faults {
-    /// Lost before it is executed.
+    /// The request is lost before it is executed.
     pub lose_request_every: AtomicU64,
-    /// Executed, and its answer lost.
+    /// The request is executed, and its reply is lost.
     pub lose_answer_every: AtomicU64,
-    /// Refused for overload, and not executed (NACK).
+    /// The request is refused for overload (NACK) and not executed.
     pub refuse_every: AtomicU64,
-    /// Every answer is sent twice.
+    /// Every reply is sent twice.
     pub answer_twice: AtomicBool,
-    /// Nothing is heard or said.
+    /// The server ignores all packets.
     pub silent: AtomicBool,
     /// All sessions are forgotten, once.
     pub forget_sessions: AtomicBool,
-    /// Requests that came whole, repetitions too.
+    /// The number of complete requests received, including duplicates.
     pub requests: AtomicU64,
-    /// Requests executed; what is repeated is executed once.
+    /// The number of requests executed. A retried request counts once.
     pub executed: AtomicU64,
-    /// Sessions that may be open at a time; 0 = any number.
+    /// The maximum number of open sessions. 0 means no limit.
     pub sessions_max: AtomicU64,
     /// Sessions opened.
     pub opened: AtomicU64,
@@ -64,7 +65,7 @@ pub struct Faults {
     pub closed: AtomicU64,
 }
 
-/// The server; stops when dropped.
+/// A test server. It stops when it is dropped.
 #[derive(Debug)]
 pub struct TestServer {
     mode: Mode,
@@ -80,7 +81,7 @@ struct Serving {
     server: Server,
     service: Box<dyn Service + Send>,
     faults: Arc<Faults>,
-    /// Log time that passed at once, in microseconds.
+    /// Log time that was skipped, in microseconds.
     ahead_us: Arc<AtomicU64>,
     /// The last stamp.
     log_time_us: u64,
@@ -90,17 +91,17 @@ struct Serving {
     /// Index, outcome and reply of everything executed.
     kept: BTreeMap<RequestId, (u64, Outcome, Vec<u8>)>,
     index: u64,
-    /// Requests that were neither answered before nor of a session's life: what faults count.
+    /// The requests that count for faults: all except duplicates and those that open or close a session.
     struck: u64,
     reply: Vec<u8>,
 }
 
 impl TestServer {
-    /// Starts a server on a free port of 127.0.0.1, in mode `hovercraft` also in a multicast group.
+    /// Starts a server on a free port of 127.0.0.1. In mode `hovercraft` it also joins a multicast group.
     ///
     /// # Panics
     ///
-    /// When the system gives no socket: the test cannot go on.
+    /// If the socket cannot be opened.
     #[must_use]
     #[allow(clippy::expect_used, reason = "for tests, which fail by panicking")]
     pub fn start(mode: Mode, service: Box<dyn Service + Send>, window: u32) -> Self {
@@ -132,24 +133,24 @@ impl TestServer {
         Self { mode, address, group, faults, ahead_us, stop, thread: Some(thread) }
     }
 
-    /// What goes wrong, and what happened.
+    /// The faults to inject, and the counters.
     #[must_use]
     pub fn faults(&self) -> &Faults {
         &self.faults
     }
 
-    /// Lets so much log time pass at once: the next request finds it later by that.
+    /// Advances log time by `time`, starting with the next request.
     pub fn let_pass(&self, time: Duration) {
         self.ahead_us.fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Relaxed);
     }
 
-    /// Where it listens.
+    /// The address that the server listens on.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The text of a cluster.ron that names this server, behind members (`before`) that do not exist in mode `raft`.
+    /// A cluster.ron for this server. In mode `raft`, the nonexistent members in `before` are listed first.
     #[must_use]
     pub fn config(&self, before: &[SocketAddr]) -> String {
         let mode = match self.mode {
@@ -167,18 +168,18 @@ impl TestServer {
             Mode::Hovercraft => format!("multicast: \"{}\", ", self.group),
             Mode::Unreplicated | Mode::Raft => String::new(),
         };
-        // It forgets nothing: clients without a session may repeat for as long as a busy machine needs.
+        // The server forgets nothing, so sessionless clients may retry for as long as a busy machine needs.
         let limits = "limits: (plain_window: \"30s\", session_expiry: \"5min\"), ";
         format!(
             "(groups: [(name: \"test\", mode: {mode}, {multicast}{limits}members: [{members}])])"
         )
     }
 
-    /// That file, checked.
+    /// The validated form of [`Self::config`].
     ///
     /// # Panics
     ///
-    /// When the configuration is refused: the test cannot go on.
+    /// If the configuration is invalid.
     #[must_use]
     #[allow(clippy::expect_used, reason = "for tests, which fail by panicking")]
     pub fn cluster(&self, before: &[SocketAddr]) -> Cluster {
@@ -191,7 +192,7 @@ impl Drop for TestServer {
     fn drop(&mut self) {
         self.stop.store(true, Relaxed);
         if let Some(thread) = self.thread.take() {
-            // A panic of the service has been printed; the test sees no answers.
+            // A panic of the service was already printed, and the test gets no replies.
             let _ = thread.join();
         }
     }
@@ -204,7 +205,7 @@ impl Serving {
             let now = queue.now();
             let (server, silent) = (&mut self.server, &self.faults.silent);
             let received = queue.receive(&mut |packet| {
-                // Read per packet: one that is sent after the flag was set must never be heard.
+                // Checked for each packet, so that a packet sent after the flag was set is never processed.
                 if !silent.load(Relaxed) {
                     requests.extend(server.receive(now, now, packet.from, packet.bytes));
                 }

@@ -1,5 +1,5 @@
 /*
- * Adds one to a counter (apps/counter) as often as it is told, with 64 requests open, and reads it.
+ * Increments a counter (apps/counter) a given number of times, with 64 requests in flight, and then reads it.
  *
  *     cc examples/count.c -I. -L../../../target/release -lhovercraft_c -o count
  *     ./count cluster.ron 10000
@@ -35,7 +35,7 @@ int main(int argc, char **argv) {
         for (size_t i = 0; i < count; i++) {
             if (outcomes[i].end != HOVERCRAFT_DONE) {
                 fprintf(stderr, "count: request %" PRIu64 ": %s: %s\n", outcomes[i].tag, ENDS[outcomes[i].end],
-                        outcomes[i].why != NULL ? outcomes[i].why : "the service says so");
+                        outcomes[i].why != NULL ? outcomes[i].why : "the service reported a failure");
             }
             if (++ended == number / 2) {
                 puts("half");

@@ -1,4 +1,4 @@
-//! A client and the outcomes that it gave last, without a pointer.
+//! The safe part of the C API: a client and the outcomes that it returned last.
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -11,10 +11,10 @@ use hovercraft_config::Cluster;
 
 use crate::options::Settings;
 
-/// How long the session may take to be closed.
+/// The timeout for closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What may be concluded from the end of a request; numbers as in the header.
+/// `hovercraft_end`, with the values of the header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(C)]
 pub(crate) enum End {
@@ -24,7 +24,7 @@ pub(crate) enum End {
     Unknown = 3,
 }
 
-/// Whether a request was taken; numbers as in the header.
+/// `hovercraft_taken`, with the values of the header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(C)]
 pub(crate) enum Submitted {
@@ -41,13 +41,13 @@ pub(crate) struct Ended {
     pub(crate) end: End,
 }
 
-/// See the module.
+/// `hovercraft_client`
 #[derive(Debug)]
 pub(crate) struct Calls {
     client: Client,
-    /// Not given yet.
+    /// Completions that were not yet returned.
     waiting: VecDeque<Completion>,
-    /// Given last (C1).
+    /// The outcomes that were returned last (C1).
     pub(crate) given: Vec<Ended>,
 }
 
@@ -79,7 +79,7 @@ impl Calls {
         }
     }
 
-    /// The next ends, as many as there is room for.
+    /// Returns up to `max` outcomes.
     pub(crate) fn poll(&mut self, timeout: Duration, max: usize) -> &[Ended] {
         let timeout = if self.waiting.is_empty() { timeout } else { Duration::ZERO };
         self.waiting.extend(self.client.poll(timeout));

@@ -1,7 +1,7 @@
-//! The functions of `hovercraft.h`, and nothing that decides: pointers become references here, or are refused (C2).
+//! The functions of `hovercraft.h`. This module only converts pointers to references or rejects them (C2).
 //!
-//! What every function needs of its caller stands in the header: a client comes from `hovercraft_connect`, is used by one thread at a time and not
-//! after `hovercraft_close`; a pointer with a length has so many bytes behind it.
+//! The header states the caller's obligations. A client comes from `hovercraft_connect`, is used by one thread at a
+//! time, and is not used after `hovercraft_close`. A pointer with a length is valid for that many bytes.
 
 use core::ffi::{CStr, c_char, c_int};
 use core::time::Duration;
@@ -33,7 +33,7 @@ pub(crate) struct RawOutcome {
     why: *const c_char,
 }
 
-/// How a call ends for NULL.
+/// The outcome of a call with a NULL client.
 const NO_CLIENT: RawOutcome = RawOutcome {
     tag: 0,
     end: End::NotExecuted,
@@ -54,16 +54,16 @@ impl RawOutcome {
     }
 }
 
-/// The bytes behind a pointer; none behind NULL.
+/// The bytes at a pointer. NULL gives an empty slice.
 ///
 /// # Safety
 ///
-/// A pointer that is not NULL has so many bytes behind it, for as long as they are used.
+/// A non-NULL pointer is valid for `length` bytes while the slice is in use.
 unsafe fn bytes<'a>(body: *const u8, length: usize) -> &'a [u8] {
     if body.is_null() || length == 0 {
         return &[];
     }
-    // SAFETY: as the caller has it.
+    // SAFETY: guaranteed by the caller.
     unsafe { slice::from_raw_parts(body, length) }
 }
 
@@ -83,7 +83,7 @@ pub(crate) unsafe extern "C" fn hovercraft_connect(
     why: *mut c_char,
     size: usize,
 ) -> *mut Calls {
-    // SAFETY: as the caller has it.
+    // SAFETY: guaranteed by the caller.
     unsafe {
         let numbers = options.as_ref().copied().unwrap_or_default();
         connect(config, Ok(Settings { numbers, key: None }), why, size)
@@ -104,20 +104,20 @@ pub(crate) unsafe extern "C" fn hovercraft_connect_with(
     size: usize,
 ) -> *mut Calls {
     let text = |string: *const c_char| {
-        // SAFETY: as the caller has it.
+        // SAFETY: guaranteed by the caller.
         let string = (!string.is_null()).then(|| unsafe { CStr::from_ptr(string) });
         let text = string.and_then(|string| string.to_str().ok());
         text.ok_or_else(|| "the name or value of an option is NULL or not UTF-8".to_owned())
     };
     let options = match options.is_null() {
         true => &[],
-        // SAFETY: as the caller has it.
+        // SAFETY: guaranteed by the caller.
         false => unsafe { slice::from_raw_parts(options, count) },
     };
     let mut settings = Settings::default();
     let set =
         options.iter().try_for_each(|option| settings.set(text(option.name)?, text(option.value)?));
-    // SAFETY: as the caller has it.
+    // SAFETY: guaranteed by the caller.
     unsafe { connect(config, set.map(|()| settings), why, size) }
 }
 
@@ -139,7 +139,7 @@ unsafe fn connect(
     let connected = if config.is_null() {
         Err("no name of a cluster file".to_owned())
     } else {
-        // SAFETY: as the caller has it.
+        // SAFETY: guaranteed by the caller.
         let config = Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(config) }.to_bytes()));
         settings.and_then(|settings| Calls::connect(config, settings))
     };
@@ -148,7 +148,7 @@ unsafe fn connect(
         Err(error) => {
             if !why.is_null() && size > 0 {
                 let length = error.floor_char_boundary(size - 1);
-                // SAFETY: there is room for `size` bytes, and the last one written is at `length` < `size`.
+                // SAFETY: there is space for `size` bytes, and the last one written is at `length` < `size`.
                 unsafe {
                     ptr::copy_nonoverlapping(error.as_ptr().cast(), why, length);
                     why.add(length).write(0);
@@ -176,7 +176,7 @@ pub(crate) unsafe extern "C" fn hovercraft_close(client: *mut Calls) {
 ///
 /// # Safety
 ///
-/// `client` is valid, `body` has `length` bytes, `outcome` is NULL or has room for one.
+/// `client` is valid, `body` has `length` bytes, `outcome` is NULL or has space for one.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn hovercraft_call(
     client: *mut Calls,
@@ -185,12 +185,12 @@ pub(crate) unsafe extern "C" fn hovercraft_call(
     length: usize,
     outcome: *mut RawOutcome,
 ) -> End {
-    // SAFETY: as the caller has it.
+    // SAFETY: guaranteed by the caller.
     let (client, body) = unsafe { (client.as_mut(), bytes(body, length)) };
     let told = client.map_or(NO_CLIENT, |client| RawOutcome::new(client.call(kind_of(kind), body)));
     let end = told.end;
     if !outcome.is_null() {
-        // SAFETY: there is room for one.
+        // SAFETY: there is space for one.
         unsafe { outcome.write(told) };
     }
     end
@@ -209,7 +209,7 @@ pub(crate) unsafe extern "C" fn hovercraft_submit(
     length: usize,
     tag: u64,
 ) -> Submitted {
-    // SAFETY: as the caller has it.
+    // SAFETY: guaranteed by the caller.
     let (client, body) = unsafe { (client.as_mut(), bytes(body, length)) };
     client.map_or(Submitted::Full, |client| client.submit(kind_of(kind), body, tag))
 }
@@ -218,7 +218,7 @@ pub(crate) unsafe extern "C" fn hovercraft_submit(
 ///
 /// # Safety
 ///
-/// `client` is valid, `outcomes` has room for `max`.
+/// `client` is valid, `outcomes` has space for `max`.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn hovercraft_poll(
     client: *mut Calls,
@@ -226,7 +226,7 @@ pub(crate) unsafe extern "C" fn hovercraft_poll(
     outcomes: *mut RawOutcome,
     max: usize,
 ) -> usize {
-    // SAFETY: as the caller has it.
+    // SAFETY: guaranteed by the caller.
     let Some(client) = (unsafe { client.as_mut() }) else { return 0 };
     let max = if outcomes.is_null() { 0 } else { max };
     let given = client.poll(Duration::from_millis(timeout_ms.into()), max);
@@ -244,7 +244,7 @@ pub(crate) unsafe extern "C" fn hovercraft_poll(
 /// `client` is valid.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn hovercraft_fd(client: *mut Calls) -> c_int {
-    // SAFETY: as the caller has it.
+    // SAFETY: guaranteed by the caller.
     unsafe { client.as_mut() }.map_or(-1, Calls::fd)
 }
 
@@ -255,9 +255,9 @@ pub(crate) unsafe extern "C" fn hovercraft_fd(client: *mut Calls) -> c_int {
 /// `client` is valid.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn hovercraft_due_ms(client: *const Calls) -> u32 {
-    // SAFETY: as the caller has it.
+    // SAFETY: guaranteed by the caller.
     let due = unsafe { client.as_ref() }.map_or(Duration::MAX, Calls::due);
-    // Rounded up: a loop that comes too early comes twice.
+    // Round up, or an event loop would wake too early and then wake again.
     u32::try_from(due.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
 }
 

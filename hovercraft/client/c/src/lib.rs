@@ -1,8 +1,9 @@
-//! `libhovercraft_c`: the client behind the functions of `hovercraft.h`, which says how they are used.
+//! `libhovercraft_c`: the C API of the client. `hovercraft.h` documents it.
 //!
 //! Invariants:
-//! - C1. What an outcome points to belongs to its client, until the next call that gives outcomes.
-//! - C2. NULL and lengths that cannot be are refused, not followed; everything else that a C program may do wrong is its own.
+//! - C1. The memory that an outcome points to belongs to its client. It is valid until the next call that returns
+//!   outcomes.
+//! - C2. NULL pointers and impossible lengths are rejected. Any other misuse is the caller's responsibility.
 #![deny(unsafe_code)]
 
 mod calls;

@@ -1,4 +1,4 @@
-"""Adds one to a counter (apps/counter) as often as it is told, with 64 calls open, and reads it.
+"""Increments a counter (apps/counter) a given number of times, with 64 calls in flight, and then reads it.
 
     python3 examples/count.py cluster.ron 10000
 """

@@ -1,4 +1,4 @@
-"""Calls to a replicated service.
+"""A client for services that HovercRaft replicates.
 
     with hovercraft.Client("cluster.ron") as client:
         print(client.write(b"add 5").body)
@@ -6,10 +6,13 @@
     async with hovercraft.AsyncClient("cluster.ron") as client:
         answers = await asyncio.gather(*(client.write(b"add 1") for _ in range(1000)))
 
-A call that ends without an answer raises what may be concluded from that: `NotExecuted`, `Unknown` (it may have been executed, or may yet be),
-or `Failed` (executed, and the service says that it failed). `ReplyLost` is an `Unknown` that was executed.
+A call that does not succeed raises one of these exceptions:
 
-Calls that are open at the same time may be executed in any order. After `fork` a client opens a session of its own.
+- `NotExecuted`: the request was not executed and never will be.
+- `Unknown`: it may have been executed, or may still be. The subclass `ReplyLost` means that it was executed.
+- `Failed`: it was executed, and the service reported a failure.
+
+Concurrent calls may be executed in any order. After `fork`, a client opens a new session in the child.
 """
 
 from __future__ import annotations
@@ -36,14 +39,14 @@ _Body = Union[bytes, bytearray, memoryview]
 
 @dataclass(frozen=True)
 class Answer:
-    """A reply, and the place in the log where its request was executed (0: outside the log)."""
+    """A reply, and the log index at which its request was executed (0 if it bypassed the log)."""
 
     body: bytes
     index: int
 
 
 class ConnectError(ConnectionError):
-    """There is no session; the message says why."""
+    """No session could be opened. The message gives the cause."""
 
 
 class NotExecuted(Exception):
@@ -51,7 +54,7 @@ class NotExecuted(Exception):
 
 
 class Unknown(Exception):
-    """The request may have been executed, or may yet be."""
+    """The request may have been executed, or may still be."""
 
 
 class ReplyLost(Unknown):
@@ -59,7 +62,7 @@ class ReplyLost(Unknown):
 
 
 class Failed(Exception):
-    """The request was executed, and the service says that it failed; `answer` says more."""
+    """The request was executed, and the service reported a failure. `answer` holds its reply."""
 
     def __init__(self, answer: Answer) -> None:
         super().__init__(answer.body.decode(errors="replace"))
@@ -90,7 +93,7 @@ def _bytes(body: _Body) -> bytes:
 
 
 class _Session:
-    """A client of the library, closed once."""
+    """Owns a client of the C library and closes it once."""
 
     def __init__(
         self,
@@ -134,7 +137,7 @@ class _Session:
 
 
 class _Connecting:
-    """What both clients are told."""
+    """The constructor of both clients. Timeouts are in seconds, and `group` is an index from 0."""
 
     def __init__(
         self,
@@ -152,7 +155,7 @@ class _Connecting:
 
 
 class Client(_Connecting):
-    """Calls that block. Threads may share it, and then wait for each other: one each is faster."""
+    """A blocking client. Threads may share it, but their calls are serialized. One client per thread is faster."""
 
     def _begin(self) -> None:
         session = _Session(*self._arguments)
@@ -160,11 +163,11 @@ class Client(_Connecting):
         self._session = session
 
     def write(self, body: _Body) -> Answer:
-        """Has every node execute a request, once."""
+        """Sends a request that may change state. Every node executes it once."""
         return self._call(_library.WRITE, body)
 
     def read(self, body: _Body) -> Answer:
-        """Has one node execute a request that changes nothing."""
+        """Sends a read-only request. One node executes it."""
         return self._call(_library.READ, body)
 
     def close(self) -> None:
@@ -187,7 +190,7 @@ class Client(_Connecting):
         with session.one_at_a_time:
             client = session.opened()
             session.library.hovercraft_call(client, kind, body, len(body), ctypes.byref(outcome))
-            # The library keeps what it points to until the next call.
+            # The outcome's pointers are valid only until the next call.
             ended = _ended(outcome)
         if isinstance(ended, Exception):
             raise ended
@@ -215,7 +218,7 @@ def _weakly(method: Callable[[], None]) -> Callable[[], None]:
 def _close_dropped(loop: asyncio.AbstractEventLoop, session: _Session) -> None:
     def close() -> None:
         loop.remove_reader(session.library.hovercraft_fd(session.client))
-        # Closing waits for the cluster, and the loop must not.
+        # Closing waits for the cluster, so it must not run on the event loop.
         threading.Thread(target=session.close_dropped).start()
 
     if not session.client or session.is_inherited():
@@ -234,7 +237,10 @@ class _Call:
 
 
 class AsyncClient(_Connecting):
-    """Calls for asyncio, thousands at a time, in one session; for the event loop in which it was entered."""
+    """An asyncio client for thousands of concurrent calls in one session.
+
+    Use it only in the event loop in which it was entered.
+    """
 
     def _begin(self) -> None:
         self._session: Optional[_Session] = None
@@ -250,7 +256,7 @@ class AsyncClient(_Connecting):
 
     async def __aenter__(self) -> AsyncClient:
         self._loop = asyncio.get_running_loop()
-        # Who waits for a cluster holds up nobody else.
+        # Connecting blocks, so it runs outside the event loop.
         session = await self._loop.run_in_executor(None, _Session, *self._arguments)
         self._session = session
         self._loop.add_reader(session.library.hovercraft_fd(session.client), self._wake)
@@ -262,15 +268,18 @@ class AsyncClient(_Connecting):
         await self.close()
 
     async def write(self, body: _Body) -> Answer:
-        """Has every node execute a request, once. A call that is cancelled may be executed all the same."""
+        """Sends a request that may change state. Every node executes it once.
+
+        A cancelled call may still be executed.
+        """
         return await self._call(_library.WRITE, body)
 
     async def read(self, body: _Body) -> Answer:
-        """Has one node execute a request that changes nothing."""
+        """Sends a read-only request. One node executes it."""
         return await self._call(_library.READ, body)
 
     async def close(self) -> None:
-        """Closes the session; calls that were sent end as unknown."""
+        """Closes the session. Calls in flight raise `Unknown`."""
         session, self._session, self._reopening = self._session, None, None
         if session is None or session.is_inherited():
             return
@@ -297,7 +306,7 @@ class AsyncClient(_Connecting):
         self._open[tag] = _Call(future, deadline)
         self._waiting.append((tag, kind, body))
         if not self._due:
-            # Whatever else is called in this turn of the loop leaves with it.
+            # All calls of this event loop iteration are sent together.
             self._due = True
             self._loop.call_soon(self._wake)
         return await future
@@ -332,7 +341,7 @@ class AsyncClient(_Connecting):
         self._timer = self._loop.call_later(min(due, self._expire(), 1.0), self._wake)
 
     def _expire(self) -> float:
-        """Ends the calls whose deadline has passed; returns the seconds until the next one."""
+        """Ends the calls whose deadline has passed. Returns the seconds until the next deadline."""
         now, late, left = self._loop.time(), [], float("inf")
         for tag, call in self._open.items():
             if call.deadline > now:

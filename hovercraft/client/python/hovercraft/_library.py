@@ -1,4 +1,4 @@
-"""libhovercraft_c, as its header hovercraft.h has it."""
+"""ctypes bindings for libhovercraft_c. See hovercraft.h."""
 
 import ctypes
 import os
@@ -32,7 +32,7 @@ TAKEN, FULL, TOO_LONG = range(3)
 
 
 def load() -> ctypes.CDLL:
-    """The library beside this file, the one that HOVERCRAFT_LIBRARY names, or the system's."""
+    """Loads the library from HOVERCRAFT_LIBRARY, else from the package directory, else from the system path."""
     beside = Path(__file__).with_name("libhovercraft_c.so")
     named = os.environ.get("HOVERCRAFT_LIBRARY")
     library = ctypes.CDLL(named or (str(beside) if beside.exists() else "libhovercraft_c.so"))

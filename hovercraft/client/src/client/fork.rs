@@ -30,8 +30,11 @@ pub(super) fn system_seed() -> u64 {
 }
 
 impl<Q: Queue> Client<Q> {
-    /// In a child process, leaves socket and session to the parent. Requests that were open end as unknown here. All calls that send
-    /// or receive do this; call it before you poll the file descriptor yourself, which changes.
+    /// In a child process, opens a new socket and session and leaves the old ones to the parent. Requests that were in
+    /// flight complete as unknown in the child.
+    ///
+    /// Every method that sends or receives calls this. Call it yourself before you poll the file descriptor, because
+    /// the descriptor changes.
     #[inline]
     pub fn follow_fork(&mut self) {
         if self.process.has_forked() {
@@ -42,7 +45,7 @@ impl<Q: Queue> Client<Q> {
     #[cold]
     fn separate(&mut self) {
         self.process = Process::current();
-        // On a shared socket each process reads some of the other's answers. Retries make up for them.
+        // On a shared socket, each process reads some of the other's replies. Retries compensate for them.
         let opened = self.reopen.as_ref().map(|it| (it.open)(&it.group, &it.options));
         if let Some(Ok((queue, address))) = opened {
             (self.queue, self.address) = (Coalescing::new(queue), address);

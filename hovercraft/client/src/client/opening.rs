@@ -30,10 +30,10 @@ impl<Q: Queue> Client<Q> {
         Ok(())
     }
 
-    /// Why there is no session, by what came meanwhile.
+    /// Diagnoses a connect timeout from the packets that did arrive.
     fn silence(&self, waited: Duration, group: &Group) -> ConnectError {
         let counters = self.endpoint.counters();
-        // Who refuses has heard the group.
+        // A refusal proves that multicast reached a node.
         let only_members = counters.members_learned > 0 && counters.backed_off == 0;
         match group.multicast.filter(|_| only_members && group.mode == Mode::Hovercraft) {
             Some(group) => {
