@@ -1,6 +1,7 @@
-//! Who may do what (design HC16): clients' keys, and addresses that need none.
+//! Access lists (design HC16): the rights of client keys, and of addresses that need no key.
 //!
-//! A list travels *sealed*, in the log, in snapshots, and from an operator to the leader:
+//! A list is *sealed* (its secrets encrypted, and all of it authenticated) in the log, in snapshots, and when an
+//! operator sends it to the leader. The numbers are lengths in bytes:
 //!
 //! ```text
 //! version 1 · nonce 16 · count 1 of keys, each: right 1, secret 16, name's length 1, name
@@ -10,8 +11,8 @@
 //! Secret `n` is XORed with the MAC of "pad", the nonce and `n`.
 //!
 //! Invariants:
-//! - A1. No two keys of a list have one id, and there are at most [`KEYS_MAX`], and [`ADDRESSES_MAX`] addresses.
-//! - A2. An empty list is an open cluster; in any other whoever is not named has no right.
+//! - A1. The keys of a list have distinct IDs. A list has at most [`KEYS_MAX`] keys and [`ADDRESSES_MAX`] addresses.
+//! - A2. An empty list admits every client. Any other list denies all clients that it does not name.
 
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr};
@@ -22,36 +23,36 @@ use thiserror::Error;
 
 use crate::keys::MacKey;
 
-/// Keys in a list.
+/// The maximum number of keys in a list.
 pub const KEYS_MAX: usize = 64;
 
-/// Addresses and networks in a list.
+/// The maximum number of addresses and networks in a list.
 pub const ADDRESSES_MAX: usize = 32;
 
-/// Bytes of a key's name.
+/// The maximum length of a key's name, in bytes.
 const NAME_MAX: usize = 63;
 
-/// Bytes of a sealed list.
+/// The maximum length of a sealed list, in bytes.
 pub const SEALED_MAX: usize = 35 + KEYS_MAX * (18 + NAME_MAX) + ADDRESSES_MAX * 6;
 
 const VERSION: u8 = 1;
 
-/// What somebody may do; each includes those before it.
+/// An access right. Each right includes the ones before it.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 #[non_exhaustive]
 pub enum Right {
-    /// Ask what changes nothing, and look at the admin port.
+    /// Send read-only requests, and read from the admin port.
     Read,
     /// Change the service's state.
     Write,
-    /// Give commands at the admin port.
+    /// Send commands to the admin port.
     Operate,
 }
 
-/// A key, and what its holders may do.
+/// A client key and its right.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct KeyGrant {
-    /// What people call it.
+    /// The key's name.
     pub name: String,
     /// The secret.
     pub key: ClientKey,
@@ -59,45 +60,45 @@ pub struct KeyGrant {
     pub may: Right,
 }
 
-/// Addresses, and what comes from there may do without a key.
+/// A network, and the right of its clients that have no key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct AddressGrant {
-    /// The first of them.
+    /// The network's first address.
     pub network: Ipv4Addr,
-    /// Bits that they have in common, up to 32.
+    /// The prefix length, up to 32.
     pub prefix: u8,
-    /// Their right; the admin port does not go by it.
+    /// The right. It does not apply to the admin port.
     pub may: Right,
 }
 
-/// All who are let in.
+/// The keys and addresses that a cluster admits.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct AccessList {
-    /// By id.
+    /// Sorted by ID.
     keys: Vec<KeyGrant>,
     addresses: Vec<AddressGrant>,
 }
 
-/// Why grants make no list.
+/// An error in building an [`AccessList`].
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum ListError {
-    /// Above a bound.
+    /// The list exceeds a size limit.
     #[error(
         "at most {KEYS_MAX} keys with names of {NAME_MAX} bytes, and {ADDRESSES_MAX} addresses with prefixes of 32 bits"
     )]
     TooLarge,
-    /// The same key twice, or two that happen to have one id.
+    /// The same key occurs twice, or the IDs of two keys collide.
     #[error("keys {0} and {1} cannot be told apart")]
     SameId(String, String),
 }
 
 impl AccessList {
-    /// A list of these.
+    /// Builds a list from grants.
     ///
     /// # Errors
     ///
-    /// [`ListError`]: A1.
+    /// [`ListError`] if the list would violate A1.
     pub fn new(mut keys: Vec<KeyGrant>, addresses: Vec<AddressGrant>) -> Result<Self, ListError> {
         let fit = keys.len() <= KEYS_MAX && keys.iter().all(|one| one.name.len() <= NAME_MAX);
         if !fit || addresses.len() > ADDRESSES_MAX || addresses.iter().any(|one| one.prefix > 32) {
@@ -110,7 +111,7 @@ impl AccessList {
         }
     }
 
-    /// Whether everybody may read and write (A2).
+    /// Whether any client may read and write (A2).
     #[must_use]
     #[inline]
     pub fn is_open(&self) -> bool {
@@ -137,7 +138,7 @@ impl AccessList {
         self.keys.binary_search_by_key(&id, |one| one.key.id()).ok().map(|at| &self.keys[at])
     }
 
-    /// What it grants to a client: by the key that this has shown, else by the narrowest network that has its address.
+    /// The right of a client. Its key decides if it has one. Otherwise the longest matching prefix decides.
     #[doc(hidden)]
     #[must_use]
     #[inline]
@@ -152,14 +153,14 @@ impl AccessList {
         self.addresses.iter().filter(has).max_by_key(|one| one.prefix).map(|one| one.may)
     }
 
-    /// Its addresses alone.
+    /// A copy with only the addresses.
     #[doc(hidden)]
     #[must_use]
     pub fn without_keys(&self) -> Self {
         Self { keys: Vec::new(), addresses: self.addresses.clone() }
     }
 
-    /// As it travels. No `nonce` may be used twice under one key.
+    /// Encodes and seals the list. Never use a `nonce` twice with the same key.
     #[must_use]
     pub fn seal(&self, under: &MacKey, nonce: u128) -> Vec<u8> {
         let count = |len: usize| u8::try_from(len).unwrap_or(u8::MAX);
@@ -180,7 +181,7 @@ impl AccessList {
         out
     }
 
-    /// The list that was sealed under this key; `None` for any other bytes.
+    /// Decodes a sealed list. Returns `None` if the bytes are malformed or were not sealed with this key.
     #[must_use]
     pub fn unseal(sealed: &[u8], under: &MacKey) -> Option<Self> {
         let (mut rest, mac) = sealed.split_last_chunk()?;

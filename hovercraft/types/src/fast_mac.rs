@@ -1,8 +1,10 @@
-//! The MAC of message version 2: the tag of AES-128-GCM-SIV (RFC 8452), with the message as associated data, no plaintext, and a nonce of zeros.
+//! The MAC of message version 2: the tag of AES-128-GCM-SIV (RFC 8452), with the message as associated data, no
+//! plaintext, and an all-zero nonce.
 //!
-//! That construction is made to bear a repeated nonce, which shows only that two messages are equal. With one nonce both of its keys are
-//! derived once, where the crate `aes-gcm-siv` derives them for each message. What is left is a universal hash under a block cipher: after `q`
-//! messages of at most 93 blocks it differs from a random function by about `93 q² / 2¹²⁷`, 2⁻³⁰ after a year of a million a second.
+//! GCM-SIV tolerates nonce reuse, which reveals only whether two messages are equal. With a fixed nonce both subkeys
+//! are derived once, whereas the crate `aes-gcm-siv` derives them for each message. The result is a universal hash
+//! followed by a block cipher. After `q` messages of at most 93 blocks, the advantage in distinguishing it from a
+//! random function is about `93 q² / 2¹²⁷`. That is 2⁻³⁰ after a year at a million messages per second.
 
 use aes::Aes128Enc;
 use aes::cipher::{BlockCipherEncrypt as _, KeyInit as _};
@@ -30,7 +32,8 @@ impl FastMac {
 
     pub(crate) fn mac(&self, bytes: &[u8]) -> [u8; MAC_LEN] {
         let mut hash = self.hash.clone();
-        // Four blocks are hashed in little more time than one, and a head with any entries leaves three: they go with that of the lengths.
+        // Hashing four blocks takes little longer than one. A header with any number of entries leaves three blocks
+        // over, so they are hashed together with the length block.
         let (most, rest) = bytes.split_at(bytes.len() / 64 * 64);
         let lengths = (8 * bytes.len() as u128).to_le_bytes().into();
         hash.update(Block::slice_as_chunks(most).0);

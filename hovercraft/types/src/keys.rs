@@ -1,13 +1,13 @@
-//! Keys: for MACs (HC13) and for the hashes that name bodies (HC6b).
+//! The keys for message authentication (HC13) and for the hashes that identify request bodies (HC6b).
 //!
-//! Both come from the operator's 32-byte cluster key by SipHash-2-4-128, each under a label of its own. The key for MACs
-//! changes with the cluster key; the one for hashes is made once, at birth, and kept in the configuration for good, wrapped
-//! under whatever the cluster key is then.
+//! Both are derived from the 32-byte cluster key with SipHash-2-4-128, each with its own label. The MAC key changes
+//! with the cluster key. The hash key is derived once, at bootstrap. The replicated configuration stores it
+//! permanently, wrapped with the current cluster key.
 //!
-//! A node may hold two cluster keys: it sends under the first and accepts both, so that one can take the other's place without a
-//! gap. A key is named by its check value, which tells nothing else of it.
+//! A node can hold two cluster keys, which allows rotation without downtime. It sends with the first and accepts both.
+//! A key is identified by its check value, which reveals nothing else about it.
 //!
-//! A cluster without a key derives the key of its hashes from zeros: it guards against accidents only.
+//! A cluster without a key derives its hash key from zeros. That protects only against accidents.
 
 use core::fmt;
 use core::hash::Hasher;
@@ -20,72 +20,72 @@ use siphasher::sip128::{Hash128, Hasher128, SipHasher24 as SipHasher24Wide};
 use crate::fast_mac::FastMac;
 use crate::{FAST_VERSION, MAC_LEN};
 
-/// Bytes of the operator's key.
+/// The length of a cluster key, in bytes.
 pub const CLUSTER_KEY_LEN: usize = 32;
 
-/// The cluster keys of one node; not shown by `Debug`.
+/// The cluster keys of one node. `Debug` does not show them.
 #[derive(Clone, Eq, PartialEq)]
 pub struct ClusterKeys {
     first: [u8; CLUSTER_KEY_LEN],
     second: Option<[u8; CLUSTER_KEY_LEN]>,
 }
 
-/// Names a cluster key to operators, and to whoever is to unwrap something: 32 bits made from it by a hash.
+/// A 32-bit hash that identifies a cluster key, for operators and for unwrapping.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct KeyCheck(u32);
 
-/// The key of the hashes of bodies as it travels in configurations (HC6b).
+/// The body hash key as stored in the replicated configuration (HC6b).
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct WrappedHashKey {
-    /// The cluster key that it is wrapped under.
+    /// The cluster key that wraps it.
     pub under: KeyCheck,
-    /// The key, XORed with what is made from that one and the cluster's id.
+    /// The key, XORed with a pad derived from that cluster key and the cluster ID.
     pub bytes: [u8; 16],
 }
 
-/// Key of the MACs between the nodes of one cluster.
+/// The key that authenticates messages between the nodes of a cluster.
 #[derive(Clone)]
 pub struct MacKey([u8; 16], Arc<FastMac>);
 
-/// Key of the hashes that name bodies.
+/// The key of the hashes that identify request bodies.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub struct BodyHashKey([u8; 16]);
 
 impl ClusterKeys {
-    /// What a node without a key file has: a key that everybody knows.
+    /// The all-zero key of a node without a key file.
     pub const NONE: Self = Self::new([0; CLUSTER_KEY_LEN], None);
 
-    /// One to send under, and perhaps another to accept.
+    /// A key for sending, and an optional second key that is also accepted.
     #[must_use]
     pub const fn new(first: [u8; CLUSTER_KEY_LEN], second: Option<[u8; CLUSTER_KEY_LEN]>) -> Self {
         Self { first, second }
     }
 
-    /// The one that the node sends under.
+    /// The key that the node sends with.
     #[must_use]
     pub const fn first(&self) -> &[u8; CLUSTER_KEY_LEN] {
         &self.first
     }
 
-    /// The other that it accepts.
+    /// The additional key that the node accepts.
     #[must_use]
     pub const fn second(&self) -> Option<&[u8; CLUSTER_KEY_LEN]> {
         self.second.as_ref()
     }
 
-    /// Key of the MACs that the node makes.
+    /// The MAC key for outgoing messages.
     #[must_use]
     pub fn first_mac(&self) -> MacKey {
         MacKey::derive(&self.first)
     }
 
-    /// Key of the other MACs that it accepts.
+    /// The additional MAC key for incoming messages.
     #[must_use]
     pub fn second_mac(&self) -> Option<MacKey> {
         self.second.as_ref().map(MacKey::derive)
     }
 
-    /// The one of them that `check` names.
+    /// The key whose check value is `check`.
     fn named(&self, check: KeyCheck) -> Option<&[u8; CLUSTER_KEY_LEN]> {
         let mut all = [Some(&self.first), self.second.as_ref()].into_iter().flatten();
         all.find(|key| KeyCheck::of(key) == check)
@@ -93,20 +93,20 @@ impl ClusterKeys {
 }
 
 impl KeyCheck {
-    /// Of this key.
+    /// The check value of a key.
     #[must_use]
     pub fn of(cluster_key: &[u8; CLUSTER_KEY_LEN]) -> Self {
         let [a, b, c, d, ..] = derive(cluster_key, b"check", 0);
         Self(u32::from_be_bytes([a, b, c, d]))
     }
 
-    /// As it stands in a configuration.
+    /// Encodes the value for the replicated configuration.
     #[must_use]
     pub const fn to_wire(self) -> u32 {
         self.0
     }
 
-    /// As a configuration has it.
+    /// Decodes the value from the replicated configuration.
     #[must_use]
     pub const fn from_wire(value: u32) -> Self {
         Self(value)
@@ -120,7 +120,7 @@ impl fmt::Display for KeyCheck {
 }
 
 impl MacKey {
-    /// From the operator's key.
+    /// Derives the MAC key from a cluster key.
     #[must_use]
     pub fn derive(cluster_key: &[u8; CLUSTER_KEY_LEN]) -> Self {
         Self::new(derive(cluster_key, b"mac", 0))
@@ -145,14 +145,14 @@ impl MacKey {
         wide_bytes(SipHasher24Wide::new_with_key(&self.0).hash(bytes))
     }
 
-    /// Whether `mac` is that of `bytes`; takes the same time wherever they differ.
+    /// Verifies the MAC of `bytes` with a constant-time comparison.
     #[must_use]
     pub fn is_mac_of(&self, bytes: &[u8], mac: &[u8; MAC_LEN]) -> bool {
         are_equal(&self.mac(bytes), mac)
     }
 }
 
-/// Takes the same time wherever they differ.
+/// Compares two MACs in constant time.
 #[doc(hidden)]
 #[must_use]
 #[inline]
@@ -168,14 +168,14 @@ impl PartialEq for MacKey {
 
 impl Eq for MacKey {}
 
-/// A client's key file is as the cluster's, and its secret is what would be the key of MACs there.
+/// A client key file has the format of a cluster key file. The client's secret is the MAC key derived from it.
 impl From<MacKey> for ClientKey {
     fn from(key: MacKey) -> Self {
         Self::new(key.0)
     }
 }
 
-/// For a client's commands at the admin port.
+/// Authenticates a client's commands at the admin port.
 impl From<&ClientKey> for MacKey {
     fn from(key: &ClientKey) -> Self {
         Self::new(*key.secret())
@@ -183,28 +183,28 @@ impl From<&ClientKey> for MacKey {
 }
 
 impl BodyHashKey {
-    /// The key of a cluster that is born with `cluster_key`; all zero in a cluster without one, so that anybody can make it.
+    /// Derives the key at bootstrap. In a cluster without a key, `cluster_key` is all zero and the result is public.
     #[must_use]
     pub fn at_birth(cluster_key: &[u8; CLUSTER_KEY_LEN], cluster_id: u64) -> Self {
         Self(derive(cluster_key, b"body hash", cluster_id))
     }
 
-    /// The key under which clients' keys stand in the log: like this one it stays when the cluster key changes.
+    /// The key that seals client keys in the log. Like the hash key, it survives a rotation of the cluster key.
     #[doc(hidden)]
     #[must_use]
     pub fn for_sealing(&self) -> MacKey {
         MacKey::new(wide_hash(&self.0, [b"hovercraft access"]))
     }
 
-    /// As it travels in configurations.
+    /// Wraps the key for the replicated configuration.
     #[must_use]
     pub fn wrap(&self, cluster_key: &[u8; CLUSTER_KEY_LEN], cluster_id: u64) -> WrappedHashKey {
         let bytes = masked(&self.0, cluster_key, cluster_id);
         WrappedHashKey { under: KeyCheck::of(cluster_key), bytes }
     }
 
-    /// The key out of a configuration, under whichever of `keys` it was wrapped; `None` under another one. The message that
-    /// brought it had a MAC.
+    /// Unwraps the key from a configuration. Returns `None` if none of `keys` wrapped it. The MAC of the message that
+    /// carried it protects its integrity.
     #[must_use]
     pub fn unwrap(wrapped: &WrappedHashKey, keys: &ClusterKeys, cluster_id: u64) -> Option<Self> {
         let cluster_key = keys.named(wrapped.under)?;
@@ -218,14 +218,14 @@ fn masked(bytes: &[u8; 16], cluster_key: &[u8; CLUSTER_KEY_LEN], cluster_id: u64
     core::array::from_fn(|at| bytes[at] ^ pad[at])
 }
 
-/// The hash that names a body, together with its request's id (HC6b).
+/// The hash that, together with the request ID, identifies a body (HC6b).
 #[must_use]
 #[inline]
 pub fn body_hash(key: &BodyHashKey, body: &[u8]) -> u64 {
     SipHasher24::new_with_key(&key.0).hash(body)
 }
 
-/// A key of its own for each label and number.
+/// Derives an independent key for each label and number.
 fn derive(cluster_key: &[u8; CLUSTER_KEY_LEN], label: &[u8], number: u64) -> [u8; 16] {
     let (first, second) = cluster_key.split_at(16);
     let mut key = [0; 16];

@@ -1,73 +1,74 @@
-//! The limits that decide when an entry is applied: part of the replicated configuration (design HC7a).
+//! The limits in the replicated configuration. They take effect when an entry is applied (design HC7a).
 //!
-//! For an entry, the limits of the configuration at its index decide, never the newest in the log. A set of limits that
-//! would let a plain client's request be executed twice is refused by [`Limits::check`].
+//! An entry is subject to the limits of the configuration at its own index, not the newest one in the log.
+//! [`Limits::check`] rejects limits under which a sessionless request could be executed twice.
 
 use core::time::Duration;
 
 use thiserror::Error;
 
-/// Limits that every node of a cluster applies alike.
+/// Limits that are the same on every node of a cluster.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Limits {
-    /// How long a body may wait to be ordered (HC8).
+    /// How long a request body may wait to be ordered (HC8).
     pub unordered_expiry: Duration,
-    /// How long a packet may live in the network.
+    /// The maximum lifetime of a packet in the network.
     pub packet_life: Duration,
-    /// How long after its entry a plain client may still be answered, and a long answer is kept (HC3c).
+    /// How long after its entry a sessionless request may still get a reply. Long replies are kept as long (HC3c).
     pub answer_ttl: Duration,
-    /// Log time for which ids without a session are remembered (HC7c). Zero `copies_within`: an equal request within it is a repetition.
+    /// How long sessionless request IDs are remembered, in log time (HC7c). If `copies_within` is zero, an identical
+    /// request within this window is a duplicate.
     pub plain_window: Duration,
-    /// Copies that the network makes of one packet come to one node within this: an equal published request that comes later is a new
-    /// one. Zero: clients without sessions repeat requests.
+    /// The time within which network duplicates of a packet reach a node. An identical standard R2P2 request that
+    /// arrives later is a new request. Zero means that sessionless clients retry.
     pub copies_within: Duration,
-    /// Log time without an applied entry after which a session is forgotten (HC7b).
+    /// A session expires after this much log time without an applied entry (HC7b).
     pub session_expiry: Duration,
-    /// Ids in the plain window, at most.
+    /// The maximum number of request IDs in `plain_window`.
     pub plain_ids_max: u32,
-    /// Sessions, at most.
+    /// The maximum number of sessions.
     pub sessions_max: u32,
-    /// Numbers above a session's floor that may be in use.
+    /// How many request numbers above a session's floor may be in use.
     pub session_window: u32,
-    /// Longest reply that snapshots keep for retries, in bytes. Each node keeps longer ones by itself.
+    /// The longest reply that snapshots keep for retries, in bytes. Each node keeps longer ones locally.
     pub reply_keep_max: u32,
-    /// Bytes of kept replies: as many of the longest as fit in here are kept, for any number of sessions and ids (HC12).
+    /// The size of the reply cache for all sessions and IDs, in bytes (HC12). See [`Self::replies_max`].
     pub replies_bytes_max: u64,
-    /// Longest request body, in bytes.
+    /// The longest request body, in bytes.
     pub request_max: u32,
-    /// Longest reply, in bytes; a longer one is answered "reply too long".
+    /// The longest reply, in bytes. A longer one is replaced by the refusal "reply too long".
     pub reply_max: u32,
 }
 
-/// Limits that do not hold together: which field, what it says, and what would be right.
+/// An invalid limit, with its value, its bound and a remedy.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("{field} = {value}: must be {bound}; {remedy}")]
 pub struct LimitError {
-    /// Name of the field, as in the configuration file.
+    /// The name of the field in the configuration file.
     pub field: &'static str,
-    /// What was found (durations in milliseconds).
+    /// Its value. Durations are in milliseconds.
     pub value: u64,
-    /// The bound that it breaks.
+    /// The bound that it violates.
     pub bound: LimitBound,
-    /// What to do.
+    /// How to fix it.
     pub remedy: &'static str,
 }
 
-/// A bound with its number.
+/// A bound on a limit.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum LimitBound {
-    /// At least this.
+    /// The minimum.
     #[error("at least {0}")]
     AtLeast(u64),
-    /// At most this.
+    /// The maximum.
     #[error("at most {0}")]
     AtMost(u64),
 }
 
-/// Packets of one message, at most (wire.md 1.2: the field has 16 bits; longer messages serve nobody).
+/// The maximum number of packets in a message. The header field has 16 bits, but longer messages are not useful.
 pub const PACKETS_MAX: u32 = 1_024;
 
-/// What makes a part of a millisecond a whole one.
+/// Added to a duration to round it up to whole milliseconds.
 const ROUND_UP: Duration = Duration::from_nanos(999_999);
 
 /// Payload of one packet of a session's reply, in bytes.
@@ -94,7 +95,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Has the largest value of each size that [`Self::cover`] compares. It is no valid set.
+    /// The largest value of each size that [`Self::cover`] compares. This is not a valid set of limits.
     #[doc(hidden)]
     pub const LARGEST: Self = Self {
         unordered_expiry: Duration::ZERO,
@@ -126,22 +127,25 @@ impl Limits {
         }
     }
 
-    /// These limits for a cluster that has `in_force`. A cluster whose plain clients repeat requests keeps that rule.
+    /// Adapts these limits to a cluster that currently has `in_force`. A `copies_within` of zero stays zero, because
+    /// the cluster's sessionless clients retry.
     #[must_use]
     pub fn under_rules_of(&self, in_force: &Self) -> Self {
         let repeat = in_force.copies_within.is_zero();
         Self { copies_within: if repeat { Duration::ZERO } else { self.copies_within }, ..*self }
     }
 
-    /// How many replies are kept, whatever their lengths: what is beyond counts as too long (HC7d).
+    /// The number of replies that are cached, whatever their lengths. Further replies count as too long (HC7d).
     #[must_use]
     #[inline]
     pub fn replies_max(&self) -> u64 {
         self.replies_bytes_max / u64::from(self.reply_keep_max.max(1))
     }
 
-    /// Whether tables, rings and kept replies under `other` need no more memory than under these: asked before anything is taken
-    /// from a snapshot, which without a cluster key anybody can forge (HC13).
+    /// Whether tables, rings and cached replies need no more memory under `other` than under these limits.
+    ///
+    /// A node checks this before it reads a snapshot, because snapshots can be forged if there is no cluster key
+    /// (HC13).
     #[must_use]
     pub fn cover(&self, other: &Self) -> bool {
         let sizes = |of: &Self| {
@@ -153,11 +157,11 @@ impl Limits {
             && other.replies_bytes_max <= self.replies_bytes_max
     }
 
-    /// Whether these limits keep HC7.
+    /// Checks that the limits are in range and preserve HC7.
     ///
     /// # Errors
     ///
-    /// [`LimitError`] for the first bound broken.
+    /// [`LimitError`] for the first bound that is violated.
     pub fn check(&self) -> Result<(), LimitError> {
         let at_least = |field, value: u64, bound: u64, remedy| {
             let error = LimitError { field, value, bound: LimitBound::AtLeast(bound), remedy };
@@ -168,7 +172,7 @@ impl Limits {
             if value > bound { Err(error) } else { Ok(()) }
         };
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        // Whole milliseconds, and none too few.
+        // Round up to whole milliseconds.
         let late = self.unordered_expiry.saturating_add(self.packet_life);
         let late = ms(late.saturating_add(self.answer_ttl).saturating_add(ROUND_UP));
         at_least("unordered_expiry", ms(self.unordered_expiry), 10, "raise it")?;

@@ -3,33 +3,33 @@
 use core::net::SocketAddr;
 use core::time::Duration;
 
-/// What it goes by.
+/// The settings of a middlebox.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Settings {
-    /// Where ordered requests go; none in a group without a log.
+    /// The destination of ordered requests. `None` in a group without a log.
     pub group: Option<SocketAddr>,
-    /// Requests in the system at most.
+    /// The maximum number of requests in the system.
     pub limit: u32,
-    /// How often a leader says how many there are.
+    /// How often the leader reports that number.
     pub resync: Duration,
-    /// What was not ordered for so long never is (HC8).
+    /// A request that is not ordered within this time is dropped (HC8).
     pub expiry: Duration,
-    /// Who serves, until a leader says so.
+    /// The servers to use until a leader reports them.
     pub servers: Vec<SocketAddr>,
-    /// Who gets what any may answer.
+    /// How a server is chosen for a request that needs no ordering.
     pub routing: Routing,
-    /// Requests that one server has at a time, at most, by [`Routing::Jbsq`].
+    /// The maximum number of requests in flight at one server, with [`Routing::Jbsq`].
     pub slots: u32,
 }
 
 /// How a server is chosen.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub enum Routing {
-    /// The one with the fewest open requests, if it has a free slot.
+    /// Join-bounded-shortest-queue: the server with the fewest requests in flight, if it has a free slot.
     #[default]
     Jbsq,
-    /// Any.
+    /// A random server.
     Random,
-    /// One after the other.
+    /// Round robin.
     Rotation,
 }
