@@ -1,11 +1,12 @@
-//! What a packet costs on its way through `dataplane::dpdk`, in nanoseconds of CPU time of one warm core.
+//! The per-packet cost of `dataplane::dpdk`, in nanoseconds of CPU time on one warm core.
 //!
 //! ```text
 //! cargo bench -p dataplane --features dpdk --bench dpdk
 //! ```
 //!
-//! Two hosts on a cable in one thread; what moves frames between them is not timed. The least and the median of several
-//! repetitions. EAL runs on ordinary memory: with huge pages the same costs less where many buffers are in turn.
+//! Two hosts share a virtual link and one thread. Moving frames between them is not timed. The output has the minimum
+//! and the median of several runs. The EAL uses ordinary memory. Huge pages lower the cost when many buffers are in
+//! use.
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 use std::hint::black_box;
@@ -22,7 +23,8 @@ use dataplane::dpdk::{Dpdk, DpdkConfig, Eal};
 use measure::thread_cpu;
 
 const REPETITIONS: usize = 15;
-/// Packets between two looks at the clock: their buffers fit in the second cache, as those of a node that keeps up do.
+/// The packets between two clock reads. Their buffers fit in the L2 cache, like those of a node that keeps up with its
+/// load.
 const PACKETS: usize = 128;
 const ROUNDS: usize = 400;
 const SIZES: [usize; 6] = [64, 256, 511, 512, 1_024, 1_400];
@@ -95,7 +97,7 @@ fn acquaint(wire: &mut Wire, a: &mut Host, b: &mut Host) {
     }
 }
 
-/// A line: `work` sends `packets`.
+/// Prints one row. `work` sends `packets` packets.
 fn row(name: &str, packets: usize, host: &mut Host, mut work: impl FnMut(&mut Host, &[u8])) {
     print!("{name:<42}");
     for size in SIZES {
@@ -137,7 +139,7 @@ fn receiving(wire: &mut Wire, a: &mut Host, b: &mut Host) {
 
 /// Nanoseconds per packet of what `round` spends on [`PACKETS`].
 fn rounds(mut round: impl FnMut() -> Duration) -> String {
-    // What looking at the clock twice costs.
+    // The cost of reading the clock twice.
     let begin = thread_cpu();
     (0..ROUNDS).for_each(|_| _ = black_box(thread_cpu()));
     let looks = thread_cpu().saturating_sub(begin);

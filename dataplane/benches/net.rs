@@ -1,12 +1,12 @@
-//! What the network stack of `dataplane::net` costs per packet, in nanoseconds of CPU time of one warm core.
+//! The per-packet cost of the network stack in `dataplane::net`, in nanoseconds of CPU time on one warm core.
 //!
 //! ```text
 //! cargo bench -p dataplane --bench net
 //! cargo bench -p dataplane --bench net -- receive     rows with this in their names
 //! ```
 //!
-//! The least and the median of several repetitions; beside it what `etherparse` takes to find its way to the payload of
-//! the same frame, without looking at UDP's checksum or deciding whose it is.
+//! The output has the minimum and the median of several runs. For comparison, it shows the time that `etherparse` needs
+//! to find the payload of the same frame, without checking the UDP checksum or the destination.
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 use std::hint::black_box;
@@ -138,7 +138,7 @@ fn tapping(payloads: &[Vec<u8>; 3]) {
     let (capture, mut taps) = Capture::start(config, Clock::start(), 1).unwrap();
     let mut taken = 0;
     row("tap (a frame to the capture's thread)", |n| {
-        // The writing thread is waited for before there is no free buffer; that is sleep, and not measured.
+        // Wait for the writer thread before the buffers run out. Sleeping uses no CPU time, so it is not measured.
         if taken % 60_000 == 0 {
             while capture.totals().written < taken {
                 std::thread::sleep(Duration::from_millis(1));
@@ -150,7 +150,7 @@ fn tapping(payloads: &[Vec<u8>; 3]) {
     assert_eq!(capture.stop().unwrap().dropped, 0);
 }
 
-/// `work` at each of the sizes, if the row is asked for.
+/// Runs `work` at each size, if the row is selected.
 fn row(name: &str, mut work: impl FnMut(usize)) {
     let wanted = std::env::args().skip(1).find(|argument| !argument.starts_with("--"));
     if wanted.is_some_and(|wanted| !name.contains(&wanted)) {

@@ -78,7 +78,10 @@ pub struct CaptureTotals {
 
 /// The capture file could not be created or written.
 #[derive(Debug, Error)]
-#[error("capture file {}: cannot {operation}: {cause}; choose another file with --pcap, or free disk space", file.display())]
+#[error(
+    "capture file {}: cannot {operation}: {cause}; choose another file with --pcap, or free disk space",
+    file.display()
+)]
 pub struct CaptureError {
     /// The capture file.
     pub file: PathBuf,

@@ -92,8 +92,8 @@ fn ends_at_nic(driver: &str, bus: &str) -> bool {
     is_device || ["802.1Q VLAN Support", "bonding", "hv_netvsc", "team"].contains(&driver)
 }
 
-/// Whether packets from this interface's addresses leave unchanged through another interface. That holds for a bond or a bridge,
-/// and for a routed address on loopback or on a dummy interface.
+/// Whether packets from this interface's addresses leave unchanged through another interface. That holds for a bond or
+/// a bridge, and for a routed address on loopback or on a dummy interface.
 #[cfg(feature = "xdp")]
 pub(crate) fn sends_through_others(socket: BorrowedFd<'_>, name: &str) -> bool {
     let drivers = ["bonding", "bridge", "dummy", "hv_netvsc", "openvswitch", "team", "vrf"];

@@ -2,8 +2,8 @@
 //!
 //! Such a filter stays when its process is killed. Two things make that harmless:
 //! - The filter is only a trampoline, whose target goes away with the process (`trampoline.bpf.c`).
-//! - Its handle is reserved by an abstract Unix socket. The next process that gets the socket replaces the leftover filter, so
-//!   leftovers do not accumulate.
+//! - Its handle is reserved by an abstract Unix socket. The next process that gets the socket replaces the leftover
+//!   filter, so leftovers do not accumulate.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt as _;

@@ -1,4 +1,4 @@
-//! Files read back by another crate (`pcap-parser`) than the one that wrote them.
+//! Reads the files back with an independent parser (`pcap-parser`).
 
 use pcap_parser::traits::{PcapNGPacketBlock, PcapReaderIterator};
 use pcap_parser::{Block, PcapBlockOwned, PcapError, PcapNGReader};
@@ -148,7 +148,7 @@ fn what_was_pushed_is_there_when_the_capture_is_only_dropped() {
         Capture::start(CaptureConfig::new(&file, "dropped"), Clock::start(), 1).unwrap();
     taps[0].frame(Duration::ZERO, Direction::In, &[b"last words"]);
     drop(capture);
-    taps[0].frame(Duration::ZERO, Direction::In, &[b"too late"]); // harms nobody
+    taps[0].frame(Duration::ZERO, Direction::In, &[b"too late"]); // is harmless
     let read = read(&file);
     std::fs::remove_file(&file).unwrap();
     assert_eq!(read.frames.len(), 1);
@@ -156,7 +156,7 @@ fn what_was_pushed_is_there_when_the_capture_is_only_dropped() {
     assert!(read.end.is_some());
 }
 
-/// W1 at the stop: the writing thread is busy when the last frames come.
+/// W1 at the stop: the writer thread is busy when the last frames arrive.
 #[test]
 fn what_was_pushed_before_the_stop_is_written() {
     let file = path("stop");

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::sim::{SimNetwork, SimQueue, Weather};
 
-/// Drops what is longer than its path carries, or what comes after it was told to.
+/// A queue that drops datagrams above a configurable length.
 struct Path(SimQueue, usize);
 
 impl Queue for Path {
@@ -42,7 +42,7 @@ struct Lab {
 }
 
 impl Lab {
-    /// A client whose path carries datagrams so long, and servers that are members of a group.
+    /// A client whose path carries datagrams of up to `longest` bytes, and servers in one multicast group.
     fn new(longest: usize, servers: u8) -> Self {
         let network = Arc::new(Mutex::new(SimNetwork::new(7, Weather::CALM)));
         let open = |host: u8, groups: &[SocketAddr]| {
@@ -57,7 +57,7 @@ impl Lab {
         Self { network, client, servers, at }
     }
 
-    /// The client asks, and everybody reads, for so long.
+    /// Lets the client probe and all queues receive for this long.
     fn pass(&mut self, time: Duration) {
         let end = self.client.now() + time;
         while self.client.now() < end {
@@ -72,7 +72,7 @@ impl Lab {
         }
     }
 
-    /// Sends ten packets to an address; in how many datagrams they left. They arrive there, or at every server.
+    /// Sends ten packets, checks that they reach the address or every server, and returns the number of datagrams.
     fn datagrams(&mut self, to: SocketAddr) -> u64 {
         let before = self.client.inner().counters().sent;
         for n in 0..10 {
@@ -101,7 +101,7 @@ fn s1_packets_share_datagrams_once_their_receivers_said_so() {
     assert_eq!((lab.datagrams(group), lab.datagrams(one)), (10, 10));
     lab.pass(Duration::from_millis(50));
     assert_eq!((lab.datagrams(group), lab.datagrams(one)), (1, 1));
-    // Answers too, from any thread.
+    // Replies are coalesced too, from any thread.
     let client = SocketAddr::from(([10, 0, 0, 100], 8_000));
     let transmit = lab.servers[0].inner().transmit_queue();
     let mut application = lab.servers[0].sibling(transmit);
@@ -128,7 +128,7 @@ fn s1_to_a_group_they_do_when_each_member_said_so() {
     lab.servers[2].receive(&mut |_| ());
     lab.pass(Duration::from_secs(20));
     assert_eq!(lab.datagrams(group), 1);
-    // An earlier release takes a member's place.
+    // An older release replaces a member.
     let other = lab.servers.pop();
     lab.pass(Duration::from_secs(61));
     assert_eq!((lab.datagrams(group), lab.datagrams(one)), (10, 1));

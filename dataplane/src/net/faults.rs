@@ -137,7 +137,7 @@ impl Counts {
 }
 
 impl<T> Faults<T> {
-    /// Creates fault-free links between `ends` ports, with capacity for `capacity` delayed frames. Equal seeds give equal
+    /// Creates fault-free links between `ends` ports, with space for `capacity` delayed frames. Equal seeds give equal
     /// faults.
     #[must_use]
     pub fn new(ends: usize, capacity: usize, seed: u64) -> Self {

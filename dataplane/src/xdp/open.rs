@@ -33,8 +33,8 @@ const FRAMES: [u32; 2] = [2_048, 4_096];
 /// The largest MTU that the AF_XDP back end supports.
 pub const MTU_MAX: usize = FRAMES[1] as usize - BESIDE;
 
-/// The largest MTU for zero copy, whose frames have 4,096 bytes. Intel's NICs round the usable part of a frame down to whole KiB,
-/// and drop longer packets. The packet's Ethernet header, two VLAN tags and check sequence must fit too.
+/// The largest MTU for zero copy, whose frames have 4,096 bytes. Intel's NICs round the usable part of a frame down to
+/// whole KiB, and drop longer packets. The packet's Ethernet header, two VLAN tags and check sequence must fit too.
 const ZERO_COPY_MTU_MAX: usize = 3_072 - 26;
 
 /// Additional settings. See also [`XdpConfig`].
@@ -120,7 +120,8 @@ const CAPABILITIES: &str =
 
 const LOCKED: &str = "AF_XDP rings need locked memory: raise `ulimit -l`, or grant CAP_IPC_LOCK";
 
-const OCCUPIED: &str = "a NIC runs only one XDP program: check whether another node or program uses it (see `ip link show`)";
+const OCCUPIED: &str = "a NIC runs only one XDP program: check whether another node or program \
+                        uses it (see `ip link show`)";
 
 const OTHER_INTERFACE: &str = "name the interface that has the address, or none: replies for a VLAN would leave \
          this interface untagged";
@@ -256,8 +257,8 @@ fn ring_within(bytes: u64, queues: u32, frame: u32, zero_copy: bool) -> u32 {
     1 << frames.clamp(64, 1 << 16).ilog2()
 }
 
-/// Opens a ring for each NIC queue, with zero copy if that is allowed and the driver supports it. `opened_at` is a time from
-/// before any packet could be queued (X1).
+/// Opens a ring for each NIC queue, with zero copy if that is allowed and the driver supports it. `opened_at` is a time
+/// from before any packet could be queued (X1).
 fn rings(
     program: &mut Program,
     (interface, queues): (u32, u32),

@@ -1,4 +1,5 @@
-//! Ages on a device whose queue is long or cannot be read: no packet is said to have come later than it did (D1, design HC8).
+//! Arrival bounds on a device whose queue is long or unreadable. No bound may be later than the arrival (D1, design
+//! rule HC8).
 
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
@@ -22,13 +23,13 @@ struct Pair {
     group: SocketAddr,
     sender: Dpdk,
     receiver: Dpdk,
-    /// That the receiver receives into.
+    /// The receiver's pool.
     pool: Pool,
     _namespace: Namespace,
 }
 
 impl Pair {
-    /// The receiver's packet socket has room for so many frames; devices are numbered from `number` on.
+    /// The receiver's packet socket holds `frames` frames. Device numbers start at `number`.
     fn new(number: u32, frames: u32) -> io::Result<Self> {
         let namespace = Namespace::without_ipv6()?;
         namespace.ip("link add one type veth peer name other")?;
@@ -56,7 +57,7 @@ impl Pair {
         Ok(Self { clock, group, sender, receiver, pool, _namespace: namespace })
     }
 
-    /// Sends to the group; the time after that.
+    /// Sends to the group, and returns the time afterwards.
     fn send(&mut self, packets: u32) -> Instant {
         for _ in 0..packets {
             self.sender.send(self.group, b"how old am I?", &[]);
@@ -68,7 +69,7 @@ impl Pair {
         sent
     }
 
-    /// Reads so many bursts; the moments after which their packets came.
+    /// Reads this many bursts, and returns the arrival bounds of their packets.
     fn read(&mut self, bursts: usize) -> Vec<Instant> {
         let mut moments = Vec::new();
         for _ in 0..bursts {
@@ -78,7 +79,7 @@ impl Pair {
     }
 }
 
-/// More wait than a queue holds by default: all count that the device was given room for.
+/// More packets wait than a default queue holds. The bound must use the device's configured capacity.
 #[test]
 fn hc8_ages_count_all_that_can_wait_at_a_device() {
     let mut pair = match Pair::new(900, 16_384) {
@@ -93,7 +94,7 @@ fn hc8_ages_count_all_that_can_wait_at_a_device() {
     assert_eq!(late, 0, "of {}: said to have come after they were all there", moments.len());
 }
 
-/// A driver without a buffer gives nothing, whatever waits: that is no empty queue.
+/// A driver without buffers returns no packets even if some are waiting. That must not count as an empty queue.
 #[test]
 fn hc8_a_poll_without_buffers_has_not_seen_the_queue_empty() {
     let mut pair = match Pair::new(910, 512) {

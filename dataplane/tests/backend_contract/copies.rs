@@ -1,4 +1,4 @@
-//! Copies by tc, between namespaces.
+//! Fan-out in tc, between namespaces.
 
 use core::net::SocketAddr;
 use core::sync::atomic::Ordering::Relaxed;
@@ -18,7 +18,7 @@ fn listen(host: &Namespace, address: &str) -> UdpSocket {
     socket
 }
 
-/// Each gets each datagram once, in order.
+/// Each member gets each datagram once, in order.
 fn all_get_all(sender: &mut Udp, members: &[UdpSocket]) {
     let to: Vec<SocketAddr> = members.iter().map(|one| one.local_addr().unwrap()).collect();
     for (number, len) in (0..60).zip([1_472, 1, 176, 333, 1_000, 0].into_iter().cycle()) {
@@ -62,7 +62,7 @@ fn tc_copies_for_nine_members_who_come_and_move_with_any_offload() {
     let mut members: Vec<_> = (1..10).map(member).collect();
     copies_for(&members[..2], 1);
     copies_for(&members, 8);
-    // The bridge's port finishes the checksum, as a card would, and the receiver checks it.
+    // The bridge's port completes the checksum, as a NIC would, and the receiver verifies it.
     for place in 1..10 {
         no_offload(&lab.outer, &format!("port{}", place + 1));
         no_offload(lab.host(place), "net");
@@ -70,14 +70,14 @@ fn tc_copies_for_nine_members_who_come_and_move_with_any_offload() {
     copies_for(&members, 8);
     no_offload(lab.host(0), "net");
     copies_for(&members, 8);
-    // C1: one has another card, one a narrow way, and one is on the sender's host.
+    // C1: one member has a new MAC address, one has a path with a small MTU, and one is on the sender's host.
     lab.host(4).ip("link set net address 02:00:00:00:00:44").unwrap();
     lab.host(0).ip("neighbour flush all").unwrap();
     lab.host(0).ip("route add 10.77.0.2 dev net mtu 1200").unwrap();
     members.push(listen(lab.host(0), "10.77.0.1"));
     std::thread::sleep(Duration::from_millis(100));
     copies_for(&members, 8);
-    // C2: the interface is made anew.
+    // C2: the interface is recreated.
     lab.host(0).ip("link delete net").unwrap();
     super::namespaces::connect(&lab.outer, lab.host(0), 1).unwrap();
     lab.host(0).ip("address add 10.77.0.1/24 dev net").unwrap();

@@ -1,5 +1,5 @@
-//! DPDK queues: on cables in one process, on `net_virtio_user` at a switch's `net_vhost`, and on `net_af_packet` between
-//! namespaces.
+//! DPDK queues: on cables in one process, on `net_virtio_user` at a switch's `net_vhost`, and on `net_af_packet`
+//! between namespaces.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
@@ -22,10 +22,10 @@ use super::dpdk_support::{eal, pool};
 use super::labs::{Inbox, Lab, Peer, at};
 use super::namespaces::{Namespace, connect};
 
-/// Room for the longest packet of the contract, with the headers of IPv4 and UDP.
+/// Fits the contract's longest packet with its IPv4 and UDP headers.
 const MTU: u16 = 2_048 + 28;
 
-/// Peers that a promise opens at most.
+/// The maximum number of peers that one check opens.
 const PEERS_MAX: u8 = 8;
 
 /// Ports of DPDK's ring driver, joined by a wire that copies.
@@ -75,19 +75,20 @@ fn address(peer: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 77, 0, peer)
 }
 
-/// As the back end makes it where a device has none.
+/// The MAC address that the back end derives for a device without one.
 fn mac(peer: u8) -> [u8; 6] {
     [2, 0, 10, 77, 0, peer]
 }
 
-/// A peer's question for another: whom one hears asking one knows. The frame is the lab's: switches learn nothing from it.
+/// An ARP request from one peer for another, which learns the sender from it. The frame has the lab's source address,
+/// so switches learn nothing about the peer.
 fn question(from: u8, to: u8) -> Vec<u8> {
     let arp = [0, 1, 8, 0, 6, 4, 0, 1];
     let (own, theirs) = (address(from).octets(), address(to).octets());
     [&[0xff; 6][..], &mac(100), &[8, 6], &arp, &mac(from), &own, &[0; 6], &theirs].concat()
 }
 
-/// Questions of all others that there can be: promises are about packets, not about the first one to a neighbour.
+/// ARP requests from all possible peers. The contract does not cover the first packet to a neighbour.
 fn questions(own: u8) -> impl Iterator<Item = Vec<u8>> {
     (1..=PEERS_MAX).filter(move |&other| other != own).map(move |other| question(other, own))
 }
@@ -96,8 +97,7 @@ fn heard(queue: &Dpdk) -> u64 {
     queue.stack_counters().of(StackEvent::ArpRequest)
 }
 
-/// Has a peer hear those questions, each put as often as it takes (a wire that was just plugged in may lose some), and
-/// nothing else any more.
+/// Feeds those requests to a peer until it has received each one, and then drains its queue. A new link may lose some.
 fn introduce(queue: &mut Dpdk, own: u8, mut put: impl FnMut(&[u8])) {
     for (asked, question) in (1..).zip(questions(own)) {
         for _ in 0..1_000 {
@@ -149,7 +149,7 @@ impl Lab for Cabled {
         std::thread::sleep(Duration::from_micros(10));
     }
 
-    /// All buffers are at home again (T3).
+    /// Checks that all buffers are back in the pool (T3).
     fn close(&mut self, peers: Vec<Peer>) {
         drop(peers);
         self.peers = 0;
@@ -158,11 +158,11 @@ impl Lab for Cabled {
     }
 }
 
-/// A peer's queue that the lab can let work while the test does something else: on a device with one transmit queue the
-/// other thread's frames leave when the network thread looks.
+/// A peer's queue that the lab can poll while the test does something else. On a device with one transmit queue, the
+/// other thread's frames are sent only when the network thread polls.
 struct Shared(Arc<Mutex<Dpdk>>);
 
-/// The queues that the lab lets work.
+/// The queues that the lab polls.
 #[derive(Default)]
 struct Working(Vec<Weak<Mutex<Dpdk>>>);
 
@@ -223,7 +223,7 @@ pub(crate) struct Bridged {
     clock: Clock,
     pool: Pool,
     hosts: Vec<Namespace>,
-    /// Asks questions from the bridge's side.
+    /// Sends ARP requests from the bridge's side.
     asker: (TxQueue, Port),
     /// Kept for its bridge.
     _outer: Namespace,
@@ -306,7 +306,7 @@ impl Lab for Bridged {
         at(Ipv4Addr::new(10, 77, 0, 200), 8_000)
     }
 
-    /// The driver takes no longer frames, whatever the interface does.
+    /// The driver accepts no longer frames, regardless of the interface's MTU.
     fn packet_max(&self) -> usize {
         1_472
     }
@@ -329,12 +329,12 @@ impl Lab for Bridged {
     }
 }
 
-/// `net_virtio_user` in each peer, `net_vhost` in a switch, as nodes that are processes of their own have it.
+/// `net_virtio_user` in each peer and `net_vhost` in a switch, as for nodes in separate processes.
 pub(crate) struct Switched {
     clock: Clock,
     pool: Pool,
     switch: Switch,
-    /// Asks questions from a port of the switch.
+    /// Sends ARP requests from a port of the switch.
     asker: Plug,
     directory: PathBuf,
     working: Working,

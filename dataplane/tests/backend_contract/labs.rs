@@ -1,4 +1,4 @@
-//! Networks on which the promises are asked.
+//! The test networks on which the back end contract is checked.
 
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use core::time::Duration;
@@ -18,10 +18,10 @@ pub(crate) trait Lab {
     /// A new peer, a member of `groups`.
     fn open(&mut self, groups: &[SocketAddr], inbox: Inbox) -> Peer;
 
-    /// A group that nobody else uses.
+    /// An unused multicast group.
     fn group(&mut self) -> SocketAddr;
 
-    /// An address of the same network that nobody has.
+    /// An unassigned address in the same network.
     fn nobody(&self) -> SocketAddr;
 
     /// Bytes of the longest packet.
@@ -37,13 +37,13 @@ pub(crate) trait Lab {
     /// Lets packets arrive.
     fn pass_time(&mut self);
 
-    /// Done with these peers.
+    /// Closes these peers.
     fn close(&mut self, peers: Vec<Peer>) {
         drop(peers);
     }
 }
 
-/// How much may wait at a peer.
+/// The size of a peer's receive queue.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Inbox {
     Large,
@@ -59,7 +59,7 @@ pub(crate) struct Peer {
     pub(crate) transmit: Box<dyn Queue>,
 }
 
-/// A packet as it came, kept.
+/// An owned copy of a received packet.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Kept {
     pub(crate) from: SocketAddr,
@@ -68,7 +68,7 @@ pub(crate) struct Kept {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// Reads once, and keeps what came.
+/// Reads one burst, and returns its packets.
 pub(crate) fn receive(queue: &mut dyn Queue) -> Vec<Kept> {
     let mut kept = Vec::new();
     let count = queue.receive(&mut |arrival| {
@@ -103,7 +103,7 @@ pub(crate) fn expect(lab: &mut dyn Lab, peer: &mut Peer, count: usize) -> Vec<Ke
     kept
 }
 
-/// That nothing comes, after long enough a time.
+/// Checks that no packet arrives.
 pub(crate) fn expect_nothing(lab: &mut dyn Lab, peer: &mut Peer) {
     for _ in 0..5 {
         lab.pass_time();

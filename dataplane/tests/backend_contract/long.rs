@@ -1,4 +1,4 @@
-//! Datagrams that their path does not carry whole: in pieces for those who take them, in IP fragments for the others.
+//! Datagrams above the path MTU use application-level fragments if the peer supports them, and IP fragments otherwise.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
@@ -10,7 +10,7 @@ use dataplane::udp::{Udp, UdpConfig};
 use super::labs::at;
 use super::namespaces::Namespace;
 
-/// As an answer in a session begins, and as a published program's does.
+/// The first bytes of a reply in a session, and of a standard R2P2 reply.
 const OURS: [u8; 4] = [0xCC, 40, 0x11, 0xC0];
 const STANDARD_R2P2: [u8; 4] = [0xCC, 8, 0x11, 0xC0];
 
@@ -19,7 +19,7 @@ fn open(last: u8, datagram_max: usize) -> Udp {
     Udp::open(UdpConfig { datagram_max, ..UdpConfig::new(own) }).unwrap()
 }
 
-/// Sends one of 1,472 bytes; how many packets left.
+/// Sends a datagram of 1,472 bytes, and returns the number of packets sent.
 fn send(queue: &mut Udp, to: SocketAddr, head: [u8; 4]) -> u64 {
     let before = queue.counters().sent;
     assert!(queue.send(to, &head, &[7; 1_468]));
@@ -27,7 +27,7 @@ fn send(queue: &mut Udp, to: SocketAddr, head: [u8; 4]) -> u64 {
     queue.counters().sent - before
 }
 
-/// The next datagram that is handed up.
+/// The next delivered datagram.
 fn next(queue: &mut Udp) -> Vec<u8> {
     let mut came = Vec::new();
     while came.is_empty() {

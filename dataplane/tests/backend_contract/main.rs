@@ -1,7 +1,7 @@
-//! The promises of `dataplane::backend`, asked of every back end that this machine has.
+//! Checks the contract of `dataplane::backend` on every back end that this machine supports.
 //!
-//! A [`labs::Lab`] makes peers on one network of its back end; [`promises`] are written against it once. Where a back
-//! end needs what the machine does not give (namespaces need root), the test says so on standard error and names why.
+//! A [`labs::Lab`] creates peers on one back end's network. The checks in [`promises`] are written once against that
+//! trait. If a requirement is missing, such as root for namespaces, the test reports the reason on standard error.
 #![deny(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "functions that only tests call")]
 
@@ -35,7 +35,7 @@ use namespaces::Bridged;
 #[global_allocator]
 static COUNTING: measure::CountingAllocator = measure::CountingAllocator;
 
-/// Every promise, on one back end.
+/// Runs all checks on one back end.
 fn keeps_every_promise(lab: &mut dyn Lab) {
     for (name, promise) in promises::ALL {
         println!("{}: {name}", lab.name());
@@ -91,12 +91,12 @@ fn xdp_between_namespaces_keeps_every_promise() {
     }
 }
 
-/// Says that a test checked nothing.
+/// Reports that a test was skipped.
 fn skipped(test: &str, why: &std::io::Error) {
     testing::skip(format_args!("{test}: no network namespaces here: {why}"));
 }
 
-/// Says that a test checked everything but this.
+/// Reports that one part of a test was skipped.
 fn not_checked(what: &str, why: &str) {
     testing::skip(format_args!("{what}: {why}"));
 }

@@ -1,4 +1,4 @@
-//! DPDK beside the kernel's UDP on one network: clients on sockets talk to nodes on DPDK, and the other way about.
+//! DPDK and kernel UDP on one network. Each sends to the other.
 
 use core::net::Ipv4Addr;
 use core::time::Duration;
@@ -22,7 +22,7 @@ fn dpdk_and_kernel_udp_hear_each_other() {
     let mut node = lab.open(&[group], Inbox::Large);
     let host = lab.host(1);
     host.ip("address add 10.77.0.2/24 dev net").unwrap();
-    // A veth's kernel leaves checksums to a card that is not there, and the packet socket's driver does not say so.
+    // The kernel leaves checksums on a veth incomplete, and the packet socket's driver does not report that.
     let off = || Command::new("ethtool").args(["-K", "net", "tx", "off"]).output();
     match host.inside(off) {
         Ok(output) if output.status.success() => {}
@@ -84,7 +84,7 @@ fn a_link_that_goes_down_stops_nobody() {
     lab.host(0).ip("link set net down").unwrap();
     assert_eq!(flood(&mut sender, &mut lab), 0);
     lab.host(0).ip("link set net up").unwrap();
-    // The bridge hears of it a moment later.
+    // The bridge notices the link a moment later.
     assert!((0..200).any(|_| flood(&mut sender, &mut lab) > 0));
     lab.host(0).ip("link delete net").unwrap();
     assert_eq!(flood(&mut sender, &mut lab), 0);

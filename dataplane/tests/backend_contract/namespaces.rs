@@ -1,8 +1,8 @@
 //! Kernel UDP between network namespaces on one bridge, with real IP multicast.
 //!
-//! Namespaces are entered by threads of this process and held by open files; they have no names, so nothing is left
-//! behind when the process ends, however it ends. The bridge stands in an outer namespace, so that the host's network
-//! and firewall are neither touched nor in the way.
+//! Threads of this process enter the namespaces, and open files keep them alive. They have no names, so nothing is left
+//! behind even if the process is killed. The bridge is in an outer namespace, isolated from the host's network and
+//! firewall.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
@@ -46,7 +46,7 @@ impl Namespace {
         self.inside(|| run(arguments))
     }
 
-    /// The same, in which the kernel says nothing of its own on new interfaces.
+    /// A namespace without IPv6, in which the kernel sends nothing unprompted on new interfaces.
     #[cfg(feature = "dpdk")]
     pub(crate) fn without_ipv6() -> io::Result<Self> {
         let namespace = Self::new()?;
@@ -84,10 +84,10 @@ pub(crate) struct Bridged {
 }
 
 impl Bridged {
-    /// So many hosts, 10.77.0.1 and on.
+    /// Creates this many hosts, starting at 10.77.0.1.
     pub(crate) fn new(hosts: u8) -> io::Result<Self> {
         let outer = Namespace::new()?;
-        // Without a querier a snooping bridge forgets members (lab notes): flooding is enough here.
+        // Without a querier, a snooping bridge forgets members. Flooding is enough here.
         outer.ip("link add bridge type bridge mcast_snooping 0")?;
         outer.ip("link set bridge up")?;
         let hosts =

@@ -1,4 +1,4 @@
-//! What every back end promises, one function each. Order of arrival is not among them.
+//! The guarantees of every back end, one function each. Order of arrival is not among them.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -75,7 +75,7 @@ fn transmits_from_the_own_address(lab: &mut dyn Lab) {
     let came = expect(lab, &mut receiver, 1);
     assert_eq!((came[0].from, &came[0].bytes[..]), (from, &b"answer"[..]));
 
-    // The transmit queue leaves to the other one what comes to their common address.
+    // The transmit-only queue does not receive packets for the shared address.
     send(&mut receiver, from, b"question");
     lab.pass_time();
     assert_eq!(receive(&mut *sender.transmit), []);
@@ -178,7 +178,7 @@ fn survives_unknown_destinations(lab: &mut dyn Lab) {
 fn counts_what_a_full_inbox_drops(lab: &mut dyn Lab) {
     let mut sender = lab.open(&[], Inbox::Large);
     let mut receiver = lab.open(&[], Inbox::Small);
-    // Each longer than the one before: no two of them travel as one, and are dropped as one.
+    // The lengths increase, so that no packets are batched and dropped together.
     for length in 100..1_100 {
         assert!(sender.queue.send(receiver.own, &[7; 1_100][..length], &[]));
     }
@@ -195,7 +195,7 @@ fn counts_what_a_full_inbox_drops(lab: &mut dyn Lab) {
         None => assert_eq!(counters.received + counters.dropped_receive, 1_000),
         Some(why) => super::not_checked("that each packet is received or counted", why),
     }
-    // Asked again, the same; and a queue that has overflowed still works.
+    // The counters stay the same, and the queue still works after the overflow.
     assert_eq!(receiver.queue.counters(), counters);
     send(&mut sender, receiver.own, b"after");
     assert_eq!(expect(lab, &mut receiver, 1)[0].bytes, b"after");
@@ -214,7 +214,7 @@ fn stamps_arrivals(lab: &mut dyn Lab) {
         }
         sender.queue.flush();
         lab.pass_time();
-        // The flush of a back end may return before the packet is there; long after, it is.
+        // A flush may return before the packet has arrived, so wait a little.
         std::thread::sleep(Duration::from_millis(1));
         let arrived = receiver.queue.now();
         lab.pass_time();

@@ -1,4 +1,5 @@
-//! The order of tc programs, and their end. These tests use tcx where the kernel has it, and clsact on Linux 6.1 (deploy/tests/nics.sh).
+//! The order of tc programs, and their end. These tests use tcx where the kernel has it, and clsact on Linux 6.1
+//! (deploy/tests/nics.sh).
 
 use core::net::Ipv4Addr;
 use core::sync::atomic::Ordering::Relaxed;

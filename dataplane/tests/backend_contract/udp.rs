@@ -1,4 +1,4 @@
-//! What only kernel UDP promises.
+//! Guarantees that are specific to kernel UDP.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
@@ -26,7 +26,7 @@ fn packets_that_travel_as_one_arrive_as_they_were_sent() {
     let outside_socket = UdpSocket::bind(loopback(22)).unwrap();
     outside_socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     let to = [member.own(), outside_socket.local_addr().unwrap(), group];
-    // Runs of equal ones, shorter and longer ones among them, and empty ones.
+    // Batches of equal lengths, mixed with shorter, longer and empty packets.
     let sent: Vec<Vec<u8>> = (0..200_u8)
         .map(|n| match n % 50 {
             0..40 => vec![n; 64],
@@ -171,7 +171,7 @@ fn packets_that_cannot_be_sent_are_counted_and_the_others_leave() {
     let mut lab = Loopback::new();
     let mut sender = lab.open(&[], Inbox::Large);
     let mut receiver = lab.open(&[], Inbox::Large);
-    // From a loopback address nothing can leave the machine; port 0 and IPv6 are nobody's.
+    // A packet from a loopback address cannot leave the machine. Port 0 and IPv6 are invalid destinations.
     let outside: SocketAddr = "203.0.113.9:8000".parse().unwrap();
     let nowhere = at(Ipv4Addr::LOCALHOST, 0);
     let six: SocketAddr = "[::1]:8000".parse().unwrap();
@@ -210,7 +210,7 @@ fn addresses_that_cannot_be_a_node_or_a_group_are_refused() {
     assert_eq!(error.operation, "join the groups");
 }
 
-/// T2, and that what the kernel has no room for is counted: packets for a host that answers no ARP fill the buffer.
+/// T2, and drops at a full send buffer are counted. Packets for a host that does not answer ARP fill the buffer.
 #[test]
 fn a_full_send_buffer_costs_a_bounded_time_and_is_counted() {
     const TEST: &str = "a_full_send_buffer_costs_a_bounded_time_and_is_counted";
@@ -234,7 +234,7 @@ fn a_full_send_buffer_costs_a_bounded_time_and_is_counted() {
     assert!(counters.dropped_send > 0, "{counters:?}");
 }
 
-/// A VLAN or bond that is set up again has its old address and another number: both ways through it come back, without a new socket.
+/// A recreated VLAN or bond has its old address and a new index. Sending and receiving recover without a new socket.
 #[test]
 fn a_group_is_heard_again_when_its_interface_was_made_anew() {
     let namespace = match Namespace::new() {

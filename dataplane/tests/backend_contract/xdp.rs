@@ -1,4 +1,4 @@
-//! AF_XDP between namespaces: each peer has a card of its own, the end of a `veth`.
+//! AF_XDP between namespaces. Each peer's NIC is one end of a `veth`.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
@@ -72,7 +72,7 @@ impl Lab for Rings {
     }
 }
 
-/// One end of a conversation by rings.
+/// A peer on the AF_XDP back end.
 fn peer(bridged: &Bridged, number: u8, port: u16) -> Result<Xdp, XdpError> {
     let own = at(Ipv4Addr::new(10, 77, 0, number), port);
     let host = bridged.host(usize::from(number - 1));
@@ -99,7 +99,7 @@ fn detail(queue: &Xdp, wanted: &str) -> u64 {
     found.unwrap()
 }
 
-/// The first packet to somebody goes by the kernel, which finds the way; from the answer on, none does.
+/// The first packet to a peer goes through the kernel, which resolves the route. After the reply, all use the rings.
 #[test]
 fn whoever_was_heard_is_sent_to_by_the_rings_and_all_else_is_the_kernels() {
     let bridged = match Bridged::new(2) {
@@ -120,10 +120,10 @@ fn whoever_was_heard_is_sent_to_by_the_rings_and_all_else_is_the_kernels() {
     assert_eq!((detail(&a, "sockets_sent"), detail(&a, "rings_sent")), (1, 19));
     assert_eq!((detail(&b, "sockets_sent"), detail(&b, "rings_sent")), (0, 20));
     assert_eq!((detail(&a, "rings_received"), detail(&b, "rings_received")), (20, 20));
-    // Longer than the card carries: fragments, which are the kernel's on both sides.
+    // Above the MTU, the kernel handles the IP fragments on both sides.
     pass(&mut a, &mut b, &[7; 2_000]);
     assert_eq!((detail(&a, "sockets_sent"), detail(&b, "sockets_received")), (2, 1));
-    // Others on the same card notice nothing.
+    // Other sockets on the same NIC are unaffected.
     let sockets = [1, 2].map(|number| {
         let own = at(Ipv4Addr::new(10, 77, 0, number), 8_001);
         bridged.host(usize::from(number - 1)).inside(|| std::net::UdpSocket::bind(own).unwrap())
@@ -139,7 +139,7 @@ fn a_nic_has_one_program_and_is_free_when_its_node_is_gone() {
     let bridged = match Bridged::new(1) {
         Ok(bridged) => bridged,
         Err(why) => {
-            return skipped("a_card_has_one_program_and_is_free_when_its_node_is_gone", &why);
+            return skipped("a_nic_has_one_program_and_is_free_when_its_node_is_gone", &why);
         }
     };
     let first = peer(&bridged, 1, 8_000).unwrap();
@@ -156,12 +156,12 @@ fn a_nic_has_one_program_and_is_free_when_its_node_is_gone() {
     }
 }
 
-/// X3: what is sent to a card that is down is lost and does not leave later; packets go on when it is up again.
+/// X3: packets sent while the NIC is down are dropped and never sent later. Traffic resumes when it is up again.
 #[test]
 fn x3_a_nic_that_was_down_sends_nothing_old() {
     let bridged = match Bridged::new(2) {
         Ok(bridged) => bridged,
-        Err(why) => return skipped("x3_a_card_that_was_down_sends_nothing_old", &why),
+        Err(why) => return skipped("x3_a_nic_that_was_down_sends_nothing_old", &why),
     };
     let (mut a, mut b) = (peer(&bridged, 1, 8_000).unwrap(), peer(&bridged, 2, 8_000).unwrap());
     pass(&mut b, &mut a, b"here");
@@ -174,7 +174,7 @@ fn x3_a_nic_that_was_down_sends_nothing_old() {
     assert!(a.counters().dropped_send >= 3, "{:?}", a.counters());
     bridged.host(0).ip("link set net up").unwrap();
     std::thread::sleep(Duration::from_millis(300));
-    // A kernel worker tells the bridge, and can be late. Until then the bridge drops what it gets.
+    // A kernel worker notifies the bridge, and can be late. Until then the bridge drops the frames.
     let forwards = || {
         let show = || Command::new("bridge").args(["link", "show", "dev", "port1"]).output();
         String::from_utf8_lossy(&bridged.outer.inside(show).unwrap().stdout).contains("forwarding")
@@ -192,7 +192,7 @@ fn hosts(test: &str) -> Option<Bridged> {
     Bridged::new(2).inspect_err(|why| skipped(test, why)).ok()
 }
 
-/// The first host's card is made anew, with so many queues.
+/// Recreates the first host's NIC with this many queues.
 fn recreate_nic(bridged: &Bridged, queues: u8) {
     let (host, queues) = (bridged.host(0), format!("numrxqueues {queues} numtxqueues {queues}"));
     host.ip("link delete net").unwrap();
@@ -206,7 +206,7 @@ fn recreate_nic(bridged: &Bridged, queues: u8) {
 
 #[test]
 fn every_queue_of_a_nic_is_read() {
-    let Some(bridged) = hosts("every_queue_of_a_card_is_read") else { return };
+    let Some(bridged) = hosts("every_queue_of_a_nic_is_read") else { return };
     recreate_nic(&bridged, 4);
     let mut node = peer(&bridged, 1, 8_000).unwrap();
     assert!(node.description().contains("4 of 4 receive queues"), "{}", node.description());
@@ -223,7 +223,7 @@ fn every_queue_of_a_nic_is_read() {
 
 #[test]
 fn a_recreated_nic_costs_one_flush_and_then_the_sockets_serve() {
-    let Some(bridged) = hosts("a_card_that_is_made_anew") else { return };
+    let Some(bridged) = hosts("a_recreated_nic") else { return };
     let (mut a, mut b) = (peer(&bridged, 1, 8_000).unwrap(), peer(&bridged, 2, 8_000).unwrap());
     pass(&mut b, &mut a, b"here");
     recreate_nic(&bridged, 1);

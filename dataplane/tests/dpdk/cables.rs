@@ -1,4 +1,4 @@
-//! Whole frames over cables.
+//! Raw frames over virtual links.
 
 use dataplane::dpdk::cable::{Plug, PlugConfig, Wire};
 use dataplane::dpdk::packet::{Burst, Pool};
@@ -52,7 +52,7 @@ fn c1_frames_go_to_their_address_or_to_all() {
     assert!(ends.iter().all(|end| end.port.tx_queues() == 2 && end.port.link().is_up));
     assert!(ends.iter().all(|end| end.port.abilities().multi_segments));
     assert!(ends.iter().all(|end| end.port.hearing() != Hearing::Groups));
-    // Nobody was heard of number 1 yet: all get it.
+    // Address 1 is still unknown, so the frame is flooded.
     assert!(ends[0].send(&pool, 0, &frame(1, 0, b"unknown")));
     wire.settle();
     assert_eq!(ends[1].received(), [frame(1, 0, b"unknown")]);
@@ -68,7 +68,7 @@ fn c1_frames_go_to_their_address_or_to_all() {
     assert_eq!(pool.available(), 4_096, "C2, B1");
 }
 
-/// Receivers share no memory: what one holds is another buffer than what the other holds, and than what was sent.
+/// The sender and each receiver have separate buffers.
 #[test]
 fn the_wire_copies() {
     let pool = pool(4_096);
@@ -100,7 +100,7 @@ fn c2_what_does_not_fit_is_counted_where_it_was_lost() {
     assert_eq!(wire.settle(), 200);
     assert_eq!(receiver.received().len(), 63);
     assert_eq!(receiver.plug.lost(), 137);
-    // A transmit ring that is full takes no more, and says so.
+    // A full transmit ring refuses further frames.
     let config = PlugConfig { outbox: 63, ..PlugConfig::default() };
     let mut narrow = end(&mut wire, &pool, config);
     let taken = (0..100).filter(|_| narrow.send(&pool, 0, &frame(1, 2, b"too many"))).count();
@@ -109,7 +109,7 @@ fn c2_what_does_not_fit_is_counted_where_it_was_lost() {
     assert_eq!(pool.available(), 4_096);
 }
 
-/// A queue whose port is closed gives nothing and takes nothing; ports come and go more often than DPDK has places.
+/// The queues of a closed port neither receive nor send. Ports can be created more often than DPDK has port IDs.
 #[test]
 fn ports_come_and_go() {
     let pool = pool(4_096);

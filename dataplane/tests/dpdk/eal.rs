@@ -1,4 +1,4 @@
-//! EAL is started once; what goes wrong is said with its remedy.
+//! The EAL starts once, and each error includes a remedy.
 
 use dataplane::dpdk::{Eal, EalError};
 
@@ -9,7 +9,7 @@ fn start(line: &str) -> Result<Eal, EalError> {
     Eal::start(&arguments)
 }
 
-/// Refused before EAL is called: a process whose operator mistyped may still start it.
+/// These are rejected before the EAL is called, so the process can still start it.
 #[test]
 fn what_the_machine_has_not_got_is_refused_and_costs_no_start() {
     for line in ["-l 4094-4095 --no-huge", "--lcores 0@4095 --no-huge", "--no-huge --in-memory"] {
@@ -38,7 +38,7 @@ fn threads_are_registered_while_their_guard_lives() {
     std::thread::spawn(|| {
         let guard = eal.register_thread();
         assert!(guard.is_registered());
-        // A second guard on the thread changes nothing, neither coming nor going.
+        // Creating and dropping a second guard on the thread has no effect.
         drop(eal.register_thread());
         assert!(guard.is_registered());
         drop(guard);
@@ -48,7 +48,7 @@ fn threads_are_registered_while_their_guard_lives() {
     .unwrap();
 }
 
-/// In a process of its own, for the start is used up: the test binary itself, which runs this test alone.
+/// A failed start cannot be repeated, so the test binary runs this test in a child process.
 #[test]
 fn what_eal_refuses_comes_with_its_words_and_a_remedy() {
     const CHILD: &str = "HOVERCRAFT_TEST_EAL_REFUSES";

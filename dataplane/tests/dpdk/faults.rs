@@ -1,4 +1,4 @@
-//! Nothing is lost and nothing is counted twice, whatever goes wrong.
+//! No fault leaks a buffer or counts a packet twice.
 
 use core::net::SocketAddr;
 
@@ -24,14 +24,14 @@ impl Dice {
     }
 }
 
-/// Packets that a queue was asked to take, by its own count (D2).
+/// The packets that were offered to a queue, according to its counters (D2).
 fn asked(queue: &Dpdk) -> u64 {
     let counters = queue.counters();
     counters.sent + counters.dropped_send
 }
 
-/// A million packets to hosts, groups and nobody, short and long, to one and to many, over rings that overflow and from a
-/// pool that runs dry, with garbage between them: at the end all buffers are at home, and every packet was counted once.
+/// Sends a million short and long packets to hosts, groups and unassigned addresses, mixed with garbage. The rings
+/// overflow and the pool runs empty. At the end, all buffers are back in the pool and every packet was counted once.
 #[test]
 fn t3_a_million_packets_with_faults_cost_no_buffer() {
     const PACKETS: u64 = 1_000_000;

@@ -56,7 +56,7 @@ pub(crate) fn host_holding(
 }
 
 impl Host {
-    /// What has come, payload by payload.
+    /// The received payloads.
     pub(crate) fn received(&mut self) -> Vec<Vec<u8>> {
         let mut all = Vec::new();
         for _ in 0..200 {
@@ -66,7 +66,7 @@ impl Host {
     }
 }
 
-/// Has two hosts know each other, by ARP: the first packet waits for the answer.
+/// Lets two hosts resolve each other with ARP. The first packet waits for the reply.
 pub(crate) fn acquaint(wire: &mut Wire, one: &mut Host, other: &mut Host) {
     assert!(one.queue.send(other.own, b"hello", &[]));
     one.queue.flush();

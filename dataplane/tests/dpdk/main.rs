@@ -1,4 +1,4 @@
-//! What only the DPDK back end has: EAL, pools, ports, cables. What every back end promises, `backend_contract` asks.
+//! Tests that are specific to DPDK: the EAL, pools, ports and virtual links. `backend_contract` has the common tests.
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "functions that only tests call")]
 

@@ -1,4 +1,4 @@
-//! Pools and packets: nothing is lost, whatever happens to a packet.
+//! Pools and packets. No operation leaks a buffer.
 
 use dataplane::dpdk::packet::{BURST, Burst, Mbuf, Pool};
 
@@ -79,7 +79,7 @@ fn a_burst_keeps_the_order_and_frees_what_is_left() {
     assert_eq!(pool.available(), 64);
 }
 
-/// B3: a pool that goes before its packet leaves the memory to it.
+/// B3: a pool's memory stays valid if the pool is dropped before its packet.
 #[test]
 fn b3_a_packet_outlives_its_pool() {
     let pool = pool(64);

@@ -23,14 +23,14 @@ fn neighbours_are_looked_for_and_packets_wait_meanwhile() {
     assert_eq!(a.queue.addressing_counters().of(AddressingEvent::Released), 1);
     assert_eq!(b.queue.stack_counters().of(StackEvent::ArpRequest), 1);
     assert_eq!((a.queue.counters().sent, a.queue.counters().dropped_send), (1, 0));
-    // Who was asked knows who asked.
+    // The ARP request taught the receiver the sender's address.
     assert!(b.queue.send(a.own, b"back", &[]));
     b.queue.flush();
     wire.settle();
     assert_eq!(a.received(), [b"back"]);
 }
 
-/// A packet for nobody is given up when its neighbour has not answered three questions.
+/// A packet for an unassigned address is eventually dropped, because ARP gets no reply.
 #[test]
 fn t1_a_packet_for_nobody_is_counted_as_dropped_in_the_end() {
     let pool = pool(4_096);
@@ -82,7 +82,7 @@ fn frames_of_a_second_thread_pass_through_the_network_thread() {
     wire.settle();
     let numbers: Vec<_> = (0..100_u8).map(|number| vec![number]).collect();
     assert_eq!(b.received(), numbers);
-    // More than fit on the way are dropped, and counted.
+    // Frames that do not fit in the ring are dropped and counted.
     for _ in 0..1_000 {
         application.send(to, b"flood", &[]);
     }
@@ -93,7 +93,7 @@ fn frames_of_a_second_thread_pass_through_the_network_thread() {
     a.queue.receive(&mut |_| ());
     wire.settle();
     assert_eq!(b.received().len() as u64, counters.sent - 100);
-    // And a second one on a device that has two is on its own.
+    // On a device with two transmit queues, the second thread gets its own.
     b.queue.transmit_queue().unwrap();
     assert!(b.queue.description().contains("queue of its own"), "{}", b.queue.description());
     drop((a, b, application));
@@ -198,7 +198,7 @@ fn a_capture_has_every_frame() {
     std::fs::remove_file(&file).unwrap();
 }
 
-/// For metrics: buffers that are out of each pool, and that are not.
+/// The metrics for each pool's used and free buffers.
 #[test]
 fn a_queue_tells_how_many_buffers_are_out() {
     let pool = pool(1_024);
@@ -216,7 +216,7 @@ fn a_queue_tells_how_many_buffers_are_out() {
     let told = |out: u64| {
         let names = ["receive_buffers_in_use", "receive_buffers_free"];
         let names = names.into_iter().chain(["transmit_buffers_in_use", "transmit_buffers_free"]);
-        // One pool is both here.
+        // The same pool serves both directions here.
         names.zip([out, 1_024 - out].repeat(2)).collect::<Vec<_>>()
     };
     assert_eq!(buffers(&a.queue), told(0));
@@ -227,7 +227,7 @@ fn a_queue_tells_how_many_buffers_are_out() {
     assert_eq!(buffers(&a.queue.transmit_queue().unwrap()), [], "one thread tells it");
 }
 
-/// One queue is read: a device that spreads what comes over two would lose half of it.
+/// Only one queue is polled, so a device that spreads packets over two would lose half of them.
 #[test]
 fn a_device_that_spreads_packets_over_unread_queues_is_refused() {
     let line = |pairs: u8| format!("net_af_packet7,iface=lo,qpairs={pairs}");

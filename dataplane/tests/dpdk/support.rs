@@ -27,7 +27,7 @@ fn allowed() -> String {
     status.lines().find(|line| line.starts_with("Cpus_allowed_list")).unwrap().to_owned()
 }
 
-/// Room for the longest packet that a back end takes, with all headers.
+/// Fits the longest packet that a back end accepts, with all headers.
 pub(crate) const ROOM: u16 = 2_048 + 64;
 
 /// A pool for all ports of a test.

@@ -1,4 +1,4 @@
-//! Nodes on `net_virtio_user` at a switch of another process, which is killed and comes back; and the other way about.
+//! Nodes on `net_virtio_user`, connected to a switch in another process. The switch or a node is killed and restarted.
 
 use core::time::Duration;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ const CHILD: &str = "HOVERCRAFT_TEST_VHOST";
 /// Ports of the switch.
 const PORTS: usize = 3;
 
-/// This test's own folder, removed at its end.
+/// This test's directory, removed at its end.
 struct Directory(PathBuf);
 
 impl Directory {
@@ -67,7 +67,7 @@ impl Drop for Process {
     }
 }
 
-/// Not a test of its own: what the processes that tests start do, until they are killed or their parent ends.
+/// The entry point of the child processes, not a test. It runs until it is killed or its parent ends.
 #[test]
 fn what_a_child_does() {
     let Ok(order) = std::env::var(CHILD) else { return };
@@ -100,7 +100,7 @@ fn switch(directory: &Path) {
     }
 }
 
-/// A host that answers whatever comes.
+/// A host that echoes every packet.
 fn echo(directory: &Path, number: u8) {
     let mut queue = node(directory, number);
     loop {
@@ -125,7 +125,7 @@ fn node(directory: &Path, number: u8) -> Dpdk {
     Dpdk::open(eal(), config).unwrap()
 }
 
-/// Sends until an answer has come; how long that took.
+/// Sends until a reply arrives, and returns the elapsed time.
 fn ask(queue: &mut Dpdk, to: std::net::SocketAddr, what: &[u8]) -> Duration {
     let begin = Instant::now();
     let wanted = [b"echo ", what].concat();
@@ -151,15 +151,15 @@ fn p2_nodes_and_switch_survive_each_others_death() {
     println!("{}", queue.description());
     println!("first answer after {:?}", ask(&mut queue, address(2), b"one"));
     ask(&mut queue, group(), b"group");
-    // A node dies; the switch carries on, and the node's next life is heard.
+    // A node dies. The switch continues, and the restarted node is reachable.
     other.kill();
     let _other = Process::start("2", &directory.0);
     println!("a node's next life answers after {:?}", ask(&mut queue, address(2), b"two"));
-    // The switch dies; its next life finds its socket, and both nodes find it.
+    // The switch dies. The restarted switch replaces the stale socket, and both nodes reconnect.
     switch.kill();
     let _switch = Process::start("switch", &directory.0);
     println!("the switch's next life carries after {:?}", ask(&mut queue, address(2), b"three"));
-    // The keeper's thread counts a return after it has opened the port.
+    // The supervisor thread counts a recovery only after it has opened the port.
     let begin = Instant::now();
     let mut history = queue.port_history();
     while history.returns < history.losses && begin.elapsed() < Duration::from_secs(30) {

@@ -1,6 +1,7 @@
-//! Any frame, from anyone: counted, and never a panic, a loop, or more than a bounded answer (E1, E2).
+//! Every frame is counted, and none causes a panic, an endless loop or an unbounded reply (E1, E2).
 //!
-//! Noise, and frames that were good once. The ordinary run takes 300,000; `FUZZ_RUNS=n` as many as it says.
+//! The inputs are random bytes and mutated valid frames. A normal run has 300,000, and `FUZZ_RUNS=n` sets another
+//! number.
 
 use std::time::Duration;
 
@@ -112,7 +113,7 @@ fn any_frame_is_counted_and_harms_nobody() {
             let fates = StackEvent::ALL.iter().filter(|&&event| !own(event));
             let after = stack.counters();
             let raised: u64 = fates.map(|&event| after.of(event) - before.of(event)).sum();
-            // OwnDropped stands for an answer that found no room.
+            // `OwnDropped` counts a reply that did not fit in the outbox.
             let full = after.of(StackEvent::OwnDropped) - before.of(StackEvent::OwnDropped);
             assert_eq!(raised + full, 1, "{frame:02x?}");
             if run % 16 == 0 {

@@ -1,4 +1,4 @@
-//! Neighbours: looked for, learned, asked, forgotten; and the own address.
+//! ARP: resolving, learning, revalidating and expiring neighbours, and defending the node's address.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::frames::{
 
 const NOBODY: MacAddress = MacAddress::NOBODY;
 
-/// Questions among frames, as (asked for, by unicast to).
+/// The ARP requests among the frames, as (target, destination MAC address).
 fn questions(frames: &[Vec<u8>]) -> Vec<(std::net::Ipv4Addr, MacAddress)> {
     let frames = frames.iter().map(|frame| read(frame));
     frames
@@ -23,7 +23,7 @@ fn questions(frames: &[Vec<u8>]) -> Vec<(std::net::Ipv4Addr, MacAddress)> {
         .collect()
 }
 
-/// Lets time pass in small steps; a sender uses host 2 at each if `used`. Returns when questions were asked.
+/// Advances the time in small steps. With `used`, a sender uses host 2 in each. Returns the times of ARP requests.
 fn pass(
     stack: &mut Stack,
     from: Duration,
@@ -51,7 +51,7 @@ fn ask_for(stack: &mut Stack, n: u8, now: Duration) -> Vec<Vec<u8>> {
     polled(stack, now)
 }
 
-/// Host 1, which has asked for host 2 at ten seconds, and was answered.
+/// Host 1, after it has resolved host 2 at ten seconds.
 fn confirmed() -> Stack {
     let mut stack = settled(stack(1));
     ask_for(&mut stack, 2, seconds(10));
@@ -77,7 +77,8 @@ fn a_request_for_us_is_answered_and_makes_its_sender_known() {
     assert_eq!(stack.neighbours().find(ip(2)), Some(mac(2)));
 }
 
-/// Behind a middlebox a request comes in its frame, under the client's address: the client is asked for at once, by ARP.
+/// Behind a middlebox, a request has the middlebox's MAC address and the client's IP address. The client is resolved
+/// with ARP at once.
 #[test]
 fn who_does_not_hear_senders_asks_for_them() {
     let config = StackConfig { hears_senders: false, ..config(1) };
@@ -138,12 +139,12 @@ fn a_silent_neighbour_is_looked_for_three_times_a_second_apart() {
     let times = [10, 11, 12].map(|second| (seconds(second), BROADCAST));
     assert_eq!(asked, times);
     assert_eq!(stack.counters().of(StackEvent::NeighbourMissing), 1);
-    // Whoever asks again has it looked for again.
+    // A new request from a sender restarts the resolution.
     assert!(stack.neighbours().ask(ip(2)));
     assert_eq!(pass(&mut stack, seconds(20), seconds(21), false).len(), 1);
 }
 
-/// A sender's miss may come late: the neighbour is being looked for, or found.
+/// A sender's request may arrive late, when the neighbour is already resolved or being resolved.
 #[test]
 fn who_is_known_or_looked_for_is_not_looked_for_again() {
     let mut stack = settled(stack(1));
@@ -185,7 +186,7 @@ fn an_unused_neighbour_is_asked_when_it_is_used_and_forgotten_after_ten_minutes(
     ask_for(&mut stack, 2, seconds(10));
     event(&mut stack, seconds(10), &arp_reply((mac(2), ip(2)), 1));
     assert_eq!(pass(&mut stack, seconds(10), seconds(300), false), []);
-    // Old, and used again: good at once, and asked at once.
+    // An old entry is usable at once, and its use triggers a revalidation.
     assert_eq!(stack.neighbours().find(ip(2)), Some(mac(2)));
     let asked = pass(&mut stack, seconds(300), seconds(301), false);
     assert_eq!(asked.len(), 1);
@@ -201,7 +202,7 @@ fn a_datagram_makes_its_sender_known_and_its_use_makes_us_ask() {
     let mut stack = settled(stack(1));
     let frame = IpFrame::udp(2, 1, b"request").bytes();
     assert_eq!(event(&mut stack, seconds(10), &frame), StackEvent::Datagram);
-    // Nobody answers it: nobody is asked, and it is forgotten.
+    // An unused entry triggers no requests, and expires.
     assert_eq!(pass(&mut stack, seconds(10), seconds(75), false), []);
     assert_eq!(stack.neighbours().find(ip(2)), None);
     event(&mut stack, seconds(80), &frame);
@@ -221,14 +222,14 @@ fn a_forged_datagram_moves_no_confirmed_neighbour() {
         event(&mut stack, seconds(second), &IpFrame::udp(2, 1, b"true").bytes());
     }
     assert_eq!(stack.counters().of(StackEvent::NeighbourDoubted), 3);
-    // It is asked, once the last answer is some seconds old; and where it is.
+    // A few seconds after the last reply, a request goes to the known MAC address.
     assert_eq!(questions(&polled(&mut stack, seconds(20))), [(ip(2), mac(2))]);
     event(&mut stack, seconds(20), &arp_reply((mac(2), ip(2)), 1));
     assert_eq!(pass(&mut stack, seconds(20), seconds(30), true), []);
     assert_eq!(stack.neighbours().find(ip(2)), Some(mac(2)));
 }
 
-/// A forger was first; the owner's answer to the question that follows stands.
+/// A forged datagram arrives first. The owner's reply to the following request corrects the entry.
 #[test]
 fn a_forged_first_datagram_holds_until_the_owner_answers() {
     let mut stack = settled(stack(1));
@@ -242,7 +243,7 @@ fn a_forged_first_datagram_holds_until_the_owner_answers() {
     assert_eq!(stack.neighbours().find(ip(2)), Some(mac(2)));
 }
 
-/// B4: a sender that was agreed with is judged anew when ARP has moved it.
+/// B4: a cached sender is validated again after ARP has changed its address.
 #[test]
 fn a_datagram_from_where_a_neighbour_was_is_doubted() {
     let mut stack = confirmed();
@@ -260,7 +261,7 @@ fn a_datagram_from_where_a_neighbour_was_is_doubted() {
     assert_eq!(stack.neighbours().find(ip(2)), Some(mac(22)));
 }
 
-/// A new card, or another machine that took the address over, says so by a gratuitous ARP.
+/// A new NIC, or another machine that took over the address, sends a gratuitous ARP.
 #[test]
 fn a_neighbour_that_announces_another_interface_is_followed_and_asked() {
     let mut stack = confirmed();
@@ -293,12 +294,12 @@ fn a_flood_of_unknown_senders_displaces_nobody_that_is_confirmed() {
     let reader = stack.neighbours();
     assert_eq!(reader.find(ip(2)), Some(mac(2)));
     assert_eq!(reader.find(ip(254)), Some(mac(254)));
-    // None of them is used, so none is asked; and there is room for whom we need.
+    // None of them is used, so none is validated, and needed neighbours still fit.
     assert!(questions(&polled(&mut stack, seconds(12))).iter().all(|ask| ask.0 == ip(2)));
     assert_eq!(questions(&ask_for(&mut stack, 77, seconds(12))), [(ip(77), BROADCAST)]);
 }
 
-/// B2: nor does one of forged requests for us keep out whom we need.
+/// B2: a flood of forged ARP requests does not keep needed neighbours out either.
 #[test]
 fn a_flood_of_requests_keeps_nobody_out() {
     let own = "10.0.0.1:8000".parse().unwrap();
@@ -312,7 +313,7 @@ fn a_flood_of_requests_keeps_nobody_out() {
         assert_eq!(event(&mut stack, seconds(11), &forged), StackEvent::ArpRequest);
         polled(&mut stack, seconds(11));
     }
-    // Whom we need, and whom we know; one that is only heard has to wait.
+    // Needed and known neighbours get entries. One that only sent a datagram has to wait.
     assert_eq!(questions(&ask_for(&mut stack, 77, seconds(12))), [(ip(77), BROADCAST)]);
     assert_eq!(stack.neighbours().find(ip(2)), Some(mac(2)));
     let before = stack.counters().of(StackEvent::NeighboursFull);
@@ -320,7 +321,7 @@ fn a_flood_of_requests_keeps_nobody_out() {
     assert_eq!(stack.counters().of(StackEvent::NeighboursFull), before + 1);
 }
 
-/// As a kernel's stale neighbour: good at once, and asked by unicast when it is used.
+/// Like a stale entry in the kernel, it is usable at once, and is validated by unicast when it is used.
 #[test]
 fn whoever_asked_for_us_is_asked_when_it_is_used() {
     let mut stack = settled(stack(1));
@@ -340,8 +341,8 @@ fn whoever_asked_for_us_is_asked_when_it_is_used() {
     assert_eq!(unused.neighbours().find(ip(2)), None);
 }
 
-/// B2: so many neighbours are needed that the table is full. The gateway stays, though it is the oldest of all; what is
-/// confirmed and fresh stays, and gives way when it is old and unused, but not to one that was only heard.
+/// B2: needed neighbours fill the table. The gateway stays although it is the oldest entry. A confirmed entry stays
+/// while it is fresh. When it is old and unused, a needed neighbour can evict it, but a `Heard` one cannot.
 #[test]
 fn a_full_table_gives_up_what_is_old_and_unused_for_what_is_needed() {
     let own = "10.0.0.1:8000".parse().unwrap();
@@ -434,10 +435,10 @@ fn another_host_with_our_address_is_counted_named_and_told_once_in_ten_seconds()
     }
     assert_eq!(stack.duplicate(), Some(mac(9)));
     assert_eq!(stack.counters().of(StackEvent::DuplicateAddress), 4);
-    // Our own frames, come back, are no other host's.
+    // Our own reflected frames are not an address conflict.
     let ours = arp(ArpOperation::REQUEST, (mac(1), ip(1)), (NOBODY, ip(1)), BROADCAST);
     assert_eq!(event(&mut stack, seconds(31), &ours), StackEvent::Echoed);
-    // Whoever asks whether it is free hears that it is not (RFC 5227).
+    // An ARP probe for our address gets a reply (RFC 5227).
     let probe = arp(ArpOperation::REQUEST, (mac(8), [0; 4].into()), (NOBODY, ip(1)), BROADCAST);
     assert_eq!(event(&mut stack, seconds(31), &probe), StackEvent::ArpRequest);
     assert_eq!(read(&polled(&mut stack, seconds(31))[0]).to, mac(8));

@@ -1,4 +1,4 @@
-//! What may be configured, and what is said where it may not.
+//! Valid configurations, and the error messages for invalid ones.
 
 use std::time::Duration;
 

@@ -79,7 +79,7 @@ impl Segment {
         }
     }
 
-    /// A segment is a hub: everybody gets every frame, its sender too.
+    /// The segment is a hub: every host gets every frame, including its sender.
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
@@ -171,7 +171,7 @@ fn on_a_lossy_wire_neighbours_are_found_again_and_again() {
     assert!(lost_neighbours > 0, "the wire was not bad enough");
 }
 
-/// A host is replaced by another machine with its address, without a word; the other one is found.
+/// Another machine silently takes over a host's address, and is found.
 #[test]
 fn a_replaced_machine_is_found_by_the_next_questions() {
     let mut segment = Segment::new(2, 3, 0);
@@ -192,7 +192,7 @@ fn a_replaced_machine_is_found_by_the_next_questions() {
     assert!(came.is_some_and(|seconds| seconds < 40), "{came:?}");
 }
 
-/// The same seed, the same frames: nothing here asks a clock or a source of chance.
+/// The same seed gives the same frames. The stack uses no clock and no external randomness.
 #[test]
 fn the_same_seed_makes_the_same_run() {
     let run = |seed| {

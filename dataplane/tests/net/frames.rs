@@ -43,7 +43,7 @@ pub(crate) fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
-/// Takes a frame of which the device says nothing; what became of it is the one total that it raised first.
+/// Processes a frame without offload flags, and returns the first event whose counter increased.
 pub(crate) fn event(stack: &mut Stack, now: Duration, frame: &[u8]) -> StackEvent {
     let before = stack.counters();
     let _datagram = stack.take(now, frame, DeviceSays::default());

@@ -1,4 +1,4 @@
-//! Memberships, reported and asked for.
+//! IGMP reports and queries.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -91,7 +91,7 @@ fn joining_is_reported_three_times_and_again_where_nobody_asks() {
         assert_eq!(reports(&mut stack, seconds(second)), [], "second {second}");
     }
     assert_eq!(reports(&mut stack, seconds(132)), std::slice::from_ref(&joined));
-    // A querier asks: the unasked ones end as long as it does.
+    // Unsolicited reports stop while a querier is present.
     for round in 0..5 {
         let at = seconds(200 + round * 125);
         event(&mut stack, at, &query(IgmpVersion::V3, NONE, 100));
@@ -167,7 +167,7 @@ fn an_older_querier_is_spoken_to_in_its_version_until_it_is_gone() {
     assert_eq!(reports(&mut forced, Duration::ZERO), GROUPS.map(|g| (g, 0x16, g, vec![])));
 }
 
-/// Any of these ended the old program.
+/// None of these messages may disturb the stack.
 #[test]
 fn others_reports_and_unknown_messages_harm_nobody() {
     let mut stack = settled(stack(1));

@@ -1,5 +1,5 @@
-//! The network stack of one interface, from bytes that another library (`etherparse`) built, and read back by it; and with
-//! Linux at the other end of the wire.
+//! The network stack of one interface, from bytes that another library (`etherparse`) built, and read back by it; and
+//! with Linux at the other end of the wire.
 #![deny(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

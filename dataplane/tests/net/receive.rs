@@ -1,4 +1,4 @@
-//! Frames that come.
+//! The receive path.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
@@ -90,7 +90,7 @@ fn a_datagram_without_checksum_is_taken() {
     let mut frame = IpFrame::udp(2, 1, b"payload");
     frame.payload[6..8].fill(0);
     assert_eq!(taken(&mut stack, &frame.bytes(), DeviceSays::default()), from_2(b"payload"));
-    // A card that calls that bad is not believed.
+    // The stack does not trust a NIC that reports this checksum as bad.
     let device = DeviceSays { udp: Checksum::Bad, ..DeviceSays::default() };
     assert_eq!(taken(&mut stack, &frame.bytes(), device), from_2(b"payload"));
 }
@@ -147,7 +147,7 @@ fn the_devices_good_word_is_taken_and_its_bad_word_checked() {
     }
 }
 
-/// A veth's other end leaves UDP's checksum to a device that is none: the sum of the pseudo-header stands in its place.
+/// A veth leaves the UDP checksum incomplete, so the field holds the pseudo-header sum.
 #[test]
 fn a_checksum_that_was_only_begun_is_no_wrong_one() {
     const CHECKSUM: usize = 14 + 20 + 6;

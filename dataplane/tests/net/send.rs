@@ -1,4 +1,4 @@
-//! Headers in front of payloads.
+//! The headers of outgoing packets.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -60,7 +60,7 @@ fn what_is_written_is_read_back_at_every_length_and_cut() {
     }
 }
 
-/// As a middlebox passes a datagram on: all but the frame's address is the client's, at once and after a wait.
+/// A forwarded datagram has the client's IP address and port, both when it is sent at once and after it was held.
 #[test]
 fn what_is_written_under_anothers_address_is_read_as_his() {
     let stack = knowing_2(config(1));
@@ -123,8 +123,8 @@ fn the_tag_is_in_the_frame_unless_the_device_inserts_it() {
     assert_eq!((frame.len(), insert.ethernet_len()), (42 + 8, 14));
 }
 
-/// What a device expects that writes checksums: zero in IPv4's, the pseudo-header's sum in UDP's place. Adding the rest as
-/// a device does gives the right one.
+/// Checksum offload expects zero in the IPv4 field and the pseudo-header sum in the UDP field. Completing the sums as a
+/// device does gives correct checksums.
 #[test]
 fn a_device_that_writes_checksums_finds_what_it_needs() {
     let stack = knowing_2(config(1));
@@ -213,7 +213,7 @@ fn where_no_way_leads_is_refused_and_counted() {
         assert_eq!(addressing.counters().of(event), before + 1, "{to}");
         assert!(!addressing.hold(NOW, to.parse().unwrap(), b"", b""));
     }
-    // A group is known without being looked for.
+    // A multicast address needs no resolution.
     assert!(!addressing.hold(NOW, group().into(), b"", b""));
     assert_eq!(addressing.held(), 0);
 }
@@ -260,7 +260,7 @@ fn the_first_packets_to_a_new_neighbour_are_kept_in_order() {
     assert_eq!(addressing.held(), 0);
 }
 
-/// A cluster whose limits give a packet a shorter life.
+/// A cluster with a shorter maximum packet lifetime.
 #[test]
 fn kept_packets_are_given_up_when_they_were_told_to_be() {
     let hold_for = Duration::from_millis(7);
@@ -286,7 +286,7 @@ fn kept_packets_are_bounded_and_given_up() {
     assert_eq!(addressing.counters().of(AddressingEvent::HeldFull), 120 - 32);
     let ms = Duration::from_millis;
     assert_eq!(addressing.deadline(), Some(NOW + ms(50)));
-    // One of them answers in time, one when it is too late for what waits: nothing old leaves.
+    // One neighbour replies in time, and one after its packets have expired. No expired packet is sent.
     assert_eq!(polled(&mut stack, NOW).len(), 4);
     stack.take(NOW + ms(49), &arp_reply((mac(11), ip(11)), 1), DeviceSays::default());
     let mut released = 0;
@@ -296,12 +296,12 @@ fn kept_packets_are_bounded_and_given_up() {
     addressing.release(NOW + ms(50), &mut |_| released += 1);
     assert_eq!((released, addressing.held()), (8, 0));
     assert_eq!(addressing.counters().of(AddressingEvent::HeldExpired), 24);
-    // They are looked for on.
+    // Their resolution continues.
     assert_eq!(polled(&mut stack, NOW + seconds(1)).len(), 2);
     assert_eq!(addressing.deadline(), None);
 }
 
-/// More neighbours are missed at once than can be asked for between two polls: all are asked in the end.
+/// More neighbours are needed at once than can be requested between two polls. All are requested eventually.
 #[test]
 fn a_miss_that_could_not_be_told_is_told_again() {
     let mut stack = settled(Stack::new(config(1), Duration::ZERO).unwrap());

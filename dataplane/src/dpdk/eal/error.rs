@@ -11,8 +11,8 @@ use super::interface::NoInterface;
 pub enum EalError {
     /// The arguments name CPUs that this process cannot use.
     #[error(
-        "EAL argument {asked}: CPU {missing} is not available to this process (available: {present}, limited by the cpuset in a \
-         container); use {works} instead"
+        "EAL argument {asked}: CPU {missing} is not available to this process (available: {present}, limited by the \
+         cpuset in a container); use {works} instead"
     )]
     Cores {
         /// The argument.

@@ -1,4 +1,5 @@
-//! What DPDK's drivers really support, where that differs from what they report. docs/operations/nics.md has the same table.
+//! What DPDK's drivers really support, where that differs from what they report. docs/operations/nics.md has the same
+//! table.
 //!
 //! A driver that is not listed gets one transmit queue: several drivers advertise more, and then lose packets.
 
@@ -29,14 +30,15 @@ const INDEPENDENT_QUEUES: [&str; 16] = [
     "net_vmxnet3",
 ];
 
-/// Drivers whose host or physical function passes only the VLANs that were registered. The others pass all tagged frames.
+/// Drivers whose host or physical function passes only the VLANs that were registered. The others pass all tagged
+/// frames.
 const FILTER_VLANS: [&str; 4] = ["net_e1000_igb_vf", "net_iavf", "net_ixgbe_vf", "net_virtio"];
 
 /// Drivers that pass the MTU to the device only in `rte_eth_dev_set_mtu`.
 const NEED_SET_MTU: [&str; 2] = ["net_ena", "net_gve"];
 
-/// Drivers that get their checksums from software. virtio and vhost send the frame without one, and rely on the peer to know
-/// that. ENA needs `rte_eth_tx_prepare`, which the transmit path does not call.
+/// Drivers that get their checksums from software. virtio and vhost send the frame without one, and rely on the peer to
+/// know that. ENA needs `rte_eth_tx_prepare`, which the transmit path does not call.
 const SOFTWARE_CHECKSUMS: [&str; 4] = ["net_ena", "net_vhost", "net_virtio", "net_virtio_user"];
 
 /// The ixgbe VF keeps only this many multicast addresses, and reports success for more.

@@ -18,7 +18,8 @@ const LOST_MIN: u64 = 5;
 /// Windows in which packets left and none arrived. An idle host announces itself in fewer.
 const UNANSWERED_WINDOWS: u32 = 6;
 
-/// Windows without a sent packet after which the earlier ones are forgotten. An idle host repeats its IGMP reports less often.
+/// Windows without a sent packet after which the earlier ones are forgotten. An idle host repeats its IGMP reports less
+/// often.
 const IDLE_WINDOWS: u32 = 30;
 
 /// A queue that does not work.

@@ -16,7 +16,7 @@ fn eal() -> &'static Eal {
     })
 }
 
-/// As long as nothing is true; at most ten seconds.
+/// Waits up to ten seconds for the condition.
 fn until(mut what: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + Duration::from_secs(10);
     while Instant::now() < deadline {
@@ -28,13 +28,13 @@ fn until(mut what: impl FnMut() -> bool) -> bool {
     false
 }
 
-/// The driver `net_null` gives packets without end and takes all. Its removal is told as a card's driver tells it, from
-/// another thread, while two threads receive and transmit: five times it goes away, is brought back, and carries on.
+/// The `net_null` driver receives endlessly and accepts all packets. Another thread signals its removal, as a NIC's
+/// driver would, while two threads receive and transmit. The device is lost and recovered five times.
 #[test]
 fn p2_a_device_removed_under_load_comes_back() {
     let eal = eal();
     comes_back(eal, Device::Added("net_null7,size=64".to_owned()));
-    // One that EAL was given comes back with the arguments that it was given with.
+    // A device from the EAL's arguments is recovered with the same arguments.
     let device = Device::Named("net_null8".to_owned());
     let given = ffi::find("net_null8").and_then(ffi::given).unwrap();
     assert_eq!(given, ("net_null8,size=64".to_owned(), "vdev".to_owned()));
@@ -94,10 +94,10 @@ fn a_device_s_name_is_before_its_arguments() {
     assert_eq!(device_name(&Device::Named("0000:01:00.0".to_owned())), "0000:01:00.0");
 }
 
-/// Makes a port another one than it is.
+/// Changes a port's recorded capabilities.
 type Change = fn(&mut Up);
 
-/// A port on `net_null` that nobody watches.
+/// A port on `net_null` without a supervisor.
 fn unwatched(number: u8, pool: &Pool) -> (Port, RxQueue) {
     let device = Device::Added(format!("net_null{number},size=64"));
     let config = PortConfig { is_watched: false, ..PortConfig::new(device) };
@@ -105,7 +105,7 @@ fn unwatched(number: u8, pool: &Pool) -> (Port, RxQueue) {
     (port, rx)
 }
 
-/// Whoever asks the driver has it to himself: the port is not closed under him, and nobody else asks meanwhile.
+/// Control calls to the driver are exclusive. The port is neither closed nor queried during one.
 #[test]
 fn a_port_is_closed_and_asked_by_one_at_a_time() {
     let pool = Pool::new(eal(), 1_024, 2_048, None).unwrap();
@@ -126,13 +126,13 @@ fn a_port_is_closed_and_asked_by_one_at_a_time() {
     assert_eq!(rx.receive(&mut Burst::default()), None);
 }
 
-/// What queues were made for, the device must still have when it comes back.
+/// A recovered device must have the capabilities that the queues rely on.
 #[test]
 fn p2_a_device_that_comes_back_with_less_stays_away() {
     let pool = Pool::new(eal(), 1_024, 2_048, None).unwrap();
     let (mut port, mut rx) = unwatched(5, &pool);
     let mut burst = Burst::default();
-    // Of each kind one that this driver has not got.
+    // One capability of each kind that this driver lacks.
     let more: [Change; 3] = [
         |first| first.abilities.transmit_udp_checksum = true,
         |first| first.tx_queues += 1_000,
@@ -181,7 +181,7 @@ fn p2_each_ability_that_queues_rely_on_is_asked_for() {
         remove_added(&mut back);
         assert_eq!(back.lacks(&first), Some(what));
     }
-    // More than there was is no harm, nor is another way to hear.
+    // Additional capabilities and another multicast filter are acceptable.
     let least = Up { rx_descriptors: 8, hearing: Hearing::All, tx_queues: 9, ..first.clone() };
     assert_eq!(least.lacks(&first), None);
 }

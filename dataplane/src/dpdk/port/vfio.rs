@@ -14,7 +14,8 @@ pub(super) fn kernel_driver(device: &str) -> Option<String> {
     Some(link.file_name()?.to_string_lossy().into_owned())
 }
 
-/// Fails when VFIO cannot pin `mapped` bytes for the device. The EAL only logs that, and the device then receives nothing.
+/// Fails when VFIO cannot pin `mapped` bytes for the device. The EAL only logs that, and the device then receives
+/// nothing.
 pub(super) fn check_memlock(device: &str, mapped: u64) -> io::Result<()> {
     let group = fs::read_to_string(Path::new(DEVICES).join(device).join("iommu_group/name"));
     let pins = kernel_driver(device).as_deref() == Some("vfio-pci")

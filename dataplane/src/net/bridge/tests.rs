@@ -29,7 +29,7 @@ fn l1_frames_go_where_their_receiver_was_heard_last() {
     // It has moved.
     assert_eq!(way(2, 1, 2), Way::One(0));
     assert_eq!(way(0, 2, 1), Way::One(2));
-    // An end that goes takes its addresses along; the last one moves up.
+    // Removing a port removes its addresses, and shifts the last port's index.
     bridge.remove_end(1);
     assert_eq!(bridge.way(0, &frame(mac(2), mac(1)), START), Way::One(1));
     assert_eq!(bridge.way(0, &frame(mac(9), mac(1)), START), Way::Others);
@@ -56,10 +56,10 @@ fn l1_silent_addresses_age() {
     let to_it = frame(mac(1), mac(2));
     assert_eq!(bridge.way(1, &to_it, START + AGE_MAX), Way::One(0));
     assert_eq!(bridge.way(1, &to_it, START + AGE_MAX + SECOND), Way::Others);
-    // Heard again, it is known again; whoever speaks does not age.
+    // A new frame refreshes the entry.
     bridge.way(0, &frame([0xff; 6], mac(1)), START + AGE_MAX);
     assert_eq!(bridge.way(1, &to_it, START + AGE_MAX + SECOND), Way::One(0));
-    // A clock that another thread read earlier is no reason to forget.
+    // An earlier clock reading from another thread does not expire an entry.
     assert_eq!(bridge.way(1, &to_it, START), Way::One(0));
 }
 
@@ -87,7 +87,7 @@ fn l2_an_end_drives_out_its_own_addresses_the_oldest_first() {
         bridge.way(0, &frame(mac(0), mac(sender)), START + u32::from(sender) * SECOND / 100);
     }
     assert_eq!(bridge.learned(), LEARNED_MAX + 1);
-    // Number 1 speaks again, so that 2 is the one that was silent the longest.
+    // Host 1 sends again, so host 2 becomes the least recently seen.
     let later = START + 10 * SECOND;
     bridge.way(0, &frame(mac(0), mac(1)), later);
     bridge.way(0, &frame(mac(0), mac(many + 1)), later);
@@ -98,7 +98,7 @@ fn l2_an_end_drives_out_its_own_addresses_the_oldest_first() {
     assert_eq!(bridge.way(0, &frame(mac(0), mac(1)), later), Way::One(1), "not driven out by them");
 }
 
-/// L3, beside a model that looks at every frame ever seen.
+/// L3, compared with a model that stores every frame.
 #[test]
 fn l3_any_bytes_go_where_a_plain_model_says() {
     let mut seed = 7_u64;

@@ -68,7 +68,7 @@ fn f2_late_frames_come_when_they_are_due_and_in_order() {
     assert_eq!(faults.due(NOW + MS / 2), None);
     assert_eq!(faults.due(NOW + MS), Some((2, 3)));
     assert!(faults.is_waiting());
-    // A rule that goes takes nothing back.
+    // Removing a rule does not affect frames that are already delayed.
     faults.set(0, 1, Rule::default());
     assert_eq!(faults.due(NOW + MS), None);
     assert_eq!(faults.due(NOW + 3 * MS), Some((1, 1)));

@@ -5,8 +5,8 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 
-/// Makes a tap device of this name in the calling thread's network namespace. Reading gives a frame that the kernel sends
-/// on it, or nothing at once; writing one lets the kernel receive it. It is gone when the file is closed.
+/// Makes a tap device of this name in the calling thread's network namespace. Reading gives a frame that the kernel
+/// sends on it, or nothing at once; writing one lets the kernel receive it. It is gone when the file is closed.
 pub(crate) fn tap(name: &str) -> io::Result<File> {
     let file = OpenOptions::new()
         .read(true)

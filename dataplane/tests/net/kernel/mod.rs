@@ -1,7 +1,7 @@
-//! Linux at the other end of the wire: its ARP, its checksums, its ICMP, its snooping bridge judge what the stack sends.
+//! Tests the stack against Linux: its ARP, checksums, ICMP and snooping bridge.
 //!
-//! The stack has one end of a tap device in a network namespace of the test's thread, the kernel has the other. Where the
-//! machine gives neither, the tests say so on standard error.
+//! The stack and the kernel are connected by a tap device in a network namespace of the test's thread. If the machine
+//! provides no namespaces or tap devices, the tests report that on standard error.
 
 #[allow(unsafe_code, reason = "one device; see its header")]
 mod ffi;
@@ -50,7 +50,7 @@ impl Wire {
         Ok(wire)
     }
 
-    /// Everything that is there to do, once.
+    /// Runs one loop iteration.
     fn turn(&mut self) {
         let (now, mut frame) = (self.start.elapsed(), [0; 2_048]);
         while let Ok(len) = self.tap.read(&mut frame) {
@@ -64,7 +64,7 @@ impl Wire {
         self.addressing.release(now, &mut |frame| tap.write_all(frame).unwrap());
     }
 
-    /// Turns until `wanted` says that it is so; fails after ten seconds.
+    /// Iterates until `wanted` returns true. Fails after ten seconds.
     fn until(&mut self, what: &str, mut wanted: impl FnMut(&mut Self) -> bool) {
         let end = Instant::now() + Duration::from_secs(10);
         while !wanted(self) {
@@ -121,7 +121,7 @@ fn the_kernel_takes_what_we_send_and_we_what_it_sends() {
         let kernel = UdpSocket::bind("10.0.0.2:8000").unwrap();
         kernel.set_nonblocking(true).unwrap();
         let mut buffer = [0; 2_048];
-        // We first: the packet waits for the kernel's answer to our question.
+        // The stack sends first, so the packet waits for the kernel's ARP reply.
         wire.send(host(2).into(), b"first");
         assert_eq!(wire.addressing.held(), 1);
         wire.until("heard", |_| {
@@ -144,7 +144,7 @@ fn the_kernel_takes_what_we_send_and_we_what_it_sends() {
         // Fragments of the kernel's are counted.
         kernel.send_to(&[7; 3_000], host(1)).unwrap();
         wire.until("fragments", |wire| wire.stack.counters().of(StackEvent::Fragment) == 3);
-        // Nobody listens there: the kernel says so.
+        // The port is closed, so the kernel replies with ICMP.
         wire.send("10.0.0.2:9999".parse().unwrap(), b"anybody?");
         wire.until("unreachable", |wire| wire.stack.counters().of(StackEvent::Unreachable) == 1);
         assert_eq!(wire.stack.counters().of(StackEvent::BadChecksum), 0);
@@ -188,12 +188,12 @@ fn the_kernel_and_we_are_members_of_one_group() {
         wire.until("heard", |_| {
             kernel.recv_from(&mut buffer).is_ok_and(|came| came == (13, host(1).into()))
         });
-        // The kernel's reports harmed nobody.
+        // The kernel's IGMP reports are counted and ignored.
         wire.until("reports", |wire| wire.stack.counters().of(StackEvent::OtherAddress) > 0);
     });
 }
 
-/// A bridge that asks for members, answered in two versions; its own notes say what it understood.
+/// The stack answers a querying bridge in two IGMP versions. The bridge's multicast database shows the result.
 #[test]
 fn a_snooping_bridge_knows_our_groups_until_we_leave() {
     for version in [IgmpVersion::V3, IgmpVersion::V2] {
@@ -227,7 +227,7 @@ fn a_snooping_bridge_knows_our_groups_until_we_leave() {
             let (now, mut tap) = (wire.start.elapsed(), &wire.tap);
             wire.stack.leave(now, &mut |frame| tap.write_all(frame).unwrap());
             let end = Instant::now() + Duration::from_secs(10);
-            // Silent from here on: the bridge asks once more, and nobody answers.
+            // The stack is silent from here on, so the bridge's last query gets no reply.
             while groups.iter().any(|group| is_known(*group.ip())) {
                 assert!(Instant::now() < end, "still known");
                 std::thread::sleep(Duration::from_millis(20));
