@@ -1,4 +1,5 @@
-//! The list of who may do what, from the network half to those who go by it: the application half's queue, and the admin port.
+//! Publishes the client access list from the network half to its users: the application half's queue and the admin
+//! port.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -9,14 +10,14 @@ use dataplane::backend::{Arrival, BackendCounters, Instant, Queue};
 use hovercraft::access::{AccessList, Signer};
 use hovercraft::replica::Replica;
 
-/// What a replica goes by.
+/// The access settings that a replica enforces.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Access {
     pub(crate) list: Arc<AccessList>,
     pub(crate) asks_for_keys: bool,
 }
 
-/// The halves lock it only when it has changed.
+/// The shared access settings. The halves lock them only after a change.
 #[derive(Debug, Default)]
 pub(crate) struct InForce {
     changes: AtomicU64,
@@ -29,7 +30,7 @@ impl InForce {
     }
 }
 
-/// The network half's end.
+/// The publishing side, owned by the network half.
 #[derive(Debug, Default)]
 pub(crate) struct Publishing {
     pub(crate) in_force: Arc<InForce>,
@@ -37,7 +38,7 @@ pub(crate) struct Publishing {
 }
 
 impl Publishing {
-    /// Before commands are handed over, so that their answers find their keys.
+    /// Call this before dispatching commands, so that the keys for their replies are available.
     #[inline]
     pub(crate) fn follow(&mut self, replica: &Replica) {
         if !Arc::ptr_eq(&self.said, replica.access()) {
@@ -50,14 +51,14 @@ impl Publishing {
     }
 }
 
-/// A queue that signs what goes to clients with keys.
+/// A queue that signs packets for clients that have keys.
 #[derive(Debug)]
 pub(crate) struct Signing<Q> {
     queue: Q,
     in_force: Arc<InForce>,
     seen: u64,
     signer: Signer,
-    /// This node's state differs from the majority's: clients get nothing from it.
+    /// Set while this node's state differs from the majority's. The node then sends nothing to clients.
     muted: Arc<AtomicBool>,
 }
 

@@ -1,11 +1,14 @@
-//! The application half of a node: takes commands from the ring, executes them, sends the answers on its own queue.
+//! The application half of a node. It reads commands from the ring, executes them, and sends replies on its own queue.
+//!
+//! A turn is one iteration of the half's poll loop.
 //!
 //! Invariants:
-//! - P1. A turn allocates, locks and logs nothing, but for what the service does, for questions of the operator, and for a kept reply that is
-//!   longer than all that had its place before; one entry in 61 gives that room back.
-//! - P2. Progress is reported after each command: the leader's view of this node's queue is as fresh as it can be (HC4).
-//! - P3. Answers leave after [`TURN_MAX`] and one execution, one batch, or one run of a quick service's, at the latest.
-//! - P4. A batch is completed in the turn that began it: questions see the service where the log stands.
+//! - P1. A turn does not allocate, lock or log. The exceptions are the service's own work, operator queries, and a
+//!   cached reply that is longer than any earlier reply in its slot. One entry in 61 releases that memory.
+//! - P2. Progress is reported after each command, so the leader's view of this node's queue is as fresh as possible
+//!   (HC4).
+//! - P3. Replies are sent at the latest after [`TURN_MAX`] plus one execution, one batch, or one run of a fast service.
+//! - P4. A batch completes in the turn that started it, so queries see a service state that matches the log position.
 
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -31,10 +34,10 @@ mod gathering;
 use at_index::AtIndex;
 use gathering::Gathering;
 
-/// Commands of one turn.
+/// Maximum number of commands per turn.
 const BURST: usize = 32;
 
-/// A turn takes no further command after this time: with both halves on one thread the network must not wait long.
+/// A turn starts no more commands after this time. If both halves share a thread, the network half must not wait long.
 const TURN_MAX: Duration = Duration::from_micros(50);
 
 /// The application half.
@@ -45,9 +48,9 @@ pub(crate) struct ApplicationHalf<S, Q> {
     commands: Consumer<Command>,
     shared: Arc<Shared>,
     mailbox: Mailbox<ApplicationQuestion>,
-    /// Ends the network thread's sleep; none when it does not sleep.
+    /// Wakes the network thread. `None` if that thread never sleeps.
     wake_network: Option<Waker>,
-    /// Whether the network half has another thread.
+    /// Whether the network half runs on another thread.
     apart: bool,
     reply_max: usize,
     publisher: Publisher,
@@ -57,7 +60,7 @@ pub(crate) struct ApplicationHalf<S, Q> {
 }
 
 impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
-    /// Around an application. `reply_max` bounds answers to the operator's queries, in bytes.
+    /// Wraps an application. `reply_max` limits replies to operator queries, in bytes.
     #[expect(
         clippy::too_many_arguments,
         reason = "what it shares with its neighbours, each named once"
@@ -90,12 +93,13 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         }
     }
 
-    /// What this half publishes.
+    /// The statistics that this half publishes.
     pub(crate) fn board(&self) -> Arc<Board> {
         self.publisher.board()
     }
 
-    /// Whether the network half has another thread, which may sleep: one that took it over is told what this one did meanwhile.
+    /// Sets whether the network half runs on another thread. That thread may be asleep, so it is notified of the work
+    /// done so far.
     pub(crate) fn set_apart(&mut self, apart: bool) {
         self.apart = apart;
         if let Some(waker) = self.wake_network.as_ref().filter(|_| apart) {
@@ -103,12 +107,12 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         }
     }
 
-    /// Does what is to be done now.
+    /// Runs one iteration of the poll loop.
     pub(crate) fn turn(&mut self) -> Turn {
         self.turn_telling(|| {})
     }
 
-    /// The same; `works` is called before anything that may take long.
+    /// Like `turn`, but calls `works` before any step that may take long.
     #[inline]
     pub(crate) fn turn_telling(&mut self, works: impl Fn()) -> Turn {
         let begin = self.queue.now();
@@ -172,23 +176,23 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         self.application.counters.executed
     }
 
-    /// When the next turn is needed though nothing comes.
+    /// The time of the next turn if no input arrives.
     pub(crate) fn deadline(&self) -> Instant {
         self.application.deadline().unwrap_or(Instant::MAX).min(self.gathering.deadline())
     }
 
-    /// Waits until a waker comes, or the time is over.
+    /// Sleeps until a wake-up or the timeout.
     pub(crate) fn wait(&mut self, for_at_most: Duration) {
         let longest = self.before_sleep();
         self.queue.wait(for_at_most.min(longest));
     }
 
-    /// Publishes what happened, if the thread sleeps on something else.
+    /// Publishes pending statistics before the thread sleeps on another queue.
     pub(crate) fn before_sleep(&mut self) -> Duration {
         self.publisher.before_sleep(|| numbers(&self.application))
     }
 
-    /// Gives the state as it is now to whoever compares nodes. Who has gone meanwhile, or asks a service that panics over it, gets none.
+    /// Sends the current state for a comparison of nodes. Sends nothing if the receiver is gone or the service panics.
     #[cold]
     fn give_state(&mut self, to: &Sender<State>) {
         let begin = self.queue.now();
@@ -199,7 +203,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         }
     }
 
-    /// Shows the service what waits in the ring; returns how many commands this turn takes.
+    /// Offers the commands in the ring to the service as a batch. Returns the number of commands for this turn.
     fn begin_batch(&mut self, now: Instant) -> usize {
         let waiting = self.commands.slots().min(BURST);
         let Ok(chunk) = self.commands.read_chunk(waiting) else { return 0 };
@@ -209,13 +213,13 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             return 0;
         }
         let begun = self.application.begin_batch(front.iter().chain(back), self.at_index.wanted());
-        // What no batch takes has a turn of its own.
+        // A command that cannot be batched gets its own turn.
         begun.max(waiting.min(1))
     }
 
-    /// Takes commands until none is left, or a turn's share is done; returns how many.
+    /// Executes commands until the ring is empty or the turn's budget is used. Returns their number.
     fn execute(&mut self, begin: Instant) -> usize {
-        // An execution may be long, and answers that come too late are held back by this time (HC3c): it is read after each, or each run.
+        // An execution can be slow, and this time suppresses late replies (HC3c). Read it after each execution or run.
         let mut now = begin;
         let batch = self.application.service().takes_batches().then(|| self.begin_batch(begin));
         for done in 0..BURST {
@@ -243,7 +247,8 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         BURST
     }
 
-    /// The first command of the ring, which the caller has seen: so has it what was heard before that was put in.
+    /// Handles the first command in the ring. The caller has seen it, so the log time published before it is visible
+    /// too.
     #[inline]
     fn handle_next(&mut self, now: Instant) {
         let (heard_us, queue) = (self.shared.heard_us(), &mut self.queue);
@@ -269,14 +274,14 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
     }
 }
 
-/// What stands on the board, in its order.
+/// The published statistics, in board order.
 fn numbers<S: Service + 'static>(
     application: &Application<S>,
 ) -> impl Iterator<Item = u64> + use<S> {
     application.totals().map(|(_, value)| value)
 }
 
-/// An asker that has gone meanwhile is no concern of ours (L3).
+/// Answers a query. A requester that has gone away is ignored (L3).
 fn answer<S: Service + 'static, Q: Queue>(
     application: &Application<S>,
     queue: &Q,
@@ -302,7 +307,7 @@ fn answer<S: Service + 'static, Q: Queue>(
     }
 }
 
-/// The service's answer; `None` when it refuses, panics, or says more than fits.
+/// The service's reply. `None` if the service rejects the query, panics, or exceeds the size limit.
 fn ask<S: Service>(
     service: &S,
     context: &Context,

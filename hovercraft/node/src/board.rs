@@ -1,12 +1,12 @@
-//! Numbers that a thread publishes of itself, for anybody to read at any time, also when the thread is stuck (design,
-//! section 5).
+//! Statistics that a thread publishes about itself. Any thread can read them at any time, even if the publisher is
+//! stuck.
 //!
 //! Invariants:
-//! - B1. One writer, relaxed stores, lines of the cache that nobody else writes: publishing waits for nobody.
-//! - B2. Each number is one that the thread had; two of them may be of different publications.
-//! - B3. Publishing allocates nothing: names and places are settled when the board is made.
-//! - B4. Numbers are up to [`STALE_MAX`] old, but never older than what the network half has answered: who was told of a state by `/status`
-//!   or `/members` finds it in `/readyz` and `/metrics` too.
+//! - B1. There is one writer. It uses relaxed stores to its own cache lines, so publishing never blocks.
+//! - B2. Each value is one that the thread really had. Two values may come from different updates.
+//! - B3. Publishing does not allocate. Names and slots are fixed when the board is created.
+//! - B4. Values are at most [`STALE_MAX`] old, and never older than a reply of the network half. A state that `/status`
+//!   or `/members` has reported is therefore also visible in `/readyz` and `/metrics`.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
@@ -15,19 +15,19 @@ use std::sync::Arc;
 use crossbeam::utils::CachePadded;
 use dataplane::backend::{BackendCounters, Instant, Queue};
 
-/// Time between two publications.
+/// Interval between updates.
 const PUBLISH_EVERY: Duration = Duration::from_millis(1);
 
-/// The same for the back end's totals, which cost system calls.
+/// Interval between updates of the back end's counters, which cost system calls.
 const BACKEND_EVERY: Duration = Duration::from_millis(100);
 
-/// A thread that sleeps often publishes before one sleep between two publications; the others are no longer than this.
+/// A thread that sleeps often publishes before only one sleep per interval. Its other sleeps last at most this long.
 const STALE_MAX: Duration = Duration::from_millis(5);
 
-/// Numbers in one line.
+/// Values per cache line.
 const LINE: usize = 16;
 
-/// Each total of a back end with its name, always in the same order: what stands first on every board.
+/// Reports each back end counter with its name, in a fixed order. These counters come first on every board.
 pub(crate) fn queue_totals(queue: &impl Queue, tell: &mut dyn FnMut(&'static str, u64)) {
     let BackendCounters { received, sent, dropped_receive, dropped_send } = queue.counters();
     tell("received", received);
@@ -37,20 +37,21 @@ pub(crate) fn queue_totals(queue: &impl Queue, tell: &mut dyn FnMut(&'static str
     queue.details(tell);
 }
 
-/// What one thread publishes.
+/// The statistics of one thread.
 #[derive(Debug)]
 pub(crate) struct Board {
-    /// Nanoseconds of the node's clock at the begin of the last turn.
+    /// Start of the last turn, in nanoseconds of the node's clock.
     beat: CachePadded<AtomicU64>,
-    /// The same for the leader's last heartbeat, or zero. Only the network thread sets it, in the turn in which it changes.
+    /// Arrival of the leader's last heartbeat, or zero. Only the network thread sets it, in the turn in which it
+    /// changes.
     leader_heard: CachePadded<AtomicU64>,
-    /// How many of the numbers, the first, are the back end's.
+    /// The number of leading values that belong to the back end.
     backend: usize,
     names: Box<[&'static str]>,
     numbers: Box<[CachePadded<[AtomicU64; LINE]>]>,
 }
 
-/// All numbers of a board as they were read.
+/// A copy of all values of a board.
 #[derive(Clone, Debug)]
 pub(crate) struct Numbers {
     names: Box<[&'static str]>,
@@ -58,14 +59,14 @@ pub(crate) struct Numbers {
 }
 
 impl Board {
-    /// For a queue's totals and the numbers of these names; the thread begins at the queue's present moment.
+    /// Creates a board for a queue's counters and the given names. The first beat is the queue's current time.
     pub(crate) fn new(queue: &impl Queue, names: impl Iterator<Item = &'static str>) -> Arc<Self> {
         let mut first = Vec::new();
         queue_totals(queue, &mut |name, _| first.push(name));
         Self::with(first, names, queue.now())
     }
 
-    /// For numbers of these names, the back end's first.
+    /// Creates a board for the given names. The back end's names come first.
     pub(crate) fn with(
         backend: Vec<&'static str>,
         names: impl Iterator<Item = &'static str>,
@@ -85,12 +86,12 @@ impl Board {
         Arc::new(board)
     }
 
-    /// The thread goes on, at `now`.
+    /// Records that the thread is running at `now`.
     pub(crate) fn beat(&self, now: Instant) {
         self.beat.store(nanoseconds(now), Ordering::Relaxed);
     }
 
-    /// The begin of the thread's last turn.
+    /// The start of the thread's last turn.
     pub(crate) fn last_beat(&self) -> Instant {
         Duration::from_nanos(self.beat.load(Ordering::Relaxed))
     }
@@ -101,7 +102,7 @@ impl Board {
             .filter(|at| !at.is_zero())
     }
 
-    /// As they are now.
+    /// Copies the current values.
     pub(crate) fn read(&self) -> Numbers {
         let values = self.numbers.iter().flat_map(|line| line.iter());
         let values = values.map(|number| number.load(Ordering::Relaxed));
@@ -117,12 +118,12 @@ impl Board {
 }
 
 impl Numbers {
-    /// The number of this name, and 0 when there is none.
+    /// The value with this name, or 0 if there is none.
     pub(crate) fn get(&self, name: &str) -> u64 {
         self.iter().find(|(known, _)| *known == name).map_or(0, |(_, value)| value)
     }
 
-    /// Each with its name.
+    /// All values with their names.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         self.names.iter().copied().zip(self.values.iter().copied())
     }
@@ -134,7 +135,7 @@ pub(crate) struct Publisher {
     board: Arc<Board>,
     next: Instant,
     next_backend: Instant,
-    /// Something happened since the last publication.
+    /// Whether there was activity since the last update.
     stale: bool,
     has_slept: bool,
     leader_heard: Option<Instant>,
@@ -152,12 +153,12 @@ impl Publisher {
         }
     }
 
-    /// What it writes on.
+    /// The board that this publisher writes to.
     pub(crate) fn board(&self) -> Arc<Board> {
         Arc::clone(&self.board)
     }
 
-    /// The thread goes on, in the middle of a turn.
+    /// Records that the thread is running, in the middle of a turn.
     pub(crate) fn beat(&self, now: Instant) {
         self.board.beat(now);
     }
@@ -171,7 +172,7 @@ impl Publisher {
         }
     }
 
-    /// At the end of a turn that began at `now`: publishes when it is time to.
+    /// Ends a turn that started at `now`. Publishes if an update is due.
     pub(crate) fn turn<I: Iterator<Item = u64>>(
         &mut self,
         now: Instant,
@@ -197,12 +198,12 @@ impl Publisher {
         (self.next, self.stale, self.has_slept) = (now + PUBLISH_EVERY, false, false);
     }
 
-    /// Before a question is answered (B4).
+    /// Publishes immediately. Call this before answering a query (B4).
     pub(crate) fn at_once(&self, numbers: impl Iterator<Item = u64>) {
         self.board.put(self.board.backend, numbers);
     }
 
-    /// Before a sleep: what happened since the last time, without the back end's totals. How long the sleep may be.
+    /// Publishes pending changes before a sleep, except the back end's counters. Returns the longest allowed sleep.
     pub(crate) fn before_sleep<I: Iterator<Item = u64>>(
         &mut self,
         numbers: impl FnOnce() -> I,

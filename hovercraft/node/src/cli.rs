@@ -1,7 +1,7 @@
-//! The command line of a node: `hovercraft-node [--udp | --xdp CARD | --dpdk EAL…] -- --config cluster.ron [--id 1] …`.
+//! The node's command line: `hovercraft-node [--udp | --xdp NIC | --dpdk EAL…] -- --config cluster.ron [--id 1] …`.
 //!
-//! What stands before `--` belongs to the back end, as users of DPDK know it of the EAL's arguments; what stands behind
-//! it to the node. Without `--` everything is the node's, on kernel UDP.
+//! Arguments before `--` belong to the back end, like EAL arguments in other DPDK programs. Arguments after it belong
+//! to the node. Without `--`, all arguments belong to the node, and it uses kernel UDP.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -10,58 +10,58 @@ use clap::{Command, CommandFactory, FromArgMatches, Parser};
 use hovercraft_config::Size;
 use thiserror::Error;
 
-/// What the node is asked to do.
+/// The node's own arguments.
 #[derive(Clone, Debug, Parser, PartialEq)]
-#[command(version, about = "One node of a replicated service", max_term_width = 100)]
+#[command(version, about = "Run one node of a replicated service", max_term_width = 100)]
 pub(crate) struct NodeArgs {
-    /// The cluster.ron; without it the one that HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron
+    /// Path of cluster.ron. Defaults to $HOVERCRAFT_CONFIG, then /etc/hovercraft/cluster.ron
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Which member this is; without it, the one whose data address, or else admin address, is this machine's
+    /// Member ID of this node. Defaults to the member whose data address, or else admin address, is on this machine
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
     pub(crate) id: Option<u8>,
-    /// The group, where several have such a member
+    /// Group of this node. Needed only if several groups have a matching member
     #[arg(long, value_name = "NAME")]
     pub(crate) group: Option<String>,
-    /// A cluster that is born with this node begins with the state in this file of `hovercraft-ctl snapshot save`: all first members
-    /// need the same one
+    /// Bootstrap a new cluster from this snapshot, written by `hovercraft-ctl snapshot save`. Give every initial member
+    /// the same file. Ignored when joining an existing cluster
     #[arg(long, value_name = "FILE")]
     pub(crate) restore: Option<PathBuf>,
-    /// Print the effective configuration, or what is wrong with it, and exit
+    /// Print the effective configuration or its errors, then exit
     #[arg(long)]
     pub(crate) check_config: bool,
-    /// What to log: a level, or targets with levels
+    /// Log filter: a level, or a list of TARGET=LEVEL pairs
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub(crate) log: String,
-    /// Log a JSON object per line
+    /// Log one JSON object per line
     #[arg(long)]
     pub(crate) log_json: bool,
-    /// On DPDK: the Ethernet port, by its number or its device's name
+    /// DPDK only: the Ethernet port, by number or device name
     #[arg(long, value_name = "PORT", default_value = "0")]
     pub(crate) port: String,
-    /// On DPDK: write the frames that go in and out to this file (pcapng)
+    /// DPDK only: capture received and sent frames to this file (pcapng)
     #[arg(long, value_name = "FILE")]
     pub(crate) pcap: Option<PathBuf>,
-    /// The file's size at most
+    /// Maximum size of the capture file
     #[arg(long, value_name = "SIZE", default_value = "256MiB", requires = "pcap")]
     pub(crate) pcap_max: Size,
 }
 
-/// How packets move. Each back end has arguments of its own.
+/// The packet I/O back end. Each back end has its own arguments.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum BackEnd {
     /// Kernel UDP.
     Udp,
-    /// The same beside AF_XDP: on the card of this name, or on the one that has the member's address.
+    /// Kernel UDP plus AF_XDP, on the named NIC or else on the NIC that has the member's address.
     Xdp(Option<String>),
     /// DPDK, with the EAL's arguments.
     Dpdk(Vec<String>),
 }
 
-/// Why a command line cannot be followed.
+/// An invalid command line.
 #[derive(Debug, Error)]
 pub(crate) enum CliError {
-    /// The node's own arguments; also how clap hands over `--help` and `--version`.
+    /// An error in the node's own arguments. clap also reports `--help` and `--version` this way.
     #[error(transparent)]
     Node(#[from] clap::Error),
     /// A back end that this build does not have.
@@ -72,49 +72,53 @@ pub(crate) enum CliError {
     NoDpdk,
     /// A switch with one port.
     #[error(
-        "a switch joins two ports at least: give --port for each of them, or one of them and --config"
+        "a switch needs at least two ports: give --port for each of them, or one --port and --config"
     )]
     OnePort,
-    /// An argument for one back end with another.
-    #[error("{0}: only with --dpdk; on kernel UDP {1}")]
+    /// An option that needs DPDK was used with another back end.
+    #[error("{0} requires --dpdk. With kernel UDP, {1}")]
     DpdkOnly(&'static str, &'static str),
-    /// Something else before `--`.
-    #[error("{0}: no back end is called so; there are --udp, --xdp and --dpdk")]
+    /// An unknown argument before `--`.
+    #[error("{0}: unknown back end. Use --udp, --xdp or --dpdk")]
     NoSuchBackEnd(String),
     /// The UDP back end takes no arguments.
-    #[error("{0}: the back end --udp takes no arguments; the node's own stand behind `--`")]
+    #[error("{0}: the back end --udp takes no arguments. Put the node's arguments after `--`")]
     UdpArgument(String),
-    /// AF_XDP is on one card.
+    /// AF_XDP uses one NIC.
     #[error(
-        "{0}: the back end --xdp takes the name of one card; the node's own arguments stand behind `--`"
+        "{0}: the back end --xdp takes one interface name. Put the node's arguments after `--`"
     )]
     XdpArgument(String),
     /// A back end's argument without `--`.
-    #[error("{0}: arguments of the back end stand before `--`: write {1} {0} -- --config FILE")]
+    #[error("{0}: back end arguments must come before `--`. Use {1} {0} -- --config FILE")]
     NoSeparator(String, String),
 }
 
-/// How a node is started, behind its program's name.
-pub(crate) const USAGE: &str = "[--udp | --xdp CARD | --dpdk EAL…] -- [--config <FILE>] [OPTIONS]";
+/// The usage line, without the program name.
+pub(crate) const USAGE: &str = "[--udp | --xdp NIC | --dpdk EAL…] -- [--config <FILE>] [OPTIONS]";
 
 pub(crate) const BEHIND: &str = "\
-Arguments before `--` choose the back end: --udp (kernel UDP, the default); --xdp with the name of a network card, such as eth0, whose
-packets for this node come by shared rings (AF_XDP) while all else stays the kernel's; or --dpdk with the arguments of DPDK's EAL,
-such as -l 2-3: the first core is the network thread's, the second the application's.
+Arguments before `--` select the back end:
+  --udp        Kernel UDP (the default).
+  --xdp NIC    AF_XDP on a network interface, such as eth0. This node's packets use shared rings,
+               and the kernel keeps all other traffic.
+  --dpdk EAL…  DPDK with these EAL arguments, such as -l 2-3. The first core runs the network
+               thread, and the second runs the application thread.
 
-`doctor` as the first word looks whether this machine is ready for a node (`doctor --help`).
+`doctor` as the first word checks whether this machine is ready to run a node (`doctor --help`).
 `recover` as the first word writes a backup from the data directories of stopped nodes (`recover --help`).
 
-Exit codes: 0 ended by a signal, or nothing wrong with the configuration; 1 could not start or go on; \
-2 wrong command line or configuration.
-SIGTERM and SIGINT: the node ends when the others can do without its memory, or after `stop_wait` (8 s) of cluster.ron; \
-a second signal ends it at once.";
+Exit codes: 0 stopped by a signal, or the configuration is valid; 1 failed to start or failed while running; \
+2 invalid command line or configuration.
 
-/// Reads a command line, without the program's name in front. `program` is for the help.
+On SIGTERM or SIGINT, the node stops when the cluster can safely continue without it, or after `stop_wait` in \
+cluster.ron (default 8 s). A second signal stops it immediately.";
+
+/// Parses a command line that does not include the program name. `program` appears in the help.
 ///
 /// # Errors
 ///
-/// [`CliError`]: what was wrong, or the text of `--help` or `--version`.
+/// [`CliError`] with the problem, or with the text of `--help` or `--version`.
 pub(crate) fn parse(
     program: &'static str,
     args: impl IntoIterator<Item = OsString>,
@@ -129,7 +133,7 @@ pub(crate) fn parse(
     Ok((back_end, args))
 }
 
-/// What stands behind `--`, as `A` has it. `usage` and `behind` are for the help.
+/// Parses the arguments after `--` as `A`. `usage` and `behind` appear in the help.
 pub(crate) fn read<A: CommandFactory + FromArgMatches>(
     program: &'static str,
     usage: &str,
@@ -140,7 +144,7 @@ pub(crate) fn read<A: CommandFactory + FromArgMatches>(
     A::from_arg_matches(&command.try_get_matches_from(own)?)
 }
 
-/// The command with what clap cannot know of it.
+/// Adds the program name, the usage line and the closing help text to a command.
 pub(crate) fn described(
     command: Command,
     program: &'static str,
@@ -150,7 +154,7 @@ pub(crate) fn described(
     command.name(program).override_usage(format!("{program} {usage}")).after_help(behind)
 }
 
-/// What stands before `--`, and behind it.
+/// Splits the arguments at `--`.
 pub(crate) fn split<'a>(
     program: &str,
     args: &'a [OsString],
@@ -169,7 +173,7 @@ pub(crate) fn split<'a>(
     }
 }
 
-/// What the words before `--` mean.
+/// Parses the arguments before `--`.
 pub(crate) fn back_end(args: &[OsString]) -> Result<BackEnd, CliError> {
     let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
     match words.as_slice() {

@@ -1,11 +1,11 @@
-//! The control thread: signals, and the log of what happens (design, section 5). Unpinned, never on the hot path.
+//! The control thread, which handles signals and logs events. It is not pinned and never runs on the request path.
 //!
-//! It looks at the network half twenty times a second, more rarely while nothing changes, and writes down what has changed. What comes
-//! and goes between two looks is told by totals: an election won, a birth.
+//! It polls the network half twenty times a second, or less often while nothing changes, and logs the changes. Counters
+//! reveal events that happen between two polls, such as an election or a bootstrap.
 //!
-//! `SIGHUP`: the key file is read again (`keys.rs`). `SIGTERM` or `SIGINT`: the node waits until the others can do without it
-//! (`ending.rs`); a leader that is not let go hands over, for a second at most; a second signal ends the node at once. A service that
-//! does not come back from a request keeps no process alive: it is left after [`END_MAX`].
+//! `SIGHUP` reloads the key file (`keys.rs`). On `SIGTERM` or `SIGINT`, the node waits until the cluster can continue
+//! without it (`ending.rs`). If that wait times out, a leader tries to transfer leadership for at most a second. A
+//! second signal stops the node immediately. If the service hangs in a request, the process exits after [`END_MAX`].
 
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
@@ -31,50 +31,50 @@ mod ending;
 mod groups;
 mod losses;
 
-/// Time between two looks.
+/// Interval at which the control thread polls the node.
 pub const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// The same while nothing changes.
+/// The polling interval while nothing changes.
 const LOOK_EVERY_CALM: Duration = Duration::from_millis(200);
 
-/// Looks without news after which it is calm.
+/// Number of polls without a change before the longer interval applies.
 const CALM_AFTER: u32 = 20;
 
-/// How long a life may be no member before an operator should look: a node that was started again is taken back sooner.
+/// How long an incarnation may be a non-member before a warning. A restarted node normally rejoins sooner.
 const SILENCED_MAX: Duration = Duration::from_secs(10);
 
-/// How long a leader tries to hand over.
+/// Timeout for a leadership transfer.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 
-/// What is not on the network thread's board is asked for so often; each question wakes that thread.
+/// Interval between queries for state that is not on the network thread's board. Each query wakes that thread.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 
-/// Numbers on the board of which a change is news.
+/// Board values whose change triggers a query.
 const NEWS: [&str; 7] =
     ["role", "term", "leader", "in_place", "leaving", "body_lost", "hash_key_sealed"];
 
-/// How long the threads may take to end.
+/// How long the threads may take to stop.
 const END_MAX: Duration = Duration::from_secs(10);
 
-/// How long background threads may take to end.
+/// How long background threads may take to stop.
 const RELEASE_MAX: Duration = Duration::from_secs(3);
 
-/// What a service manager waits beyond all that before it kills.
+/// Extra time that a service manager is asked to wait before it kills the process.
 const END_SPARE: Duration = Duration::from_secs(5);
 
-/// Peers of another version that are told of, at most: anybody can pretend to be one.
+/// Maximum number of peers to warn about. Any sender can pretend to be a peer with another version.
 const TOLD_MAX: usize = 32;
 
-/// How a node came to its end.
+/// Why a node stopped.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Ended {
-    /// A signal asked for it.
+    /// A signal requested the shutdown.
     Asked,
-    /// One of its threads broke an invariant and ended, or did not end.
+    /// A thread violated an invariant and exited, or failed to stop.
     Broken,
 }
 
-/// Watches over a node until it ends.
+/// Supervises a node until it stops.
 pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
     let handle = node.handle();
     let mut watch = Watch::new(Instant::now());
@@ -91,7 +91,7 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
         }
         watch.look(&handle, Instant::now());
     }
-    info!("asked to end");
+    info!("shutdown requested");
     let may_take = handle.plan().group.node.stop_wait + HAND_OVER_MAX + END_MAX;
     notify::ending(may_take + END_SPARE);
     match ending::wait(&node, signals, &mut watch) {
@@ -100,7 +100,7 @@ pub(crate) fn supervise(mut node: Node, signals: &Signals) -> Ended {
         Waited::Broken => return broken(&handle),
     }
     if let Some(ended) = cut_short(&node, signals, END_MAX) {
-        // Waits for its threads; they go with the process.
+        // Dropping the node would wait for its threads. They exit with the process instead.
         core::mem::forget(node);
         return ended;
     }
@@ -121,23 +121,23 @@ fn release(handle: Handle) {
 
 fn broken(handle: &Handle) -> Ended {
     if !handle.boards().disk.as_ref().is_some_and(|disk| disk.has_failed()) {
-        error!("a thread of this node broke an invariant and ended; the node stops");
+        error!("a thread violated an invariant and exited. The node stops");
     }
     Ended::Broken
 }
 
-/// Waits until the node's threads have ended; what to do instead of that when a signal comes first, or the time is over.
+/// Waits for the node's threads to stop. Returns an outcome if a signal or the timeout comes first.
 fn cut_short(node: &Node, signals: &Signals, most: Duration) -> Option<Ended> {
     let begin = Instant::now();
     while let Some(thread) = node.ends() {
         if signals.wait(Duration::from_millis(1)) == Some(Signal::End) {
-            info!(thread, "asked to end at once, before this thread has");
+            info!(thread, "immediate shutdown requested while this thread is still running");
             return Some(Ended::Asked);
         }
         if begin.elapsed() > most {
             error!(
                 thread,
-                "this thread does not end: has the service come back from its last request? The process ends without it"
+                "this thread did not stop, so the process exits without it. The service may be stuck in its last request"
             );
             return Some(Ended::Broken);
         }
@@ -145,60 +145,60 @@ fn cut_short(node: &Node, signals: &Signals, most: Duration) -> Option<Ended> {
     None
 }
 
-/// Takes the cluster keys from their file again; on any error the node goes on under those that it has.
+/// Reloads the cluster keys from their file. On any error the node keeps its current keys.
 pub(crate) fn reload(handle: &Handle) {
-    info!("asked to read the key file again");
-    // What came of it is in the log.
+    info!("key file reload requested");
+    // `reload_keys` logs the result.
     let _ = handle.reload_keys();
 }
 
-/// Until this node leads no more, the time is over, or a second signal comes.
+/// Transfers leadership. Returns when this node is no longer the leader, on timeout, or on a second signal.
 fn hand_over(handle: &Handle, signals: &Signals) {
     let begin = Instant::now();
     let leads = || handle.view().is_ok_and(|view| view.status.role == Role::Leader);
     if !leads() {
         return;
     }
-    info!("handing leadership over");
+    info!("transferring leadership");
     while leads() {
         if begin.elapsed() > HAND_OVER_MAX {
-            warn!("nobody took leadership over in time: the others will elect a leader");
+            warn!("leadership transfer timed out. The other nodes will elect a leader");
             return;
         }
-        // Asked again while it lasts: the first one asked may be gone.
+        // Repeat the request, because the first target may have failed.
         let _ = handle.hand_leadership_over(None);
         if signals.wait(Duration::from_millis(10)) == Some(Signal::End) {
-            warn!("asked to end at once");
+            warn!("immediate shutdown requested");
             return;
         }
     }
-    info!(took_ms = begin.elapsed().as_millis(), "leadership handed over");
+    info!(took_ms = begin.elapsed().as_millis(), "leadership transferred");
 }
 
-/// What was last written down.
+/// The state that was last logged.
 #[derive(Debug)]
 pub(crate) struct Watch {
     last: Option<View>,
-    /// The numbers of [`NEWS`] when that was asked for, and when the next is due.
+    /// The values of [`NEWS`] at the last query, and the time of the next query.
     news: [u64; NEWS.len()],
     ask_at: Instant,
-    /// Looks since there was any.
+    /// Polls since the last change.
     looks: u32,
-    /// Whether the operator was told of the service's end, and of an unanswered look.
+    /// Whether the service's failure, and an unanswered query, have been logged.
     told_stopped: bool,
     told_silent: bool,
-    /// Peers of another version that the operator was told of.
+    /// Peers with another protocol version that have been logged.
     told_versions: BTreeSet<SocketAddr>,
     told_strangers: BTreeSet<IpAddr>,
     told_namesakes: BTreeSet<SocketAddr>,
     told_of_birth: ToldOfBirth,
     groups: Groups,
     losses: Losses,
-    /// Since when this life is no member of the cluster that lives; none when it is one, or was told of.
+    /// Since when this incarnation is not a member of the running cluster. `None` if it is one, or after the warning.
     silenced: Option<Instant>,
 }
 
-/// With whom no cluster is born, each once: their answers alternate.
+/// Incompatible peers that have been logged. Their replies alternate, and each peer is logged only once.
 #[derive(Debug, Default)]
 struct ToldOfBirth {
     modes: BTreeSet<NodeId>,
@@ -238,15 +238,17 @@ impl Watch {
         if !handle.is_serving() && !self.told_stopped {
             self.told_stopped = true;
             let remedy = if handle.boards().disk.is_some() {
-                "fix the service and start them again, or skip the entry (docs/operations/recovery.md): their directories have your data"
+                "your data is in their data directories. Fix the service and restart them, or skip the entry \
+                 (docs/operations/recovery.md)"
             } else {
-                "restart none of them, for their memory has your data: first `hovercraft-ctl snapshot save FILE --after-panic`, then mend \
-                 the service, stop all nodes, and start each with --restore FILE"
+                "do not restart any of them, because your data is only in their memory. First run \
+                 `hovercraft-ctl snapshot save FILE --after-panic`. Then fix the service, stop all nodes, and start \
+                 each with --restore FILE"
             };
             error!(
                 entry = handle.plan().execution.entry(),
-                "the service panicked and its state does not survive that: this node executes nothing any more and \
-                 answers no entry; the same request ends the other nodes alike. If it did, {remedy}"
+                "the service panicked and cannot continue from its state. This node no longer executes or replies to \
+                 entries. The same request can stop the other nodes too. If it did, {remedy}"
             );
         }
         if self.losses.is_due(now)
@@ -261,7 +263,7 @@ impl Watch {
         match handle.view() {
             Ok(view) => {
                 if core::mem::take(&mut self.told_silent) {
-                    info!("the network thread answers again");
+                    info!("the network thread responds again");
                 }
                 self.compare(&view);
                 self.last = Some(view);
@@ -274,18 +276,18 @@ impl Watch {
         }
     }
 
-    /// A life that is still no member.
+    /// Warns if this incarnation is still not a member.
     fn log_silenced(&mut self, now: Instant) {
         if self.silenced.is_some_and(|since| now > since + SILENCED_MAX) {
             self.silenced = None;
             warn!(
-                "this life is still no member of the cluster that lives: does another process with this id run, or was this member removed? \
-                 `hovercraft-ctl members list` says whose place it is"
+                "this node has not rejoined the running cluster. Another process may be running with the same ID, or \
+                 this member was removed. Check `hovercraft-ctl members list`"
             );
         }
     }
 
-    /// Writes down what differs from the last look.
+    /// Logs the changes since the last poll.
     fn compare(&mut self, view: &View) {
         let status = &view.status;
         self.losses.stands(!matches!(status.role, Role::Joining | Role::Silent));
@@ -298,13 +300,13 @@ impl Watch {
                 session = lost.key.id.session,
                 number = lost.key.id.number,
                 client = %lost.key.id.client.socket(),
-                "the log names a request whose body no member has or has applied, though all of them answered: this node \
-                 has stopped, for the log cannot be applied past it; see what the other nodes say before any is restarted"
+                "a request body is lost: all members responded, and none has stored or applied it. This node has \
+                 stopped, because it cannot apply the log past this entry. Check the other nodes before you restart any"
             );
         }
         log_birth(view, last, &mut self.told_of_birth);
         if status.cluster_id != last.map_or(0, |last| last.status.cluster_id) {
-            info!(cluster = format_args!("{:016x}", status.cluster_id), "in a cluster");
+            info!(cluster = format_args!("{:016x}", status.cluster_id), "joined a cluster");
         }
         let role = last.map(|last| last.status.role);
         if role != Some(status.role) {
@@ -314,9 +316,9 @@ impl Watch {
             if status.role == Role::Silent {
                 info!(
                     incarnation = format_args!("{:016x}", status.incarnation),
-                    "this life is not a member of the cluster that lives: the node neither votes nor acknowledges nor \
-                     answers, until the leader takes it back, once it has not heard the life before for an election \
-                     timeout. Another process with this id, if it lives, keeps its place"
+                    "this node restarted and is not yet a member of the running cluster. It does not vote, acknowledge \
+                     or reply. The leader readmits it after its previous incarnation has been silent for an election \
+                     timeout. If another process with this ID is running, that process remains the member"
                 );
             }
         }
@@ -338,7 +340,7 @@ impl Watch {
                 peer = %from,
                 peer_version = version,
                 own_version = hovercraft::wire::VERSION,
-                "a peer speaks another version of the protocol: its messages are refused"
+                "a peer uses another protocol version. Its messages are rejected"
             );
         }
         let namesake = view.namesake.as_ref();
@@ -353,14 +355,14 @@ impl Watch {
         {
             warn!(
                 client = %from,
-                "a client of another cluster is heard at this one's multicast address: it is left alone, at the cost of a look at each \
-                 of its packets. Give each cluster an address of its own"
+                "a client of another cluster sends to this cluster's multicast address. Its packets are ignored, but \
+                 each costs CPU time. Give each cluster its own multicast address"
             );
         }
     }
 }
 
-/// A cluster was born, or is not because its members would begin with different states.
+/// Logs a cluster bootstrap, and peers whose settings or initial state prevent one.
 fn log_birth(view: &View, last: Option<&View>, told: &mut ToldOfBirth) {
     let cluster = format!("{:016x}", view.status.cluster_id);
     let origin = format!("{:016x}", view.origin);
@@ -368,29 +370,30 @@ fn log_birth(view: &View, last: Option<&View>, told: &mut ToldOfBirth) {
         if view.origin == 0 {
             warn!(
                 cluster,
-                "A CLUSTER IS BORN, EMPTY: its first members have just found each other. If this cluster lived before, \
-                 a majority of it has lost its memory, and with it its data"
+                "BOOTSTRAPPED AN EMPTY CLUSTER: the initial members have found each other. If this cluster existed \
+                 before, a majority of its nodes lost their state, and its data is lost"
             );
         } else {
             warn!(
                 cluster,
                 origin,
-                "A CLUSTER IS BORN FROM A SNAPSHOT (--restore): its first members have just found each other. What any \
-                 cluster did after that snapshot is not in it"
+                "BOOTSTRAPPED A CLUSTER FROM A SNAPSHOT (--restore): the initial members have found each other. \
+                 Writes made after that snapshot are not included"
             );
         }
     }
     if let Some(id) = view.other_mode.filter(|id| told.modes.insert(*id)) {
         warn!(
             node = id.number(),
-            "that node runs another mode (raft, hovercraft) than this one: neither takes the other into a cluster. Give both files the same mode"
+            "that node has another `mode` (raft, hovercraft) than this one, so they cannot form a cluster. Set the \
+             same mode in both configuration files"
         );
     }
     if let Some(id) = view.other_durability.filter(|id| told.durabilities.insert(*id)) {
         warn!(
             node = id.number(),
-            "that node has another `durability` (memory, disk) than this one: neither takes the other into a cluster. docs/operations/storage.md has \
-             the way from one to the other"
+            "that node has another `durability` (memory, disk) than this one, so they cannot form a cluster. See \
+             docs/operations/storage.md for how to change the durability"
         );
     }
     if let Some((id, other)) = view.other_leader.filter(|one| told.leaders.insert(one.0)) {
@@ -398,8 +401,8 @@ fn log_birth(view: &View, last: Option<&View>, told: &mut ToldOfBirth) {
             node = id.number(),
             its_cluster = format_args!("{other:016x}"),
             own_cluster = cluster,
-            "that node leads another cluster than the one that this node remembers: it takes no part there. If that one is right, stop this \
-             node, move its data_dir aside if it has one, and start it again"
+            "that node leads a different cluster than the one this node belongs to, so this node does not join it. \
+             To join it, stop this node, move its data_dir aside if it has one, and start it again"
         );
     }
     if let Some((id, other)) = view.other_origin.filter(|one| told.origins.insert(*one)) {
@@ -407,8 +410,8 @@ fn log_birth(view: &View, last: Option<&View>, told: &mut ToldOfBirth) {
             node = id.number(),
             its_origin = format_args!("{other:016x}"),
             own_origin = origin,
-            "no cluster is born with that node: it would begin with another state than this one (zeros: with none). Start all \
-             first members with --restore and a copy of the same file, or all without"
+            "cannot bootstrap a cluster with that node: its initial state differs from this node's (all zeros means \
+             empty). Start all initial members with --restore and a copy of the same file, or all without --restore"
         );
     }
 }

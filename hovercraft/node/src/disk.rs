@@ -1,8 +1,8 @@
-//! A node with `durability: disk`: how it begins on its folder (design HC11d), and who writes that while it serves.
+//! Support for `durability: disk`: startup from the data directory (HC11d), and the threads that write to it.
 //!
 //! ```text
-//!   network half ── writes (ring) ──► hc-log          one write and one sync for all that gathered
-//!        ▲── durable, room, a snapshot wanted ── hc-files   files made ahead and used again
+//!   network half ── writes (ring) ──► hc-log          one write and one sync per batch
+//!        ▲── durable, free space, snapshot request ── hc-files   preallocates and reuses files
 //!   application half ── snapshot ──► hc-checkpoint
 //! ```
 
@@ -35,13 +35,14 @@ mod threads;
 pub(crate) use meter::{DiskReport, Meter};
 pub(crate) use port::DiskPort;
 
-const NOT_MOUNTED: &str = "the directory does not exist, and `require_data_dir` is set: is its volume mounted? For a new node, or \
-    one whose data is lost, create the directory";
+const NOT_MOUNTED: &str = "the directory does not exist, and `require_data_dir` is set: is its volume mounted? For a new \
+    node, or one whose data is lost, create the directory";
 
-const BORN_WITHOUT_KEY: &str = "its cluster has no cluster key, and cannot get one in place. Take `key_file` out of cluster.ron to start \
-    it again. To add a key, save a backup and restore it into empty directories (docs/operations/recovery.md)";
+const BORN_WITHOUT_KEY: &str = "its cluster has no cluster key, and a key cannot be added in place. Remove `key_file` from \
+    cluster.ron to start it again. To add a key, save a backup and restore it into empty directories \
+    (docs/operations/recovery.md)";
 
-/// A node's folder, locked and read.
+/// A node's data directory, locked and scanned.
 #[derive(Debug)]
 pub(crate) struct Disk {
     path: PathBuf,
@@ -50,7 +51,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// The plan's folder, if it has one; the plan is of the life that it holds from now on.
+    /// Opens the plan's data directory, if it has one. The plan takes the incarnation that the directory holds.
     pub(crate) fn open(plan: &mut Plan) -> Result<Option<Self>, StartError> {
         let (group, member, began) = (&plan.group, plan.member.id, Instant::now());
         let Some(path) = plan.cluster.data_dir(group, member) else { return Ok(None) };
@@ -58,7 +59,7 @@ impl Disk {
             cluster: plan.cluster.name.clone(),
             group: group.name.clone(),
             member,
-            // An aggregator may come and go.
+            // The stored mode does not depend on the aggregator, which may be added or removed.
             mode: if group.mode == Mode::Raft { "raft" } else { "hovercraft" }.to_owned(),
             service: group.service.clone(),
         };
@@ -77,13 +78,14 @@ impl Disk {
         }
     }
 
-    /// Whether a cluster may still be born here from the snapshot with this hash; an error when the folder has one that began otherwise.
+    /// Whether a cluster can still bootstrap here from the snapshot with this hash. Fails if the directory holds a
+    /// cluster that started from another state.
     pub(crate) fn awaits_birth(&self, origin: u64) -> Result<bool, StartError> {
         match &self.opened.survey.membership {
             Some(one) if one.origin != origin => {
                 let cause = StorageError::Unusable(format!(
-                    "this folder has cluster {:016x}, and --restore would begin another one. To go on with it, leave --restore out; to go back \
-                     to the snapshot, move the folders of all nodes aside",
+                    "the data directory holds cluster {:016x}, and --restore would bootstrap another one. To keep this \
+                     cluster, omit --restore. To return to the snapshot, move the data directories of all nodes aside",
                     one.cluster_id
                 ));
                 Err(StartError::Storage { path: self.path.clone(), cause })
@@ -92,7 +94,7 @@ impl Disk {
         }
     }
 
-    /// Brings two fresh halves to where the folder stands, and starts those who write it. `wake` ends the network thread's sleep.
+    /// Restores two new halves from the directory and starts the disk threads. `wake` wakes the network thread.
     pub(crate) fn start<S: Service + Send + 'static>(
         self,
         plan: &Plan,
@@ -115,24 +117,24 @@ impl Disk {
         replica.keep_on_disk(survey.standing.starts);
         let running = opened.start(plan.group.node.storage.snapshot_after).map_err(failed)?;
         if folder.is_volatile() {
-            warn!(folder = %path.display(), "this file system is in memory: a power cut loses the log, despite `durability: disk`");
+            warn!(folder = %path.display(), "this file system is in memory: a power failure loses the log despite `durability: disk`");
         }
         if survey.fills_last_file() {
             warn!(next = %survey.end().file, "the log fills its last file exactly: if newer files were removed, their entries are lost");
         }
         if survey.torn > 0 {
             let end = survey.end();
-            info!(file = %end.file, offset = end.offset, bytes = survey.torn, "the last write was torn, as by a power cut: the log is cut there");
+            info!(file = %end.file, offset = end.offset, bytes = survey.torn, "truncated the log at a torn write, probably from a power failure");
         }
         info!(
             folder = %path.display(),
             incarnation = format_args!("{:016x}", survey.identity.incarnation.to_wire()),
             snapshot = survey.snapshot.map(|(point, _)| point.index.to_wire()),
             last = survey.standing.last.index.to_wire(),
-            writes = if folder.is_direct() { "direct" } else { "through the page cache, for the file system has no O_DIRECT" },
+            writes = if folder.is_direct() { "direct" } else { "through the page cache (the file system has no O_DIRECT)" },
             took_ms = began.elapsed().as_millis(),
             "{}",
-            if survey.membership.is_some() { "going on from the folder" } else { "the folder has no cluster yet" }
+            if survey.membership.is_some() { "resuming from the data directory" } else { "the data directory holds no cluster yet" }
         );
         let mut meter = Meter::new(
             path,
@@ -162,12 +164,12 @@ fn replay_log<S: Service + Send + 'static>(
     };
     if let Some(index) = execution::interrupted_at(path) {
         warn!(
-            "the last process ended while executing entry {index}. If that entry ends it again: {}",
+            "the previous process exited while executing entry {index}. If that entry crashes the node again: {}",
             skip_advice(index)
         );
     }
     if let Err(error) = plan.execution.begin_replay(path, survey.last().index.to_wire()) {
-        warn!(%error, "cannot write the file `executing`: an entry that ends the process will not be named");
+        warn!(%error, "cannot write the file `executing`: if an entry crashes the process, its index will not be reported");
     }
     replay.resume(found).map_err(unusable)?;
     let committed = survey.standing.committed;

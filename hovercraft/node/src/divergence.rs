@@ -1,7 +1,7 @@
-//! The alarm that the members' states differ (design HC18d).
+//! The alarm for diverged replica states (HC18d).
 //!
-//! The program that compares states tells every member the result. Each member keeps the alarm, so it outlasts a change of leader. It ends
-//! when a comparison that includes the suspects finds equal states.
+//! The program that compares states sends the result to every member. Each member stores the alarm, so it survives a
+//! leader change. The alarm clears when a comparison that includes the suspects finds equal states.
 
 use core::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,12 +29,12 @@ pub(crate) struct Divergence {
 
 #[derive(Debug, Default)]
 struct Alarm {
-    /// Of the newest comparison that was recorded.
+    /// The index of the newest recorded comparison.
     index: u64,
     open: Option<(Instant, Divergence)>,
 }
 
-/// What one node knows.
+/// One node's record of divergence.
 #[derive(Debug, Default)]
 pub(crate) struct Divergences {
     alarm: Mutex<Alarm>,
@@ -107,18 +107,17 @@ impl Divergences {
     }
 
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "1 from a comparison in which the members' states differ until one in which they are equal";
+        let help = "1 after a comparison found different member states, until a comparison finds them equal";
         describe(encoder, "states_differ", help, MetricType::Gauge)?
             .encode_gauge(&u64::from(self.alarm().open.is_some()))?;
-        let help =
-            "1 while this node's state differs from the majority's, and it answers no client";
+        let help = "1 while this node's state differs from the majority's and it does not reply to clients";
         describe(encoder, "diverged", help, MetricType::Gauge)?
             .encode_gauge(&u64::from(self.is_muted()))
     }
 }
 
 impl Handle {
-    /// Raises or ends the alarm.
+    /// Raises or clears the alarm.
     pub(crate) fn record_comparison(&self, comparison: &Comparison) -> Result<(), AskError> {
         let members = self.members()?.members;
         let mut voters: Vec<u8> =

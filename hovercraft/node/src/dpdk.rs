@@ -1,7 +1,7 @@
-//! A node's back end on DPDK: the EAL started, the port opened, each thread's core and queue.
+//! The node's DPDK back end: initializes the EAL, opens the port, and assigns each thread a core and a queue.
 //!
-//! The first core of the EAL's `-l` or `--lcores` is the network thread's, the second the application thread's; both have a
-//! transmit queue, as in the paper (section 6), where the driver is known to support two.
+//! The first core in the EAL's `-l` or `--lcores` runs the network thread, and the second runs the application thread.
+//! Each has its own transmit queue, as in the paper (section 6), if the driver is known to support two.
 
 use dataplane::capture::{Capture, CaptureConfig};
 use dataplane::clock::Clock;
@@ -15,37 +15,37 @@ use tracing::{info, warn};
 use crate::ends::Ends;
 use crate::plan::{DpdkOptions, Plan};
 
-/// A back end that is open, and what keeps it so.
+/// An open back end, with the resources that keep it open.
 #[derive(Debug)]
 pub(crate) struct Opened {
     pub(crate) ends: Ends<Dpdk>,
-    /// Of the threads, network first.
+    /// The cores of the threads, network thread first.
     pub(crate) cores: Vec<Option<usize>>,
-    /// What the operator should hear: release, device, queues.
+    /// DPDK version, device and queues, for the log.
     pub(crate) description: String,
-    /// Writes what the queues copy.
+    /// Writes the frames that the queues capture.
     pub(crate) capture: Option<Capture>,
 }
 
-/// Why a node cannot be on DPDK.
+/// Why a node cannot start on DPDK.
 #[derive(Debug, Error)]
 pub enum DpdkStartError {
-    /// The EAL's arguments, or what this machine has for them.
+    /// The EAL arguments are invalid, or this machine lacks the resources for them.
     #[error("--dpdk: {0}")]
     Eal(#[from] EalError),
-    /// The port.
+    /// The port cannot be opened.
     #[error("--dpdk: {0}")]
     Queue(#[from] DpdkError),
-    /// The application thread's queue.
-    #[error("--dpdk: cannot make the application thread's queue: {0}")]
+    /// The application thread's queue cannot be created.
+    #[error("--dpdk: cannot create the application thread's queue: {0}")]
     Second(std::io::Error),
-    /// The capture.
+    /// The packet capture cannot be started.
     #[error("--pcap: {0}")]
     Capture(#[from] dataplane::capture::CaptureError),
-    /// Two threads and one core.
+    /// The node needs two threads, but the EAL has one core.
     #[error(
-        "--dpdk: threads: split runs two threads, and the EAL was given one core; give it two, such as `-l {0},{next}`, \
-         or write `threads: inline` in cluster.ron",
+        "--dpdk: threads: split runs two threads, but the EAL has one core. Give it two, such as `-l {0},{next}`, \
+         or set `threads: inline` in cluster.ron",
         next = .0 + 1
     )]
     OneCore(u32),
@@ -89,7 +89,7 @@ pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkSta
         capture = Some(started);
     }
     let description = format!("{}; {}", eal.version(), network.description());
-    // Whoever may be asleep is woken by the other half; a thread that polls needs no waking.
+    // A half that may sleep is woken by the other half. A polling thread needs no waker.
     let sleeps = plan.group.node.idle == Idle::Sleep;
     let wakers = [&network, &application].map(|queue| sleeps.then(|| queue.waker()));
     let [wake_network, wake_application] = wakers;
@@ -102,7 +102,7 @@ pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkSta
     })
 }
 
-/// The one processor that a logical core runs on; none where it may run on several.
+/// The CPU that an lcore is pinned to. `None` if it may run on several.
 pub(crate) fn core(lcore: &Lcore) -> Option<usize> {
     match lcore.cpus.as_slice() {
         &[one] => usize::try_from(one).ok(),
@@ -110,7 +110,7 @@ pub(crate) fn core(lcore: &Lcore) -> Option<usize> {
     }
 }
 
-/// What the port of the plan's member is opened with.
+/// The port configuration for the plan's member.
 pub(crate) fn config(plan: &Plan, device: port::Device, clock: Clock) -> DpdkConfig {
     let network = plan.group.node.dpdk;
     let multicast = plan
@@ -125,7 +125,7 @@ pub(crate) fn config(plan: &Plan, device: port::Device, clock: Clock) -> DpdkCon
         // A middlebox passes requests on under their clients' addresses.
         hears_senders: plan.group.middlebox.is_none(),
         mac: None::<MacAddress>,
-        // The other half is for the way (HC3c, HC8).
+        // The other half of the packet lifetime is left for the network (HC3c, HC8).
         hold_for: plan.group.limits.packet_life / 2,
         clock,
         ..DpdkConfig::new(plan.member.data, network.prefix, device)

@@ -1,4 +1,4 @@
-//! What a node is built of: an open back end, and what makes its service.
+//! The parts that a node is built from: an open back end and a service factory.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use dataplane::backend::Queue;
 use dataplane::coalesce::Coalescing;
 use dataplane::udp::Waker;
 
-/// A back end, opened: what each half sends and receives on, and what ends their sleep.
+/// An open back end: the queue and the waker of each half.
 #[derive(Debug)]
 pub(crate) struct Ends<Q> {
     pub(crate) network: Q,
@@ -16,7 +16,7 @@ pub(crate) struct Ends<Q> {
 }
 
 impl<Q: Queue> Ends<Q> {
-    /// With clients' packets in common datagrams, both ways.
+    /// Enables coalescing of client packets into shared datagrams, in both directions.
     pub(crate) fn coalescing(self) -> Ends<Coalescing<Q>> {
         let Self { network, application, wake_network, wake_application } = self;
         let network = Coalescing::new(network);
@@ -25,5 +25,5 @@ impl<Q: Queue> Ends<Q> {
     }
 }
 
-/// Makes a service with an empty state: the node's own at its start, and one for each snapshot that it gets.
+/// Creates a service with an empty state: once at startup, and once for each snapshot that the node receives.
 pub(crate) type Make<S> = Arc<dyn Fn() -> S + Send + Sync>;

@@ -19,8 +19,8 @@ const FILE: &str = "executing";
 /// Bytes of the file: one padded line.
 const LINE: usize = 24;
 
-/// Writing the file costs more than most executions. It is written for this many of the last entries, where a fatal one usually
-/// is, and for all entries after a replay that did not finish.
+/// Writing the file costs more than most executions. It is written only for this many entries at the end of the log,
+/// where a fatal entry usually is. After a replay that did not finish, it is written for all entries.
 const TAIL: u64 = 8_192;
 
 /// What the file holds while no entry is executed.
@@ -75,7 +75,7 @@ impl Execution {
         Some(self.replay_end.load(Relaxed)).filter(|&index| index > 0)
     }
 
-    /// The log in this directory is replayed from now on; it ends at `last`.
+    /// Starts the replay of the log in this directory, which ends at `last`.
     pub(crate) fn begin_replay(&self, directory: &Path, last: u64) -> std::io::Result<()> {
         self.replay_end.store(last, Relaxed);
         let finished = last_line(directory).is_none_or(|line| line == IDLE);

@@ -1,20 +1,20 @@
-//! The only file that calls libc: cores, priorities, signals and the terminal's mode, which the standard library does not offer.
+//! Wrappers for libc calls that the standard library lacks: CPU affinity, priorities, signals and terminal modes.
 //!
-//! Rules of this file: C structs are built for one call, on the stack; no pointer is kept.
+//! C structs are built on the stack for one call. No pointer is kept.
 
 use core::mem::zeroed;
 use core::ptr::null_mut;
 use core::time::Duration;
 use std::io;
 
-/// Cores that a set of the kernel's has places for.
+/// The number of cores that a `cpu_set_t` can hold.
 pub(crate) const CORES_MAX: usize = 8 * size_of::<libc::cpu_set_t>();
 
-/// Keeps the calling thread on one core.
+/// Pins the calling thread to one core.
 ///
 /// # Errors
 ///
-/// What the system says: no such core, or not one that this process may use.
+/// The core does not exist, or this process may not use it.
 pub(crate) fn pin_to(core: usize) -> io::Result<()> {
     if core >= CORES_MAX {
         return Err(io::Error::from(io::ErrorKind::InvalidInput));
@@ -30,13 +30,13 @@ pub(crate) fn pin_to(core: usize) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// From now on the calling thread, and those that it starts, run when nobody else wants the core.
+/// Gives the calling thread, and the threads that it starts later, the lowest scheduling priority.
 pub(crate) fn step_back() {
-    // SAFETY: sets a number; on Linux process 0 is the calling thread. To step back is always allowed.
+    // SAFETY: no pointer is passed. On Linux, process 0 is the calling thread. Lowering a priority is always allowed.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 19) };
 }
 
-/// What a signal asks for.
+/// The action that a signal requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Signal {
     /// `SIGTERM` or `SIGINT`.
@@ -45,16 +45,16 @@ pub(crate) enum Signal {
     Reload,
 }
 
-/// The signals that a program takes, blocked and taken one by one.
+/// The signals that a program handles. They are blocked, and received one at a time.
 #[derive(Clone, Copy)]
 pub(crate) struct Signals(libc::sigset_t);
 
 impl Signals {
-    /// Blocks them in the calling thread and in all threads that it starts from now on.
+    /// Blocks the signals in the calling thread and in all threads that it starts later.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// The system call failed.
     pub(crate) fn block() -> io::Result<Self> {
         // SAFETY: a set of signals is an array of integers; `sigemptyset` makes it valid.
         let mut set = unsafe {
@@ -71,7 +71,7 @@ impl Signals {
         if result == 0 { Ok(Self(set)) } else { Err(io::Error::from_raw_os_error(result)) }
     }
 
-    /// Waits for one of them: which came in time.
+    /// Waits for a signal. Returns `None` on timeout.
     pub(crate) fn wait(&self, for_at_most: Duration) -> Option<Signal> {
         let timeout = libc::timespec {
             tv_sec: libc::time_t::try_from(for_at_most.as_secs()).unwrap_or(libc::time_t::MAX),
@@ -87,13 +87,13 @@ impl Signals {
     }
 }
 
-/// Standard input as a terminal that gives each key at once and shows none; as it was before when the value goes.
+/// Puts standard input into raw mode, without line buffering or echo. Dropping the value restores the previous mode.
 pub(crate) struct RawTerminal(libc::termios);
 
 impl RawTerminal {
     /// # Errors
     ///
-    /// What the system says: no terminal.
+    /// Standard input is not a terminal.
     pub(crate) fn enter() -> io::Result<Self> {
         // SAFETY: a `termios` is integers and arrays of them: all zero is one.
         let mut before = unsafe { zeroed::<libc::termios>() };
@@ -111,7 +111,7 @@ impl RawTerminal {
 }
 
 impl RawTerminal {
-    /// As it was before.
+    /// Restores the previous mode.
     pub(crate) fn restore(&self) {
         // SAFETY: what the system gave; a terminal that is gone needs nothing back.
         unsafe { libc::tcsetattr(libc::STDIN_FILENO, libc::TCSANOW, &raw const self.0) };
@@ -124,7 +124,7 @@ impl Drop for RawTerminal {
     }
 }
 
-/// Columns and rows of the terminal that standard output is; none when it is none, or does not say.
+/// Columns and rows of the terminal on standard output. `None` if it is not a terminal or reports no size.
 pub(crate) fn terminal_size() -> Option<(usize, usize)> {
     // SAFETY: a `winsize` is integers: all zero is one.
     let mut size = unsafe { zeroed::<libc::winsize>() };

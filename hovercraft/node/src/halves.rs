@@ -1,4 +1,4 @@
-//! The two halves of a node, put together and not yet on any thread.
+//! Builds the network half and the application half of a node, before they are assigned to threads.
 
 use core::time::Duration;
 use std::sync::{Arc, OnceLock};
@@ -26,14 +26,14 @@ use crate::recovery::running::Extender;
 use crate::start_error::StartError;
 use crate::{snapshot_io, snapshots};
 
-/// Both halves, ready to run, and the handle to ask them.
+/// Both halves, ready to run, and the handle for querying them.
 pub(crate) struct Halves<S, Q> {
     pub(crate) network: Network<Q>,
     pub(crate) application: ApplicationHalf<S, Signing<Q>>,
     pub(crate) handle: Handle,
 }
 
-/// The halves of a node, not yet on any thread.
+/// Builds the halves of a node.
 pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     mut plan: Plan,
     make: Make<S>,
@@ -46,7 +46,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     let (mut snapshots, snapshot_io) =
         snapshot_io::start(make, plan.replica.seed, wake).map_err(StartError::Thread)?;
     let shared = Arc::new(Shared::default());
-    // A service may have panicked over the log that was found.
+    // The service may have panicked while it replayed the stored log.
     shared.report(application.take_completion());
     let commands_max = plan.replica.commands_max as usize;
     let (producer, consumer) = RingBuffer::new(commands_max);
@@ -119,7 +119,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     Ok(Halves { network, application, handle })
 }
 
-/// What a node begins with: nothing, a snapshot for a birth, or what its folder holds.
+/// Loads the node's initial state: empty, a bootstrap snapshot, or the contents of its data directory.
 fn beginning<S: Service + Send + 'static>(
     plan: &mut Plan,
     make: &Make<S>,

@@ -1,5 +1,4 @@
-//! Whether a node lives, and whether clients are served here: judged from what its threads publish, so that a stuck thread
-//! is found out without asking it.
+//! Liveness and readiness checks. They use only what the threads publish, so they also detect a stuck thread.
 
 use core::time::Duration;
 
@@ -10,15 +9,15 @@ use hovercraft_config::Idle;
 use crate::board::Board;
 use crate::handle::Handle;
 
-/// A thread that begins no turn for so long, over the pauses that it may make, is stuck. An execution of the service that
-/// lasts longer counts as that.
+/// A thread counts as stuck if it starts no turn for this long, in addition to its longest sleep. A service call that
+/// takes longer also counts.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
-/// One thing that was looked at.
+/// The result of one check.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Check {
     pub(crate) name: &'static str,
-    /// What is wrong.
+    /// The problem, if the check failed.
     pub(crate) trouble: Option<String>,
 }
 
@@ -29,8 +28,8 @@ impl Check {
 }
 
 impl Handle {
-    /// Whether the network thread turns. The application thread does not count: all members execute a slow request together, and
-    /// restarting all of them would lose a state that is in memory.
+    /// Checks that the network thread is running. The application thread is excluded: all members execute a slow
+    /// request together, and restarting all of them would lose an in-memory state.
     pub(crate) fn live_checks(&self) -> Vec<Check> {
         let mut checks = self.thread_checks();
         checks.retain(|check| check.name != "application-thread");
@@ -42,15 +41,15 @@ impl Handle {
             Check::new(name, age <= self.pause_max() + STUCK_AFTER, || {
                 let age = age.as_secs_f64();
                 match self.plan().execution.entry().filter(|_| name != "network-thread") {
-                    Some(index) => format!("no turn for {age:.1} s: executing entry {index}"),
-                    None => format!("no turn for {age:.1} s: stuck, or ended"),
+                    Some(index) => format!("stalled for {age:.1} s: executing entry {index}"),
+                    None => format!("stalled for {age:.1} s: the thread is stuck or has exited"),
                 }
             })
         };
         self.threads().into_iter().map(check).collect()
     }
 
-    /// The threads, and how long ago each began its last turn.
+    /// The threads, each with the time since it started its last turn.
     pub(crate) fn threads(&self) -> Vec<(&'static str, Duration)> {
         let now: Instant = self.plan().udp.clock.now();
         let age = |board: &Board| now.saturating_sub(board.last_beat());
@@ -61,14 +60,16 @@ impl Handle {
         vec![("network-thread", network), ("application-thread", application)]
     }
 
-    /// Whether clients are served here: born, back in its place, caught up, a leader known, room, an application that serves. Whoever
-    /// stops nodes one after the other waits for it. Tools get the same from `GET /readyz`.
+    /// Whether this node is ready to serve clients. `GET /readyz` reports the same.
+    ///
+    /// A ready node has joined a cluster, knows a leader, has caught up, is not overloaded, and has a working service.
+    /// In a rolling restart, wait for this before you stop the next node.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.ready_checks().iter().all(|check| check.trouble.is_none())
     }
 
-    /// Whether its threads turn, it is in a cluster with a leader, in its place, executes what was committed, and takes requests.
+    /// The checks behind [`Self::is_ready`].
     pub(crate) fn ready_checks(&self) -> Vec<Check> {
         let board = self.boards().network.read();
         let get = |name| board.get(name);
@@ -80,60 +81,62 @@ impl Handle {
         let mut checks = self.thread_checks();
         checks.extend([
             Check::new("born", role != Role::Joining, || {
-                "in no cluster yet: it waits for the other members, or for a majority of them"
+                "this node has not joined a cluster yet. It is waiting for the other members, or for a majority of them"
                     .to_owned()
             }),
             Check::new("member", role == Role::Joining || get("in_place") != 0, || {
                 let text = match role {
                     Role::Silent => {
-                        "this life of its memory is not a member of the cluster that lives; the leader takes it back once \
-                         the one before has been silent for an election timeout"
+                        "this node restarted and is not yet a member of the running cluster. The leader readmits it \
+                         after its previous incarnation has been silent for an election timeout"
                     }
                     _ => {
-                        "this life of its memory does not vote yet: it takes over the vote of the one before once it has \
-                         the log, and till then no other node should be stopped; or it was removed"
+                        "this node is not a voter: it restarted and is catching up, or it was removed. Do not stop \
+                         another node yet"
                     }
                 };
                 text.to_owned()
             }),
             Check::new("stays", get("leaving") == 0, || {
-                "it was asked to end, and waits until the others can do without it".to_owned()
+                "this node is shutting down, and waits until the cluster can continue without it".to_owned()
             }),
             Check::new("leader", alone || get("leader") != 0, || "no leader is known".to_owned()),
             Check::new("caught-up", get("caught_up") != 0 && behind < in_system_max, || {
-                format!("has yet to apply {behind} entries that it knows, or has not heard of all")
+                format!("this node is catching up: {behind} committed entries are not applied yet, and there may be more")
             }),
             Check::new("service", self.is_serving(), || {
-                "a panic of the service ended it: `hovercraft-ctl health` says whether this node may be restarted".to_owned()
+                "the service panicked and has stopped. `hovercraft-ctl health` shows whether it is safe to restart this node".to_owned()
             }),
             Check::new("bodies", get("body_lost") == 0, || {
-                "nobody has a body that the log names: its log says which".to_owned()
+                "no member has the body of a request in the Raft log. This node's error log identifies the request".to_owned()
             }),
             Check::new("hash-key", get("hash_key_sealed") == 0, || {
-                "the cluster's hash key is wrapped under a cluster key that this node's file lacks: put that one in as \
-                 the second; `hovercraft-ctl status` names it"
+                "the cluster's hash key is wrapped with a cluster key that is missing from this node's key file. Add \
+                 it as the second key. `hovercraft-ctl status` shows which key is missing"
                     .to_owned()
             }),
             Check::new("room", get("overloaded") == 0, || {
                 let waiting = get("last").saturating_sub(get("applied")) + get("unordered");
-                format!("overload: requests are refused, and {waiting} wait to be executed")
+                format!("overload: new requests are rejected, and {waiting} are waiting for execution")
             }),
         ]);
         checks.extend(self.data_checks(get("log_conflicts") != 0));
         checks
     }
 
-    /// Whether its state and its disk can be relied on.
+    /// Checks that the node's state and its disk are sound.
     fn data_checks(&self, has_conflict: bool) -> Vec<Check> {
         let mut checks = vec![Check::new("diverged", !self.boards().divergence.is_muted(), || {
-            "its state differs from the majority's, so it answers no client".to_owned()
+            "this node's state differs from the majority's, so it does not reply to clients"
+                .to_owned()
         })];
         if let Some(disk) = &self.boards().disk {
             checks.extend([
                 Check::new("history", !has_conflict, || {
-                    "it has stopped, because the leader's log contradicts entries that it has committed: a disk went back in time".to_owned()
+                    "this node has stopped, because the leader's log conflicts with entries that it has committed. A disk \
+                     was rolled back to an older state".to_owned()
                 }),
-                Check::new("disk-room", disk.report().full == 0, || "its disk is full".to_owned()),
+                Check::new("disk-room", disk.report().full == 0, || "the disk is full".to_owned()),
             ]);
         }
         checks
@@ -147,7 +150,7 @@ impl Handle {
     }
 }
 
-/// The lines of a verbose answer, as Kubernetes' components give them, or without `verbose` what failed.
+/// Formats check results like the health endpoints of Kubernetes. Without `verbose`, only failed checks are listed.
 pub(crate) fn report(name: &str, checks: &[Check], verbose: bool) -> (bool, String) {
     let good = checks.iter().all(|check| check.trouble.is_none());
     if good && !verbose {

@@ -12,7 +12,7 @@ pub(crate) fn digits(bytes: &[u8]) -> String {
     digits
 }
 
-/// The bytes; `None` when these are no pairs of digits.
+/// Decodes pairs of hex digits. Returns `None` for any other input.
 pub(crate) fn bytes(digits: &str) -> Option<Vec<u8>> {
     let digit = |digit: u8| {
         let value = char::from(digit).to_digit(16)?;

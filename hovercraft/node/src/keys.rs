@@ -1,9 +1,9 @@
-//! A node's cluster keys, read again while it runs (HC13), by `SIGHUP` or `POST /reload`.
+//! Reloads the cluster keys of a running node, on `SIGHUP` or `POST /reload` (HC13).
 //!
 //! Invariants:
-//! - K1. The file is read here, by the thread that was asked; the network thread gets the keys through its mailbox.
-//! - K2. A file that cannot be taken changes nothing: unreadable, no keys, or not the next step after the keys in force
-//!   ([`hovercraft_config::KeyFile::follows`]).
+//! - K1. The thread that handles the reload reads the file. The network thread receives the keys through its mailbox.
+//! - K2. A rejected file changes nothing. A file is rejected if it is unreadable, has no keys, or is not a valid next
+//!   step from the current keys ([`hovercraft_config::KeyFile::follows`]).
 
 use std::sync::PoisonError;
 
@@ -17,41 +17,42 @@ use crate::handle::{AskError, Handle};
 use crate::questions::NetworkQuestion;
 use crate::report::{self, KeysReloaded};
 
-/// Why a node goes on under the keys that it has.
+/// Why a key reload failed.
 #[derive(Debug, Error)]
 pub enum ReloadError {
-    /// The file, or what it says.
-    #[error("{0}; the node goes on under the keys that it has")]
+    /// The key file is unreadable, or its contents were rejected.
+    #[error("{0}; the node keeps its current keys")]
     File(#[from] ConfigError),
-    /// The file named no key file when the node started.
+    /// The configuration had no key file when the node started.
     #[error(
-        "cluster.ron names no key_file, and a cluster cannot get a key in place: save a backup, and restore it into a new cluster that has one (docs/operations/recovery.md)"
+        "cluster.ron has no key_file, and a key cannot be added to an existing cluster. Save a backup, and restore it \
+         into a new cluster that has a key (docs/operations/recovery.md)"
     )]
     NoKey,
-    /// The network thread may take them yet.
-    #[error("{0}; ask again")]
+    /// The network thread did not respond. It may still apply the keys.
+    #[error("{0}; try again")]
     Ask(#[from] AskError),
 }
 
 impl Handle {
-    /// Reads the key file again and goes on under what it says, once the network thread has it.
+    /// Reloads the key file, and returns after the network thread has applied the keys.
     ///
     /// # Errors
     ///
-    /// [`ReloadError`]: the node goes on under the keys that it has.
+    /// [`ReloadError`] if the file was rejected or the network thread did not respond.
     pub fn reload_keys(&self) -> Result<KeysReloaded, ReloadError> {
         let reloaded = self.try_reload();
         match &reloaded {
             Ok(KeysReloaded { sends, accepts }) => {
-                info!(sends, accepts = accepts.as_deref(), "cluster keys taken from their file");
+                info!(sends, accepts = accepts.as_deref(), "cluster keys reloaded");
             }
-            Err(error) => warn!("the key file was not taken: {error}"),
+            Err(error) => warn!("cannot reload the key file: {error}"),
         }
         reloaded
     }
 
     fn try_reload(&self) -> Result<KeysReloaded, ReloadError> {
-        // One at a time: each has to follow the one before.
+        // Serialize reloads, because each must be a valid step from the previous one.
         let mut in_force = self.keys().lock().unwrap_or_else(PoisonError::into_inner);
         let now = in_force.as_ref().ok_or(ReloadError::NoKey)?;
         let loaded = self.plan().cluster.reload_keys(now)?;
@@ -68,7 +69,7 @@ impl Handle {
         Ok(KeysReloaded { sends, accepts })
     }
 
-    /// Those in force: for whoever checks a MAC.
+    /// The current keys, for verifying a MAC.
     pub(crate) fn keys_in_force(&self) -> Option<ClusterKeys> {
         self.keys().lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -64,7 +64,7 @@ pub(crate) fn changes(in_force: &Limits, of_file: &Limits) -> Vec<(&'static str,
 /// The default of `plain_ids_max` before 0.2.0.
 const EARLIER_PLAIN_IDS_MAX: u32 = 262_144;
 
-/// Says how a file differs from the limits in force, if it does. A default that an upgrade has changed is no difference.
+/// Describes how a file differs from the active limits, if it does. A default that an upgrade changed does not count.
 pub(crate) fn difference(in_force: &Limits, of_file: &Limits) -> Option<String> {
     let mut of_file = *of_file;
     if in_force.plain_ids_max == EARLIER_PLAIN_IDS_MAX
@@ -77,7 +77,7 @@ pub(crate) fn difference(in_force: &Limits, of_file: &Limits) -> Option<String> 
     let changes: Vec<String> = changes(in_force, &of_file).into_iter().map(describe).collect();
     (!changes.is_empty()).then(|| {
         format!(
-            "{}. `hovercraft-ctl limits apply` puts the file's values in force",
+            "{}. Run `hovercraft-ctl limits apply` to apply the file's values",
             changes.join("; ")
         )
     })

@@ -1,4 +1,4 @@
-//! What the threads of a node share: a ring of commands, numbers that one thread writes and others read, and mailboxes.
+//! State shared by the threads of a node: a command ring, single-writer atomics, and mailboxes.
 //!
 //! ```text
 //!                 commands (ring) ──►
@@ -9,9 +9,9 @@
 //! ```
 //!
 //! Invariants:
-//! - L1. Each shared number has one writer; nobody locks, and a look at an empty mailbox is one relaxed load.
-//! - L2. The ring has room for every command that the replica may have under way (`commands_max`).
-//! - L3. Who is asked through a mailbox never waits for the asker: answers go into channels with room for them.
+//! - L1. Each shared value has one writer. No thread locks, and checking an empty mailbox is one relaxed load.
+//! - L2. The ring has capacity for every command that the replica can have in flight (`commands_max`).
+//! - L3. A thread that answers a query never waits for the requester. Reply channels always have capacity.
 
 use std::sync::Arc;
 
@@ -24,23 +24,23 @@ use raft_core::ids::LogIndex;
 use crate::sync::channel::{self, Receiver, Sender};
 use crate::sync::{AtomicBool, AtomicU64, Ordering};
 
-/// Questions that may wait in one mailbox.
+/// Capacity of a mailbox, in queries.
 const MAILBOX: usize = 16;
 
-/// How a turn of a half went.
+/// The result of a turn, which is one iteration of a half's poll loop.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Turn {
-    /// The clock at its begin.
+    /// The time at the start of the turn.
     pub(crate) now: Instant,
-    /// It found something to do.
+    /// The turn did some work.
     pub(crate) busy: bool,
-    /// Requests were among it: the next step of one may be near.
+    /// The work included requests, so more work may follow soon.
     pub(crate) requests: bool,
-    /// The thread is to end.
+    /// The thread must stop.
     pub(crate) stop: bool,
 }
 
-/// What the two halves tell each other besides commands.
+/// State that the two halves share, apart from commands.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     progress: CachePadded<Progress>,
@@ -52,7 +52,7 @@ pub(crate) struct Shared {
 /// Written by the application half alone.
 #[derive(Debug, Default)]
 struct Progress {
-    /// Commands taken from the ring, in all.
+    /// Total number of commands taken from the ring.
     taken: AtomicU64,
     applied: AtomicU64,
     stopped: AtomicBool,
@@ -60,17 +60,17 @@ struct Progress {
 }
 
 impl Shared {
-    /// The application half did this.
+    /// Publishes the application half's progress.
     pub(crate) fn report(&self, completion: Completion) {
         let Progress { taken, applied, stopped, .. } = &*self.progress;
         let total = taken.load(Ordering::Relaxed) + u64::from(completion.commands);
         applied.store(completion.applied.to_wire(), Ordering::Relaxed);
         stopped.store(completion.stopped, Ordering::Relaxed);
-        // Last, and released: whoever sees the commands taken sees what became of them.
+        // Stored last, with release ordering: a reader that sees the count also sees the results.
         taken.store(total, Ordering::Release);
     }
 
-    /// What the application half did since `taken` commands were taken; moves `taken` on. `None` when nothing.
+    /// The application half's progress since `seen` commands, or `None` if there is none. Advances `seen`.
     pub(crate) fn completion(&self, seen: &mut u64) -> Option<Completion> {
         let Progress { taken, applied, stopped, .. } = &*self.progress;
         let total = taken.load(Ordering::Acquire);
@@ -95,12 +95,12 @@ impl Shared {
         u32::try_from(self.progress.long_reply_bytes.load(Ordering::Relaxed)).unwrap_or(u32::MAX)
     }
 
-    /// The network half has heard this log time.
+    /// Publishes the log time that the network half has received.
     pub(crate) fn hear(&self, log_time_us: u64) {
         self.heard.store(log_time_us, Ordering::Relaxed);
     }
 
-    /// The highest log time that the network half has heard, in microseconds.
+    /// The highest log time that the network half has received, in microseconds.
     pub(crate) fn heard_us(&self) -> u64 {
         self.heard.load(Ordering::Relaxed)
     }
@@ -115,13 +115,13 @@ impl Shared {
         self.apart.load(Ordering::Relaxed)
     }
 
-    /// Whether a panic ended the service.
+    /// Whether a panic stopped the service.
     pub(crate) fn is_stopped(&self) -> bool {
         self.progress.stopped.load(Ordering::Relaxed)
     }
 }
 
-/// Where questions for a thread are put.
+/// The sending side of a thread's mailbox.
 #[derive(Debug)]
 pub(crate) struct Asks<T> {
     filled: Arc<CachePadded<AtomicBool>>,
@@ -129,14 +129,15 @@ pub(crate) struct Asks<T> {
     wakers: [Option<Waker>; 2],
 }
 
-/// The other end, looked at once per turn.
+/// The receiving side, which the thread checks once per turn.
 #[derive(Debug)]
 pub(crate) struct Mailbox<T> {
     filled: Arc<CachePadded<AtomicBool>>,
     questions: Receiver<T>,
 }
 
-/// A mailbox for a thread that `wakers` wake: one that runs both halves sleeps on the network's queue, later perhaps on the other.
+/// Creates a mailbox for a thread that `wakers` wake. A thread that runs both halves sleeps on the network queue, and
+/// may later sleep on the application queue.
 pub(crate) fn mailbox<T>(wakers: [Option<Waker>; 2]) -> (Asks<T>, Mailbox<T>) {
     let filled = Arc::new(CachePadded::new(AtomicBool::new(false)));
     let (sender, receiver) = channel::bounded(MAILBOX);
@@ -145,7 +146,7 @@ pub(crate) fn mailbox<T>(wakers: [Option<Waker>; 2]) -> (Asks<T>, Mailbox<T>) {
 }
 
 impl<T> Asks<T> {
-    /// Puts a question in; false when too many wait, or the thread is gone.
+    /// Enqueues a query. Returns false if the mailbox is full or the thread has exited.
     pub(crate) fn put(&self, question: T) -> bool {
         let put = self.questions.try_send(question).is_ok();
         self.filled.store(true, Ordering::Release);
@@ -162,7 +163,7 @@ impl<T> Clone for Asks<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// Hands every question to `answer`; returns how many.
+    /// Passes every pending query to `answer`. Returns their number.
     pub(crate) fn take(&self, mut answer: impl FnMut(T)) -> usize {
         // A question put in after the exchange sets the flag again.
         if !self.filled.load(Ordering::Relaxed) || !self.filled.swap(false, Ordering::AcqRel) {

@@ -10,27 +10,27 @@ use tracing_subscriber::filter::ParseError;
 use crate::plan::Plan;
 use crate::words;
 
-/// Why there are no logs.
+/// An invalid log filter.
 #[derive(Debug, Error)]
-#[error("--log {filter}: {error}; write something like `info` or `hovercraft_node=debug`")]
+#[error("--log {filter}: {error}. Examples: `info`, `hovercraft_node=debug`")]
 pub(crate) struct FilterError {
     filter: String,
     error: WrongFilter,
 }
 
-/// What is wrong with it.
+/// The problem with a filter.
 #[derive(Debug, Error)]
 enum WrongFilter {
     #[error(transparent)]
     Syntax(#[from] ParseError),
-    /// A target's name would be taken, and nothing else logged.
-    #[error("no level is called {0}: did you mean {1}? If it is a target, say {0}=trace")]
+    /// A misspelled level. It would be read as a target name, and all other logs would be disabled.
+    #[error("unknown level {0}: did you mean {1}? If it is a target, write {0}=trace")]
     Level(String, &'static str),
 }
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-/// How alike a word and a level are that is meant by it, of 1.
+/// The similarity, from 0 to 1, above which a word counts as a misspelled level.
 const ALIKE: f64 = 0.8;
 
 fn read(filter: &str) -> Result<EnvFilter, WrongFilter> {
@@ -47,23 +47,22 @@ fn read(filter: &str) -> Result<EnvFilter, WrongFilter> {
     Ok(EnvFilter::try_new(filter)?)
 }
 
-/// Writes what `filter` lets through, as text or as a JSON object per line. The second call in a process changes
-/// nothing.
+/// Enables logging with `filter`, as text or as one JSON object per line. Later calls have no effect.
 ///
 /// # Errors
 ///
-/// [`FilterError`] when the filter cannot be read.
+/// [`FilterError`] if the filter is invalid.
 pub(crate) fn init(filter: &str, json: bool) -> Result<(), FilterError> {
     let read = read(filter).map_err(|error| FilterError { filter: filter.to_owned(), error })?;
     let logs = tracing_subscriber::fmt().with_env_filter(read).with_writer(std::io::stderr);
-    // Complaining of a full disk or a closed terminal would go to the same place, and end the thread.
+    // Reporting a full disk or a closed terminal would write to the same stream and panic the thread.
     let logs = logs.with_ansi(std::io::stderr().is_terminal()).log_internal_errors(false);
-    // An error means that there are logs already.
+    // An error means that logging is already enabled.
     let _ = if json { logs.json().try_init() } else { logs.try_init() };
     Ok(())
 }
 
-/// The settings in brief.
+/// Logs a summary of the settings.
 pub(crate) fn log_start(plan: &Plan) {
     let Plan { cluster, group, member, .. } = plan;
     let node = &group.node;
@@ -73,7 +72,7 @@ pub(crate) fn log_start(plan: &Plan) {
         cluster = cluster.name,
         group = group.name,
         id = member.id.number(),
-        // That of a folder is said when it was read.
+        // With a data directory, the incarnation is logged after the directory has been read.
         incarnation = plan.group.node.storage.data_dir.is_none().then(|| tracing::field::display(format!("{:016x}", plan.incarnation()))),
         mode = group.mode_name().0,
         switches = ?group.switches,

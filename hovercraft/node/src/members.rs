@@ -1,4 +1,4 @@
-//! The members as the admin endpoint shows them, and what to do about a refused wish.
+//! Membership as the admin endpoint reports it, and remedies for rejected membership changes.
 
 use std::collections::BTreeSet;
 
@@ -11,20 +11,22 @@ use crate::questions::{MembersView, NetworkQuestion};
 use crate::report::{ChangeReport, MemberReport, Members};
 
 impl Handle {
-    /// Who takes part, as this node knows it.
+    /// The cluster's members, as this node knows them.
     ///
     /// # Errors
     ///
-    /// [`AskError`] when the network thread does not answer.
+    /// [`AskError`] if the network thread does not respond.
     pub fn members(&self) -> Result<Members, AskError> {
         Ok(report(&self.ask_network(NetworkQuestion::Members)?))
     }
 
-    /// Asks the leader for a change of the members; it goes on by itself, and [`Self::members`] shows how far it is.
+    /// Requests a membership change on the leader. The change runs in the background, and [`Self::members`] shows its
+    /// progress.
     ///
     /// # Errors
     ///
-    /// [`AskError`] when the network thread does not answer; inside, why the replica is not willing.
+    /// [`AskError`] if the network thread does not respond. The inner error is the replica's reason to reject the
+    /// change.
     pub fn wish(&self, wish: MemberChange) -> Result<Result<(), ChangeError>, AskError> {
         self.ask_network(|answer| NetworkQuestion::MemberChange(wish, answer))
     }
@@ -36,7 +38,7 @@ fn report(view: &MembersView) -> Members {
     let all: Vec<MemberReport> = members
         .iter()
         .map(|state| {
-            // A queue goes with a number: the life that the leader sends to is the youngest.
+            // Queues are tracked by member ID, and the leader sends to the newest incarnation.
             let younger = |other: &MemberState| {
                 let (a, b) = (other.member, state.member);
                 a.id == b.id && a.incarnation.to_wire() > b.incarnation.to_wire()
@@ -93,13 +95,13 @@ pub(crate) fn change_report(wish: &MemberChange) -> ChangeReport {
     }
 }
 
-/// Whether the same wish may be granted soon, or by another node.
+/// Whether the same change may succeed soon, or on another node.
 pub(crate) fn may_pass(unwilling: ChangeError) -> bool {
     match unwilling {
         ChangeError::NotLeader
         | ChangeError::Busy
         | ChangeError::Behind(_)
-        // One that has just been stopped counts as living for an election timeout.
+        // A node that has just stopped counts as running for an election timeout.
         | ChangeError::Lives(_) => true,
         ChangeError::NoMember(_)
         | ChangeError::Taken(_)
@@ -109,15 +111,15 @@ pub(crate) fn may_pass(unwilling: ChangeError) -> bool {
     }
 }
 
-/// What the operator does about it.
+/// The remedy to show to the operator.
 pub(crate) fn remedy(unwilling: ChangeError) -> &'static str {
     match unwilling {
-        ChangeError::NotLeader => "ask the one that `hovercraft-ctl status` shows as leader",
-        ChangeError::Busy => "`members list` shows what is under way",
-        ChangeError::NoMember(_) => "`members list` shows who is; `members add` adds one",
-        ChangeError::Taken(_) => "`members list` shows where it is; or choose a free number",
-        ChangeError::Votes(_) => "nothing is left to do",
-        ChangeError::Behind(_) => "`members list` shows its lag; it needs to be running",
+        ChangeError::NotLeader => "send the command to the leader (see `hovercraft-ctl status`)",
+        ChangeError::Busy => "`members list` shows the change in progress",
+        ChangeError::NoMember(_) => "`members list` shows the members, and `members add` adds one",
+        ChangeError::Taken(_) => "`members list` shows its address. Choose an unused ID",
+        ChangeError::Votes(_) => "no action is needed",
+        ChangeError::Behind(_) => "make sure that it is running. `members list` shows its lag",
         ChangeError::Last(_) => "add and promote another one first",
         ChangeError::Lives(_) => "stop that process (`drain` it first), or `members remove` it",
         ChangeError::Full(_) => "remove a voter first, or leave this one a learner",

@@ -1,12 +1,14 @@
-//! The network half of a node: packets, time and completions into the replica, its outputs out (design, section 5).
+//! The network half of a node. It feeds packets, time and completions to the replica, and performs the replica's
+//! outputs.
 //!
-//! One turn: the clock is read once, a burst is received, what the application half did is reported, the burst is ended,
-//! time passes, and what the replica wants is done in order; then everything leaves in one flush.
+//! A turn reads the clock once, receives a burst, reports the application half's progress, ends the burst, and advances
+//! the timers. It then performs the outputs in order and sends all packets with one flush.
 //!
 //! Invariants:
-//! - N1. A turn allocates, locks and logs nothing, but for questions of the operator, which are rare.
-//! - N2. Outputs are done in the order in which the replica gave them. None of them waits for its `needs`: in memory mode everything is
-//!   durable at once, and with a disk the replica holds back what is not.
+//! - N1. A turn does not allocate, lock or log, except for operator queries, which are rare.
+//! - N2. Outputs are performed in the order in which the replica produced them. No output waits for its `needs`. In
+//!   memory mode everything is durable immediately, and with a disk the replica holds back outputs that are not
+//!   durable.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -30,7 +32,7 @@ use crate::questions::{AUDIT_PAGE, AuditPage, HalfTotals, MembersView, NetworkQu
 use crate::recovery::running::Tail;
 use crate::snapshot_io::SnapshotPort;
 
-/// Places for node ids.
+/// The number of node ID slots.
 const NODES: usize = NodeId::MAX_NODES as usize;
 
 /// The network half.
@@ -39,15 +41,15 @@ pub(crate) struct Network<Q> {
     queue: Q,
     replica: Replica,
     commands: Producer<Command>,
-    /// Those of a turn, on their way into the ring.
+    /// The commands of this turn that are not yet in the ring.
     handed: VecDeque<Command>,
     shared: Arc<Shared>,
     mailbox: Mailbox<NetworkQuestion>,
-    /// Ends the application thread's sleep; none when it does not sleep.
+    /// Wakes the application thread. `None` if that thread never sleeps.
     wake_application: Option<Waker>,
-    /// Whether the application half has another thread.
+    /// Whether the application half runs on another thread.
     apart: bool,
-    /// Where the members are, by [`NodeId::place`].
+    /// Member addresses, indexed by [`NodeId::place`].
     addresses: [Option<SocketAddr>; NODES],
     addresses_version: AddressesVersion,
     /// Commands that the application half is known to have taken.
@@ -61,11 +63,11 @@ pub(crate) struct Network<Q> {
     traffic: (LogIndex, u32),
 }
 
-/// Names on the board for each member, by [`NodeId::place`]; depth [`UNKNOWN`] = the leader has not heard of it, or this
-/// node does not lead.
+/// The board's names for each member, by [`NodeId::place`]. The depth is [`UNKNOWN`] if this node is not the leader or
+/// has no report from the member.
 pub(crate) const PEER: [&str; 3] = ["peer_depth", "peer_applied", "peer_matched"];
 
-/// Stands for a peer's depth that is not known.
+/// Marks a peer's queue depth as unknown.
 pub(crate) const UNKNOWN: u64 = u64::MAX;
 
 impl<Q: Queue> Network<Q> {
@@ -73,7 +75,7 @@ impl<Q: Queue> Network<Q> {
         clippy::too_many_arguments,
         reason = "what it shares with its neighbours, each named once"
     )]
-    /// Around a replica. `commands` has room for all that the replica may have under way (L2).
+    /// Wraps a replica. `commands` must have capacity for all commands that the replica can have in flight (L2).
     pub(crate) fn new(
         queue: Q,
         replica: Replica,
@@ -115,32 +117,32 @@ impl<Q: Queue> Network<Q> {
         }
     }
 
-    /// What this half publishes.
+    /// The statistics that this half publishes.
     pub(crate) fn board(&self) -> Arc<Board> {
         self.publisher.board()
     }
 
-    /// Who may do what.
+    /// The current client access settings.
     pub(crate) fn access(&self) -> Arc<InForce> {
         Arc::clone(&self.access.in_force)
     }
 
-    /// Whether the application half has another thread, which may sleep.
+    /// Sets whether the application half runs on another thread, which may sleep.
     pub(crate) fn set_apart(&mut self, apart: bool) {
         self.apart = apart;
     }
 
-    /// What the replica wants durable goes here.
+    /// Sets the port for the replica's durable writes.
     pub(crate) fn set_disk(&mut self, disk: DiskPort) {
         self.disk = Some(disk);
     }
 
-    /// Who stands in for the replica between turns.
+    /// Sets the BPF offload program that replies for the replica between turns.
     pub(crate) fn set_deputy(&mut self, deputy: Option<Box<Deputy>>) {
         self.deputy = deputy;
     }
 
-    /// Does what is to be done now.
+    /// Runs one iteration of the poll loop.
     pub(crate) fn turn(&mut self) -> Turn {
         let now = self.queue.now();
         let replica = &mut self.replica;
@@ -178,7 +180,7 @@ impl<Q: Queue> Network<Q> {
         if self.replica.deadline() <= now {
             self.replica.tick(now);
         }
-        // Before the commands: whoever takes one of them from the ring sees it (HC3c).
+        // Publish this before the commands, so that the thread that reads a command also sees it (HC3c).
         self.shared.hear(self.replica.heard_us());
         self.access.follow(&self.replica);
         self.follow_addresses();
@@ -188,7 +190,7 @@ impl<Q: Queue> Network<Q> {
             deputy.lend(now, &self.replica);
         }
         self.queue.flush();
-        // After the packets: the writer may take this core, and the others' disks have the longer way.
+        // After the packets: the writer may preempt this core, and the path to the peers' disks is longer.
         if let Some(disk) = &mut self.disk {
             disk.take_writes(&mut self.replica);
             stop |= disk.has_failed();
@@ -200,7 +202,7 @@ impl<Q: Queue> Network<Q> {
         Turn { now, busy, requests: synced || before != self.traffic, stop }
     }
 
-    /// Members come and move while this node serves.
+    /// Updates the address table. Members can be added or moved at run time.
     fn follow_addresses(&mut self) {
         let version = self.replica.addresses_version();
         if version != self.addresses_version {
@@ -211,24 +213,24 @@ impl<Q: Queue> Network<Q> {
         }
     }
 
-    /// How things are, for tests that run the turns themselves.
+    /// The replica's status, for tests that run the turns themselves.
     #[cfg(test)]
     pub(crate) fn status(&self) -> hovercraft::replica::Status {
         self.replica.status()
     }
 
-    /// When the next turn is needed though nothing comes.
+    /// The time of the next turn if no input arrives.
     pub(crate) fn deadline(&self) -> Instant {
         self.replica.deadline()
     }
 
-    /// Waits until a packet or a waker comes, or the time is over.
+    /// Sleeps until a packet, a wake-up or the timeout.
     pub(crate) fn wait(&mut self, for_at_most: Duration) {
         let longest = self.publisher.before_sleep(|| numbers(&self.replica));
         self.queue.wait(for_at_most.min(longest));
     }
 
-    /// Does what the replica wants, in order; returns how much that was.
+    /// Performs the replica's outputs in order. Returns their number.
     fn perform(&mut self) -> usize {
         self.replica.take_commands(&mut self.handed);
         let mut done = self.handed.len();
@@ -258,7 +260,7 @@ impl<Q: Queue> Network<Q> {
     }
 }
 
-/// What stands on the board, in its order.
+/// The published statistics, in board order.
 fn numbers(replica: &Replica) -> impl Iterator<Item = u64> + '_ {
     let named = replica.gauges().iter().chain(replica.totals()).map(|(_, value)| value);
     let peers = NodeId::all().flat_map(|id| {
@@ -270,7 +272,7 @@ fn numbers(replica: &Replica) -> impl Iterator<Item = u64> + '_ {
     named.chain(peers)
 }
 
-/// The addresses of `nodes`: the first of the array, as many as the number says.
+/// Returns an array that starts with the addresses of `nodes`, and the number of those addresses.
 fn destinations(
     addresses: &[Option<SocketAddr>; NODES],
     nodes: NodeSet,
@@ -284,7 +286,7 @@ fn destinations(
     (to, count)
 }
 
-/// An asker that has gone meanwhile is no concern of ours (L3).
+/// Answers a query. A requester that has gone away is ignored (L3).
 fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: NetworkQuestion) {
     match question {
         NetworkQuestion::View(to) => {

@@ -23,7 +23,7 @@ use crate::network::{PEER, UNKNOWN};
 const LINK: &str = "link";
 const QUEUE: &str = "nic-queue";
 
-/// Looks in which an AF_XDP ring dropped packets and sent none, before that is reported.
+/// Number of checks in which an AF_XDP ring dropped packets and sent none, before that is reported.
 const DROPPING_LOOKS: u32 = 3;
 
 /// Something that is wrong with the NIC.
@@ -45,7 +45,7 @@ impl Problem {
     }
 }
 
-/// The present problems, for any thread.
+/// The current problems, readable from any thread.
 #[derive(Debug, Default)]
 pub(crate) struct Problems(Mutex<Vec<Problem>>);
 
@@ -66,7 +66,7 @@ impl Problems {
     }
 }
 
-/// Tells when expected events have not come for a while.
+/// Detects that expected events have been missing for a while.
 #[derive(Debug, Default)]
 struct Silence(Option<Instant>);
 
@@ -77,12 +77,12 @@ impl Silence {
     }
 }
 
-/// What the control thread remembers between two looks.
+/// The control thread's state between two checks.
 #[derive(Debug, Default)]
 pub(crate) struct Watcher {
     #[cfg(feature = "dpdk")]
     port: Option<(PortWatch, u64)>,
-    /// AF_XDP's totals at the last look: received, sent and dropped.
+    /// The AF_XDP counters at the last check: received, sent and dropped.
     rings: [u64; 3],
     ring_silence: Silence,
     dropping_looks: u32,

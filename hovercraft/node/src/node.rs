@@ -1,4 +1,4 @@
-//! A running node: its threads, and questions to them.
+//! A running node and its threads.
 
 use core::time::Duration;
 use std::io;
@@ -32,7 +32,7 @@ use crate::turn::{self, Idling, Relief};
 /// How long a thread may take to start.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A node that runs in this process. Dropping it stops it at once; see the control thread for the polite way.
+/// A node that runs in this process. Dropping it stops the node immediately, without a graceful shutdown.
 #[derive(Debug)]
 pub struct Node {
     handle: Handle,
@@ -47,21 +47,21 @@ pub struct Node {
     card: Option<String>,
 }
 
-/// What a node's packets go through.
+/// The back end that carries a node's packets.
 #[derive(Debug)]
 pub enum Wire {
-    /// Kernel sockets, with their buffers as the kernel gave them.
+    /// Kernel sockets, with the buffer sizes that the kernel granted.
     Udp(BufferSizes),
-    /// A port of DPDK: release, device and queues in words.
+    /// A DPDK port, with a description of the DPDK version, the device and its queues.
     Dpdk(String),
 }
 
 impl Node {
-    /// Opens the back end and the admin port, takes the memory, starts the threads.
+    /// Opens the back end and the admin port, allocates memory, and starts the threads.
     ///
     /// # Errors
     ///
-    /// [`StartError`]: what the system refused, with what to do.
+    /// [`StartError`] with the cause and a remedy.
     pub fn start<S: Service + Send + 'static>(
         plan: Plan,
         make: impl Fn() -> S + Send + Sync + 'static,
@@ -130,7 +130,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Kernel UDP, and the card's own rings.
+    /// Starts on kernel UDP plus AF_XDP.
     fn start_on_xdp<S: Service + Send + 'static>(
         plan: Plan,
         service: Make<S>,
@@ -156,7 +156,7 @@ impl Node {
         Ok(node)
     }
 
-    /// On queues that can wait in the kernel.
+    /// Starts on queues that can block in the kernel.
     fn start_on_kernel<S: Service + Send + 'static, Q: Queue + 'static>(
         plan: Plan,
         service: Make<S>,
@@ -172,7 +172,7 @@ impl Node {
         Self::start_on(plan, service, ends, &cores, wire, kernel)
     }
 
-    /// On any back end, without an admin port.
+    /// Starts on any back end, without an admin port.
     fn start_on<S: Service + Send + 'static, Q: Queue + 'static>(
         plan: Plan,
         service: Make<S>,
@@ -232,7 +232,7 @@ impl Node {
         Ok(node)
     }
 
-    /// The groups that the kernel hears for this node, for whoever minds them; none on DPDK, which has its own.
+    /// Takes the node's kernel multicast memberships, for the control thread. `None` on DPDK, which manages its own.
     pub(crate) fn take_memberships(&mut self) -> Option<Memberships> {
         self.memberships.take()
     }
@@ -242,40 +242,40 @@ impl Node {
         core::mem::take(&mut self.nic)
     }
 
-    /// To ask its threads.
+    /// Returns a handle for querying the node.
     #[must_use]
     pub fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
-    /// The threads that carry requests, in no order.
+    /// The threads on the request path, in no particular order.
     #[must_use]
     pub fn started(&self) -> &[Started] {
         &self.started
     }
 
-    /// What packets go through.
+    /// The back end in use.
     #[must_use]
     pub fn wire(&self) -> &Wire {
         &self.wire
     }
 
-    /// The card whose own rings it has beside the kernel's sockets, in words; none without AF_XDP.
+    /// A description of the NIC that the node uses through AF_XDP. `None` without AF_XDP.
     #[must_use]
     pub fn card(&self) -> Option<&str> {
         self.card.as_deref()
     }
 
-    /// Whether all its threads run. One that ended unasked had broken an invariant; it has said which on stderr.
+    /// Whether all threads are running. A thread that exits unexpectedly has printed the violated invariant to stderr.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         self.threads.iter().all(|thread| !thread.is_finished())
     }
 
-    /// Tells its threads to end; the name of one that has not.
+    /// Asks the threads to stop. Returns the name of one that is still running.
     pub(crate) fn ends(&self) -> Option<&str> {
         let running = self.threads.iter().find(|thread| !thread.is_finished())?;
-        // A mailbox that is full now empties within a turn; to be told twice harms nobody.
+        // A full mailbox empties within a turn, and a repeated stop request is harmless.
         self.handle.stop();
         Some(running.thread().name().unwrap_or_default())
     }
@@ -285,7 +285,7 @@ impl Node {
             thread::sleep(Duration::from_millis(1));
         }
         for thread in self.threads.drain(..) {
-            // What a thread that panicked had to say stands on stderr.
+            // A thread that panicked has already printed its message to stderr.
             let _ = thread.join();
         }
     }
@@ -307,21 +307,22 @@ impl Drop for Node {
     }
 }
 
-/// Starts who relieves the one thread of a node when the service takes long. It is pinned nowhere: its core would be the same.
+/// Starts the standby thread, which takes over the network half if a single-threaded node's service is slow. It is not
+/// pinned, because it would share the busy core.
 fn stand_by<Q: Queue + 'static>(
     handle: &Handle,
     relief: Arc<Relief<Q>>,
     idling: Idling,
 ) -> io::Result<JoinHandle<()>> {
     let handle = handle.clone();
-    // So that nobody misses heartbeats.
+    // Short enough that no peer misses heartbeats.
     let pause = (handle.plan().group.timing.election_min / 6).max(Duration::from_millis(5));
     let body = move || {
         relief.stand_by(pause, idling, || {
             handle.parts();
             info!(
                 ?pause,
-                "the service took longer than this: the network has a thread of its own from now on"
+                "a service call exceeded this time. The network half now runs on its own thread"
             );
         });
     };

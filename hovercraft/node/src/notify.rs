@@ -1,10 +1,11 @@
-//! Tells the service manager that started this program when it listens, and when it is about to end: the protocol of `sd_notify(3)`,
-//! a datagram of lines to the socket that `NOTIFY_SOCKET` names. Where nobody set that, nobody is told.
+//! Notifies the service manager of readiness and shutdown, with the `sd_notify(3)` protocol.
+//!
+//! A notification is a datagram of text lines to the socket in `NOTIFY_SOCKET`. Nothing is sent if that is not set.
 //!
 //! Invariants:
-//! - "Ready" is said when sockets are bound and the admin port answers, not when a cluster lives: the first of three nodes would wait
-//!   for the others for ever, and whoever starts them one after the other with it.
-//! - A manager that cannot be told ends no node.
+//! - Readiness is reported when the sockets are bound and the admin port responds, not when a cluster has formed.
+//!   Otherwise a sequential start of the nodes would wait forever for the first one.
+//! - A failed notification does not stop the node.
 
 use core::time::Duration;
 use std::ffi::OsStr;
@@ -15,12 +16,12 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use tracing::warn;
 
-/// This program listens.
+/// Reports that the program is listening.
 pub(crate) fn ready() {
     tell("READY=1");
 }
 
-/// This program was asked to end, and may take so long for it: the manager waits at least until then before it kills.
+/// Reports the start of a shutdown. The manager waits at least `at_most` before it kills the process.
 pub(crate) fn ending(at_most: Duration) {
     tell(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}", at_most.as_micros()));
 }
@@ -30,22 +31,22 @@ fn tell(state: &str) {
         return;
     };
     if let Err(error) = send(&name, state) {
-        warn!("NOTIFY_SOCKET: the service manager cannot be told {state:?}: {error}");
+        warn!("NOTIFY_SOCKET: cannot send {state:?} to the service manager: {error}");
     }
 }
 
-/// Sends `state` to the socket of this name; one that begins with `@` is abstract, and no file.
+/// Sends `state` to the named socket. A name that starts with `@` is in the abstract namespace.
 fn send(name: &OsStr, state: &str) -> io::Result<()> {
     let address = match name.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
         [b'/', ..] => SocketAddr::from_pathname(name)?,
         _ => {
-            let text = "no path and no abstract address";
+            let text = "neither a path nor an abstract address";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
     };
     let socket = UnixDatagram::unbound()?;
-    // A manager that reads nothing holds up no node.
+    // A manager that does not read must not block the node.
     socket.set_write_timeout(Some(Duration::from_secs(1)))?;
     socket.send_to_addr(state.as_bytes(), &address).map(|_| ())
 }

@@ -1,7 +1,7 @@
-//! Which member of a checked cluster.ron this node is, and what it is started with.
+//! Selects this node's member in a validated cluster.ron, and derives its startup settings.
 //!
-//! The file has been checked by `hovercraft-config`; what can still be wrong here is which member this is, and bounds of
-//! the layers below that the file does not know.
+//! `hovercraft-config` has already validated the file. Two kinds of error remain: the choice of member, and limits of
+//! the lower layers that the file format does not know.
 
 use core::net::IpAddr;
 use std::path::PathBuf;
@@ -20,83 +20,83 @@ use crate::execution::Execution;
 use crate::settings;
 use crate::start_error::ADMIN_ON_DPDK;
 
-/// Everything that a node is started with.
+/// All settings that a node starts with.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The whole file.
+    /// The whole configuration file.
     pub cluster: Cluster,
     /// This node's group.
     pub group: Group,
     /// This node.
     pub member: Member,
-    /// What the operator should hear.
+    /// Warnings to show to the operator.
     pub warnings: Vec<Warning>,
     pub(crate) replica: replica::Settings,
     pub(crate) application: ApplicationSettings,
     pub(crate) udp: UdpConfig,
-    /// Who may do what, until the log says so.
+    /// The client access list that applies until the log provides one.
     pub(crate) access: AccessList,
     pub(crate) dpdk: Option<DpdkOptions>,
-    /// The card on which it is on AF_XDP beside kernel UDP.
+    /// The NIC to use through AF_XDP, in addition to kernel UDP.
     pub(crate) card: Option<String>,
-    /// What a cluster begins with that is born with this node.
+    /// The snapshot file to bootstrap a new cluster from.
     pub(crate) restore: Option<PathBuf>,
     /// Which entry its service executes.
     pub(crate) execution: Arc<Execution>,
-    /// The process ends with the node.
+    /// Whether the process exits when the node stops.
     pub(crate) owns_process: bool,
 }
 
-/// Where a node on DPDK finds its port.
+/// The DPDK settings of a node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DpdkOptions {
-    /// The EAL's arguments, without a program's name.
+    /// The EAL arguments, without a program name.
     pub eal: Vec<String>,
-    /// The Ethernet port: its number, or its device's name.
+    /// The Ethernet port, by number or device name.
     pub port: String,
-    /// Where to write the frames that go in and out, and how many bytes at most.
+    /// The file for captured frames, and its maximum size in bytes.
     pub pcap: Option<(PathBuf, u64)>,
 }
 
-/// Why a file and a command line make no node.
+/// Why a configuration and a command line do not describe a valid node.
 #[derive(Debug, Error)]
 pub enum PlanError {
-    /// The file, or the key file that it names.
+    /// The configuration file or its key file is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// No member of that number.
-    #[error("--id {id}: no member of {place} has this id; it has {known}")]
+    /// No member has this ID.
+    #[error("--id {id}: no member of {place} has this ID. Known IDs: {known}")]
     NoSuchMember {
-        /// What was asked for.
+        /// The requested ID.
         id: u8,
         /// The group, or the file.
         place: String,
-        /// The ids that are there.
+        /// The existing IDs.
         known: String,
     },
-    /// No group of that name.
-    #[error("--group {name}: no group has this name; there are {known}")]
+    /// No group has this name.
+    #[error("--group {name}: no group has this name. Known groups: {known}")]
     NoSuchGroup {
-        /// What was asked for.
+        /// The requested name.
         name: String,
-        /// The names that are there.
+        /// The existing names.
         known: String,
     },
-    /// None, or several, of the members have an address of this machine.
-    #[error("{} members have an address of this machine: say which one this is with --id and --group{}", if *.found == 0 { "no".to_owned() } else { .found.to_string() }, if *.found == 0 { ADMIN_ON_DPDK } else { "" })]
+    /// No member, or more than one, has an address of this machine.
+    #[error("{} members have an address of this machine: select one with --id and --group{}", if *.found == 0 { "no".to_owned() } else { .found.to_string() }, if *.found == 0 { ADMIN_ON_DPDK } else { "" })]
     WhoAmI {
-        /// How many have.
+        /// The number of matching members.
         found: usize,
     },
-    /// Several groups have a member of this number.
-    #[error("--id {id}: groups {groups} have a member of this id; say which with --group")]
+    /// Several groups have a member with this ID.
+    #[error("--id {id}: groups {groups} have a member with this ID. Select one with --group")]
     WhichGroup {
-        /// What was asked for.
+        /// The requested ID.
         id: u8,
         /// Those groups.
         groups: String,
     },
-    /// A name that does not fit a configuration of the log.
+    /// The cluster name is too long for a configuration entry in the log.
     #[error("{file}: name = {name:?}: must be at most {NAME_MAX} bytes; shorten it")]
     Name {
         /// The file.
@@ -104,37 +104,40 @@ pub enum PlanError {
         /// The cluster's name.
         name: String,
     },
-    /// A service that this program does not have.
+    /// This program does not include the configured service.
     #[error("{file}: group {group}: service = {service}: this program has {known}")]
     Service {
         /// The file.
         file: String,
         /// The group's name.
         group: String,
-        /// What was asked for.
+        /// The configured service.
         service: String,
-        /// What there is.
+        /// The available services.
         known: String,
     },
-    /// Timing or log outside what consensus allows.
+    /// The timing or log settings are invalid for Raft.
     #[error("{file}: group {group}: {error}")]
     Raft {
         /// The file.
         file: String,
         /// The group's name.
         group: String,
-        /// What is wrong.
+        /// Why Raft rejects the settings.
         error: RaftError,
     },
 }
 
 impl Plan {
-    /// What the member `id` of the group called `group` is started with. Without an id the node finds itself by its
-    /// data address, or else by its admin address. Draws a new incarnation: one plan is for one life.
+    /// Creates the plan for member `id` of `group`.
+    ///
+    /// Without an ID, the node finds its member by data address, or else by admin address. Each plan gets a new
+    /// incarnation, so use a plan for only one start.
     ///
     /// # Errors
     ///
-    /// [`PlanError`]: nobody, or several, could be meant; the key file; bounds of the layers below.
+    /// [`PlanError`] if no member or several members match, the key file is invalid, or a lower layer rejects a
+    /// setting.
     pub fn new(cluster: Cluster, group: Option<&str>, id: Option<u8>) -> Result<Self, PlanError> {
         let (place, member) = find(&cluster, group, id)?;
         let group = cluster.groups[place].clone();
@@ -158,38 +161,38 @@ impl Plan {
         })
     }
 
-    /// The same on DPDK instead of kernel UDP.
+    /// Uses DPDK instead of kernel UDP.
     #[must_use]
     pub fn on_dpdk(self, options: DpdkOptions) -> Self {
         Self { dpdk: Some(options), ..self }
     }
 
-    /// On kernel UDP, and beside it on AF_XDP: on the card of this name, or on the one that has the member's address.
+    /// Uses AF_XDP in addition to kernel UDP, on the named NIC or else on the NIC that has the member's address.
     #[must_use]
     pub fn on_xdp(self, card: Option<String>) -> Self {
         let own = || interface_of(self.member.data.ip()).unwrap_or_default();
         Self { card: Some(card.unwrap_or_else(own)), ..self }
     }
 
-    /// A cluster that is born with this node begins with the state in this file, which `hovercraft-ctl snapshot save` wrote.
+    /// Bootstraps a new cluster from this file, written by `hovercraft-ctl snapshot save`.
     #[must_use]
     pub fn restoring(self, file: Option<PathBuf>) -> Self {
         Self { restore: file, ..self }
     }
 
-    /// This life of the node's memory.
+    /// The node's incarnation, which changes whenever the node starts without its previous state.
     #[must_use]
     pub fn incarnation(&self) -> u64 {
         self.replica.incarnation.to_wire()
     }
 
-    /// What the network half is made with.
+    /// The settings of the network half.
     #[must_use]
     pub fn replica(&self) -> &replica::Settings {
         &self.replica
     }
 
-    /// What the application half is made with.
+    /// The settings of the application half.
     #[must_use]
     pub fn application(&self) -> &ApplicationSettings {
         &self.application
@@ -201,7 +204,7 @@ impl Plan {
     }
 }
 
-/// What the layers below would refuse, whichever member this is; returns what the operator should hear.
+/// Checks the limits of the lower layers that apply to every member. Returns warnings for the operator.
 pub(crate) fn check(cluster: &Cluster) -> Result<Vec<Warning>, PlanError> {
     if cluster.name.len() > NAME_MAX {
         let file = cluster.file.display().to_string();
@@ -224,7 +227,7 @@ fn raft(cluster: &Cluster, group: &Group) -> Result<RaftConfig, PlanError> {
     })
 }
 
-/// Which member this is, and the place of its group.
+/// Finds this node's member and the index of its group.
 fn find(
     cluster: &Cluster,
     group: Option<&str>,
@@ -268,7 +271,7 @@ fn list(words: impl Iterator<Item = String>) -> String {
     words.collect::<Vec<_>>().join(", ")
 }
 
-/// Whether an interface has the address. That it can be bound says less: with `ip_nonlocal_bind` any can.
+/// Whether an interface has the address. A successful bind proves less: with `ip_nonlocal_bind`, any address binds.
 fn is_of_this_machine(address: IpAddr) -> bool {
     interface_of(address).is_some()
 }

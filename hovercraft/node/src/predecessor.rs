@@ -1,7 +1,7 @@
-//! A start right after `kill -9`: what the killed process had is waited for.
+//! Waits for the resources of a killed predecessor process, so that a node can start right after `kill -9`.
 //!
-//! It keeps its addresses and its directory until its last sync has ended. It keeps its card until the kernel has taken its memory
-//! back, which may take seconds (`companion.rs`).
+//! A killed process holds its addresses and its data directory until its last sync completes. It holds its NIC until
+//! the kernel has freed its memory, which can take seconds (`companion.rs`).
 
 use core::time::Duration;
 use std::io;
@@ -16,15 +16,15 @@ use tracing::info;
 
 use crate::ctl::{self, AdminError};
 
-/// From the first of its things that becomes free to the last.
+/// Maximum time between the release of the process's first resource and its last.
 const RELEASE: Duration = Duration::from_secs(1);
 
-/// From the signal to the first.
+/// Maximum time between the signal and the release of the first resource.
 const DEATH: Duration = Duration::from_secs(10);
 
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// An error that may say that another process has the thing.
+/// An error that can mean that another process holds the resource.
 pub(crate) trait Refusal {
     fn is_taken(&self) -> bool;
 }
@@ -58,12 +58,12 @@ impl Refusal for StorageError {
     }
 }
 
-/// Tries for a second, while another process has the thing.
+/// Retries for a second while another process holds the resource.
 pub(crate) fn take<T, E: Refusal>(attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     take_within(RELEASE, attempt)
 }
 
-/// Tries for as long as a killed process may take to end.
+/// Retries for as long as a killed process may take to exit.
 pub(crate) fn outlast<T>(attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     take_within(DEATH, attempt)
 }
@@ -83,7 +83,7 @@ fn take_within<T, E: Refusal>(
     }
 }
 
-/// Takes an admin address, before all else. Who has it and answers is alive; who has it and is silent is waited for.
+/// Binds the admin address, before any other resource. Fails if its holder responds, and waits if it is silent.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let began = Instant::now();
     let mut is_said = false;
@@ -100,7 +100,7 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
             return bound;
         }
         if !core::mem::replace(&mut is_said, true) {
-            info!(%address, at_most = ?DEATH, "waiting for a process that has this address and does not answer: it may be ending");
+            info!(%address, at_most = ?DEATH, "waiting for an unresponsive process to release this address. It may be exiting");
         }
     }
 }
@@ -112,7 +112,7 @@ mod tests {
 
     use super::*;
 
-    /// Lets go of something after a while.
+    /// Releases a resource after a delay.
     fn hold(thing: impl Send + 'static, time: Duration) {
         thread::spawn(move || {
             thread::sleep(time);

@@ -1,4 +1,4 @@
-//! What the control thread and the admin endpoint ask of the two halves, and what they are answered.
+//! The queries that the control thread and the admin endpoint send to the two halves, and the replies.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -21,41 +21,41 @@ use crate::board::queue_totals;
 use crate::recovery::running::Tail;
 use crate::report::Namesake;
 
-/// Entries of an audit that are copied in one turn.
+/// Number of audit entries copied per turn.
 pub(crate) const AUDIT_PAGE: usize = 4_096;
 
-/// What the network half is asked.
+/// A query to the network half.
 #[derive(Debug)]
 pub(crate) enum NetworkQuestion {
-    /// How things are.
+    /// The current status.
     View(Sender<View>),
-    /// What happened how often; asks the kernel, too, so not for every look.
+    /// The counters. This also queries the kernel, so it is too expensive for every poll.
     Totals(Sender<HalfTotals>),
     /// The entries of the audit from this index on, at most [`AUDIT_PAGE`].
     Audit(LogIndex, Sender<AuditPage>),
-    /// Hand leadership over; whether it began.
+    /// Transfer leadership. Replies whether the transfer started.
     HandOver(Option<NodeId>, Sender<bool>),
-    /// The rules of this release are to decide; whether that changed anything.
+    /// Activate this release's protocol rules. Replies whether that changed anything.
     Upgrade(Sender<Result<bool, NotNewer>>),
-    /// These clients from now on; whether that is in force.
+    /// Replace the client access list. Replies whether the list is active.
     Access(AccessList, Sender<Result<bool, AccessError>>),
-    /// The node is to end; whether it may.
+    /// The node wants to stop. Replies whether it may.
     Leave(Sender<Leaving>),
-    /// Other cluster keys from now on.
+    /// Replace the cluster keys.
     Keys(ClusterKeys, Sender<()>),
-    /// Who takes part.
+    /// The membership.
     Members(Sender<MembersView>),
-    /// A member of the file has another address now.
+    /// A member in the configuration file has a new address.
     Moved(MemberAddress),
-    /// The operator wants a change; whether it is under way.
+    /// Change the membership. Replies whether the change started.
     MemberChange(MemberChange, Sender<Result<(), ChangeError>>),
-    /// Take a snapshot for the operator; whether it is under way.
+    /// Take a snapshot for the operator. Replies whether it started.
     Snapshot(Sender<Result<(), NoSnapshot>>),
     /// The entries that are not applied, for a recovery.
     Tail(Sender<Tail>),
-    /// These limits from now on; whether they are in force.
+    /// Change the limits. Replies whether they are active.
     Limits(Box<Limits>, Sender<Result<bool, ReconfigureError>>),
-    /// A member answers at another admin address.
+    /// A member has a new admin address.
     AdminAddress(NodeId, SocketAddr, Sender<Result<(), ReconfigureError>>),
     /// The states of these members differ from the majority's.
     Diverged(NodeSet, Sender<()>),
@@ -63,13 +63,13 @@ pub(crate) enum NetworkQuestion {
     LeaderAdmin(Sender<Option<(Term, SocketAddr)>>),
     /// The leader of this term seems dead.
     SuspectLeader(Term),
-    /// The same, unless the leader was heard again since this heartbeat.
+    /// Like `SuspectLeader`, but ignored if the leader has sent a message since this heartbeat.
     SuspectSilentLeader(Term, Instant),
-    /// End the thread.
+    /// Stop the thread.
     Stop,
 }
 
-/// Who takes part, at one moment.
+/// The membership at one point in time.
 #[derive(Clone, Debug)]
 pub(crate) struct MembersView {
     pub(crate) status: Status,
@@ -78,27 +78,27 @@ pub(crate) struct MembersView {
     pub(crate) committed: bool,
 }
 
-/// One moment of the network half.
+/// The status of the network half at one point in time.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     pub(crate) status: Status,
     pub(crate) rules: Option<Rules>,
     pub(crate) counters: Counters,
-    /// Who last spoke another version, and which.
+    /// The last peer that used another protocol version, and that version.
     pub(crate) other_version: Option<(SocketAddr, u8)>,
     pub(crate) stranger: Option<SocketAddr>,
     pub(crate) namesake: Option<Namesake>,
-    /// Which member's fresh life asked last, and from where.
+    /// The last member whose new incarnation asked to join, and its address.
     pub(crate) applicant: Option<(NodeId, SocketAddr)>,
-    /// Who runs another mode.
+    /// A peer that runs in another mode.
     pub(crate) other_mode: Option<NodeId>,
-    /// Who keeps its log elsewhere, in memory or on disk.
+    /// A peer with another `durability`.
     pub(crate) other_durability: Option<NodeId>,
-    /// Who leads another cluster that has this node's address, and its id.
+    /// The leader of another cluster that lists this node's address, and that cluster's ID.
     pub(crate) other_leader: Option<(NodeId, u64)>,
-    /// Hash of the state with which its cluster begins, or began; 0 = an empty one.
+    /// Hash of the cluster's initial state, or 0 for an empty state.
     pub(crate) origin: u64,
-    /// Who would begin with another one.
+    /// A peer with a different initial state.
     pub(crate) other_origin: Option<(NodeId, u64)>,
     /// Whether this incarnation was one of the cluster's first members.
     pub(crate) is_founder: bool,
@@ -136,7 +136,7 @@ impl View {
     }
 }
 
-/// What happened how often on one thread: in its half, and in its queue.
+/// The counters of one thread's half and of its queue.
 #[derive(Clone, Debug)]
 pub(crate) struct HalfTotals {
     pub(crate) totals: Vec<(&'static str, u64)>,
@@ -159,20 +159,20 @@ pub(crate) struct AuditPage {
     pub(crate) applied: LogIndex,
 }
 
-/// What the application half is asked.
+/// A query to the application half.
 #[derive(Debug)]
 pub(crate) enum ApplicationQuestion {
-    /// What happened how often.
+    /// The counters.
     Totals(Sender<HalfTotals>),
     /// The state, and the answer to a query.
     State(Option<Vec<u8>>, Sender<StateView>),
-    /// The state at an index of the log is wanted, or no more; answered once that is known here.
+    /// Request or cancel a capture of the state at a log index. Acknowledged on receipt.
     AtIndex(Wanted, Sender<()>),
-    /// These limits are in force; answered once that is known here.
+    /// These limits are now active. Acknowledged on receipt.
     Limits(Box<Limits>, Sender<()>),
-    /// The next snapshot for an operator goes there; answered once that is known here.
+    /// Send the next operator snapshot to this channel. Acknowledged on receipt.
     Snapshot(Sender<Box<Taken>>, Sender<()>),
-    /// End the thread.
+    /// Stop the thread.
     Stop,
 }
 
@@ -180,26 +180,26 @@ pub(crate) enum ApplicationQuestion {
 pub(crate) struct StateView {
     /// Last entry executed.
     pub(crate) applied: LogIndex,
-    /// The state, to be hashed by whoever asked.
+    /// The state. The requester hashes it.
     pub(crate) snapshot: Box<dyn Snapshot>,
     /// The query's answer; `None` when the service refused it.
     pub(crate) reply: Option<Vec<u8>>,
 }
 
-/// The service's state, to be read on a thread that nobody waits for.
+/// The service's state, to be read on a background thread.
 pub(crate) struct State {
     pub(crate) snapshot: Box<dyn Snapshot>,
-    /// How long the service stood still to give it.
+    /// How long the service stalled to provide it.
     pub(crate) stall: Duration,
 }
 
-/// What is said of a wanted state.
+/// An update on a request for the state at an index.
 #[derive(Debug)]
 pub(crate) enum Wanted {
-    /// It goes there; the channel ends without it when the application is past the index.
+    /// Send the state to this channel. The channel closes without it if the application is already past the index.
     At(LogIndex, Sender<State>),
-    /// All that there is up to the index is done.
+    /// All commands up to the index have been executed.
     Reached(LogIndex),
-    /// It is wanted no more.
+    /// The request is cancelled.
     No,
 }

@@ -19,7 +19,7 @@ pub(crate) fn skip_advice(index: u64) -> String {
     )
 }
 
-/// Says whether acknowledged writes can be missing from the end of the most advanced log among `survivors`.
+/// Describes whether acknowledged writes can be missing from the end of the most advanced log among `survivors`.
 pub(crate) fn completeness(head: &SnapshotHead, survivors: &[Member]) -> String {
     let configuration = &head.point.configuration;
     let voters = configuration.voters.iter().chain(&configuration.outgoing);
@@ -35,8 +35,8 @@ pub(crate) fn completeness(head: &SnapshotHead, survivors: &[Member]) -> String 
     }
     let lost: Vec<u8> = lost.iter().map(|id| id.number()).collect();
     format!(
-        "WRITES MAY BE MISSING: {} form a majority and were not read. Whatever only they acknowledged is not in this backup, which \
-         ends at index {}",
+        "WRITES MAY BE MISSING: {} form a majority and were not read. Writes that only they acknowledged are not in \
+         this backup, which ends at index {}",
         names(&lost),
         head.point.index.to_wire()
     )

@@ -11,7 +11,7 @@ use hovercraft::snapshot::Taken;
 use r2p2::service::Service;
 use raft_core::ids::LogIndex;
 
-/// Two fresh halves. They answer no client (HC3b).
+/// Two new halves. They do not reply to clients (HC3b).
 pub(crate) struct Replay<'a, S> {
     pub(crate) now: Duration,
     pub(crate) replica: &'a mut Replica,
@@ -19,7 +19,7 @@ pub(crate) struct Replay<'a, S> {
 }
 
 impl<S: Service + Send + 'static> Replay<'_, S> {
-    /// Takes the snapshot over, if there is one.
+    /// Installs the snapshot, if there is one.
     pub(crate) fn resume(&mut self, found: Found) -> Result<(), FoundError> {
         self.replica.resume(self.now, found).map(|()| self.execute())
     }

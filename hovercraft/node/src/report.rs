@@ -1,7 +1,7 @@
-//! What a node says of itself, as JSON: types for the node that writes it and for tools that read it.
+//! The JSON types of the admin API, shared by the node that writes them and the tools that read them.
 //!
-//! Numbers of 64 bits that may have all of them in use (incarnation, cluster id) are 16 hexadecimal digits, since many
-//! readers of JSON keep 53 bits only. Indexes are numbers.
+//! Values that can use all 64 bits (incarnation, cluster ID) are strings of 16 hex digits, because many JSON parsers
+//! keep only 53 bits. Indexes are numbers.
 
 mod members;
 
@@ -10,104 +10,108 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// Its name in the first release.
+/// The name of [`ChangeReport`] in the first release.
 pub use self::members::ChangeReport as WishReport;
 pub(crate) use self::members::Namesake;
 pub use self::members::{ChangeReport, MemberReport, Members};
 
-/// The answer to `GET /status`.
+/// The response to `GET /status`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NodeStatus {
-    /// The node's number.
+    /// The node's member ID.
     pub id: u8,
-    /// This life of its memory, 16 hex digits.
+    /// The node's incarnation, as 16 hex digits.
     pub incarnation: String,
-    /// Its cluster, 16 hex digits; zeros before it is in one.
+    /// The cluster ID, as 16 hex digits. All zeros before the node has joined a cluster.
     pub cluster_id: String,
-    /// Name of its group.
+    /// The name of the node's group.
     pub group: String,
     /// `unreplicated`, `raft` or `hovercraft`.
     pub mode: String,
     /// `joining`, `silent`, `follower`, `candidate`, `leader` or `alone`.
     pub role: String,
-    /// `voter`, `learner`, `silent`, `joining`, `removed` or `alone`: what the configuration in force says of this life.
+    /// This incarnation's status in the current configuration: `voter`, `learner`, `silent`, `joining`, `removed` or
+    /// `alone`.
     pub standing: String,
-    /// Whether it was asked to end, and waits until the others can do without it.
+    /// Whether the node is shutting down and waits until the cluster can continue without it.
     #[serde(default)]
     pub leaving: bool,
-    /// Who has to vote again before it may, where the leader can name one.
+    /// The member that must become a voter again before this node may stop, if the leader knows one.
     #[serde(default)]
     pub leaves_after: Option<u8>,
-    /// Its term.
+    /// The current term.
     pub term: u64,
-    /// Whom it follows; itself when it leads.
+    /// The leader that this node knows, which may be itself.
     pub leader: Option<u8>,
-    /// By way of which of its group's `switches` it leads, from 1 on; none: it sends appends directly, or none at all.
+    /// The position in the group's `switches`, from 1, of the aggregator that this leader uses. `None` if the node
+    /// sends appends directly or sends none.
     #[serde(default)]
     pub aggregator: Option<usize>,
-    /// Committed up to here, as far as it knows.
+    /// The highest index that the node knows to be committed.
     pub commit: u64,
-    /// Applied up to here.
+    /// The highest applied index.
     pub applied: u64,
-    /// Last entry of its log.
+    /// The index of the last log entry.
     pub last: u64,
-    /// Requests that wait to be ordered.
+    /// The number of requests that are waiting to be ordered.
     pub unordered: u32,
-    /// Open sessions.
+    /// The number of open sessions.
     pub sessions: u64,
-    /// Where it listens for clients' multicast; none in modes without.
+    /// The address on which the node receives client multicast. `None` in modes without multicast.
     #[serde(default)]
     pub multicast: Option<SocketAddr>,
-    /// Whether clients' requests come by way of others alone, and none to that address.
+    /// Whether client requests reach the node only through other nodes, and never at the multicast address.
     #[serde(default)]
     pub deaf: bool,
-    /// Whether it hears other members, and none of their long packets.
+    /// Whether the node receives small packets from other members but no large ones.
     #[serde(default)]
     pub narrow: bool,
-    /// How clients' requests come to all nodes: `multicast`, or `unicast`, as a copy for each; none before the first, and in modes without.
+    /// How client requests reach all nodes: `multicast`, or `unicast` with one copy per node. `None` before the first
+    /// request, and in modes without fan-out.
     #[serde(default)]
     pub fan_out: Option<String>,
-    /// Bodies that its log names and that it has yet to get.
+    /// The number of request bodies that the log refers to and the node has not received.
     pub missing_bodies: u64,
-    /// Appends that wait for a body.
+    /// The number of appends that are waiting for a body.
     pub parked: u64,
-    /// The leader's view of each member that has reported in this term; empty on others.
+    /// The leader's view of each member that has reported in this term. Empty on other nodes.
     pub queue: Vec<QueueStatus>,
-    /// Its cluster keys; none in a cluster without.
+    /// The node's cluster keys. `None` if the cluster has no key.
     #[serde(default)]
     pub keys: Option<KeysStatus>,
-    /// What it serves.
+    /// The name of the service.
     pub service: String,
-    /// Whether the service still executes: false after a panic that it does not survive, or when nobody has a body that the log
-    /// names.
+    /// Whether the service still executes requests. False after a fatal panic, or if no member has a body that the log
+    /// refers to.
     pub serving: bool,
     /// `split` or `inline`.
     pub threads: String,
     /// `spin`, `yield` or `sleep`.
     pub idle: String,
-    /// The card whose own rings it has beside the kernel's sockets (`--xdp`); none without.
+    /// The NIC that the node uses through AF_XDP (`--xdp`). `None` without AF_XDP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub card: Option<String>,
-    /// Seconds since it started.
+    /// Seconds since the node started.
     pub uptime_s: u64,
-    /// The version of its program.
+    /// The program's version.
     pub version: String,
-    /// What it understands: counted up by releases that add to it ([`hovercraft::wire::PROTOCOL`]).
+    /// The protocol level that the node supports. Releases that extend the protocol raise it
+    /// ([`hovercraft::wire::PROTOCOL`]).
     #[serde(default = "first_protocol")]
     pub protocol: u16,
-    /// By which rules its cluster goes; none before it stands in one, and of the first release.
+    /// The protocol rules that the cluster uses. `None` before the node has joined a cluster, and in the first release.
     #[serde(default)]
     pub rules: Option<RulesStatus>,
-    /// Totals since it started.
+    /// Counters since the node started.
     pub counters: Totals,
 }
 
-/// The rules that decide, by the protocol with which they came (HC14).
+/// The protocol rules, identified by the protocol level that introduced them (HC14).
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct RulesStatus {
-    /// Those in force.
+    /// The active rules.
     pub in_force: u16,
-    /// Those that the node's file asks for: `hovercraft-ctl upgrade` puts them in force.
+    /// The rules that the node's configuration asks for. `hovercraft-ctl upgrade` activates them.
     pub wanted: u16,
 }
 
@@ -115,99 +119,99 @@ fn first_protocol() -> u16 {
     1
 }
 
-/// Cluster keys by their check values, 8 hex digits each (HC6b, HC13).
+/// Cluster keys, identified by check values of 8 hex digits (HC6b, HC13).
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct KeysStatus {
-    /// What the node sends is under this one.
+    /// The key that the node signs its messages with.
     pub sends: String,
-    /// It accepts this one as well.
+    /// A second key that the node accepts.
     pub accepts: Option<String>,
-    /// The hash key is wrapped under this one in the newest configuration that the node knows to be committed.
+    /// The key that wraps the hash key in the newest configuration that the node knows to be committed.
     pub wraps: Option<String>,
-    /// The node lacks this one to take the hash key out of a configuration: it takes no part, or not for long.
+    /// A key that the node needs to unwrap the hash key but does not have. The node cannot participate, or soon cannot.
     pub lacks: Option<String>,
 }
 
-/// The answer to `POST /reload`: the keys in force now, by their check values.
+/// The response to `POST /reload`: the check values of the active keys.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct KeysReloaded {
-    /// What the node sends is under this one.
+    /// The key that the node signs its messages with.
     pub sends: String,
-    /// It accepts this one as well.
+    /// A second key that the node accepts.
     pub accepts: Option<String>,
 }
 
-/// A member as its leader sees it (HC4).
+/// The leader's view of a member's queue (HC4).
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct QueueStatus {
-    /// Number of the member.
+    /// The member ID.
     pub id: u8,
-    /// Entries that it has yet to execute.
+    /// The number of entries that the member has yet to execute.
     pub depth: u64,
-    /// How far it said it has applied.
+    /// The applied index that the member last reported.
     pub applied: u64,
-    /// How far its log is known to equal the leader's.
+    /// The highest index at which its log is known to match the leader's.
     pub matched: u64,
-    /// Entries of the leader's log that it is not known to have.
+    /// The number of entries in the leader's log that the member is not known to have.
     pub lag: u64,
 }
 
-/// Totals by name, each since the node's start.
+/// Counters by name, since the node started.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Totals {
-    /// Of the network half.
+    /// Counters of the network half.
     pub replica: BTreeMap<String, u64>,
-    /// Of the application half.
+    /// Counters of the application half.
     pub application: BTreeMap<String, u64>,
-    /// Of the back end, both queues together.
+    /// Counters of the back end, summed over both queues.
     pub backend: BTreeMap<String, u64>,
 }
 
-/// The answer to `POST /transfer`.
+/// The response to `POST /transfer`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct TransferStarted {
-    /// Whether leadership is on its way to somebody else.
+    /// Whether a leadership transfer has started.
     pub started: bool,
 }
 
-/// The answer to `POST /upgrade`.
+/// The response to `POST /upgrade`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Upgraded {
-    /// Whether other rules are in force than before.
+    /// Whether the active rules changed.
     pub changed: bool,
 }
 
-/// The answer to `GET /challenge`.
+/// The response to `GET /challenge`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Challenge {
-    /// 32 hex digits, good for one command within ten seconds.
+    /// 32 hex digits, valid for one command within ten seconds.
     pub challenge: String,
 }
 
-/// The answer to `GET /trace`: what one node's threads keep of some requests.
+/// The response to `GET /trace`: the events that one node has recorded for some requests.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NodeTrace {
-    /// The node.
+    /// The node's member ID.
     pub node: u8,
-    /// Events of its threads, in the order of its clock.
+    /// The events of all threads, ordered by the node's clock.
     pub events: Vec<TraceStep>,
 }
 
 /// One step of a request on one node.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct TraceStep {
-    /// Nanoseconds of this node's clock, which no other node's is compared with.
+    /// Nanoseconds on this node's clock. Not comparable between nodes.
     pub at_ns: u64,
     /// `network` or `application`.
     pub thread: String,
-    /// As `hovercraft::trace::Phase` names it.
+    /// The name of the `hovercraft::trace::Phase`.
     pub phase: String,
-    /// Log index; 0 = not known yet, or none.
+    /// The log index, or 0 if it is unknown or there is none.
     pub index: u64,
-    /// The request, `session:number` or `ip:port:id`; none where the step does not know it.
+    /// The request, as `session:number` or `ip:port:id`. `None` if the step does not identify it.
     pub request: Option<String>,
-    /// The node chosen to answer, or passed on to; 0 = none.
+    /// The designated replier, or the node that the request was forwarded to. 0 if there is none.
     pub replier: u8,
-    /// Why a request was refused, as `r2p2::refusal::Reason`'s number; else 0.
+    /// The number of the `r2p2::refusal::Reason` if the request was rejected, else 0.
     pub detail: u16,
 }

@@ -1,4 +1,4 @@
-//! The file's numbers in the words of the layers below: replica, application half, sockets.
+//! Converts the configuration to the settings of the lower layers: replica, application half and sockets.
 
 use core::time::Duration;
 use std::time::SystemTime;
@@ -15,14 +15,14 @@ use hovercraft_config::{Cluster, FanOut, Group, Member, Mode, ReplierPolicy};
 use raft_core::config::{Config as RaftConfig, ConfigError as RaftError, Settings as RaftSettings};
 use raft_core::ids::Incarnation;
 
-/// Random bits of an incarnation, below the milliseconds of its start (design, "incarnation"): enough for years.
+/// The random low bits of an incarnation. The high bits hold its start time in milliseconds, with a range of years.
 const RANDOM_BITS: u32 = 20;
 
-/// Commands on their way from the network half to the application half, in a ring that shall stay in the cache: what is committed beyond
-/// them waits in the log.
+/// Commands in flight from the network half to the application half. The ring is small enough to stay in the cache.
+/// Further committed entries wait in the log.
 const COMMANDS_MAX: u32 = 512;
 
-/// Entries of an append, no-ops among them: as many as a packet holds.
+/// Entries per append, including no-ops: as many as fit in a packet.
 const ENTRIES_MAX: u16 = {
     assert!(hovercraft::wire::ENTRIES_MAX <= 1_024);
     #[allow(clippy::cast_possible_truncation, reason = "the line above")]
@@ -30,20 +30,22 @@ const ENTRIES_MAX: u16 = {
     entries
 };
 
-/// Entries of an audit: what is older is lost, and counted, and the check of a history says that it is undecided.
+/// Capacity of the audit. Older entries are dropped and counted, and the history check then reports an undecided
+/// result.
 const AUDIT_MAX: u32 = 1 << 22;
 
-/// The same for each entry that a log takes, so that beside a small log the audit is small.
+/// Audit capacity per entry of log capacity, so that a small log gets a small audit.
 const AUDIT_LOGS: u32 = 16;
 
-/// Bodies of the log that may be missed at a time: those of all appends in flight. A congestion window bounds how many are asked for.
+/// Maximum number of missing bodies, enough for all appends in flight. A congestion window limits the requests for
+/// them.
 const WANTS_MAX: u32 = 2_048;
 
-/// Heartbeats, elections, log.
+/// The Raft settings: heartbeats, elections and log.
 ///
 /// # Errors
 ///
-/// What does not hold together for consensus.
+/// The settings are inconsistent.
 pub(crate) fn raft(group: &Group) -> Result<RaftConfig, RaftError> {
     let resources = &group.node.resources;
     RaftConfig::try_from(RaftSettings {
@@ -57,7 +59,7 @@ pub(crate) fn raft(group: &Group) -> Result<RaftConfig, RaftError> {
     })
 }
 
-/// The network half, with a new incarnation.
+/// The settings of the network half, with a new incarnation.
 pub(crate) fn replica(
     cluster: &Cluster,
     group: &Group,
@@ -101,7 +103,7 @@ pub(crate) fn replica(
         reassembly_bytes: resources.reassembly_bytes,
         reassembly_ttl: resources.reassembly_ttl,
         commands_max: match group.mode {
-            // Here it bounds what is admitted; elsewhere the bounded queues do (HC4).
+            // In this mode the value limits admission. In the other modes the bounded queues do (HC4).
             Mode::Unreplicated => in_system_max,
             Mode::Raft | Mode::Hovercraft => COMMANDS_MAX,
         },
@@ -114,7 +116,7 @@ pub(crate) fn replica(
     }
 }
 
-/// The application half.
+/// The settings of the application half.
 pub(crate) fn application(group: &Group) -> ApplicationSettings {
     ApplicationSettings {
         answer_ttl: group.limits.answer_ttl,
@@ -124,7 +126,7 @@ pub(crate) fn application(group: &Group) -> ApplicationSettings {
     }
 }
 
-/// The sockets: the member's own address, and the group's where clients send there.
+/// The socket settings: the member's own address, and the group's multicast address if clients use it.
 pub(crate) fn udp(group: &Group, member: Member) -> UdpConfig {
     let multicast = group
         .multicast
@@ -144,7 +146,7 @@ fn incarnation(start: SystemTime, random: u64) -> Incarnation {
     let since_1970 = start.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
     let ms = u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX);
     let number = ms << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS);
-    // A clock before 1970 leaves random bits alone; zero would mean "none".
+    // A clock before 1970 leaves only the random bits. Zero would mean "none".
     Incarnation::from_wire(number.max(1))
 }
 
@@ -172,7 +174,7 @@ fn replier_policy(policy: ReplierPolicy) -> replier::ReplierPolicy {
     }
 }
 
-/// The file's counts are below 2^24; what is above 32 bits would be cut, not wrapped.
+/// Counts in the file are below 2^24. A value above 32 bits would saturate.
 fn bounded(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

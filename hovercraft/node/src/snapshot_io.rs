@@ -1,4 +1,4 @@
-//! Snapshots off the path: reading those that this node gives, building those that it gets, on threads that nobody waits for.
+//! Reads outgoing snapshots and builds incoming ones on background threads, off the request path.
 //!
 //! ```text
 //!   application half ── Taken ──► reader ── blocks ──► network half ══► chunks
@@ -7,9 +7,9 @@
 //! ```
 //!
 //! Invariants:
-//! - C1. Every channel is bounded, and neither half ever waits on one: who is slow is a thread of snapshots.
-//! - C2. A reader or builder whose snapshot is wanted no more ends by itself, and with it the memory that it held.
-//! - C3. A state that was replaced, or that nobody wants any more, is dropped on a thread of its own, at once: gigabytes take their time.
+//! - C1. Every channel is bounded, and neither half ever blocks on one. Only snapshot threads do slow work.
+//! - C2. A reader or builder exits and frees its memory when its snapshot is no longer needed.
+//! - C3. A replaced or unneeded state is dropped immediately on its own thread, because freeing gigabytes is slow.
 
 use core::any::Any;
 use core::fmt;
@@ -33,19 +33,19 @@ use crate::ends::Make;
 use crate::ffi;
 use crate::sync::{AtomicU64, Ordering};
 
-/// Blocks and parts that may wait.
+/// Capacity of the channels for blocks and parts.
 const WAITING: usize = 16;
-/// Jobs that may wait: the snapshots only starts threads, so there are never so many.
+/// Capacity of the job channel. The worker only starts threads, so the channel never fills.
 const JOBS: usize = 16;
 
-/// What the snapshots is told.
+/// A job for the snapshot worker.
 enum Job {
     Read(Box<Taken>),
     Build(u64, Limits, Receiver<Vec<u8>>),
     Drop(Box<dyn Any + Send>),
 }
 
-/// A piece of a snapshot that this node gives.
+/// A block of an outgoing snapshot.
 #[derive(Debug)]
 struct Block {
     stream: u64,
@@ -53,32 +53,32 @@ struct Block {
     last: bool,
 }
 
-/// What was built of a stream.
+/// The result of building a snapshot from a stream.
 type Finished = (u64, Result<Built, SnapshotError>);
 
-/// The application half's end.
+/// The application half's interface to the snapshot worker.
 pub(crate) struct SnapshotDesk {
     jobs: Sender<Job>,
-    /// Who waits for an operator's snapshot.
+    /// The receiver of the next operator snapshot.
     operator: Option<Sender<Box<Taken>>>,
-    /// Who writes those for the disk.
+    /// The receiver of snapshots for the disk.
     disk: Option<Sender<Box<Taken>>>,
 }
 
-/// The network half's end.
+/// The network half's interface to the snapshot worker.
 pub(crate) struct SnapshotPort {
     jobs: Sender<Job>,
-    /// The snapshot that is given: readers of others end (C2).
+    /// The snapshot that is being sent. Readers of other snapshots exit (C2).
     wanted: Arc<AtomicU64>,
     blocks: Receiver<Block>,
     parts: Option<(u64, Sender<Vec<u8>>)>,
     finished: Receiver<Finished>,
-    /// Builders that have not said how it went.
+    /// The number of builders that have not reported a result.
     building: usize,
     giving: bool,
 }
 
-/// What the snapshots's own thread has.
+/// The state of the snapshot worker thread.
 struct Worker<S> {
     jobs: Receiver<Job>,
     wanted: Arc<AtomicU64>,
@@ -89,11 +89,12 @@ struct Worker<S> {
     seed: u64,
 }
 
-/// Starts the snapshots; `make` gives a service with an empty state, `seed` is for the tables that are built.
+/// Starts the snapshot worker. `make` creates a service with an empty state, and `seed` seeds the tables that are
+/// built.
 ///
 /// # Errors
 ///
-/// No thread could be started.
+/// The thread could not be started.
 pub(crate) fn start<S: Service + Send + 'static>(
     make: Make<S>,
     seed: u64,
@@ -126,32 +127,32 @@ pub(crate) fn start<S: Service + Send + 'static>(
 }
 
 impl SnapshotDesk {
-    /// Snapshots for the disk go to this one.
+    /// Sets the receiver of snapshots for the disk.
     pub(crate) fn set_disk(&mut self, disk: Sender<Box<Taken>>) {
         self.disk = Some(disk);
     }
 
-    /// The next snapshot for an operator goes to this one.
+    /// Sets the receiver of the next operator snapshot.
     pub(crate) fn expect(&mut self, operator: Sender<Box<Taken>>) {
         self.operator = Some(operator);
     }
 
-    /// Takes over what the application half has for the snapshots, after a command that was about snapshots; `for_operator`: to take one for an
-    /// operator, who is let go when there is none.
+    /// Collects the application half's output after a snapshot command. `for_operator` means that the command was to
+    /// take an operator snapshot. The operator's channel is closed if there is none.
     pub(crate) fn fetch<S: Service + Send + 'static>(
         &mut self,
         application: &mut Application<S>,
         for_operator: bool,
     ) {
         match application.take_snapshot().map(Box::new) {
-            // An operator that has gone meanwhile is no concern of ours.
+            // An operator that has disconnected is ignored.
             Some(taken) if taken.stream == OPERATORS => {
                 let _ = self.operator.take().map(|operator| operator.try_send(taken));
             }
             Some(taken) if taken.stream == CHECKPOINT => {
                 let _ = self.disk.as_ref().map(|disk| disk.try_send(taken));
             }
-            // A snapshots that is full reads none: whoever waits for it asks somebody else.
+            // If the job channel is full, the snapshot is dropped. The node that needs it asks another member.
             Some(taken) => drop(self.jobs.try_send(Job::Read(taken))),
             None if for_operator => self.operator = None,
             None => {}
@@ -163,7 +164,8 @@ impl SnapshotDesk {
 }
 
 impl SnapshotPort {
-    /// Carries what is there and has room; whether anything moved. Nothing to do but for a look, when no snapshot is under way.
+    /// Moves available data as far as capacity allows, and returns whether any moved. Cheap if no snapshot is in
+    /// flight.
     pub(crate) fn carry(&mut self, now: Instant, replica: &mut Replica) -> bool {
         let giving = replica.giving();
         let mut moved = false;
@@ -187,7 +189,7 @@ impl SnapshotPort {
             return false;
         }
         let Ok(Block { stream: of, bytes, last }) = self.blocks.try_recv() else { return false };
-        // What is left of one that nobody wants any more is dropped.
+        // Leftover blocks of a cancelled snapshot are dropped.
         if of == stream {
             replica.snapshot_block(stream, bytes, last);
         }
@@ -232,16 +234,16 @@ impl SnapshotPort {
 }
 
 impl<S: Service + Send + 'static> Worker<S> {
-    /// Until both halves are gone.
+    /// Runs until both halves are gone.
     fn run(self) {
-        // And with it all that it starts: C1, requests go first where cores are shared.
+        // The threads started here inherit the low priority, so requests go first on shared cores (C1).
         ffi::step_back();
         while let Ok(job) = self.jobs.recv() {
             let started = match job {
                 Job::Read(taken) => self.read(taken),
                 Job::Build(stream, limits, parts) => {
                     self.build(stream, limits, parts).inspect_err(|_| {
-                        // It is waited for, and may have come whole already.
+                        // The network half waits for a result, and may already have received the whole snapshot.
                         let _ = self.finished.send((stream, Err(SnapshotError::NoThread)));
                     })
                 }
@@ -251,7 +253,7 @@ impl<S: Service + Send + 'static> Worker<S> {
                 }
             };
             if let Err(error) = started {
-                warn!("no thread for a snapshot: {error}");
+                warn!("cannot start a snapshot thread: {error}");
             }
         }
     }
@@ -283,12 +285,14 @@ impl<S: Service + Send + 'static> Worker<S> {
         let (make, seed) = (Arc::clone(&self.make), self.seed);
         let body = move || {
             let mut bytes = Parts { parts, part: Vec::new(), at: 0, read: 0, wake: wake.clone() };
-            // A service that panics over its part must not leave the network half waiting for ever.
+            // A panic in the service must not leave the network half waiting forever.
             let building = AssertUnwindSafe(|| snapshot::build(make(), &mut bytes, &limits, seed));
             let built = catch_unwind(building).unwrap_or(Err(SnapshotError::Panicked));
             match &built {
-                Ok(_) => info!(bytes = bytes.read, "a snapshot was built"),
-                Err(error) => info!(bytes = bytes.read, "no snapshot was built: {error}"),
+                Ok(_) => info!(bytes = bytes.read, "loaded a received snapshot"),
+                Err(error) => {
+                    info!(bytes = bytes.read, "could not load a received snapshot: {error}")
+                }
             }
             let _ = finished.send((stream, built));
             if let Some(wake) = &wake {
@@ -299,7 +303,7 @@ impl<S: Service + Send + 'static> Worker<S> {
     }
 }
 
-/// A snapshot as it comes.
+/// The byte stream of an incoming snapshot.
 struct Parts {
     parts: Receiver<Vec<u8>>,
     part: Vec<u8>,
@@ -311,10 +315,10 @@ struct Parts {
 impl Snapshot for Parts {
     fn read(&mut self, buffer: &mut [u8]) -> usize {
         while self.at == self.part.len() {
-            // It ends with its sender: whole, or because it is wanted no more.
+            // The sender closes the channel when the snapshot is complete or cancelled.
             let Ok(part) = self.parts.recv() else { return 0 };
             (self.part, self.at) = (part, 0);
-            // The network half may sleep with a full window, waiting for this room.
+            // The network half may be asleep with a full window, waiting for this free slot.
             if let Some(wake) = self.wake.as_ref().filter(|_| self.parts.len() + 2 >= WAITING) {
                 wake.wake();
             }

@@ -1,5 +1,6 @@
-//! An operator's snapshots: taken as those for other nodes are and read by whoever asked; and their way back, as the beginning of a
-//! cluster.
+//! Operator snapshots: saving one as a backup, and bootstrapping a cluster from one.
+//!
+//! They are taken like the snapshots for other nodes, and are read on the requester's thread.
 
 use core::time::Duration;
 use std::fs::File;
@@ -20,45 +21,48 @@ use crate::plan::Plan;
 use crate::questions::{ApplicationQuestion, NetworkQuestion};
 use crate::start_error::StartError;
 
-/// How long the application thread may take to come to it: it has everything before it in the ring to do.
+/// Timeout for the application thread to take the snapshot. It must first execute all earlier commands in the ring.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// One moment of the state, and the right to read it: one at a time.
+/// A snapshot and the exclusive right to read it. Only one exists at a time.
 pub(crate) struct Saved<'a> {
     pub(crate) taken: Box<Taken>,
     _one: MutexGuard<'a, ()>,
 }
 
-/// Why there is none.
+/// Why no snapshot was taken.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub(crate) enum NotSaved {
     #[error(
-        "another one is being saved from this node, or it has too much to do; ask again, or another node"
+        "another snapshot is being saved from this node, or the node is overloaded. Try again, or use another node"
     )]
     Busy,
     #[error(
-        "the service of this node has panicked: if no other node serves, `hovercraft-ctl snapshot save FILE --after-panic` saves what \
-         that has left"
+        "the service on this node has panicked. If no other node is serving, save the remaining state with \
+         `hovercraft-ctl snapshot save FILE --after-panic`"
     )]
     Panicked,
     #[error(
-        "its service panics over its own snapshot, or has just ended; ask again, or another node"
+        "the service panicked while taking the snapshot, or has just stopped. Try again, or use another node"
     )]
     NotTaken,
     #[error(
-        "this node has applied nothing of a log: ask one that `hovercraft-ctl status` shows as a follower or leader"
+        "this node has not applied any log entry. Use a node that `hovercraft-ctl status` shows as a follower or leader"
     )]
     Behind,
-    #[error("the application thread did not come to it within {PATIENCE:?}; ask another node")]
+    #[error(
+        "the application thread did not take the snapshot within {PATIENCE:?}. Use another node"
+    )]
     Late,
-    #[error("the state of this node differs from the majority's; ask another node")]
+    #[error("the state of this node differs from the majority's. Use another node")]
     Diverged,
     #[error(transparent)]
     Ask(#[from] AskError),
 }
 
 impl Handle {
-    /// The state as it is now, to be read on the caller's thread. What a panic has left only where that is wanted.
+    /// Takes a snapshot, to be read on the caller's thread. A state left by a panic is returned only with
+    /// `after_panic`.
     ///
     /// # Errors
     ///
@@ -72,7 +76,7 @@ impl Handle {
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             Err(TryLockError::WouldBlock) => return Err(NotSaved::Busy),
         };
-        // The application half knows where it goes before the network half says when.
+        // Give the application half the destination before the network half schedules the snapshot.
         let (to, taken) = channel::bounded(1);
         self.ask_application(|answer| ApplicationQuestion::Snapshot(to, answer))?;
         match self.ask_network(NetworkQuestion::Snapshot)? {
@@ -91,7 +95,7 @@ impl Handle {
     }
 }
 
-/// The bytes of a file, and why they ended.
+/// The bytes of a file, and the error that ended them, if any.
 pub(crate) struct FileBytes {
     file: BufReader<File>,
     pub(crate) error: Option<io::Error>,
@@ -123,7 +127,7 @@ impl Snapshot for FileBytes {
     }
 }
 
-/// The state in a file, for a cluster that is born with this node.
+/// Loads the snapshot file that a new cluster bootstraps from.
 pub(crate) fn origin<S: Service + Send + 'static>(
     file: &Path,
     plan: &Plan,
@@ -131,7 +135,7 @@ pub(crate) fn origin<S: Service + Send + 'static>(
 ) -> Result<Beginning, StartError> {
     let refused = |why: String| StartError::Restore { file: file.display().to_string(), why };
     if plan.group.mode == Mode::Unreplicated {
-        return Err(refused("mode unreplicated has no birth: leave it out".to_owned()));
+        return Err(refused("mode unreplicated has no bootstrap. Omit this option".to_owned()));
     }
     let mut bytes = FileBytes::open(file).map_err(|error| refused(error.to_string()))?;
     if bytes.file.fill_buf().is_ok_and(redis_service::is_rdb) {
@@ -142,7 +146,7 @@ pub(crate) fn origin<S: Service + Send + 'static>(
         return Err(refused(error.to_string()));
     }
     let origin = origin.map_err(|error| {
-        refused(format!("{error}; `hovercraft-ctl snapshot show` says what the file holds"))
+        refused(format!("{error}; `hovercraft-ctl snapshot show` describes the file"))
     })?;
     let head = origin.head();
     info!(
@@ -150,15 +154,15 @@ pub(crate) fn origin<S: Service + Send + 'static>(
         origin = format_args!("{:016x}", origin.hash()),
         of_cluster = format_args!("{:016x}", head.cluster_id),
         index = %head.point.index,
-        "a cluster that is born with this node begins with this snapshot; in one that lives already it is of no use"
+        "a new cluster will bootstrap from this snapshot. It is ignored if this node joins an existing cluster"
     );
     if let Some(index) = head.panicked {
-        warn!(%index, "this snapshot is what a panic of the service has left: half of what the request at this index does may be in it");
+        warn!(%index, "this snapshot was saved after a service panic: the request at this index may be partly applied");
     }
     Ok(origin)
 }
 
-/// The same of Redis's own file.
+/// Loads a Redis RDB file that a new cluster bootstraps from.
 fn imported<S: Service + Send + 'static>(
     file: &Path,
     mut bytes: FileBytes,
@@ -175,12 +179,12 @@ fn imported<S: Service + Send + 'static>(
         return Err(error.to_string());
     }
     restored.map_err(
-        |_| "the server does not load this RDB file; `redis-check-rdb` says what it holds",
+        |_| "the Redis server cannot load this RDB file. Check it with `redis-check-rdb`",
     )?;
     info!(
         file = %file.display(),
         origin = format_args!("{hash:016x}"),
-        "a cluster that is born with this node begins with this RDB file; in one that lives already it is of no use"
+        "a new cluster will bootstrap from this RDB file. It is ignored if this node joins an existing cluster"
     );
     Ok(Beginning::imported(service, hash, plan.replica.group.clone()))
 }

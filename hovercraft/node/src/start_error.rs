@@ -1,4 +1,4 @@
-//! Why a node cannot start, and what to do.
+//! Startup errors and their remedies.
 
 use core::net::SocketAddr;
 use std::io;
@@ -11,65 +11,66 @@ use thiserror::Error;
 /// Why a node cannot start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// The data plane's sockets.
+    /// The data plane's sockets cannot be opened.
     #[error(transparent)]
     Backend(#[from] BackendError),
-    /// AF_XDP.
+    /// AF_XDP cannot be set up.
     #[error("--xdp: {0}")]
     Xdp(#[from] dataplane::xdp::XdpError),
-    /// The admin port.
-    #[error("{address}: cannot listen for administration: {cause}; {todo}{hint}", todo = remedy(cause), hint = admin_hint(cause))]
+    /// The admin port cannot be opened.
+    #[error("{address}: cannot open the admin port: {cause}; {todo}{hint}", todo = remedy(cause), hint = admin_hint(cause))]
     Admin {
         /// The member's admin address.
         address: SocketAddr,
-        /// What the system says.
+        /// The operating system's error.
         cause: io::Error,
     },
-    /// A thread.
+    /// A thread cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(#[from] io::Error),
-    /// DPDK.
+    /// DPDK cannot be set up.
     #[cfg(feature = "dpdk")]
     #[error(transparent)]
     Dpdk(#[from] crate::dpdk::DpdkStartError),
-    /// A plan for DPDK in a program without it.
+    /// The plan uses DPDK, but the program was built without it.
     #[error("this program was built without DPDK: build it with the feature `dpdk`")]
     NoDpdk,
-    /// What a cluster is to begin with.
+    /// The snapshot to bootstrap from cannot be used.
     #[error("--restore {file}: {why}")]
     Restore {
         /// The file.
         file: String,
-        /// What is wrong with it, and what to do.
+        /// The problem and its remedy.
         why: String,
     },
-    /// The node's folder.
+    /// The data directory cannot be used.
     #[error("{}: {cause}", path.display())]
     Storage {
         /// Its `data_dir`.
         path: PathBuf,
-        /// What is wrong with it, and what to do.
+        /// The problem and its remedy.
         cause: StorageError,
     },
-    /// A core.
+    /// A thread cannot be pinned to its core.
     #[error(
         "cores: cannot use core {core}: {cause}; choose cores that this machine has and this process may use"
     )]
     Core {
-        /// Its number.
+        /// The core number.
         core: usize,
-        /// What the system says.
+        /// The operating system's error.
         cause: io::Error,
     },
 }
 
-/// What to do where nobody can listen.
+/// The remedy for a failure to listen.
 pub(crate) fn remedy(cause: &io::Error) -> &'static str {
     match cause.kind() {
         io::ErrorKind::AddrNotAvailable => {
-            "no interface of this machine has that address (see `ip address`): is it another machine's, or the interface not up yet?"
+            "no interface of this machine has that address (see `ip address`). Check that the address is this \
+             machine's and that its interface is up"
         }
-        io::ErrorKind::AddrInUse => "is another process there (see `ss -tlnp`)?",
+        io::ErrorKind::AddrInUse => "check whether another process uses the port (see `ss -tlnp`)",
         _ => "give an address and port that this process may use",
     }
 }

@@ -1,4 +1,4 @@
-//! A start that takes long: the log says what the node is doing, and a signal ends it.
+//! Watches a slow startup: logs its progress, and lets a signal abort it.
 
 use core::time::Duration;
 use std::thread;
@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use crate::execution::Execution;
 use crate::ffi::{Signal, Signals};
 
-/// Between two looks. A shorter start is not watched at all.
+/// Interval between checks. A shorter startup is not watched at all.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs `work`, and logs the entry that takes long meanwhile. The pause between two lines doubles.
@@ -37,7 +37,7 @@ pub(crate) fn watched<T>(
                 }
                 match signals.and_then(|signals| signals.wait(Duration::ZERO)) {
                     Some(Signal::End) => {
-                        info!(entry, "asked to end during the start");
+                        info!(entry, "shutdown requested during startup");
                         std::process::exit(0);
                     }
                     Some(Signal::Reload) => reload = true,

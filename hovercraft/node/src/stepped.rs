@@ -1,4 +1,4 @@
-//! A node without threads of its own: whoever has it takes its turns, as one of several in one thread
+//! A node without its own threads. The caller drives its poll loop, so one thread can run several nodes
 //! (`hovercraft-lab run --wire inproc`).
 //!
 //! ```no_run
@@ -19,8 +19,10 @@
 //! ```
 //!
 //! Invariants:
-//! - T1. A [`Stepped`] that is dropped is a node that was killed: nothing more is sent, nobody is told, its memory is gone.
-//! - T2. Nothing in [`Stepped`] waits: what listens, logs and asks is the [`Attendant`]'s, which has threads of its own.
+//! - T1. Dropping a [`Stepped`] acts like killing the node: it sends nothing more, notifies no peer, and loses its
+//!   state.
+//! - T2. [`Stepped`] never blocks. Listening, logging and queries belong to the [`Attendant`], which has its own
+//!   threads.
 
 use std::net::TcpListener;
 use std::time::Instant;
@@ -52,10 +54,10 @@ pub use crate::control::LOOK_EVERY;
 /// Why a node cannot be stepped.
 #[derive(Debug, Error)]
 pub enum StepError {
-    /// Its service.
+    /// The service cannot be created from the plan.
     #[error(transparent)]
     Plan(#[from] PlanError),
-    /// Its admin address.
+    /// The node cannot start, for example because its admin address is in use.
     #[error(transparent)]
     Start(#[from] StartError),
 }
@@ -63,16 +65,16 @@ pub enum StepError {
 /// A queue of any back end.
 pub type AnyQueue = Box<dyn Queue>;
 
-/// The halves of a node, to be stepped.
+/// The two halves of a node, driven by the caller.
 pub struct Stepped(Box<dyn Turns + Send>);
 
-/// What serves a node's admin address, and logs what happens to it.
+/// Serves a node's admin address and logs its events.
 #[derive(Debug)]
 pub struct Attendant {
     handle: Handle,
     watch: Watch,
     span: Span,
-    /// Taken when it ends.
+    /// Taken on drop.
     admin: Option<Admin>,
 }
 
@@ -93,14 +95,14 @@ impl<S: Service + Send + 'static> Turns for Both<S> {
 }
 
 impl Stepped {
-    /// A turn of each half, the network's first; whether either found something to do.
+    /// Runs one turn of the network half, then one of the application half. Returns whether either did any work.
     pub fn turn(&mut self) -> bool {
         self.0.turn()
     }
 }
 
 impl Attendant {
-    /// Logs what has changed since the last look. The node must be stepped meanwhile.
+    /// Logs the changes since the last call. Another thread must keep stepping the node during the call.
     pub fn look(&mut self) {
         self.span.in_scope(|| self.watch.look(&self.handle, Instant::now()));
     }
@@ -113,20 +115,20 @@ impl Drop for Attendant {
     }
 }
 
-/// Logs of this process go to standard error, those of each node in a span `node` with its number.
+/// Sends this process's logs to standard error. Each node logs in a span `node` with its ID.
 pub fn log_to_stderr() {
     let read = logs::init("info", false);
     assert!(read.is_ok(), "{read:?}");
 }
 
-/// What a node's port of DPDK is opened with, as by a node that is a process.
+/// The DPDK port configuration that a standalone node would use.
 #[cfg(feature = "dpdk")]
 #[must_use]
 pub fn dpdk_config(plan: &Plan, device: Device, clock: Clock) -> DpdkConfig {
     crate::dpdk::config(plan, device, clock)
 }
 
-/// A node over these queues, the network half's first, and its admin address served.
+/// Builds a node on these queues, network half first, and serves its admin address.
 pub(crate) fn start<S: Service + Send + 'static>(
     plan: Plan,
     make: Make<S>,

@@ -1,4 +1,4 @@
-//! What the threads of a node share memory by. `hovercraft-loom` includes `link.rs` with loom's types in this place.
+//! The synchronization types that a node's threads use. `hovercraft-loom` compiles `link.rs` with loom's types instead.
 
 pub(crate) use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

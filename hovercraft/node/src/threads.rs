@@ -1,8 +1,8 @@
-//! The threads that must not wait: which core each has, and what it does when a turn was empty (design, section 5).
+//! Core pinning and idle policy for the threads on the request path.
 //!
-//! `idle: auto` is decided here, per thread: to poll without pause pays on a core of one's own, and where another thread
-//! wants the core, too, it costs that thread, or a sibling node, a whole slice of the scheduler. There a thread polls for a moment after
-//! the last news, then sleeps; on DPDK, whose devices wake nobody, it goes on polling and lets others run.
+//! `idle: auto` is resolved here for each thread. Busy polling pays off on a dedicated core. On a shared core it costs
+//! the other thread, or another node, a whole scheduler time slice. There, a thread polls briefly after its last work
+//! and then sleeps. DPDK devices cannot wake a thread, so on DPDK it keeps polling and yields the core.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,28 +15,28 @@ use hovercraft_config::Idle;
 
 use crate::ffi;
 
-/// Where the kernel lists the cores that its scheduler leaves alone (`isolcpus`).
+/// The kernel's list of cores that are isolated from the scheduler (`isolcpus`).
 const ISOLATED: &str = "/sys/devices/system/cpu/isolated";
 
-/// A thread that has started: what it was given and what it made of it.
+/// A started thread, with its core and its idle policy.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Started {
     /// Its name, as `top -H` shows it.
     pub thread: &'static str,
     /// The core that it is pinned to.
     pub core: Option<usize>,
-    /// What an empty turn does; [`Idle::Auto`] is to poll for a while, then to sleep.
+    /// The action after an idle turn. [`Idle::Auto`] polls for a while and then sleeps.
     pub idle: Idle,
 }
 
-/// A core that cannot be had.
+/// A core that a thread could not be pinned to.
 pub(crate) type Refused = (usize, io::Error);
 
-/// Starts a thread, pinned to `core` if there is one, and reports on `started` how that went.
+/// Starts a thread, pins it to `core` if given, and reports the result on `started`.
 ///
 /// # Errors
 ///
-/// What the system says of the thread itself.
+/// The thread could not be created.
 pub(crate) fn spawn(
     wanted: Started,
     started: Sender<Result<Started, Refused>>,
@@ -46,7 +46,7 @@ pub(crate) fn spawn(
         let pinned = wanted.core.map(|core| ffi::pin_to(core).map_err(|cause| (core, cause)));
         let refused = pinned.and_then(Result::err);
         let goes_on = refused.is_none();
-        // Somebody waits for it, with room.
+        // The receiver is waiting, and the channel has capacity.
         let _ = started.send(refused.map_or(Ok(wanted), Err));
         if goes_on {
             body();
@@ -54,8 +54,8 @@ pub(crate) fn spawn(
     })
 }
 
-/// What the thread on `core` does after an empty turn, `others` being the cores of the node's other threads, and `shared` what `auto` is on
-/// a core that is not its own.
+/// Resolves the idle policy of the thread on `core`. `others` are the cores of the node's other threads. `shared` is
+/// the meaning of `auto` on a shared core.
 pub(crate) fn idle(policy: Idle, core: Option<usize>, others: &[usize], shared: Idle) -> Idle {
     match policy {
         Idle::Auto if is_own(core, others, &isolated(Path::new(ISOLATED))) => Idle::Spin,
@@ -64,17 +64,17 @@ pub(crate) fn idle(policy: Idle, core: Option<usize>, others: &[usize], shared: 
     }
 }
 
-/// Whether it is pinned, no other thread of ours is there, and none of anybody else's.
+/// Whether the thread is pinned to an isolated core that no other thread of this node uses.
 fn is_own(core: Option<usize>, others: &[usize], isolated: &BTreeSet<usize>) -> bool {
     core.is_some_and(|core| isolated.contains(&core) && !others.contains(&core))
 }
 
-/// The cores of a list in a file of the kernel; none when there is no such file, or no such list in it.
+/// Reads a core list from a kernel file. Empty if the file is missing or invalid.
 fn isolated(file: &Path) -> BTreeSet<usize> {
     fs::read_to_string(file).ok().and_then(|text| parse_cores(&text)).unwrap_or_default()
 }
 
-/// A list of cores as the kernel writes and takes them: `0-3,8`. `None` when it is none.
+/// Parses a core list in the kernel's format, such as `0-3,8`. Returns `None` if it is invalid.
 pub(crate) fn parse_cores(list: &str) -> Option<BTreeSet<usize>> {
     let list = list.trim();
     if list.is_empty() {

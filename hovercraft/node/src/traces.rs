@@ -1,6 +1,6 @@
-//! What a node's trace rings hold of some requests.
+//! Selects the events of given requests from a node's trace rings.
 //!
-//! A step knows its request, its log index, or both; what belongs to a request is found by both.
+//! An event carries a request ID, a log index, or both. A request's events are found by both keys.
 
 use core::net::SocketAddr;
 use std::collections::BTreeSet;
@@ -10,21 +10,21 @@ use r2p2::request_id::{ClientAddress, RequestId};
 
 use crate::report::{NodeTrace, TraceStep};
 
-/// What is asked for.
+/// The requests to select.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Wanted {
     /// These requests.
     Requests(Vec<RequestId>),
     /// The request at this log index.
     Index(u64),
-    /// So many of the latest requests in the log.
+    /// This many of the latest requests in the log.
     Last(usize),
 }
 
-/// Requests asked for at a time.
+/// Maximum number of requests per query.
 pub(crate) const REQUESTS_MAX: usize = 64;
 
-/// A request as it is written and read: `session:number`, or `ip:port:id` of a client without a session.
+/// Formats a request ID as `session:number`, or as `ip:port:id` for a client without a session.
 pub(crate) fn name(id: &RequestId) -> String {
     match id.session {
         0 => format!("{}:{}", id.client.socket(), id.number),
@@ -32,7 +32,7 @@ pub(crate) fn name(id: &RequestId) -> String {
     }
 }
 
-/// What [`name`] wrote.
+/// Parses the output of [`name`].
 pub(crate) fn parse(text: &str) -> Option<RequestId> {
     let (who, number) = text.rsplit_once(':')?;
     let number = number.parse().ok()?;
@@ -54,7 +54,7 @@ pub(crate) fn select(node: u8, rings: &[TraceReader], wanted: &Wanted) -> NodeTr
     if let Wanted::Index(index) = *wanted {
         indexes.insert(index);
     }
-    // Of the news of commits, the first that covers an index.
+    // Keep only the first commit event that covers each index.
     let mut uncommitted = indexes.clone();
     let mut belongs = |event: &TraceEvent| {
         if event.phase == Phase::Committed {
@@ -68,7 +68,7 @@ pub(crate) fn select(node: u8, rings: &[TraceReader], wanted: &Wanted) -> NodeTr
     NodeTrace { node, events: chosen.map(step).collect() }
 }
 
-/// The requests that are wanted, as far as the rings know.
+/// The IDs of the selected requests that the rings contain.
 fn ids(events: &[TraceEvent], wanted: &Wanted) -> BTreeSet<RequestId> {
     let named = events.iter().filter(|event| is_named(event));
     match wanted {

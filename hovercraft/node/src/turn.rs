@@ -1,8 +1,8 @@
-//! Running the halves on threads: turns, and what happens between them (design, section 5).
+//! The poll loops that run the halves on threads. A turn is one iteration of a half.
 //!
-//! `threads: split` gives each half a thread; `threads: inline` lets one thread take their turns one after the other, over the same ring,
-//! until an execution takes long: then another thread relieves it of the network half ([`Relief`]). An empty turn is followed by what `idle`
-//! says: poll again, let others run, or wait for a packet.
+//! `threads: split` gives each half its own thread. With `threads: inline`, one thread alternates between them, using
+//! the same ring. If an execution takes long, a standby thread takes over the network half ([`Relief`]). After an idle
+//! turn, the `idle` setting decides whether to poll again, yield, or wait for a packet.
 
 use core::time::Duration;
 use std::sync::{Arc, OnceLock};
@@ -19,13 +19,14 @@ use crate::link::Turn;
 use crate::network::Network;
 use crate::sync::{AtomicBool, AtomicU64, Ordering};
 
-/// After news of requests a thread polls for so long before it sleeps, others running in between: the next step of a request is often that near.
+/// After request activity, a thread polls and yields for this long before it sleeps. A request's next step often comes
+/// within that time.
 const POLLS_FOR: Duration = Duration::from_micros(50);
 
-/// The same where a step is a sync, of a quick disk.
+/// The polling time with a disk, where the next step can be the sync of a fast disk.
 const POLLS_FOR_DISK: Duration = Duration::from_micros(500);
 
-/// Work of the application half during which more than a burst may have come.
+/// Application work that takes this long may let more than one burst of packets queue up.
 const LONG_WORK: Duration = Duration::from_micros(100);
 
 /// The longest sleep between two turns (HC8).
@@ -33,20 +34,20 @@ pub(crate) fn longest_sleep(plain_window: Duration) -> Duration {
     plain_window / 20
 }
 
-/// What an empty turn does.
+/// The action after an idle turn.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Idling {
     policy: Idle,
     /// The longest sleep.
     longest: Duration,
     polls_for: Duration,
-    /// When there was something to do for a request last.
+    /// The time of the last work on a request.
     busy_at: Instant,
 }
 
 impl Idling {
-    /// By the policy, [`Idle::Auto`] being to poll for [`POLLS_FOR`] and then to sleep; a sleeping loop wakes at least every twentieth of the
-    /// plain window (HC8).
+    /// Applies the policy. [`Idle::Auto`] polls for [`POLLS_FOR`] and then sleeps. A sleeping loop wakes at least every
+    /// twentieth of `plain_window` (HC8).
     pub(crate) fn new(policy: Idle, plain_window: Duration) -> Self {
         Self {
             policy,
@@ -56,13 +57,13 @@ impl Idling {
         }
     }
 
-    /// For the thread that has the network half, which waits for the disk if there is one.
+    /// Adjusts the policy for the network half's thread, which also waits for the disk if there is one.
     pub(crate) fn of_network(self, durability: Durability) -> Self {
         let polls_for = if durability == Durability::Disk { POLLS_FOR_DISK } else { POLLS_FOR };
         Self { polls_for, ..self }
     }
 
-    /// After a turn. `wait` sleeps on what the thread waits for.
+    /// Call this after each turn. `wait` sleeps on the thread's queue.
     #[inline]
     fn after(
         &mut self,
@@ -117,26 +118,29 @@ pub(crate) fn run_application<S: Service + Send + 'static, Q: Queue>(
     }
 }
 
-/// Where the network half lies while its thread takes the application half's turn. Whoever relieves that thread looks now and then: a half
-/// that lies there since the last look is taken, so that heartbeats go on while the service executes. A node without work costs no looks.
+/// Holds the network half while its thread runs the application half's turn.
+///
+/// A standby thread checks periodically. It takes a half that has been here since its last check, so that heartbeats
+/// continue while the service executes. An idle node causes no checks.
 ///
 /// Invariants:
-/// - F1. The half is with one thread: it is moved through the cell, never shared.
-/// - F2. It is taken only when one turn of the application half lasted from one look to the next.
-/// - F3. No turn with work begins while nobody looks: `worked` is counted before `dozes` is read, `dozes` set before `worked` is.
+/// - F1. One thread owns the half at a time. It is moved through the cell, never shared.
+/// - F2. The half is taken only if one application turn lasted from one check to the next.
+/// - F3. No turn with work starts unwatched: `worked` is incremented before `dozes` is read, and `dozes` is set before
+///   `worked` is read.
 pub(crate) struct Relief<Q> {
     network: AtomicCell<Option<Box<Network<Q>>>>,
-    /// How often it was put there.
+    /// How often the half was placed here.
     put: AtomicU64,
-    /// How often with work for the application half.
+    /// How often the application half then had work.
     worked: AtomicU64,
-    /// Whoever looks waits for work.
+    /// The standby thread is parked until there is work.
     dozes: AtomicBool,
     looker: OnceLock<Thread>,
     ended: AtomicBool,
 }
 
-/// Looks without any work between them after which nobody looks until there is some.
+/// Number of checks without any work after which the standby thread parks.
 const LOOKS_IN_VAIN: u32 = 20;
 
 impl<Q: Queue> Relief<Q> {
@@ -165,7 +169,7 @@ impl<Q: Queue> Relief<Q> {
         self.looker.get().into_iter().for_each(Thread::unpark);
     }
 
-    /// Until there is work, or the other thread has ended. `worked` is what was counted at the last look.
+    /// Parks until there is work or the other thread has exited. `worked` is the count at the last check.
     fn doze(&self, worked: u64) {
         self.dozes.store(true, Ordering::SeqCst);
         while self.worked.load(Ordering::SeqCst) == worked && !self.ended.load(Ordering::SeqCst) {
@@ -174,7 +178,7 @@ impl<Q: Queue> Relief<Q> {
         self.dozes.store(false, Ordering::SeqCst);
     }
 
-    /// Looks after each pause; runs the network half from when it has to be taken.
+    /// Checks after each pause. Runs the network half once it has to be taken over.
     pub(crate) fn stand_by(&self, pause: Duration, idling: Idling, taken: impl FnOnce()) {
         let _ = self.looker.set(thread::current());
         let (mut seen, mut worked, mut in_vain) = (0, 0, 0);
@@ -199,7 +203,7 @@ impl<Q: Queue> Relief<Q> {
     }
 }
 
-/// `threads: inline`: ends when either half is told to, or goes on with the application half alone once it is relieved of the other.
+/// `threads: inline`. Returns when either half must stop. After a takeover, it runs only the application half.
 pub(crate) fn run_inline<S: Service + Send + 'static, Q: Queue>(
     network: Network<Q>,
     mut application: ApplicationHalf<S, Signing<Q>>,
@@ -243,8 +247,9 @@ pub(crate) fn run_inline<S: Service + Send + 'static, Q: Queue>(
     }
 }
 
-/// A turn of the network half. Behind long work of the other half there are more, while packets wait, for as long as that took: with one burst for
-/// each execution, appends and heartbeats would wait behind the repetitions of the clients of a slow service, until the leader is given up.
+/// Runs a turn of the network half. After long application work it runs more turns while packets are queued, for up to
+/// as long as that work took. With only one burst per execution, appends and heartbeats would queue behind the client
+/// retries of a slow service, until the leader times out.
 #[inline]
 fn catch_up<Q: Queue>(network: &mut Network<Q>, works_since: Option<Instant>) -> Turn {
     let first = network.turn();
@@ -257,7 +262,7 @@ fn catch_up<Q: Queue>(network: &mut Network<Q>, works_since: Option<Instant>) ->
     Turn { busy: first.busy, ..last }
 }
 
-/// However the thread ends.
+/// Signals the thread's exit when dropped, also after a panic.
 struct Ends<'a, Q: Queue>(&'a Relief<Q>);
 
 impl<Q: Queue> Drop for Ends<'_, Q> {

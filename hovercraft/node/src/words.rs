@@ -1,4 +1,4 @@
-//! Choices of the configuration as logs and status print them.
+//! The names of configuration choices, as logs and status output print them.
 
 use hovercraft_config::{Idle, Threads};
 

@@ -107,7 +107,7 @@ fn two_groups_share_a_switch_that_takes_new_keys_while_it_runs() {
         // It refuses the second pair of keys if it has missed the first.
         wait_for("new keys in the switch", || {
             let log = std::fs::read_to_string(one.directory.join("switch.log")).unwrap();
-            (log.matches("cluster keys taken from their file").count() >= round).then_some(())
+            (log.matches("cluster keys reloaded").count() >= round).then_some(())
         });
         for (files, node) in
             clusters.iter().flat_map(|files| [(files, "1"), (files, "2"), (files, "3")])

@@ -252,7 +252,7 @@ fn a_cluster_in_memory_comes_to_disks_by_a_snapshot() {
     nodes.clear();
     let (code, _, complaint) = said(&restoring(&files, 1, &second).output().unwrap());
     assert!(
-        code == Some(1) && complaint.contains("--restore would begin another one"),
+        code == Some(1) && complaint.contains("--restore would bootstrap another one"),
         "{complaint}"
     );
     let _nodes = start(&files, &ALL);

@@ -136,5 +136,5 @@ fn what_a_panic_has_left_is_saved_and_a_cluster_goes_on_from_it() {
     let answer = client.call(Kind::Read, b"?").unwrap();
     let requests = u64::from_be_bytes(answer.body[..8].try_into().unwrap());
     assert_eq!(requests, 54, "half of the request over which it panicked is in it, as was said");
-    assert!(log(&files, 1).contains("what a panic of the service has left"));
+    assert!(log(&files, 1).contains("saved after a service panic"));
 }

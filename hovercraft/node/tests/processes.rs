@@ -24,7 +24,10 @@ fn check_config_prints_what_is_in_force_or_what_is_wrong() {
     assert_eq!(out, files.cluster.to_ron());
     let (code, _, err) = run(&["--", "--config", config, "--check-config", "--id", "4"]);
     assert_eq!(code, Some(2));
-    assert!(err.starts_with("--id 4: no member of the file has this id; it has 1, 2, 3"), "{err}");
+    assert!(
+        err.starts_with("--id 4: no member of the file has this ID. Known IDs: 1, 2, 3"),
+        "{err}"
+    );
 
     let text = std::fs::read_to_string(&files.config).unwrap();
     for (from, to, complaint) in [
@@ -50,7 +53,7 @@ fn check_config_prints_what_is_in_force_or_what_is_wrong() {
 #[test]
 fn wrong_command_lines_end_with_two_and_busy_ports_with_one() {
     let (code, _, err) = run(&["--rdma", "-l", "2-3", "--", "--config", "x"]);
-    assert!(code == Some(2) && err.starts_with("--rdma: no back end is called so"), "{err}");
+    assert!(code == Some(2) && err.starts_with("--rdma: unknown back end"), "{err}");
     assert_eq!(run(&["--", "--id", "1"]).0, Some(2));
     let (code, out, _) = run(&["--help"]);
     assert!(code == Some(0) && out.contains("--check-config"), "{out}");
@@ -96,8 +99,8 @@ fn a_signal_ends_a_node_and_a_leader_hands_over_first() {
     assert_eq!(ended.end(), Some(0));
     let said = log(&files, leader);
     // Only a successor lets a leader go. A control thread that stalls sees that, and misses the hand-over before it.
-    let is_told = said.contains("leadership handed over");
-    assert!(is_told || said.contains("the others can do without this node took_ms"), "{said}");
+    let is_told = said.contains("leadership transferred");
+    assert!(is_told || said.contains("this node can stop safely took_ms"), "{said}");
     testing::timely!(is_told, "the hand-over was not noticed in time: {said}");
     testing::timely!(gap < Duration::from_secs(5), "the next write took {gap:?}");
     let others: Vec<u8> = [1, 2, 3].into_iter().filter(|&id| id != leader).collect();
@@ -109,7 +112,7 @@ fn a_signal_ends_a_node_and_a_leader_hands_over_first() {
     ended.signal("-INT");
     assert_eq!(ended.end(), Some(0));
     let said = log(&files, next);
-    assert!(said.contains("`stop_wait` is over"), "{said}");
+    assert!(said.contains("`stop_wait` expired"), "{said}");
 }
 
 #[test]
@@ -120,8 +123,8 @@ fn with_no_time_to_wait_a_node_ends_as_it_did() {
     nodes[usize::from(leader) - 1].signal("-TERM");
     assert_eq!(nodes[usize::from(leader) - 1].end(), Some(0));
     let said = log(&files, leader);
-    let is_done = said.contains("leadership handed over took_ms");
-    assert!(is_done || said.contains("nobody took leadership over in time"), "{said}");
+    let is_done = said.contains("leadership transferred took_ms");
+    assert!(is_done || said.contains("leadership transfer timed out"), "{said}");
     testing::timely!(is_done, "the hand-over took more than its second: {said}");
     assert!(!said.contains("waiting until"), "{said}");
 }
@@ -137,10 +140,10 @@ fn a_second_signal_ends_a_node_at_once() {
     }
     let ended = &mut nodes[usize::from(leader) - 1];
     ended.signal("-TERM");
-    wait_for("the wait", || log(&files, leader).contains("a second signal ends it").then_some(()));
+    wait_for("the wait", || log(&files, leader).contains("A second signal stops it").then_some(()));
     wait_for("word of it from health", || {
         let (_, health, _) = said(&ctl(&files.config, &["--timeout", "300ms", "health"]));
-        health.contains("stays: it was asked to end").then_some(())
+        health.contains("stays: this node is shutting down").then_some(())
     });
     let begin = Instant::now();
     ended.signal("-TERM");
@@ -148,7 +151,7 @@ fn a_second_signal_ends_a_node_at_once() {
     let took = begin.elapsed();
     testing::timely!(took < Duration::from_secs(5), "50 s would be its time; it took {took:?}");
     let said = log(&files, leader);
-    assert!(said.contains("asked to end at once"), "{said}");
+    assert!(said.contains("immediate shutdown requested"), "{said}");
 }
 
 #[test]
@@ -277,12 +280,12 @@ fn a_second_node_with_a_members_number_is_named_with_both_addresses() {
     let _second = Process::start_with(&files, &other, id);
     let health = wait_for("the word of health", || {
         let (_, out, _) = said(&ctl(&files.config, &["health"]));
-        out.contains("two nodes have the number").then_some(out)
+        out.contains("two nodes have the ID").then_some(out)
     });
     assert!(health.contains(&of_data) && health.contains(&elsewhere), "{health}");
     let line = wait_for("the leader's log", || {
         let log = log(&files, leader);
-        log.lines().find(|line| line.contains("two nodes have the number")).map(str::to_owned)
+        log.lines().find(|line| line.contains("two nodes have the ID")).map(str::to_owned)
     });
     assert!(line.contains("WARN") && line.contains(&of_data) && line.contains(&elsewhere));
 }

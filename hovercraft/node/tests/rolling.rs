@@ -74,7 +74,7 @@ fn hc11e_all_nodes_are_asked_to_end_and_are_started_again_at_once() {
         assert_eq!(increment_once(&mut files.client(), b"n"), 301, "{mode}");
         for id in 1..=3 {
             assert_eq!(files.status(id).unwrap().cluster_id, cluster, "{mode}, node {id}");
-            assert!(!log(&files, id).contains("is over"), "{}", log(&files, id));
+            assert!(!log(&files, id).contains("`stop_wait` expired"), "{}", log(&files, id));
         }
         drop(nodes);
     }
@@ -100,6 +100,6 @@ fn hc11e_a_node_that_waits_serves_on_and_says_so() {
     assert_eq!(nodes[usize::from(second) - 1].end(), Some(0));
     assert!(begin.elapsed() >= Duration::from_secs(6), "{:?}", begin.elapsed());
     let said = log(&files, second);
-    assert!(said.contains("waiting until that node is back and votes"), "{said}");
-    assert!(said.contains("`stop_wait` is over"), "{said}");
+    assert!(said.contains("waiting until that node is a voter again"), "{said}");
+    assert!(said.contains("`stop_wait` expired"), "{said}");
 }

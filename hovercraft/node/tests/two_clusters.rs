@@ -71,7 +71,7 @@ fn served_apart(with_keys: bool) {
     let text = ctl(&both[0].config, &["health"]).stdout;
     let text = String::from_utf8(text).unwrap();
     assert!(text.contains("note: another cluster has the same multicast address"), "{text}");
-    let told = |id| log(&both[0], id).contains("a client of another cluster is heard");
+    let told = |id| log(&both[0], id).contains("a client of another cluster sends");
     wait_for("a word in the log", || IDS.iter().any(|&id| told(id)).then_some(()));
     // The first one ends. Its clients would rather have no answer than one of the other's.
     let [first, second] = nodes.try_into().unwrap_or_else(|_| unreachable!());

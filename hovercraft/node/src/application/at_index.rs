@@ -1,8 +1,9 @@
-//! The service's state at one index of the log, for a comparison of nodes: a detached reader, taken when the application passes that index.
+//! Captures the service's state at a given log index, to compare nodes. A detached reader is taken when the application
+//! passes that index.
 //!
 //! Invariants:
-//! - I1. Every command up to the index is done by then, and none behind it.
-//! - I2. Nobody waits: whoever asks is told later, or never. One is asked for at a time; the next one takes its place.
+//! - I1. At that point every command up to the index has been executed, and no later command has.
+//! - I2. Nothing blocks: the requester is notified later, or never. Only one request is pending. A new one replaces it.
 
 use crossbeam::channel::Sender;
 use hovercraft::command::Command;
@@ -10,12 +11,12 @@ use raft_core::ids::LogIndex;
 
 use crate::questions::{State, Wanted};
 
-/// The state that is wanted, if any.
+/// The pending request for a state, if any.
 #[derive(Debug, Default)]
 pub(super) struct AtIndex(Option<(LogIndex, Sender<State>)>);
 
 impl AtIndex {
-    /// Who gets the state as it is now, when the application stands at `applied`.
+    /// Records a request. Returns the requester if it needs the current state, which is at index `applied`.
     pub(super) fn told(&mut self, wanted: Wanted, applied: LogIndex) -> Option<Sender<State>> {
         match wanted {
             Wanted::At(index, to) => self.0 = (applied <= index).then_some((index, to)),
@@ -28,12 +29,12 @@ impl AtIndex {
         None
     }
 
-    /// The index behind which the service must not work ahead.
+    /// The index that the service must not execute past.
     pub(super) fn wanted(&self) -> Option<LogIndex> {
         self.0.as_ref().map(|(index, _)| *index)
     }
 
-    /// Who gets the state as it is before this command.
+    /// The requester that needs the state before this command runs, if any.
     #[inline]
     pub(super) fn before(&mut self, command: &Command) -> Option<Sender<State>> {
         if self.0.is_none() { None } else { self.passed_by(command) }
@@ -44,7 +45,7 @@ impl AtIndex {
         let (next, skips) = match command {
             Command::Execute(execute) => (execute.index, false),
             Command::Tell(tell) => (tell.index, false),
-            // What is between the state and the snapshot's is never executed here.
+            // Entries between the current state and the snapshot are never executed on this node.
             Command::Install(install) => (install.index, true),
             _ => return None,
         };

@@ -1,9 +1,11 @@
-//! Entries whose answer another node gives gather, for a service that takes batches: a round trip to it costs more than a request does, and
-//! on one thread it would stand before the next acknowledgement.
+//! Delays entries that another node replies to, so that a batching service gets larger batches.
+//!
+//! A round trip to the service costs more than a request. On a single thread it would also delay the next
+//! acknowledgement.
 //!
 //! Invariants:
-//! - G1. No answer of this node waits for it.
-//! - G2. An entry waits [`GATHER`] at most.
+//! - G1. A reply from this node is never delayed.
+//! - G2. An entry waits at most [`GATHER`].
 
 use core::time::Duration;
 
@@ -12,12 +14,12 @@ use hovercraft::command::Command;
 
 const GATHER: Duration = Duration::from_millis(1);
 
-/// Until when the commands in the ring may stay there, if they do.
+/// The time until which the commands may stay in the ring, if they are being delayed.
 #[derive(Debug, Default)]
 pub(super) struct Gathering(Option<Instant>);
 
 impl Gathering {
-    /// Whether `waiting` are to stay in the ring; never unless they `may_wait`.
+    /// Whether the `waiting` commands should stay in the ring. Always false unless `may_wait` is set.
     pub(super) fn goes_on<'a>(
         &mut self,
         now: Instant,

@@ -32,11 +32,11 @@ fn arguments_before_the_separator_belong_to_the_back_end() {
 #[test]
 fn a_back_end_that_is_not_there_is_refused_with_what_is() {
     let refused = refusal("--rdma -- --config c.ron");
-    assert_eq!(refused, "--rdma: no back end is called so; there are --udp, --xdp and --dpdk");
+    assert_eq!(refused, "--rdma: unknown back end. Use --udp, --xdp or --dpdk");
     let refused = refusal("--udp -l 2-3 -- --config c.ron");
     assert!(refused.starts_with("-l: the back end --udp takes no arguments"), "{refused}");
     let refused = refusal("--udp --config c.ron");
-    assert!(refused.ends_with("write hovercraft-node --udp -- --config FILE"), "{refused}");
+    assert!(refused.ends_with("Use hovercraft-node --udp -- --config FILE"), "{refused}");
 }
 
 #[test]
@@ -46,12 +46,9 @@ fn af_xdp_is_on_one_card_and_the_one_of_the_address_where_none_is_named() {
         assert_eq!(back_end, BackEnd::Xdp(card));
     }
     let refused = refusal("--xdp eth0 eth1 -- --config c.ron");
+    assert!(refused.starts_with("eth1: the back end --xdp takes one interface name"), "{refused}");
     assert!(
-        refused.starts_with("eth1: the back end --xdp takes the name of one card"),
-        "{refused}"
-    );
-    assert!(
-        refusal("--config c.ron --xdp").ends_with("write hovercraft-node --xdp -- --config FILE")
+        refusal("--config c.ron --xdp").ends_with("Use hovercraft-node --xdp -- --config FILE")
     );
 }
 
@@ -76,7 +73,7 @@ fn the_eal_gets_its_arguments_and_the_node_the_port_and_the_capture() {
 #[test]
 fn a_capture_is_for_dpdk_only() {
     let refused = refusal("--config c.ron --pcap x.pcapng");
-    assert!(refused.starts_with("--pcap: only with --dpdk") && refused.contains("tcpdump"));
+    assert!(refused.starts_with("--pcap requires --dpdk") && refused.contains("tcpdump"));
     assert!(refusal("--config c.ron --pcap-max 1MiB").contains("--pcap <FILE>"));
     assert!(refusal("-- --config c.ron --pcap x --pcap-max many").contains("begin with a number"));
 }
@@ -100,7 +97,7 @@ fn the_help_shows_both_halves_and_is_no_error() {
     let help = help.to_string();
     assert!(
         help.contains(
-            "hovercraft-node [--udp | --xdp CARD | --dpdk EAL…] -- [--config <FILE>] [OPTIONS]"
+            "hovercraft-node [--udp | --xdp NIC | --dpdk EAL…] -- [--config <FILE>] [OPTIONS]"
         ),
         "{help}"
     );

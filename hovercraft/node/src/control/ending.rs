@@ -1,4 +1,4 @@
-//! A node that was asked to end waits until the others can do without its memory (design HC11e): `stop_wait` at most.
+//! Graceful shutdown: the node waits until the cluster can continue without its state, for at most `stop_wait` (HC11e).
 
 use core::time::Duration;
 use std::time::Instant;
@@ -12,23 +12,23 @@ use crate::ffi::{Signal, Signals};
 use crate::handle::Handle;
 use crate::node::Node;
 
-/// Time between two looks whether it may.
+/// Interval between checks whether the node may stop.
 const ASK_EVERY: Duration = Duration::from_millis(10);
 
-/// What ended the wait.
+/// Why the wait ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Waited {
-    /// Nobody misses it.
+    /// The cluster can continue without this node.
     LetGo,
-    /// The time is over, or there was none.
+    /// `stop_wait` expired, or is zero.
     Enough,
-    /// A second signal came.
+    /// A second signal arrived.
     CutShort,
-    /// One of its threads ended by itself.
+    /// One of the node's threads exited unexpectedly.
     Broken,
 }
 
-/// Serves on until one of these comes.
+/// Keeps serving until one of the outcomes in [`Waited`] occurs.
 pub(super) fn wait(node: &Node, signals: &Signals, watch: &mut Watch) -> Waited {
     let handle = node.handle();
     let most = handle.plan().group.node.stop_wait;
@@ -38,24 +38,24 @@ pub(super) fn wait(node: &Node, signals: &Signals, watch: &mut Watch) -> Waited 
     let begin = Instant::now();
     let (mut told, mut looked) = (Told::default(), begin);
     loop {
-        // Who does not answer has not been let go.
+        // No reply from the network thread counts as no permission.
         let leaving = handle.wants_leave().unwrap_or(Leaving::Waits(None));
         if leaving == Leaving::Granted {
-            info!(took_ms = begin.elapsed().as_millis(), "the others can do without this node");
+            info!(took_ms = begin.elapsed().as_millis(), "this node can stop safely");
             return Waited::LetGo;
         }
         told.tell(&handle, most, leaving);
         if begin.elapsed() >= most {
             warn!(
                 missing = told.missing.map(NodeId::number),
-                "`stop_wait` is over: this node ends though the others cannot do without it. If a majority has lost its \
-                 memory now, nobody can lead"
+                "`stop_wait` expired: this node stops although the cluster still needs it. If a majority has now lost \
+                 its state, no leader can be elected"
             );
             return Waited::Enough;
         }
         match signals.wait(ASK_EVERY) {
             Some(Signal::End) => {
-                warn!("asked to end at once");
+                warn!("immediate shutdown requested");
                 return Waited::CutShort;
             }
             Some(Signal::Reload) => super::reload(&handle),
@@ -71,7 +71,7 @@ pub(super) fn wait(node: &Node, signals: &Signals, watch: &mut Watch) -> Waited 
     }
 }
 
-/// What the operator knows of the wait.
+/// The parts of the wait that have been logged.
 #[derive(Debug, Default)]
 struct Told {
     begun: bool,
@@ -84,19 +84,19 @@ impl Told {
         if !core::mem::replace(&mut self.begun, true) && handle.boards().disk.is_none() {
             info!(
                 at_most_s = most.as_secs_f64(),
-                "waiting until the others can do without this node's memory; a second signal ends it at once. To stop the \
-                 whole cluster, send each node two"
+                "waiting until the cluster can continue without this node. A second signal stops it immediately. To \
+                 stop the whole cluster, send each node two signals"
             );
         }
         let Leaving::Waits(missing) = leaving else { return };
         if let Some(id) = missing.filter(|_| missing != self.missing) {
-            info!(node = id.number(), "waiting until that node is back and votes");
+            info!(node = id.number(), "waiting until that node is a voter again");
         }
         self.missing = missing;
         let Ok(view) = handle.view() else { return };
         let leads = view.status.role == Role::Leader;
         if self.led.replace(leads) == Some(true) && !leads {
-            info!("leadership handed over");
+            info!("leadership transferred");
         }
     }
 }

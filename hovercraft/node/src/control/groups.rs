@@ -1,5 +1,7 @@
-//! What the network does not bring: clients' multicast, where the kernel has forgotten the group with its interface or the network carries none, and
-//! long packets. And by which way clients' requests come.
+//! Logs delivery problems: missing client multicast and missing large packets. Also logs the fan-out that clients use.
+//!
+//! Multicast is missing if the network does not carry it, or if the kernel dropped the group together with its
+//! interface.
 
 use core::time::Duration;
 use std::time::Instant;
@@ -11,10 +13,10 @@ use tracing::{info, warn};
 use crate::handle::Handle;
 use crate::nic::Watcher;
 
-/// Between two looks: as long as a node may be deaf.
+/// Interval between checks. It bounds how long a lost group membership goes unnoticed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What was seen last.
+/// The state at the last check.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     memberships: Option<Memberships>,
@@ -31,7 +33,7 @@ impl Groups {
         Self { memberships, nic, ..Self::default() }
     }
 
-    /// Joins again what has to be, and says once what is not heard.
+    /// Rejoins multicast groups where needed, and logs each delivery problem once.
     pub(super) fn look(&mut self, handle: &Handle, now: Instant) {
         if self.looked.is_some_and(|looked| now < looked + LOOK_EVERY) {
             return;
@@ -45,7 +47,7 @@ impl Groups {
         let was_narrow = core::mem::replace(&mut self.is_narrow, handle.is_narrow());
         if self.is_narrow && !was_narrow {
             warn!(
-                "this node hears the others, and none of their long packets, so it does not get what it lacks; {}. Run \
+                "this node receives small packets from its peers but no large ones, so it cannot catch up; {}. Run \
                  `hovercraft-ctl health` before you restart a node",
                 advice::MTU
             );
@@ -67,11 +69,12 @@ impl Groups {
             let group = handle.plan().group.multicast.map(tracing::field::display);
             warn!(
                 group,
-                "clients' multicast does not reach this node: it gets their requests from other nodes, later and at their cost, or not at all; {}",
+                "client multicast does not reach this node. It must fetch requests from other nodes, which adds \
+                 latency and load and can fail; {}",
                 advice::MULTICAST
             );
         } else if was_deaf && !self.is_deaf {
-            info!("clients' multicast reaches this node again");
+            info!("client multicast reaches this node again");
         }
     }
 
@@ -80,9 +83,7 @@ impl Groups {
         match memberships.renew() {
             Ok(renewed) => {
                 if renewed > 0 {
-                    info!(
-                        "its network interface was made anew: the multicast group is joined again"
-                    );
+                    info!("the network interface was re-created. Rejoined the multicast group");
                 }
                 self.has_no_interface = false;
             }
@@ -90,8 +91,8 @@ impl Groups {
                 self.has_no_interface = true;
                 warn!(
                     %error,
-                    "no interface has this node's address any more, and the multicast group is not heard; it is joined again as soon \
-                     as there is one"
+                    "no interface has this node's address, so it receives no multicast. It rejoins the group when the \
+                     address returns"
                 );
             }
             Err(_) => {}

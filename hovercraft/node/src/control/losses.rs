@@ -1,5 +1,7 @@
-//! One line now and then with what was lost or refused. A warning is for what somebody should look at: what an election, a node that comes
-//! back or a change of the members brings with it stands in `/metrics` alone.
+//! Periodically logs one line with the counts of lost and rejected packets and requests.
+//!
+//! The warning covers only losses that need attention. Losses that are normal during an election, a rejoin or a
+//! membership change appear only in `/metrics`.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -9,10 +11,10 @@ use tracing::warn;
 
 use crate::report::Totals;
 
-/// Time between two lines.
+/// Interval between log lines.
 const EVERY: Duration = Duration::from_secs(10);
 
-/// Totals of the replica.
+/// Counters of the replica.
 const OF_REPLICA: [&str; 32] = [
     "aggregator_lost",
     "audit_lost",
@@ -48,10 +50,10 @@ const OF_REPLICA: [&str; 32] = [
     "wants_refused",
 ];
 
-/// Of the application half.
+/// Counters of the application half.
 const OF_APPLICATION: [&str; 3] = ["too_late", "long_answers_dropped", "panics"];
 
-/// Of back ends, beside all that was dropped.
+/// Counters of the back ends, in addition to all their drop counters.
 const OF_BACKEND: [&str; 9] = [
     "duplicate_address",
     "fragments",
@@ -64,14 +66,14 @@ const OF_BACKEND: [&str; 9] = [
     "device_refusals",
 ];
 
-const WRONG_KEY: &str = " (wrong key: a node has another cluster key than this one, and `hovercraft-ctl health` names it)";
+const WRONG_KEY: &str = " (wrong key: a node uses a different cluster key, and `hovercraft-ctl health` shows which node)";
 
-/// What was said of them.
+/// The counts that have been logged.
 #[derive(Debug)]
 pub(super) struct Losses {
     seen: BTreeMap<String, u64>,
     next: Instant,
-    /// The node was in no cluster since the last line: then the messages of the one that lives are another's.
+    /// The node was outside a cluster since the last line. Messages of the running cluster then count as foreign.
     stood_outside: bool,
     /// The longest reply that was too long, in bytes.
     long_reply: u64,
@@ -82,7 +84,7 @@ impl Losses {
         Self { seen: BTreeMap::new(), next: now + EVERY, stood_outside: true, long_reply: 0 }
     }
 
-    /// Whether the node stands in a cluster now.
+    /// Records whether the node is in a cluster now.
     pub(super) fn stands(&mut self, inside: bool) {
         self.stood_outside |= !inside;
     }
@@ -95,7 +97,7 @@ impl Losses {
         due
     }
 
-    /// One line with what was lost or refused since the last one.
+    /// Logs the losses and rejections since the last line.
     pub(super) fn tell(&mut self, totals: &Totals, reply_max: u32) {
         let stood_outside = core::mem::take(&mut self.stood_outside);
         let is = |names: &[&str], name: &String| names.contains(&name.as_str());
@@ -117,7 +119,7 @@ impl Losses {
         self.log_long_reply(totals, reply_max);
     }
 
-    /// A reply of a length that was not told of.
+    /// Warns about an oversized reply if its length has not been logged yet.
     fn log_long_reply(&mut self, totals: &Totals, reply_max: u32) {
         let longest = totals.application.get("reply_too_long_max").copied().unwrap_or(0);
         if longest > self.long_reply {
@@ -125,8 +127,8 @@ impl Losses {
             warn!(
                 bytes = longest,
                 reply_max,
-                "a reply of the service is longer than `limits.reply_max`: its client was told so, and got none of it. Let the service answer \
-                 in parts, or raise that limit for a cluster that is born anew"
+                "a reply of the service exceeds `limits.reply_max`. The client received an error instead. Make the \
+                 service reply in parts, or bootstrap a new cluster with a higher limit"
             );
         }
     }

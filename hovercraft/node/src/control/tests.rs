@@ -90,7 +90,7 @@ fn what_changes_is_said_once() {
     let mut watch = Watch::new(Instant::now());
     let said = look(&mut watch, &view(Role::Follower, None));
     assert!(said.contains("role=\"follower\" from=\"none\" term=7"), "{said}");
-    assert!(said.contains("in a cluster cluster=00000000000000cd"), "{said}");
+    assert!(said.contains("joined a cluster cluster=00000000000000cd"), "{said}");
     let said = look(&mut watch, &view(Role::Leader, Some(1)));
     assert!(said.contains("role=\"leader\" from=\"follower\""), "{said}");
     assert!(said.contains("leader leader=1 term=7"), "{said}");
@@ -106,10 +106,10 @@ fn hc11_births_and_lives_that_are_no_members_are_loud() {
     let mut born = view(Role::Follower, None);
     born.counters.births = 1;
     let said = look(&mut watch, &born);
-    assert!(said.contains("WARN") && said.contains("A CLUSTER IS BORN, EMPTY"), "{said}");
-    assert!(!look(&mut watch, &born).contains("BORN"), "once");
+    assert!(said.contains("WARN") && said.contains("BOOTSTRAPPED AN EMPTY CLUSTER"), "{said}");
+    assert!(!look(&mut watch, &born).contains("BOOTSTRAPPED"), "once");
     let said = look(&mut watch, &view(Role::Silent, None));
-    assert!(said.contains("this life is not a member of the cluster that lives"), "{said}");
+    assert!(said.contains("is not yet a member of the running cluster"), "{said}");
     assert!(said.contains("incarnation=00000000000000ab"), "{said}");
 }
 
@@ -121,7 +121,7 @@ fn hc1d_a_body_that_nobody_has_is_told_to_the_operator() {
     let key = BodyKey { id: RequestId::new(ClientAddress::default(), 5, 6), hash: 7 };
     stopped.status.lost_body = Some(LostBody { index: LogIndex::from_wire(44), key });
     let said = look(&mut watch, &stopped);
-    assert!(said.contains("ERROR") && said.contains("whose body no member has"), "{said}");
+    assert!(said.contains("ERROR") && said.contains("a request body is lost"), "{said}");
     assert!(said.contains("index=i44 session=5 number=6"), "{said}");
     assert_eq!(look(&mut watch, &stopped), "", "once");
 }

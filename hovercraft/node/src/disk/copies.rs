@@ -8,10 +8,10 @@ use hovercraft_config::Member;
 use crate::ctl::{ask_each, ask_status};
 use crate::plan::Plan;
 
-/// How long an old address may take to answer.
+/// Timeout for a reply from an old address.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Says why this directory is a copy. Only a node whose address has changed asks anybody.
+/// Returns an explanation if this directory is a copy. Only a node whose address has changed contacts other nodes.
 pub(super) fn original(plan: &Plan, replica: &Replica) -> Option<String> {
     let (members, _) = replica.members();
     let logged =

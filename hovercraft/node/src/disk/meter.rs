@@ -1,4 +1,4 @@
-//! What a node's disk does, for `/metrics` and `hovercraft-ctl health`. Written by the folder's threads; no request waits for it.
+//! Disk statistics for `/metrics` and `hovercraft-ctl health`. The disk threads write them, off the request path.
 
 use core::fmt;
 use core::time::Duration;
@@ -14,13 +14,13 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use serde::{Deserialize, Serialize};
 
-/// For so long a slow sync counts.
+/// How long a slow sync is remembered.
 const OF_LATE: Duration = Duration::from_secs(60);
 
-/// So many slow syncs make a slow disk.
+/// The number of slow syncs that marks a disk as slow.
 const SLOW: usize = 5;
 
-/// Of one folder.
+/// The statistics of one data directory.
 #[derive(Debug)]
 pub(crate) struct Meter {
     /// The file system is in memory.
@@ -38,7 +38,7 @@ pub(crate) struct Meter {
 #[derive(Clone, Copy, Debug, Default)]
 struct Numbers {
     syncing: Option<Instant>,
-    /// The last syncs that took a third of the shortest election timeout, oldest first: when, and how long.
+    /// Time and duration of the last syncs that took a third of the minimum election timeout or more, oldest first.
     slow: [Option<(Instant, Duration)>; SLOW],
     log_bytes: u64,
     snapshot_bytes: u64,
@@ -47,14 +47,14 @@ struct Numbers {
     failed: bool,
 }
 
-/// How a node's disk is, in `GET /noticed`.
+/// The disk's status in `GET /noticed`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct DiskReport {
     pub(crate) folder: String,
     /// A [`Room`].
     pub(crate) full: u8,
     pub(crate) free_bytes: Option<u64>,
-    /// What the next snapshot, and the log until then, will take.
+    /// Space needed for the next snapshot and for the log until then.
     pub(crate) wanted_bytes: u64,
     /// The longest sync of the last minute, if the disk counts as slow.
     pub(crate) slow_ms: Option<u64>,
@@ -124,7 +124,7 @@ impl Meter {
         self.numbers().failed = true;
     }
 
-    /// Whether the system refused a write or a sync; the log has said which.
+    /// Whether a write or a sync has failed. The details have been logged.
     pub(crate) fn has_failed(&self) -> bool {
         self.numbers().failed
     }
@@ -150,10 +150,10 @@ impl Meter {
         }
     }
 
-    /// Its part of `/metrics`.
+    /// Encodes the disk's part of `/metrics`.
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         for (name, histogram, help) in [
-            ("disk_sync_duration_seconds", &self.seconds, "Time of a batch's write and sync"),
+            ("disk_sync_duration_seconds", &self.seconds, "Time to write and sync one batch"),
             ("disk_batch_entries", &self.entries, "Entries made durable by one sync"),
         ] {
             histogram.encode(encoder.encode_descriptor(
@@ -165,13 +165,13 @@ impl Meter {
         }
         let (numbers, usage) = (*self.numbers(), self.ledger.usage());
         for (name, value, help) in [
-            ("disk_log_written_bytes", numbers.log_bytes, "Written to the log, in whole blocks"),
-            ("disk_snapshot_written_bytes", numbers.snapshot_bytes, "Written as snapshots"),
+            ("disk_log_written_bytes", numbers.log_bytes, "Log bytes written, in whole blocks"),
+            ("disk_snapshot_written_bytes", numbers.snapshot_bytes, "Snapshot bytes written"),
             ("disk_snapshots", numbers.snapshots, "Snapshots made durable"),
             (
                 "disk_torn_writes",
                 self.torn.into(),
-                "Writes that a power cut had torn, cut off at this start",
+                "Torn writes that were truncated from the log at startup",
             ),
         ] {
             let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
@@ -179,12 +179,12 @@ impl Meter {
         }
         let room: Room = self.ledger.room();
         for (name, value, help) in [
-            ("disk_used_bytes", usage.log + usage.snapshot, "What the folder takes"),
-            ("disk_free_bytes", numbers.free.unwrap_or(0), "What its file system has left"),
+            ("disk_used_bytes", usage.log + usage.snapshot, "Space used by the data directory"),
+            ("disk_free_bytes", numbers.free.unwrap_or(0), "Free space on the data file system"),
             (
                 "disk_wanted_bytes",
                 usage.wanted,
-                "What the next snapshot, and the log until then, will take",
+                "Space needed for the next snapshot and for the log until then",
             ),
             (
                 "disk_snapshot_index",
@@ -194,14 +194,14 @@ impl Meter {
             (
                 "disk_full",
                 room as u64,
-                "1 while the log goes on in the room set aside, 2 when that is used up",
+                "1 while the disk is full and the log uses reserved space, 2 when that is exhausted",
             ),
             (
                 "disk_slow",
                 self.report().slow_ms.is_some().into(),
-                "1 while `hovercraft-ctl health` names the disk as slow",
+                "1 while `hovercraft-ctl health` reports the disk as slow",
             ),
-            ("disk_direct", self.direct.into(), "1 where the log is written past the page cache"),
+            ("disk_direct", self.direct.into(), "1 if log writes bypass the page cache"),
         ] {
             encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
         }

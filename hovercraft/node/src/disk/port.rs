@@ -1,8 +1,8 @@
-//! The network half's end of the disk.
+//! The network half's interface to the disk threads.
 //!
 //! Invariants:
-//! - It never waits, locks or allocates: a ring, and numbers that others write.
-//! - What one turn wants written comes to the writer at once, so that it is of one batch where the ring has room for it.
+//! - It never blocks, locks or allocates. It uses a ring, and atomics that other threads write.
+//! - The writes of one turn reach the writer together, so they form one batch if the ring has space for them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -18,26 +18,26 @@ use rtrb::Producer;
 
 use super::Meter;
 
-/// What those who write the folder tell the network half.
+/// State that the disk threads publish to the network half.
 #[derive(Debug, Default)]
 pub(super) struct News {
     /// A [`Seq`].
     pub(super) durable: AtomicU64,
     /// A [`Room`].
     pub(super) room: AtomicU8,
-    /// A snapshot is wanted that covers this index at least; 0 = none.
+    /// The minimum index that a requested snapshot must cover, or 0 if none is requested.
     pub(super) wanted: AtomicU64,
-    /// The node ends, or one of them has.
+    /// Set when the node is stopping or a disk thread has exited.
     pub(super) ends: AtomicBool,
 }
 
-/// Dropping it waits until the folder is left in order.
+/// The port. Dropping it waits until the data directory is closed cleanly.
 #[derive(Debug)]
 pub(crate) struct DiskPort {
     pub(super) writes: Producer<Write>,
     pub(super) news: Arc<News>,
     pub(super) told: u64,
-    /// The writer's first.
+    /// The disk threads, writer first.
     pub(super) threads: Vec<JoinHandle<()>>,
     /// For the application half.
     pub(crate) checkpoints: Sender<Box<Taken>>,
@@ -45,7 +45,7 @@ pub(crate) struct DiskPort {
 }
 
 impl DiskPort {
-    /// Tells the replica what is news; whether more is durable.
+    /// Passes updates to the replica. Returns whether more writes have become durable.
     pub(crate) fn tell(&mut self, now: Instant, replica: &mut Replica) -> bool {
         let News { durable, room, wanted, .. } = &*self.news;
         replica.set_room(Room::from_wire(room.load(Ordering::Relaxed)));
@@ -62,7 +62,7 @@ impl DiskPort {
         is_news
     }
 
-    /// Gives the writer what the replica wants written.
+    /// Passes the replica's pending writes to the writer.
     pub(crate) fn take_writes(&mut self, replica: &mut Replica) {
         if let count @ 1.. = replica.writes_waiting()
             && let Ok(room) = self.writes.write_chunk_uninit(count.min(self.writes.slots()))
@@ -72,7 +72,7 @@ impl DiskPort {
         }
     }
 
-    /// Whether nothing will be written any more (HC15c).
+    /// Whether the disk has failed permanently (HC15c).
     pub(crate) fn has_failed(&self) -> bool {
         self.news.ends.load(Ordering::Relaxed)
     }
@@ -83,7 +83,7 @@ impl Drop for DiskPort {
         self.news.ends.store(true, Ordering::Release);
         for thread in self.threads.drain(..) {
             thread.thread().unpark();
-            // What a thread that panicked had to say stands on stderr.
+            // A thread that panicked has already printed its message to stderr.
             let _ = thread.join();
         }
     }

@@ -1,4 +1,4 @@
-//! The threads that write a node's folder: the log, its files, snapshots. When one of them ends, the node does (design HC15c).
+//! The threads that write the data directory: log, log files and snapshots. If one exits, the node stops (HC15c).
 
 use core::time::Duration;
 use std::io;
@@ -18,16 +18,16 @@ use tracing::{debug, error, info, warn};
 use super::Meter;
 use super::port::{DiskPort, News};
 
-/// Writes between the network half and the writer.
+/// Capacity of the ring between the network half and the writer.
 const RING: usize = 4_096;
 
-/// After so long without work the log is sealed, and the free room looked at; what found no room is tried again.
+/// Idle time after which the log is sealed and the free space is checked. Operations that lacked space are retried.
 const REST: Duration = Duration::from_millis(500);
 
-/// Between two looks whether the node ends, while a snapshot is waited for.
+/// Interval between shutdown checks while waiting for a snapshot.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// A snapshot that was asked for and has not come by then is asked for again.
+/// A snapshot request is repeated after this timeout.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 const WRITER: usize = 0;
@@ -35,7 +35,7 @@ const KEEPER: usize = 1;
 const SAVER: usize = 2;
 const NAMES: [&str; 3] = ["hc-log", "hc-files", "hc-checkpoint"];
 
-/// What the three share.
+/// State shared by the three threads.
 struct Crew {
     ledger: Ledger,
     news: Arc<News>,
@@ -67,7 +67,7 @@ pub(super) fn start(
     Ok(port)
 }
 
-/// However a thread ends.
+/// Signals a thread's exit when dropped, also after a panic.
 struct Ends(Arc<Crew>);
 
 impl Drop for Ends {
@@ -90,8 +90,9 @@ impl Crew {
             if let Err(cause) = work(crew) {
                 crew.meter.fails();
                 error!(
-                    "{}: {cause}. The node stops: nobody knows what the disk holds now, and a second try would not tell. Look at the disk \
-                     (`dmesg`), then at the folder (`hovercraft-ctl storage verify`), and start the node again",
+                    "{}: {cause}. The node stops, because the disk's contents are unknown and a retry would not be \
+                     safe. Check the disk (`dmesg`) and the data directory (`hovercraft-ctl storage verify`), then \
+                     restart the node",
                     crew.meter.path.display()
                 );
             }
@@ -106,7 +107,7 @@ impl Crew {
         self.threads[which].get().into_iter().for_each(Thread::unpark);
     }
 
-    /// Whoever wakes this thread meanwhile, but for the node's end.
+    /// Sleeps for the whole span. Only a shutdown ends it early.
     fn rest(&self, span: Duration) {
         let began = Instant::now();
         while let Some(left) = span.checked_sub(began.elapsed()).filter(|_| self.goes_on()) {
@@ -148,7 +149,7 @@ impl Crew {
         Ok(())
     }
 
-    /// The writer's, whom the others wake when they have done something, or could not.
+    /// Logs changes of the free space. Runs on the writer, which the other threads wake after a success or a failure.
     fn look_at_room(&self) {
         if self.ledger.wants_keeper() {
             self.wake(KEEPER);
@@ -159,12 +160,12 @@ impl Crew {
         let (room, folder) = (self.ledger.room(), self.meter.path.display());
         match room {
             _ if self.news.room.swap(room as u8, Ordering::Relaxed) == room as u8 => {}
-            Room::Writes => info!(%folder, "the disk has room again"),
+            Room::Writes => info!(%folder, "the disk has free space again"),
             Room::Reads => {
-                warn!(%folder, "the disk is full: the log goes on in the room set aside. Writes are refused unless a majority has room")
+                warn!(%folder, "the disk is full: the log now uses reserved space. Writes are rejected unless a majority has free space")
             }
             Room::Elections => {
-                warn!(%folder, "the disk is full, and the room set aside is used up: this node takes no more requests")
+                warn!(%folder, "the disk is full, and the reserved space is exhausted: this node accepts no more requests")
             }
         }
     }
@@ -206,10 +207,10 @@ impl Crew {
                     index = point.index.to_wire(),
                     bytes,
                     took_ms = began.elapsed().as_millis(),
-                    "a snapshot is on disk"
+                    "snapshot written to disk"
                 );
             } else {
-                // Each try takes what room there is for a moment.
+                // Each attempt briefly uses all the free space.
                 self.rest(REST + 4 * began.elapsed());
             }
         }

@@ -80,7 +80,7 @@ fn passes(node: &Node, path: &str) {
 #[test]
 fn a_stuck_application_fails_readyz_by_name_and_livez_and_metrics_still_answer() {
     // One thread is relieved of the network half, which goes on as if it had always had its own.
-    let line = "[+]network-thread ok\n[-]application-thread failed: no turn for ";
+    let line = "[+]network-thread ok\n[-]application-thread failed: stalled for ";
     let entry = "executing entry 1";
     for threads in ["split", "inline"] {
         let (node, mut client, go_on) = waiting(threads);
@@ -135,7 +135,10 @@ fn who_is_in_no_cluster_is_not_ready_and_says_why() {
     let node = Node::start(plan, Kv::default).unwrap();
     let shown = ask(&node, "/readyz?verbose").unwrap_err();
     let lines: Vec<&str> = shown.lines().collect();
-    assert!(lines[2].starts_with("[-]born failed: in no cluster yet"), "{shown}");
+    assert!(
+        lines[2].starts_with("[-]born failed: this node has not joined a cluster yet"),
+        "{shown}"
+    );
     assert!(lines[5].starts_with("[-]leader failed: no leader is known"), "{shown}");
     assert_eq!(
         lines[7..],

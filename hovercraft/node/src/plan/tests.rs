@@ -31,15 +31,15 @@ fn a_node_is_found_by_group_and_id() {
     assert_eq!(plan.member.data.to_string(), "203.0.113.2:3");
     assert_eq!(
         refusal(&cluster, None, Some(2)),
-        "--id 2: groups a, b have a member of this id; say which with --group"
+        "--id 2: groups a, b have a member with this ID. Select one with --group"
     );
     assert_eq!(
         refusal(&cluster, Some("b"), Some(1)),
-        "--id 1: no member of group b has this id; it has 2"
+        "--id 1: no member of group b has this ID. Known IDs: 2"
     );
     assert_eq!(
         refusal(&cluster, Some("c"), Some(1)),
-        "--group c: no group has this name; there are a, b"
+        "--group c: no group has this name. Known groups: a, b"
     );
 }
 

@@ -24,16 +24,17 @@ use crate::starting;
 pub(crate) const USAGE: &str = "recover [OPTIONS] --output <FILE> <DIRECTORY>...";
 
 pub(crate) const BEHIND: &str = "\
-It executes the most advanced log to its end, and says whether acknowledged writes may be missing. The directories are only read. \
-Nodes that start with `--restore FILE` on empty directories form a new cluster, which cannot affect the old one.
+This command executes the most advanced log to its end, and reports whether acknowledged writes may be missing. It does \
+not modify the directories. Nodes that start with `--restore FILE` on empty directories form a new cluster, which cannot \
+affect the old one.
 
-Exit codes: 0 the backup was written; 1 it was not; 2 wrong command line or configuration.";
+Exit codes: 0 the backup was written; 1 the recovery failed; 2 invalid command line or configuration.";
 
-/// Writes a backup from the data directories of stopped nodes
+/// Write a backup from the data directories of stopped nodes
 #[derive(Clone, Debug, Parser)]
 #[command(max_term_width = 100)]
 pub(crate) struct Args {
-    /// The cluster.ron; without it the one that HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron
+    /// Path of cluster.ron. Defaults to $HOVERCRAFT_CONFIG, then /etc/hovercraft/cluster.ron
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Where to write the backup
@@ -42,10 +43,10 @@ pub(crate) struct Args {
     /// Stop after the entry at this index
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     up_to: Option<u64>,
-    /// Do not execute the request at this index; may be repeated
+    /// Do not execute the request at this index. Can be repeated
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     skip: Vec<u64>,
-    /// Data directories, or copies of them: all that survive
+    /// All surviving data directories, or copies of them
     #[arg(value_name = "DIRECTORY", required = true)]
     directories: Vec<PathBuf>,
 }
@@ -158,7 +159,7 @@ impl Recovery {
             let trouble = if other.cluster_id != chosen.cluster_id {
                 "belong to different clusters"
             } else if other.contradicts(chosen) {
-                "have committed different entries, so a disk went back in time"
+                "have committed different entries, so a disk was rolled back to an older state"
             } else {
                 continue;
             };
@@ -249,7 +250,7 @@ impl Recovery {
         }
     }
 
-    /// What the backup lacks, one line each.
+    /// The backup's limitations, one per line.
     pub(crate) fn caveats(&self, taken: &Taken) -> Vec<String> {
         let (end, last) = (taken.head().point.index, self.chosen().opened.survey.last().index);
         let whole = self.survivors.iter().filter(|one| one.opened.survey.damage.is_none());
@@ -261,7 +262,7 @@ impl Recovery {
         });
         lines.extend(older.map(|one| {
             format!(
-                "{} ends before that log begins, so they were not compared. If a disk went back in time, recover it separately",
+                "{} ends before that log begins, so they were not compared. If a disk was rolled back, recover it separately",
                 one.path.display()
             )
         }));

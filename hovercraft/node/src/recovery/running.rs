@@ -25,14 +25,14 @@ pub(crate) struct Tail {
 
 type Extend = dyn Fn(&Plan, &mut Taken, &Tail) -> Result<Taken, String> + Send + Sync;
 
-/// Executes entries on a copy of the node's service, whose type only it knows.
+/// Executes entries on a copy of the node's service. Hides the service's type.
 pub(crate) struct Extender(Box<Extend>);
 
 impl Extender {
     pub(crate) fn new<S: Service + Send + 'static>(make: Make<S>) -> Self {
         Self(Box::new(move |plan, taken, tail| {
             let extended = catch_unwind(AssertUnwindSafe(|| extend(plan, &*make, taken, tail)));
-            extended.unwrap_or_else(|_| Err("the service panics over its own snapshot".to_owned()))
+            extended.unwrap_or_else(|_| Err("the service panicked on its own snapshot".to_owned()))
         }))
     }
 
@@ -54,7 +54,7 @@ impl fmt::Debug for Extender {
 }
 
 impl Tail {
-    /// Whether it has entries behind this index.
+    /// Whether the tail has entries after this index.
     pub(crate) fn reaches_past(&self, covered: LogIndex) -> bool {
         matches!(self.entries.last(), Some(Record::Entry { index, .. }) if *index > covered)
     }
@@ -69,7 +69,7 @@ fn extend<S: Service + Send + 'static>(
     let head = taken.head().clone();
     // Within one term a log only grows.
     if head.point.known_in != tail.term {
-        return Err("an election changed the log meanwhile; ask again".to_owned());
+        return Err("an election changed the log during the backup. Try again".to_owned());
     }
     let configuration = head.point.configuration;
     let built = snapshot::build(make(), taken, &configuration.data.limits, plan.replica.seed);

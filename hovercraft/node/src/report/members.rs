@@ -1,108 +1,111 @@
-//! Who takes part, as a node says it to tools.
+//! The JSON types that describe the cluster's membership.
 
 use core::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// The answer to `GET /members`: the cluster as this node knows it. What counts is what the leader of the highest term says.
+/// The response to `GET /members`: this node's view of the cluster. The leader with the highest term is authoritative.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Members {
-    /// Who says so.
+    /// The ID of the reporting node.
     pub node: u8,
-    /// This life of its memory, 16 hex digits.
+    /// The reporting node's incarnation, as 16 hex digits.
     pub incarnation: String,
-    /// What it does, as [`super::NodeStatus::role`].
+    /// Its role, as in [`super::NodeStatus::role`].
     pub role: String,
     /// Its term.
     pub term: u64,
-    /// Whom it follows; itself when it leads.
+    /// The leader that it knows, which may be itself.
     pub leader: Option<u8>,
-    /// Whether the configuration that these are of is committed, as far as the node knows.
+    /// Whether the node knows that this configuration is committed.
     pub committed: bool,
-    /// By number, two lives of one number after each other; empty before the node is in a cluster.
+    /// The members, ordered by ID. Two incarnations of one ID are adjacent. Empty before the node has joined a cluster.
     pub members: Vec<MemberReport>,
-    /// What an operator wants and no configuration shows yet; a leader's alone.
+    /// A requested change that is not in any configuration yet. Only the leader reports it.
     pub wish: Option<ChangeReport>,
 }
 
 /// A member.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct MemberReport {
-    /// Its number.
+    /// The member ID.
     pub id: u8,
-    /// This life of its memory, 16 hex digits.
+    /// The member's incarnation, as 16 hex digits.
     pub incarnation: String,
-    /// `voter`; `learner`; `fresh` (a learner that takes the place of a voter with its number, whose memory is lost); while two
-    /// majorities decide also `entering` and `leaving`: a voter of the new ones alone, and of the old ones alone.
+    /// `voter`, `learner`, `fresh`, `entering` or `leaving`.
+    ///
+    /// A `fresh` member is a learner that replaces a voter with the same ID whose state was lost. During joint
+    /// consensus, an `entering` member votes only in the new configuration, and a `leaving` member only in the old one.
     pub standing: String,
-    /// Where its data address is.
+    /// The data address.
     pub data: SocketAddr,
-    /// Where its admin address is.
+    /// The admin address.
     pub admin: SocketAddr,
-    /// Entries of the leader's log that it is not known to have; the leader's word alone, and only of those it has heard.
+    /// The number of entries in the leader's log that the member is not known to have. Only the leader reports it, and
+    /// only for members that have responded.
     pub lag: Option<u64>,
 }
 
-/// A change that waits.
+/// A pending membership change.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ChangeReport {
     /// `add`, `promote`, `replace` or `remove`.
     pub what: String,
-    /// The member that it is about, by its number.
+    /// The ID of the affected member.
     pub id: u8,
-    /// Where it is to be found, for `add` and `replace`.
+    /// The member's data address, for `add` and `replace`.
     pub data: Option<SocketAddr>,
-    /// The same for administration.
+    /// The member's admin address, for `add` and `replace`.
     pub admin: Option<SocketAddr>,
 }
 
 impl Members {
-    /// Whether it says that it leads.
+    /// Whether the reporting node is the leader.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.role == "leader"
     }
 
-    /// Whether two majorities decide, because voters change.
+    /// Whether the cluster is in joint consensus, because its voters are changing.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         self.members.iter().any(|one| matches!(one.standing.as_str(), "leaving" | "entering"))
     }
 
-    /// Whether no change is under way.
+    /// Whether no change is in progress.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.committed && !self.is_joint() && self.wish.is_none()
     }
 
-    /// Those with this number: none, one, or two lives.
+    /// The incarnations with this ID. There are at most two.
     pub fn lives(&self, id: u8) -> impl Iterator<Item = &MemberReport> {
         self.members.iter().filter(move |member| member.id == id)
     }
 }
 
 impl MemberReport {
-    /// Whether it votes when the change under way is over.
+    /// Whether the member is a voter after the current change completes.
     #[must_use]
     pub fn votes(&self) -> bool {
         matches!(self.standing.as_str(), "voter" | "entering")
     }
 }
 
-/// Two nodes with one number.
+/// Two nodes with the same ID.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Namesake {
     pub(crate) node: u8,
-    /// Where the member is.
+    /// The member's address.
     pub(crate) member: SocketAddr,
-    /// Where the other one is.
+    /// The other node's address.
     pub(crate) other: SocketAddr,
 }
 
 impl Namesake {
     pub(crate) const REMEDY: &str =
-        "stop the second, or give it a number of its own (its --id and cluster.ron)";
+        "stop the second node, or give it its own ID (in --id and cluster.ron)";
 }
 
 impl fmt::Display for Namesake {
@@ -110,7 +113,7 @@ impl fmt::Display for Namesake {
         let Self { node, member, other } = self;
         write!(
             f,
-            "two nodes have the number {node}: the member at {member}, which lives and keeps its place, and one at {other}, which waits for it"
+            "two nodes have the ID {node}: the running member at {member}, and a node at {other} that is waiting to replace it"
         )
     }
 }
