@@ -32,7 +32,7 @@ impl Scratch {
         Self(directory)
     }
 
-    /// Fields of a group whose nodes have their folders here.
+    /// The group fields that put the nodes' data directories here.
     pub(crate) fn disks(&self) -> String {
         format!("durability: disk, data_dir: {:?}", self.0.join("{id}"))
     }

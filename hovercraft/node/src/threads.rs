@@ -113,7 +113,7 @@ mod tests {
         let isolated = BTreeSet::from([2, 3]);
         assert!(is_own(Some(2), &[3], &isolated));
         assert!(!is_own(Some(2), &[2], &isolated), "shared with our own");
-        assert!(!is_own(Some(1), &[3], &isolated), "shared with everybody");
+        assert!(!is_own(Some(1), &[3], &isolated), "not isolated");
         assert!(!is_own(None, &[], &isolated), "on any core");
         assert_eq!(idle(Idle::Sleep, Some(2), &[], Idle::Yield), Idle::Sleep, "told so");
         assert_eq!(idle(Idle::Auto, None, &[], Idle::Auto), Idle::Auto);
