@@ -33,9 +33,9 @@ fn the_exit_status_tells_for_the_back_end_asked_about() {
     );
     assert!(out.contains("FAIL  DPDK (dpdk)") && out.contains("-> apt-get install dpdk"), "{out}");
     let (code, out, _) = doctor(&["--root", root, "--for", "dpdk"]);
-    assert!(code == Some(1) && out.contains("must be put right"), "{code:?}: {out}");
+    assert!(code == Some(1) && out.contains("must be fixed"), "{code:?}: {out}");
     let (code, out, _) = doctor(&["--root", root, "--for", "udp", "--cores", "0,2"]);
-    assert!(code == Some(1) && out.contains("the node wants 2; this machine has 0,1"), "{out}");
+    assert!(code == Some(1) && out.contains("the node needs 2, but this machine has 0,1"), "{out}");
     let (code, out, _) = doctor(&["--root", root, "--for", "udp", "--cores", "0,1", "--json"]);
     let json: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!((code, &json["failures"]), (Some(0), &0.into()));

@@ -12,23 +12,25 @@ use super::root::Root;
 use super::{BackEnd, Machine, Subject};
 use crate::threads;
 
-/// Whether this machine is ready for a node, and what to do where it is not. Reads only.
+/// Check whether this machine is ready to run a node, and suggest fixes. Changes nothing.
 #[derive(Clone, Debug, Parser)]
 struct DoctorArgs {
-    /// The cluster.ron of the node that is to run here: its cores, idle policy, multicast group, buffers. Without it the one that
-    /// HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron, if it is there
+    /// The node's cluster.ron, for its cores, idle policy, multicast group and buffers. Defaults to $HOVERCRAFT_CONFIG,
+    /// then /etc/hovercraft/cluster.ron if it exists
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Which member that node is; without it nothing is said of its interface
+    /// Member ID of the node. Without it, the node's network interface is not checked
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
     id: Option<u8>,
-    /// Its group, where several have such a member
+    /// Group of the node. Needed only if several groups have a member with this ID
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
-    /// Cores of its threads, network first, as in 2,3: those before `--`, where it is on DPDK; else the file's
+    /// Cores of the node's threads, network thread first, such as 2,3. On DPDK, give the cores before `--`. Defaults to
+    /// the cores in --eal, then those in cluster.ron
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     cores: Vec<String>,
-    /// The EAL arguments of a node on DPDK, as in --eal '-l 2-3 --in-memory'. Without them the node needs a PCI NIC and a hugetlbfs
+    /// EAL arguments of a node on DPDK, such as --eal '-l 2-3 --in-memory'. By default the checks require a PCI NIC and
+    /// a hugetlbfs mount
     #[arg(
         long,
         value_name = "ARGUMENTS",
@@ -37,7 +39,8 @@ struct DoctorArgs {
         hide_default_value = true
     )]
     eal: String,
-    /// Make only the checks for this back end; else all are made, and failures for kernel UDP count
+    /// Run only the checks for this back end. By default all checks run, and only failures for kernel UDP affect the
+    /// exit code
     #[arg(long = "for", value_enum, value_name = "BACK END")]
     back_end: Option<BackEnd>,
     /// Print one JSON object
@@ -49,10 +52,10 @@ struct DoctorArgs {
 }
 
 const BEHIND: &str = "\
-Exit codes: 0 nothing fails for the back end asked about (warnings do not count); 1 something does; \
-2 wrong command line or configuration.";
+Exit codes: 0 no check failed for the selected back end (warnings do not count); 1 a check failed; \
+2 invalid command line or configuration.";
 
-/// What is asked.
+/// The parsed command line.
 #[derive(Debug)]
 pub(super) struct Asked {
     pub(super) machine: Machine,
@@ -60,24 +63,24 @@ pub(super) struct Asked {
     pub(super) json: bool,
 }
 
-/// Why nothing can be looked at.
+/// Why the checks cannot run.
 #[derive(Debug, Error)]
 pub(super) enum ArgsError {
-    /// The arguments; also how clap hands over `--help`.
+    /// Invalid arguments. clap also reports `--help` this way.
     #[error(transparent)]
     Arguments(#[from] clap::Error),
-    /// The file.
+    /// The configuration file is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// No such group in the file, or no such member in it.
-    #[error("{0}: the file has none")]
+    /// The file has no such group or member.
+    #[error("{0}: not found in the configuration file")]
     NoSuch(String),
-    /// Cores that are no list.
-    #[error("--cores {0}: must be numbers of cores, such as 2,3")]
+    /// An invalid core list.
+    #[error("--cores {0}: must be a list of core numbers, such as 2,3")]
     Cores(String),
 }
 
-/// The command line behind `program`.
+/// The `doctor` subcommand of `program`.
 pub(crate) fn command(program: &'static str) -> Command {
     DoctorArgs::command()
         .name("doctor")
@@ -85,11 +88,11 @@ pub(crate) fn command(program: &'static str) -> Command {
         .after_help(BEHIND)
 }
 
-/// Reads what stands behind `doctor`.
+/// Parses the arguments after `doctor`.
 ///
 /// # Errors
 ///
-/// [`ArgsError`]: what is wrong, or the text of `--help`.
+/// [`ArgsError`] with the problem, or with the text of `--help`.
 pub(super) fn read(
     program: &'static str,
     args: impl IntoIterator<Item = OsString>,
@@ -101,7 +104,7 @@ pub(super) fn read(
     Ok(Asked { machine, only: args.back_end, json: args.json })
 }
 
-/// The cluster's file: needed where a member or group is asked about; else one that is there tells more.
+/// The configuration file. It is required if a member or group is given. Otherwise it is used if it exists.
 fn file(args: &DoctorArgs) -> Result<Option<PathBuf>, ConfigError> {
     let is_needed = args.config.is_some() || args.id.is_some() || args.group.is_some();
     match cluster_file(args.config.as_deref()) {

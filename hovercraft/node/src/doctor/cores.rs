@@ -1,4 +1,4 @@
-//! Cores of the node: that there are any, that nobody else wants them, and what its threads do on them when idle.
+//! Checks the node's cores: that they exist, that they are isolated, and that the idle policy suits them.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +10,9 @@ use crate::words;
 
 const CPUS: &str = "sys/devices/system/cpu";
 
-const UNKNOWN: &str = "which cores the node has is not known: give --config or --cores";
+const UNKNOWN: &str = "the node's cores are not known: give --config or --cores";
 
-/// Cores that run and that this process may use.
+/// The online cores that this process may use.
 fn online(machine: &Machine) -> Option<BTreeSet<usize>> {
     let mut cores = machine.root.cores(&format!("{CPUS}/online"))?;
     if machine.root.is_alive() {
@@ -28,7 +28,7 @@ fn own(machine: &Machine) -> BTreeSet<usize> {
     machine.subject.cores.iter().copied().collect()
 }
 
-/// Threads of the node that never wait for long; two where two cores are named and the file does not say otherwise.
+/// The number of the node's polling threads. Two if two cores are listed, unless the file sets `threads: inline`.
 fn threads(machine: &Machine) -> usize {
     let group = machine.subject.group.as_ref();
     let two = machine.subject.cores.len() > 1;
@@ -38,7 +38,7 @@ fn threads(machine: &Machine) -> usize {
     if inline { 1 } else { 2 }
 }
 
-/// Whether the node's cores are there, each for one thread.
+/// Checks that the node's cores exist and that each has only one thread.
 pub(super) fn exist(machine: &Machine) -> Verdict {
     let Some(online) = online(machine) else {
         return Verdict::unreadable("sys/devices/system/cpu/online");
@@ -51,23 +51,23 @@ pub(super) fn exist(machine: &Machine) -> Verdict {
     let missing: BTreeSet<usize> = own.difference(&online).copied().collect();
     if !missing.is_empty() {
         return Verdict::fail(
-            format!("the node wants {}; this machine has {here}", list(&missing)),
+            format!("the node needs {}, but this machine has {here}", list(&missing)),
             format!(
-                "cores: {:?} in cluster.ron, or -l before `--`   (a container has the cores of its cpuset)",
+                "set cores: {:?} in cluster.ron, or -l before `--`   (a container has only the cores of its cpuset)",
                 online.iter().take(threads(machine)).collect::<Vec<_>>()
             ),
         );
     }
     if own.len() < given.len() {
         return Verdict::fail(
-            format!("{given:?} names a core twice"),
-            "give each thread a core of its own, or threads: inline",
+            format!("{given:?} lists a core twice"),
+            "give each thread its own core, or set threads: inline",
         );
     }
     Verdict::ok(format!("{} of {here}", list(&own)))
 }
 
-/// A list of cores in the kernel's command line: its last word of this name, flags in front left out.
+/// The core list of a kernel parameter. The last occurrence counts, and leading flags are skipped.
 fn told(machine: &Machine, name: &str) -> BTreeSet<usize> {
     let line = machine.root.text("proc/cmdline").unwrap_or_default();
     let value =
@@ -78,7 +78,7 @@ fn told(machine: &Machine, name: &str) -> BTreeSet<usize> {
     crate::threads::parse_cores(&digits.join(",")).unwrap_or_default()
 }
 
-/// Whether the scheduler, its tick and RCU's callbacks leave the node's cores alone.
+/// Checks that the node's cores are isolated from the scheduler, its tick, and RCU callbacks.
 pub(super) fn isolation(machine: &Machine) -> Verdict {
     let own = own(machine);
     if own.is_empty() {
@@ -96,17 +96,17 @@ pub(super) fn isolation(machine: &Machine) -> Verdict {
     let lacks: Vec<&str> = lacks.map(|(name, _)| name).collect();
     let cores = list(&own);
     if lacks.is_empty() {
-        return Verdict::ok(format!("{cores} by isolcpus, nohz_full and rcu_nocbs"));
+        return Verdict::ok(format!("{cores} isolated by isolcpus, nohz_full and rcu_nocbs"));
     }
     Verdict::warn(
-        format!("{cores}: not by {}: others run there, too", lacks.join(", ")),
+        format!("{cores}: not in {}: other tasks can run there", lacks.join(", ")),
         format!(
-            "isolcpus=managed_irq,domain,{cores} nohz_full={cores} rcu_nocbs={cores} on the kernel's command line, then reboot"
+            "add isolcpus=managed_irq,domain,{cores} nohz_full={cores} rcu_nocbs={cores} to the kernel command line, then reboot"
         ),
     )
 }
 
-/// Whether a hardware thread beside one of the node's slows it down.
+/// Checks whether an SMT sibling can slow down one of the node's cores.
 pub(super) fn siblings(machine: &Machine) -> Verdict {
     let own = own(machine);
     if own.is_empty() {
@@ -122,21 +122,21 @@ pub(super) fn siblings(machine: &Machine) -> Verdict {
         beside.remove(&core);
         let takes = |sibling: &&usize| own.contains(sibling) || !isolated.contains(sibling);
         if let Some(sibling) = beside.intersection(&online).find(takes) {
-            let who = if own.contains(sibling) { "another of the node's" } else { "everybody's" };
+            let who = if own.contains(sibling) { "the node also uses" } else { "is not isolated" };
             return Verdict::warn(
-                format!("core {core} shares its hardware with core {sibling}, {who}"),
+                format!("core {core} is an SMT sibling of core {sibling}, which {who}"),
                 format!("echo 0 > /{CPUS}/cpu{sibling}/online   (or choose another core)"),
             );
         }
     }
     if known {
-        Verdict::ok("no core shares its hardware with a busy one")
+        Verdict::ok("no core has a busy SMT sibling")
     } else {
         Verdict::unreadable("sys/devices/system/cpu/cpu*/topology/thread_siblings_list")
     }
 }
 
-/// Whether cores run at full speed.
+/// Checks that the cores run at full speed.
 pub(super) fn governor(machine: &Machine) -> Verdict {
     let cores = Some(own(machine)).filter(|own| !own.is_empty()).or_else(|| online(machine));
     let governors = cores.into_iter().flatten().filter_map(|core| {
@@ -146,10 +146,10 @@ pub(super) fn governor(machine: &Machine) -> Verdict {
     let governors: Vec<(usize, String)> = governors.collect();
     match governors.iter().find(|(_, name)| name != "performance") {
         _ if governors.is_empty() => {
-            Verdict::not_applicable("the kernel does not choose the frequency here")
+            Verdict::not_applicable("the kernel does not control the CPU frequency")
         }
         Some((core, name)) => Verdict::warn(
-            format!("{name} on core {core}: it slows down between requests"),
+            format!("{name} on core {core}: the core slows down between requests"),
             format!(
                 "echo performance | tee /{CPUS}/cpu*/cpufreq/scaling_governor   (or tuned-adm profile network-latency)"
             ),
@@ -158,12 +158,10 @@ pub(super) fn governor(machine: &Machine) -> Verdict {
     }
 }
 
-/// Whether the idle policy suits the cores that there are.
+/// Checks that the idle policy suits the available cores.
 pub(super) fn idle(machine: &Machine) -> Verdict {
     let Some(group) = &machine.subject.group else {
-        return Verdict::not_applicable(
-            "which idle policy the node has is not known: give --config",
-        );
+        return Verdict::not_applicable("the node's idle policy is not known: give --config");
     };
     let Some(online) = online(machine) else {
         return Verdict::unreadable("sys/devices/system/cpu/online");
@@ -172,22 +170,22 @@ pub(super) fn idle(machine: &Machine) -> Verdict {
     let isolated = machine.root.cores(&format!("{CPUS}/isolated")).unwrap_or_default();
     let alone = own.len() >= threads && own.is_subset(&isolated);
     let name = words::idle(group.node.idle);
-    let yields = "idle: auto in cluster.ron   (spins on a core of one's own, else sleeps when nothing comes)";
+    let yields = "idle: auto in cluster.ron   (spins on a dedicated core, and sleeps on a shared one when idle)";
     match group.node.idle {
         Idle::Spin if online.len() < threads || (!own.is_empty() && own.len() < threads) => {
             Verdict::warn(
                 format!(
-                    "spin with {threads} threads on fewer cores: each waits for the other's slice"
+                    "spin with {threads} threads on fewer cores: each thread waits for the other's time slice"
                 ),
                 format!("threads: inline, or {yields}"),
             )
         }
         Idle::Spin if !alone => Verdict::warn(
-            "spin on cores that others use, too: whoever waits there waits a slice of milliseconds",
+            "spin on shared cores: a preempted thread waits milliseconds for its next time slice",
             yields,
         ),
         Idle::Sleep if alone => Verdict::warn(
-            "sleep on cores of one's own: each wake costs tens of microseconds",
+            "sleep on dedicated cores: each wake-up costs tens of microseconds",
             "idle: spin, or idle: auto, in cluster.ron",
         ),
         _ => Verdict::ok(format!("{name}, {threads} threads, {} cores", online.len())),

@@ -1,4 +1,4 @@
-//! DPDK's libraries, VFIO and IOMMU, network devices with driver and NUMA node.
+//! Checks the DPDK libraries, VFIO and the IOMMU, and the driver and NUMA node of each NIC.
 
 use super::memory::nodes_of_cores;
 use super::{Machine, Verdict, network};
@@ -7,21 +7,21 @@ const PCI: &str = "sys/bus/pci/devices";
 const GROUPS: &str = "sys/kernel/iommu_groups";
 const NO_IOMMU: &str = "sys/module/vfio/parameters/enable_unsafe_noiommu_mode";
 
-/// Where packagers put DPDK, but for the folder of the machine's kind below each.
+/// The library directories that may contain DPDK, directly or in a multiarch subdirectory.
 const LIBRARIES: [&str; 4] = ["usr/lib", "usr/local/lib", "usr/lib64", "usr/local/lib64"];
 
-/// Kernel drivers that leave a device to DPDK, and those beside which DPDK works.
+/// Kernel drivers that give a device to DPDK, and bifurcated drivers that share one with DPDK.
 const GIVES_UP: [&str; 3] = ["vfio-pci", "igb_uio", "uio_pci_generic"];
 const SHARES: [&str; 4] = ["mlx5_core", "mlx4_core", "mana", "hv_netvsc"];
 
-/// How DPDK gets at a NIC.
+/// How DPDK accesses a NIC.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Binding {
     /// vfio-pci with an IOMMU.
     Vfio,
     /// UIO, or vfio-pci without an IOMMU.
     Physical,
-    /// Beside the kernel's own driver.
+    /// Shared with the kernel's own driver.
     Shared,
 }
 
@@ -32,19 +32,19 @@ struct Device {
     numa: Option<usize>,
     /// Its IOMMU group.
     group: Option<String>,
-    /// The kernel's interfaces on it, and whether each is down for sure.
+    /// The device's kernel interfaces, and whether each is known to be down.
     interfaces: Vec<(String, bool)>,
 }
 
 impl Device {
-    /// Whether DPDK can have it as it is.
+    /// Whether DPDK can use the device with its current driver.
     fn is_ours(&self) -> bool {
         let driver = self.driver.as_deref().unwrap_or_default();
         GIVES_UP.contains(&driver) || SHARES.contains(&driver)
     }
 
-    /// Whether the kernel can lose it and nobody is cut off (D4): it has no driver, or all that is on it is down. A driver without an
-    /// interface may have one in another network namespace: a container sees the cards of its host.
+    /// Whether the device can be unbound safely (D4): it has no driver, or all its interfaces are down. A driver
+    /// without a visible interface may have one in another network namespace, because a container sees its host's NICs.
     fn is_idle(&self) -> bool {
         let is_down = !self.interfaces.is_empty() && self.interfaces.iter().all(|(_, down)| *down);
         self.driver.is_none() || is_down
@@ -61,7 +61,7 @@ impl Device {
     }
 }
 
-/// The kernel's interfaces on a device: its own, or that of the virtio device that it carries.
+/// The kernel interfaces of a PCI device, including those of a virtio device behind it.
 fn interfaces(machine: &Machine, place: &str) -> Vec<(String, bool)> {
     let below = machine.root.names(place).into_iter().filter(|name| name.starts_with("virtio"));
     let folders = below.map(|name| format!("{place}/{name}/net"));
@@ -70,7 +70,7 @@ fn interfaces(machine: &Machine, place: &str) -> Vec<(String, bool)> {
     names.map(|name| (name.clone(), network::is_down(machine, &name))).collect()
 }
 
-/// Those of class 02.
+/// The PCI devices of class 02, which are network controllers.
 fn devices(machine: &Machine) -> Vec<Device> {
     let root = &machine.root;
     let device = |address: String| {
@@ -87,7 +87,7 @@ fn devices(machine: &Machine) -> Vec<Device> {
     root.names(PCI).into_iter().filter_map(device).collect()
 }
 
-/// The NIC that the node would use: the first that the EAL opens, and that DPDK can have. One that was bound for it comes first.
+/// The NIC that the node would use: the first usable one that the EAL opens. A NIC bound for DPDK is preferred.
 fn chosen(machine: &Machine) -> Option<Device> {
     let usable = devices(machine)
         .into_iter()
@@ -95,7 +95,7 @@ fn chosen(machine: &Machine) -> Option<Device> {
     usable.min_by_key(|one| one.driver.as_deref().is_some_and(|driver| SHARES.contains(&driver)))
 }
 
-/// How the node gets at its NIC. `None` without one.
+/// How the node accesses its NIC. `None` if it has none.
 pub(super) fn binding(machine: &Machine) -> Option<Binding> {
     let device = chosen(machine)?;
     Some(match device.driver.as_deref()? {
@@ -110,7 +110,7 @@ fn has_iommu(machine: &Machine, device: &Device) -> bool {
     device.group.as_ref().is_some_and(|group| name(group).as_deref() != Some("vfio-noiommu"))
 }
 
-/// Whether the user may open the NIC's VFIO group, and VFIO would hand the group out.
+/// Checks that the user may open the NIC's VFIO group, and that the group is viable.
 pub(super) fn access(machine: &Machine) -> Verdict {
     let on_vfio = chosen(machine).filter(|device| device.driver.as_deref() == Some("vfio-pci"));
     let Some((device, group)) =
@@ -141,7 +141,7 @@ pub(super) fn access(machine: &Machine) -> Verdict {
     )
 }
 
-/// Whether DPDK is installed, and its drivers.
+/// Checks that DPDK and its network drivers are installed.
 pub(super) fn libraries(machine: &Machine) -> Verdict {
     let root = &machine.root;
     let mut places: Vec<String> = Vec::new();
@@ -162,8 +162,7 @@ pub(super) fn libraries(machine: &Machine) -> Verdict {
         .find_map(|place| root.field(&format!("{place}/pkgconfig/libdpdk.pc"), "Version"));
     match (drivers, version) {
         (Some((folder, _)), version) => {
-            let version =
-                version.unwrap_or_else(|| "of an unknown release (no libdpdk.pc)".to_owned());
+            let version = version.unwrap_or_else(|| "unknown version (no libdpdk.pc)".to_owned());
             Verdict::ok(format!("{version}, network drivers in /{folder}"))
         }
         (None, Some(version)) => Verdict::fail(
@@ -174,12 +173,12 @@ pub(super) fn libraries(machine: &Machine) -> Verdict {
     }
 }
 
-/// Whether devices can be given to a process safely.
+/// Checks that devices can be assigned to a process safely.
 pub(super) fn vfio(machine: &Machine) -> Verdict {
     let root = &machine.root;
     let devices = devices(machine);
     if devices.is_empty() {
-        return Verdict::not_applicable("no network device on PCI: virtual ones need no VFIO");
+        return Verdict::not_applicable("no PCI network device. Virtual devices need no VFIO");
     }
     if let Some(driver) =
         chosen(machine).and_then(|device| device.driver).filter(|driver| driver != "vfio-pci")
@@ -194,13 +193,13 @@ pub(super) fn vfio(machine: &Machine) -> Verdict {
     if let Some(device) = stranded {
         return Verdict::fail(
             format!("{} is bound to vfio-pci and in no IOMMU group", device.address),
-            "intel_iommu=on iommu=pt (AMD: iommu=pt) on the kernel's command line and IOMMU in the firmware, then reboot",
+            "enable the IOMMU in the firmware, add intel_iommu=on iommu=pt (AMD: iommu=pt) to the kernel command line, then reboot",
         );
     }
     match (groups, no_iommu, module) {
         (0, false, _) => Verdict::warn(
             "no IOMMU groups",
-            "intel_iommu=on iommu=pt (AMD: iommu=pt) on the kernel's command line, then reboot; without an IOMMU: \
+            "add intel_iommu=on iommu=pt (AMD: iommu=pt) to the kernel command line, then reboot. Without an IOMMU: \
              deploy/host.sh apply --device … --driver uio_pci_generic",
         ),
         (_, _, false) => Verdict::warn(
@@ -214,7 +213,7 @@ pub(super) fn vfio(machine: &Machine) -> Verdict {
     }
 }
 
-/// Whether DPDK has a device, and which it could have (D4).
+/// Checks that a device is bound for DPDK, and otherwise suggests one (D4).
 pub(super) fn bound(machine: &Machine) -> Verdict {
     let devices = devices(machine);
     let all: Vec<String> = devices.iter().map(Device::describe).collect();
@@ -225,8 +224,8 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     }
     if devices.is_empty() {
         return Verdict::fail(
-            "no network device on PCI",
-            format!("use a virtual one beside the kernel's: {}", virtual_device("eth0")),
+            "no PCI network device",
+            format!("use a virtual device on a kernel interface: {}", virtual_device("eth0")),
         );
     }
     if chosen(machine).is_some() {
@@ -234,12 +233,12 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     }
     let devices: Vec<&Device> =
         devices.iter().filter(|device| eal.opens(&device.address)).collect();
-    let found = format!("none is DPDK's: {found}");
+    let found = format!("no NIC is bound for DPDK: {found}");
     if let Some(Device { address, .. }) = devices.iter().find(|device| device.is_idle()) {
         return Verdict::fail(
             found,
             format!(
-                "deploy/host.sh apply --device {address}   (`undo` gives it back), or dpdk-devbind.py --bind=vfio-pci {address}"
+                "deploy/host.sh apply --device {address}   (`undo` reverts this), or dpdk-devbind.py --bind=vfio-pci {address}"
             ),
         );
     }
@@ -248,36 +247,34 @@ pub(super) fn bound(machine: &Machine) -> Verdict {
     Verdict::fail(
         found,
         format!(
-            "leave them to the kernel, which uses them, and share one: {}; one that nothing needs can be DPDK's alone: \
-             deploy/host.sh --device … says what a card carries",
+            "the kernel uses these NICs, so share one: {}. An unused NIC can be bound for DPDK: \
+             deploy/host.sh --device … shows what a NIC is used for",
             virtual_device(shared)
         ),
     )
 }
 
 fn virtual_device(interface: &str) -> String {
-    format!("--vdev net_af_packet0,iface={interface} (tell `doctor` with --eal)")
+    format!("--vdev net_af_packet0,iface={interface} (pass it to `doctor` with --eal)")
 }
 
-/// Whether cores and devices are on one NUMA node.
+/// Checks that the cores and the devices are on the same NUMA node.
 pub(super) fn numa(machine: &Machine) -> Verdict {
     let homes = nodes_of_cores(machine);
     let devices = devices(machine);
     let ours = devices.iter().filter(|device| device.is_ours());
     let known: Vec<(&Device, usize)> = ours.filter_map(|one| Some((one, one.numa?))).collect();
     if machine.subject.cores.is_empty() || homes.is_empty() {
-        return Verdict::not_applicable(
-            "which cores the node has is not known: give --config or --cores",
-        );
+        return Verdict::not_applicable("the node's cores are not known: give --config or --cores");
     }
     let Some(&(device, node)) = known.iter().find(|(_, node)| !homes.contains(node)) else {
         if known.is_empty() {
-            return Verdict::not_applicable("no device of DPDK's says which NUMA node it is on");
+            return Verdict::not_applicable("no DPDK device reports its NUMA node");
         }
         return Verdict::ok(format!("cores and devices on NUMA node {}", known[0].1));
     };
     Verdict::warn(
-        format!("{} is on NUMA node {node}, the node's cores are not", device.address),
-        format!("choose cores of /sys/devices/system/node/node{node}/cpulist"),
+        format!("{} is on NUMA node {node}, but the node's cores are not", device.address),
+        format!("choose cores from /sys/devices/system/node/node{node}/cpulist"),
     )
 }

@@ -1,4 +1,4 @@
-//! The machine itself: clock, capabilities, virtualisation.
+//! Checks the host: clock source, capabilities, kernel version and virtualisation.
 
 use super::devices::{self, Binding};
 use super::{Machine, Verdict};
@@ -20,7 +20,7 @@ pub(super) enum Capability {
 }
 
 impl Capability {
-    /// What AF_XDP needs.
+    /// The capabilities that AF_XDP needs.
     const XDP: [Self; 4] = [Self::NetAdmin, Self::NetRaw, Self::Bpf, Self::Perfmon];
 
     fn name(self) -> &'static str {
@@ -35,14 +35,14 @@ impl Capability {
     }
 }
 
-/// Whether whoever runs this has a capability; `None` when that cannot be read.
+/// Whether the current process has a capability. `None` if that cannot be read.
 pub(super) fn may(machine: &Machine, capability: Capability) -> Option<bool> {
     let effective = machine.root.field(STATUS, "CapEff")?;
     let bits = u64::from_str_radix(&effective, 16).ok()?;
     Some(bits >> (capability as u32) & 1 == 1)
 }
 
-/// Who runs this, and which of these are missing; `None` when that cannot be read.
+/// The current user, and which of these capabilities are missing. `None` if that cannot be read.
 fn lacks(machine: &Machine, wanted: &[Capability]) -> Option<(String, Vec<&'static str>)> {
     let user = machine.root.field(STATUS, "Uid").unwrap_or_default();
     let user = user.split_whitespace().next().unwrap_or("?").to_owned();
@@ -56,7 +56,7 @@ fn lacks(machine: &Machine, wanted: &[Capability]) -> Option<(String, Vec<&'stat
     Some((who, lacks))
 }
 
-/// Whether whoever runs this may have a card's packets by rings.
+/// Checks that the current user may use AF_XDP.
 pub(super) fn xdp(machine: &Machine) -> Verdict {
     let Some((who, lacks)) = lacks(machine, &Capability::XDP) else {
         return Verdict::unreadable(STATUS);
@@ -64,11 +64,11 @@ pub(super) fn xdp(machine: &Machine) -> Verdict {
     if let (true, Some(kib @ ..24_576)) =
         (lacks.is_empty(), super::memory::lockable(machine).map(|bytes| bytes >> 10))
     {
-        let found = |rings| format!("{who}, who may lock {kib} KiB of memory: {rings}");
+        let found = |rings| format!("{who}, with a locked memory limit of {kib} KiB: {rings}");
         let advice = "ulimit -l unlimited   (systemd: LimitMEMLOCK=infinity)";
         return match kib {
-            ..1_024 => Verdict::fail(found("no room for rings"), advice),
-            _ => Verdict::warn(found("rings are shorter"), advice),
+            ..1_024 => Verdict::fail(found("the rings do not fit"), advice),
+            _ => Verdict::warn(found("the rings are shorter"), advice),
         };
     }
     if lacks.is_empty() {
@@ -82,7 +82,7 @@ pub(super) fn xdp(machine: &Machine) -> Verdict {
     )
 }
 
-/// Whether the kernel has programs on cards that end with whoever put them there.
+/// Checks that the kernel detaches an XDP program when its owner exits.
 pub(super) fn kernel(machine: &Machine) -> Verdict {
     let release = machine.root.text(RELEASE).unwrap_or_default();
     let mut numbers = release.split(['.', '-']).map_while(|word| word.parse::<u32>().ok());
@@ -92,11 +92,11 @@ pub(super) fn kernel(machine: &Machine) -> Verdict {
     if (major, minor) >= (5, 10) {
         Verdict::ok(format!("Linux {release}"))
     } else {
-        Verdict::fail(format!("Linux {release}"), "install a kernel from 5.10 on, or use --udp")
+        Verdict::fail(format!("Linux {release}"), "install Linux 5.10 or later, or use --udp")
     }
 }
 
-/// Whether the user has the capabilities that the node's device needs.
+/// Checks that the user has the capabilities that the node's device needs.
 pub(super) fn capabilities(machine: &Machine) -> Verdict {
     let binding = devices::binding(machine);
     let wanted: &[Capability] = match binding {
@@ -114,12 +114,12 @@ pub(super) fn capabilities(machine: &Machine) -> Verdict {
         (Some(Binding::Vfio), _) => {
             Verdict::ok(format!("{who}: a NIC on vfio-pci needs no capability"))
         }
-        (_, []) => Verdict::ok(format!("{who}, with all that the device needs")),
+        (_, []) => Verdict::ok(format!("{who}, with all capabilities that the device needs")),
         (Some(Binding::Physical), _) => {
             Verdict::fail(found, "run the node as root, or turn the IOMMU on and use vfio-pci")
         }
         (None, _) if !machine.subject.eal.is_virtual => {
-            Verdict::not_applicable("no NIC is DPDK's yet")
+            Verdict::not_applicable("no NIC is bound for DPDK yet")
         }
         (None, ["CAP_NET_ADMIN"]) => Verdict::warn(format!("{found}: no tap, no af_xdp"), setcap),
         _ => Verdict::fail(found, setcap),
@@ -132,7 +132,8 @@ fn flags(machine: &Machine) -> Option<Vec<String>> {
     Some(flags.split_whitespace().map(str::to_owned).collect())
 }
 
-/// Whether time is read without a system call, from a counter that never stops. The wall clock, and so NTP, decides nothing.
+/// Checks that the clock can be read without a system call and never stops. The protocol does not depend on the wall
+/// clock or on NTP.
 pub(super) fn clock(machine: &Machine) -> Verdict {
     let current = format!("{SOURCES}/current_clocksource");
     let Some(source) = machine.root.text(&current).filter(|source| !source.is_empty()) else {
@@ -146,39 +147,37 @@ pub(super) fn clock(machine: &Machine) -> Verdict {
     });
     match (source.as_str(), steady) {
         // Other processors have counters of their own, which never stop.
-        ("arch_sys_counter", _) => Verdict::ok("arch_sys_counter; the wall clock decides nothing"),
-        ("tsc", Some(true)) => {
-            Verdict::ok("tsc, invariant; the wall clock, and so NTP, decides nothing")
-        }
+        ("arch_sys_counter", _) => Verdict::ok("arch_sys_counter. NTP is not needed"),
+        ("tsc", Some(true)) => Verdict::ok("tsc, invariant. NTP is not needed"),
         ("tsc", Some(false)) => Verdict::warn(
-            "tsc, but the processor says neither constant_tsc nor nonstop_tsc, or only one of them",
-            "forbid deep sleep: intel_idle.max_cstate=1 processor.max_cstate=1 on the kernel's command line",
+            "tsc, but the CPU lacks constant_tsc or nonstop_tsc",
+            "disable deep sleep: add intel_idle.max_cstate=1 processor.max_cstate=1 to the kernel command line",
         ),
         ("tsc", None) => Verdict::unreadable(CPUS),
-        ("kvm-clock" | "hyperv_clocksource_tsc_page", _) => Verdict::ok(format!(
-            "{source}, read without a system call; the wall clock decides nothing"
-        )),
+        ("kvm-clock" | "hyperv_clocksource_tsc_page", _) => {
+            Verdict::ok(format!("{source}, read without a system call. NTP is not needed"))
+        }
         (slow, _) if has_tsc => Verdict::warn(
-            format!("{slow}: each look at the clock is a system call"),
+            format!("{slow}: each clock read is a system call"),
             format!("echo tsc > /{current}"),
         ),
         (slow, _) => Verdict::warn(
             format!(
-                "{slow}: each look at the clock is a system call, and the kernel does not trust the tsc"
+                "{slow}: each clock read is a system call, and the kernel does not trust the TSC"
             ),
-            "look for `tsc` in dmesg: a firmware update, or tsc=reliable on the kernel's command line where you know better",
+            "search dmesg for `tsc`. Update the firmware, or add tsc=reliable to the kernel command line if you know that the TSC is stable",
         ),
     }
 }
 
-/// Whether figures measured here are this machine's alone.
+/// Reports a virtual machine, where measurements also depend on the host.
 pub(super) fn virtualisation(machine: &Machine) -> Verdict {
     let Some(flags) = flags(machine) else { return Verdict::unreadable(CPUS) };
     let vendor = machine.root.text("sys/class/dmi/id/sys_vendor").filter(|name| !name.is_empty());
     if flags.iter().any(|flag| flag == "hypervisor") {
         let whose = vendor.map_or_else(String::new, |vendor| format!(" ({vendor})"));
         return Verdict::ok(format!(
-            "a virtual machine{whose}: it runs; its latency is its host's, too, so measure elsewhere"
+            "a virtual machine{whose}: a node can run here, but latency depends on the host, so benchmark elsewhere"
         ));
     }
     Verdict::ok("none")

@@ -1,4 +1,4 @@
-//! Memory: hugepages, their mount, transparent hugepages, memory that may be locked.
+//! Checks memory: hugepages, the hugetlbfs mount, transparent hugepages and the locked memory limit.
 
 use super::devices::{self, Binding};
 use super::host::{self, Capability};
@@ -9,12 +9,12 @@ const NODES: &str = "sys/devices/system/node";
 const TRANSPARENT: &str = "sys/kernel/mm/transparent_hugepage/enabled";
 const LIMITS: &str = "proc/self/limits";
 
-/// Bytes that the EAL and a driver take for themselves, about.
+/// Approximate bytes that the EAL and a driver use themselves.
 const EAL_BYTES: u64 = 6 << 20;
 
 const RESERVE: &str = "echo 512 > /sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages";
 
-/// Bytes of DPDK's memory that the node takes, about: the number of `-m`, or else its packet buffers.
+/// Approximate bytes of DPDK memory that the node needs: the value of `-m`, or else its packet buffers.
 fn needed(machine: &Machine) -> u64 {
     let dpdk = machine.subject.group.as_ref().map(|group| group.node.dpdk);
     let (mtu, receive, transmit) = dpdk.map_or((1_500, 1_024, 1_024), |it| {
@@ -27,14 +27,14 @@ fn needed(machine: &Machine) -> u64 {
     (pools + EAL_BYTES).next_multiple_of(2 << 20).max(asked)
 }
 
-/// Sizes of hugepages that the machine can have, with their directories' names.
+/// The supported hugepage sizes, with their directory names.
 fn sizes(machine: &Machine) -> Vec<(u64, String)> {
     let size = |name: &String| name.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse().ok();
     let names = machine.root.names(PAGES).into_iter();
     names.filter_map(|name| Some((size(&name)?, name))).collect()
 }
 
-/// 2M, 1G.
+/// Formats a page size, such as 2M or 1G.
 fn word(kib: u64) -> String {
     match kib {
         kib if kib >= 1 << 20 => format!("{}G", kib >> 20),
@@ -42,12 +42,12 @@ fn word(kib: u64) -> String {
     }
 }
 
-/// Whether some are reserved, some free, and on the node's own NUMA nodes.
+/// Checks that enough hugepages are reserved and free, and that the node's NUMA nodes have some.
 pub(super) fn hugepages(machine: &Machine) -> Verdict {
     if machine.subject.eal.no_huge {
         return match devices::binding(machine) {
             Some(Binding::Physical) => {
-                Verdict::fail("--no-huge: a NIC without an IOMMU needs them", RESERVE)
+                Verdict::fail("--no-huge: a NIC without an IOMMU needs hugepages", RESERVE)
             }
             _ => Verdict::not_applicable("--no-huge"),
         };
@@ -86,15 +86,16 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
         (0, ..) => Verdict::fail(
             format!("none reserved ({found})"),
             format!(
-                "{RESERVE}   (or start with --no-huge: slower, and enough for virtual devices)"
+                "{RESERVE}   (or start with --no-huge, which is slower but sufficient for virtual devices)"
             ),
         ),
-        _ if reserved < needed => {
-            Verdict::fail(format!("fewer than the node's {} MiB ({found})", needed >> 20), RESERVE)
-        }
+        _ if reserved < needed => Verdict::fail(
+            format!("less than the {} MiB that the node needs ({found})", needed >> 20),
+            RESERVE,
+        ),
         _ if free < needed => Verdict::warn(
             format!("most or all are in use ({found})"),
-            "rm /dev/hugepages/*map_*   (what killed processes left), or reserve more",
+            "rm /dev/hugepages/*map_*   (left by killed processes), or reserve more",
         ),
         (.., Some(node)) => Verdict::warn(
             format!("none on NUMA node {node}, where the node's cores are ({found})"),
@@ -104,10 +105,10 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
     }
 }
 
-/// Whether hugetlbfs is mounted, for pages that there are.
+/// Checks that hugetlbfs is mounted and writable.
 pub(super) fn mount(machine: &Machine) -> Verdict {
     if machine.subject.eal.in_memory || machine.subject.eal.no_huge {
-        return Verdict::not_applicable("--in-memory and --no-huge need none");
+        return Verdict::not_applicable("not needed with --in-memory or --no-huge");
     }
     let Some(mounts) = machine.root.text("proc/mounts") else {
         return Verdict::unreadable("proc/mounts");
@@ -132,14 +133,14 @@ pub(super) fn mount(machine: &Machine) -> Verdict {
     Verdict::ok(format!("mounted on {}", places.join(", ")))
 }
 
-/// Bytes that whoever runs this may lock, if there is a limit.
+/// The bytes that the current process may lock, if there is a limit.
 pub(super) fn lockable(machine: &Machine) -> Option<u64> {
     let bytes =
         machine.root.field(LIMITS, "Max locked memory")?.split_whitespace().next()?.parse().ok();
     bytes.filter(|_| host::may(machine, Capability::IpcLock) != Some(true))
 }
 
-/// Whether VFIO may pin what it maps.
+/// Checks that VFIO may pin the memory that it maps.
 pub(super) fn locked(machine: &Machine) -> Verdict {
     let Some(line) = machine.root.field(LIMITS, "Max locked memory") else {
         return Verdict::unreadable(LIMITS);
@@ -151,7 +152,7 @@ pub(super) fn locked(machine: &Machine) -> Verdict {
         _ if soft == "unlimited" => Verdict::ok("unlimited"),
         None => Verdict::unreadable(LIMITS),
         Some(bytes) if unbound => {
-            Verdict::ok(format!("{} MiB, and CAP_IPC_LOCK lifts it", bytes >> 20))
+            Verdict::ok(format!("{} MiB, but CAP_IPC_LOCK lifts the limit", bytes >> 20))
         }
         Some(bytes) if bytes >= needed(machine) => Verdict::ok(format!("{} MiB", bytes >> 20)),
         Some(bytes) => {
@@ -165,7 +166,7 @@ pub(super) fn locked(machine: &Machine) -> Verdict {
     }
 }
 
-/// Whether the kernel makes hugepages behind a node's back.
+/// Checks that the kernel does not create transparent hugepages unasked.
 pub(super) fn transparent(machine: &Machine) -> Verdict {
     let Some(text) = machine.root.text(TRANSPARENT) else {
         return Verdict::unreadable(TRANSPARENT);
@@ -173,7 +174,7 @@ pub(super) fn transparent(machine: &Machine) -> Verdict {
     let chosen = text.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
     match chosen.map(|(chosen, _)| chosen) {
         Some("always") => Verdict::warn(
-            "always: khugepaged may stop a thread for milliseconds while it copies",
+            "always: khugepaged can stall a thread for milliseconds while it copies pages",
             format!("echo madvise > /{TRANSPARENT}"),
         ),
         Some(chosen @ ("madvise" | "never")) => Verdict::ok(chosen),

@@ -1,19 +1,21 @@
-//! `hovercraft-node doctor`: whether this machine is ready for a node, and what to do where it is not.
+//! `hovercraft-node doctor`: checks whether this machine is ready to run a node, and suggests fixes.
 //!
-//! | file | looks at |
+//! | file | checks |
 //! |---|---|
-//! | `memory.rs` | hugepages, their mount, transparent hugepages, memory that may be locked |
-//! | `devices.rs` | DPDK's libraries, VFIO and IOMMU, network devices with driver and NUMA node |
-//! | `cores.rs` | cores of the node, their isolation, governor, siblings; the idle policy |
-//! | `network.rs` | interface, multicast, MTU, socket buffers, rings of AF_XDP |
+//! | `memory.rs` | hugepages, the hugetlbfs mount, transparent hugepages, the locked memory limit |
+//! | `devices.rs` | DPDK libraries, VFIO and IOMMU, the driver and NUMA node of each NIC |
+//! | `cores.rs` | the node's cores, isolation, governor, SMT siblings, idle policy |
+//! | `network.rs` | interface, multicast, MTU, socket buffers, AF_XDP rings |
 //! | `host.rs` | clock, capabilities, virtualisation |
 //!
 //! Invariants:
-//! - D1. It only reads, and only files below one root: a test makes up a machine. The commands it names are for people.
-//! - D2. What is missing or garbage is said and never a panic; a check that cannot be made is `not applicable`, never `ok`.
-//! - D3. A failure stops a node of the back end that it concerns, or makes it useless there. All else is a warning.
-//! - D4. No advice cuts a machine off: it names a card for DPDK only where the kernel has nothing up on it. What exactly a card carries,
-//!   `deploy/host.sh` knows, which works before any program is built; it refuses cards with the default route or an SSH connection.
+//! - D1. It only reads files below one root, so a test can fake a machine. It prints commands and never runs them.
+//! - D2. Missing or invalid input is reported and never causes a panic. A check that cannot run is `not applicable`,
+//!   never `ok`.
+//! - D3. A failure means that a node on the affected back end cannot run or is useless. Anything else is a warning.
+//! - D4. No advice disconnects the machine: a NIC is suggested for DPDK only if none of its kernel interfaces is up.
+//!   `deploy/host.sh` checks in detail what a NIC is used for, and works before anything is built. It refuses a NIC
+//!   that has the default route or an SSH connection.
 
 mod args;
 mod cores;
@@ -43,16 +45,16 @@ use self::eal::Eal;
 use self::root::Root;
 use crate::services::WRONG;
 
-/// Exit code when something fails for the back end asked about.
+/// Exit code if a check fails for the selected back end.
 const FAILED: u8 = 1;
 
-/// Whom a check concerns.
+/// The back ends that a check applies to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Concerns {
     /// Nodes on any back end.
     All,
-    /// Nodes on kernel UDP, with AF_XDP beside it or not.
+    /// Nodes on kernel UDP, with or without AF_XDP.
     Udp,
     /// Nodes on AF_XDP.
     Xdp,
@@ -60,36 +62,36 @@ enum Concerns {
     Dpdk,
 }
 
-/// The back end that a node shall have.
+/// The back end that the node will use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 enum BackEnd {
     /// Kernel UDP.
     Udp,
-    /// The same beside AF_XDP.
+    /// Kernel UDP plus AF_XDP.
     Xdp,
     /// DPDK.
     Dpdk,
 }
 
-/// How a check went.
+/// The outcome of a check.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 enum State {
-    /// As it should be.
+    /// The check passed.
     #[serde(rename = "ok")]
     Ok,
-    /// A node runs, and not as well as it could.
+    /// A node can run, but not as well as it could.
     #[serde(rename = "warn")]
     Warn,
-    /// A node does not run, or is of no use.
+    /// A node cannot run, or is useless.
     #[serde(rename = "fail")]
     Fail,
-    /// There is nothing to look at, or it cannot be read.
+    /// There is nothing to check, or the input cannot be read.
     #[serde(rename = "not applicable")]
     NotApplicable,
 }
 
-/// What a check found, and what to do about it.
+/// The result of a check, with advice.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Verdict {
     state: State,
@@ -107,18 +109,18 @@ struct Finding {
     advice: Option<String>,
 }
 
-/// The node that is to run here, as far as the operator said.
+/// The node that will run here, as far as the operator has described it.
 #[derive(Clone, Debug, Default)]
 struct Subject {
     group: Option<Group>,
     member: Option<Member>,
     /// Cores of its threads, network first.
     cores: Vec<usize>,
-    /// Its arguments on DPDK.
+    /// Its EAL arguments, on DPDK.
     eal: Eal,
 }
 
-/// What checks look at.
+/// The input of the checks.
 #[derive(Debug)]
 struct Machine {
     root: Root,
@@ -185,9 +187,9 @@ impl Verdict {
         Self { state: State::NotApplicable, found: why.into(), advice: None }
     }
 
-    /// D2: a file that says nothing sensible.
+    /// The verdict for a file that is missing or invalid (D2).
     fn unreadable(file: &str) -> Self {
-        Self::not_applicable(format!("/{file} is not there or says nothing sensible"))
+        Self::not_applicable(format!("/{file} is missing or has unexpected contents"))
     }
 }
 
@@ -212,7 +214,7 @@ impl fmt::Display for BackEnd {
     }
 }
 
-/// Makes every check; `only` leaves out what does not concern a back end.
+/// Runs all checks, or only those that apply to the back end `only`.
 fn examine(machine: &Machine, only: Option<BackEnd>) -> Vec<Finding> {
     let wanted = CHECKS.iter().filter(|check| only.is_none_or(|one| check.concerns.is_about(one)));
     let find = |&Check { name, concerns, look }: &Check| {
@@ -222,7 +224,7 @@ fn examine(machine: &Machine, only: Option<BackEnd>) -> Vec<Finding> {
     wanted.map(find).collect()
 }
 
-/// Does what the command line behind `doctor` says.
+/// Runs `doctor` with the arguments that follow it.
 pub(crate) fn main(program: &'static str, args: impl IntoIterator<Item = OsString>) -> ExitCode {
     stdio::fail_in_json(stdio::is_json_typed());
     let Asked { machine, only, json } = match args::read(program, args) {
@@ -233,7 +235,7 @@ pub(crate) fn main(program: &'static str, args: impl IntoIterator<Item = OsStrin
             return ExitCode::from(WRONG);
         }
     };
-    // The back end that a node has when nothing is said.
+    // A node's default back end.
     let back_end = only.unwrap_or(BackEnd::Udp);
     let findings = examine(&machine, only);
     let text = if json {
@@ -246,7 +248,7 @@ pub(crate) fn main(program: &'static str, args: impl IntoIterator<Item = OsStrin
     if fails { ExitCode::from(FAILED) } else { ExitCode::SUCCESS }
 }
 
-/// Cores as people write them.
+/// Formats cores as a comma-separated list.
 fn list(cores: &BTreeSet<usize>) -> String {
     let numbers: Vec<String> = cores.iter().map(usize::to_string).collect();
     if numbers.is_empty() { "none".to_owned() } else { numbers.join(",") }

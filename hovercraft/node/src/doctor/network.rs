@@ -1,4 +1,4 @@
-//! The kernel's network: the node's interface, multicast, sizes.
+//! Checks the kernel's network settings: the node's interface, multicast, MTU and buffer sizes.
 
 use core::cmp::Reverse;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -19,9 +19,9 @@ const MEMBERSHIPS: &str = "proc/sys/net/ipv4/igmp_max_memberships";
 const UP: u64 = 1;
 const MULTICAST: u64 = 1 << 12;
 
-const WHO: &str = "which member this is is not known: give --config and --id";
+const WHO: &str = "the member is not known: give --config and --id";
 
-/// One line of the main table.
+/// One line of the main routing table.
 struct Route {
     interface: String,
     network: u32,
@@ -39,7 +39,7 @@ fn own(machine: &Machine) -> Option<Ipv4Addr> {
 
 fn routes(machine: &Machine) -> Option<Vec<Route>> {
     let text = machine.root.text(ROUTES)?;
-    // Numbers as the machine has them in memory: the first byte of an address is the lowest.
+    // The numbers are in host byte order: the first byte of an address is the lowest.
     let number = |word: &str| Some(u32::from_str_radix(word, 16).ok()?.swap_bytes());
     let route = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -51,7 +51,8 @@ fn routes(machine: &Machine) -> Option<Vec<Route>> {
     Some(text.lines().skip(1).filter_map(route).collect())
 }
 
-/// The interface that leads to an address, as the kernel says; of another machine's files by the longest prefix, then the lowest metric.
+/// The interface that routes to an address. A live kernel is asked directly. With another machine's files, the longest
+/// prefix wins, then the lowest metric.
 fn towards(machine: &Machine, address: Ipv4Addr) -> Option<String> {
     if address.is_loopback() {
         return Some("lo".to_owned());
@@ -71,12 +72,12 @@ fn flags(machine: &Machine, interface: &str) -> Option<u64> {
     u64::from_str_radix(text.strip_prefix("0x")?, 16).ok()
 }
 
-/// Whether an interface is down, and so carries nothing; false when that cannot be read.
+/// Whether an interface is down. False if that cannot be read.
 pub(super) fn is_down(machine: &Machine, interface: &str) -> bool {
     flags(machine, interface).is_some_and(|flags| flags & UP == 0)
 }
 
-/// Whether the node's data address is on an interface that is up.
+/// Checks that the node's data address is on an interface that is up.
 pub(super) fn interface(machine: &Machine) -> Verdict {
     let Some(own) = own(machine) else { return Verdict::not_applicable(WHO) };
     let Some(name) = towards(machine, own) else {
@@ -90,14 +91,14 @@ pub(super) fn interface(machine: &Machine) -> Verdict {
     match flags(machine, &name) {
         None => Verdict::unreadable(&format!("{INTERFACES}/{name}/flags")),
         Some(flags) if flags & UP == 0 => Verdict::fail(
-            format!("{name}, which leads to {own}, is down"),
+            format!("{name}, the interface for {own}, is down"),
             format!("ip link set {name} up"),
         ),
-        Some(_) => Verdict::ok(format!("{name} leads to {own}")),
+        Some(_) => Verdict::ok(format!("{name} is the interface for {own}")),
     }
 }
 
-/// Whether the node can listen on its admin address. On DPDK that takes a second NIC, which the kernel keeps.
+/// Checks that the node can listen on its admin address. On DPDK, that needs a second NIC that the kernel keeps.
 pub(super) fn admin(machine: &Machine) -> Verdict {
     let Some(group) = &machine.subject.group else { return Verdict::not_applicable(WHO) };
     let members =
@@ -117,13 +118,13 @@ pub(super) fn admin(machine: &Machine) -> Verdict {
             Verdict::not_applicable("IPv6 addresses are not checked")
         }
         None => Verdict::fail(
-            "no interface of the kernel has this node's `admin` address",
+            "no kernel interface has this node's `admin` address",
             "set `admin` in cluster.ron to an address on a NIC that the kernel keeps",
         ),
     }
 }
 
-/// The group's address, where there is one.
+/// The group's multicast address, if it has one.
 fn group(machine: &Machine) -> Option<Ipv4Addr> {
     match machine.subject.group.as_ref()?.multicast?.ip() {
         IpAddr::V4(group) => Some(group),
@@ -131,11 +132,11 @@ fn group(machine: &Machine) -> Option<Ipv4Addr> {
     }
 }
 
-/// Whether the node's interface takes part in multicast.
+/// Checks that the node's interface supports multicast.
 pub(super) fn multicast(machine: &Machine) -> Verdict {
     let Some(group) = group(machine) else {
         return Verdict::not_applicable(
-            "no group address is known: give --config of a group in mode hovercraft",
+            "no multicast address is known: give --config with a group in mode hovercraft",
         );
     };
     let Some(own) = own(machine) else { return Verdict::not_applicable(WHO) };
@@ -148,22 +149,22 @@ pub(super) fn multicast(machine: &Machine) -> Verdict {
     match flags(machine, &name) {
         None => Verdict::unreadable(&format!("{INTERFACES}/{name}/flags")),
         Some(flags) if flags & MULTICAST == 0 => Verdict::fail(
-            format!("{name} has no MULTICAST flag: nothing that is sent to {group} arrives"),
+            format!("{name} has no MULTICAST flag, so packets sent to {group} do not arrive"),
             format!("ip link set {name} multicast on"),
         ),
         Some(_) => Verdict::ok(format!(
-            "{name} takes part; switches must, too (IGMP snooping with a querier, or none), and firewalls: on clients' machines they have to let in \
-             UDP from port {} of every member, whomever they wrote to",
+            "enabled on {name}. Switches must also forward it (IGMP snooping off, or on with a querier). Client firewalls \
+             must accept UDP from port {} of every member, not only from the address that the client sent to",
             machine.subject.member.map_or(0, |member| member.data.port())
         )),
     }
 }
 
-/// Whether programs that do not choose an interface reach the group.
+/// Checks that programs that do not select an interface can reach the multicast group.
 pub(super) fn route(machine: &Machine) -> Verdict {
     let Some(group) = group(machine) else {
         return Verdict::not_applicable(
-            "no group address is known: give --config of a group in mode hovercraft",
+            "no multicast address is known: give --config with a group in mode hovercraft",
         );
     };
     if routes(machine).is_none() {
@@ -174,34 +175,32 @@ pub(super) fn route(machine: &Machine) -> Verdict {
     let add = format!("ip route add {group}/32 dev {device}");
     match (towards(machine, group), wanted) {
         (_, Some(wanted)) if wanted == "lo" => {
-            Verdict::ok("loopback: our programs choose the interface themselves")
+            Verdict::ok("loopback: HovercRaft's programs select the interface themselves")
         }
         (None, _) => Verdict::warn(
-            format!("none to {group}: clients that choose no interface cannot send"),
+            format!("no route to {group}: clients that do not select an interface cannot send"),
             add,
         ),
         (Some(now), Some(wanted)) if now != wanted => {
-            Verdict::warn(format!("{group} leads to {now}, the node is on {wanted}"), add)
+            Verdict::warn(format!("{group} is routed via {now}, but the node is on {wanted}"), add)
         }
-        (Some(now), _) => Verdict::ok(format!("{group} by {now}")),
+        (Some(now), _) => Verdict::ok(format!("{group} via {now}")),
     }
 }
 
-/// Whether a node may join its group.
+/// Checks that a node may join its multicast group.
 pub(super) fn memberships(machine: &Machine) -> Verdict {
     match machine.root.number(MEMBERSHIPS) {
         None => Verdict::unreadable(MEMBERSHIPS),
         Some(0) => Verdict::fail(
-            "0 groups may be joined by a socket",
+            "a socket may join 0 groups",
             "sysctl -w net.ipv4.igmp_max_memberships=20",
         ),
-        Some(most) => {
-            Verdict::ok(format!("{most} groups may be joined by a socket, a node joins one"))
-        }
+        Some(most) => Verdict::ok(format!("a socket may join {most} groups, and a node joins one")),
     }
 }
 
-/// Whether the kernel drops what comes by an interface that it would not answer through.
+/// Checks whether strict reverse path filtering is on.
 pub(super) fn reverse_path(machine: &Machine) -> Verdict {
     let filter =
         |name: &str| machine.root.number(&format!("proc/sys/net/ipv4/conf/{name}/rp_filter"));
@@ -210,10 +209,10 @@ pub(super) fn reverse_path(machine: &Machine) -> Verdict {
     };
     let name = own(machine).and_then(|own| towards(machine, own));
     let own = name.as_deref().and_then(filter).unwrap_or(0);
-    // The higher of the two holds.
+    // The higher of the two values applies.
     match all.max(own) {
         1 => Verdict::warn(
-            "strict: packets of clients in other networks are dropped where the way back is another interface",
+            "strict: packets from clients in other networks are dropped if the return route uses another interface",
             format!(
                 "sysctl -w net.ipv4.conf.all.rp_filter=2 net.ipv4.conf.{}.rp_filter=2",
                 name.as_deref().unwrap_or("default")
@@ -224,7 +223,7 @@ pub(super) fn reverse_path(machine: &Machine) -> Verdict {
     }
 }
 
-/// Whether clients on this machine are heard through a middlebox: what they send comes back with an address of this machine.
+/// Checks that requests from local clients are accepted through a middlebox. They return with a local source address.
 pub(super) fn accept_local(machine: &Machine) -> Verdict {
     let accepts =
         |name: &str| machine.root.number(&format!("proc/sys/net/ipv4/conf/{name}/accept_local"));
@@ -232,22 +231,22 @@ pub(super) fn accept_local(machine: &Machine) -> Verdict {
         return Verdict::unreadable("proc/sys/net/ipv4/conf/all/accept_local");
     };
     if machine.subject.group.as_ref().is_none_or(|group| group.middlebox.is_none()) {
-        return Verdict::ok("none come back: no middlebox is known");
+        return Verdict::ok("no middlebox is configured, so no local packets return");
     }
     let name = own(machine).and_then(|own| towards(machine, own));
     if all == 1 || name.as_deref().and_then(accepts) == Some(1) {
-        return Verdict::ok("taken");
+        return Verdict::ok("accepted");
     }
     Verdict::warn(
-        "dropped: a client on this machine is not heard here, for the middlebox passes its requests on under its own address",
+        "dropped: the middlebox keeps a request's source address, so the kernel drops requests from clients on this machine",
         format!(
-            "sysctl -w net.ipv4.conf.{}.accept_local=1   (where clients run beside the node)",
+            "sysctl -w net.ipv4.conf.{}.accept_local=1   (if clients run on this machine)",
             name.as_deref().unwrap_or("all")
         ),
     )
 }
 
-/// Whether the largest packet fits.
+/// Checks that the largest packet fits the MTU.
 pub(super) fn mtu(machine: &Machine) -> Verdict {
     let Some(own) = own(machine) else { return Verdict::not_applicable(WHO) };
     let Some(name) = towards(machine, own) else {
@@ -265,23 +264,26 @@ pub(super) fn mtu(machine: &Machine) -> Verdict {
     }
     Verdict::warn(
         format!(
-            "{mtu} on {name}, packets have up to {wanted} bytes: the kernel sends longer ones in IP fragments, which firewalls, overlays and \
-             clouds may drop, and DPDK takes none"
+            "{mtu} on {name}, but packets have up to {wanted} bytes. The kernel fragments longer packets. Firewalls, \
+             overlays and clouds may drop IP fragments, and DPDK nodes do not accept them"
         ),
         format!(
-            "`mtu: {mtu}` for the group in every cluster.ron, clients' too; or ip link set {name} mtu {wanted}   (and on switches and other machines)"
+            "set `mtu: {mtu}` for the group in every cluster.ron, including the clients', or ip link set {name} mtu {wanted}   (also on switches and other machines)"
         ),
     )
 }
 
-/// Whether the card's packets can come by rings.
+/// Checks that the interface can be used with AF_XDP rings.
 pub(super) fn rings(machine: &Machine) -> Verdict {
     let Some(own) = own(machine) else { return Verdict::not_applicable(WHO) };
     let Some(name) = towards(machine, own) else {
         return Verdict::not_applicable(format!("no interface is in the network of {own}"));
     };
     if own.is_loopback() {
-        return Verdict::fail("loopback has none", "use --udp, or a member with a card's address");
+        return Verdict::fail(
+            "loopback has no AF_XDP rings",
+            "use --udp, or a member with a NIC's address",
+        );
     }
     let file = format!("{INTERFACES}/{name}/mtu");
     let Some(mtu) = machine.root.number(&file) else { return Verdict::unreadable(&file) };
@@ -290,11 +292,14 @@ pub(super) fn rings(machine: &Machine) -> Verdict {
     }
     Verdict::fail(
         format!("{name} has an MTU of {mtu}: frames of more than {MTU_MAX} bytes do not fit"),
-        format!("ip link set {name} mtu 1500   (and on switches and other machines), or --udp"),
+        format!(
+            "ip link set {name} mtu 1500   (also on switches and other machines), or use --udp"
+        ),
     )
 }
 
-/// Whether a socket gets more than the limit: tried, for a user namespace has capabilities that the kernel does not count here.
+/// Whether a socket can exceed the limit. This is tested, because the kernel ignores a user namespace's capabilities
+/// here.
 fn may_force(machine: &Machine, bytes: u64) -> bool {
     if !machine.root.is_alive() {
         return host::may(machine, Capability::NetAdmin) == Some(true);
@@ -305,21 +310,22 @@ fn may_force(machine: &Machine, bytes: u64) -> bool {
     socket.is_ok_and(|socket| socket.buffers().receive >= receive_buffer)
 }
 
-/// Whether a node gets the receive buffers that it asks for.
+/// Checks that a node gets the receive buffers that it requests.
 pub(super) fn buffers(machine: &Machine) -> Verdict {
     let Some(most) = machine.root.number(RECEIVE) else { return Verdict::unreadable(RECEIVE) };
     let nobody = SocketAddr::from(([0; 4], 0));
     let usual = || UdpConfig::new(nobody).receive_buffer;
     let group = machine.subject.group.as_ref();
     let wanted = group.map_or_else(usual, |group| group.node.resources.receive_buffer) as u64;
-    let found = format!("up to {} KiB, a node asks for {} KiB", most >> 10, wanted >> 10);
+    let found =
+        format!("the limit is {} KiB, and a node requests {} KiB", most >> 10, wanted >> 10);
     match most >= wanted {
         true => Verdict::ok(found),
         false if may_force(machine, wanted) => {
-            Verdict::ok(format!("{found}: CAP_NET_ADMIN lets it have them"))
+            Verdict::ok(format!("{found}: CAP_NET_ADMIN lifts the limit"))
         }
         false => Verdict::warn(
-            format!("{found}: bursts are lost"),
+            format!("{found}: bursts can be dropped"),
             format!("sysctl -w net.core.rmem_max={wanted}"),
         ),
     }

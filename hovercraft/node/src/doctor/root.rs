@@ -1,4 +1,4 @@
-//! Files of the kernel and the system below one directory (D1): `/`, or a machine that a test made up.
+//! Reads kernel and system files below one root directory (D1): `/`, or a machine that a test has faked.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Metadata};
@@ -10,7 +10,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 
 use crate::threads;
 
-/// Bytes of a file that are read, at most: no file of the kernel that is of interest is longer.
+/// Maximum bytes read from a file. No relevant kernel file is longer.
 const READ_MAX: u64 = 1 << 20;
 
 /// The directory. All paths are relative to it.
@@ -22,34 +22,34 @@ impl Root {
         Self(directory)
     }
 
-    /// Whether this is the machine that this process runs on, whose kernel can be asked; else it is files alone.
+    /// Whether the root is this machine, so that its kernel can be queried directly.
     pub(super) fn is_alive(&self) -> bool {
         self.0 == Path::new("/")
     }
 
-    /// What a file says, without white space around; `None` when it cannot be read. Bytes that are no text are replaced.
+    /// The trimmed contents of a file, or `None` if it is unreadable. Invalid UTF-8 is replaced.
     pub(super) fn text(&self, path: &str) -> Option<String> {
         let mut bytes = Vec::new();
         File::open(self.0.join(path)).ok()?.take(READ_MAX).read_to_end(&mut bytes).ok()?;
         Some(String::from_utf8_lossy(&bytes).trim().to_owned())
     }
 
-    /// A file that says one number.
+    /// Reads a file that holds one number.
     pub(super) fn number(&self, path: &str) -> Option<u64> {
         self.text(path)?.parse().ok()
     }
 
-    /// A file that says a list of cores.
+    /// Reads a file that holds a core list.
     pub(super) fn cores(&self, path: &str) -> Option<BTreeSet<usize>> {
         threads::parse_cores(&self.text(path)?)
     }
 
-    /// Whether there is something.
+    /// Whether the path exists.
     pub(super) fn has(&self, path: &str) -> bool {
         self.0.join(path).exists()
     }
 
-    /// Whether the user that runs this may read and write a file, or create files in a directory.
+    /// Whether the current user may read and write a file, or create files in a directory.
     pub(super) fn may_write(&self, path: &str) -> bool {
         let path = self.0.join(path.trim_start_matches('/'));
         if self.is_alive() {
@@ -65,7 +65,7 @@ impl Root {
         fs::metadata(path).is_ok_and(is_open)
     }
 
-    /// Names in a directory, in order; none when there is no such directory.
+    /// The sorted names in a directory. Empty if the directory does not exist.
     pub(super) fn names(&self, path: &str) -> Vec<String> {
         let entries = fs::read_dir(self.0.join(path)).into_iter().flatten().flatten();
         let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
@@ -73,13 +73,13 @@ impl Root {
         names.into_iter().collect()
     }
 
-    /// The last part of what a link points to.
+    /// The last component of a symbolic link's target.
     pub(super) fn link(&self, path: &str) -> Option<String> {
         let target = fs::read_link(self.0.join(path)).ok()?;
         Some(target.file_name()?.to_string_lossy().into_owned())
     }
 
-    /// A line of the form `NAME value` or `NAME: value` in a file: the value.
+    /// The value of a line `NAME value` or `NAME: value` in a file.
     pub(super) fn field(&self, path: &str, name: &str) -> Option<String> {
         let text = self.text(path)?;
         let line = text.lines().find_map(|line| {

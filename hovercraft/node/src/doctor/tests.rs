@@ -212,7 +212,7 @@ fn failures_count_for_the_back_end_asked_about() {
     let counts = [BackEnd::Udp, BackEnd::Dpdk].map(|one| report::failures(&findings, one));
     assert_eq!(counts, [2, 2], "cores concern both");
     let text = report::text("node", &findings, BackEnd::Udp);
-    assert!(text.contains("2 must be put right for node --udp") && text.contains("FAIL"), "{text}");
+    assert!(text.contains("2 must be fixed for node --udp") && text.contains("FAIL"), "{text}");
     let json: serde_json::Value =
         serde_json::from_str(&report::json(&findings, BackEnd::Dpdk)).unwrap();
     assert_eq!((&json["for"], &json["failures"]), (&"dpdk".into(), &2.into()));
@@ -236,10 +236,13 @@ fn the_command_line_names_the_node() {
     let file = made.0.file("cluster.ron", CLUSTER);
     let file = file.to_str().unwrap();
     for (words, wrong) in [
-        (&["--config", file, "--id", "9"][..], "--id 9: the file has none"),
-        (&["--config", file, "--group", "x", "--id", "1"], "--group x --id 1: the file has none"),
+        (&["--config", file, "--id", "9"][..], "--id 9: not found in the configuration file"),
+        (
+            &["--config", file, "--group", "x", "--id", "1"],
+            "--group x --id 1: not found in the configuration file",
+        ),
         (&["--config", "/nowhere.ron"], "cannot be read"),
-        (&["--cores", "2,x"], "--cores x: must be numbers"),
+        (&["--cores", "2,x"], "--cores x: must be a list of core numbers"),
         (&["--id", "1"], "--config"),
         (&["--for", "rdma"], "invalid value"),
     ] {

@@ -1,4 +1,5 @@
-//! Switches on kernel UDP: `hovercraft-switch --udp -- --config cluster.ron`, a thread for each group of the file that has one.
+//! The switch on kernel UDP: `hovercraft-switch --udp -- --config cluster.ron`. It runs one thread for each group that
+//! has a switch.
 //!
 //! ```text
 //!   receive a burst -> Switch -> outbox: from its own address ---+-> flush -> wait for the next packet
@@ -6,8 +7,8 @@
 //! ```
 //!
 //! Invariants:
-//! - U1. What it knows is soft: started again it knows nothing, and leaders go on without it until they have told it (HC9).
-//! - U2. A thread waits for packets alone, never for a reader of its numbers.
+//! - U1. All state is soft. After a restart, leaders bypass the switch until they have configured it again (HC9).
+//! - U2. A thread waits only for packets, never for a reader of its statistics.
 
 use core::time::Duration;
 use std::io;
@@ -37,63 +38,64 @@ use crate::ffi::{Signal, Signals};
 use crate::notify;
 use crate::predecessor::{listen, take};
 
-/// What a switch on kernel UDP is asked to do.
+/// The arguments of a switch on kernel UDP.
 #[derive(Clone, Debug, Parser, PartialEq)]
-#[command(version, about = "Aggregators and middleboxes of a cluster", max_term_width = 100)]
+#[command(version, about = "Run a cluster's aggregators and middleboxes", max_term_width = 100)]
 pub(crate) struct AggregateArgs {
-    /// The cluster.ron; without it the one that HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron
+    /// Path of cluster.ron. Defaults to $HOVERCRAFT_CONFIG, then /etc/hovercraft/cluster.ron
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Which of each group's `switches` this is
+    /// Position of this switch in each group's `switches`, from 1
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) number: u8,
-    /// Answer GET /metrics and /livez here
+    /// Serve GET /metrics and /livez on this address
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) admin: Option<SocketAddr>,
-    /// Aggregate and admit in XDP, on the card that has the switch's address; not under a cluster key
+    /// Run aggregation and admission control in XDP, on the NIC that has the switch's address. Not available with a
+    /// cluster key
     #[arg(long)]
     pub(crate) in_kernel: bool,
-    /// What to log: a level, or targets with levels
+    /// Log filter: a level, or a list of TARGET=LEVEL pairs
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub(crate) log: String,
-    /// Log a JSON object per line
+    /// Log one JSON object per line
     #[arg(long)]
     pub(crate) log_json: bool,
-    /// The card of `--xdp`, from before `--`; empty: the one that has the switch's address
+    /// The NIC given to `--xdp` before `--`. Empty means the NIC that has the switch's address
     #[arg(skip)]
     pub(crate) card: Option<String>,
 }
 
-/// Why there is no switch.
+/// Why the switch cannot run.
 #[derive(Debug, Error)]
 pub(super) enum AggregateError {
-    /// The file, or what it has for us.
+    /// The configuration is invalid, or has no group for this switch.
     #[error(transparent)]
     Groups(#[from] GroupsError),
-    /// Its address.
+    /// The switch's address cannot be opened.
     #[error(transparent)]
     Open(#[from] BackendError),
-    /// A card's rings.
+    /// AF_XDP cannot be set up.
     #[error("--xdp: {0}")]
     Card(#[from] XdpError),
-    /// The admin address.
-    #[error("--admin {0}: cannot listen there: {1}; {todo}", todo = crate::start_error::remedy(.1))]
+    /// The admin port cannot be opened.
+    #[error("--admin {0}: cannot open the admin port: {1}; {todo}", todo = crate::start_error::remedy(.1))]
     Admin(SocketAddr, io::Error),
-    /// A thread, or the signals.
+    /// A thread or the signal handling cannot be set up.
     #[error("cannot start: {0}")]
     Thread(#[from] io::Error),
     /// A thread has panicked.
-    #[error("a switch's thread broke an invariant and ended")]
+    #[error("a switch thread violated an invariant and exited")]
     Broken,
 }
 
-/// Longest wait for a packet: a thread looks as often whether it is to end.
+/// Maximum wait for a packet. A thread checks for shutdown at this interval.
 const WAIT: Duration = Duration::from_millis(50);
 
-/// Bytes of packets between two flushes: more than a burst of the longest ones, and what is said of each.
+/// Packet bytes between two flushes. This exceeds a burst of the largest packets plus their metadata.
 const OUTBOX_BYTES: usize = 1 << 18;
 
-/// Runs until a signal ends it.
+/// Runs until a signal arrives.
 pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
     let signals = Signals::block()?;
     let clock = Clock::start();
@@ -152,7 +154,8 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
     if whole { Ok(()) } else { Err(AggregateError::Broken) }
 }
 
-/// The longest datagram that reaches every member whole: what is passed on has headers already, and no kernel makes fragments of it.
+/// The largest datagram that reaches every member intact. Forwarded packets already have their headers, so the kernel
+/// does not fragment them.
 pub(super) fn passed_whole(group: &Group, own: SocketAddr) -> usize {
     let targets = group.members.iter().map(|member| member.data).chain(group.multicast);
     let on_the_way = targets.filter_map(|to| path_mtu(own.ip(), to).ok()).min();

@@ -1,5 +1,7 @@
-//! The command line of the switch: `hovercraft-switch --dpdk EAL… -- --port PORT --port PORT …` joins ports, `--config FILE` behind it and
-//! behind `hovercraft-switch --udp --` or `--xdp CARD --` aggregates and admits.
+//! The switch's command line.
+//!
+//! `hovercraft-switch --dpdk EAL… -- --port PORT --port PORT …` bridges ports. `--config FILE` adds aggregation and
+//! admission control. `hovercraft-switch --udp --` and `--xdp NIC --` do only those two.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -11,45 +13,46 @@ use hovercraft_config::Idle;
 use super::aggregate::AggregateArgs;
 use crate::cli::{BackEnd, CliError, back_end, described, read, split};
 
-/// What the switch is for.
+/// The switch's mode of operation.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Duty {
-    /// Frames between ports, with the EAL's arguments.
+    /// Forward frames between DPDK ports, with these EAL arguments.
     Forward(Vec<String>, SwitchArgs),
-    /// Appends and acknowledgements of groups, on kernel UDP.
+    /// Aggregate the groups' appends and acknowledgements, on kernel UDP.
     Aggregate(AggregateArgs),
 }
 
-/// How ports are joined.
+/// The arguments of a switch on DPDK.
 #[derive(Clone, Debug, Parser, PartialEq)]
-#[command(version, about = "A learning switch between ports of DPDK", max_term_width = 100)]
+#[command(version, about = "Run a learning switch between DPDK ports", max_term_width = 100)]
 pub(crate) struct SwitchArgs {
     /// A port: the number or name of one that the EAL found, or the arguments of a device to add, such as
-    /// `net_vhost1,iface=/run/switch/1.sock`; given for each port
+    /// `net_vhost1,iface=/run/switch/1.sock`. Repeat for each port
     #[arg(long = "port", value_name = "PORT", required = true)]
     pub(crate) ports: Vec<String>,
-    /// Aggregate and admit, too, for the groups of this cluster.ron that have a switch, at their address; one port will do then
+    /// Also run aggregation and admission control for the groups in this cluster.ron that have a switch, at the
+    /// configured addresses. One port is then enough
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Which of each group's `switches` this is
+    /// Position of this switch in each group's `switches`, from 1
     #[arg(long, value_name = "N", default_value_t = 1, requires = "config", value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) number: u8,
-    /// Answer GET /metrics and /livez here
+    /// Serve GET /metrics and /livez on this address
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) admin: Option<SocketAddr>,
-    /// What an empty turn does: poll again, let others run, or sleep 20 microseconds; auto polls on a core of its own
+    /// What to do when idle: spin (poll again), yield, or sleep (20 microseconds). auto spins on a dedicated core
     #[arg(long, value_name = "POLICY", default_value = "auto", value_parser = ["spin", "yield", "sleep", "auto"])]
     idle: String,
-    /// Let POST /faults cut, lose and delay frames between ports, for tests; the seed of what is drawn
+    /// Enable fault injection for tests, with this random seed. POST /faults then cuts links and drops or delays frames
     #[arg(long, value_name = "SEED", requires = "admin")]
     pub(crate) faults: Option<u64>,
-    /// Longest IPv4 packet, in bytes
+    /// Maximum IPv4 packet size, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 1_500, value_parser = clap::value_parser!(u16).range(68..=9_600))]
     pub(crate) mtu: u16,
-    /// What to log: a level, or targets with levels
+    /// Log filter: a level, or a list of TARGET=LEVEL pairs
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub(crate) log: String,
-    /// Log a JSON object per line
+    /// Log one JSON object per line
     #[arg(long)]
     pub(crate) log_json: bool,
 }
@@ -57,14 +60,14 @@ pub(crate) struct SwitchArgs {
 const PROGRAM: &str = "hovercraft-switch";
 
 const BEHIND: &str = "\
-Arguments before `--` are those of DPDK's EAL; the first core is the switch's. Frames to one address go to the port where
-it was heard last, others to all ports. A socket that a switch left behind when it was killed is taken over; one at which
-somebody listens is refused.
+Arguments before `--` go to DPDK's EAL. The switch runs on the first core. A frame for a known address goes to the port \
+where that address was last seen. Other frames go to all ports. The switch reuses a socket that a killed switch left \
+behind, and refuses to start if another process listens on it.
 
-Exit codes: 0 ended by SIGTERM or SIGINT; 1 could not start or go on; 2 wrong command line.";
+Exit codes: 0 stopped by SIGTERM or SIGINT; 1 failed to start or failed while running; 2 invalid command line.";
 
 impl SwitchArgs {
-    /// What an empty turn does.
+    /// The idle policy.
     #[cfg_attr(
         not(feature = "dpdk"),
         expect(dead_code, reason = "without DPDK the switch is only refused")
@@ -79,25 +82,25 @@ impl SwitchArgs {
     }
 }
 
-const USAGE_UDP: &str = "[--udp | --xdp CARD] -- [--config <FILE>] [OPTIONS]";
+const USAGE_UDP: &str = "[--udp | --xdp NIC] -- [--config <FILE>] [OPTIONS]";
 
 const BEHIND_UDP: &str = "\
-On kernel UDP it aggregates: appends of leaders in mode hovercraft++ come here once, and go on to every member. With --xdp and the name of
-a network card their packets come by shared rings (AF_XDP), for one group on each card. With --dpdk
-it joins ports of DPDK instead (`hovercraft-switch --dpdk -- --help`).
+On kernel UDP, the switch is an aggregator: a leader in mode hovercraft++ sends each append here once, and the switch \
+forwards it to every member. With --xdp and an interface name, these packets use AF_XDP rings, for one group per NIC. \
+With --dpdk, the switch bridges DPDK ports instead (`hovercraft-switch --dpdk -- --help`).
 
-Exit codes: 0 ended by SIGTERM or SIGINT; 1 could not start or go on; 2 wrong command line.";
+Exit codes: 0 stopped by SIGTERM or SIGINT; 1 failed to start or failed while running; 2 invalid command line.";
 
 /// The command line on kernel UDP.
 pub(crate) fn command() -> Command {
     described(AggregateArgs::command(), PROGRAM, USAGE_UDP, BEHIND_UDP)
 }
 
-/// Reads a command line, without the program's name in front.
+/// Parses a command line that does not include the program name.
 ///
 /// # Errors
 ///
-/// [`CliError`]: what was wrong, or the text of `--help` or `--version`.
+/// [`CliError`] with the problem, or with the text of `--help` or `--version`.
 pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Duty, CliError> {
     let args: Vec<OsString> = args.into_iter().collect();
     let (first, own) = split(PROGRAM, &args)?;

@@ -1,16 +1,16 @@
-//! Faults on the ways between the switch's ports, told by `/faults`.
+//! Fault injection on the links between the switch's ports, controlled through `/faults`.
 //!
-//! | request | answer |
+//! | request | response |
 //! |---|---|
-//! | `GET /faults` | [`Table`]: each way's rule, and what became of its frames |
-//! | `POST /faults?set=RULE,…` | the same, when these rules and no others are in force |
+//! | `GET /faults` | [`Table`]: each link's rule and frame counters |
+//! | `POST /faults?set=RULE,…` | the same, after exactly these rules have become active |
 //!
-//! A rule is `FROM.TO.CUT.LOSS.DELAY.JITTER`: places of ports on the command line, from 0; `none`, `groups` or `all`; frames per
-//! mille; microseconds.
+//! A rule is `FROM.TO.CUT.LOSS.DELAY.JITTER`. `FROM` and `TO` are port positions on the command line, from 0. `CUT` is
+//! `none`, `groups` or `all`. `LOSS` is per mille. `DELAY` and `JITTER` are microseconds.
 //!
 //! Invariants:
-//! - O1. The thread that forwards takes orders from a bounded ring between two turns, without a lock.
-//! - O2. An answer that says so comes after the rule is in force: no frame that arrives later escapes it.
+//! - O1. The forwarding thread reads updates from a bounded ring between two turns, without a lock.
+//! - O2. A success response is sent after the rule is active, so the rule applies to every frame that arrives later.
 
 use core::fmt;
 use core::str::FromStr;
@@ -29,24 +29,24 @@ use serde::Serialize;
 use crate::admin::http::{Answer, Request, Status};
 use crate::admin::routes::json;
 
-/// Frames that may be late at a time.
+/// Maximum number of delayed frames.
 pub(super) const HELD_MAX: u32 = 8_192;
 
-/// How long the thread may take to follow.
+/// Timeout for the forwarding thread to apply an update.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The longest delay, and the longest jitter: frames that are later than that are lost to anybody.
+/// Maximum delay and maximum jitter. A frame that is later than this is effectively lost.
 const DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// All ways, as `GET /faults` has them.
+/// All links, as `GET /faults` reports them.
 #[derive(Debug, Serialize)]
 struct Table {
-    /// Names of the ports, by place.
+    /// The port names, by position.
     ports: Vec<String>,
     ways: Vec<Way>,
 }
 
-/// The way from one port to another: its rule, and what became of frames.
+/// The link from one port to another, with its rule and frame counters.
 #[derive(Debug, Serialize)]
 struct Way {
     from: usize,
@@ -62,7 +62,7 @@ struct Way {
     crowded_frames: u64,
 }
 
-/// A rule for a way.
+/// A new rule for a link.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Order {
     from: usize,
@@ -70,30 +70,30 @@ struct Order {
     rule: Rule,
 }
 
-/// What answers `/faults`.
+/// The handler of `/faults`.
 #[derive(Debug)]
 pub(super) struct Control {
     ports: Vec<String>,
     counts: Arc<Counts>,
     send: Sender<Order>,
     followed: Arc<AtomicU64>,
-    /// Behind it all rules in force, by way, and how many orders were given.
+    /// The active rule of each link, and the number of updates sent.
     given: Mutex<(Vec<Rule>, u64)>,
 }
 
-/// What the thread that forwards follows.
+/// The forwarding thread's side of the updates.
 #[derive(Debug)]
 pub(super) struct Orders {
     take: Receiver<Order>,
     followed: Arc<AtomicU64>,
 }
 
-/// Why a rule is none.
+/// Why a rule is invalid.
 #[derive(Debug, Eq, PartialEq)]
 struct NoRule(String);
 
 impl Control {
-    /// Makes faults possible in a switch whose ports are all there.
+    /// Enables fault injection on a switch. All ports must have been added.
     pub(super) fn inject(switch: &mut Switch, seed: u64) -> (Arc<Self>, Orders) {
         let ports: Vec<String> = switch.ports().map(|port| port.name().to_owned()).collect();
         let room = usize::try_from(HELD_MAX).unwrap_or(usize::MAX);
@@ -122,24 +122,24 @@ impl Control {
                 match self.set(rules) {
                     Ok(true) => self.table(),
                     Ok(false) => {
-                        let text = "the thread that forwards does not follow";
+                        let text = "the forwarding thread did not apply the rules in time";
                         Answer::text(Status::ServiceUnavailable, text)
                     }
                     Err(error) => Answer::text(Status::BadRequest, &error.to_string()),
                 }
             }
-            _ => Answer::text(Status::MethodNotAllowed, "ask with GET or POST"),
+            _ => Answer::text(Status::MethodNotAllowed, "use GET or POST"),
         }
     }
 
-    /// These rules, and none on other ways; whether the thread has followed in time.
+    /// Sets these rules and clears all others. Returns whether the thread applied them in time.
     fn set(&self, rules: &str) -> Result<bool, NoRule> {
         let ports = self.ports.len();
         let mut wanted = vec![Rule::default(); ports * ports];
         for text in rules.split(',').filter(|text| !text.is_empty()) {
             let Order { from, to, rule } = text.parse()?;
             if from >= ports || to >= ports || from == to {
-                return Err(NoRule(format!("{text}: there are {ports} ports, from 0 on")));
+                return Err(NoRule(format!("{text}: there are {ports} ports, numbered from 0")));
             }
             wanted[from * ports + to] = rule;
         }
@@ -178,7 +178,7 @@ impl Control {
 }
 
 impl Orders {
-    /// Between two turns.
+    /// Applies pending updates. Call this between two turns.
     #[inline]
     pub(super) fn follow(&self, faults: &mut Faults<Mbuf>) {
         self.follow_with(|Order { from, to, rule }| faults.set(from, to, rule));
@@ -225,19 +225,20 @@ impl FromStr for Order {
         let &[from, to, cut, loss, delay, jitter] = words.as_slice() else {
             return Err(wrong("a rule is FROM.TO.CUT.LOSS.DELAY.JITTER"));
         };
-        let place = |word: &str| word.parse().map_err(|_| wrong("a port is a number"));
+        let place = |word: &str| word.parse().map_err(|_| wrong("a port must be a number"));
         let time = |word: &str| {
             let time = word.parse().map(Duration::from_micros).ok();
-            time.filter(|&time| time <= DELAY_MAX).ok_or_else(|| wrong("no more than 60000000 us"))
+            time.filter(|&time| time <= DELAY_MAX)
+                .ok_or_else(|| wrong("DELAY and JITTER must be at most 60000000 us"))
         };
         let cut = match cut {
             "none" => Cut::Nothing,
             "groups" => Cut::Groups,
             "all" => Cut::All,
-            _ => return Err(wrong("a cut is none, groups or all")),
+            _ => return Err(wrong("CUT must be none, groups or all")),
         };
         let loss = loss.parse().ok().filter(|&loss| loss <= 1_000);
-        let loss = loss.ok_or_else(|| wrong("a loss is 0 to 1000 per mille"))?;
+        let loss = loss.ok_or_else(|| wrong("LOSS must be 0 to 1000 per mille"))?;
         let rule = Rule { cut, loss, delay: time(delay)?, jitter: time(jitter)? };
         Ok(Self { from: place(from)?, to: place(to)?, rule })
     }
@@ -305,7 +306,7 @@ mod tests {
         let (status, text) = asked(&control, "POST", "/faults?set=0.1.all.0.0.0");
         assert_eq!(
             (status, text.trim()),
-            (Status::ServiceUnavailable, "the thread that forwards does not follow")
+            (Status::ServiceUnavailable, "the forwarding thread did not apply the rules in time")
         );
     }
 

@@ -1,8 +1,9 @@
-//! The groups that a switch serves: read from cluster.ron; each with its core, its keys, and what it publishes.
+//! The groups that a switch serves, read from cluster.ron. Each has its protocol core, its keys and its statistics.
 //!
 //! Invariants:
-//! - G1. A thread that serves groups waits for nobody: new keys come to it by a channel, its numbers leave by a board.
-//! - G2. A key file that cannot be taken changes nothing (K2 of `keys.rs`).
+//! - G1. A thread that serves groups never blocks. It receives new keys through a channel and publishes statistics on a
+//!   board.
+//! - G2. A rejected key file changes nothing (K2 in `keys.rs`).
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -34,37 +35,37 @@ use crate::board::{Board, Publisher};
 use crate::health::Check;
 use crate::kernel::{Kernel, falls_back};
 
-/// How long a thread may take for a turn.
+/// A thread counts as stuck if a turn takes longer than this.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
-/// Keys on their way to a thread: whoever gives more waits for it.
+/// Capacity of a thread's key channel. The sender waits if it is full.
 const KEYS_MAX: usize = 4;
 
-/// Why a switch has no groups.
+/// Why a switch cannot serve any group.
 #[derive(Debug, Error)]
 pub(super) enum GroupsError {
-    /// The file, or its keys.
+    /// The configuration file or its key file is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// HC13.
+    /// The XDP program cannot be used with a cluster key (HC13).
     #[error(
-        "--in-kernel: the kernel cannot check a MAC (HC13); leave it out, or, on a network that you trust, take key_file out"
+        "--in-kernel: the kernel cannot verify a MAC (HC13). Omit this option, or remove key_file if you trust the network"
     )]
     KeyInKernel,
-    /// Nothing to do.
+    /// No group has a switch with this number.
     #[error(
-        "{file}: no group has a switch number {number}: mode \"hovercraft++\" and a middlebox have them, as switches: [\"ADDRESS:PORT\"]",
+        "{file}: no group has a switch number {number}. Groups with mode \"hovercraft++\" or a middlebox list them as switches: [\"ADDRESS:PORT\"]",
         file = .file.display()
     )]
     NoneHere {
         /// The cluster.ron.
         file: PathBuf,
-        /// Which of each group's.
+        /// The position in each group's `switches`.
         number: u8,
     },
 }
 
-/// See the module.
+/// The groups that this process serves.
 #[derive(Debug)]
 pub(super) struct Groups {
     cluster: Cluster,
@@ -72,20 +73,20 @@ pub(super) struct Groups {
     keys: Option<ClusterKeys>,
     clock: Clock,
     ends: Vec<End>,
-    /// The switch in XDP, and when it was last looked after.
+    /// The XDP switch program, and the time of its last maintenance.
     card: Option<Card>,
     kernel: Arc<Kernel>,
     looked: Duration,
 }
 
-/// What the process has of a group whose switch a thread has.
+/// The main thread's handle to a group that a worker thread serves.
 #[derive(Debug)]
 struct End {
     report: GroupReport,
     keys: Sender<ClusterKeys>,
 }
 
-/// One group's switch, as its thread has it.
+/// One group's switch, owned by its thread.
 #[derive(Debug)]
 pub(super) struct Seat {
     core: Switch,
@@ -95,7 +96,7 @@ pub(super) struct Seat {
 }
 
 impl Groups {
-    /// Those of the file that have a switch of this number.
+    /// Loads the groups in the file that have a switch with this number.
     pub(super) fn load(file: &Path, number: u8, clock: Clock) -> Result<Self, GroupsError> {
         let cluster = Cluster::load(file)?;
         let keys = cluster.load_keys()?.map(|(file, _)| file.keys());
@@ -115,14 +116,14 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Seats that are made from now on have the switch in XDP in front of them, where the machine can.
+    /// Puts the XDP program in front of all group switches created later, if the machine supports it.
     pub(super) fn put_in_kernel(&mut self, has_rings: bool) -> Result<(), GroupsError> {
         if self.keys.is_some() {
             return Err(GroupsError::KeyInKernel);
         }
         let own = self.iter().next().filter(|_| !has_rings);
-        let own =
-            own.ok_or_else(|| io::Error::other("a card has one XDP program, and --xdp takes it"));
+        let own = own
+            .ok_or_else(|| io::Error::other("a NIC supports one XDP program, and --xdp uses it"));
         let card = own.and_then(|(_, own)| Card::attach(own.ip()));
         let mut kernel = Kernel::default();
         kernel.add("switch", TOTALS, card.as_ref().map(Card::program));
@@ -132,7 +133,7 @@ impl Groups {
         Ok(())
     }
 
-    /// Looks after the program in the kernel, once a second.
+    /// Maintains the XDP program, once a second.
     pub(super) fn look(&mut self) {
         if self.clock.now() >= self.looked + Duration::from_secs(1) {
             self.looked = self.clock.now();
@@ -140,7 +141,7 @@ impl Groups {
         }
     }
 
-    /// Each with the address of this switch.
+    /// Each group with its address on this switch.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Group, SocketAddr)> {
         let place = usize::from(self.number) - 1;
         self.cluster
@@ -149,7 +150,8 @@ impl Groups {
             .filter_map(move |group| Some((group, *group.switches.get(place)?)))
     }
 
-    /// The switch of the group that has this one at `own`, for the thread that has `queue`; none: its totals are another group's.
+    /// Creates the switch of the group whose switch address is `own`, for the thread that owns `queue`. `queue` is
+    /// `None` if another group reports its counters.
     pub(super) fn seat(&mut self, own: SocketAddr, queue: Option<&impl Queue>) -> Option<Seat> {
         let (group, _) = self.iter().find(|&(_, address)| address == own)?;
         let core = Switch::new(self.keys.as_ref(), group.admission());
@@ -164,7 +166,7 @@ impl Groups {
         };
         let (aggregates, limit) = (group.aggregated, group.middlebox.map(|one| one.limit));
         let key = self.keys.is_some();
-        info!(group = group.name, address = %own, key, aggregates, limit, "switch runs");
+        info!(group = group.name, address = %own, key, aggregates, limit, "switch started");
         let (give, take) = channel::bounded(KEYS_MAX);
         let (name, publisher) = (group.name.clone(), Publisher::new(Arc::clone(&board)));
         let report = GroupReport { name, address: own, aggregates, limit, board };
@@ -172,39 +174,39 @@ impl Groups {
         Some(Seat { core, front, publisher, keys: take })
     }
 
-    /// Reads the key file again, as a node does (HC13).
+    /// Reloads the key file, as a node does (HC13).
     pub(super) fn reload_keys(&mut self) {
         let Some(now) = &self.keys else {
-            return warn!("cluster.ron names no key_file: there is none to read again");
+            return warn!("cannot reload the keys: cluster.ron has no key_file");
         };
         let keys = match self.cluster.reload_keys(now) {
             Ok(Some((file, _))) => file.keys(),
             Ok(None) => return,
-            Err(error) => return warn!("{error}; the switch goes on under the keys that it has"),
+            Err(error) => return warn!("{error}; the switch keeps its current keys"),
         };
         for end in &self.ends {
-            // A thread that has ended is noticed elsewhere.
+            // A thread that has exited is detected elsewhere.
             let _ = end.keys.send_timeout(keys.clone(), STUCK_AFTER);
         }
         self.keys = Some(keys);
-        info!("cluster keys taken from their file");
+        info!("cluster keys reloaded");
     }
 
-    /// What the threads publish.
+    /// The statistics that the threads publish.
     pub(super) fn reports(&self) -> GroupReports {
         let groups = self.ends.iter().map(|end| end.report.clone()).collect();
         GroupReports { clock: self.clock, groups, kernel: Arc::clone(&self.kernel) }
     }
 }
 
-/// Of process and program together.
+/// The counters of the process and the XDP program, summed.
 fn totals(core: &Switch, front: Option<&Front>) -> impl Iterator<Item = (&'static str, u64)> {
     let both = move |(name, total)| (name, total + front.map_or(0, |front| front.total(name)));
     core.totals().map(both).chain([("out_of_reach", front.map_or(0, Front::out_of_reach))])
 }
 
 impl Seat {
-    /// A packet for it.
+    /// Handles a packet for this group.
     #[inline]
     pub(super) fn receive(
         &mut self,
@@ -219,7 +221,7 @@ impl Seat {
         }
     }
 
-    /// All that came is read: what is due leaves, and new keys are taken.
+    /// Ends a burst: sends the packets that are due and applies new keys.
     #[inline]
     pub(super) fn end_turn(&mut self, now: Duration, send: &mut impl FnMut(Sent<'_>)) {
         self.core.tick(now, send);
@@ -228,7 +230,7 @@ impl Seat {
         }
     }
 
-    /// Publishes when it is time to; `backend` tells the totals of the queue that it was made for.
+    /// Publishes statistics if an update is due. `backend` reports the counters of this switch's queue.
     #[inline]
     pub(super) fn publish(
         &mut self,
@@ -241,7 +243,7 @@ impl Seat {
         });
     }
 
-    /// Before a sleep, which takes no longer than until the next thing is due.
+    /// Prepares for a sleep. Returns the longest sleep before the next deadline.
     pub(super) fn before_sleep(&mut self, now: Duration) -> Duration {
         let longest = self
             .publisher
@@ -250,7 +252,7 @@ impl Seat {
     }
 }
 
-/// What the threads publish, by group.
+/// The statistics that the threads publish, by group.
 #[derive(Clone, Debug)]
 pub(super) struct GroupReports {
     clock: Clock,
@@ -273,23 +275,25 @@ impl GroupReports {
         let check = |group: &GroupReport| {
             let age = now.saturating_sub(group.board.last_beat());
             Check::new("switch-thread", age <= STUCK_AFTER, || {
-                format!("no turn for {:.1} s: stuck, or ended", age.as_secs_f64())
+                format!("stalled for {:.1} s: the thread is stuck or has exited", age.as_secs_f64())
             })
         };
         self.groups.iter().map(check).collect()
     }
 
-    /// Whether the groups' leaders have told it what they want.
+    /// Checks that each group's leader has configured the switch.
     fn ready_checks(&self) -> Vec<Check> {
         let aggregating = self.groups.iter().filter(|group| group.aggregates);
         let told = aggregating.map(|group| {
             let is_told = group.board.read().get("configured") > 0;
-            Check::new("order", is_told, || format!("no leader of {} has given one", group.name))
+            Check::new("order", is_told, || {
+                format!("no leader of {} has configured this switch", group.name)
+            })
         });
         self.live_checks().into_iter().chain(told).collect()
     }
 
-    /// The answer to what is asked of groups; none: it is another question.
+    /// Handles a request about the groups. Returns `None` for any other request.
     pub(super) fn answer_of(&self, request: &Request<'_>) -> Option<Answer> {
         Some(match (request.method, request.path) {
             ("GET", "/readyz") => health("readyz", &self.ready_checks(), request),
@@ -306,19 +310,20 @@ impl GroupReports {
                     &json!({ "version": env!("CARGO_PKG_VERSION"), "groups": groups, "kernel": kernel }),
                 )
             }
-            (_, "/readyz" | "/status") => Answer::text(Status::MethodNotAllowed, "ask with GET"),
+            (_, "/readyz" | "/status") => Answer::text(Status::MethodNotAllowed, "use GET"),
             _ => return None,
         })
     }
 
-    /// Every total of each group.
+    /// Encodes all counters of each group.
     pub(super) fn encode_totals(
         &self,
         encoder: &mut DescriptorEncoder<'_>,
     ) -> Result<(), core::fmt::Error> {
         let Some(first) = self.groups.first() else { return Ok(()) };
         for (name, _) in first.board.read().iter() {
-            let text = "A total; the docs of aggregator::Counters and middlebox::Counters say what each counts";
+            let text =
+                "Switch counter. See the API docs of aggregator::Counters and middlebox::Counters";
             let mut family = describe(encoder, name, text, MetricType::Counter)?;
             for group in &self.groups {
                 let label = [("group", group.name.as_str())];
@@ -334,9 +339,9 @@ impl Respond for GroupReports {
         let answer = match (request.method, request.path) {
             ("GET", "/livez") => health("livez", &self.live_checks(), request),
             ("GET", "/metrics") => text_of("hovercraft_switch", self.clone()),
-            (_, "/livez" | "/metrics") => Answer::text(Status::MethodNotAllowed, "ask with GET"),
+            (_, "/livez" | "/metrics") => Answer::text(Status::MethodNotAllowed, "use GET"),
             _ => self.answer_of(request).unwrap_or_else(|| {
-                let text = "a switch has /livez, /readyz, /status and /metrics";
+                let text = "this switch serves /livez, /readyz, /status and /metrics";
                 Answer::text(Status::NotFound, text)
             }),
         };
@@ -347,7 +352,12 @@ impl Respond for GroupReports {
 impl Collector for GroupReports {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), core::fmt::Error> {
         let encoder = &mut encoder;
-        one(encoder, "build_info", "The program", &[("version", env!("CARGO_PKG_VERSION"))])?;
+        one(
+            encoder,
+            "build_info",
+            "Version of the program",
+            &[("version", env!("CARGO_PKG_VERSION"))],
+        )?;
         self.kernel.encode(encoder)?;
         self.encode_totals(encoder)
     }

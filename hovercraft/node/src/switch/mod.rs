@@ -1,22 +1,23 @@
-//! `hovercraft-switch`: joins nodes that are processes of their own on one machine, where no network card does.
+//! `hovercraft-switch`: a software switch that connects node processes on one machine without a NIC.
 //!
 //! ```text
 //!   node 1 (net_virtio_user) ── net_vhost1 ┐
-//!   node 2 (net_virtio_user) ── net_vhost2 ┼─ one thread: learn, pass on, copy to groups
+//!   node 2 (net_virtio_user) ── net_vhost2 ┼─ one thread: learn, forward, copy multicast
 //!   clients in the kernel ── net_af_packet ┘
 //! ```
 //!
-//! What it does with a frame is [`dataplane::net::Bridge`]; ports and copies are `dataplane::dpdk::forward`; here are the
-//! program and its thread. With a cluster.ron it aggregates and admits for the file's groups as well (`groups.rs`): from hosts of its own
-//! beside those at its ports (`station.rs`), or on kernel UDP, where it joins nothing (`aggregate.rs`).
+//! [`dataplane::net::Bridge`] decides where a frame goes, and `dataplane::dpdk::forward` handles ports and copies. This
+//! module has the program and its thread.
+//!
+//! With a cluster.ron, the switch also runs aggregation and admission control for the file's groups (`groups.rs`). On
+//! DPDK it uses virtual hosts attached to the bridge (`station.rs`). On kernel UDP it bridges nothing (`aggregate.rs`).
 //!
 //! Invariants:
-//! - W1. It survives the end of whoever is at its ports, killed or not: frames for a port where nobody is are dropped and
-//!   counted, and the next one at the socket is served.
-//! - W2. Started after a life that was killed it takes that one's sockets; at a socket where somebody listens it refuses to
-//!   start.
-//! - W3. The thread that forwards never waits, logs or allocates; metrics are read from what it publishes.
-//! - W4. With `--faults` it loses and delays what it is told to (`faults.rs`), and nothing without.
+//! - W1. The switch survives the exit or crash of a process at one of its ports. Frames for an unconnected port are
+//!   dropped and counted, and the next process that connects to the socket is served.
+//! - W2. It reuses the sockets of a killed predecessor. It refuses to start if another process listens on one of them.
+//! - W3. The forwarding thread never blocks, logs or allocates. Metrics are read from the statistics that it publishes.
+//! - W4. It drops and delays frames on purpose only with `--faults` (`faults.rs`).
 
 mod aggregate;
 mod cli;
@@ -37,7 +38,7 @@ use self::cli::Duty;
 pub(crate) use self::cli::command;
 use crate::services::{not_followed, refuse};
 
-/// Runs a switch until a signal ends it.
+/// Runs a switch until a signal arrives.
 #[must_use]
 pub fn main() -> ExitCode {
     let duty = match cli::parse(std::env::args_os().skip(1)) {
@@ -70,7 +71,7 @@ fn serve(eal: &[String], args: &cli::SwitchArgs) -> ExitCode {
     }
 }
 
-/// Unreachable by a command line: `--dpdk` is refused before.
+/// Unreachable: the command line parser rejects `--dpdk` in this build.
 #[cfg(not(feature = "dpdk"))]
 fn serve(_eal: &[String], _args: &cli::SwitchArgs) -> ExitCode {
     refuse(&crate::cli::CliError::NoDpdk)

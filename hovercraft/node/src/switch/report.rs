@@ -1,4 +1,4 @@
-//! What the switch tells: `/metrics` and `/livez`, read from what its thread publishes.
+//! The switch's `/metrics` and `/livez`, served from the statistics that its thread publishes.
 
 use core::fmt;
 use core::time::Duration;
@@ -20,21 +20,21 @@ use crate::admin::routes::health;
 use crate::board::{Board, Publisher};
 use crate::health::Check;
 
-/// How long the switch's thread may take for a turn.
+/// The thread counts as stuck if a turn takes longer than this.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
-/// What is published of the whole.
+/// The name of the only statistic of the whole switch.
 const ADDRESSES: &str = "addresses";
 
-/// What a switch's thread publishes, for readers. Copies read the same.
+/// The reading side of the thread's statistics. Clones read the same values.
 #[derive(Clone, Debug)]
 pub(super) struct Reports {
     clock: Clock,
     whole: Arc<Board>,
     ports: Vec<PortReport>,
-    /// Where faults may be had.
+    /// The handler of `/faults`, if fault injection is enabled.
     faults: Option<Arc<Control>>,
-    /// Of groups that it serves, too.
+    /// The statistics of the groups that the switch serves.
     groups: Option<GroupReports>,
 }
 
@@ -87,7 +87,7 @@ impl Publishers {
 }
 
 impl Reports {
-    /// And what is published of these groups.
+    /// Adds the statistics of these groups.
     pub(super) fn with_groups(self, groups: Option<GroupReports>) -> Self {
         Self { groups, ..self }
     }
@@ -104,7 +104,7 @@ impl Reports {
     fn live_checks(&self) -> Vec<Check> {
         let age = self.age();
         vec![Check::new("switch-thread", age <= STUCK_AFTER, || {
-            format!("no turn for {:.1} s: stuck, or ended", age.as_secs_f64())
+            format!("stalled for {:.1} s: the thread is stuck or has exited", age.as_secs_f64())
         })]
     }
 }
@@ -118,11 +118,11 @@ impl Respond for Reports {
             },
             ("GET", "/livez") => health("livez", &self.live_checks(), request),
             ("GET", "/metrics") => text_of("hovercraft_switch", self.clone()),
-            (_, "/livez" | "/metrics") => Answer::text(Status::MethodNotAllowed, "ask with GET"),
+            (_, "/livez" | "/metrics") => Answer::text(Status::MethodNotAllowed, "use GET"),
             _ => {
                 let of_groups = self.groups.as_ref().and_then(|groups| groups.answer_of(request));
                 of_groups.unwrap_or_else(|| {
-                    let text = "a switch has /livez, /metrics and /faults, and with groups /readyz and /status";
+                    let text = "this switch serves /livez, /metrics and /faults. With --config it also serves /readyz and /status";
                     Answer::text(Status::NotFound, text)
                 })
             }
@@ -134,20 +134,25 @@ impl Respond for Reports {
 impl Collector for Reports {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let encoder = &mut encoder;
-        one(encoder, "build_info", "The program", &[("version", env!("CARGO_PKG_VERSION"))])?;
+        one(
+            encoder,
+            "build_info",
+            "Version of the program",
+            &[("version", env!("CARGO_PKG_VERSION"))],
+        )?;
         let age = self.age().as_secs_f64();
-        seconds(encoder, "turn_age", "Time since the last turn began")?.encode_gauge(&age)?;
+        seconds(encoder, "turn_age", "Time since the last poll loop iteration started")?
+            .encode_gauge(&age)?;
         let addresses = self.whole.read().get(ADDRESSES);
-        let text = "Ethernet addresses that are remembered";
+        let text = "Learned Ethernet addresses";
         describe(encoder, "addresses", text, MetricType::Gauge)?.encode_gauge(&addresses)?;
-        let text = "1 while somebody is at the port";
+        let text = "1 while the port's link is up";
         let mut links = describe(encoder, "port_up", text, MetricType::Gauge)?;
         for port in &self.ports {
             let up = u64::from(port.watch.is_up());
             links.encode_family(&[("port", port.name.as_str())])?.encode_gauge(&up)?;
         }
-        for (name, text) in [("received", "Frames that came in"), ("sent", "Frames that went out")]
-        {
+        for (name, text) in [("received", "Frames received"), ("sent", "Frames sent")] {
             let metric = format!("{name}_frames");
             let mut family = describe(encoder, &metric, text, MetricType::Counter)?;
             for port in &self.ports {

@@ -1,4 +1,4 @@
-//! The switch as a process: its ports, its thread, its end.
+//! The switch process on DPDK: opens the ports, runs the forwarding thread, and shuts down.
 
 use core::time::Duration;
 use std::io;
@@ -30,7 +30,7 @@ use crate::predecessor::listen;
 use crate::threads::{self, Started};
 use crate::words;
 
-/// Time between two looks at links and thread.
+/// Interval between checks of the links and the thread.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// How long a device may take to be added.
@@ -39,22 +39,22 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// How long the thread may take to start.
 const START_MAX: Duration = Duration::from_secs(5);
 
-/// What a turn that sleeps sleeps.
+/// The sleep after an idle turn, with `--idle sleep`.
 const SLEEP: Duration = Duration::from_micros(20);
 
-/// Why a switch does not run.
+/// Why the switch cannot run.
 #[derive(Debug, Error)]
 pub(super) enum SwitchError {
-    /// The file of groups, or what it has for us.
+    /// The configuration is invalid, or has no group for this switch.
     #[error(transparent)]
     Groups(#[from] GroupsError),
-    /// An address of a group.
+    /// A group's address cannot be set up.
     #[error("--config: {0}")]
     Station(#[from] StationError),
-    /// The EAL's arguments, or what this machine has for them.
+    /// The EAL arguments are invalid, or this machine lacks the resources for them.
     #[error("--dpdk: {0}")]
     Eal(#[from] EalError),
-    /// A port that is not there.
+    /// A port does not exist.
     #[error("--port: {0}")]
     Choice(#[from] DpdkError),
     /// A port that cannot be opened.
@@ -63,26 +63,26 @@ pub(super) enum SwitchError {
     /// Too little memory.
     #[error("--dpdk: {0}")]
     Pool(#[from] PoolError),
-    /// A socket of a living process (W2).
+    /// A running process listens on the socket (W2).
     #[error(
-        "--port: at {0} a living process listens already, such as another switch; end that first"
+        "--port: another process, such as another switch, already listens on {0}. Stop it first"
     )]
     Taken(String),
-    /// The admin address.
-    #[error("--admin {0}: cannot listen there: {1}; {todo}", todo = crate::start_error::remedy(.1))]
+    /// The admin port cannot be opened.
+    #[error("--admin {0}: cannot open the admin port: {1}; {todo}", todo = crate::start_error::remedy(.1))]
     Admin(SocketAddr, io::Error),
-    /// A thread.
+    /// A thread cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(#[from] io::Error),
-    /// The core of the EAL's.
+    /// The thread cannot be pinned to the EAL's core.
     #[error("--dpdk: cannot use core {0}: {1}")]
     Core(usize, io::Error),
     /// The thread has panicked.
-    #[error("the switch's thread broke an invariant and ended")]
+    #[error("the switch thread violated an invariant and exited")]
     Broken,
 }
 
-/// Runs until a signal ends it.
+/// Runs until a signal arrives.
 pub(super) fn run(eal: &[String], args: &SwitchArgs) -> Result<(), SwitchError> {
     // Before any thread is started, so that all of them have the signals blocked.
     let signals = Signals::block()?;
@@ -103,7 +103,7 @@ pub(super) fn run(eal: &[String], args: &SwitchArgs) -> Result<(), SwitchError> 
         Some(groups) => station::open(&eal, &mut switch, &pool, groups, clock)?,
         None => Vec::new(),
     };
-    // Those that were asked for: behind them stand the groups' own.
+    // Only the ports from the command line. The groups' own ports follow them.
     let asked = switch.ports().take(args.ports.len());
     let names = asked.map(|port| (port.name().to_owned(), port.watch())).collect();
     let injected = args.faults.map(|seed| Control::inject(&mut switch, seed));
@@ -116,7 +116,7 @@ pub(super) fn run(eal: &[String], args: &SwitchArgs) -> Result<(), SwitchError> 
     let stop = Arc::new(AtomicBool::new(false));
     let forwarding = Forwarding { switch, stations, publishers, clock, idle, orders };
     let thread = start(forwarding, core, &stop)?;
-    info!(eal = eal.version(), ports = ?args.ports, core, idle = words::idle(idle), "switch runs");
+    info!(eal = eal.version(), ports = ?args.ports, core, idle = words::idle(idle), "switch started");
     let whole = supervise(&thread, &reports, &signals, &mut groups);
     stop.store(true, Ordering::Release);
     let joined = thread.join();
@@ -130,14 +130,14 @@ pub(super) fn run(eal: &[String], args: &SwitchArgs) -> Result<(), SwitchError> 
     Ok(())
 }
 
-/// The path of a `net_vhost` device at which somebody listens.
+/// The socket path of a `net_vhost` device, if a process listens on it.
 fn living_socket(port: &str) -> Option<&str> {
     let mut arguments = port.strip_prefix("net_vhost")?.split(',');
     let path = arguments.find_map(|argument| argument.strip_prefix("iface="))?;
     UnixStream::connect(path).is_ok().then_some(path)
 }
 
-/// The ports, and where their frames stand; there is room for `hosts` more.
+/// Opens the ports and their buffer pool, with capacity for `hosts` more ports.
 fn open(eal: &Eal, args: &SwitchArgs, hosts: usize) -> Result<(Switch, Pool), SwitchError> {
     let mut configs = Vec::new();
     for port in &args.ports {
@@ -162,7 +162,7 @@ fn open(eal: &Eal, args: &SwitchArgs, hosts: usize) -> Result<(Switch, Pool), Sw
     Ok((switch, pool))
 }
 
-/// What the thread has.
+/// The state of the forwarding thread.
 struct Forwarding {
     switch: Switch,
     stations: Vec<Station>,
@@ -211,7 +211,7 @@ fn start(
     }
 }
 
-/// Until a signal comes; false when the thread has ended before. Logs who comes and goes.
+/// Waits for a signal and logs link changes. Returns false if the thread exits first.
 fn supervise(
     thread: &JoinHandle<()>,
     reports: &Reports,
@@ -230,14 +230,14 @@ fn supervise(
         }
         for (was, (port, is)) in last.iter_mut().zip(reports.links()) {
             match (*was, is) {
-                (false, true) => info!(port, "somebody is there"),
-                (true, false) => warn!(port, "nobody is there any more"),
+                (false, true) => info!(port, "link up"),
+                (true, false) => warn!(port, "link down"),
                 _ => {}
             }
             *was = is;
         }
     }
-    info!("asked to end");
+    info!("shutdown requested");
     true
 }
 

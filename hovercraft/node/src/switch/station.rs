@@ -1,13 +1,15 @@
-//! Where a process that joins ports has its groups' switches: each address is a host of its own, on a cable to the bridge.
+//! Virtual hosts that run the groups' switches inside a bridging process. Each switch address is one host, connected to
+//! the bridge by a virtual cable.
 //!
 //! ```text
 //!   nodes, clients ── ports ── bridge ── cable ── Dpdk (ARP, IPv4, UDP) ── Switch of a group, or of several by their ports
 //! ```
 //!
 //! Invariants:
-//! - T1. It is stepped by the thread that forwards, and never waits: what it sends leaves the cable before it sends more.
-//! - T2. What it passes on leaves under the client's address and its own frame address: nodes behind a middlebox ask for their clients'
-//!   (`StackConfig::hears_senders`).
+//! - T1. The forwarding thread drives a host, and the host never blocks. Its frames leave the cable before it sends
+//!   more.
+//! - T2. A forwarded request keeps the client's IP address but has the host's Ethernet address. Nodes behind a
+//!   middlebox therefore resolve their clients' addresses with ARP (`StackConfig::hears_senders`).
 
 use core::time::Duration;
 use std::io;
@@ -27,10 +29,10 @@ use thiserror::Error;
 use super::groups::{Groups, Seat};
 use crate::board::queue_totals;
 
-/// Frames that wait at each end of the cable, and descriptors of its ports.
+/// Frame capacity of each end of the cable, and the descriptor count of its ports.
 pub(super) const ROOM: u16 = 1_023;
 
-/// Why an address has no host here.
+/// Why the host for an address cannot be created.
 #[derive(Debug, Error)]
 #[error("{address}: {cause}")]
 pub(super) struct StationError {
@@ -40,7 +42,7 @@ pub(super) struct StationError {
 
 #[derive(Debug, Error)]
 enum Cause {
-    #[error("cannot make a cable: {0}")]
+    #[error("cannot create a virtual cable: {0}")]
     Cable(#[from] io::Error),
     #[error(transparent)]
     Port(#[from] PortError),
@@ -48,19 +50,19 @@ enum Cause {
     Host(#[from] DpdkError),
 }
 
-/// See the module.
+/// The virtual host for one switch address.
 #[derive(Debug)]
 pub(super) struct Station {
-    /// Place of its port at the switch.
+    /// The index of its port on the switch.
     port: usize,
     queue: Dpdk,
-    /// Sends while the other one reads.
+    /// The queue that sends while the other one receives.
     out: Dpdk,
-    /// Of groups, each with its address.
+    /// The group switches, each with its address.
     seats: Vec<(SocketAddr, Seat)>,
 }
 
-/// A host for each address that the groups have here, at the last ports of `switch`.
+/// Creates a host for each switch address of the groups, on the last ports of `switch`.
 pub(super) fn open(
     eal: &Eal,
     switch: &mut Switch,
@@ -107,7 +109,8 @@ impl Station {
         config.port = PortConfig { mtu, ..port(Device::Plugged(ours), 2) };
         config.groups = all[1..].to_vec();
         config.clock = clock;
-        // Its very frames go on to the ports, whose devices may keep them for a while: the switch's buffers allow for that.
+        // Its frames go to the ports without a copy, and devices may hold them for a while. The switch's pool allows
+        // for that.
         config.pools = Some(Pools { receive: pool.clone(), transmit: pool.clone() });
         let mut queue = Dpdk::open(eal, config)?;
         let out = queue.transmit_queue()?;
@@ -118,7 +121,7 @@ impl Station {
         Ok(Self { port: place, queue, out, seats })
     }
 
-    /// Reads what came from as many ports as there are, and answers; whether anything did.
+    /// Handles the frames from all ports and sends the replies. Returns whether any frame arrived.
     #[inline]
     pub(super) fn turns(&mut self, now: Duration, switch: &mut Switch) -> bool {
         let mut busy = false;
@@ -163,7 +166,7 @@ fn pass(out: &mut Dpdk, own: SocketAddr, Sent { from, to, bytes }: Sent<'_>) {
     out.send_as(from.unwrap_or(own), to, bytes);
 }
 
-/// Totals of one that reads and one that sends, as of one queue: what the second tells stands first with both.
+/// Sums the counters of the receiving and the sending queue. The sender's counters come first in both lists.
 fn totals(queue: &Dpdk, out: &Dpdk, tell: &mut dyn FnMut(&'static str, u64)) {
     let (mut sent, mut count, mut place) = ([0; SENDERS_MAX], 0, 0);
     queue_totals(out, &mut |_, value| {
@@ -176,10 +179,10 @@ fn totals(queue: &Dpdk, out: &Dpdk, tell: &mut dyn FnMut(&'static str, u64)) {
     });
 }
 
-/// Totals of a queue that only sends, at most.
+/// Maximum number of counters of a send-only queue.
 const SENDERS_MAX: usize = 32;
 
-/// An end of the cable.
+/// The port configuration for one end of the cable.
 fn port(device: Device, tx_queues: u16) -> PortConfig {
     PortConfig {
         rx_descriptors: ROOM,

@@ -60,7 +60,7 @@ fn af_xdp() {
     says("BPF", &[status("?")], State::NotApplicable, "proc/self/status");
     says("kernel", &[], State::Ok, "Linux 6.1.0-18-amd64");
     let release = |text| Put("proc/sys/kernel/osrelease", text);
-    says("kernel", &[release("5.4.0-8")], State::Fail, "from 5.10 on");
+    says("kernel", &[release("5.4.0-8")], State::Fail, "5.10 or later");
     says("kernel", &[release("x")], State::NotApplicable, "osrelease");
     says("rings", &[], State::Ok, "--xdp eth1");
     says(
@@ -110,14 +110,19 @@ fn memory() {
         State::Warn,
         "LimitMEMLOCK",
     );
-    says("locked memory", &[small()], State::Ok, "CAP_IPC_LOCK lifts it");
+    says("locked memory", &[small()], State::Ok, "CAP_IPC_LOCK lifts the limit");
     let enough = limit("Max locked memory         1073741824           1073741824           bytes");
     says("locked memory", &[enough, nobody()], State::Ok, "1024 MiB");
     says("locked memory", &[limit("Max locked memory many")], State::NotApplicable, "limits");
     let made = |text| Put("sys/kernel/mm/transparent_hugepage/enabled", text);
     says("transparent hugepages", &[made("[always] madvise never")], State::Warn, "echo madvise >");
     says("transparent hugepages", &[made("always madvise [never]")], State::Ok, "never");
-    says("transparent hugepages", &[made("[sometimes]")], State::NotApplicable, "sensible");
+    says(
+        "transparent hugepages",
+        &[made("[sometimes]")],
+        State::NotApplicable,
+        "unexpected contents",
+    );
 }
 
 #[test]
@@ -151,13 +156,13 @@ fn devices() {
     let package = "usr/lib/x86_64-linux-gnu/pkgconfig/libdpdk.pc";
     says("DPDK", &[Remove("usr")], State::Fail, "apt-get install dpdk libdpdk-dev");
     says("DPDK", &[Remove(pmds)], State::Fail, "22.11.11 without network drivers");
-    says("DPDK", &[Remove(package)], State::Ok, "unknown release");
-    says("DPDK", &[Put(package, "nothing")], State::Ok, "unknown release");
+    says("DPDK", &[Remove(package)], State::Ok, "unknown version");
+    says("DPDK", &[Put(package, "nothing")], State::Ok, "unknown version");
     says(
         "VFIO",
         &[Remove("sys/bus/pci/devices/0000:01:00.0")],
         State::NotApplicable,
-        "no network device",
+        "no PCI network device",
     );
     let group = || Remove("sys/bus/pci/devices/0000:01:00.0/iommu_group");
     says(
@@ -177,7 +182,7 @@ fn devices() {
     says("devices", &[Remove("sys/bus/pci")], State::Fail, "net_af_packet0");
     let numa = |text| Put("sys/bus/pci/devices/0000:01:00.0/numa_node", text);
     says("NUMA", &[numa("0")], State::Warn, "node0/cpulist");
-    says("NUMA", &[numa("-1")], State::NotApplicable, "no device");
+    says("NUMA", &[numa("-1")], State::NotApplicable, "no DPDK device");
     says("NUMA", &[Remove("sys/devices/system/node")], State::NotApplicable, "not known");
     says_of("NUMA", ("cores: [2, 3], ", ""), &[], State::NotApplicable, "--cores");
 }
@@ -219,22 +224,22 @@ fn cores() {
         says_of(name, without, &[], State::NotApplicable, "--cores");
     }
     let online = |text| Put("sys/devices/system/cpu/online", text);
-    says("cores", &[online("0-2")], State::Fail, "the node wants 3; this machine has 0,1,2");
+    says("cores", &[online("0-2")], State::Fail, "the node needs 3, but this machine has 0,1,2");
     says("cores", &[online("")], State::NotApplicable, "cpu/online");
     let isolated = |text| Put("sys/devices/system/cpu/isolated", text);
-    says("isolation", &[isolated("3")], State::Warn, "2,3: not by isolcpus: others");
+    says("isolation", &[isolated("3")], State::Warn, "2,3: not in isolcpus: other tasks");
     says(
         "isolation",
         &[Put("sys/devices/system/cpu/nohz_full", "")],
         State::Warn,
-        "not by nohz_full",
+        "not in nohz_full",
     );
     says("isolation", &[Remove("sys/devices/system/cpu/nohz_full")], State::Ok, "nohz_full");
     says(
         "isolation",
         &[Put("proc/cmdline", "quiet")],
         State::Warn,
-        "rcu_nocbs=2,3 on the kernel's",
+        "rcu_nocbs=2,3 to the kernel command line",
     );
     says(
         "isolation",
@@ -243,7 +248,7 @@ fn cores() {
         "isolated",
     );
     let beside = |text| Put("sys/devices/system/cpu/cpu2/topology/thread_siblings_list", text);
-    says("siblings", &[beside("2-3")], State::Warn, "core 3, another of the node's");
+    says("siblings", &[beside("2-3")], State::Warn, "core 3, which the node also uses");
     says("siblings", &[beside("0,2")], State::Warn, "echo 0 > /sys/devices/system/cpu/cpu0/online");
     says("siblings", &[beside("2,7")], State::Ok, "");
     let topologies = ["cpu2/topology", "cpu3/topology"].map(|one| format!("{CPU}/{one}"));
@@ -264,7 +269,7 @@ fn cores() {
         "1 threads",
     );
     says("idle policy", &[isolated("")], State::Warn, "idle: auto in cluster.ron");
-    says_of("idle policy", without, &[], State::Warn, "spin on cores that others use");
+    says_of("idle policy", without, &[], State::Warn, "spin on shared cores");
     says_of("idle policy", ("spin", "sleep"), &[], State::Warn, "idle: spin, or idle: auto");
     says_of("idle policy", ("spin", "yield"), &[isolated("")], State::Ok, "yield");
     let made = Made::well("nobody");
@@ -299,14 +304,14 @@ fn network() {
     let raft = ("mode: hovercraft, multicast: \"239.255.71.7:8100\"", "mode: raft");
     says_of("multicast", raft, &[], State::NotApplicable, "mode hovercraft");
     says_of("multicast route", raft, &[], State::NotApplicable, "mode hovercraft");
-    says("multicast route", &[], State::Ok, "239.255.71.7 by eth1");
+    says("multicast route", &[], State::Ok, "239.255.71.7 via eth1");
     let by_default = "head\neth0 00000000 0100000A 0003 0 0 0 00000000 0 0 0\n\
                       eth1 0000000A 00000000 0001 0 0 0 00FFFFFF 0 0 0\n";
     says(
         "multicast route",
         &[Put(ROUTES, by_default)],
         State::Warn,
-        "leads to eth0, the node is on eth1",
+        "is routed via eth0, but the node is on eth1",
     );
     let alone = "head\neth1 0000000A 00000000 0001 0 0 0 00FFFFFF 0 0 0\n";
     says(
@@ -338,7 +343,7 @@ fn network() {
         State::Warn,
         "sysctl -w net.core.rmem_max=",
     );
-    says("socket buffers", &[most("212992")], State::Ok, "CAP_NET_ADMIN lets it have them");
+    says("socket buffers", &[most("212992")], State::Ok, "CAP_NET_ADMIN lifts the limit");
     says("socket buffers", &[nobody()], State::Ok, "32768 KiB");
     says("socket buffers", &[most("x")], State::NotApplicable, "rmem_max");
 }
@@ -350,9 +355,9 @@ fn network_of_the_node_s_own_file() {
         ("mode: hovercraft", "switches: [\"10.0.0.9:8100\"], middlebox: (), mode: hovercraft");
     let of_eth1 = Put("proc/sys/net/ipv4/conf/eth1/accept_local", "1");
     says_of("own packets", passes, &[], State::Warn, "net.ipv4.conf.eth1.accept_local=1");
-    says_of("own packets", passes, &[of_eth1], State::Ok, "taken");
+    says_of("own packets", passes, &[of_eth1], State::Ok, "accepted");
     let two = "head\neth0 0000000A 0 1 0 0 101 00FFFFFF 0 0 0\neth1 0000000A 0 1 0 0 100 00FFFFFF 0 0 0\n";
-    says("interface", &[Put(ROUTES, two)], State::Ok, "eth1 leads to");
+    says("interface", &[Put(ROUTES, two)], State::Ok, "eth1 is the interface for");
     let mtu = |text| Put("sys/class/net/eth1/mtu", text);
     let cut = ("mode: hovercraft", "mtu: 1400, mode: hovercraft");
     says_of("MTU", cut, &[mtu("1400")], State::Ok, "up to 1400");
