@@ -1,16 +1,19 @@
-//! A replica's deputy in the kernel (`deputy.bpf.c`; [`hovercraft::deputy`] says what it does).
+//! The driver of the BPF offload program that replies for a replica between its turns.
 //!
-//! One word, the gate, says who has mandate and ring. Neither side ever waits for the other.
+//! The program is `deputy.bpf.c`, and [`hovercraft::deputy`] describes its behaviour. One 64-bit word, the gate,
+//! determines which side owns the offload state and the packet ring. Neither side ever waits for the other.
 //!
 //! ```text
-//!   0 ──lend──► OPEN + n ──program looks──► OPEN + BUSY + n ──keeps──► OPEN + n + 1
+//!   0 ──lend──► OPEN + n ──program reads──► OPEN + BUSY + n ──keeps──► OPEN + n + 1
 //!   ▲              │ recall                       │ recall
 //!   └──────────────┴────── packet passes ─────── BUSY
 //! ```
 //!
 //! Invariants:
-//! - G1. The program keeps a packet by one compare-and-swap, which fails after a recall; only then it answers.
-//! - G2. A mandate is written only while the gate is 0, and read only under `BUSY`, which one core has at a time.
+//! - G1. The program keeps a packet with one compare-and-swap, which fails after a recall. It replies only after that
+//!   succeeds.
+//! - G2. The offload state is written only while the gate is 0. It is read only under `BUSY`, which one core holds at a
+//!   time.
 
 use core::net::SocketAddr;
 use core::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
@@ -28,19 +31,19 @@ use crate::nanoseconds;
 const OPEN: u64 = 0x100;
 const BUSY: u64 = 0x200;
 
-// Words of `struct post`.
+// Word offsets in `struct post`.
 const OWN: usize = 0;
 const GATE: usize = 1;
 const UNTIL: usize = 2;
 const MANDATE: usize = 6;
 const KEPT: usize = MANDATE + Mandate::WORDS;
-/// Words of a packet in the ring; its sender and its length stand before it.
+/// The size of a packet in the ring, in words. Its sender and its length precede it.
 const PACKET: usize = (HEAD_LEN + ENTRIES_MAX * ENTRY_LEN) / 8;
 const REACHED: usize = KEPT + RING * (2 + PACKET);
 
-/// Totals of a leader's deputy, by name and place in [`Program::shared`].
+/// The counters of the program on a leader, by name and index in [`Program::shared`].
 pub const QUORUM_TOTALS: &[(&str, usize)] = &[("acks_kept", 3), ("quorums", 4)];
-/// Those of a follower's.
+/// The counters of the program on a follower.
 pub const FAST_ACK_TOTALS: &[(&str, usize)] = &[("fast_acks", 5)];
 
 static OBJECT: Object = Object {
@@ -56,7 +59,7 @@ pub fn was_reached(program: &Program) -> bool {
     program.shared().get(REACHED).is_some_and(|word| word.swap(0, Relaxed) != 0)
 }
 
-/// The process' side of the gate.
+/// The process's side of the gate.
 #[derive(Debug)]
 pub struct Gate {
     program: Arc<Program>,
@@ -64,24 +67,24 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// For what comes to this address; closed.
+    /// Attaches the program for packets to this address. The gate starts closed.
     ///
     /// # Errors
     ///
-    /// What the kernel refused.
+    /// The kernel rejected the program.
     pub fn attach(own: SocketAddr) -> io::Result<Self> {
         let program = Arc::new(Program::attach(&OBJECT, own.ip())?);
         program.shared()[OWN].store(word_of(own), Relaxed);
         Ok(Self { program, packet: [0; PACKET] })
     }
 
-    /// For its totals.
+    /// The program, for reading its counters.
     #[must_use]
     pub fn program(&self) -> &Arc<Program> {
         &self.program
     }
 
-    /// Opens it for [`LEASE`], unless the program still looks at the mandate before (G2).
+    /// Opens the gate for [`LEASE`], unless the program is still reading the previous offload state (G2).
     pub fn lend(&mut self, mandate: &Mandate) {
         let shared = self.program.shared();
         if shared[GATE].load(Acquire) != 0 {
@@ -94,7 +97,7 @@ impl Gate {
         shared[GATE].store(OPEN, Release);
     }
 
-    /// Closes it, and gives what was kept to `take`, oldest first; how many.
+    /// Closes the gate and passes the kept packets to `take`, oldest first. Returns their number.
     pub fn recall(&mut self, mut take: impl FnMut(SocketAddr, &[u8])) -> usize {
         let shared = self.program.shared();
         let [.., count] = shared[GATE].fetch_and(BUSY, AcqRel).to_be_bytes();
@@ -111,7 +114,7 @@ impl Gate {
     }
 }
 
-/// Whoever reads totals may keep the program for longer than the replica lives.
+/// A reader of the counters may keep the program attached after the replica is gone.
 impl Drop for Gate {
     fn drop(&mut self) {
         self.recall(|_, _| {});

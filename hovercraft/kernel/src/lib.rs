@@ -1,5 +1,6 @@
-//! BPF programs that know the protocol, and their drivers. `deploy/bpf.sh` compiles them; `hovercraft/verify/conformance` holds each to
-//! its like in Rust.
+//! Protocol-aware BPF programs and their drivers.
+//!
+//! `deploy/bpf.sh` compiles the programs. `hovercraft/verify/conformance` tests each against its Rust counterpart.
 #![forbid(unsafe_code)]
 
 pub mod deputy;

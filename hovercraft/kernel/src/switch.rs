@@ -1,13 +1,17 @@
-//! The switch in XDP (`switch.bpf.c`), in front of a [`Switch`] on a socket.
+//! The XDP switch (`switch.bpf.c`), which runs in front of a socket-based [`Switch`].
 //!
-//! The program takes what comes with every request: appends and acknowledgements of the order in force, ordered requests, their feedback.
-//! The rest goes on to the socket, and so to the switch in Rust: orders and the leader's counts, which are then written to the program's
-//! memory; requests for any one server, which may have to wait; what came in pieces, or from this host.
+//! The program handles per-request traffic: appends and acknowledgements under the current switch configuration,
+//! ordered requests, and their feedback. All other packets go to the socket, and so to the Rust switch:
+//! - Configuration messages and the leader's counts. The driver then copies them to the program's memory.
+//! - Requests for any single server, which may have to wait.
+//! - Fragmented packets, and packets from this host.
 //!
 //! Invariants:
-//! - X1. An order is in the program's memory before its answer is flushed.
-//! - X2. Each register bears the order under which it was written: a core that is late adds nothing to the next one (HC9a).
-//! - X3. The program serves only members that are behind its interface; else all is the process' to do.
+//! - X1. A configuration is in the program's memory before its reply is flushed.
+//! - X2. Each register is tagged with the configuration under which it was written, so a late core cannot add to the
+//!   next configuration (HC9a).
+//! - X3. The program serves only members that are reachable through its interface. Otherwise the process handles
+//!   everything.
 
 use core::net::{IpAddr, SocketAddr};
 use core::sync::atomic::AtomicU64;
@@ -28,14 +32,14 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 const GROUPS_MAX: usize = 8;
 
-// Words of `struct groups`.
+// Word offsets in `struct groups`.
 const ZERO: usize = 0;
 const GROUPS: usize = 3;
 
-/// The program's totals, by name and place in [`Program::shared`].
+/// The program's counters, by name and index in [`Program::shared`].
 pub const TOTALS: &[(&str, usize)] = &[("switch_packets", 1), ("switch_copies_lost", 2)];
 
-// Words of `struct group`.
+// Word offsets in `struct group`.
 const OWN: usize = 0;
 const ORDER: usize = 1;
 const CLUSTER_ID: usize = 2;
@@ -63,7 +67,7 @@ static OBJECT: Object = Object {
     words: GROUPS + GROUPS_MAX * GROUP,
 };
 
-/// The program on one interface.
+/// The XDP program on one NIC.
 #[derive(Clone, Debug)]
 pub struct Card {
     program: Arc<Program>,
@@ -71,18 +75,18 @@ pub struct Card {
 }
 
 impl Card {
-    /// On the interface that has this address; it serves no group yet.
+    /// Attaches the program to the interface that has this address. It serves no group yet.
     ///
     /// # Errors
     ///
-    /// What the kernel refused.
+    /// The kernel rejected the program.
     pub fn attach(address: IpAddr) -> io::Result<Self> {
         // `decide` has changed the packets that `copy` takes. A program before `copy` could end the chain, and they would be lost.
         let program = Arc::new(Program::attach_first(&OBJECT, address)?);
         Ok(Self { interface: program.renew()?, program })
     }
 
-    /// For its totals.
+    /// The program, for reading its counters.
     #[must_use]
     pub fn program(&self) -> &Arc<Program> {
         &self.program
@@ -94,11 +98,11 @@ impl Card {
         self.program.shared()[ZERO].store(zero, Relaxed);
     }
 
-    /// In front of a fresh switch at `own`, for datagrams of up to `longest` bytes.
+    /// Puts the program in front of a new switch at `own`, for datagrams of up to `longest` bytes.
     ///
     /// # Errors
     ///
-    /// When the address is another interface's, or it serves eight groups already.
+    /// The address belongs to another interface, or the program already serves eight groups.
     pub fn front(
         &self,
         own: SocketAddr,
@@ -134,7 +138,7 @@ impl Card {
         Ok(front)
     }
 
-    /// X3.
+    /// Whether the member is reachable through the program's interface (X3).
     fn reaches(&self, member: SocketAddr) -> bool {
         member.is_ipv4()
             && interface_of(member.ip()).is_none()
@@ -150,12 +154,12 @@ pub struct Front {
     multicast: u64,
     orders: u64,
     out_of_reach: u64,
-    /// At the ways to the servers.
+    /// When the routes to the servers were last checked.
     looked: Duration,
 }
 
 impl Front {
-    /// As [`Switch::receive`], for a packet that the program has let pass.
+    /// Like [`Switch::receive`], for a packet that the program has passed to the socket.
     pub fn receive(
         &mut self,
         switch: &mut Switch,
@@ -187,7 +191,7 @@ impl Front {
             Ok(SwitchMessage::Configure(head, order)) if after.configured > before.configured => {
                 self.take_order(head.cluster_id, &order);
             }
-            // Its acknowledgements are the program's to count.
+            // The program counts the acknowledgements of this append.
             Ok(SwitchMessage::Append(said)) if after.appends > before.appends => {
                 let (order, place) = (self.orders << 32, usize::from(said.ticket.place));
                 let index = order | u64::from(said.ticket.index);
@@ -202,14 +206,14 @@ impl Front {
         }
     }
 
-    /// What the program adds to the total of this name of [`Switch::totals`].
+    /// The program's contribution to the named counter of [`Switch::totals`].
     #[must_use]
     pub fn total(&self, name: &str) -> u64 {
         let place = NAMES.iter().position(|&known| known == name);
         place.map_or(0, |place| self.words()[COUNTERS + place].load(Relaxed))
     }
 
-    /// How often a list of members was left to the process (X3).
+    /// How often a member list was left to the process because a member was unreachable (X3).
     #[must_use]
     pub fn out_of_reach(&self) -> u64 {
         self.out_of_reach
@@ -228,7 +232,7 @@ impl Front {
         self.write(ORDER, [self.orders << 32]);
     }
 
-    /// Who stays keeps its running count.
+    /// Updates the servers. A server that remains keeps its running count.
     fn take_servers<I: Iterator<Item = SocketAddr>>(&mut self, servers: impl Fn() -> I) {
         let read = |from: usize| -> [u64; SLOTS_MAX] {
             core::array::from_fn(|at| self.words()[from + at].load(Relaxed))
@@ -236,7 +240,7 @@ impl Front {
         let (old, finished) = (read(SERVERS), read(FINISHED));
         let new = || servers().map(word_of).chain([0; SLOTS_MAX]).take(SLOTS_MAX);
         if new().eq(old) {
-            // A route may have come since.
+            // A route may have been added since the last check.
             let is_left = self.words()[MULTICAST].load(Relaxed) != self.multicast;
             if is_left && bpf::now() > self.looked + LOOK_EVERY {
                 self.look_at_ways(servers());
@@ -250,7 +254,7 @@ impl Front {
         self.out_of_reach += u64::from(!reached);
     }
 
-    /// The program admits while it reaches all servers; whether it does.
+    /// Enables admission control in the program if it can reach all servers. Returns whether it can.
     fn look_at_ways(&mut self, mut servers: impl Iterator<Item = SocketAddr>) -> bool {
         let reached = servers.all(|server| self.card.reaches(server));
         self.write(MULTICAST, [if reached { self.multicast } else { 0 }]);

@@ -131,7 +131,7 @@ fn hc15b_a_torn_write_is_cut_damage_is_named_and_a_wiped_folder_is_a_new_life() 
             &files,
             3,
             &format!(
-                "{} is damaged at offset {}",
+                "{} is corrupt at offset {}",
                 file.as_str().unwrap(),
                 said["damage"]["offset"]
             ),
@@ -163,15 +163,15 @@ fn a_folder_that_is_taken_or_of_another_is_refused_by_name() {
     edit(&mut files, "{id}", "1");
     let first = Process::start(&files, 1);
     wait_for("a start", || files.status(1));
-    refuses(&files, 2, "another process has this folder");
+    refuses(&files, 2, "another process has locked this data directory");
     drop(first);
-    refuses(&files, 2, "of member 1, and this node of member 2");
+    refuses(&files, 2, "to member 1, but this node is configured for member 2");
     edit(&mut files, "mode: raft", "mode: raft, service: synthetic");
-    refuses(&files, 1, "of service kv, and this node of service synthetic");
+    refuses(&files, 1, "to service kv, but this node is configured for service synthetic");
     edit(&mut files, "mode: raft", "mode: hovercraft");
-    refuses(&files, 1, "of mode raft, and this node of mode hovercraft");
+    refuses(&files, 1, "to mode raft, but this node is configured for mode hovercraft");
     edit(&mut files, "(key_file", "(name: \"orders\", key_file");
-    refuses(&files, 1, "of cluster hovercraft, and this node of cluster orders");
+    refuses(&files, 1, "to cluster hovercraft, but this node is configured for cluster orders");
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! How our programs print.
+//! Console output for HovercRaft's programs.
 //!
-//! The standard library's `println!` panics when nobody reads any more, as behind `| head -1`, and when the disk is full. Import these in
-//! its place, and let `main` be [`run`].
+//! The standard `println!` panics if the reader has closed the pipe, as with `| head -1`, or if the disk is full.
+//! Import this crate's macros instead, and wrap `main` in [`run`].
 //!
 //! ```
 //! use stdio::println;
@@ -10,11 +10,11 @@
 //! ```
 //!
 //! Invariants:
-//! - O1. Whoever has read enough is no error: what follows is not written, and the program goes on to what else it has to do, such as
-//!   writing its files and taking down what it has set up.
-//! - O2. What a device refused is lost: standard error says why, once, and the program does not end with status 0.
-//! - O3. Whoever asked for JSON gets JSON: a program that fails and has printed nothing prints `{"ok":false,"error":"failed","message":…}`,
-//!   with the words that are on standard error as well.
+//! - O1. A closed pipe is not an error. Further output is discarded, and the program continues with its other work,
+//!   such as writing files and cleaning up.
+//! - O2. Any other write error loses output. It is reported once on standard error, and the exit status is not 0.
+//! - O3. If JSON was requested, a program that fails without any output prints
+//!   `{"ok":false,"error":"failed","message":…}`. The message is the text that also went to standard error.
 #![forbid(unsafe_code)]
 
 use core::fmt::{Arguments, Write as _};
@@ -25,11 +25,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Mutex;
 
-/// As far as is known, somebody reads.
+/// Standard output is open, as far as is known.
 const READ: u8 = 0;
-/// The reader has gone.
+/// The reader has closed the pipe.
 const LEFT: u8 = 1;
-/// Something was lost.
+/// Output was lost.
 const LOST: u8 = 2;
 
 static OUT: AtomicU8 = AtomicU8::new(READ);
@@ -37,7 +37,7 @@ static OUT: AtomicU8 = AtomicU8::new(READ);
 /// Something was printed.
 static PRINTED: AtomicBool = AtomicBool::new(false);
 
-/// What was said on standard error, where that is to be told as JSON (O3).
+/// The text written to standard error, if a failure must be reported as JSON (O3).
 static TOLD: Mutex<Option<String>> = Mutex::new(None);
 
 /// `print!` that never panics.
@@ -66,25 +66,25 @@ macro_rules! eprintln {
     ($($argument:tt)*) => { $crate::error(::core::format_args!("{}\n", ::core::format_args!($($argument)*))) };
 }
 
-/// Whether `--json` stands among the words of the command line: for programs that have it without a value.
+/// Whether the command line contains `--json`. For programs in which that option has no value.
 #[must_use]
 pub fn is_json_typed() -> bool {
     std::env::args_os().take_while(|word| word != "--").any(|word| word == "--json")
 }
 
-/// Whether a failure is told as JSON (O3).
+/// Sets whether a failure is reported as JSON (O3).
 pub fn fail_in_json(wanted: bool) {
     if let Ok(mut told) = TOLD.lock() {
         *told = wanted.then(String::new);
     }
 }
 
-/// Writes to standard output, at once.
+/// Writes text to standard output and flushes it.
 pub fn out(text: Arguments<'_>) {
     write(|out| out.write_fmt(text));
 }
 
-/// Writes to standard output what need not be text.
+/// Writes arbitrary bytes to standard output.
 pub fn bytes(bytes: &[u8]) {
     write(|out| out.write_all(bytes));
 }
@@ -100,7 +100,7 @@ fn write(what: impl FnOnce(&mut io::StdoutLock<'_>) -> io::Result<()>) {
     wrote(written);
 }
 
-/// What became of something that was written to standard output.
+/// Records the result of a write to standard output.
 fn wrote(written: io::Result<()>) {
     match written.and_then(|()| io::stdout().flush()) {
         Ok(()) => {}
@@ -112,13 +112,13 @@ fn wrote(written: io::Result<()>) {
     }
 }
 
-/// Writes to standard error; there is nobody to tell when that fails.
+/// Writes to standard error. A failure is ignored, because it cannot be reported.
 pub fn error(text: Arguments<'_>) {
     tell(text);
     let _ = io::stderr().lock().write_fmt(text);
 }
 
-/// Keeps what is said for the end (O3).
+/// Saves error text for the JSON report (O3).
 fn tell(text: Arguments<'_>) {
     if let Ok(mut told) = TOLD.lock()
         && let Some(told) = &mut *told
@@ -127,8 +127,8 @@ fn tell(text: Arguments<'_>) {
     }
 }
 
-/// A program, from its command line to its status; `wrong` is that of a command line that cannot be followed. Asked for help or its version
-/// it prints that, and has done what it was asked.
+/// Runs a program on its parsed command line and returns the exit status. `wrong` is the status for an invalid command
+/// line. A request for help or the version prints it and succeeds.
 pub fn run<T>(
     typed: Result<T, clap::Error>,
     wrong: u8,
@@ -137,7 +137,7 @@ pub fn run<T>(
     end(typed.map_or_else(|error| shown(&error, wrong), program))
 }
 
-/// Prints what clap has to say; the status that goes with it.
+/// Prints a clap error, help text or version, and returns the matching exit status.
 pub fn shown(error: &clap::Error, wrong: u8) -> ExitCode {
     let words = error.to_string();
     // Without the usage that follows.
@@ -147,12 +147,13 @@ pub fn shown(error: &clap::Error, wrong: u8) -> ExitCode {
     if error.use_stderr() { ExitCode::from(wrong) } else { ExitCode::SUCCESS }
 }
 
-/// Tries files that a program writes when it is done, before it begins: what took long must not be lost for a wrong path. They are left as
-/// they are; pipes are not tried, for their readers would take that for the end.
+/// Checks at startup that a program's output files are writable, so that a wrong path cannot waste a long run.
+///
+/// The files are left unchanged. Pipes are skipped, because their readers would see end of file.
 ///
 /// # Errors
 ///
-/// When one cannot be written: which, and why.
+/// The first file that is not writable, and the reason.
 pub fn can_write<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> io::Result<()> {
     for file in files {
         let found = fs::metadata(file);
@@ -168,14 +169,14 @@ pub fn can_write<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> io::Result
     Ok(())
 }
 
-/// Whether it is of use to print more.
+/// Whether further output can still be delivered.
 #[must_use]
 pub fn is_read() -> bool {
     OUT.load(Ordering::Relaxed) == READ
 }
 
-/// The status that a program ends with which would end with `status` if all that it printed was written (O2). A failure is told as it was
-/// asked for (O3).
+/// Returns the final exit status, which is `status` unless output was lost (O2). Reports a failure as JSON if that was
+/// requested (O3).
 #[must_use]
 pub fn end(status: ExitCode) -> ExitCode {
     let told = TOLD.lock().ok().and_then(|mut told| told.take());

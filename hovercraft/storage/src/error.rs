@@ -1,4 +1,4 @@
-//! Why a folder cannot be used, and what to do.
+//! Storage errors and their remedies.
 
 use core::fmt;
 use std::io;
@@ -7,68 +7,70 @@ use thiserror::Error;
 
 use crate::files::Name;
 
-/// Why a folder cannot be used. Whoever tells of it names the folder.
+/// Why a data directory cannot be used. The message omits the directory's path, so the caller should add it.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StorageError {
-    /// Another process has it.
+    /// Another process has locked the directory.
     #[error(
-        "another process has this folder: does a node run on it? Nodes of one machine need a folder each: write {{id}} into data_dir"
+        "another process has locked this data directory. Check whether a node is running on it. Nodes on the same \
+         machine need separate directories: put {{id}} in data_dir"
     )]
     Taken,
-    /// No node has ever written there.
-    #[error("no node has kept its log here: there is no file `identity`")]
+    /// No node has ever written to the directory.
+    #[error("not a node's data directory: there is no file `identity`")]
     Empty,
-    /// It is somebody else's.
+    /// The directory belongs to another node.
     #[error(
-        "this folder is of {what} {found}, and this node of {what} {wanted}: correct cluster.ron or --id, or give the node an empty folder"
+        "this data directory belongs to {what} {found}, but this node is configured for {what} {wanted}. Correct \
+         cluster.ron or --id, or give the node an empty directory"
     )]
     Foreign {
-        /// Cluster, group, member, mode or service.
+        /// The field that differs: cluster, group, member, mode or service.
         what: &'static str,
-        /// What the folder says.
+        /// The value stored in the directory.
         found: String,
-        /// What the node is.
+        /// The node's value.
         wanted: String,
     },
-    /// A later release wrote it.
-    #[error("this folder has format {0}, which a later release wrote: run that one")]
+    /// A newer release wrote the directory.
+    #[error("this data directory has format {0}, which a newer release wrote. Run that release")]
     Later(u64),
-    /// What was synced is not what is there.
+    /// Data that was synced is corrupt or missing.
     #[error("{0}. {remedy}", remedy = Damage::REMEDY)]
     Damaged(#[from] Damage),
-    /// It is whole, and this node cannot go on from it.
+    /// The data is intact, but this node cannot resume from it.
     #[error("{0}")]
     Unusable(String),
-    /// The system refuses.
-    #[error("cannot {doing} {}: {cause}", file.map_or("the folder".to_owned(), |name| name.to_string()))]
+    /// An I/O operation failed.
+    #[error("cannot {doing} {}: {cause}", file.map_or("the data directory".to_owned(), |name| name.to_string()))]
     Io {
-        /// What was tried.
+        /// The operation.
         doing: &'static str,
-        /// With which file; none: with the folder itself.
+        /// The file, or `None` for the directory itself.
         file: Option<Name>,
-        /// What the system says.
+        /// The operating system's error.
         cause: io::Error,
     },
 }
 
-/// Bytes that were synced, and are other ones now.
+/// Corruption: bytes that were synced have changed or are missing.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
-#[error("{file} is damaged at offset {offset}: {what}")]
+#[error("{file} is corrupt at offset {offset}: {what}")]
 pub struct Damage {
-    /// In which file.
+    /// The corrupt file.
     pub file: Name,
-    /// Bytes from its start.
+    /// The byte offset in the file.
     pub offset: u64,
-    /// What is wrong there.
+    /// A description of the corruption.
     pub what: String,
 }
 
 impl Damage {
-    /// What an operator does about it.
-    pub const REMEDY: &str = "The node does not vote with this. While a majority of the others serves: move the folder aside and start the \
-        node, which comes back as a new life, or put another machine in its place by `hovercraft-ctl members replace`. Without a majority, \
-        see docs/operations/recovery.md";
+    /// The remedy to show to the operator.
+    pub const REMEDY: &str = "A node cannot vote with corrupt data. If the other nodes still form a majority, move the \
+        data directory aside and start the node, which then rejoins and catches up. Or replace the machine with \
+        `hovercraft-ctl members replace`. Without a majority, see docs/operations/recovery.md";
 
     pub(crate) fn new(file: Name, offset: u64, what: impl fmt::Display) -> Self {
         Self { file, offset, what: what.to_string() }
@@ -80,7 +82,7 @@ impl StorageError {
         move |cause| Self::Io { doing, file, cause }
     }
 
-    /// Whether the disk, or the user's share of it, is full.
+    /// Whether the disk is full or the user's quota is exceeded.
     pub(crate) fn is_full(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
         matches!(self, Self::Io { cause, .. } if matches!(cause.kind(), StorageFull | QuotaExceeded))

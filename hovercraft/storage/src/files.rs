@@ -1,4 +1,4 @@
-//! The files of a folder, and all that is ever done with them.
+//! The names of the files in a data directory, and the file operations that storage uses.
 
 use core::fmt;
 
@@ -6,62 +6,64 @@ use raft_core::ids::{LogIndex, Term};
 
 use crate::error::StorageError;
 
-/// An entry's place in the log.
+/// The position of an entry in the log.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Point {
-    /// Its index; zero: before the first.
+    /// The entry's index. Zero means before the first entry.
     pub index: LogIndex,
-    /// Its term.
+    /// The entry's term.
     pub term: Term,
 }
 
-/// A file of ours. Whatever else lies in the folder is left alone.
+/// A file that storage manages. Other files in the directory are ignored.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Name {
-    /// Whose folder it is.
+    /// The file that identifies the directory's owner.
     Identity,
-    /// The so manieth piece of the log, from 0.
+    /// A log file, numbered from 0.
     Log(u64),
-    /// The state up to an entry.
+    /// A snapshot of the state up to an entry.
     Snapshot(Point),
-    /// While the folder is being made.
+    /// The temporary name of the identity file while the directory is created.
     NewIdentity,
-    /// While it is being filled with zeros.
+    /// The temporary name of a log file while it is filled with zeros.
     NewLog,
-    /// While it is being written.
+    /// The temporary name of a snapshot while it is written.
     NewSnapshot,
 }
 
-/// One folder. A clone is for another thread. Nothing survives a power cut for sure before it was synced: bytes by [`Self::sync`], names by
-/// [`Self::sync_folder`]. Every error is a [`StorageError::Io`].
+/// File operations on one data directory. Clone the value to use it on another thread.
+///
+/// Only synced changes are sure to survive a power failure. [`Self::sync`] makes a file's contents durable, and
+/// [`Self::sync_folder`] makes names durable. Every error is a [`StorageError::Io`].
 pub trait Files: Clone + Send {
-    /// Each file with its length in bytes, in the order of [`Name`].
+    /// Lists the files with their lengths in bytes, ordered by [`Name`].
     fn list(&mut self) -> Result<Vec<(Name, u64)>, StorageError>;
 
-    /// Fills `buffer`, or reads to the end of the file; how many bytes.
+    /// Fills `buffer`, or reads to the end of the file. Returns the number of bytes read.
     fn read(&mut self, name: Name, offset: u64, buffer: &mut [u8]) -> Result<usize, StorageError>;
 
-    /// An empty file, in the place of any other of this name.
+    /// Creates an empty file, replacing any file with this name.
     fn create(&mut self, name: Name) -> Result<(), StorageError>;
 
-    /// To files of the log in whole [`BLOCK`](crate::BLOCK)s.
+    /// Writes at an offset. Log files are written in whole [`BLOCK`](crate::BLOCK)s.
     fn write(&mut self, name: Name, offset: u64, bytes: &[u8]) -> Result<(), StorageError>;
 
-    /// After an error nobody knows what the file holds.
+    /// Makes a file's contents durable. After an error, the contents are unknown.
     fn sync(&mut self, name: Name) -> Result<(), StorageError>;
 
-    /// Whole or not at all.
+    /// Renames a file atomically.
     fn rename(&mut self, from: Name, to: Name) -> Result<(), StorageError>;
 
-    /// Harmless when it is not there.
+    /// Removes a file. Succeeds if the file does not exist.
     fn remove(&mut self, name: Name) -> Result<(), StorageError>;
 
-    /// Which files there are is durable.
+    /// Makes the directory's entries durable.
     fn sync_folder(&mut self) -> Result<(), StorageError>;
 }
 
 impl Name {
-    /// `None` for a file that is none of ours.
+    /// Parses a file name. Returns `None` for a file that storage does not manage.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let name = match text.split_once('.') {

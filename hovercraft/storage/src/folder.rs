@@ -1,6 +1,7 @@
-//! A folder of the file system, locked for one process.
+//! A data directory in the file system, locked by one process.
 //!
-//! The log is written past the page cache where the file system lets it (`O_DIRECT`), else through it: the same bytes, and the same sync.
+//! The log is written with `O_DIRECT` if the file system supports it, and through the page cache otherwise. The bytes
+//! and the syncs are the same in both cases.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
@@ -15,13 +16,13 @@ use crate::error::StorageError;
 use crate::files::{Files, Name};
 use crate::sector::BLOCK;
 
-/// A folder. It is locked until the last clone is gone, or the process.
+/// A data directory. It stays locked until the last clone is dropped or the process exits.
 #[derive(Debug)]
 pub struct Folder {
     shared: Arc<Shared>,
-    /// The file used last.
+    /// The most recently used file.
     open: Option<(Name, Use, File)>,
-    /// What goes past the page cache has to begin at a page.
+    /// A buffer for direct I/O, which must be page-aligned.
     aligned: Vec<u8>,
 }
 
@@ -40,22 +41,22 @@ enum Use {
 }
 
 impl Folder {
-    /// For a node: made if it is not there, for this user's eyes alone.
+    /// Opens and locks the directory for a node. A missing directory is created, accessible only to this user.
     ///
     /// # Errors
     ///
-    /// [`StorageError::Taken`], or what the system refuses.
+    /// [`StorageError::Taken`], or an I/O error.
     pub fn take(path: &Path) -> Result<Self, StorageError> {
         let made = std::path::absolute(path).and_then(|path| make(&path));
         made.map_err(StorageError::io("make", None))?;
         Self::lock(path, File::try_lock)
     }
 
-    /// For whoever only reads, while no node has it.
+    /// Opens the directory for reading. No node may be running on it.
     ///
     /// # Errors
     ///
-    /// [`StorageError::Taken`], or what the system refuses.
+    /// [`StorageError::Taken`], or an I/O error.
     pub fn look_at(path: &Path) -> Result<Self, StorageError> {
         Self::lock(path, File::try_lock_shared)
     }
@@ -74,18 +75,18 @@ impl Folder {
         Ok(Self { shared: Arc::new(shared), open: None, aligned: Vec::new() })
     }
 
-    /// Whether the log is written past the page cache.
+    /// Whether log writes bypass the page cache.
     #[must_use]
     pub fn is_direct(&self) -> bool {
         self.shared.direct.load(Ordering::Relaxed)
     }
 
-    /// The log is written through the page cache from now on.
+    /// Makes later log writes use the page cache.
     pub fn use_page_cache(&self) {
         self.shared.direct.store(false, Ordering::Relaxed);
     }
 
-    /// Whether the file system is in memory, so that a power cut loses everything.
+    /// Whether the file system is in memory, so that a power failure loses all data.
     #[must_use]
     pub fn is_volatile(&self) -> bool {
         const TMPFS: i128 = 0x0102_1994;
@@ -98,7 +99,7 @@ impl Folder {
     ///
     /// # Errors
     ///
-    /// What the system refuses.
+    /// An I/O error.
     pub fn drop_cached(&mut self) -> Result<(), StorageError> {
         for (name, _) in self.list()? {
             let failed = StorageError::io("read", Some(name));
@@ -109,13 +110,13 @@ impl Folder {
         Ok(())
     }
 
-    /// Bytes that can still be written.
+    /// The free space, in bytes.
     ///
     /// # Errors
     ///
-    /// The folder is gone.
+    /// The directory no longer exists.
     pub fn free(&self) -> Result<u64, StorageError> {
-        // By a name: writes to an open file go on unnoticed when somebody has wiped the folder.
+        // Query by path: writes to an open file still succeed after the directory has been deleted.
         let about = rustix::fs::statvfs(self.path(Name::Identity)).map_err(io::Error::from);
         let about = about.map_err(StorageError::io("find", Some(Name::Identity)))?;
         Ok(about.f_bavail.saturating_mul(about.f_frsize))
@@ -155,11 +156,11 @@ fn flag(flag: OFlags) -> i32 {
     flag.bits().cast_signed()
 }
 
-/// With the folders above it, each synced into its parent.
+/// Creates the directory and its ancestors, and syncs the parent of each.
 fn make(path: &Path) -> io::Result<()> {
     let Some(parent) = path.parent().filter(|_| !path.exists()) else { return Ok(()) };
     make(parent)?;
-    // Recursive, so that it is no error when a neighbour has just made it.
+    // Recursive mode tolerates another process creating the directory at the same time.
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     File::open(parent)?.sync_all()
 }
@@ -220,11 +221,11 @@ impl Files for Folder {
 
     fn sync(&mut self, name: Name) -> Result<(), StorageError> {
         let failed = StorageError::io("sync", Some(name));
-        // By the descriptor that wrote: only that one is sure to be told of an error.
+        // Sync the descriptor that wrote. Only that one is sure to receive a write-back error.
         let wrote = self.open.as_ref().filter(|open| open.0 == name).map(|open| open.1);
         let file = self.file(name, wrote.unwrap_or(Use::Write)).map_err(&failed)?;
         file.sync_data().map_err(|cause| {
-            // Linux keeps such pages as if they were written: the next start is to see what the disk has.
+            // Linux marks the failed pages as clean. Drop them, so that the next start reads what is on the disk.
             let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
             failed(cause)
         })

@@ -1,4 +1,4 @@
-//! Whose folder it is: written once, as text.
+//! The identity file, which records a data directory's owner. It is a text file that is written once.
 
 use raft_core::ids::{Incarnation, NodeId};
 
@@ -6,20 +6,20 @@ use crate::error::{Damage, StorageError};
 use crate::files::{Files, Name};
 use crate::sector::BLOCK;
 
-/// The version of the format that is written.
+/// The version of the storage format that this release writes.
 pub const FORMAT: u64 = 1;
 
-/// No file of the log is longer, in bytes.
+/// Maximum length of a log file, in bytes.
 const FILE_MAX: u64 = 64 << 20;
 
-/// Who may use a folder.
+/// The node that may use a data directory.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Owner {
     /// The cluster's name.
     pub cluster: String,
-    /// The group's.
+    /// The group's name.
     pub group: String,
-    /// The node's number.
+    /// The node's member ID.
     pub member: NodeId,
     /// `raft` or `hovercraft`.
     pub mode: String,
@@ -27,14 +27,14 @@ pub struct Owner {
     pub service: String,
 }
 
-/// What never changes in a folder.
+/// The immutable properties of a data directory.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Identity {
-    /// Who may use it.
+    /// The node that may use the directory.
     pub owner: Owner,
-    /// The life that it holds (HC11d).
+    /// The incarnation that the directory holds (HC11d).
     pub incarnation: Incarnation,
-    /// Length of each file of the log, in bytes: whole blocks.
+    /// The length of each log file, in bytes. A multiple of the block size.
     pub file_bytes: u64,
 }
 
@@ -60,7 +60,7 @@ impl Owner {
 }
 
 impl Identity {
-    /// Of a new folder, with eight files of log between two snapshots.
+    /// Creates the identity of a new directory. The file size gives about eight log files between two snapshots.
     #[must_use]
     pub fn new(owner: Owner, incarnation: Incarnation, snapshot_after: u64) -> Self {
         let file_bytes = (snapshot_after / 8).clamp(1, FILE_MAX).next_multiple_of(BLOCK as u64);
@@ -80,13 +80,13 @@ impl Identity {
         let damaged = |what| Damage::new(Name::Identity, 0, what);
         let mut bytes = [0; BLOCK];
         let len = files.read(Name::Identity, 0, &mut bytes)?;
-        let text = checked(&bytes[..len]).ok_or_else(|| damaged("its checksum is wrong"))?;
+        let text = checked(&bytes[..len]).ok_or_else(|| damaged("checksum mismatch"))?;
         let mut lines = text.lines();
         let mut value = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');
         match value("hovercraft-storage").and_then(|format| format.parse().ok()) {
-            Some(FORMAT) => Ok(Self::parse(value).ok_or_else(|| damaged("a line makes no sense"))?),
+            Some(FORMAT) => Ok(Self::parse(value).ok_or_else(|| damaged("a line is invalid"))?),
             Some(later) => Err(StorageError::Later(later)),
-            None => Err(damaged("it names no format").into()),
+            None => Err(damaged("the format line is missing").into()),
         }
     }
 
@@ -105,7 +105,7 @@ impl Identity {
         sound.then_some(Self { owner, incarnation, file_bytes })
     }
 
-    /// The file that has a position of the log, and the offset in it.
+    /// The file and the offset of a log position.
     pub(crate) fn locate(&self, position: u64) -> (Name, u64) {
         (Name::Log(position / self.file_bytes), position % self.file_bytes)
     }
@@ -115,7 +115,7 @@ fn last_line(text: &str) -> String {
     format!("crc32 {:08x}\n", crc32fast::hash(text.as_bytes()))
 }
 
-/// All before the last line, if that is its checksum.
+/// The text before the last line, if that line is its checksum.
 fn checked(bytes: &[u8]) -> Option<&str> {
     let all = str::from_utf8(bytes).ok()?;
     let (text, last) = all.split_at(all.rfind("crc32 ")?);

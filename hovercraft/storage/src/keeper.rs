@@ -1,18 +1,18 @@
-//! Files of the log come and go: made ahead of the writer, used again when a snapshot covers them.
+//! Manages log files: preallocates them ahead of the writer, and reuses those that a snapshot covers.
 //!
 //! Invariants:
-//! - K1. The writer gets a file only when all its bytes and its name are durable: so its syncs have no metadata to write, and a full disk is met
-//!   here first.
-//! - K2. The folder is synced after each change: whatever a power cut leaves, the numbers have no gap.
+//! - K1. The writer gets a file only when its contents and its name are durable. The writer's syncs therefore write no
+//!   metadata, and a full disk is detected here first.
+//! - K2. The directory is synced after each change, so the file numbers have no gap after a power failure.
 
 use crate::error::StorageError;
 use crate::files::{Files, Name};
 use crate::ledger::Ledger;
 
-/// Bytes written and synced at a time: a sync of the log waits for all that the disk has not flushed.
+/// Bytes written and synced at a time. A log sync waits for all data that the disk has not flushed.
 const ZEROS: usize = 256 << 10;
 
-/// Who minds the files.
+/// Preallocates, reuses and removes log files.
 #[derive(Debug)]
 pub struct Keeper<F> {
     pub(crate) files: F,
@@ -21,11 +21,11 @@ pub struct Keeper<F> {
 }
 
 impl<F: Files> Keeper<F> {
-    /// Does one thing, if there is one and the disk has room for it; whether it did.
+    /// Performs one pending operation if the disk has space for it. Returns whether it did.
     ///
     /// # Errors
     ///
-    /// What the system refuses, but for room. The folder is not to be written any more.
+    /// Any I/O error except a full disk. The directory must not be written afterwards.
     pub fn step(&mut self) -> Result<bool, StorageError> {
         let books = self.ledger.books();
         let (unneeded, wanted) = (books.unneeded(), books.wants_file());

@@ -1,10 +1,11 @@
-//! What writer, keeper and saver know of each other, and what follows from it: room, and when a snapshot is due (design HC15d).
+//! State shared by the writer, the keeper and the saver. It determines the free log space and when a snapshot is due
+//! (HC15d).
 //!
 //! Invariants:
-//! - L1. Nobody waits for a disk while holding it.
-//! - L2. A file goes only when a durable snapshot covers all entries before a later file's mark.
-//! - L3. The log is held to its bound only while a snapshot is on its way, or lacks room: else what has to be written before anything commits
-//!   could wait for a snapshot that covers it.
+//! - L1. No thread waits for the disk while it holds the lock.
+//! - L2. A file is released only when a durable snapshot covers all entries before a later file's mark.
+//! - L3. The log's size limit applies only while a snapshot is in progress or lacks space. Otherwise a write that must
+//!   precede any commit could wait for a snapshot that covers it.
 
 use core::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,26 +16,26 @@ use raft_core::ids::LogIndex;
 use crate::files::Point;
 use crate::survey::Survey;
 
-/// Files kept ready behind the one that is written: the room set aside for a full disk. The last one is for elections.
+/// Files preallocated after the current one, as a reserve for a full disk. The last one is reserved for elections.
 const AHEAD: u64 = 3;
 
-/// The log's bound, in what it may have before a snapshot is due.
+/// The log's size limit, as a multiple of the size at which a snapshot is due.
 const BOUND: u64 = 4;
 
-/// Of one folder; a clone is the same one.
+/// The space accounting of one data directory. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Ledger(Arc<Mutex<Books>>);
 
-/// What a folder takes, in bytes.
+/// The disk usage of a data directory, in bytes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Usage {
-    /// Files of the log, those made ahead too.
+    /// The size of the log files, including preallocated ones.
     pub log: u64,
-    /// The snapshot.
+    /// The size of the snapshot.
     pub snapshot: u64,
-    /// The last entry that it covers.
+    /// The last entry that the snapshot covers.
     pub covered: LogIndex,
-    /// What is needed beside them until the next snapshot has taken their place.
+    /// The additional space needed until the next snapshot replaces the current snapshot and log.
     pub wanted: u64,
 }
 
@@ -46,13 +47,13 @@ pub(crate) struct Books {
     pub(crate) position: u64,
     /// Numbers of the log's files.
     pub(crate) numbers: Range<u64>,
-    /// Files from which the log can be read, each with the last index before it.
+    /// The files at which reading can start, each with the last index before it.
     pub(crate) marks: Vec<(u64, LogIndex)>,
     pub(crate) snapshot: Option<(Point, u64)>,
-    /// The writer waits for a snapshot that covers this.
+    /// The writer waits for a snapshot that covers this index.
     pub(crate) awaited: LogIndex,
     pub(crate) saving: bool,
-    /// What the disk had no room for when it was tried last.
+    /// Which operations found the disk full at their last attempt.
     pub(crate) no_file: bool,
     pub(crate) no_snapshot: bool,
     pub(crate) no_write: bool,
@@ -79,7 +80,7 @@ impl Ledger {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the log still has room for.
+    /// The kinds of entries that the log still has space for.
     #[must_use]
     pub fn room(&self) -> Room {
         let books = self.books();
@@ -96,19 +97,19 @@ impl Ledger {
     #[must_use]
     pub fn wants_snapshot(&self) -> bool {
         let books = self.books();
-        // On a full disk each file that can be used again helps.
+        // On a full disk, every reusable file helps.
         let enough = if books.is_short() { books.file_bytes + 1 } else { books.due_after() };
         books.awaited > books.covered() || books.needed_bytes() >= enough
     }
 
-    /// Whether the [`Keeper`](crate::Keeper) has something to do.
+    /// Whether the [`Keeper`](crate::Keeper) has work to do.
     #[must_use]
     pub fn wants_keeper(&self) -> bool {
         let books = self.books();
         books.unneeded().is_some() || books.wants_file()
     }
 
-    /// What the folder takes.
+    /// The directory's disk usage.
     #[must_use]
     pub fn usage(&self) -> Usage {
         let books = self.books();
@@ -127,12 +128,13 @@ impl Books {
         self.snapshot.map_or(0, |(_, bytes)| bytes)
     }
 
-    /// So that snapshots never cost more writing than the log does.
+    /// The log size at which a snapshot is due, chosen so that snapshots never write more than the log does.
     fn due_after(&self) -> u64 {
         self.snapshot_after.max(self.snapshot_bytes()).max(2 * self.file_bytes)
     }
 
-    /// L2. Files go one by one, and a power cut may leave any of them as the first.
+    /// The first file to keep (L2). Files are released one by one, and a power failure may leave any of them as the
+    /// first.
     fn first_needed(&self) -> u64 {
         let mark = self.marks.iter().take_while(|mark| mark.1 <= self.covered()).last();
         mark.map_or(self.numbers.start, |mark| mark.0)
@@ -142,22 +144,22 @@ impl Books {
         self.position - self.first_needed() * self.file_bytes
     }
 
-    /// The oldest file, if it may go.
+    /// The oldest file, if it can be released.
     pub(crate) fn unneeded(&self) -> Option<u64> {
         Some(self.numbers.start).filter(|&oldest| oldest < self.first_needed())
     }
 
-    /// Files behind the one that is written.
+    /// The number of files after the current one.
     fn ahead(&self) -> u64 {
         self.numbers.end.saturating_sub(self.position / self.file_bytes + 1)
     }
 
-    /// Whether the files ahead last until the next snapshot is written.
+    /// Whether the preallocated files last until the next snapshot is written.
     pub(crate) fn has_enough(&self) -> bool {
         self.ahead() > 2 * AHEAD + self.due_after() / self.file_bytes
     }
 
-    /// L3.
+    /// Whether the log's size limit blocks writes (L3).
     fn is_at_bound(&self) -> bool {
         (self.saving || self.no_snapshot) && self.needed_bytes() >= BOUND * self.due_after()
     }

@@ -1,14 +1,16 @@
-//! A node's folder: the log on disk, snapshots, and what a restart makes of them (design HC15; docs/internals/storage-format.md has the bytes).
+//! A node's data directory: the on-disk log, snapshots, and recovery after a restart.
+//!
+//! The design rules are under HC15. docs/internals/storage-format.md describes the file formats.
 //!
 //! ```text
-//!   open ──► Opened ── snapshot, replay ──► the replica goes on
-//!              └─ start ──► Writer   one write and one sync for all that gathered
-//!                           Keeper   files of the log, made ahead and used again
-//!                           Saver    snapshots, written beside and renamed
+//!   open ──► Opened ── snapshot, replay ──► the replica resumes
+//!              └─ start ──► Writer   one write and one sync per batch
+//!                           Keeper   preallocates and reuses log files
+//!                           Saver    writes snapshots to a temporary file, then renames it
 //! ```
 //!
-//! Each of the three may have a thread; they share a [`Ledger`]. Nothing here has a clock, and every file is reached
-//! through [`Files`], so that the simulator runs this very code on a [`SimulatedDisk`].
+//! Each of the three can run on its own thread. They share a [`Ledger`]. The crate reads no clock and accesses every
+//! file through [`Files`], so the simulator runs the same code on a [`SimulatedDisk`].
 #![forbid(unsafe_code)]
 
 mod error;

@@ -1,9 +1,12 @@
-//! A node begins on its folder: made if it is empty, else read, and brought to where it can be written.
+//! Opens a node's data directory: initializes an empty one, or reads an existing one and prepares it for writing.
 //!
 //! Invariants:
-//! - O1. A folder has its identity only when its log has a beginning: one without the other is damage, never a life that promised nothing.
-//! - O2. All that was found is synced before anything rests on it: a process that was killed leaves more than a power cut does.
-//! - O3. A torn write is erased, and that is synced, before another one takes its place: sectors of both would pass for one.
+//! - O1. The identity file is created only after the log's first record. An identity without a log is corruption, never
+//!   an incarnation that has promised nothing.
+//! - O2. All data that was found is synced before anything relies on it. A killed process can leave unsynced data that
+//!   a power failure would lose.
+//! - O3. A torn write is erased and synced before a new write takes its place. Otherwise sectors of both could look
+//!   like one write.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::{io, thread};
@@ -25,33 +28,33 @@ use crate::snapshots::{Saver, read_snapshot};
 use crate::survey::{Survey, survey};
 use crate::writer::Writer;
 
-/// A folder that is whole, and this node's.
+/// An intact data directory that belongs to this node.
 #[derive(Debug)]
 pub struct Opened<F> {
-    /// Its files.
+    /// The directory's files.
     pub files: F,
-    /// What it holds.
+    /// The directory's contents.
     pub survey: Survey,
 }
 
-/// Those who write a folder.
+/// The components that write a data directory.
 #[derive(Debug)]
 pub struct Running<F> {
-    /// Of the log.
+    /// Writes the log.
     pub writer: Writer<F>,
-    /// Of its files.
+    /// Manages the log files.
     pub keeper: Keeper<F>,
-    /// Of snapshots.
+    /// Writes snapshots.
     pub saver: Saver<F>,
-    /// What they share.
+    /// Their shared state.
     pub ledger: Ledger,
 }
 
-/// Reads a node's folder; an empty one gets the identity `new`.
+/// Reads a node's data directory. An empty directory is initialized with the identity `new`.
 ///
 /// # Errors
 ///
-/// [`StorageError`]: it is another owner's, or damaged. Nothing was changed then.
+/// [`StorageError`] if the directory has another owner or is corrupt. The directory is unchanged in that case.
 pub fn open<F: Files>(mut files: F, new: &Identity) -> Result<Opened<F>, StorageError> {
     let mut survey = match survey(&files) {
         Err(StorageError::Empty) => create(&mut files, new).and_then(|()| survey(&files)),
@@ -61,7 +64,7 @@ pub fn open<F: Files>(mut files: F, new: &Identity) -> Result<Opened<F>, Storage
     survey.damage.take().map_or(Ok(Opened { files, survey }), |damage| Err(damage.into()))
 }
 
-/// O1.
+/// Initializes an empty directory (O1).
 fn create<F: Files>(files: &mut F, identity: &Identity) -> Result<(), StorageError> {
     for number in [1, 0] {
         files.remove(Name::Log(number))?;
@@ -83,11 +86,12 @@ fn create<F: Files>(files: &mut F, identity: &Identity) -> Result<(), StorageErr
 }
 
 impl<F: Files> Opened<F> {
-    /// What a replica goes on from, the snapshot read into a `service`; `None` while the life belongs to no cluster. `seed` is for its tables.
+    /// Returns the state that a replica resumes from, with the snapshot loaded into a `service`. Returns `None` if the
+    /// incarnation has not joined a cluster. `seed` seeds the replica's tables.
     ///
     /// # Errors
     ///
-    /// [`StorageError`]: the snapshot is damaged, or the service does not take it.
+    /// [`StorageError`] if the snapshot is corrupt or the service rejects it.
     pub fn found<S: Service + Send + 'static>(
         &self,
         service: impl FnOnce() -> S,
@@ -97,7 +101,8 @@ impl<F: Files> Opened<F> {
         let Standing { term, vote, .. } = self.survey.standing;
         let mut found = Found { membership, term, vote, snapshot: None };
         let Some((point, _)) = self.survey.snapshot else { return Ok(Some(found)) };
-        // Its limits say how much memory is taken, long before its hash is seen: larger ones than at the birth are not believed unseen.
+        // The snapshot's limits determine allocations long before its hash is checked. Verify it first if they exceed
+        // those at bootstrap.
         let limits = read_snapshot(&self.files, point, |bytes| match snapshot::front(bytes) {
             Front::Snapshot(head) if Point::from(&*head) == point => {
                 Ok(head.point.configuration.data.limits)
@@ -122,7 +127,7 @@ impl<F: Files> Opened<F> {
         match built {
             Err(StorageError::Damaged(Damage { file, what, .. })) => {
                 let why = format!(
-                    "{file} is whole, and this program does not take it: {what}. Run the one that wrote it"
+                    "{file} is intact, but this program cannot load it: {what}. Run the program that wrote it"
                 );
                 return Err(StorageError::Unusable(why));
             }
@@ -131,11 +136,11 @@ impl<F: Files> Opened<F> {
         Ok(Some(found))
     }
 
-    /// Counts one more start, durably. `snapshot_after` is in bytes of log.
+    /// Durably records one more start and returns the writing components. `snapshot_after` is in bytes of log.
     ///
     /// # Errors
     ///
-    /// What the system refuses; room too, when not a block is left.
+    /// An I/O error. A full disk is an error only if not even one block is left.
     pub fn start(self, snapshot_after: u64) -> Result<Running<F>, StorageError> {
         let Self { mut files, survey } = self;
         files.sync_folder()?; // O2
@@ -186,7 +191,7 @@ impl<F: Files> Running<F> {
         }
     }
 
-    /// Where nobody can wait for room.
+    /// Flushes during startup, when waiting for free space is not possible.
     fn flush(&mut self) -> Result<(), StorageError> {
         let advice = "the disk is full. Enlarge the volume or remove other files. Or save the data on another volume with \
                       `hovercraft-node recover` (docs/operations/recovery.md)";

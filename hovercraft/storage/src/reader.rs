@@ -1,9 +1,9 @@
-//! Reading the log: whole batches in their order, and what lies behind the last one (design HC15b).
+//! Reads the log's complete batches in order, and classifies what follows the last one (HC15b).
 //!
 //! Invariants:
-//! - R1. A write begins only when the one before was synced. So one that is not whole is torn if no sector of a later one is there, and damaged
-//!   if one is.
-//! - R2. A batch counts whole or not at all: one that does not end is dropped when the next begins.
+//! - R1. A write starts only after the previous one was synced. An incomplete write is therefore torn if no sector of a
+//!   later write exists, and corrupt otherwise.
+//! - R2. A batch is atomic. An unfinished batch is dropped when the next one starts.
 
 use core::ops::Range;
 
@@ -14,17 +14,17 @@ use crate::files::Files;
 use crate::identity::Identity;
 use crate::sector::{Extent, PAYLOAD, SECTOR};
 
-/// Bytes read at a time; and looked at in each file that the log has not come to.
+/// Bytes read at a time. Also the number of bytes checked in each file that the log has not reached.
 const WINDOW: usize = 128 << 10;
 
-/// From the start of a file on.
+/// Reads the log from the start of a file.
 pub(crate) struct Reader<'a, F> {
     files: F,
     identity: &'a Identity,
     /// Where the next write begins, and where the last file ends.
     pub(crate) position: u64,
     end: u64,
-    /// The sector at which the last write stopped being whole.
+    /// The first invalid sector of the last write.
     stopped_at: u64,
     window: Vec<u8>,
     held: Range<u64>,
@@ -32,7 +32,7 @@ pub(crate) struct Reader<'a, F> {
 }
 
 impl<'a, F: Files> Reader<'a, F> {
-    /// Of the files with these numbers.
+    /// Creates a reader for the files with these numbers.
     pub(crate) fn new(files: F, identity: &'a Identity, numbers: &Range<u64>) -> Self {
         let (position, end) =
             (numbers.start * identity.file_bytes, numbers.end * identity.file_bytes);
@@ -77,7 +77,7 @@ impl<'a, F: Files> Reader<'a, F> {
         Ok(Some(write))
     }
 
-    /// The write of the sector at a position, and where the window has its bytes.
+    /// The write that the sector at a position belongs to, and the sector's offset in the window.
     fn sector(&mut self, at: u64) -> Result<Option<(Extent, usize)>, StorageError> {
         if at >= self.end {
             return Ok(None);
@@ -86,7 +86,7 @@ impl<'a, F: Files> Reader<'a, F> {
             let (name, offset) = self.identity.locate(at);
             let len = self.files.read(name, offset, &mut self.window)?;
             if len < SECTOR {
-                return Err(Damage::new(name, offset, "it ends here").into());
+                return Err(Damage::new(name, offset, "the file is truncated").into());
             }
             self.held = at..at + (len - len % SECTOR) as u64;
         }
@@ -95,7 +95,7 @@ impl<'a, F: Files> Reader<'a, F> {
             .map(|write| (write, from)))
     }
 
-    /// R1, behind the last batch: how many bytes a torn write has there; zero without one.
+    /// The size of a torn write after the last batch, or zero if there is none (R1).
     pub(crate) fn torn(&mut self) -> Result<usize, StorageError> {
         let file_bytes = self.identity.file_bytes;
         let next_file = (self.position / file_bytes + 1) * file_bytes;
@@ -110,7 +110,7 @@ impl<'a, F: Files> Reader<'a, F> {
                 torn = write.bytes().max(torn);
             } else if !planted::is(Plant::Hc15Damage) {
                 let (name, offset) = self.identity.locate(self.stopped_at);
-                let what = "this sector is not as it was synced, and later writes follow";
+                let what = "this sector has changed since it was synced, and later writes follow";
                 return Err(Damage::new(name, offset, what).into());
             }
         }

@@ -1,4 +1,4 @@
-//! Records: what a batch holds, and where a node stands behind them.
+//! The records in a batch, and the Raft state that results from them.
 
 use hovercraft::entry::ENTRY_LEN;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Term};
@@ -12,24 +12,24 @@ const COMMITTED: u8 = 4;
 const ENTRY: u8 = 5;
 const BEHIND: u8 = 6;
 
-/// No index, term or count comes near; what does is refused before anything is added to it.
+/// An upper bound for indexes, terms and counts. Larger values are rejected before any arithmetic.
 const NUMBER_MAX: u64 = 1 << 62;
 
 /// An entry of the log on disk.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct FoundEntry<'a> {
-    /// Its place.
+    /// The entry's index.
     pub index: LogIndex,
-    /// As in messages between nodes.
+    /// The entry, encoded as in messages between nodes.
     pub entry: &'a [u8; ENTRY_LEN],
     /// A request's body, or a configuration.
     pub bytes: &'a [u8],
 }
 
-/// A record as it stands in a batch; see [`hovercraft::disk::Record`].
+/// A record as it is stored in a batch. See [`hovercraft::disk::Record`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Stored<'a> {
-    /// The log can be read from here on: all else of a [`Standing`] follows.
+    /// Reading can start here. The remaining fields of a [`Standing`] follow.
     Mark {
         starts: u64,
         last: Point,
@@ -41,18 +41,18 @@ pub(crate) enum Stored<'a> {
     Behind(Point),
 }
 
-/// All that a log says, but for its entries.
+/// The persistent state in a log, apart from its entries.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Standing {
-    /// How often a node began on this folder.
+    /// The number of times that a node has started on this directory.
     pub starts: u64,
-    /// A [`hovercraft::disk::Membership`] as it is written; empty while the life belongs to no cluster.
+    /// The encoded [`hovercraft::disk::Membership`]. Empty until the incarnation has joined a cluster.
     pub membership: Vec<u8>,
     /// The last term.
     pub term: Term,
-    /// The vote in it.
+    /// The vote in that term.
     pub vote: Option<Member>,
-    /// Known to be committed up to here.
+    /// The highest index that is known to be committed.
     pub committed: LogIndex,
     /// The last entry.
     pub last: Point,
@@ -135,22 +135,22 @@ fn point(bytes: &mut &[u8]) -> Option<Point> {
 }
 
 impl Standing {
-    /// Goes on by one record; what is wrong with it, if no log has it here.
+    /// Applies one record. Fails with a reason if the record is invalid at this point.
     pub(crate) fn follow(&mut self, record: &Stored<'_>) -> Result<(), &'static str> {
         match *record {
             Stored::Mark { starts, last } => (self.starts, self.last) = (starts, last),
             Stored::Membership(bytes) => bytes.clone_into(&mut self.membership),
-            Stored::Vote(term, _) if term < self.term => return Err("the term falls"),
+            Stored::Vote(term, _) if term < self.term => return Err("the term decreases"),
             Stored::Vote(term, vote) => (self.term, self.vote) = (term, vote),
             Stored::Committed(index) if index > self.last.index => {
-                return Err("more is committed than the log has");
+                return Err("the commit index is past the end of the log");
             }
             Stored::Committed(index) => self.committed = self.committed.max(index),
             Stored::Entry(one) if one.index > self.last.index.next() => {
                 return Err("entries are missing");
             }
             Stored::Entry(one) if one.index <= self.committed => {
-                return Err("an entry stands where a committed one was");
+                return Err("an entry overwrites a committed entry");
             }
             Stored::Entry(one) => self.last = one.point(),
             Stored::Behind(point) => (self.last, self.committed) = (point, point.index),
@@ -158,7 +158,7 @@ impl Standing {
         Ok(())
     }
 
-    /// The records from which a reader knows all this.
+    /// Appends the records from which a reader can rebuild this state.
     pub(crate) fn restate(&self, out: &mut Vec<u8>) {
         // The second mark promises W4 of the writer. Earlier releases write one, and read both.
         let mark = Stored::Mark { starts: self.starts, last: self.last };

@@ -1,39 +1,40 @@
-//! Sectors: each says by itself which write it belongs to, for they land in any order.
+//! The sector format. Each sector identifies its write, because sectors can reach the disk in any order.
 //!
 //! Invariants:
-//! - S1. A write is whole blocks of one file, so that none touches a block which an earlier one made durable.
-//! - S2. A sector counts at one position of one life's log alone: what an earlier use of its file left there names an earlier write.
+//! - S1. A write covers whole blocks of one file, so it never touches a block that an earlier write made durable.
+//! - S2. A sector is valid at only one position in one incarnation's log. Leftovers in a reused file identify an
+//!   earlier write.
 
 use planted::Plant;
 
 use crate::identity::Identity;
 
-/// Bytes that a disk may write together, and spoil together.
+/// The number of bytes that a disk may write as a unit, and therefore corrupt as a unit.
 pub const BLOCK: usize = 4_096;
 
-/// Bytes that land whole, or not at all.
+/// The number of bytes that a disk writes atomically.
 pub(crate) const SECTOR: usize = 512;
 
-/// Of these, bytes of records.
+/// The record bytes in a sector.
 pub(crate) const PAYLOAD: usize = SECTOR - 16;
 
 const BEGINS: u32 = 1 << 31;
 const ENDS: u32 = 1 << 30;
 
-/// A write, as each of its sectors names it.
+/// The description of a write that each of its sectors carries.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Extent {
-    /// Where it begins: bytes from the start of file 0.
+    /// The write's position, in bytes from the start of file 0.
     pub(crate) position: u64,
     /// Bytes of records.
     pub(crate) len: usize,
-    /// Whether a batch begins with it, and whether one ends.
+    /// Whether the write starts a batch, and whether it ends one.
     pub(crate) begins: bool,
     pub(crate) ends: bool,
 }
 
 impl Extent {
-    /// On disk (S1).
+    /// The write's size on disk (S1).
     pub(crate) fn bytes(&self) -> usize {
         (self.len.div_ceil(PAYLOAD).max(1) * SECTOR).next_multiple_of(BLOCK)
     }
@@ -43,7 +44,7 @@ impl Extent {
         self.position + self.bytes() as u64
     }
 
-    /// `out` becomes the sectors of a write of these `len` bytes.
+    /// Encodes `records` as the sectors of this write, replacing the contents of `out`.
     pub(crate) fn write(&self, identity: &Identity, records: &[u8], out: &mut Vec<u8>) {
         assert!(records.len() == self.len && self.len < ENDS as usize, "a write fits a file");
         let flags = if self.begins { BEGINS } else { 0 } | if self.ends { ENDS } else { 0 };
@@ -61,7 +62,7 @@ impl Extent {
         }
     }
 
-    /// The write of the sector that was read at position `at`; `None` when none was written there (S2).
+    /// The write that the sector read at `at` belongs to. `None` if the sector is not valid there (S2).
     pub(crate) fn of(identity: &Identity, at: u64, sector: &[u8]) -> Option<Self> {
         let (summed, sum) = sector.split_last_chunk()?;
         let (front, word) = summed.split_last_chunk()?;

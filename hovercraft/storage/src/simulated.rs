@@ -1,7 +1,8 @@
-//! A folder in memory that promises no more than a disk does, for tests, fuzzers and the simulator.
+//! An in-memory data directory with only the guarantees of a real disk, for tests, fuzzers and the simulator.
 //!
-//! Of what was not synced a power cut leaves any part: each sector as any write left it, or spoilt; each change of a name or not. A sync that
-//! fails does the same to its file, and the next one succeeds.
+//! After a power failure, any subset of the unsynced changes remains. Each unsynced sector holds the result of any
+//! write, or garbage. Each name change is either applied or lost. A failed sync has the same effect on its file, and
+//! the next sync succeeds.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -11,7 +12,7 @@ use crate::error::StorageError;
 use crate::files::{Files, Name};
 use crate::sector::SECTOR;
 
-/// A clone is the same disk.
+/// A simulated disk. Clones share the same disk.
 #[derive(Clone, Debug)]
 pub struct SimulatedDisk(Arc<Mutex<State>>);
 
@@ -22,14 +23,14 @@ struct State {
     names: BTreeMap<Name, u64>,
     synced_names: BTreeMap<Name, u64>,
     unsynced: Vec<Change>,
-    /// Changes that are still done.
+    /// The number of changes that still succeed.
     fuse: Option<u64>,
     full: bool,
     sync_fails: bool,
     random: u64,
 }
 
-/// A name that goes, and one that comes, at once.
+/// Atomically removes one name and adds another.
 #[derive(Clone, Copy, Debug)]
 struct Change(Option<Name>, Option<(Name, u64)>);
 
@@ -37,40 +38,41 @@ struct Change(Option<Name>, Option<(Name, u64)>);
 struct File {
     bytes: Vec<u8>,
     synced_len: usize,
-    /// Of each write since the last sync: where, and what stood there.
+    /// The offset and the previous contents of each write since the last sync.
     before: Vec<(usize, Vec<u8>)>,
 }
 
 impl SimulatedDisk {
-    /// An empty one; `seed` decides what power cuts leave.
+    /// Creates an empty disk. `seed` determines the effects of power failures.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State { random: seed, ..State::default() })))
     }
 
-    /// Another disk with the same on it; power cuts leave something else of each.
+    /// Creates an independent disk with the same contents. Power failures affect the two disks differently.
     #[must_use]
     pub fn copy(&self) -> Self {
         draw(&mut self.state().random, 1);
         Self(Arc::new(Mutex::new(self.state().clone())))
     }
 
-    /// After so many more writes, syncs and changes of names all of them fail, as for a process that has ended; `None`: they work.
+    /// Simulates a process exit: after this many writes, syncs and name changes, all further ones fail. `None` disables
+    /// this.
     pub fn end_after(&self, changes: Option<u64>) {
         self.state().fuse = changes;
     }
 
-    /// Whether no file can grow.
+    /// Sets whether the disk is full, so that no file can grow.
     pub fn set_full(&self, full: bool) {
         self.state().full = full;
     }
 
-    /// Whether the next sync of a file fails.
+    /// Sets whether the next sync of a file fails.
     pub fn fail_sync(&self, fails: bool) {
         self.state().sync_fails = fails;
     }
 
-    /// The power goes, and comes back.
+    /// Simulates a power failure and a restart.
     pub fn cut_power(&self) {
         let state = &mut *self.state();
         for change in state.unsynced.drain(..) {
@@ -83,7 +85,7 @@ impl SimulatedDisk {
         state.fuse = None;
     }
 
-    /// Changes the bytes of a file, if it is there, behind the back of whoever wrote them.
+    /// Corrupts a file, if it exists, by changing its bytes directly.
     pub fn spoil(&self, name: Name, spoil: impl FnOnce(&mut Vec<u8>)) {
         if let Ok(file) = self.state().file(name) {
             spoil(&mut file.bytes);

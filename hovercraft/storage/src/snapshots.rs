@@ -1,6 +1,7 @@
-//! Snapshots on disk: the very files that `hovercraft-ctl snapshot save` writes.
+//! Snapshots on disk. They have the same format as the files of `hovercraft-ctl snapshot save`.
 //!
-//! Invariant: one has its name only when all its bytes are durable, and the one before goes only when that name is (design HC15a).
+//! Invariant: a snapshot gets its final name only when all its bytes are durable. The previous snapshot is removed only
+//! when that name is durable (HC15a).
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -15,24 +16,24 @@ use crate::ledger::Ledger;
 /// Bytes read or written at a time.
 const PIECE: usize = 256 << 10;
 
-/// Bytes between two syncs: the log's own may have to wait for all that is unwritten.
+/// Bytes between two syncs. A log sync may have to wait for all unflushed snapshot data.
 const SYNC_EVERY: u64 = 1 << 20;
 
-/// Who writes snapshots.
+/// Writes snapshots.
 #[derive(Debug)]
 pub struct Saver<F> {
     pub(crate) files: F,
     pub(crate) ledger: Ledger,
 }
 
-/// What became of a snapshot.
+/// The result of saving a snapshot.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Saved {
-    /// It is durable, with so many bytes.
+    /// The snapshot is durable and has this many bytes.
     Written(u64),
-    /// The one on disk covers as much, or the caller gave it up.
+    /// The snapshot on disk covers at least as much, or the caller cancelled.
     Unwanted,
-    /// The disk has no room for it, or the service's reader unwound with an I/O error.
+    /// The disk has no space for the snapshot, or the service's reader unwound with an I/O error.
     NoRoom,
 }
 
@@ -43,11 +44,11 @@ impl From<&SnapshotHead> for Point {
 }
 
 impl<F: Files> Saver<F> {
-    /// Writes the snapshot that ends with the entry at `point`, for as long as `go_on` says so.
+    /// Writes the snapshot that ends with the entry at `point`. Stops early if `go_on` returns false.
     ///
     /// # Errors
     ///
-    /// What the system refuses, but for room. The folder is not to be written any more.
+    /// Any I/O error except a full disk. The directory must not be written afterwards.
     pub fn save(
         &mut self,
         point: Point,
@@ -89,7 +90,7 @@ impl<F: Files> Saver<F> {
             let len = match catch_unwind(AssertUnwindSafe(|| bytes.read(&mut piece))) {
                 Ok(0) => break,
                 Ok(len) => len,
-                // `Snapshot::read` has no other way to say that the service lacks room for its snapshot.
+                // `Snapshot::read` cannot otherwise report that the service lacks space for its snapshot.
                 Err(cause) if cause.is::<std::io::Error>() => return Ok(Saved::NoRoom),
                 Err(panic) => resume_unwind(panic),
             };
@@ -111,11 +112,11 @@ impl<F: Files> Saver<F> {
     }
 }
 
-/// The bytes of a file, and why they ended.
+/// The bytes of a file, and the error that ended them, if any.
 struct Bytes<F> {
     files: F,
     name: Name,
-    /// Given out.
+    /// The number of bytes returned so far.
     offset: u64,
     piece: Vec<u8>,
     unread: core::ops::Range<usize>,
@@ -136,11 +137,11 @@ impl<F: Files> Snapshot for Bytes<F> {
     }
 }
 
-/// What `read` makes of the bytes of the snapshot at `point`.
+/// Passes the bytes of the snapshot at `point` to `read`, and returns its result.
 ///
 /// # Errors
 ///
-/// [`StorageError::Damaged`] with the offset at which `read` gave up; what the system refuses.
+/// [`StorageError::Damaged`] with the offset at which `read` failed, or an I/O error.
 pub fn read_snapshot<T>(
     files: &impl Files,
     point: Point,

@@ -1,10 +1,10 @@
-//! What a folder holds, by reading all of its log and changing nothing.
+//! Scans a data directory, including its whole log, without changing anything.
 //!
 //! Invariants:
-//! - V1. The log reaches back to the newest snapshot, or to nothing: else a file is missing.
-//! - V2. Entries behind a snapshot count only if the log has the snapshot's own last entry (Raft, section 7).
-//! - V3. The log ends before the end of its last file (W4 of the writer): else the newest files are missing. Earlier releases could
-//!   fill their last file, so this holds only behind a double mark.
+//! - V1. The log reaches back to the newest snapshot, or to the start if there is none. Otherwise a file is missing.
+//! - V2. Entries after a snapshot count only if the log contains the snapshot's last entry (Raft, section 7).
+//! - V3. The log ends before the end of its last file (W4 of the writer). Otherwise the newest files are missing.
+//!   Earlier releases could fill their last file, so this applies only after a double mark.
 
 use core::ops::Range;
 
@@ -22,63 +22,63 @@ use crate::snapshots::read_snapshot;
 /// Positions have 64 bits.
 const FILES_MAX: u64 = 1 << 37;
 
-/// A place in a file.
+/// A position in a file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Place {
     /// The file.
     pub file: Name,
-    /// Bytes from its start.
+    /// The byte offset in the file.
     pub offset: u64,
 }
 
-/// A folder, as far as it is whole.
+/// The contents of a data directory, up to the first corruption.
 #[derive(Clone, Debug)]
 pub struct Survey {
-    /// Whose it is.
+    /// The directory's identity.
     pub identity: Identity,
     /// Its files, each with its length in bytes.
     pub files: Vec<(Name, u64)>,
-    /// The newest snapshot, with its length in bytes. Not read yet.
+    /// The newest snapshot, with its length in bytes. Its contents have not been read.
     pub snapshot: Option<(Point, u64)>,
-    /// What the log says.
+    /// The persistent state in the log.
     pub standing: Standing,
-    /// The cluster that its life belongs to.
+    /// The cluster that the incarnation belongs to.
     pub membership: Option<Membership>,
-    /// The first entry that the log has, or would have.
+    /// The index of the log's first entry, or of the next entry if the log is empty.
     pub first: LogIndex,
-    /// Bytes of a write that a power cut tore, at [`Self::end`]; zero without one.
+    /// The size of a torn write at [`Self::end`], or zero if there is none.
     pub torn: usize,
-    /// Why nobody goes on from it; all else is then as the log says up to there.
+    /// Corruption that prevents a node from resuming. The other fields then describe the log up to that point.
     pub damage: Option<Damage>,
     /// Where the next write begins.
     pub(crate) position: u64,
     /// Numbers of the log's files.
     pub(crate) numbers: Range<u64>,
-    /// Files from which the log can be read, each with the last index before it.
+    /// The files at which reading can start, each with the last index before it.
     pub(crate) marks: Vec<(u64, LogIndex)>,
-    /// V2.
+    /// Whether the log continues the snapshot (V2).
     pub(crate) joins_snapshot: bool,
     /// V3: whether the last record was a mark, and whether the last mark was the second of two.
     after_mark: bool,
     double_mark: bool,
     /// Entries read.
     entries: u64,
-    /// Of the first so many entries those from this index on were cut off; both rise.
+    /// Truncations: among the first so many entries, those from this index on were removed. Both values increase.
     cuts: Vec<(u64, LogIndex)>,
 }
 
-/// Reads a folder.
+/// Scans a data directory.
 ///
 /// # Errors
 ///
-/// [`StorageError`] when not even its identity can be read, or the system refuses. Other damage is part of the answer.
+/// [`StorageError`] if the identity cannot be read, or on an I/O error. Other corruption is reported in the result.
 pub fn survey(files: &impl Files) -> Result<Survey, StorageError> {
     let listed = files.clone().list()?;
     let has = |name| listed.iter().any(|file| file.0 == name);
     if !has(Name::Identity) {
         let unfinished = listed.is_empty() || has(Name::NewIdentity);
         let missing =
-            Damage::new(Name::Identity, 0, "it is missing, and other files of a node are here");
+            Damage::new(Name::Identity, 0, "the file is missing, but other files of a node exist");
         return Err(if unfinished { StorageError::Empty } else { missing.into() });
     }
     let snapshot = listed.iter().rev().find_map(|&(name, len)| match name {
@@ -116,7 +116,7 @@ impl Survey {
         }
     }
 
-    /// Where the last whole write ends.
+    /// The end of the last complete write.
     #[must_use]
     pub fn end(&self) -> Place {
         let (file, offset) = self.identity.locate(self.position);
@@ -154,7 +154,7 @@ impl Survey {
             let number = position / identity.file_bytes;
             while !batch.is_empty() {
                 let first_of = (begun.replace(number) != Some(number)).then_some(number);
-                let record = Stored::read(&mut batch).ok_or("a record makes no sense");
+                let record = Stored::read(&mut batch).ok_or("a record is invalid");
                 let followed = record.and_then(|record| self.follow(first_of, &record));
                 followed.map_err(|what| self.damaged(position, what))?;
             }
@@ -163,44 +163,47 @@ impl Survey {
         self.torn = reader.torn()?;
         if self.marks.is_empty() {
             return Err(self
-                .damaged(self.position, "the log has no beginning: is a file missing?")
+                .damaged(
+                    self.position,
+                    "the start of the log is missing. A file may have been removed",
+                )
                 .into());
         }
         if self.double_mark && self.fills_last_file() {
-            let what =
-                "it is missing, and the file before it is full: the newest entries may be lost";
+            let what = "the file is missing, and the previous file is full: the newest entries may be lost";
             return Err(self.damaged(self.position, what).into()); // V3
         }
         if self.membership.is_none() {
-            // A birth from a snapshot that came no further.
+            // A bootstrap from a snapshot was interrupted.
             (self.snapshot, self.joins_snapshot) = (None, true);
         }
         Ok(())
     }
 
-    /// They follow each other, and have one length.
+    /// Checks that the log files are numbered consecutively and have the same length.
     fn count_files(&self) -> Result<Range<u64>, Damage> {
         let mut numbers: Option<Range<u64>> = None;
         for &(name, len) in &self.files {
             let Name::Log(number) = name else { continue };
             let numbers = numbers.get_or_insert(number..number);
             if number != numbers.end || number >= FILES_MAX {
-                return Err(Damage::new(Name::Log(numbers.end), 0, "it is missing"));
+                return Err(Damage::new(Name::Log(numbers.end), 0, "the file is missing"));
             }
             let right = self.identity.file_bytes;
             if len != right {
                 return Err(Damage::new(
                     name,
                     len.min(right),
-                    format_args!("it has {len} bytes, not {right}"),
+                    format_args!("the file has {len} bytes instead of {right}"),
                 ));
             }
             numbers.end += 1;
         }
-        numbers.ok_or_else(|| Damage::new(Name::Log(0), 0, "all files of the log are missing"))
+        numbers.ok_or_else(|| Damage::new(Name::Log(0), 0, "all log files are missing"))
     }
 
-    /// `first_of`: the file whose reader meets this record first. Only a mark that stands there lets older files go.
+    /// Applies a record. `first_of` is the file whose reader sees this record first. Only a mark in that position
+    /// allows older files to be released.
     fn follow(&mut self, first_of: Option<u64>, record: &Stored<'_>) -> Result<(), &'static str> {
         let is_mark = matches!(record, Stored::Mark { .. });
         let after_mark = core::mem::replace(&mut self.after_mark, is_mark);
@@ -210,11 +213,11 @@ impl Survey {
                 if self.marks.is_empty() {
                     self.begin_behind(last)?;
                 } else if last != self.standing.last {
-                    return Err("the log before ends elsewhere");
+                    return Err("this mark does not match the end of the preceding log");
                 }
                 self.marks.extend(first_of.map(|number| (number, last.index)));
             }
-            _ if self.marks.is_empty() => return Err("the log has no beginning"),
+            _ if self.marks.is_empty() => return Err("the start of the log is missing"),
             Stored::Behind(point) => self.begin_behind(point)?,
             Stored::Entry(entry) => {
                 if entry.index <= self.standing.last.index {
@@ -227,8 +230,9 @@ impl Survey {
                 self.entries += 1;
             }
             Stored::Membership(bytes) if !bytes.is_empty() => {
-                self.membership =
-                    Some(Membership::from_bytes(bytes).map_err(|_| "a record names no cluster")?);
+                self.membership = Some(
+                    Membership::from_bytes(bytes).map_err(|_| "a membership record is invalid")?,
+                );
             }
             Stored::Membership(_) | Stored::Vote(..) | Stored::Committed(_) => {}
         }
@@ -237,7 +241,7 @@ impl Survey {
 
     fn begin_behind(&mut self, point: Point) -> Result<(), &'static str> {
         if point.index > self.covered().index {
-            return Err("what goes before is missing: a snapshot, or a file of the log"); // V1
+            return Err("an earlier snapshot or log file is missing"); // V1
         }
         self.cut(LogIndex::ZERO);
         (self.first, self.joins_snapshot) = (point.index.next(), point == self.covered());
@@ -249,22 +253,22 @@ impl Survey {
         self.cuts.push((self.entries, from));
     }
 
-    /// Reads the snapshot, if there is one, and holds it against its hash.
+    /// Reads the snapshot, if there is one, and verifies its hash.
     ///
     /// # Errors
     ///
-    /// [`StorageError::Damaged`]; what the system refuses.
+    /// [`StorageError::Damaged`], or an I/O error.
     pub fn verify_snapshot(&self, files: &impl Files) -> Result<(), StorageError> {
         self.snapshot.map_or(Ok(()), |(point, len)| {
             read_snapshot(files, point, |bytes| snapshot::verify(bytes, len))
         })
     }
 
-    /// Gives `take` each entry behind the snapshot that was not cut off later, in order.
+    /// Passes each entry after the snapshot to `take`, in order. Entries that were later truncated are skipped.
     ///
     /// # Errors
     ///
-    /// [`StorageError::Unusable`] with what `take` says; what the system refuses.
+    /// [`StorageError::Unusable`] with the error from `take`, or an I/O error.
     pub fn replay<E: core::fmt::Display>(
         &self,
         files: &impl Files,
@@ -295,7 +299,7 @@ impl Survey {
         }
         if reader.position != self.position {
             return Err(self
-                .damaged(reader.position, "it reads differently the second time")
+                .damaged(reader.position, "a second read returned different data")
                 .into());
         }
         Ok(())

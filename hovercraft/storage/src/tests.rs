@@ -1,4 +1,4 @@
-//! Folders written, cut off at every step, spoilt at every byte, and filled.
+//! Tests that write data directories, interrupt them at every step, corrupt every byte, and fill the disk.
 
 use std::convert::Infallible;
 
@@ -68,7 +68,7 @@ fn start<F: Files>(files: &F) -> Result<Running<F>, StorageError> {
     open(files.clone(), &identity())?.start(SNAPSHOT_AFTER)
 }
 
-/// One batch; whether it is durable.
+/// Writes one batch. Returns whether it is durable.
 fn write<F: Files>(
     running: &mut Running<F>,
     records: impl IntoIterator<Item = Record>,
@@ -114,7 +114,8 @@ fn damage(disk: &SimulatedDisk) -> Damage {
     }
 }
 
-/// From an empty folder on: batches of two entries, some longer than a file, snapshots, files used again. `synced` follows.
+/// Starting from an empty directory, writes batches of two entries (some longer than a file), takes snapshots and
+/// reuses files. Updates `synced`.
 fn live(files: &impl Files, synced: &mut u64) -> Result<(), StorageError> {
     let mut running = start(files)?;
     write(&mut running, [membership()])?;
@@ -192,7 +193,7 @@ fn hc15b_a_file_that_is_missing_or_cut_short_is_damage() {
         assert!(damage(&without).what.contains("missing"), "{name}");
     }
     disk.spoil(found.end().file, |bytes| bytes.truncate(BLOCK));
-    assert_eq!(damage(&disk).what, "it has 4096 bytes, not 16384");
+    assert_eq!(damage(&disk).what, "the file has 4096 bytes instead of 16384");
 }
 
 #[test]

@@ -1,10 +1,11 @@
-//! Writing the log: all that gathered is one batch, made durable by one write and one sync, or by one in each file that it reaches into.
+//! Writes the log. All pending records form one batch, which takes one write and one sync in each file that it touches.
 //!
 //! Invariants:
-//! - W1. Nothing is reported before it was synced, and after a sync that failed nothing ever is (design HC15c).
-//! - W2. A batch that goes on behind a snapshot waits until that is durable.
-//! - W3. The first batch that begins in a file, and the first of a start, restate all but the entries.
-//! - W4. A write fills a file only when the next file exists. So a reader notices when the newest files are missing.
+//! - W1. Nothing is reported as durable before it was synced, or at any time after a failed sync (HC15c).
+//! - W2. A batch that continues after a snapshot waits until that snapshot is durable.
+//! - W3. The first batch that starts in a file, and the first batch after a start, repeat all state except the entries.
+//! - W4. A write fills a file only if the next file exists. A reader can therefore detect that the newest files are
+//!   missing.
 
 use hovercraft::disk::{Record, Write};
 use planted::Plant;
@@ -17,24 +18,24 @@ use crate::ledger::Ledger;
 use crate::record::{FoundEntry, Standing, Stored};
 use crate::sector::{Extent, PAYLOAD, SECTOR};
 
-/// Bytes of records after which a batch takes no more.
+/// A batch accepts no more records once it has this many bytes.
 const BATCH_MAX: usize = 4 << 20;
 
-/// Who writes the log.
+/// Writes the log.
 #[derive(Debug)]
 pub struct Writer<F> {
     files: F,
     ledger: Ledger,
     identity: Identity,
-    /// Behind all that was pushed.
+    /// The state after all pushed records.
     standing: Standing,
     position: u64,
-    /// The file in which this start has last restated it.
+    /// The file in which this process last repeated that state.
     marked: Option<u64>,
     batch: Option<Batch>,
     records: Vec<u8>,
     sectors: Vec<u8>,
-    /// The last write holds nothing that anybody rests on.
+    /// Nothing relies on the contents of the last write.
     sealed: bool,
     failed: bool,
 }
@@ -44,18 +45,18 @@ struct Batch {
     done: Flushed,
     mark: Option<(u64, LogIndex)>,
     behind: LogIndex,
-    /// Bytes of records that are on disk; none before the first try.
+    /// The record bytes that are on disk. `None` before the first attempt.
     written: Option<usize>,
 }
 
 /// A batch that is durable.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Flushed {
-    /// The highest number in it; zero = none.
+    /// The highest sequence number in the batch, or zero if there is none.
     pub seq: Seq,
-    /// Entries in it.
+    /// The number of entries in the batch.
     pub entries: u64,
-    /// What it takes on disk.
+    /// The batch's size on disk.
     pub bytes: u64,
 }
 
@@ -96,11 +97,11 @@ impl<F: Files> Writer<F> {
         self.batch.map_or(0, |batch| self.records.len() - batch.written.unwrap_or(0))
     }
 
-    /// Adds to the batch.
+    /// Adds a record to the batch.
     ///
     /// # Panics
     ///
-    /// When it takes no more, or no log has this record here.
+    /// If the batch accepts no more records, or the record is invalid at this point in the log.
     pub fn push(&mut self, write: &Write) {
         assert!(self.takes_more(), "a batch that is being written is closed");
         let membership;
@@ -128,7 +129,8 @@ impl<F: Files> Writer<F> {
         self.sealed = false;
     }
 
-    /// Has a write without news follow the last one, unless one does: from then on damage there is not taken for a torn write.
+    /// Appends a write with no new data, unless the last write is one. Corruption of the earlier writes can then no
+    /// longer be mistaken for a torn write.
     pub fn seal(&mut self) {
         if !self.sealed && self.batch.is_none() {
             self.begin();
@@ -148,15 +150,18 @@ impl<F: Files> Writer<F> {
         })
     }
 
-    /// Makes the batch durable. `None` without one, and while it waits for a file, a snapshot or room: to be called again.
+    /// Makes the batch durable.
+    ///
+    /// Returns `None` if there is no batch, or if the batch is waiting for a file, a snapshot or free space. Call it
+    /// again later in that case.
     ///
     /// # Errors
     ///
-    /// What the system refuses, but for room.
+    /// Any I/O error except a full disk.
     ///
     /// # Panics
     ///
-    /// After an error (W1).
+    /// If an earlier call failed (W1).
     pub fn flush(&mut self) -> Result<Option<Flushed>, StorageError> {
         assert!(!self.failed, "W1: a write that failed is not tried again");
         let Some(mut batch) = self.batch.take() else { return Ok(None) };
@@ -174,7 +179,7 @@ impl<F: Files> Writer<F> {
         Ok(Some(batch.done))
     }
 
-    /// As far as it can; whether that is all.
+    /// Writes as much of the batch as possible. Returns whether it is complete.
     fn write(&mut self, batch: &mut Batch) -> Result<bool, StorageError> {
         let written = batch.written.get_or_insert(0);
         while self.may_write(batch.behind) {
@@ -193,7 +198,7 @@ impl<F: Files> Writer<F> {
             }
             extent.write(&self.identity, &rest[..len], &mut self.sectors);
             match self.files.write(name, offset, &self.sectors) {
-                // Where files are copied on write, nothing can be set aside.
+                // A copy-on-write file system cannot reserve space.
                 Err(error) if error.is_full() => {
                     self.ledger.books().no_write = true;
                     return Ok(false);

@@ -152,7 +152,8 @@ fn missing_newest_files_are_named() {
     logs[1..].iter().for_each(|name| fs::remove_file(name).unwrap());
     let (code, out, _) = site.attempt(Step::Verify, 3, &[]);
     assert!(
-        code == Some(1) && out.contains("000000000001.log is damaged at offset 0: it is missing"),
+        code == Some(1)
+            && out.contains("000000000001.log is corrupt at offset 0: the file is missing"),
         "{out}"
     );
     site.start(&[3]);
