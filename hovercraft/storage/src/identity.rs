@@ -69,9 +69,9 @@ impl Identity {
 
     pub(crate) fn to_text(&self) -> String {
         let owner = self.owner.lines().map(|(name, value)| format!("{name} {value}\n")).concat();
-        let (life, bytes) = (self.incarnation.to_wire(), self.file_bytes);
+        let (incarnation, bytes) = (self.incarnation.to_wire(), self.file_bytes);
         let text = format!(
-            "hovercraft-storage {FORMAT}\n{owner}incarnation {life:016x}\nfile-bytes {bytes}\n"
+            "hovercraft-storage {FORMAT}\n{owner}incarnation {incarnation:016x}\nfile-bytes {bytes}\n"
         );
         format!("{text}{}", last_line(&text))
     }

@@ -27,10 +27,10 @@ impl<F: Files> Keeper<F> {
     ///
     /// Any I/O error except a full disk. The directory must not be written afterwards.
     pub fn step(&mut self) -> Result<bool, StorageError> {
-        let books = self.ledger.books();
-        let (unneeded, wanted) = (books.unneeded(), books.wants_file());
-        let (next, adds) = (Name::Log(books.numbers.end), !books.has_enough());
-        drop(books);
+        let accounts = self.ledger.accounts();
+        let (unneeded, wanted) = (accounts.unneeded(), accounts.wants_file());
+        let (next, adds) = (Name::Log(accounts.numbers.end), !accounts.has_enough());
+        drop(accounts);
         let done = match unneeded {
             Some(oldest) if adds => self.files.rename(Name::Log(oldest), next),
             Some(oldest) => self.files.remove(Name::Log(oldest)),
@@ -38,16 +38,16 @@ impl<F: Files> Keeper<F> {
             None => return Ok(false),
         };
         if done.as_ref().is_err_and(StorageError::is_full) {
-            self.ledger.books().no_file = true;
+            self.ledger.accounts().no_file = true;
             return self.files.remove(Name::NewLog).map(|()| false);
         }
         done?;
         self.files.sync_folder()?;
-        let mut books = self.ledger.books();
-        books.numbers.start += u64::from(unneeded.is_some());
-        books.numbers.end += u64::from(adds);
-        books.marks.retain(|mark| Some(mark.0) != unneeded);
-        books.no_file &= books.wants_file();
+        let mut accounts = self.ledger.accounts();
+        accounts.numbers.start += u64::from(unneeded.is_some());
+        accounts.numbers.end += u64::from(adds);
+        accounts.marks.retain(|mark| Some(mark.0) != unneeded);
+        accounts.no_file &= accounts.wants_file();
         Ok(true)
     }
 

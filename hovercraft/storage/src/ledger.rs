@@ -24,7 +24,7 @@ const BOUND: u64 = 4;
 
 /// The space accounting of one data directory. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct Ledger(Arc<Mutex<Books>>);
+pub struct Ledger(Arc<Mutex<Accounts>>);
 
 /// The disk usage of a data directory, in bytes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -40,7 +40,7 @@ pub struct Usage {
 }
 
 #[derive(Debug)]
-pub(crate) struct Books {
+pub(crate) struct Accounts {
     file_bytes: u64,
     snapshot_after: u64,
     /// Where the next write begins.
@@ -61,7 +61,7 @@ pub(crate) struct Books {
 
 impl Ledger {
     pub(crate) fn new(survey: &Survey, snapshot_after: u64) -> Self {
-        Self(Arc::new(Mutex::new(Books {
+        Self(Arc::new(Mutex::new(Accounts {
             file_bytes: survey.identity.file_bytes,
             snapshot_after,
             position: survey.position,
@@ -76,18 +76,19 @@ impl Ledger {
         })))
     }
 
-    pub(crate) fn books(&self) -> MutexGuard<'_, Books> {
+    pub(crate) fn accounts(&self) -> MutexGuard<'_, Accounts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The kinds of entries that the log still has space for.
     #[must_use]
     pub fn room(&self) -> Room {
-        let books = self.books();
-        let stuck = books.no_write || (books.no_snapshot && books.awaited > books.covered());
-        match books.is_short() {
+        let accounts = self.accounts();
+        let stuck =
+            accounts.no_write || (accounts.no_snapshot && accounts.awaited > accounts.covered());
+        match accounts.is_short() {
             _ if stuck => Room::Elections,
-            true if books.ahead() == 0 => Room::Elections,
+            true if accounts.ahead() == 0 => Room::Elections,
             true => Room::Reads,
             false => Room::Writes,
         }
@@ -96,30 +97,36 @@ impl Ledger {
     /// Whether the [`Saver`](crate::Saver) should be given a snapshot.
     #[must_use]
     pub fn wants_snapshot(&self) -> bool {
-        let books = self.books();
+        let accounts = self.accounts();
         // On a full disk, every reusable file helps.
-        let enough = if books.is_short() { books.file_bytes + 1 } else { books.due_after() };
-        books.awaited > books.covered() || books.needed_bytes() >= enough
+        let enough =
+            if accounts.is_short() { accounts.file_bytes + 1 } else { accounts.due_after() };
+        accounts.awaited > accounts.covered() || accounts.needed_bytes() >= enough
     }
 
     /// Whether the [`Keeper`](crate::Keeper) has work to do.
     #[must_use]
     pub fn wants_keeper(&self) -> bool {
-        let books = self.books();
-        books.unneeded().is_some() || books.wants_file()
+        let accounts = self.accounts();
+        accounts.unneeded().is_some() || accounts.wants_file()
     }
 
     /// The directory's disk usage.
     #[must_use]
     pub fn usage(&self) -> Usage {
-        let books = self.books();
-        let log = (books.numbers.end - books.numbers.start) * books.file_bytes;
-        let snapshot = books.snapshot_bytes();
-        Usage { log, snapshot, covered: books.covered(), wanted: snapshot + books.due_after() }
+        let accounts = self.accounts();
+        let log = (accounts.numbers.end - accounts.numbers.start) * accounts.file_bytes;
+        let snapshot = accounts.snapshot_bytes();
+        Usage {
+            log,
+            snapshot,
+            covered: accounts.covered(),
+            wanted: snapshot + accounts.due_after(),
+        }
     }
 }
 
-impl Books {
+impl Accounts {
     pub(crate) fn covered(&self) -> LogIndex {
         self.snapshot.map_or(LogIndex::ZERO, |(point, _)| point.index)
     }

@@ -13,9 +13,9 @@
 //! file through [`Files`], so the simulator runs the same code on a [`SimulatedDisk`].
 #![forbid(unsafe_code)]
 
+mod directory;
 mod error;
 mod files;
-mod folder;
 mod identity;
 mod keeper;
 mod ledger;
@@ -30,9 +30,9 @@ mod survey;
 mod tests;
 mod writer;
 
+pub use directory::Folder;
 pub use error::{Damage, StorageError};
 pub use files::{Files, Name, Point};
-pub use folder::Folder;
 pub use identity::{FORMAT, Identity, Owner};
 pub use keeper::Keeper;
 pub use ledger::{Ledger, Usage};

@@ -101,9 +101,11 @@ impl<'a> Stored<'a> {
             MEMBERSHIP => Self::Membership(core::mem::take(bytes)),
             VOTE if len == 8 => Self::Vote(Term::from_wire(number(bytes)?), None),
             VOTE => {
-                let (term, life, [id]) = (number(bytes)?, number(bytes)?, *take(bytes)?);
-                let vote =
-                    Member { id: NodeId::new(id)?, incarnation: Incarnation::from_wire(life) };
+                let (term, incarnation, [id]) = (number(bytes)?, number(bytes)?, *take(bytes)?);
+                let vote = Member {
+                    id: NodeId::new(id)?,
+                    incarnation: Incarnation::from_wire(incarnation),
+                };
                 Self::Vote(Term::from_wire(term), Some(vote))
             }
             COMMITTED => Self::Committed(LogIndex::from_wire(count(bytes)?)),

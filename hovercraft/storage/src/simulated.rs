@@ -24,7 +24,7 @@ struct State {
     synced_names: BTreeMap<Name, u64>,
     unsynced: Vec<Change>,
     /// The number of changes that still succeed.
-    fuse: Option<u64>,
+    changes_left: Option<u64>,
     full: bool,
     sync_fails: bool,
     random: u64,
@@ -59,7 +59,7 @@ impl SimulatedDisk {
     /// Simulates a process exit: after this many writes, syncs and name changes, all further ones fail. `None` disables
     /// this.
     pub fn end_after(&self, changes: Option<u64>) {
-        self.state().fuse = changes;
+        self.state().changes_left = changes;
     }
 
     /// Sets whether the disk is full, so that no file can grow.
@@ -82,7 +82,7 @@ impl SimulatedDisk {
         }
         state.names = state.synced_names.clone();
         state.files.values_mut().for_each(|file| file.tear(&mut state.random));
-        state.fuse = None;
+        state.changes_left = None;
     }
 
     /// Corrupts a file, if it exists, by changing its bytes directly.
@@ -104,8 +104,9 @@ impl SimulatedDisk {
         change: impl FnOnce(&mut State) -> Result<(), ErrorKind>,
     ) -> Result<(), StorageError> {
         let state = &mut *self.state();
-        let done = if state.fuse == Some(0) { Err(ErrorKind::Interrupted) } else { change(state) };
-        state.fuse = state.fuse.map(|left| left.saturating_sub(1));
+        let done =
+            if state.changes_left == Some(0) { Err(ErrorKind::Interrupted) } else { change(state) };
+        state.changes_left = state.changes_left.map(|left| left.saturating_sub(1));
         done.map_err(|kind| StorageError::io(doing, name)(kind.into()))
     }
 }

@@ -14,7 +14,7 @@ use crate::files::{Files, Name, Point};
 use crate::ledger::Ledger;
 
 /// Bytes read or written at a time.
-const PIECE: usize = 256 << 10;
+const CHUNK: usize = 256 << 10;
 
 /// Bytes between two syncs. A log sync may have to wait for all unflushed snapshot data.
 const SYNC_EVERY: u64 = 1 << 20;
@@ -55,8 +55,8 @@ impl<F: Files> Saver<F> {
         bytes: &mut dyn Snapshot,
         go_on: impl Fn() -> bool,
     ) -> Result<Saved, StorageError> {
-        let (covered, _) = self.ledger.books().snapshot.unwrap_or_default();
-        self.ledger.books().saving = true;
+        let (covered, _) = self.ledger.accounts().snapshot.unwrap_or_default();
+        self.ledger.accounts().saving = true;
         let saved = if point.index <= covered.index {
             Saved::Unwanted
         } else {
@@ -67,14 +67,14 @@ impl<F: Files> Saver<F> {
         };
         if let Saved::Written(len) = saved {
             self.files.sync_folder()?;
-            self.ledger.books().snapshot = Some((point, len));
+            self.ledger.accounts().snapshot = Some((point, len));
             self.files.remove(Name::Snapshot(covered))?;
             self.files.sync_folder()?;
         } else {
             self.files.remove(Name::NewSnapshot)?;
         }
-        let mut books = self.ledger.books();
-        (books.saving, books.no_snapshot) = (false, saved == Saved::NoRoom);
+        let mut accounts = self.ledger.accounts();
+        (accounts.saving, accounts.no_snapshot) = (false, saved == Saved::NoRoom);
         Ok(saved)
     }
 
@@ -85,7 +85,7 @@ impl<F: Files> Saver<F> {
         go_on: impl Fn() -> bool,
     ) -> Result<Saved, StorageError> {
         self.files.create(Name::NewSnapshot)?;
-        let (mut piece, mut written, mut synced) = (vec![0; PIECE], 0, 0);
+        let (mut piece, mut written, mut synced) = (vec![0; CHUNK], 0, 0);
         loop {
             let len = match catch_unwind(AssertUnwindSafe(|| bytes.read(&mut piece))) {
                 Ok(0) => break,
@@ -152,7 +152,7 @@ pub fn read_snapshot<T>(
         files: files.clone(),
         name,
         offset: 0,
-        piece: vec![0; PIECE],
+        piece: vec![0; CHUNK],
         unread: 0..0,
         error: None,
     };

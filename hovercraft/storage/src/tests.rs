@@ -88,7 +88,7 @@ fn save<F: Files>(running: &mut Running<F>, point: Point) -> Result<Saved, Stora
     Ok(saved)
 }
 
-fn born() -> (SimulatedDisk, Running<SimulatedDisk>) {
+fn bootstrapped() -> (SimulatedDisk, Running<SimulatedDisk>) {
     let disk = SimulatedDisk::new(1);
     let mut running = start(&disk).unwrap();
     assert!(write(&mut running, [membership()]).unwrap());
@@ -116,7 +116,7 @@ fn damage(disk: &SimulatedDisk) -> Damage {
 
 /// Starting from an empty directory, writes batches of two entries (some longer than a file), takes snapshots and
 /// reuses files. Updates `synced`.
-fn live(files: &impl Files, synced: &mut u64) -> Result<(), StorageError> {
+fn run_workload(files: &impl Files, synced: &mut u64) -> Result<(), StorageError> {
     let mut running = start(files)?;
     write(&mut running, [membership()])?;
     for (batch, len) in (1..=12).zip([24, 5_000, 0, 20_000].into_iter().cycle()) {
@@ -135,7 +135,7 @@ fn hc15_a_power_cut_at_any_step_leaves_what_was_synced_and_whole_batches() {
     for (changes, seed) in (0..140).flat_map(|changes| (0..3).map(move |seed| (changes, seed))) {
         let (disk, mut synced) = (SimulatedDisk::new(changes * 3 + seed), 0);
         disk.end_after(Some(changes));
-        ended |= live(&disk, &mut synced).is_ok();
+        ended |= run_workload(&disk, &mut synced).is_ok();
         disk.cut_power();
         let found = open(disk.clone(), &identity()).unwrap().survey;
         let (last, (covered, bytes)) =
@@ -157,7 +157,7 @@ fn hc15_a_power_cut_at_any_step_leaves_what_was_synced_and_whole_batches() {
 
 #[test]
 fn hc15b_a_bit_that_flips_is_damage_at_its_sector_and_in_the_last_write_a_tear() {
-    let (disk, mut running) = born();
+    let (disk, mut running) = bootstrapped();
     assert!(write(&mut running, [entry(1, 1, 5_000)]).unwrap());
     running.writer.seal();
     assert!(write(&mut running, []).unwrap());
@@ -184,7 +184,7 @@ fn hc15b_a_bit_that_flips_is_damage_at_its_sector_and_in_the_last_write_a_tear()
 #[test]
 fn hc15b_a_file_that_is_missing_or_cut_short_is_damage() {
     let disk = SimulatedDisk::new(1);
-    live(&disk, &mut 0).unwrap();
+    run_workload(&disk, &mut 0).unwrap();
     let found = survey(&disk).unwrap();
     let needed = |name: &Name| !matches!(name, Name::Log(_)) || *name <= found.end().file;
     for name in found.files.iter().map(|file| file.0).filter(needed) {
@@ -198,7 +198,7 @@ fn hc15b_a_file_that_is_missing_or_cut_short_is_damage() {
 
 #[test]
 fn entries_that_were_cut_off_are_not_executed() {
-    let (disk, mut running) = born();
+    let (disk, mut running) = bootstrapped();
     let written = [(1, 1), (2, 1), (3, 1), (4, 1), (4, 2), (2, 3), (3, 3), (4, 3), (4, 4)];
     assert!(write(&mut running, written.map(|(index, term)| entry(index, term, 9))).unwrap());
     assert_eq!(replayed(&disk), [(1, 1), (2, 3), (3, 3), (4, 4)]);
@@ -211,7 +211,7 @@ fn entries_that_were_cut_off_are_not_executed() {
 }
 
 #[test]
-fn w2_a_cluster_that_is_born_from_a_snapshot_is_never_found_without_it() {
+fn w2_a_cluster_bootstrapped_from_a_snapshot_is_never_found_without_it() {
     let disk = SimulatedDisk::new(1);
     let (mut running, Point { index, term }) = (start(&disk).unwrap(), point(50, 2));
     assert!(
@@ -227,8 +227,8 @@ fn w2_a_cluster_that_is_born_from_a_snapshot_is_never_found_without_it() {
 }
 
 #[test]
-fn hc15d_the_folder_stays_within_its_bound_and_a_full_disk_heals() {
-    let ((disk, mut running), mut last) = (born(), 0);
+fn hc15d_the_directory_stays_within_its_limit_and_a_full_disk_recovers() {
+    let ((disk, mut running), mut last) = (bootstrapped(), 0);
     let mut step = || {
         last += 1;
         assert!(write(&mut running, [entry(last, 1, 24)]).unwrap());
@@ -250,7 +250,7 @@ fn hc15d_the_folder_stays_within_its_bound_and_a_full_disk_heals() {
 #[test]
 #[should_panic(expected = "not tried again")]
 fn hc15c_a_sync_that_failed_is_the_last() {
-    let (disk, mut running) = born();
+    let (disk, mut running) = bootstrapped();
     disk.fail_sync(true);
     let said = write(&mut running, [entry(1, 1, 24)]).unwrap_err().to_string();
     assert!(said.starts_with("cannot sync 000000000000.log"), "{said}");
@@ -265,19 +265,19 @@ fn real_files_have_the_same_bytes_past_the_page_cache_and_through_it() {
         (len, bytes)
     };
     let mut simulated = SimulatedDisk::new(1);
-    live(&simulated, &mut 0).unwrap();
+    run_workload(&simulated, &mut 0).unwrap();
     let above = std::env::temp_dir().join(format!("hovercraft-storage-{}", std::process::id()));
-    for way in ["direct", "cached"] {
-        let mut folder = Folder::take(&above.join(way)).unwrap();
-        assert!(matches!(Folder::take(&above.join(way)), Err(StorageError::Taken)));
-        std::fs::create_dir(above.join(way).join("lost+found")).unwrap();
-        if way == "cached" {
-            folder.use_page_cache();
+    for mode in ["direct", "cached"] {
+        let mut directory = Folder::take(&above.join(mode)).unwrap();
+        assert!(matches!(Folder::take(&above.join(mode)), Err(StorageError::Taken)));
+        std::fs::create_dir(above.join(mode).join("lost+found")).unwrap();
+        if mode == "cached" {
+            directory.use_page_cache();
         }
-        live(&folder, &mut 0).unwrap();
-        assert_eq!(folder.list().unwrap(), simulated.list().unwrap());
-        for (name, _) in folder.list().unwrap() {
-            let real = bytes(name, &mut |name, bytes| folder.read(name, 0, bytes).unwrap());
+        run_workload(&directory, &mut 0).unwrap();
+        assert_eq!(directory.list().unwrap(), simulated.list().unwrap());
+        for (name, _) in directory.list().unwrap() {
+            let real = bytes(name, &mut |name, bytes| directory.read(name, 0, bytes).unwrap());
             assert!(
                 real == bytes(name, &mut |name, bytes| simulated.read(name, 0, bytes).unwrap()),
                 "{name}"

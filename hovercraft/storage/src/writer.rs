@@ -62,7 +62,7 @@ pub struct Flushed {
 
 impl<F: Files> Writer<F> {
     pub(crate) fn new(files: F, ledger: Ledger, identity: Identity, standing: Standing) -> Self {
-        let position = ledger.books().position;
+        let position = ledger.accounts().position;
         let (records, sectors, sealed, failed) = (Vec::new(), Vec::new(), false, false);
         Self {
             files,
@@ -170,7 +170,7 @@ impl<F: Files> Writer<F> {
             return Ok(None);
         }
         if let Some(mark) = batch.mark {
-            let marks = &mut self.ledger.books().marks;
+            let marks = &mut self.ledger.accounts().marks;
             // A reader begins at a file's first mark.
             if marks.last().is_none_or(|last| last.0 < mark.0) {
                 marks.push(mark);
@@ -193,14 +193,14 @@ impl<F: Files> Writer<F> {
                 begins: *written == 0,
                 ends: len == rest.len(),
             };
-            if extent.end() / self.identity.file_bytes >= self.ledger.books().numbers.end {
+            if extent.end() / self.identity.file_bytes >= self.ledger.accounts().numbers.end {
                 return Ok(false); // W4
             }
             extent.write(&self.identity, &rest[..len], &mut self.sectors);
             match self.files.write(name, offset, &self.sectors) {
                 // A copy-on-write file system cannot reserve space.
                 Err(error) if error.is_full() => {
-                    self.ledger.books().no_write = true;
+                    self.ledger.accounts().no_write = true;
                     return Ok(false);
                 }
                 written => written?,
@@ -211,8 +211,8 @@ impl<F: Files> Writer<F> {
             }
             (self.position, *written) = (extent.end(), *written + len);
             batch.done.bytes += extent.bytes() as u64;
-            let mut books = self.ledger.books();
-            (books.position, books.no_write) = (self.position, false);
+            let mut accounts = self.ledger.accounts();
+            (accounts.position, accounts.no_write) = (self.position, false);
             if extent.ends {
                 return Ok(true);
             }
@@ -221,8 +221,9 @@ impl<F: Files> Writer<F> {
     }
 
     fn may_write(&self, behind: LogIndex) -> bool {
-        let mut books = self.ledger.books();
-        books.awaited = behind;
-        behind <= books.covered() && self.position / self.identity.file_bytes < books.numbers.end
+        let mut accounts = self.ledger.accounts();
+        accounts.awaited = behind;
+        behind <= accounts.covered()
+            && self.position / self.identity.file_bytes < accounts.numbers.end
     }
 }

@@ -7,7 +7,7 @@ const IDENTITY: &str = "hovercraft-storage 1\ncluster orders\ngroup g0\nmember 2
 #[test]
 fn the_identity_is_text_and_a_later_format_is_refused_by_name() {
     assert_eq!(identity().to_text(), IDENTITY);
-    let (disk, _) = born();
+    let (disk, _) = bootstrapped();
     disk.spoil(Name::Identity, |bytes| {
         *bytes = b"hovercraft-storage 2\nanything\ncrc32 6df1afb2\n".to_vec()
     });

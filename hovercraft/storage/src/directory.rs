@@ -29,7 +29,7 @@ pub struct Folder {
 #[derive(Debug)]
 struct Shared {
     path: PathBuf,
-    folder: File,
+    directory: File,
     direct: AtomicBool,
 }
 
@@ -65,13 +65,14 @@ impl Folder {
         path: &Path,
         lock: fn(&File) -> Result<(), TryLockError>,
     ) -> Result<Self, StorageError> {
-        let folder = OpenOptions::new().read(true).custom_flags(flag(OFlags::DIRECTORY)).open(path);
-        let folder = folder.map_err(StorageError::io("open", None))?;
-        lock(&folder).map_err(|error| match error {
+        let directory =
+            OpenOptions::new().read(true).custom_flags(flag(OFlags::DIRECTORY)).open(path);
+        let directory = directory.map_err(StorageError::io("open", None))?;
+        lock(&directory).map_err(|error| match error {
             TryLockError::WouldBlock => StorageError::Taken,
             TryLockError::Error(cause) => StorageError::io("lock", None)(cause),
         })?;
-        let shared = Shared { path: path.to_owned(), folder, direct: AtomicBool::new(true) };
+        let shared = Shared { path: path.to_owned(), directory, direct: AtomicBool::new(true) };
         Ok(Self { shared: Arc::new(shared), open: None, aligned: Vec::new() })
     }
 
@@ -91,7 +92,7 @@ impl Folder {
     pub fn is_volatile(&self) -> bool {
         const TMPFS: i128 = 0x0102_1994;
         const RAMFS: i128 = 0x8584_58f6;
-        let about = rustix::fs::fstatfs(&self.shared.folder);
+        let about = rustix::fs::fstatfs(&self.shared.directory);
         about.is_ok_and(|about| [TMPFS, RAMFS].contains(&about.f_type.into()))
     }
 
@@ -245,6 +246,6 @@ impl Files for Folder {
     }
 
     fn sync_folder(&mut self) -> Result<(), StorageError> {
-        self.shared.folder.sync_all().map_err(StorageError::io("sync", None))
+        self.shared.directory.sync_all().map_err(StorageError::io("sync", None))
     }
 }
