@@ -26,19 +26,19 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 
 /// Standard output is open, as far as is known.
-const READ: u8 = 0;
+const OPEN: u8 = 0;
 /// The reader has closed the pipe.
-const LEFT: u8 = 1;
+const CLOSED: u8 = 1;
 /// Output was lost.
 const LOST: u8 = 2;
 
-static OUT: AtomicU8 = AtomicU8::new(READ);
+static OUT: AtomicU8 = AtomicU8::new(OPEN);
 
 /// Something was printed.
 static PRINTED: AtomicBool = AtomicBool::new(false);
 
 /// The text written to standard error, if a failure must be reported as JSON (O3).
-static TOLD: Mutex<Option<String>> = Mutex::new(None);
+static ERROR_TEXT: Mutex<Option<String>> = Mutex::new(None);
 
 /// `print!` that never panics.
 #[macro_export]
@@ -74,8 +74,8 @@ pub fn is_json_typed() -> bool {
 
 /// Sets whether a failure is reported as JSON (O3).
 pub fn fail_in_json(wanted: bool) {
-    if let Ok(mut told) = TOLD.lock() {
-        *told = wanted.then(String::new);
+    if let Ok(mut error_text) = ERROR_TEXT.lock() {
+        *error_text = wanted.then(String::new);
     }
 }
 
@@ -104,7 +104,7 @@ fn write(what: impl FnOnce(&mut io::StdoutLock<'_>) -> io::Result<()>) {
 fn wrote(written: io::Result<()>) {
     match written.and_then(|()| io::stdout().flush()) {
         Ok(()) => {}
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => OUT.store(LEFT, Ordering::Relaxed),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => OUT.store(CLOSED, Ordering::Relaxed),
         Err(why) => {
             OUT.store(LOST, Ordering::Relaxed);
             error(format_args!("standard output: {why}\n"));
@@ -114,16 +114,16 @@ fn wrote(written: io::Result<()>) {
 
 /// Writes to standard error. A failure is ignored, because it cannot be reported.
 pub fn error(text: Arguments<'_>) {
-    tell(text);
+    save_error(text);
     let _ = io::stderr().lock().write_fmt(text);
 }
 
 /// Saves error text for the JSON report (O3).
-fn tell(text: Arguments<'_>) {
-    if let Ok(mut told) = TOLD.lock()
-        && let Some(told) = &mut *told
+fn save_error(text: Arguments<'_>) {
+    if let Ok(mut error_text) = ERROR_TEXT.lock()
+        && let Some(error_text) = &mut *error_text
     {
-        let _ = told.write_fmt(text);
+        let _ = error_text.write_fmt(text);
     }
 }
 
@@ -142,7 +142,7 @@ pub fn shown(error: &clap::Error, wrong: u8) -> ExitCode {
     let words = error.to_string();
     // Without the usage that follows.
     let words = words.split("\n\n").next().unwrap_or_default();
-    tell(format_args!("{}", words.strip_prefix("error: ").unwrap_or(words)));
+    save_error(format_args!("{}", words.strip_prefix("error: ").unwrap_or(words)));
     wrote(error.print());
     if error.use_stderr() { ExitCode::from(wrong) } else { ExitCode::SUCCESS }
 }
@@ -172,20 +172,21 @@ pub fn can_write<'a>(files: impl IntoIterator<Item = &'a PathBuf>) -> io::Result
 /// Whether further output can still be delivered.
 #[must_use]
 pub fn is_read() -> bool {
-    OUT.load(Ordering::Relaxed) == READ
+    OUT.load(Ordering::Relaxed) == OPEN
 }
 
 /// Returns the final exit status, which is `status` unless output was lost (O2). Reports a failure as JSON if that was
 /// requested (O3).
 #[must_use]
 pub fn end(status: ExitCode) -> ExitCode {
-    let told = TOLD.lock().ok().and_then(|mut told| told.take());
-    if let Some(told) = told
+    let error_text = ERROR_TEXT.lock().ok().and_then(|mut error_text| error_text.take());
+    if let Some(error_text) = error_text
         && status != ExitCode::SUCCESS
         && !PRINTED.load(Ordering::Relaxed)
     {
-        let said = serde_json::json!({"ok": false, "error": "failed", "message": told.trim()});
-        out(format_args!("{said}\n"));
+        let report =
+            serde_json::json!({"ok": false, "error": "failed", "message": error_text.trim()});
+        out(format_args!("{report}\n"));
     }
     let lost = OUT.load(Ordering::Relaxed) == LOST;
     if lost && status == ExitCode::SUCCESS { ExitCode::FAILURE } else { status }
@@ -197,15 +198,15 @@ mod tests {
 
     #[test]
     fn what_is_tried_is_left_as_it_is() {
-        let folder = std::env::temp_dir().join(format!("stdio-{}", std::process::id()));
-        fs::create_dir(&folder).expect("a new folder");
-        let [new, old, nowhere] = ["new", "old", "no/where"].map(|name| folder.join(name));
+        let directory = std::env::temp_dir().join(format!("stdio-{}", std::process::id()));
+        fs::create_dir(&directory).expect("a new directory");
+        let [new, old, nowhere] = ["new", "old", "no/where"].map(|name| directory.join(name));
         fs::write(&old, "kept").expect("written");
         assert!(can_write([&new, &old]).is_ok() && !new.exists());
         assert_eq!(fs::read(&old).expect("read"), b"kept");
-        let refused = can_write([&nowhere]).expect_err("no such folder").to_string();
+        let refused = can_write([&nowhere]).expect_err("no such directory").to_string();
         assert!(refused.starts_with("cannot write ") && refused.contains("no/where"), "{refused}");
         assert!(can_write([&PathBuf::from("/dev/null")]).is_ok());
-        fs::remove_dir_all(folder).expect("removed");
+        fs::remove_dir_all(directory).expect("removed");
     }
 }
