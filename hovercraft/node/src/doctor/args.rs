@@ -51,13 +51,13 @@ struct DoctorArgs {
     root: PathBuf,
 }
 
-const BEHIND: &str = "\
+const AFTER_HELP: &str = "\
 Exit codes: 0 no check failed for the selected back end (warnings do not count); 1 a check failed; \
 2 invalid command line or configuration.";
 
 /// The parsed command line.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct Options {
     pub(super) machine: Machine,
     pub(super) only: Option<BackEnd>,
     pub(super) json: bool,
@@ -85,7 +85,7 @@ pub(crate) fn command(program: &'static str) -> Command {
     DoctorArgs::command()
         .name("doctor")
         .override_usage(format!("{program} doctor [OPTIONS]"))
-        .after_help(BEHIND)
+        .after_help(AFTER_HELP)
 }
 
 /// Parses the arguments after `doctor`.
@@ -96,12 +96,12 @@ pub(crate) fn command(program: &'static str) -> Command {
 pub(super) fn read(
     program: &'static str,
     args: impl IntoIterator<Item = OsString>,
-) -> Result<Asked, ArgsError> {
+) -> Result<Options, ArgsError> {
     let command = command(program).no_binary_name(true);
     let args = DoctorArgs::from_arg_matches(&command.try_get_matches_from(args)?)?;
     let subject = subject(&args)?;
     let machine = Machine { root: Root::new(args.root), subject };
-    Ok(Asked { machine, only: args.back_end, json: args.json })
+    Ok(Options { machine, only: args.back_end, json: args.json })
 }
 
 /// The configuration file. It is required if a member or group is given. Otherwise it is used if it exists.

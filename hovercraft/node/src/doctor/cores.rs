@@ -15,7 +15,7 @@ const UNKNOWN: &str = "the node's cores are not known: give --config or --cores"
 /// The online cores that this process may use.
 fn online(machine: &Machine) -> Option<BTreeSet<usize>> {
     let mut cores = machine.root.cores(&format!("{CPUS}/online"))?;
-    if machine.root.is_alive() {
+    if machine.root.is_live() {
         let usable = processors::usable();
         let may = |core: &usize| u32::try_from(*core).is_ok_and(|core| usable.contains(&core));
         cores.retain(|core| usable.is_empty() || may(core));
@@ -68,7 +68,7 @@ pub(super) fn exist(machine: &Machine) -> Verdict {
 }
 
 /// The core list of a kernel parameter. The last occurrence counts, and leading flags are skipped.
-fn told(machine: &Machine, name: &str) -> BTreeSet<usize> {
+fn kernel_parameter(machine: &Machine, name: &str) -> BTreeSet<usize> {
     let line = machine.root.text("proc/cmdline").unwrap_or_default();
     let value =
         line.split_whitespace().rev().find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
@@ -89,8 +89,8 @@ pub(super) fn isolation(machine: &Machine) -> Verdict {
         return Verdict::unreadable("sys/devices/system/cpu/isolated");
     };
     let ticks = machine.root.cores(&format!("{CPUS}/nohz_full"));
-    let ticks = ticks.unwrap_or_else(|| told(machine, "nohz_full"));
-    let callbacks = told(machine, "rcu_nocbs");
+    let ticks = ticks.unwrap_or_else(|| kernel_parameter(machine, "nohz_full"));
+    let callbacks = kernel_parameter(machine, "rcu_nocbs");
     let lacks = [("isolcpus", &isolated), ("nohz_full", &ticks), ("rcu_nocbs", &callbacks)];
     let lacks = lacks.into_iter().filter(|(_, cores)| !own.is_subset(cores));
     let lacks: Vec<&str> = lacks.map(|(name, _)| name).collect();
@@ -117,11 +117,11 @@ pub(super) fn siblings(machine: &Machine) -> Verdict {
     let mut known = false;
     for &core in &own {
         let file = format!("{CPUS}/cpu{core}/topology/thread_siblings_list");
-        let Some(mut beside) = machine.root.cores(&file) else { continue };
+        let Some(mut siblings) = machine.root.cores(&file) else { continue };
         known = true;
-        beside.remove(&core);
+        siblings.remove(&core);
         let takes = |sibling: &&usize| own.contains(sibling) || !isolated.contains(sibling);
-        if let Some(sibling) = beside.intersection(&online).find(takes) {
+        if let Some(sibling) = siblings.intersection(&online).find(takes) {
             let who = if own.contains(sibling) { "the node also uses" } else { "is not isolated" };
             return Verdict::warn(
                 format!("core {core} is an SMT sibling of core {sibling}, which {who}"),

@@ -64,9 +64,9 @@ impl Device {
 /// The kernel interfaces of a PCI device, including those of a virtio device behind it.
 fn interfaces(machine: &Machine, place: &str) -> Vec<(String, bool)> {
     let below = machine.root.names(place).into_iter().filter(|name| name.starts_with("virtio"));
-    let folders = below.map(|name| format!("{place}/{name}/net"));
-    let folders = folders.chain([format!("{place}/net")]);
-    let names = folders.flat_map(|folder| machine.root.names(&folder));
+    let directories = below.map(|name| format!("{place}/{name}/net"));
+    let directories = directories.chain([format!("{place}/net")]);
+    let names = directories.flat_map(|directory| machine.root.names(&directory));
     names.map(|name| (name.clone(), network::is_down(machine, &name))).collect()
 }
 
@@ -152,18 +152,19 @@ pub(super) fn libraries(machine: &Machine) -> Verdict {
     }
     let drivers = places.iter().find_map(|place| {
         let names = root.names(&format!("{place}/dpdk")).into_iter();
-        let folder = names.rev().find(|name| name.starts_with("pmds-"))?;
-        let folder = format!("{place}/dpdk/{folder}");
-        let count = root.names(&folder).iter().filter(|name| name.contains("librte_net_")).count();
-        (count > 0).then_some((folder, count))
+        let directory = names.rev().find(|name| name.starts_with("pmds-"))?;
+        let directory = format!("{place}/dpdk/{directory}");
+        let count =
+            root.names(&directory).iter().filter(|name| name.contains("librte_net_")).count();
+        (count > 0).then_some((directory, count))
     });
     let version = places
         .iter()
         .find_map(|place| root.field(&format!("{place}/pkgconfig/libdpdk.pc"), "Version"));
     match (drivers, version) {
-        (Some((folder, _)), version) => {
+        (Some((directory, _)), version) => {
             let version = version.unwrap_or_else(|| "unknown version (no libdpdk.pc)".to_owned());
-            Verdict::ok(format!("{version}, network drivers in /{folder}"))
+            Verdict::ok(format!("{version}, network drivers in /{directory}"))
         }
         (None, Some(version)) => Verdict::fail(
             format!("{version} without network drivers"),

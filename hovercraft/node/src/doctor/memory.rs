@@ -35,7 +35,7 @@ fn sizes(machine: &Machine) -> Vec<(u64, String)> {
 }
 
 /// Formats a page size, such as 2M or 1G.
-fn word(kib: u64) -> String {
+fn page_size(kib: u64) -> String {
     match kib {
         kib if kib >= 1 << 20 => format!("{}G", kib >> 20),
         kib => format!("{}M", kib >> 10),
@@ -63,7 +63,7 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
         let bytes = |pages: u64| pages.saturating_mul(kib).saturating_mul(1_024);
         (reserved, free) =
             (bytes(all).saturating_add(reserved), bytes(unused).saturating_add(free));
-        let mut part = format!("{}: {unused} of {all} free", word(kib));
+        let mut part = format!("{}: {unused} of {all} free", page_size(kib));
         for node in numa_nodes(machine) {
             let place = format!("{NODES}/node{node}/hugepages/{name}");
             if let Some(own) = count(&place, "nr").filter(|_| all > 0) {
@@ -76,13 +76,13 @@ pub(super) fn hugepages(machine: &Machine) -> Verdict {
     if parts.is_empty() {
         return Verdict::unreadable(PAGES);
     }
-    let lonely = nodes_of_cores(machine).into_iter().find(|node| {
+    let without_pages = nodes_of_cores(machine).into_iter().find(|node| {
         let place = |(_, name): &(u64, String)| format!("{NODES}/node{node}/hugepages/{name}");
         let known = sizes(machine).iter().any(|size| count(&place(size), "nr").is_some());
         known && sizes(machine).iter().all(|size| count(&place(size), "nr").unwrap_or(0) == 0)
     });
     let needed = needed(machine);
-    match (reserved, free, lonely) {
+    match (reserved, free, without_pages) {
         (0, ..) => Verdict::fail(
             format!("none reserved ({found})"),
             format!(

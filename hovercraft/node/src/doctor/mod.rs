@@ -39,7 +39,7 @@ use hovercraft_config::{Group, Member};
 use serde::Serialize;
 use stdio::{eprintln, print};
 
-use self::args::Asked;
+use self::args::Options;
 pub(crate) use self::args::command;
 use self::eal::Eal;
 use self::root::Root;
@@ -130,11 +130,11 @@ struct Machine {
 struct Check {
     name: &'static str,
     concerns: Concerns,
-    look: fn(&Machine) -> Verdict,
+    run: fn(&Machine) -> Verdict,
 }
 
-const fn check(name: &'static str, concerns: Concerns, look: fn(&Machine) -> Verdict) -> Check {
-    Check { name, concerns, look }
+const fn check(name: &'static str, concerns: Concerns, run: fn(&Machine) -> Verdict) -> Check {
+    Check { name, concerns, run }
 }
 
 /// In the order in which an operator sets a machine up.
@@ -217,8 +217,8 @@ impl fmt::Display for BackEnd {
 /// Runs all checks, or only those that apply to the back end `only`.
 fn examine(machine: &Machine, only: Option<BackEnd>) -> Vec<Finding> {
     let wanted = CHECKS.iter().filter(|check| only.is_none_or(|one| check.concerns.is_about(one)));
-    let find = |&Check { name, concerns, look }: &Check| {
-        let Verdict { state, found, advice } = look(machine);
+    let find = |&Check { name, concerns, run }: &Check| {
+        let Verdict { state, found, advice } = run(machine);
         Finding { name, concerns, state, found, advice }
     };
     wanted.map(find).collect()
@@ -227,7 +227,7 @@ fn examine(machine: &Machine, only: Option<BackEnd>) -> Vec<Finding> {
 /// Runs `doctor` with the arguments that follow it.
 pub(crate) fn main(program: &'static str, args: impl IntoIterator<Item = OsString>) -> ExitCode {
     stdio::fail_in_json(stdio::is_json_typed());
-    let Asked { machine, only, json } = match args::read(program, args) {
+    let Options { machine, only, json } = match args::read(program, args) {
         Ok(asked) => asked,
         Err(args::ArgsError::Arguments(error)) => return stdio::shown(&error, WRONG),
         Err(error) => {

@@ -19,7 +19,7 @@ const MEMBERSHIPS: &str = "proc/sys/net/ipv4/igmp_max_memberships";
 const UP: u64 = 1;
 const MULTICAST: u64 = 1 << 12;
 
-const WHO: &str = "the member is not known: give --config and --id";
+const UNKNOWN_MEMBER: &str = "the member is not known: give --config and --id";
 
 /// One line of the main routing table.
 struct Route {
@@ -57,7 +57,7 @@ fn towards(machine: &Machine, address: Ipv4Addr) -> Option<String> {
     if address.is_loopback() {
         return Some("lo".to_owned());
     }
-    if machine.root.is_alive() {
+    if machine.root.is_live() {
         return udp::interface_of(address.into())
             .or_else(|| udp::interface_towards(address.into()));
     }
@@ -79,7 +79,7 @@ pub(super) fn is_down(machine: &Machine, interface: &str) -> bool {
 
 /// Checks that the node's data address is on an interface that is up.
 pub(super) fn interface(machine: &Machine) -> Verdict {
-    let Some(own) = own(machine) else { return Verdict::not_applicable(WHO) };
+    let Some(own) = own(machine) else { return Verdict::not_applicable(UNKNOWN_MEMBER) };
     let Some(name) = towards(machine, own) else {
         return Verdict::fail(
             format!("no interface is in the network of {own}"),
@@ -100,14 +100,16 @@ pub(super) fn interface(machine: &Machine) -> Verdict {
 
 /// Checks that the node can listen on its admin address. On DPDK, that needs a second NIC that the kernel keeps.
 pub(super) fn admin(machine: &Machine) -> Verdict {
-    let Some(group) = &machine.subject.group else { return Verdict::not_applicable(WHO) };
+    let Some(group) = &machine.subject.group else {
+        return Verdict::not_applicable(UNKNOWN_MEMBER);
+    };
     let members =
         machine.subject.member.map_or_else(|| group.members.clone(), |member| vec![member]);
-    if !machine.root.is_alive() && routes(machine).is_none() {
+    if !machine.root.is_live() && routes(machine).is_none() {
         return Verdict::unreadable(ROUTES);
     }
     let interface = |address: IpAddr| match address {
-        IpAddr::V4(address) if !machine.root.is_alive() => towards(machine, address),
+        IpAddr::V4(address) if !machine.root.is_live() => towards(machine, address),
         _ => udp::interface_of(address),
     };
     let local =
@@ -139,7 +141,7 @@ pub(super) fn multicast(machine: &Machine) -> Verdict {
             "no multicast address is known: give --config with a group in mode hovercraft",
         );
     };
-    let Some(own) = own(machine) else { return Verdict::not_applicable(WHO) };
+    let Some(own) = own(machine) else { return Verdict::not_applicable(UNKNOWN_MEMBER) };
     if own.is_loopback() {
         return Verdict::ok(format!("{group} on loopback, which needs no flag"));
     }
@@ -248,7 +250,7 @@ pub(super) fn accept_local(machine: &Machine) -> Verdict {
 
 /// Checks that the largest packet fits the MTU.
 pub(super) fn mtu(machine: &Machine) -> Verdict {
-    let Some(own) = own(machine) else { return Verdict::not_applicable(WHO) };
+    let Some(own) = own(machine) else { return Verdict::not_applicable(UNKNOWN_MEMBER) };
     let Some(name) = towards(machine, own) else {
         return Verdict::not_applicable(format!(
             "the kernel has no interface in the network of {own}"
@@ -275,7 +277,7 @@ pub(super) fn mtu(machine: &Machine) -> Verdict {
 
 /// Checks that the interface can be used with AF_XDP rings.
 pub(super) fn rings(machine: &Machine) -> Verdict {
-    let Some(own) = own(machine) else { return Verdict::not_applicable(WHO) };
+    let Some(own) = own(machine) else { return Verdict::not_applicable(UNKNOWN_MEMBER) };
     let Some(name) = towards(machine, own) else {
         return Verdict::not_applicable(format!("no interface is in the network of {own}"));
     };
@@ -301,7 +303,7 @@ pub(super) fn rings(machine: &Machine) -> Verdict {
 /// Whether a socket can exceed the limit. This is tested, because the kernel ignores a user namespace's capabilities
 /// here.
 fn may_force(machine: &Machine, bytes: u64) -> bool {
-    if !machine.root.is_alive() {
+    if !machine.root.is_live() {
         return host::may(machine, Capability::NetAdmin) == Some(true);
     }
     let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -313,10 +315,11 @@ fn may_force(machine: &Machine, bytes: u64) -> bool {
 /// Checks that a node gets the receive buffers that it requests.
 pub(super) fn buffers(machine: &Machine) -> Verdict {
     let Some(most) = machine.root.number(RECEIVE) else { return Verdict::unreadable(RECEIVE) };
-    let nobody = SocketAddr::from(([0; 4], 0));
-    let usual = || UdpConfig::new(nobody).receive_buffer;
+    let any_address = SocketAddr::from(([0; 4], 0));
+    let default_size = || UdpConfig::new(any_address).receive_buffer;
     let group = machine.subject.group.as_ref();
-    let wanted = group.map_or_else(usual, |group| group.node.resources.receive_buffer) as u64;
+    let wanted =
+        group.map_or_else(default_size, |group| group.node.resources.receive_buffer) as u64;
     let found =
         format!("the limit is {} KiB, and a node requests {} KiB", most >> 10, wanted >> 10);
     match most >= wanted {

@@ -41,13 +41,13 @@ pub(super) fn text(program: &str, findings: &[Finding], back_end: BackEnd) -> St
             State::Fail => "FAIL",
             State::NotApplicable => "-",
         };
-        let whom = match concerns {
+        let suffix = match concerns {
             Concerns::All => "",
             Concerns::Udp => " (udp)",
             Concerns::Xdp => " (xdp)",
             Concerns::Dpdk => " (dpdk)",
         };
-        let name = format!("{name}{whom}");
+        let name = format!("{name}{suffix}");
         text += &format!("{mark:>4}  {name:<width$}  {found}\n", width = NAME + 7);
         if let Some(advice) = advice {
             text += &format!("{:>4}  {:<width$}    -> {advice}\n", "", "", width = NAME + 7);

@@ -23,7 +23,7 @@ impl Root {
     }
 
     /// Whether the root is this machine, so that its kernel can be queried directly.
-    pub(super) fn is_alive(&self) -> bool {
+    pub(super) fn is_live(&self) -> bool {
         self.0 == Path::new("/")
     }
 
@@ -52,7 +52,7 @@ impl Root {
     /// Whether the current user may read and write a file, or create files in a directory.
     pub(super) fn may_write(&self, path: &str) -> bool {
         let path = self.0.join(path.trim_start_matches('/'));
-        if self.is_alive() {
+        if self.is_live() {
             return accessat(CWD, &path, Access::READ_OK | Access::WRITE_OK, AtFlags::EACCESS)
                 .is_ok();
         }

@@ -121,7 +121,7 @@ impl Made {
     }
 
     /// As the operator asks about it.
-    fn asked(&self, cluster: &str, more: &[&str]) -> Asked {
+    fn asked(&self, cluster: &str, more: &[&str]) -> Options {
         let file = self.0.file("cluster.ron", cluster);
         let words = ["--config", file.to_str().unwrap(), "--root", self.0.0.to_str().unwrap()];
         let words = words.into_iter().chain(more.iter().copied());

@@ -31,7 +31,7 @@ use hovercraft_config::{Group, cluster_file};
 use thiserror::Error;
 use tracing::info;
 
-use super::groups::{Groups, GroupsError, Seat};
+use super::groups::{GroupSwitch, Groups, GroupsError};
 use crate::admin::Admin;
 use crate::board::queue_totals;
 use crate::ffi::{Signal, Signals};
@@ -63,7 +63,7 @@ pub(crate) struct AggregateArgs {
     pub(crate) log_json: bool,
     /// The NIC given to `--xdp` before `--`. Empty means the NIC that has the switch's address
     #[arg(skip)]
-    pub(crate) card: Option<String>,
+    pub(crate) nic: Option<String>,
 }
 
 /// Why the switch cannot run.
@@ -102,7 +102,7 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
     let file = cluster_file(args.config.as_deref()).map_err(GroupsError::from)?;
     let mut groups = Groups::load(&file, args.number, clock)?;
     if args.in_kernel {
-        groups.put_in_kernel(args.card.is_some())?;
+        groups.put_in_kernel(args.nic.is_some())?;
     }
     let listener = args
         .admin
@@ -113,27 +113,27 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
     let wanted = groups.iter().map(|(group, own)| {
         let config = UdpConfig { clock, datagram_max: group.datagram_max(), ..UdpConfig::new(own) };
         let options = XdpOptions::new(group.node.nic.zero_copy);
-        (config, options, group.middlebox.map(|_| passed_whole(group, own)))
+        (config, options, group.middlebox.map(|_| forwarded_max(group, own)))
     });
     for (config, options, passes) in wanted.collect::<Vec<_>>() {
         let (own, ttl) = (config.own, config.multicast_ttl);
         let passing = passes.map(|most| Passing::open_narrow(own, ttl, most)).transpose()?;
         let stop = Arc::clone(&stop);
         let thread = thread::Builder::new().name("hc-switch".to_owned());
-        if let Some(card) = &args.card {
-            let named = Some(card.clone()).filter(|card| !card.is_empty());
-            let card = named.or_else(|| interface_of(own.ip())).unwrap_or_default();
-            let queue = take(|| Xdp::open_with(XdpConfig::new(&card, config.clone()), options))?;
+        if let Some(nic) = &args.nic {
+            let named = Some(nic.clone()).filter(|nic| !nic.is_empty());
+            let nic = named.or_else(|| interface_of(own.ip())).unwrap_or_default();
+            let queue = take(|| Xdp::open_with(XdpConfig::new(&nic, config.clone()), options))?;
             info!("{}", queue.description());
-            let Some(seat) = groups.seat(own, Some(&queue)) else { continue };
-            threads.push(thread.spawn(move || turn_round(queue, passing, seat, &stop))?);
+            let Some(group_switch) = groups.group_switch(own, Some(&queue)) else { continue };
+            threads.push(thread.spawn(move || turn_round(queue, passing, group_switch, &stop))?);
         } else {
             let queue = take(|| Udp::open(config.clone()))?;
             if args.in_kernel {
                 queue.take_no_runs();
             }
-            let Some(seat) = groups.seat(own, Some(&queue)) else { continue };
-            threads.push(thread.spawn(move || turn_round(queue, passing, seat, &stop))?);
+            let Some(group_switch) = groups.group_switch(own, Some(&queue)) else { continue };
+            threads.push(thread.spawn(move || turn_round(queue, passing, group_switch, &stop))?);
         }
     }
     let admin = listener.map(|listener| Admin::serve(listener, groups.reports())).transpose()?;
@@ -156,16 +156,16 @@ pub(super) fn run(args: &AggregateArgs) -> Result<(), AggregateError> {
 
 /// The largest datagram that reaches every member intact. Forwarded packets already have their headers, so the kernel
 /// does not fragment them.
-pub(super) fn passed_whole(group: &Group, own: SocketAddr) -> usize {
+pub(super) fn forwarded_max(group: &Group, own: SocketAddr) -> usize {
     let targets = group.members.iter().map(|member| member.data).chain(group.multicast);
-    let on_the_way = targets.filter_map(|to| path_mtu(own.ip(), to).ok()).min();
-    on_the_way.map_or(usize::MAX, |mtu| mtu.saturating_sub(HEADERS)).min(group.datagram_max())
+    let smallest_mtu = targets.filter_map(|to| path_mtu(own.ip(), to).ok()).min();
+    smallest_mtu.map_or(usize::MAX, |mtu| mtu.saturating_sub(HEADERS)).min(group.datagram_max())
 }
 
 fn turn_round(
     mut queue: impl Queue,
     mut passing: Option<Passing>,
-    mut seat: Seat,
+    mut group_switch: GroupSwitch,
     stop: &AtomicBool,
 ) {
     let mut outbox = Outbox::new(OUTBOX_BYTES, 1 << 10);
@@ -178,9 +178,9 @@ fn turn_round(
             _ => outbox.to_addresses(to, bytes),
         };
         let count = queue.receive(&mut |arrival| {
-            seat.receive(now, arrival.from, arrival.bytes, &mut send);
+            group_switch.receive(now, arrival.from, arrival.bytes, &mut send);
         });
-        seat.end_turn(now, &mut send);
+        group_switch.end_turn(now, &mut send);
         if let Some(passing) = &mut passing {
             passing.flush();
         }
@@ -190,7 +190,7 @@ fn turn_round(
             }
         }
         queue.flush();
-        seat.publish(now, count > 0, |tell| {
+        group_switch.publish(now, count > 0, |tell| {
             let (sent, dropped) = passing.as_ref().map_or((0, 0), Passing::totals);
             queue_totals(&queue, &mut |name, total| match name {
                 "sent" => tell(name, total + sent),
@@ -199,7 +199,7 @@ fn turn_round(
             });
         });
         if count == 0 {
-            let due = seat.before_sleep(now);
+            let due = group_switch.before_sleep(now);
             queue.wait(due.min(WAIT));
         }
     }

@@ -15,7 +15,7 @@ use crate::cli::{BackEnd, CliError, back_end, described, read, split};
 
 /// The switch's mode of operation.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Duty {
+pub(crate) enum Operation {
     /// Forward frames between DPDK ports, with these EAL arguments.
     Forward(Vec<String>, SwitchArgs),
     /// Aggregate the groups' appends and acknowledgements, on kernel UDP.
@@ -59,7 +59,7 @@ pub(crate) struct SwitchArgs {
 
 const PROGRAM: &str = "hovercraft-switch";
 
-const BEHIND: &str = "\
+const AFTER_HELP: &str = "\
 Arguments before `--` go to DPDK's EAL. The switch runs on the first core. A frame for a known address goes to the port \
 where that address was last seen. Other frames go to all ports. The switch reuses a socket that a killed switch left \
 behind, and refuses to start if another process listens on it.
@@ -84,7 +84,7 @@ impl SwitchArgs {
 
 const USAGE_UDP: &str = "[--udp | --xdp NIC] -- [--config <FILE>] [OPTIONS]";
 
-const BEHIND_UDP: &str = "\
+const AFTER_HELP_UDP: &str = "\
 On kernel UDP, the switch is an aggregator: a leader in mode hovercraft++ sends each append here once, and the switch \
 forwards it to every member. With --xdp and an interface name, these packets use AF_XDP rings, for one group per NIC. \
 With --dpdk, the switch bridges DPDK ports instead (`hovercraft-switch --dpdk -- --help`).
@@ -93,7 +93,7 @@ Exit codes: 0 stopped by SIGTERM or SIGINT; 1 failed to start or failed while ru
 
 /// The command line on kernel UDP.
 pub(crate) fn command() -> Command {
-    described(AggregateArgs::command(), PROGRAM, USAGE_UDP, BEHIND_UDP)
+    described(AggregateArgs::command(), PROGRAM, USAGE_UDP, AFTER_HELP_UDP)
 }
 
 /// Parses a command line that does not include the program name.
@@ -101,23 +101,23 @@ pub(crate) fn command() -> Command {
 /// # Errors
 ///
 /// [`CliError`] with the problem, or with the text of `--help` or `--version`.
-pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Duty, CliError> {
+pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Operation, CliError> {
     let args: Vec<OsString> = args.into_iter().collect();
     let (first, own) = split(PROGRAM, &args)?;
-    let aggregate = |card| -> Result<Duty, CliError> {
-        let args: AggregateArgs = read(PROGRAM, USAGE_UDP, BEHIND_UDP, own)?;
-        Ok(Duty::Aggregate(AggregateArgs { card, ..args }))
+    let aggregate = |nic| -> Result<Operation, CliError> {
+        let args: AggregateArgs = read(PROGRAM, USAGE_UDP, AFTER_HELP_UDP, own)?;
+        Ok(Operation::Aggregate(AggregateArgs { nic, ..args }))
     };
     let eal = match back_end(first)? {
         BackEnd::Udp => return aggregate(None),
-        BackEnd::Xdp(card) => return aggregate(Some(card.unwrap_or_default())),
+        BackEnd::Xdp(nic) => return aggregate(Some(nic.unwrap_or_default())),
         BackEnd::Dpdk(eal) => eal,
     };
     let usage = "--dpdk EAL… -- --port <PORT> --port <PORT> [OPTIONS]";
-    let args: SwitchArgs = read(PROGRAM, usage, BEHIND, own)?;
+    let args: SwitchArgs = read(PROGRAM, usage, AFTER_HELP, own)?;
     match args.ports.len() {
         0 | 1 if args.config.is_none() => Err(CliError::OnePort),
-        _ => Ok(Duty::Forward(eal, args)),
+        _ => Ok(Operation::Forward(eal, args)),
     }
 }
 
@@ -125,7 +125,7 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Duty, Cl
 mod tests {
     use super::*;
 
-    fn parsed(line: &str) -> Result<Duty, String> {
+    fn parsed(line: &str) -> Result<Operation, String> {
         parse(line.split_whitespace().map(OsString::from)).map_err(|error| error.to_string())
     }
 
@@ -138,7 +138,7 @@ mod tests {
     #[cfg(feature = "dpdk")]
     fn ports_stand_behind_and_the_eal_before() {
         let line = "--dpdk -l 0 --no-huge -- --port net_vhost1,iface=/run/1 --port 0 --idle sleep";
-        let Ok(Duty::Forward(eal, args)) = parsed(line) else { panic!("{line}") };
+        let Ok(Operation::Forward(eal, args)) = parsed(line) else { panic!("{line}") };
         assert_eq!(eal, ["-l", "0", "--no-huge"]);
         assert_eq!(args.ports, ["net_vhost1,iface=/run/1", "0"]);
         assert_eq!((args.idle(), args.mtu, args.admin), (Idle::Sleep, 1_500, None));
@@ -154,13 +154,13 @@ mod tests {
     #[test]
     fn on_udp_it_aggregates() {
         for line in ["--config c.ron --number 2", "--udp -- --config c.ron --number 2"] {
-            let Ok(Duty::Aggregate(args)) = parsed(line) else { panic!("{line}") };
+            let Ok(Operation::Aggregate(args)) = parsed(line) else { panic!("{line}") };
             assert_eq!((args.config, args.number), (Some(PathBuf::from("c.ron")), 2));
         }
         assert!(parsed("--udp -- --port 0").unwrap_err().contains("--port"));
-        for (line, card) in [("--xdp eth1 -- --config c", "eth1"), ("--xdp -- --config c", "")] {
-            let Ok(Duty::Aggregate(args)) = parsed(line) else { panic!("{line}") };
-            assert_eq!(args.card.as_deref(), Some(card));
+        for (line, nic) in [("--xdp eth1 -- --config c", "eth1"), ("--xdp -- --config c", "")] {
+            let Ok(Operation::Aggregate(args)) = parsed(line) else { panic!("{line}") };
+            assert_eq!(args.nic.as_deref(), Some(nic));
         }
     }
 

@@ -33,7 +33,7 @@ use crate::admin::routes::json;
 pub(super) const HELD_MAX: u32 = 8_192;
 
 /// Timeout for the forwarding thread to apply an update.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum delay and maximum jitter. A frame that is later than this is effectively lost.
 const DELAY_MAX: Duration = Duration::from_secs(60);
@@ -43,12 +43,12 @@ const DELAY_MAX: Duration = Duration::from_secs(60);
 struct Table {
     /// The port names, by position.
     ports: Vec<String>,
-    ways: Vec<Way>,
+    ways: Vec<Link>,
 }
 
 /// The link from one port to another, with its rule and frame counters.
 #[derive(Debug, Serialize)]
-struct Way {
+struct Link {
     from: usize,
     to: usize,
     cut: &'static str,
@@ -64,7 +64,7 @@ struct Way {
 
 /// A new rule for a link.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-struct Order {
+struct Update {
     from: usize,
     to: usize,
     rule: Rule,
@@ -75,7 +75,7 @@ struct Order {
 pub(super) struct Control {
     ports: Vec<String>,
     counts: Arc<Counts>,
-    send: Sender<Order>,
+    send: Sender<Update>,
     followed: Arc<AtomicU64>,
     /// The active rule of each link, and the number of updates sent.
     given: Mutex<(Vec<Rule>, u64)>,
@@ -83,8 +83,8 @@ pub(super) struct Control {
 
 /// The forwarding thread's side of the updates.
 #[derive(Debug)]
-pub(super) struct Orders {
-    take: Receiver<Order>,
+pub(super) struct Updates {
+    take: Receiver<Update>,
     followed: Arc<AtomicU64>,
 }
 
@@ -94,7 +94,7 @@ struct NoRule(String);
 
 impl Control {
     /// Enables fault injection on a switch. All ports must have been added.
-    pub(super) fn inject(switch: &mut Switch, seed: u64) -> (Arc<Self>, Orders) {
+    pub(super) fn inject(switch: &mut Switch, seed: u64) -> (Arc<Self>, Updates) {
         let ports: Vec<String> = switch.ports().map(|port| port.name().to_owned()).collect();
         let room = usize::try_from(HELD_MAX).unwrap_or(usize::MAX);
         let faults = Faults::new(ports.len(), room, seed);
@@ -103,13 +103,13 @@ impl Control {
         made
     }
 
-    fn new(ports: Vec<String>, counts: Arc<Counts>) -> (Arc<Self>, Orders) {
+    fn new(ports: Vec<String>, counts: Arc<Counts>) -> (Arc<Self>, Updates) {
         let ways = ports.len() * ports.len();
         let (send, take) = channel::bounded(ways);
         let followed = Arc::new(AtomicU64::new(0));
-        let orders = Orders { take, followed: Arc::clone(&followed) };
+        let updates = Updates { take, followed: Arc::clone(&followed) };
         let given = Mutex::new((vec![Rule::default(); ways], 0));
-        (Arc::new(Self { ports, counts, send, followed, given }), orders)
+        (Arc::new(Self { ports, counts, send, followed, given }), updates)
     }
 
     pub(super) fn answer(&self, method: &str, request: &Request<'_>) -> Answer {
@@ -137,7 +137,7 @@ impl Control {
         let ports = self.ports.len();
         let mut wanted = vec![Rule::default(); ports * ports];
         for text in rules.split(',').filter(|text| !text.is_empty()) {
-            let Order { from, to, rule } = text.parse()?;
+            let Update { from, to, rule } = text.parse()?;
             if from >= ports || to >= ports || from == to {
                 return Err(NoRule(format!("{text}: there are {ports} ports, numbered from 0")));
             }
@@ -145,13 +145,13 @@ impl Control {
         }
         let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
         let (rules, count) = &mut *given;
-        let deadline = Instant::now() + PATIENCE;
-        for (way, (old, new)) in rules.iter_mut().zip(wanted).enumerate() {
+        let deadline = Instant::now() + TIMEOUT;
+        for (link, (old, new)) in rules.iter_mut().zip(wanted).enumerate() {
             if *old == new {
                 continue;
             }
-            let order = Order { from: way / ports, to: way % ports, rule: new };
-            if self.send.send_deadline(order, deadline).is_err() {
+            let update = Update { from: link / ports, to: link % ports, rule: new };
+            if self.send.send_deadline(update, deadline).is_err() {
                 return Ok(false);
             }
             *old = new;
@@ -169,30 +169,30 @@ impl Control {
     fn table(&self) -> Answer {
         let given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
         let ports = self.ports.len();
-        let ways = (0..ports * ports).map(|way| (way / ports, way % ports));
+        let ways = (0..ports * ports).map(|link| (link / ports, link % ports));
         let ways = ways.filter(|(from, to)| from != to).map(|(from, to)| {
-            Way::new(from, to, given.0[from * ports + to], self.counts.read(from, to))
+            Link::new(from, to, given.0[from * ports + to], self.counts.read(from, to))
         });
         json(&Table { ports: self.ports.clone(), ways: ways.collect() })
     }
 }
 
-impl Orders {
+impl Updates {
     /// Applies pending updates. Call this between two turns.
     #[inline]
     pub(super) fn follow(&self, faults: &mut Faults<Mbuf>) {
-        self.follow_with(|Order { from, to, rule }| faults.set(from, to, rule));
+        self.follow_with(|Update { from, to, rule }| faults.set(from, to, rule));
     }
 
-    fn follow_with(&self, mut set: impl FnMut(Order)) {
-        while let Ok(order) = self.take.try_recv() {
-            set(order);
+    fn follow_with(&self, mut set: impl FnMut(Update)) {
+        while let Ok(update) = self.take.try_recv() {
+            set(update);
             self.followed.fetch_add(1, Ordering::Release);
         }
     }
 }
 
-impl Way {
+impl Link {
     fn new(from: usize, to: usize, rule: Rule, counts: WayCounts) -> Self {
         let microseconds = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let cut = match rule.cut {
@@ -216,7 +216,7 @@ impl Way {
     }
 }
 
-impl FromStr for Order {
+impl FromStr for Update {
     type Err = NoRule;
 
     fn from_str(text: &str) -> Result<Self, NoRule> {
@@ -254,11 +254,11 @@ impl fmt::Display for NoRule {
 mod tests {
     use super::*;
 
-    fn control(ports: usize) -> (Arc<Control>, Orders, Faults<u8>) {
+    fn control(ports: usize) -> (Arc<Control>, Updates, Faults<u8>) {
         let faults = Faults::new(ports, 4, 1);
         let names = (0..ports).map(|port| format!("p{port}")).collect();
-        let (control, orders) = Control::new(names, faults.counts());
-        (control, orders, faults)
+        let (control, updates) = Control::new(names, faults.counts());
+        (control, updates, faults)
     }
 
     fn asked(control: &Control, method: &str, target: &str) -> (Status, String) {
@@ -269,11 +269,11 @@ mod tests {
 
     #[test]
     fn o2_rules_are_in_force_when_the_answer_comes() {
-        let (control, orders, mut faults) = control(3);
+        let (control, updates, mut faults) = control(3);
         let thread = thread::spawn(move || {
             let mut set = 0;
             while set < 3 {
-                orders.follow_with(|Order { from, to, rule }| {
+                updates.follow_with(|Update { from, to, rule }| {
                     faults.set(from, to, rule);
                     set += 1;
                 });
@@ -302,7 +302,7 @@ mod tests {
 
     #[test]
     fn a_thread_that_does_not_follow_is_told_of() {
-        let (control, _orders, _faults) = control(2);
+        let (control, _updates, _faults) = control(2);
         let (status, text) = asked(&control, "POST", "/faults?set=0.1.all.0.0.0");
         assert_eq!(
             (status, text.trim()),
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn what_is_no_rule_is_refused_and_changes_nothing() {
-        let (control, orders, _faults) = control(2);
+        let (control, updates, _faults) = control(2);
         for (rules, why) in [
             ("0.1.all.0.0", "FROM.TO.CUT.LOSS.DELAY.JITTER"),
             ("0.2.all.0.0.0", "there are 2 ports"),
@@ -328,6 +328,6 @@ mod tests {
         }
         assert_eq!(asked(&control, "POST", "/faults").0, Status::BadRequest);
         assert_eq!(asked(&control, "PUT", "/faults?set=").0, Status::MethodNotAllowed);
-        orders.follow_with(|order| panic!("{order:?}"));
+        updates.follow_with(|update| panic!("{update:?}"));
     }
 }

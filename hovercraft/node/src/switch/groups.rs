@@ -27,7 +27,7 @@ use serde_json::json;
 use thiserror::Error;
 use tracing::{info, warn};
 
-use super::aggregate::passed_whole;
+use super::aggregate::forwarded_max;
 use crate::admin::http::{Answer, Request, Respond, Status, write};
 use crate::admin::metrics::{count, describe, one, text_of};
 use crate::admin::routes::{self, health};
@@ -74,9 +74,9 @@ pub(super) struct Groups {
     clock: Clock,
     ends: Vec<End>,
     /// The XDP switch program, and the time of its last maintenance.
-    card: Option<Card>,
+    nic: Option<Card>,
     kernel: Arc<Kernel>,
-    looked: Duration,
+    checked_at: Duration,
 }
 
 /// The main thread's handle to a group that a worker thread serves.
@@ -88,7 +88,7 @@ struct End {
 
 /// One group's switch, owned by its thread.
 #[derive(Debug)]
-pub(super) struct Seat {
+pub(super) struct GroupSwitch {
     core: Switch,
     front: Option<Front>,
     publisher: Publisher,
@@ -106,9 +106,9 @@ impl Groups {
             keys,
             clock,
             ends: Vec::new(),
-            card: None,
+            nic: None,
             kernel: Arc::default(),
-            looked: Duration::ZERO,
+            checked_at: Duration::ZERO,
         };
         if groups.iter().next().is_none() {
             return Err(GroupsError::NoneHere { file: file.to_owned(), number });
@@ -124,19 +124,19 @@ impl Groups {
         let own = self.iter().next().filter(|_| !has_rings);
         let own = own
             .ok_or_else(|| io::Error::other("a NIC supports one XDP program, and --xdp uses it"));
-        let card = own.and_then(|(_, own)| Card::attach(own.ip()));
+        let nic = own.and_then(|(_, own)| Card::attach(own.ip()));
         let mut kernel = Kernel::default();
-        kernel.add("switch", TOTALS, card.as_ref().map(Card::program));
+        kernel.add("switch", TOTALS, nic.as_ref().map(Card::program));
         kernel.look();
         self.kernel = Arc::new(kernel);
-        self.card = card.ok().inspect(|card| card.set_time(self.clock.now()));
+        self.nic = nic.ok().inspect(|nic| nic.set_time(self.clock.now()));
         Ok(())
     }
 
     /// Maintains the XDP program, once a second.
     pub(super) fn look(&mut self) {
-        if self.clock.now() >= self.looked + Duration::from_secs(1) {
-            self.looked = self.clock.now();
+        if self.clock.now() >= self.checked_at + Duration::from_secs(1) {
+            self.checked_at = self.clock.now();
             self.kernel.look();
         }
     }
@@ -152,11 +152,15 @@ impl Groups {
 
     /// Creates the switch of the group whose switch address is `own`, for the thread that owns `queue`. `queue` is
     /// `None` if another group reports its counters.
-    pub(super) fn seat(&mut self, own: SocketAddr, queue: Option<&impl Queue>) -> Option<Seat> {
+    pub(super) fn group_switch(
+        &mut self,
+        own: SocketAddr,
+        queue: Option<&impl Queue>,
+    ) -> Option<GroupSwitch> {
         let (group, _) = self.iter().find(|&(_, address)| address == own)?;
         let core = Switch::new(self.keys.as_ref(), group.admission());
-        let front = self.card.as_ref().and_then(|card| {
-            let front = card.front(own, group.admission().as_ref(), passed_whole(group, own));
+        let front = self.nic.as_ref().and_then(|nic| {
+            let front = nic.front(own, group.admission().as_ref(), forwarded_max(group, own));
             front.inspect_err(|why| falls_back(&format!("switch of {}", group.name), why)).ok()
         });
         let names = totals(&core, None).map(|(name, _)| name);
@@ -171,7 +175,7 @@ impl Groups {
         let (name, publisher) = (group.name.clone(), Publisher::new(Arc::clone(&board)));
         let report = GroupReport { name, address: own, aggregates, limit, board };
         self.ends.push(End { report, keys: give });
-        Some(Seat { core, front, publisher, keys: take })
+        Some(GroupSwitch { core, front, publisher, keys: take })
     }
 
     /// Reloads the key file, as a node does (HC13).
@@ -205,7 +209,7 @@ fn totals(core: &Switch, front: Option<&Front>) -> impl Iterator<Item = (&'stati
     core.totals().map(both).chain([("out_of_reach", front.map_or(0, Front::out_of_reach))])
 }
 
-impl Seat {
+impl GroupSwitch {
     /// Handles a packet for this group.
     #[inline]
     pub(super) fn receive(
@@ -284,13 +288,13 @@ impl GroupReports {
     /// Checks that each group's leader has configured the switch.
     fn ready_checks(&self) -> Vec<Check> {
         let aggregating = self.groups.iter().filter(|group| group.aggregates);
-        let told = aggregating.map(|group| {
-            let is_told = group.board.read().get("configured") > 0;
-            Check::new("order", is_told, || {
+        let configured = aggregating.map(|group| {
+            let is_configured = group.board.read().get("configured") > 0;
+            Check::new("order", is_configured, || {
                 format!("no leader of {} has configured this switch", group.name)
             })
         });
-        self.live_checks().into_iter().chain(told).collect()
+        self.live_checks().into_iter().chain(configured).collect()
     }
 
     /// Handles a request about the groups. Returns `None` for any other request.

@@ -10,7 +10,8 @@
 //! module has the program and its thread.
 //!
 //! With a cluster.ron, the switch also runs aggregation and admission control for the file's groups (`groups.rs`). On
-//! DPDK it uses virtual hosts attached to the bridge (`station.rs`). On kernel UDP it bridges nothing (`aggregate.rs`).
+//! DPDK it uses virtual hosts attached to the bridge (`virtual_host.rs`). On kernel UDP it bridges nothing
+//! (`aggregate.rs`).
 //!
 //! Invariants:
 //! - W1. The switch survives the exit or crash of a process at one of its ports. Frames for an unconnected port are
@@ -29,32 +30,32 @@ mod report;
 #[cfg(feature = "dpdk")]
 mod run;
 #[cfg(feature = "dpdk")]
-mod station;
+mod virtual_host;
 
 use std::process::ExitCode;
 
 use self::aggregate::AggregateError;
-use self::cli::Duty;
+use self::cli::Operation;
 pub(crate) use self::cli::command;
 use crate::services::{not_followed, refuse};
 
 /// Runs a switch until a signal arrives.
 #[must_use]
 pub fn main() -> ExitCode {
-    let duty = match cli::parse(std::env::args_os().skip(1)) {
-        Ok(duty) => duty,
+    let operation = match cli::parse(std::env::args_os().skip(1)) {
+        Ok(operation) => operation,
         Err(error) => return stdio::end(not_followed(&error)),
     };
-    let (log, json) = match &duty {
-        Duty::Forward(_, args) => (&args.log, args.log_json),
-        Duty::Aggregate(args) => (&args.log, args.log_json),
+    let (log, json) = match &operation {
+        Operation::Forward(_, args) => (&args.log, args.log_json),
+        Operation::Aggregate(args) => (&args.log, args.log_json),
     };
     if let Err(error) = crate::logs::init(log, json) {
         return refuse(&error);
     }
-    match &duty {
-        Duty::Forward(eal, args) => serve(eal, args),
-        Duty::Aggregate(args) => match aggregate::run(args) {
+    match &operation {
+        Operation::Forward(eal, args) => serve(eal, args),
+        Operation::Aggregate(args) => match aggregate::run(args) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error @ AggregateError::Groups(_)) => refuse(&error),
             Err(error) => crate::services::fail(&error),

@@ -19,10 +19,10 @@ use thiserror::Error;
 use tracing::{info, warn};
 
 use super::cli::SwitchArgs;
-use super::faults::{Control, HELD_MAX, Orders};
+use super::faults::{Control, HELD_MAX, Updates};
 use super::groups::{Groups, GroupsError};
 use super::report::{Publishers, Reports, boards};
-use super::station::{self, Station, StationError};
+use super::virtual_host::{self, VirtualHost, VirtualHostError};
 use crate::admin::Admin;
 use crate::dpdk::core;
 use crate::ffi::{Signal, Signals};
@@ -31,10 +31,10 @@ use crate::threads::{self, Started};
 use crate::words;
 
 /// Interval between checks of the links and the thread.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// How long a device may take to be added.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long the thread may take to start.
 const START_MAX: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ pub(super) enum SwitchError {
     Groups(#[from] GroupsError),
     /// A group's address cannot be set up.
     #[error("--config: {0}")]
-    Station(#[from] StationError),
+    VirtualHost(#[from] VirtualHostError),
     /// The EAL arguments are invalid, or this machine lacks the resources for them.
     #[error("--dpdk: {0}")]
     Eal(#[from] EalError),
@@ -86,7 +86,7 @@ pub(super) enum SwitchError {
 pub(super) fn run(eal: &[String], args: &SwitchArgs) -> Result<(), SwitchError> {
     // Before any thread is started, so that all of them have the signals blocked.
     let signals = Signals::block()?;
-    if let Some(path) = args.ports.iter().find_map(|port| living_socket(port)) {
+    if let Some(path) = args.ports.iter().find_map(|port| socket_in_use(port)) {
         return Err(SwitchError::Taken(path.to_owned()));
     }
     let listener = args
@@ -99,22 +99,22 @@ pub(super) fn run(eal: &[String], args: &SwitchArgs) -> Result<(), SwitchError> 
     let eal = Eal::start(eal)?;
     let hosts = groups.as_ref().map_or(0, |groups| groups.iter().count());
     let (mut switch, pool) = open(&eal, args, hosts)?;
-    let stations = match &mut groups {
-        Some(groups) => station::open(&eal, &mut switch, &pool, groups, clock)?,
+    let virtual_hosts = match &mut groups {
+        Some(groups) => virtual_host::open(&eal, &mut switch, &pool, groups, clock)?,
         None => Vec::new(),
     };
     // Only the ports from the command line. The groups' own ports follow them.
     let asked = switch.ports().take(args.ports.len());
     let names = asked.map(|port| (port.name().to_owned(), port.watch())).collect();
     let injected = args.faults.map(|seed| Control::inject(&mut switch, seed));
-    let (control, orders) = injected.unzip();
+    let (control, updates) = injected.unzip();
     let (publishers, reports) = boards(clock, names, control);
     let reports = reports.with_groups(groups.as_ref().map(Groups::reports));
     let admin = listener.map(|listener| Admin::serve(listener, reports.clone())).transpose()?;
     let core = eal.lcores().first().and_then(core);
     let idle = threads::idle(args.idle(), core, &[], Idle::Yield);
     let stop = Arc::new(AtomicBool::new(false));
-    let forwarding = Forwarding { switch, stations, publishers, clock, idle, orders };
+    let forwarding = Forwarding { switch, virtual_hosts, publishers, clock, idle, updates };
     let thread = start(forwarding, core, &stop)?;
     info!(eal = eal.version(), ports = ?args.ports, core, idle = words::idle(idle), "switch started");
     let whole = supervise(&thread, &reports, &signals, &mut groups);
@@ -131,7 +131,7 @@ pub(super) fn run(eal: &[String], args: &SwitchArgs) -> Result<(), SwitchError> 
 }
 
 /// The socket path of a `net_vhost` device, if a process listens on it.
-fn living_socket(port: &str) -> Option<&str> {
+fn socket_in_use(port: &str) -> Option<&str> {
     let mut arguments = port.strip_prefix("net_vhost")?.split(',');
     let path = arguments.find_map(|argument| argument.strip_prefix("iface="))?;
     UnixStream::connect(path).is_ok().then_some(path)
@@ -145,7 +145,7 @@ fn open(eal: &Eal, args: &SwitchArgs, hosts: usize) -> Result<(Switch, Pool), Sw
         let mtu = args.mtu;
         let config = PortConfig::new(device);
         let wanted =
-            PortConfig { mtu, promiscuous: true, tx_queues: 1, patience: PATIENCE, ..config };
+            PortConfig { mtu, promiscuous: true, tx_queues: 1, patience: TIMEOUT, ..config };
         configs.push(wanted);
     }
     let descriptors = |config: &PortConfig| (config.rx_descriptors, config.tx_descriptors);
@@ -165,23 +165,23 @@ fn open(eal: &Eal, args: &SwitchArgs, hosts: usize) -> Result<(Switch, Pool), Sw
 /// The state of the forwarding thread.
 struct Forwarding {
     switch: Switch,
-    stations: Vec<Station>,
+    virtual_hosts: Vec<VirtualHost>,
     publishers: Publishers,
     clock: Clock,
     idle: Idle,
-    orders: Option<Orders>,
+    updates: Option<Updates>,
 }
 
 impl Forwarding {
     fn run(mut self, stop: &AtomicBool) {
         while !stop.load(Ordering::Acquire) {
-            if let (Some(orders), Some(faults)) = (&self.orders, self.switch.faults()) {
-                orders.follow(faults);
+            if let (Some(updates), Some(faults)) = (&self.updates, self.switch.faults()) {
+                updates.follow(faults);
             }
             let now = self.clock.now();
             let mut busy = self.switch.step(now) > 0;
-            for station in &mut self.stations {
-                busy |= station.turns(now, &mut self.switch);
+            for virtual_host in &mut self.virtual_hosts {
+                busy |= virtual_host.turns(now, &mut self.switch);
             }
             self.publishers.turn(now, busy, self.switch.learned(), self.switch.counters());
             if !busy {
@@ -220,7 +220,7 @@ fn supervise(
 ) -> bool {
     let mut last: Vec<bool> = reports.links().map(|_| false).collect();
     loop {
-        match (signals.wait(LOOK_EVERY), &mut *groups) {
+        match (signals.wait(CHECK_EVERY), &mut *groups) {
             (Some(Signal::End), _) => break,
             (Some(Signal::Reload), Some(groups)) => groups.reload_keys(),
             _ => {}
@@ -251,13 +251,13 @@ mod tests {
     fn w2_only_a_socket_where_somebody_listens_is_taken() {
         let path = std::env::temp_dir().join(format!("hc-switch-{}", std::process::id()));
         let port = format!("net_vhost1,iface={},queues=1", path.display());
-        assert_eq!(living_socket(&port), None, "no socket");
+        assert_eq!(socket_in_use(&port), None, "no socket");
         let listener = UnixListener::bind(&path).unwrap();
-        assert_eq!(living_socket(&port), path.to_str());
-        assert_eq!(living_socket("0"), None);
-        assert_eq!(living_socket(&port.replace("vhost", "af_packet")), None);
+        assert_eq!(socket_in_use(&port), path.to_str());
+        assert_eq!(socket_in_use("0"), None);
+        assert_eq!(socket_in_use(&port.replace("vhost", "af_packet")), None);
         drop(listener);
-        assert_eq!(living_socket(&port), None, "left behind by one that ended");
+        assert_eq!(socket_in_use(&port), None, "left behind by one that ended");
         std::fs::remove_file(path).unwrap();
     }
 }

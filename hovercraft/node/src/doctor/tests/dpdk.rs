@@ -2,7 +2,7 @@
 
 use super::*;
 
-const CARD: &str = "sys/bus/pci/devices/0000:01:00.0/driver";
+const NIC: &str = "sys/bus/pci/devices/0000:01:00.0/driver";
 const NO_CAPABILITIES: &[u8] = b"Uid:\t999999\nCapEff:\t0\n";
 
 fn failures(made: &Made, eal: &str) -> Vec<&'static str> {
@@ -32,7 +32,7 @@ fn other_devices_need_capabilities() {
     let made = Made::well("capabilities");
     made.put("proc/self/status", NO_CAPABILITIES);
     for driver in ["../uio_pci_generic", "../mlx5_core"] {
-        made.link(CARD, driver);
+        made.link(NIC, driver);
         assert_eq!(failures(&made, "--in-memory"), ["capabilities"], "{driver}");
     }
     let af_packet = "--no-huge --vdev net_af_packet0,iface=eth1";
@@ -49,7 +49,7 @@ fn a_machine_that_was_not_prepared_fails() {
     made.put("sys/kernel/iommu_groups/7/devices/0000:02:00.0", b"");
     made.link("sys/bus/pci/devices/0000:02:00.0/driver", "../nvme");
     assert_eq!(failures(&made, ""), ["device access"]);
-    made.link(CARD, "../ixgbe");
+    made.link(NIC, "../ixgbe");
     made.put("sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages", b"0");
     made.put("proc/net/route", b"Iface Destination\n");
     assert_eq!(failures(&made, ""), ["hugepages", "devices", "admin address"]);

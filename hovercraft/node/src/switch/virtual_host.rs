@@ -26,16 +26,16 @@ use dataplane::dpdk::{Dpdk, DpdkConfig, DpdkError, Eal};
 use hovercraft::middlebox::Sent;
 use thiserror::Error;
 
-use super::groups::{Groups, Seat};
+use super::groups::{GroupSwitch, Groups};
 use crate::board::queue_totals;
 
 /// Frame capacity of each end of the cable, and the descriptor count of its ports.
-pub(super) const ROOM: u16 = 1_023;
+pub(super) const CABLE_CAPACITY: u16 = 1_023;
 
 /// Why the host for an address cannot be created.
 #[derive(Debug, Error)]
 #[error("{address}: {cause}")]
-pub(super) struct StationError {
+pub(super) struct VirtualHostError {
     address: SocketAddr,
     cause: Cause,
 }
@@ -52,14 +52,14 @@ enum Cause {
 
 /// The virtual host for one switch address.
 #[derive(Debug)]
-pub(super) struct Station {
+pub(super) struct VirtualHost {
     /// The index of its port on the switch.
     port: usize,
     queue: Dpdk,
     /// The queue that sends while the other one receives.
     out: Dpdk,
     /// The group switches, each with its address.
-    seats: Vec<(SocketAddr, Seat)>,
+    group_switches: Vec<(SocketAddr, GroupSwitch)>,
 }
 
 /// Creates a host for each switch address of the groups, on the last ports of `switch`.
@@ -69,7 +69,7 @@ pub(super) fn open(
     pool: &Pool,
     groups: &mut Groups,
     clock: Clock,
-) -> Result<Vec<Station>, StationError> {
+) -> Result<Vec<VirtualHost>, VirtualHostError> {
     let mut hosts: Vec<(IpAddr, Vec<SocketAddr>)> = Vec::new();
     for (_, own) in groups.iter() {
         match hosts.iter_mut().find(|(ip, _)| *ip == own.ip()) {
@@ -78,13 +78,13 @@ pub(super) fn open(
         }
     }
     let host = |(_, all): (IpAddr, Vec<SocketAddr>)| {
-        let at = |cause| StationError { address: all[0], cause };
-        Station::open(eal, switch, pool, groups, &all, clock).map_err(at)
+        let at = |cause| VirtualHostError { address: all[0], cause };
+        VirtualHost::open(eal, switch, pool, groups, &all, clock).map_err(at)
     };
     hosts.into_iter().map(host).collect()
 }
 
-impl Station {
+impl VirtualHost {
     fn open(
         eal: &Eal,
         switch: &mut Switch,
@@ -94,7 +94,7 @@ impl Station {
         clock: Clock,
     ) -> Result<Self, Cause> {
         let place = switch.ports().count();
-        let [ours, bridges] = Plug::pair(pool, ROOM.into(), 2)?;
+        let [ours, bridges] = Plug::pair(pool, CABLE_CAPACITY.into(), 2)?;
         switch.add(port(Device::Plugged(bridges), 1))?;
         let settings = groups.iter().find(|(_, own)| own == &all[0]);
         let network = settings
@@ -114,11 +114,11 @@ impl Station {
         config.pools = Some(Pools { receive: pool.clone(), transmit: pool.clone() });
         let mut queue = Dpdk::open(eal, config)?;
         let out = queue.transmit_queue()?;
-        let seat = |(place, &own): (usize, &SocketAddr)| {
-            Some((own, groups.seat(own, Some(&queue).filter(|_| place == 0))?))
+        let group_switch = |(place, &own): (usize, &SocketAddr)| {
+            Some((own, groups.group_switch(own, Some(&queue).filter(|_| place == 0))?))
         };
-        let seats = all.iter().enumerate().filter_map(seat).collect();
-        Ok(Self { port: place, queue, out, seats })
+        let group_switches = all.iter().enumerate().filter_map(group_switch).collect();
+        Ok(Self { port: place, queue, out, group_switches })
     }
 
     /// Handles the frames from all ports and sends the replies. Returns whether any frame arrived.
@@ -136,23 +136,24 @@ impl Station {
     }
 
     fn turn(&mut self, now: Duration) -> bool {
-        let Self { queue, out, seats, .. } = self;
+        let Self { queue, out, group_switches, .. } = self;
         let count = queue.receive(&mut |arrival| {
             let place = match arrival.to {
                 ArrivedAt::Own => 0,
                 ArrivedAt::Group(place) => usize::from(place) + 1,
             };
-            if let Some((own, seat)) = seats.get_mut(place) {
+            if let Some((own, group_switch)) = group_switches.get_mut(place) {
                 let own = *own;
-                seat.receive(now, arrival.from, arrival.bytes, &mut |sent| pass(out, own, sent));
+                group_switch
+                    .receive(now, arrival.from, arrival.bytes, &mut |sent| pass(out, own, sent));
             }
         });
-        for (own, seat) in &mut *seats {
-            seat.end_turn(now, &mut |sent| pass(out, *own, sent));
+        for (own, group_switch) in &mut *group_switches {
+            group_switch.end_turn(now, &mut |sent| pass(out, *own, sent));
         }
         out.flush();
-        for (place, (_, seat)) in seats.iter_mut().enumerate() {
-            seat.publish(now, count > 0, |tell| {
+        for (place, (_, group_switch)) in group_switches.iter_mut().enumerate() {
+            group_switch.publish(now, count > 0, |tell| {
                 if place == 0 {
                     totals(queue, out, tell);
                 }
@@ -185,8 +186,8 @@ const SENDERS_MAX: usize = 32;
 /// The port configuration for one end of the cable.
 fn port(device: Device, tx_queues: u16) -> PortConfig {
     PortConfig {
-        rx_descriptors: ROOM,
-        tx_descriptors: ROOM,
+        rx_descriptors: CABLE_CAPACITY,
+        tx_descriptors: CABLE_CAPACITY,
         tx_queues,
         // A cable does not go away.
         is_watched: false,
