@@ -52,8 +52,8 @@ static OBJECT: Object = Object {
     words: REACHED + 1,
 };
 
-/// Whether the program of a [`Gate`] has seen a datagram for its address since the last call. It sees none behind another tc
-/// program that ends the chain.
+/// Whether the program of a [`Gate`] has seen a datagram for its address since the last call. It sees none behind
+/// another tc program that ends the chain.
 #[must_use]
 pub fn was_reached(program: &Program) -> bool {
     program.shared().get(REACHED).is_some_and(|word| word.swap(0, Relaxed) != 0)

@@ -81,7 +81,8 @@ impl Card {
     ///
     /// The kernel rejected the program.
     pub fn attach(address: IpAddr) -> io::Result<Self> {
-        // `decide` has changed the packets that `copy` takes. A program before `copy` could end the chain, and they would be lost.
+        // `decide` has changed the packets that `copy` takes. A program before `copy` could end the chain, and they
+        // would be lost.
         let program = Arc::new(Program::attach_first(&OBJECT, address)?);
         Ok(Self { interface: program.renew()?, program })
     }

@@ -53,7 +53,8 @@ pub enum DpdkStartError {
 
 /// Starts the EAL and opens the port for the member of the plan.
 pub(crate) fn open(plan: &Plan, options: &DpdkOptions) -> Result<Opened, DpdkStartError> {
-    // Other threads compare the published times with this clock. It started before the EAL, so no frame came before its zero.
+    // Other threads compare the published times with this clock. It started before the EAL, so no frame came before its
+    // zero.
     let clock = plan.udp.clock;
     let eal = Eal::start(&options.eal)?;
     if let [Lcore { id, .. }] = eal.lcores()

@@ -1,7 +1,8 @@
 //! Which log entry the service is executing, so that an entry which hangs or kills it can be named.
 //!
-//! The index is published in memory. For entries that were found on disk at the start it is also written to the file `executing`,
-//! which outlasts the process. An entry that kills the process is therefore named from the second restart on.
+//! The index is published in memory. For entries that were found on disk at the start it is also written to the file
+//! `executing`, which outlasts the process. An entry that kills the process is therefore named from the second restart
+//! on.
 
 use core::ops::RangeInclusive;
 use std::fs::{File, OpenOptions};

@@ -4,9 +4,9 @@
 //! that connection, whatever back end carries the data. A proxy or a busy admin port may close it too. The evidence is
 //! therefore that the connection ends and a new one is refused.
 //!
-//! A silent host closes nothing. When heartbeats have stopped, the follower sends one byte on the connection as a probe.
-//! The kernel of a busy or stopped process acknowledges it, also when its accept queue is full. The evidence is that
-//! neither the acknowledgement nor a heartbeat arrives.
+//! A silent host closes nothing. When heartbeats have stopped, the follower sends one byte on the connection as a
+//! probe. The kernel of a busy or stopped process acknowledges it, also when its accept queue is full. The evidence is
+//! that neither the acknowledgement nor a heartbeat arrives.
 
 #[allow(unsafe_code, reason = "reads `TCP_INFO`")]
 mod ffi;

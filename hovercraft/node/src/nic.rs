@@ -1,4 +1,5 @@
-//! Watches the node's NIC: its link, and queues that send or receive nothing. The control thread calls it once a second.
+//! Watches the node's NIC: its link, and queues that send or receive nothing. The control thread calls it once a
+//! second.
 //!
 //! Each problem is logged when it begins and when it ends, and `hovercraft-ctl health` shows it in between.
 
@@ -135,7 +136,8 @@ impl Watcher {
 
     fn of_kernel(&mut self, handle: &Handle, now: Instant) -> Vec<Problem> {
         let plan = handle.plan();
-        // A follower receives heartbeats, and a leader with followers their answers. They come through the NIC if no member is local.
+        // A follower receives heartbeats, and a leader with followers their answers. They come through the NIC if no
+        // member is local.
         let expects_packets = || {
             let numbers = handle.boards().network.read();
             let own = plan.member.id;

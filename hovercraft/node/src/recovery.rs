@@ -1,4 +1,5 @@
-//! Backups of everything that the survivors of a disaster hold, including entries that they do not know to be committed.
+//! Backups of everything that the survivors of a disaster hold, including entries that they do not know to be
+//! committed.
 //!
 //! The most advanced log is executed to its end on a separate instance of the service. Directories are not changed.
 //! `directories.rs` does it for stopped nodes, `running.rs` inside a running one.

@@ -15,7 +15,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs `work`, and logs the entry that takes long meanwhile. The pause between two lines doubles.
 ///
-/// With `signals`, SIGTERM and SIGINT end the process, which is safe at any point of a start. Also returns whether SIGHUP came.
+/// With `signals`, SIGTERM and SIGINT end the process, which is safe at any point of a start. Also returns whether
+/// SIGHUP came.
 pub(crate) fn watched<T>(
     execution: &Execution,
     signals: Option<&Signals>,

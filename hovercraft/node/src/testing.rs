@@ -15,8 +15,8 @@ use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Term};
 
 use self::addresses::network_of_our_own;
 
-/// For clients without a session, which repeat a write only within the plain window. Under the default limits, a stall of the
-/// machine can outlast both a request and its retries.
+/// For clients without a session, which repeat a write only within the plain window. Under the default limits, a stall
+/// of the machine can outlast both a request and its retries.
 pub(crate) const PATIENT_LIMITS: &str =
     "limits: (unordered_expiry: \"1s\", answer_ttl: \"1900ms\", plain_window: \"3s\")";
 

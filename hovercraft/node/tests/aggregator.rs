@@ -1,5 +1,5 @@
-//! Mode `hovercraft++` on real processes: an aggregator that is killed under load costs no election and no request, and is used again; it
-//! serves two groups at once, and follows their new keys.
+//! Mode `hovercraft++` on real processes. Killing an aggregator under load causes no election and loses no request, and
+//! it is used again after a restart. It serves two groups at once and follows their key changes.
 
 use crate::support;
 
@@ -9,7 +9,7 @@ use hovercraft_config::Settings;
 use support::processes::{ctl, said, start, switch, switch_of};
 use support::{Files, STEADY_TIMING, increment, wait_for};
 
-/// A total of the node's.
+/// One of the node's counters.
 fn total(files: &Files, id: u8, name: &str) -> u64 {
     let metrics = files.get(id, "/metrics");
     let line = metrics.lines().find(|line| line.contains(&format!("event=\"{name}\"")));
@@ -62,7 +62,7 @@ fn hc9e_an_aggregator_dies_and_comes_back_under_load() {
     files.equal_states(&[1, 2, 3]);
 }
 
-/// A key file of these keys, in each of these places.
+/// Writes a key file with these keys to each of these places.
 fn write_keys(clusters: &[&Files], keys: [u8; 2]) {
     let text = keys.map(|key| format!("{key:02x}").repeat(32) + "\n").concat();
     for files in clusters {

@@ -1,8 +1,8 @@
-//! A packet can do no harm (HC13), to real processes: datagrams at random, and mutated from valid ones of clients and of
-//! the nodes themselves, to every UDP port of a serving cluster with a key; bytes at random to the admin ports.
+//! No packet can harm a real process (HC13). Every UDP port of a running cluster with a key receives random datagrams
+//! and mutations of valid client and node packets. The admin ports receive random bytes.
 //!
-//! All of it is counted and dropped, the cluster serves on, and its nodes agree afterwards. The ordinary run
-//! sends 100,000; `FUZZ_RUNS=n` as many as it says. The same is done to replicas in virtual time, seed by seed, in `hovercraft/tests/any_bytes.rs`.
+//! The nodes count and drop all of it, keep serving, and agree afterwards. A normal run sends 100,000 datagrams, and
+//! `FUZZ_RUNS=n` changes that. `hovercraft/tests/any_bytes.rs` does the same to replicas in virtual time.
 
 use crate::support;
 
@@ -17,14 +17,14 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use support::{Files, PATIENCE, TIMING, increment, wait_for};
 
-/// Datagrams of one burst; then the sender looks whether the nodes keep up.
+/// Datagrams per burst. After each burst the sender checks that the nodes keep up.
 const BURST: u64 = 256;
 
 fn datagrams() -> u64 {
     std::env::var("FUZZ_RUNS").map_or(100_000, |runs| runs.parse().unwrap())
 }
 
-/// What the living nodes send to a dead one: appends, votes wanted, questions, all with good MACs.
+/// Captures what the running nodes send to a stopped one: appends, vote requests and queries, all with valid MACs.
 fn overhear(dead: SocketAddr, client: &mut Client) -> Vec<Vec<u8>> {
     let socket = UdpSocket::bind(dead).unwrap();
     socket.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
@@ -43,7 +43,7 @@ fn overhear(dead: SocketAddr, client: &mut Client) -> Vec<Vec<u8>> {
     packets
 }
 
-/// What clients send: packets of requests, plain and with a session, as a server sees them.
+/// Captures client requests with and without a session, as a server sees them.
 fn client_packets(files: &Files) -> Vec<Vec<u8>> {
     let server = UdpSocket::bind("127.0.0.1:0").unwrap();
     server.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
@@ -87,7 +87,7 @@ fn datagram(random: &mut StdRng, valid: &[Vec<u8>], bytes: &mut Vec<u8>) {
     }
     bytes.extend_from_slice(&valid[random.random_range(0..valid.len())]);
     for _ in 0..random.random_range(0..4) {
-        // Heads are short and decide; what follows gets its share.
+        // Headers are short and matter most. The payload gets a share of the mutations too.
         let reach = if random.random_ratio(3, 4) { bytes.len().min(130) } else { bytes.len() };
         let at = random.random_range(0..reach.max(1));
         match random.random_range(0..8) {
@@ -102,14 +102,14 @@ fn datagram(random: &mut StdRng, valid: &[Vec<u8>], bytes: &mut Vec<u8>) {
     }
 }
 
-/// Packets that reached or missed the node: what the kernel dropped is counted too.
+/// Packets sent to the node, including those that the kernel dropped.
 fn counted(files: &Files, id: u8) -> u64 {
     let counters = files.status(id).unwrap().counters;
     assert_eq!(counters.replica["packets"], counters.backend["received"], "each was looked at");
     counters.backend["received"] + counters.backend["dropped_receive"]
 }
 
-/// Sends all of them; the least count that each node must reach.
+/// Sends all datagrams. Returns the minimum count that each node must reach.
 fn attack(files: &Files, ids: &[u8], valid: &[Vec<u8>]) -> Vec<u64> {
     let socket = UdpSocket::bind((Ipv4Addr::new(127, 0, 0, 1), 0)).unwrap();
     let group = &files.cluster.groups[0];
@@ -150,7 +150,7 @@ fn admin_noise(files: &Files, id: u8) {
             let at = random.random_range(0..bytes.len());
             bytes[at] = random.random();
         }
-        // It may have heard enough before all is said.
+        // The node may close the connection before all bytes are sent.
         let _ = stream.write_all(&bytes);
         let _ = stream.shutdown(Shutdown::Write);
         let _ = stream.read_to_end(&mut Vec::new());

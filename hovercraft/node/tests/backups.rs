@@ -1,4 +1,4 @@
-//! `hovercraft-ctl snapshot save` over a file that has something already: nothing is lost without a word.
+//! `hovercraft-ctl snapshot save` onto an existing file never loses data silently.
 
 use crate::support;
 
@@ -17,7 +17,7 @@ fn json(config: &Path, args: &[&str]) -> (Value, String) {
     (serde_json::from_str(&out).unwrap(), err)
 }
 
-/// What stands beside a backup in a directory that has nothing else.
+/// The files next to a backup in an otherwise empty directory.
 fn names(folder: &Path) -> Vec<String> {
     let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name());
     let mut names: Vec<String> = names.map(|name| name.into_string().unwrap()).collect();
@@ -99,7 +99,7 @@ fn a_backup_is_the_old_one_or_the_new_one() {
         assert_eq!(fs::read(&backup).unwrap(), bytes);
         assert_eq!(names(&folder).len(), left);
     }
-    // The node may still be giving the one that nobody reads any more.
+    // The node may still be sending the abandoned snapshot.
     wait_for("another save", || {
         let (code, _, _) =
             said(&ctl(&files.config, &["snapshot", "save", backup.to_str().unwrap()]));

@@ -1,4 +1,4 @@
-//! Real nodes that are closed to strangers (design HC16), as an operator and clients meet them.
+//! Real nodes that require client authentication (HC16), as an operator and clients see them.
 
 use core::time::Duration;
 use std::io::{Read as _, Write as _};
@@ -15,7 +15,7 @@ use crate::support::{Files, PATIENCE, STEADY_TIMING, increment, increment_once, 
 
 const RIGHTS: [&str; 3] = ["read", "write", "operate"];
 
-/// With the files of three keys, each named as its right.
+/// Adds three key files, each named after its permission.
 fn files(fields: &str) -> Files {
     let files = Files::new(3, &format!("{STEADY_TIMING}, {fields}"));
     for (byte, name) in (1..).zip(RIGHTS) {
@@ -25,7 +25,7 @@ fn files(fields: &str) -> Files {
     files
 }
 
-/// Has cluster.ron name these keys and addresses.
+/// Lists these keys and addresses in cluster.ron.
 fn name(files: &Files, keys: &[&str], addresses: &str) {
     let keys: String =
         keys.iter().map(|key| format!("(name: {key:?}, may: {key}, file: {key:?}),")).collect();
@@ -74,7 +74,7 @@ fn each_key_may_what_the_file_says_and_strangers_nothing() {
     let _nodes = start(&files, &[1, 2, 3]);
     let [mut reader, mut writer] =
         ["read", "write"].map(|key| connect(&files, Some(key), PATIENCE).unwrap());
-    // Around the ends of packets, which have less room.
+    // Sizes around the packet boundaries, because signed packets hold less payload.
     for len in (1_400..1_445).chain(2_820..2_850).chain([100_000]) {
         let value = &vec![7; len];
         writer.call(Kind::Write, &bytes(Request::Put { key: b"k", value })).unwrap();

@@ -49,7 +49,7 @@ fn serves(mode: &str, threads: &str, idle: &str) {
         assert!(node.is_whole());
         wait_for("readiness", || node.handle().is_ready().then_some(()));
         let status = node.handle().status().unwrap();
-        // On a machine that stands still for long a service seems slow, and another thread takes the network half.
+        // During a long machine stall the service seems slow, and another thread takes over the network half.
         assert!([threads, "split"].contains(&status.threads.as_str()), "{}", status.threads);
         assert_eq!(status.idle, idle);
         assert_eq!(status.counters.application["executed"], 500);
@@ -129,7 +129,7 @@ fn leadership_moves_when_asked_and_nothing_is_lost() {
     files.equal_states(&[1, 2, 3]);
 }
 
-/// Counts, and panics when told to.
+/// A counter that panics on request.
 #[derive(Default)]
 struct Fragile {
     count: u64,
@@ -196,7 +196,7 @@ fn a_panic_of_the_service_is_answered_and_ends_its_work_unless_it_survives() {
         if survives {
             assert_eq!(*next.unwrap().body, 5_u64.to_be_bytes());
         } else {
-            // Nobody answers, yes or no, from an entry that is not applied (HC7d).
+            // No node replies, with success or failure, for an entry that is not applied (HC7d).
             assert!(matches!(next.unwrap_err(), CallError::Unknown));
         }
         for node in &nodes {
@@ -204,7 +204,7 @@ fn a_panic_of_the_service_is_answered_and_ends_its_work_unless_it_survives() {
             wait_for("panic on every node", || {
                 (handle.status().unwrap().counters.application["panics"] == 1).then_some(())
             });
-            // The node goes on either way: it has told what happened, and answers.
+            // In both cases the node keeps running, has logged the panic, and responds.
             assert!(node.is_whole());
             wait_for("word of whether it serves", || {
                 ([handle.is_serving(), handle.is_ready()] == [survives; 2]).then_some(())
@@ -213,7 +213,8 @@ fn a_panic_of_the_service_is_answered_and_ends_its_work_unless_it_survives() {
     }
 }
 
-/// Slow, and while it executes more than three bursts of packets come. Answers with how many of them its node has not read.
+/// A slow service. More than three bursts arrive while it executes. It replies with the number that its node has not
+/// read.
 struct Besieged {
     data: SocketAddr,
     admin: SocketAddr,

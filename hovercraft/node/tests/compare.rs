@@ -1,4 +1,4 @@
-//! Nodes whose states differ are found out: by `hovercraft-ctl compare`, and by the leader itself for `health`.
+//! Diverged states are detected by `hovercraft-ctl compare`, and by the leader for `health`.
 
 use crate::support;
 
@@ -23,7 +23,8 @@ fn compare(config: &Path) -> (Option<i32>, Value) {
     (code, read.unwrap_or_else(|error| panic!("{error}: {code:?} {out}{err}")))
 }
 
-/// A comparison in which all members took part. One that stalls can miss the index, or be busy with the leader's own comparison.
+/// A comparison in which all members took part. One that stalls can miss the index, or be busy with the leader's own
+/// comparison.
 fn compare_all(config: &Path) -> (Option<i32>, Value) {
     wait_for("comparison of all members", || {
         let (code, found) = compare(config);
@@ -61,7 +62,7 @@ fn nodes_that_follow_the_log_are_equal_under_load_and_without() {
     });
     drop(nodes.remove(0));
     files.leader(&[2, 3]);
-    // A machine that hangs: it takes connections and says nothing.
+    // A hung machine, which accepts connections and never responds.
     let _silent = TcpListener::bind(files.admin(1)).unwrap();
     let begin = Instant::now();
     let (code, two) = compare(&files.config);
@@ -70,7 +71,7 @@ fn nodes_that_follow_the_log_are_equal_under_load_and_without() {
     assert_eq!(two["missing"][0]["node"], 1);
 }
 
-/// Keeps when it was last written to, by the clock of its machine.
+/// A service that stores the time of its last write, by its local clock.
 #[derive(Default)]
 struct Clocked(u64);
 

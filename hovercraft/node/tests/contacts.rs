@@ -1,4 +1,5 @@
-//! All members that a file names are replaced, one by one, while the cluster serves: clients and `hovercraft-ctl` go on with it.
+//! Replaces every member listed in a file, one by one, while the cluster serves. Clients and `hovercraft-ctl` keep
+//! working with the old file.
 
 use crate::support;
 
@@ -38,13 +39,13 @@ fn file_of(files: &Files, ids: &[u8]) -> PathBuf {
     path
 }
 
-/// Asks for a change, which must be done.
+/// Requests a change that must succeed.
 fn change(config: &Path, args: &[&str]) {
     let (code, out, err) = said(&ctl(config, &[&["members"], args].concat()));
     assert_eq!(code, Some(0), "{args:?}: {out}{err}");
 }
 
-/// The node `new` comes and votes, then `old` goes and ends; the operator has the file `config`.
+/// Adds and promotes node `new`, then removes and stops `old`. The operator uses the file `config`.
 fn replace(files: &Files, nodes: &mut Vec<(u8, Process)>, config: &Path, old: u8, new: u8) {
     let mut listed: Vec<u8> = nodes.iter().map(|(id, _)| *id).collect();
     listed.push(new);
@@ -110,7 +111,7 @@ fn a_client_and_an_operator_with_an_old_file_go_on_with_the_cluster() {
             while !replaced.load(Ordering::Relaxed) {
                 written += increment(&mut client, b"n", 20).len();
             }
-            // Nobody of its file lives now.
+            // No member listed in its file is running now.
             written + increment(&mut client, b"n", 200).len()
         });
         let stop = Stop(&replaced);
@@ -119,7 +120,8 @@ fn a_client_and_an_operator_with_an_old_file_go_on_with_the_cluster() {
         finds_everybody(&files.config);
         let mut fresh = files.client();
         increment_once(&mut fresh, b"fresh");
-        // Clients ask every five seconds, a quarter more or less: they have heard of the others when the last one goes.
+        // Clients refresh the members every five seconds, plus or minus a quarter. They know the new ones before the
+        // last old one stops.
         thread::sleep(Duration::from_secs(7));
         replace(&files, &mut nodes, &files.config, 3, 6);
         increment(&mut fresh, b"fresh", 50);
@@ -132,7 +134,7 @@ fn a_client_and_an_operator_with_an_old_file_go_on_with_the_cluster() {
         written += increment(&mut client, b"n", 20).len();
         (client.servers() == members).then_some(())
     });
-    // Each was executed once, though it may have been asked of nodes that were going.
+    // Each request was executed once, even if it was sent to a node that was leaving.
     let now = Cluster::load(&file_of(&files, &[4, 5, 6])).unwrap();
     let options = Options { connect_timeout: PATIENCE, ..Options::default() };
     let mut reader = Client::connect(&now, &options).unwrap();

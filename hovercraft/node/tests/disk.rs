@@ -1,4 +1,5 @@
-//! Processes with `durability: disk`: all killed at once, folders spoilt, swapped and wiped, keys and addresses changed (HC11d, HC15).
+//! Processes with `durability: disk` (HC11d, HC15): all killed at once, data directories corrupted, swapped and wiped,
+//! keys and addresses changed.
 
 use std::fs;
 use std::path::PathBuf;
@@ -46,7 +47,7 @@ fn edit(files: &mut Files, from: &str, to: &str) {
     files.cluster = Cluster::load(&files.config).unwrap();
 }
 
-/// A node does not start, and its last line says this.
+/// Asserts that a node fails to start and that its last log line contains this text.
 fn refuses(files: &Files, id: u8, words: &str) {
     assert_eq!(Process::start(files, id).end(), Some(1));
     let log = log(files, id);
@@ -85,7 +86,7 @@ fn hc11d_all_are_killed_at_once_and_go_on_with_their_cluster_and_its_sessions() 
             }
             files.equal_states(&ALL);
             let before = lives();
-            // Nobody waits for their end.
+            // Do not wait for them to exit.
             nodes.iter_mut().for_each(|node| node.0.kill().unwrap());
             nodes = start(&files, &ALL);
             files.leader(&ALL);
@@ -150,7 +151,7 @@ fn hc15b_a_torn_write_is_cut_damage_is_named_and_a_wiped_folder_is_a_new_life() 
     });
     let count = increment_once(&mut client, b"n");
     files.equal_states(&ALL);
-    // What it got as a snapshot is on its disk.
+    // The snapshot that it received is on its disk.
     nodes.clear();
     let _nodes = start(&files, &[2, 3]);
     assert_eq!(increment_once(&mut client, b"n"), count + 1);

@@ -1,4 +1,4 @@
-//! `hovercraft-node doctor` as a process: exit status and output, on a machine that is made up of a few files.
+//! The exit status and output of `hovercraft-node doctor`, on a fake machine made of a few files.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ fn machine(name: &str) -> PathBuf {
     root
 }
 
-/// Exit code, output and complaints.
+/// Exit code, standard output and standard error.
 fn doctor(args: &[&str]) -> (Option<i32>, String, String) {
     let mut node = Command::new(env!("CARGO_BIN_EXE_hovercraft-node"));
     let output = node.arg("doctor").args(args).output().unwrap();
@@ -58,8 +58,8 @@ fn wrong_usage_is_told_apart() {
     assert!(code == Some(0) && out.contains("Exit codes: 0"), "{out}");
 }
 
-/// D4, on the machine that the tests of `deploy/host.sh` make up: what the doctor names for DPDK that script takes, and what it refuses
-/// the doctor does not name.
+/// D4, on the fake machine from the tests of `deploy/host.sh`. That script accepts the NIC that `doctor` suggests, and
+/// `doctor` never suggests one that the script refuses.
 #[test]
 fn no_card_is_named_that_host_sh_refuses() {
     let deploy = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
@@ -83,7 +83,7 @@ fn no_card_is_named_that_host_sh_refuses() {
     );
     assert_eq!(take("0000:03:00.0").0, Some(0));
 
-    // The machine with one card.
+    // A machine with one NIC.
     fs::remove_dir_all(format!("{root}/sys/bus/pci/devices/0000:03:00.0")).unwrap();
     let (_, out, _) = doctor(&["--root", root, "--for", "dpdk"]);
     assert!(!out.contains("--bind") && !out.contains("--device 0000"), "{out}");
@@ -92,7 +92,7 @@ fn no_card_is_named_that_host_sh_refuses() {
     assert!(code == Some(1) && said.contains("the default route is on eth0"), "{said}");
 }
 
-/// Whatever this machine is like.
+/// Must pass on any real machine.
 #[test]
 fn it_looks_at_this_machine() {
     let (code, out, err) = doctor(&["--json"]);

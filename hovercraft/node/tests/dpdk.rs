@@ -1,6 +1,6 @@
-//! `hovercraft-node --dpdk` as a process, on a device that takes all and gives nothing (`net_null`): no privileges needed.
+//! `hovercraft-node --dpdk` as a process on `net_null`, a device that discards all frames and needs no privileges.
 //!
-//! Clusters on DPDK are run by `deploy/lab`; what the back end promises is asked of it in `dataplane`.
+//! `deploy/lab` runs clusters on DPDK, and `dataplane` tests the back end's contract.
 
 use crate::support;
 
@@ -16,7 +16,7 @@ use support::{Files, wait_for};
 /// A member's address that no kernel has.
 const OWN: [u8; 4] = [10, 90, 0, 1];
 
-/// Killed when the value goes.
+/// A process that is killed on drop.
 struct Process(Child);
 
 impl Drop for Process {
@@ -44,7 +44,7 @@ fn node(files: &Files, eal: &str, own: &[&str]) -> Command {
     command
 }
 
-/// What the node says when it cannot start, which it must not.
+/// The output of a node that must fail to start.
 fn refusal(files: &Files, eal: &str, own: &[&str]) -> String {
     let output = node(files, eal, own).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -86,7 +86,7 @@ fn a_node_on_dpdk_announces_itself_tells_its_totals_and_ends_when_asked() {
             let line = format!("hovercraft_events_total{{thread=\"network\",event=\"{total}\"}}");
             assert!(metrics.contains(&line), "{total} is not in\n{metrics}");
         }
-        // The first question whether somebody has the address leaves at once.
+        // The first ARP probe for the address is sent immediately.
         std::thread::sleep(core::time::Duration::from_millis(500));
         let killed = Command::new("kill").args(["-TERM", &node.0.id().to_string()]).status();
         assert!(killed.unwrap().success());
@@ -94,7 +94,7 @@ fn a_node_on_dpdk_announces_itself_tells_its_totals_and_ends_when_asked() {
         let said = fs::read_to_string(&log).unwrap();
         assert_eq!(end.code(), Some(0), "{said}");
         assert!(said.contains("net_null0") && said.contains("frames captured"), "{said}");
-        // ARP about our own address, which nobody asked for.
+        // An unsolicited ARP packet for the node's own address.
         let announced = |frame: &Vec<u8>| frame[12..14] == [8, 6] && frame[38..42] == OWN;
         assert!(frames(&pcap).iter().any(announced), "{said}");
     }

@@ -1,4 +1,5 @@
-//! Names and shapes that programs for the first release use, and that nothing else here does: they must go on compiling.
+//! Names and shapes that programs for the first release use, and that nothing else here does: they must go on
+//! compiling.
 
 use core::net::SocketAddr;
 use core::time::Duration;

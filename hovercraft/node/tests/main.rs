@@ -1,4 +1,5 @@
-//! Whole nodes and their programs. One program, since linking each file by itself takes longer than many a test.
+//! Tests of whole nodes and their programs. They form one binary, because linking each file takes longer than many
+//! tests.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod aggregator;

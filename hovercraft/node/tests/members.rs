@@ -1,4 +1,4 @@
-//! `hovercraft-ctl members`, `health`, `drain` and `top` on processes: a fourth node comes, votes, and goes.
+//! `hovercraft-ctl members`, `health`, `drain` and `top` on processes: a fourth node is added, promoted and removed.
 
 use crate::support;
 
@@ -10,14 +10,14 @@ use serde_json::Value;
 use support::processes::{self, Process, said, start};
 use support::{Files, STEADY_TIMING, increment, wait_for};
 
-/// Exit code, output and complaints.
+/// Exit code, standard output and standard error.
 fn ctl(config: &Path, args: &[&str]) -> (i32, String, String) {
     let (code, out, err) = said(&processes::ctl(config, args));
     (code.unwrap(), out, err)
 }
 
-/// As [`ctl`], for a change that runs into its `--timeout`. Its last look at the members has only 100 ms, so that a stall makes it
-/// report that nobody leads; it is then given again.
+/// Like [`ctl`], for a change that reaches its `--timeout`. The last membership query has only 100 ms, so a stall makes
+/// it report no leader. The command is then repeated.
 fn until_timeout(config: &Path, args: &[&str]) -> (i32, String, String) {
     wait_for("answer from a leader", || Some(ctl(config, args)).filter(|(code, ..)| *code != 4))
 }
@@ -27,7 +27,7 @@ fn json_of(config: &Path, args: &[&str]) -> (i32, Value) {
     (code, serde_json::from_str(&out).unwrap_or_else(|error| panic!("{error}: {out}{err}")))
 }
 
-/// Asks for a change, which must be done.
+/// Requests a change that must succeed.
 fn done(config: &Path, args: &[&str]) -> String {
     let (code, out, err) = ctl(config, &[&["members"], args].concat());
     assert_eq!(code, 0, "{args:?}: {out}{err}");
@@ -49,8 +49,8 @@ fn all_vote(config: &Path, ids: &[u64]) {
     });
 }
 
-/// The files of a cluster of three; where a fourth is to be found, as arguments; a file that lists the fourth, too; one that lists
-/// node `only` alone.
+/// Returns the files of a three-node cluster, the address arguments for a fourth node, a file that lists all four, and
+/// a file that lists only node `only`.
 struct Scene {
     files: Files,
     with_fourth: PathBuf,
@@ -97,7 +97,7 @@ fn a_fourth_node_comes_votes_and_goes() {
     let [data, admin] = [scene.place[0].as_str(), scene.place[1].as_str()];
     let fourth = ["--id", "4", "--data", data, "--admin", admin];
 
-    // Nobody is there yet: the wish waits, and the answer says what is missing.
+    // The node is not running yet. The change stays pending, and the output explains why.
     let late = [&["members", "add"], &fourth[..], &["--timeout", "600ms"]].concat();
     let (code, out, err) = until_timeout(config, &late);
     assert_eq!(code, 1, "{out}{err}");
@@ -110,7 +110,7 @@ fn a_fourth_node_comes_votes_and_goes() {
     assert!(said.contains("node 4 is a learner") && said.contains("members promote"), "{said}");
     assert_eq!(done(config, &[&["add"], &fourth[..]].concat()).matches("is a learner").count(), 1);
     assert!(standings(config).contains(&(4, "learner".to_owned())));
-    // A file of one member is enough to find everybody, the leader among them.
+    // A file with one member is enough to find all members, including the leader.
     let follower = [1, 2, 3].into_iter().find(|&id| id != leader).unwrap();
     let old = scene.only(follower);
     let said = done(&old, &["promote", "--id", "4"]);
@@ -128,7 +128,7 @@ fn a_fourth_node_comes_votes_and_goes() {
     });
     increment(&mut client, b"n", 200);
 
-    // The leader itself goes: another one leads then, and says so.
+    // Remove the leader. Another node then leads and reports the result.
     let removed = leader.to_string();
     let said = done(config, &["remove", "--id", &removed, "--json"]);
     let said: Value = serde_json::from_str(&said).unwrap();
@@ -147,7 +147,7 @@ fn a_replacement_that_took_too_long_is_asked_for_again() {
     let mut nodes = start(files, &[1, 2, 3]);
     files.leader(&[1, 2, 3]);
     all_vote(config, &[1, 2, 3]);
-    // Also who led before is looked for where it is now.
+    // The previous leader is also found at its current address.
     let (code, out, err) = ctl(config, &["transfer", "--to", "2"]);
     assert_eq!(code, 0, "{out}{err}");
     drop(nodes.remove(1));
@@ -166,7 +166,7 @@ fn a_replacement_that_took_too_long_is_asked_for_again() {
     let elsewhere = files.directory.join("elsewhere.ron");
     std::fs::write(&elsewhere, text).unwrap();
     nodes.push(Process::start_with(files, &elsewhere, 2));
-    // While it comes, and when it votes.
+    // Check both while it joins and after it votes.
     assert!(done(config, &replace).contains("takes its old place"));
     assert!(done(config, &replace).contains("takes its old place"));
     all_vote(config, &[1, 2, 3]);
@@ -237,7 +237,7 @@ fn a_drained_node_may_be_stopped_and_one_that_is_needed_is_not_drained() {
     assert!(code == 3 && health.contains(&format!("node {leader} (voter): answers")), "{health}");
     assert!(health.contains("members replace --id"), "{health}");
     assert_eq!(ctl(config, &["drain", "--node", "9"]).0, 2);
-    // It comes back by itself, and is needed no less than the others.
+    // It rejoins automatically, and is then needed as much as the others.
     nodes.push(Process::start(files, leader));
     wait_for("health", || (ctl(config, &["health"]).0 == 0).then_some(()));
     all_vote(config, &[1, 2, 3]);
@@ -277,7 +277,7 @@ fn top_draws_on_a_terminal_until_q_and_prints_one_frame_elsewhere() {
     read("\x1b[?1049h");
     read(&format!("node {leader} leads"));
     keys.write_all(b"x").unwrap();
-    // Another key ends nothing: a later look has rates.
+    // Another key does not quit, and a later refresh shows rates.
     let drawn = read("\x1b[H").matches("\x1b[H").count();
     assert!(drawn > 0);
     keys.write_all(b"q").unwrap();

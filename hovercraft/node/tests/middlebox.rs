@@ -1,5 +1,5 @@
-//! A middlebox between clients and nodes, as processes: it refuses what is too much and loses nothing, is passed by when it is dead, and
-//! shares requests out among servers without a log.
+//! A middlebox between clients and nodes, as processes. It rejects excess load without losing requests, is bypassed
+//! when it is down, and balances requests among unreplicated servers.
 
 use crate::support;
 
@@ -11,7 +11,7 @@ use hovercraft_node::ctl;
 use support::processes::{Process, start, switch};
 use support::{Files, PATIENCE, PATIENT_LIMITS, TIMING, increment, increment_once, wait_for};
 
-/// Where the switch answers questions; and the switch, if this process may make one.
+/// The switch's admin address, and the switch if this process has the privileges to start one.
 fn middlebox(files: &Files) -> Option<(SocketAddr, Process)> {
     let mut admin = files.cluster.groups[0].switches[0];
     admin.set_port(9_200);
@@ -99,7 +99,7 @@ fn requests_without_a_log_are_shared_out_among_servers() {
     kv::Request::Get { key: b"none" }.encode(&mut request).unwrap();
     let (mut submitted, mut from) = (0, std::collections::BTreeMap::new());
     let begin = Instant::now();
-    // Requests to a server that stalls are repeated, and the others answer them.
+    // Requests to a stalled server are retried, and the other servers answer them.
     while from.values().sum::<u64>() < 300 || from.len() < 3 {
         assert!(begin.elapsed() < PATIENCE, "{from:?}");
         while (submitted < 300 || from.len() < 3) && client.open() < 8 {

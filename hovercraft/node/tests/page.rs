@@ -1,4 +1,4 @@
-//! The page at `GET /`, and what it shows, from any node; in a real browser where there is one.
+//! The admin page at `GET /` and its data, from any node. Uses a real browser if one is installed.
 
 use crate::support;
 
@@ -22,7 +22,7 @@ fn every_node_shows_all_members_live() {
 
     let cluster = |id| serde_json::from_str::<Value>(&files.get(id, "/cluster")).unwrap();
     assert_eq!(cluster(2)["members"].as_array().unwrap().len(), 3);
-    // A node gives the members half a second to answer, so a look during a stall lacks some.
+    // A node waits half a second for the members, so a request during a stall misses some.
     support::wait_for("rates since the look before", || {
         increment(&mut client, b"n", 200);
         let shown = cluster(2);
@@ -74,7 +74,7 @@ fn in_a_browser(files: &Files, leader: u8, dead: u8) {
         assert!(page.contains(&silent), "{page}");
         assert!(page.contains(&format!("node {leader}<span>leader</span>")), "{page}");
         assert_eq!(page.matches("<details>").count(), 16, "{page}");
-        // The page says so itself: no width makes it scroll sideways.
+        // The page checks itself that it does not scroll sideways at any width.
         assert!(page.contains("data-fits=\"true\""), "{width}: {page}");
     }
 }

@@ -1,4 +1,5 @@
-//! A service that panics over one request, on nodes that are processes: nobody advises what loses the data, and an operator gets it out.
+//! A service that panics on one request, on node processes. No message advises a step that loses the data, and an
+//! operator can save it.
 
 use crate::support;
 
@@ -18,10 +19,10 @@ use serde_json::Value;
 use support::processes::{Process, ctl, log, log_of, said};
 use support::{Files, STEADY_TIMING, wait_for};
 
-/// Words for a node in a process of this very program, a line each.
+/// The arguments of a node that runs in a copy of this test binary, one per line.
 const WORDS: &str = "HOVERCRAFT_TEST_NODE";
 
-/// Sums up what it is given, and panics over zero, having counted it: unless it is mended.
+/// Sums its inputs. Unless it is the fixed version, it counts a zero and then panics.
 #[derive(Default)]
 struct Frail {
     requests: u64,
@@ -111,7 +112,7 @@ fn what_a_panic_has_left_is_saved_and_a_cluster_goes_on_from_it() {
     assert!(health.contains("snapshot save FILE --after-panic"), "{health}");
     assert!(!health.contains("estart this node"), "that would lose everything: {health}");
 
-    // An hourly backup is not replaced by what nobody has looked at.
+    // A state saved after a panic does not replace the hourly backup.
     let (code, _, why) = said(&ctl(&files.config, &["snapshot", "save", name]));
     assert!(code == Some(1) && why.contains("--after-panic"), "{code:?}: {why}");
     assert_eq!(fs::read(&backup).unwrap(), good);

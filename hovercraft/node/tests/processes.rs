@@ -1,4 +1,4 @@
-//! Nodes as processes: command lines, exit codes, signals, deaths.
+//! Nodes as processes: command lines, exit codes, signals and crashes.
 
 use crate::support;
 
@@ -75,7 +75,7 @@ fn a_node_serves_on_when_its_log_has_no_room() {
     command.args(["--udp", "--", "--id", "1", "--config"]).arg(&files.config).stderr(full);
     let mut node = Process(command.stdin(Stdio::null()).spawn().unwrap());
     increment(&mut files.client(), b"n", 10);
-    // Reads its keys again, and says so.
+    // It reloads its keys and logs that.
     node.signal("-HUP");
     thread::sleep(Duration::from_millis(200));
     increment(&mut files.client(), b"n", 10);
@@ -85,7 +85,7 @@ fn a_node_serves_on_when_its_log_has_no_room() {
 
 #[test]
 fn a_signal_ends_a_node_and_a_leader_hands_over_first() {
-    // A leader hands over only when it has led for the longest election timeout, and `stop_wait` is longer.
+    // A leader transfers leadership only after it has led for the maximum election timeout. `stop_wait` is longer.
     let files = Files::new(3, &format!("idle: sleep, stop_wait: \"3s\", {STEADY_TIMING}"));
     let mut nodes = start(&files, &[1, 2, 3]);
     let mut client = files.client();
@@ -98,14 +98,14 @@ fn a_signal_ends_a_node_and_a_leader_hands_over_first() {
     let gap = begin.elapsed();
     assert_eq!(ended.end(), Some(0));
     let said = log(&files, leader);
-    // Only a successor lets a leader go. A control thread that stalls sees that, and misses the hand-over before it.
+    // Only a successor allows a leader to stop. A stalled control thread sees that and misses the earlier transfer.
     let is_told = said.contains("leadership transferred");
     assert!(is_told || said.contains("this node can stop safely took_ms"), "{said}");
     testing::timely!(is_told, "the hand-over was not noticed in time: {said}");
     testing::timely!(gap < Duration::from_secs(5), "the next write took {gap:?}");
     let others: Vec<u8> = [1, 2, 3].into_iter().filter(|&id| id != leader).collect();
     let next = files.leader(&others);
-    // Of a group that has no majority left nobody can take over, and nobody is let go: the time limits end the wait.
+    // Without a majority, no node can take over and none is allowed to stop. The timeouts end the wait.
     let last = others.iter().copied().find(|&id| id != next).unwrap();
     nodes[usize::from(last) - 1].signal("-KILL");
     let ended = &mut nodes[usize::from(next) - 1];
@@ -134,7 +134,7 @@ fn a_second_signal_ends_a_node_at_once() {
     let files = Files::new(3, &format!("idle: sleep, stop_wait: \"50s\", {TIMING}"));
     let mut nodes = start(&files, &[1, 2, 3]);
     let leader = files.leader(&[1, 2, 3]);
-    // Stopped, the others do not answer, and are missed.
+    // The suspended nodes do not respond and count as missing.
     for id in [1, 2, 3].into_iter().filter(|&id| id != leader) {
         nodes[usize::from(id) - 1].signal("-STOP");
     }
@@ -168,9 +168,9 @@ fn a_killed_leader_costs_no_acknowledged_write_and_comes_back() {
         let others: Vec<u8> = [1, 2, 3].into_iter().filter(|&id| id != leader).collect();
         assert_ne!(files.leader(&others), leader);
         files.equal_states(&others);
-        // Its memory is lost: a fresh life gets the log, takes the lost one's place (HC11), and serves.
+        // Its state is lost. A new incarnation receives the log, replaces the old one (HC11), and serves.
         let place = usize::from(leader) - 1;
-        // Killed, it has its ports until its memory is gone, which a busy machine takes time for.
+        // A killed process holds its ports until its memory is freed, which takes time on a busy machine.
         nodes[place].end();
         nodes[place] = Process::start(&files, leader);
         wait_for("a fresh life that votes", || {
@@ -250,7 +250,7 @@ fn another_key_is_another_cluster() {
         let refused = |id| files.status(id).map_or(0, |s| s.counters.replica["bad_mac"]);
         [1, 2, 3].iter().all(|&id| refused(id) > 0).then_some(())
     });
-    // A birth needs all of the list (HC11c): nobody was fooled into one.
+    // A bootstrap needs all listed members (HC11c), and no node was tricked into one.
     thread::sleep(Duration::from_secs(1));
     for id in [1, 2, 3] {
         assert_eq!(files.status(id).unwrap().role, "joining");
@@ -262,7 +262,7 @@ fn another_key_is_another_cluster() {
     assert_eq!(code, Some(4), "{err}");
 }
 
-/// M1: it never gets the place of the member that lives; whoever started it hears why.
+/// M1: a second node never replaces the running member, and the operator is shown why.
 #[test]
 fn a_second_node_with_a_members_number_is_named_with_both_addresses() {
     let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}"));
@@ -301,7 +301,7 @@ fn a_cluster_that_sleeps_costs_little_and_answers_at_once() {
     thread::sleep(Duration::from_secs(2));
     let share = busy().saturating_sub(before).as_secs_f64() / begin.elapsed().as_secs_f64();
     testing::timely!(share < 0.2, "three idle nodes take {share:.2} of a core");
-    // Each hand-over between the threads is a wake-up: were they lost, requests would wait for 50 ms sleeps to end.
+    // Each handoff between the threads needs a wake-up. If those were lost, requests would wait for 50 ms sleeps.
     let mut times: Vec<Duration> = (0..100)
         .map(|_| {
             let begin = Instant::now();

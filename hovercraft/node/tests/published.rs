@@ -1,4 +1,5 @@
-//! Published R2P2 programs at real nodes, with the default settings where a stall allows: packets written by hand from wire.md 1.
+//! Standard R2P2 clients against real nodes, with default settings where stalls allow. The packets are built directly
+//! from wire.md.
 
 use crate::support;
 
@@ -27,7 +28,7 @@ fn heard(socket: &UdpSocket) -> Option<(SocketAddr, Vec<u8>)> {
     Some((from, datagram[..len].to_vec()))
 }
 
-/// A program that asks for one thing; `first` is where the first packet goes.
+/// A client that sends one request. `first` is the destination of the first packet.
 fn program(
     at: impl Into<SocketAddr>,
     first: SocketAddr,
@@ -60,8 +61,8 @@ fn program(
     Some(answer[8..].to_vec())
 }
 
-/// Runs a program that may be repeated until it is answered. A node drops a request that a stall has delayed beyond the default
-/// limits, so needing more than `tries` is a missed time limit.
+/// Runs a client that may be retried until it gets a reply. A node drops a request that a stall has delayed beyond the
+/// default limits, so needing more than `tries` is a missed time limit.
 #[track_caller]
 fn answered(tries: u32, mut run: impl FnMut() -> Option<Vec<u8>>) -> Vec<u8> {
     let mut tried = 0;
@@ -93,7 +94,8 @@ fn a_slow_program_is_answered_in_every_mode() {
         for (place, server) in (1..).zip(servers) {
             let (key, value) = ([b'k', place], vec![place; 4_000]);
             let put = Request::Put { key: &key, value: &value };
-            // A follower passes on what is whole within half a packet's life, and this machine may be busy.
+            // A follower forwards a request only if it is complete within half of `packet_life`, and this machine may
+            // be busy.
             let tries = if mode == "raft" && place > 1 { 5 } else { 1 };
             let done = answered(tries, || program((at, 0), server, write, &put));
             assert_eq!(Response::parse(&done), Ok(Response::Done), "{mode}, {server}");
@@ -128,7 +130,8 @@ fn a_program_that_adds_runs_three_times_in_a_row() {
         let port = free.local_addr().unwrap();
         drop(free);
         let mut sums = Vec::new();
-        // The kernel has yet to begin to stamp packets, so a node that gets no processor meanwhile cannot tell, and answers nothing.
+        // The kernel does not timestamp packets yet. A node that is not scheduled meanwhile cannot detect the restart,
+        // and does not reply.
         for _ in 0..8 {
             let answer = program(port, server, write, &add);
             sums.extend(answer.map(|answer| match Response::parse(&answer) {
@@ -144,7 +147,7 @@ fn a_program_that_adds_runs_three_times_in_a_row() {
     }
 }
 
-/// A node that gets no processor for longer than a program takes to start again knows by the kernel's stamps that it did.
+/// A node that is not scheduled for longer than a client restart detects that from the kernel's timestamps.
 #[test]
 fn hc7c_a_program_that_comes_while_the_node_stands_still_is_answered() {
     let limits = PATIENT_LIMITS.replace("400us", "40ms");
@@ -155,7 +158,7 @@ fn hc7c_a_program_that_comes_while_the_node_stands_still_is_answered() {
     let free = UdpSocket::bind((server.ip(), 0)).unwrap();
     let port = free.local_addr().unwrap();
     drop(free);
-    // The kernel begins to stamp a while after the first published write.
+    // The kernel starts timestamping shortly after the first write from a standard R2P2 client.
     program(port, server, 0, &Request::Put { key: b"first", value: b"" }).unwrap();
     thread::sleep(Duration::from_millis(200));
     let add = Request::Increment { key: b"n", by: 5 };
@@ -175,7 +178,7 @@ fn hc7c_a_program_that_comes_while_the_node_stands_still_is_answered() {
     assert_eq!(sum(second), 10);
 }
 
-/// Our own clients there: plain ones send policy 0, with which writes and reads are executed.
+/// HovercRaft's own clients: those without a session send policy 0, which executes both writes and reads.
 #[test]
 fn plain_and_other_clients_read_and_write_without_a_log() {
     let files = Files::new(1, &format!("mode: unreplicated, idle: sleep, {PATIENT_LIMITS}"));
@@ -193,7 +196,8 @@ fn plain_and_other_clients_read_and_write_without_a_log() {
     }
 }
 
-/// Nodes listen at no group's address: sessions send each a copy, programs ask any one of them.
+/// Nodes do not listen on a multicast address. Session clients send each node a copy, and standard R2P2 clients send to
+/// any one.
 #[test]
 fn everybody_is_served_where_there_is_no_multicast() {
     let files =
@@ -210,7 +214,7 @@ fn everybody_is_served_where_there_is_no_multicast() {
         let read = answered(1, || program((at, 0), member.data, 3, &Request::Get { key: &key }));
         assert_eq!(Response::parse(&read), Ok(Response::Value(b"v")), "{place}");
     }
-    // Who has an address to which nobody listens, and may send copies, finds out.
+    // A client whose multicast address has no listener detects that, if it may send copies.
     let mut by_group = files.cluster.clone();
     by_group.groups[0].fan_out = FanOut::Auto;
     for cluster in [&files.cluster, &by_group] {

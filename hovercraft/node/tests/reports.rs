@@ -1,4 +1,4 @@
-//! `hovercraft-ctl report`: all that a fault needs, and nothing that is a secret.
+//! `hovercraft-ctl report` collects everything needed to diagnose a fault, and no secrets.
 
 use crate::support;
 
@@ -41,7 +41,7 @@ fn a_report_has_every_member_and_no_secret() {
         assert!(!text.contains(secret), "{secret}");
     }
 
-    // One that is not there is named, and costs little.
+    // An unreachable node is listed and adds little delay.
     drop(nodes.remove(1));
     let (code, text) = run();
     assert_eq!(code, Some(3), "{text}");

@@ -1,4 +1,4 @@
-//! Nodes that end and are started again: over real sockets, by the log and by a snapshot (design HC11, snapshots).
+//! Restarted nodes catch up over real sockets, from the log and from a snapshot (HC11).
 
 use crate::support;
 
@@ -9,7 +9,7 @@ use kv::Kv;
 use r2p2::service::{Context, Outcome, Reply, RestoreError, Service, Snapshot};
 use support::{Files, STEADY_TIMING, TIMING, increment, wait_for};
 
-/// A follower ends, the cluster goes on, and the follower comes back by itself.
+/// A follower stops, the cluster continues, and the restarted follower rejoins automatically.
 fn comes_back(mode: &str, threads: &str, log: &str, requests: u64) -> u64 {
     let fields = format!(
         "mode: {mode}, threads: {threads}, idle: sleep, audit: true, resources: ({log}), {TIMING}"

@@ -1,4 +1,4 @@
-//! Nodes as processes, stopped and started again one after the other: the data are still there (design HC11).
+//! A rolling restart of node processes keeps the data (HC11).
 
 use crate::support;
 
@@ -10,12 +10,12 @@ use hovercraft_node::ctl::{self, AdminError};
 use support::processes::{Process, log, start};
 use support::{Files, PATIENCE, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
 
-/// What whoever restarts nodes looks at.
+/// The status that a restart script checks.
 fn is_ready(files: &Files, id: u8) -> bool {
     ctl::get(files.admin(id), "/readyz", Duration::from_secs(1)).is_ok()
 }
 
-/// Until then, looked at every millisecond.
+/// Polls every millisecond until the condition holds.
 fn ready(files: &Files, id: u8) {
     let begin = Instant::now();
     while !is_ready(files, id) {
@@ -49,7 +49,7 @@ fn each_node_is_killed_as_soon_as_the_one_before_is_ready() {
     }
 }
 
-/// Ansible, Kubernetes and whoever types fast: nobody looks whether the node before is back.
+/// Ansible, Kubernetes or a hasty operator may not wait for the previous node to return.
 #[test]
 fn hc11e_all_nodes_are_asked_to_end_and_are_started_again_at_once() {
     for mode in ["mode: hovercraft", "mode: raft"] {

@@ -1,5 +1,5 @@
-//! The cluster key of real nodes takes another's place under load, step by step as an operator does it (HC6b, HC13): no request waits
-//! for it, nothing is refused; and a file that cannot be taken changes nothing.
+//! Rotates the cluster key of real nodes under load, in an operator's steps (HC6b, HC13). No request is delayed or
+//! rejected, and a rejected key file changes nothing.
 
 use crate::support;
 
@@ -38,7 +38,7 @@ fn total(files: &Files, name: &str) -> u64 {
     [1, 2, 3].iter().map(|&id| files.status(id).unwrap().counters.replica[name]).sum()
 }
 
-/// Increments one by one, until told to end; the longest wait, in microseconds.
+/// Sends increments one at a time until stopped. Returns the highest latency, in microseconds.
 fn load(files: &Files, ends: &Arc<AtomicBool>, count: &Arc<AtomicU64>) -> thread::JoinHandle<u64> {
     let (mut client, ends, count) = (files.client(), Arc::clone(ends), Arc::clone(count));
     thread::spawn(move || {
@@ -66,7 +66,7 @@ fn hc6b_three_steps_under_load_leave_no_gap() {
     let (code, out, _) = said(&ctl(&files.config, &["status"]));
     assert!(code == Some(0) && out.ends_with(&format!("cluster key {old}\n")), "{out}");
 
-    // First the new one is accepted everywhere; node by node, by the tool.
+    // First, every node accepts the new key. The tool reloads one node at a time.
     write_keys(&files, &[OLD, NEW]);
     for id in ["1", "2", "3"] {
         let (code, out, err) = said(&ctl(&files.config, &["reload", "--node", id]));
@@ -80,7 +80,7 @@ fn hc6b_three_steps_under_load_leave_no_gap() {
         "{out}"
     );
 
-    // Then it is the one to send under; by a signal.
+    // Next, the nodes send with the new key. A signal triggers the reload.
     write_keys(&files, &[NEW, OLD]);
     for (node, id) in nodes.iter().zip(1..) {
         node.signal("-HUP");
@@ -95,7 +95,7 @@ fn hc6b_three_steps_under_load_leave_no_gap() {
     let (_, out, _) = said(&ctl(&files.config, &["status"]));
     assert!(out.contains("it may be dropped"), "{out}");
 
-    // Then the old one goes; all at once, by the tool.
+    // Last, the old key is removed. The tool reloads all nodes at once.
     write_keys(&files, &[NEW]);
     let (code, out, err) = said(&ctl(&files.config, &["reload"]));
     assert_eq!((code, out.lines().count(), err.as_str()), (Some(0), 3, ""), "{out}");

@@ -1,4 +1,4 @@
-//! What a service manager hears of a node, and where a node finds its file without a word.
+//! The notifications that a node sends to a service manager, and the default location of its configuration.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};

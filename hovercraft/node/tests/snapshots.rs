@@ -1,5 +1,5 @@
-//! `hovercraft-ctl snapshot` on a cluster that serves: saved from a follower, shown, found damaged, refused without the key; and the way
-//! back, `hovercraft-node --restore`.
+//! `hovercraft-ctl snapshot` on a running cluster: saving from a follower, showing, detecting corruption, and rejecting
+//! a request without the key. Also restoring with `hovercraft-node --restore`.
 
 use crate::support;
 
@@ -14,7 +14,7 @@ use kv::Kv;
 use serde_json::Value;
 use support::{Files, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
 
-/// Exit code, output and complaints.
+/// Exit code, standard output and standard error.
 fn snapshot(config: &Path, args: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_hovercraft-ctl"));
     let command = command.arg("--config").arg(config).arg("snapshot").args(args);
@@ -70,7 +70,7 @@ fn a_backup_is_whole_or_not_there() {
     assert_eq!(shown["whole"], true);
     assert_eq!(shown["service_bytes"], saved["service_bytes"]);
 
-    // Damage anywhere is found, and a file that is cut is said to be.
+    // Corruption anywhere is detected, and a truncated file is reported as such.
     let whole = fs::read(&backup).unwrap();
     let spoiled = files.directory.join("spoiled");
     let mut bytes = whole.clone();
@@ -82,7 +82,7 @@ fn a_backup_is_whole_or_not_there() {
     let (code, _, why) = snapshot(&files.config, &["show", spoiled.to_str().unwrap()]);
     assert!(code == 1 && why.contains("no whole snapshot"), "{code}: {why}");
 
-    // Without the key nobody gets the data, and what was there before stays.
+    // Without the key no data is returned, and the existing file is kept.
     let config = files.config.with_file_name("stranger.ron");
     let text = fs::read_to_string(&files.config).unwrap().replace("cluster.key", "other.key");
     fs::write(&config, text).unwrap();
@@ -102,14 +102,15 @@ fn a_backup_is_whole_or_not_there() {
     assert!(code == 4 && why.contains("health"), "{code}: {why}");
 }
 
-/// A node that begins a cluster with this file, if with any.
+/// Starts a node that bootstraps a cluster from this file, if one is given.
 fn start(files: &Files, id: u8, restore: Option<&PathBuf>) -> Node {
     let plan = Plan::new(files.cluster.clone(), None, Some(id)).unwrap();
     let plan = plan.restoring(restore.cloned());
     Node::start(plan, Kv::default).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// HC7, HC11c: the log of the new cluster goes on behind the backup, without its sessions; who joins later gets the state by snapshot.
+/// HC7, HC11c: the new cluster's log continues after the backup, without its sessions. A node that joins later gets the
+/// state from a snapshot.
 #[test]
 fn hc11c_a_cluster_is_born_from_a_backup_that_all_its_first_members_have() {
     let old = Files::new(3, &format!("idle: sleep, {TIMING}"));

@@ -1,4 +1,4 @@
-//! `hovercraft-ctl trace` on whole clusters: one request's way through all nodes.
+//! `hovercraft-ctl trace` on whole clusters: one request's path through all nodes.
 
 use crate::support;
 
@@ -9,7 +9,7 @@ use hovercraft_client::{Client, Kind, Options};
 use serde_json::Value;
 use support::{Files, PATIENT_LIMITS, STEADY_TIMING, increment};
 
-/// Exit code, output and complaints of `hovercraft-ctl trace` with these arguments.
+/// Exit code, standard output and standard error of `hovercraft-ctl trace` with these arguments.
 fn trace(files: &Files, args: &[&str]) -> (Option<i32>, String, String) {
     let mut ctl = Command::new(env!("CARGO_BIN_EXE_hovercraft-ctl"));
     let output = ctl.arg("--config").arg(&files.config).arg("trace").args(args).output().unwrap();
@@ -25,7 +25,7 @@ fn ways(files: &Files, args: &[&str]) -> Vec<Value> {
     found["ways"].as_array().unwrap().clone()
 }
 
-/// Lined-up time of each phase on a node, the first of its kind; asks that no phase stands before one that it follows.
+/// The aligned time of the first event of each phase on a node. Asserts that the phases are in order.
 fn times(node: &Value) -> BTreeMap<&str, i64> {
     let mut times = BTreeMap::new();
     for step in node["steps"].as_array().unwrap() {
@@ -36,7 +36,7 @@ fn times(node: &Value) -> BTreeMap<&str, i64> {
     times
 }
 
-/// A client that repeats no request during a stall: a request that is repeated may be ordered twice.
+/// A client that does not retry during a stall, because a retried request may be ordered twice.
 fn seldom_repeating(files: &Files) -> Client {
     let seldom = support::PATIENCE / 10;
     let options = Options {
@@ -49,7 +49,7 @@ fn seldom_repeating(files: &Files) -> Client {
     Client::connect(&files.cluster, &options).unwrap()
 }
 
-/// One write and one read; each node's part of their ways.
+/// Traces one write and one read through each node.
 fn follows_requests(mode: &str, threads: &str) {
     let fields =
         format!("mode: {mode}, threads: {threads}, idle: sleep, {STEADY_TIMING}, {PATIENT_LIMITS}");

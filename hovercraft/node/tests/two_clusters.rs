@@ -1,4 +1,5 @@
-//! Two clusters at one multicast address, each under load: no answer crosses, no write is refused.
+//! Two loaded clusters share one multicast address. No reply reaches the other cluster's clients, and no write is
+//! rejected.
 
 use crate::support;
 
@@ -35,7 +36,7 @@ fn two_clusters(with_keys: bool) -> [Files; 2] {
     both
 }
 
-/// Clients that come and go while others stay; gives how many increments were answered.
+/// Runs short-lived and long-lived clients. Returns the number of answered increments.
 fn load(files: &Files) -> u64 {
     let mut stays = files.client();
     for round in 1..=12 {
@@ -73,7 +74,7 @@ fn served_apart(with_keys: bool) {
     assert!(text.contains("note: another cluster has the same multicast address"), "{text}");
     let told = |id| log(&both[0], id).contains("a client of another cluster sends");
     wait_for("a word in the log", || IDS.iter().any(|&id| told(id)).then_some(()));
-    // The first one ends. Its clients would rather have no answer than one of the other's.
+    // The first cluster stops. Its clients must get no reply instead of one from the other cluster.
     let [first, second] = nodes.try_into().unwrap_or_else(|_| unreachable!());
     let mut stays = both[0].client_for(Duration::from_secs(2));
     drop(first);

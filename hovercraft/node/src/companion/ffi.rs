@@ -1,7 +1,7 @@
 //! Starts the companion by `clone(CLONE_VM)`.
 //!
-//! The child shares all memory, including the thread-local storage of the thread that starts it. It therefore makes only
-//! raw system calls that are not expected to fail, allocates nothing, and takes no signals.
+//! The child shares all memory, including the thread-local storage of the thread that starts it. It therefore makes
+//! only raw system calls that are not expected to fail, allocates nothing, and takes no signals.
 
 use core::ffi::{c_int, c_void};
 use core::mem::zeroed;

@@ -15,7 +15,7 @@ use crate::plan::Plan;
 use crate::report::Totals;
 use crate::testing::{PATIENT_LIMITS, cluster};
 
-/// What is logged during `work`.
+/// The log output during `work`.
 fn logged(work: impl FnOnce()) -> String {
     #[derive(Clone)]
     struct Kept(Arc<Mutex<Vec<u8>>>);
@@ -173,7 +173,7 @@ fn a_change_of_the_members_is_no_loss_and_a_reply_too_long_is_told_once() {
     assert_eq!(logged(|| losses.tell(&totals, 4_096)), "");
 }
 
-/// Does not come back from a request until it may.
+/// A service that blocks in a request until it is released.
 #[derive(Clone)]
 struct Stuck {
     has_begun: Arc<AtomicBool>,

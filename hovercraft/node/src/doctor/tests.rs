@@ -1,4 +1,4 @@
-//! Every check on a machine that is made up: where all is well, where one thing is not, where files are missing or garbage.
+//! Runs every check on fake machines: a healthy one, ones with one problem, and ones with missing or invalid files.
 
 use core::sync::atomic::{AtomicU32, Ordering};
 use std::fs;
@@ -11,7 +11,7 @@ use crate::testing::Scratch;
 mod dpdk;
 mod each;
 
-/// The files of a machine on which nothing is to be said: 4 cores, 2 and 3 for the node, a card for DPDK beside eth0.
+/// The files of a healthy machine: 4 cores, of which the node has 2 and 3, and a NIC for DPDK in addition to eth0.
 const WELL: &[(&str, &str)] = &[
     ("proc/cpuinfo", "processor\t: 0\nflags\t\t: fpu constant_tsc nonstop_tsc\n"),
     ("proc/cmdline", "quiet isolcpus=managed_irq,domain,2-3 nohz_full=2-3 rcu_nocbs=2,3\n"),
@@ -68,7 +68,7 @@ const WELL: &[(&str, &str)] = &[
     ("usr/lib/x86_64-linux-gnu/pkgconfig/libdpdk.pc", "Name: DPDK\nVersion: 22.11.11\n"),
 ];
 
-/// And its links.
+/// Its symbolic links.
 const LINKS: &[(&str, &str)] = &[
     ("sys/bus/pci/devices/0000:01:00.0/driver", "../../../drivers/vfio-pci"),
     ("sys/bus/pci/devices/0000:01:00.0/iommu_group", "../../../../kernel/iommu_groups/7"),
@@ -80,7 +80,7 @@ const CLUSTER: &str = "(groups: [(mode: hovercraft, multicast: \"239.255.71.7:81
     (id: 3, data: \"10.0.0.3:8100\", admin: \"10.0.0.3:9100\"),
 ])])";
 
-/// A machine below a directory that goes with the value.
+/// A fake machine in a temporary directory.
 struct Made(Scratch);
 
 impl Made {
@@ -120,7 +120,7 @@ impl Made {
         }
     }
 
-    /// As the operator asks about it.
+    /// Parses an operator's command line for this machine.
     fn asked(&self, cluster: &str, more: &[&str]) -> Options {
         let file = self.0.file("cluster.ron", cluster);
         let words = ["--config", file.to_str().unwrap(), "--root", self.0.0.to_str().unwrap()];
@@ -132,7 +132,7 @@ impl Made {
         examine(&self.asked(CLUSTER, &["--id", "1"]).machine, None)
     }
 
-    /// The finding of a check, for the usual node with some other words in its file.
+    /// The finding of a check, after replacing some text in the default cluster.ron.
     fn find(&self, name: &str, from: &str, to: &str) -> Finding {
         assert!(CLUSTER.contains(from));
         let machine = self.asked(&CLUSTER.replacen(from, to, 1), &["--id", "1"]).machine;
@@ -153,7 +153,7 @@ fn d2_of_an_empty_machine_nothing_is_found_well() {
     for finding in Made::empty("empty").findings() {
         let expected = match finding.name {
             "DPDK" | "devices" => State::Fail,
-            // The file alone says it.
+            // This depends only on the configuration file.
             _ => State::NotApplicable,
         };
         let lost = ["interface", "multicast route"].contains(&finding.name);
@@ -161,7 +161,7 @@ fn d2_of_an_empty_machine_nothing_is_found_well() {
     }
 }
 
-/// Each file in turn, with bytes of which a check can make nothing: it does not say that all is well because of them.
+/// Fills each file in turn with invalid bytes. No check may pass because of them.
 #[test]
 fn d2_garbage_is_never_a_panic() {
     let made = Made::well("garbage");

@@ -24,7 +24,7 @@ fn failing(checks: &[Check]) -> Vec<&'static str> {
     failing.map(|check| check.name).collect()
 }
 
-/// Waits in `execute` until told to go on.
+/// Blocks in `execute` until it is released.
 struct Waiting(Mutex<Receiver<()>>);
 
 impl Service for Waiting {
@@ -42,7 +42,7 @@ impl Service for Waiting {
     }
 }
 
-/// A service of which there is one: no snapshot is ever got in these tests.
+/// A factory for a single instance. These tests never install a snapshot.
 fn once(service: Waiting) -> impl Fn() -> Waiting + Send + Sync {
     let service = Mutex::new(Some(service));
     move || service.lock().unwrap().take().expect("asked for once")
@@ -79,7 +79,7 @@ fn passes(node: &Node, path: &str) {
 
 #[test]
 fn a_stuck_application_fails_readyz_by_name_and_livez_and_metrics_still_answer() {
-    // One thread is relieved of the network half, which goes on as if it had always had its own.
+    // A standby thread takes over the network half, which then behaves as with `threads: split`.
     let line = "[+]network-thread ok\n[-]application-thread failed: stalled for ";
     let entry = "executing entry 1";
     for threads in ["split", "inline"] {
@@ -88,7 +88,7 @@ fn a_stuck_application_fails_readyz_by_name_and_livez_and_metrics_still_answer()
         client.submit(Kind::Write, b"wait", 0).unwrap();
         let begin = Wall::now();
         let trouble = loop {
-            // Sends, and repeats what was lost.
+            // Sends requests and retries lost ones.
             assert_eq!(client.poll(Duration::from_millis(1)).count(), 0);
             match ask(&node, "/readyz?verbose") {
                 Err(trouble) if trouble.starts_with(line) && trouble.contains(entry) => {
@@ -106,7 +106,7 @@ fn a_stuck_application_fails_readyz_by_name_and_livez_and_metrics_still_answer()
         go_on.send(()).unwrap();
         let answered = client.poll(NOTICED_WITHIN).next().expect("an answer");
         assert!(answered.result.is_ok(), "{threads}");
-        // The answer leaves within the long turn; the thread shows life with its next one.
+        // The reply is sent during the long turn. The thread's next turn updates its beat.
         passes(&node, "/readyz");
     }
 }

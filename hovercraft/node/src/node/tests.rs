@@ -33,7 +33,7 @@ struct World {
     now: Duration,
     answered: u64,
     submitted: u64,
-    /// Allocations of the nodes' turns, in all.
+    /// Total allocations in the nodes' turns.
     allocations: u64,
 }
 
@@ -107,7 +107,7 @@ impl World {
         }
     }
 
-    /// Keeps some requests open, writes and reads in turn, until `count` more are answered.
+    /// Keeps some requests in flight, alternating writes and reads, until `count` more are answered.
     fn serve(&mut self, count: u64) {
         let mut request = Vec::new();
         synthetic::Request { service_time_us: 0, reply_size: 24, body: &[1; 24] }
@@ -126,7 +126,7 @@ impl World {
         }
     }
 
-    /// Steps on until all nodes have applied the same, all of it.
+    /// Steps until all nodes have applied the whole log.
     fn settle(&mut self) -> Vec<Status> {
         for _ in 0..1_000_000 {
             self.step();
@@ -140,7 +140,7 @@ impl World {
     }
 }
 
-/// What a node says; asked as the control thread would ask, but for the wait.
+/// Queries a node like the control thread, but without waiting.
 fn status(node: &Halves<Synthetic, SimQueue>) -> Status {
     node.network.status()
 }
@@ -173,7 +173,7 @@ fn three_nodes_in_virtual_time_serve_in_calm_and_in_bad_weather() {
     }
 }
 
-/// Packets are 10 us under way and every node turns each 20 us: from the leader to a member and back takes two turns.
+/// Packets take 10 us and every node turns each 20 us, so a round trip from the leader to a member takes two turns.
 #[test]
 fn spans_are_those_of_virtual_time() {
     const THERE_AND_BACK: Duration = Duration::from_micros(40);
@@ -213,8 +213,8 @@ fn spans_are_those_of_virtual_time() {
     }
 }
 
-/// HC12, for the driver and all that stands below it. A node is warm when its first kept replies have left the plain window: a
-/// place of theirs that held a short one grows when it gets a longer one.
+/// HC12, for the driver and all layers below it. A node is warm when its first cached replies have left `plain_window`.
+/// Until then, a slot that held a short reply grows when it gets a longer one.
 #[test]
 fn hc12_warm_turns_allocate_nothing() {
     for mode in ["raft", "hovercraft"] {
@@ -224,7 +224,7 @@ fn hc12_warm_turns_allocate_nothing() {
             world.serve(2_000);
         }
         assert!(world.allocations > 0, "the warm-up allocates, and the counter counts");
-        // What may still grow is the simulated network, when more is under way than ever before.
+        // The simulated network may still grow, when more packets are in flight than ever before.
         let counts: Vec<u64> = (0..4)
             .map(|_| {
                 world.allocations = 0;

@@ -7,7 +7,7 @@ fn refusal(cluster: &Cluster, group: Option<&str>, id: Option<u8>) -> String {
     Plan::new(cluster.clone(), group, id).unwrap_err().to_string()
 }
 
-/// Two groups whose members have addresses of nobody.
+/// Two groups whose member addresses are not on this machine.
 fn two_groups() -> Cluster {
     read(
         r#"(groups: [

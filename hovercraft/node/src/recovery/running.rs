@@ -36,7 +36,8 @@ impl Extender {
         }))
     }
 
-    /// The state after the snapshot and those entries of `tail` that follow it. `tail` was read before the snapshot was taken.
+    /// The state after the snapshot and those entries of `tail` that follow it. `tail` was read before the snapshot was
+    /// taken.
     pub(crate) fn extend(
         &self,
         plan: &Plan,

@@ -14,7 +14,8 @@ use crate::support::{PATIENCE, wait_for};
 
 in_both_modes!(a_changed_admin_port_is_followed);
 
-/// Stops all nodes, and copies the directories of nodes 2 and 3. Returns a file in which only the members `kept` keep their ports.
+/// Stops all nodes, and copies the directories of nodes 2 and 3. Returns a file in which only the members `kept` keep
+/// their ports.
 fn copy_of(site: &mut Site, kept: &[u8]) -> Cluster {
     site.files.equal_states(&[1, 2, 3]);
     site.stop(&[1, 2, 3]);

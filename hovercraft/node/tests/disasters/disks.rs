@@ -1,4 +1,4 @@
-//! Directories that went back in time, were not mounted, or lost files.
+//! Data directories that were rolled back, were not mounted, or lost files.
 
 use std::fs;
 

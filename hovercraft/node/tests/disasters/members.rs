@@ -133,7 +133,7 @@ fn a_waiting_change_is_completed(on_disk: bool) {
     let add = |site: &Site, how: &str| {
         site.ctl(&["members", "add", "--id", "4", "--data", &data, "--admin", &admin, how]).0
     };
-    // A new leader forgets the wish.
+    // A new leader forgets the pending change.
     wait_for("a change that waits", || {
         add(&site, "--no-wait");
         site.findings().into_iter().find(|(_, one)| {

@@ -1,4 +1,5 @@
-//! Disasters, and the advice of `hovercraft-ctl health` and docs/operations/recovery.md: each ends in a healthy cluster with all acknowledged writes.
+//! Disasters, and the advice of `hovercraft-ctl health` and docs/operations/recovery.md: each ends in a healthy cluster
+//! with all acknowledged writes.
 
 mod copies;
 mod disks;

@@ -25,7 +25,7 @@ fn index_in(text: &str) -> String {
     rest.chars().take_while(char::is_ascii_digit).collect()
 }
 
-/// Whether `/livez` passes. A stalled machine can fail one look.
+/// Whether `/livez` passes. A stalled machine can fail one probe.
 fn assert_live(site: &Site, id: u8) {
     wait_for("200 from /livez", || ctl::get(site.files.admin(id), "/livez", PATIENCE).ok());
 }
@@ -178,7 +178,7 @@ fn an_outvoted_node_is_silent_until_it_is_renewed(on_disk: bool) {
         });
     }
     assert!(site.files.get(1, "/cluster").contains("nodes 1, 3 differ from node 2"));
-    // The odd node hands leadership back, and the alarm outlasts both changes.
+    // The diverged node transfers leadership back, and the alarm survives both changes.
     site.ctl(&["transfer", "--to", "2"]);
     wait_for("another leader", || (site.leader() != 2).then_some(()));
     let mut client = site.files.client();

@@ -31,12 +31,13 @@ pub(crate) const TIMING: &str =
 pub(crate) const STEADY_TIMING: &str =
     "timing: (heartbeat: \"20ms\", election_min: \"1500ms\", election_max: \"2000ms\")";
 
-/// For clients without a session, which repeat a request for a short time or never. Under the default limits, a request or an answer
-/// that waits for 400 ms is dropped, and a stall of the machine can be longer. `copies_within` has its default value.
+/// For clients without a session, which repeat a request for a short time or never. Under the default limits, a request
+/// or an answer that waits for 400 ms is dropped, and a stall of the machine can be longer. `copies_within` has its
+/// default value.
 pub(crate) const PATIENT_LIMITS: &str = "limits: (unordered_expiry: \"1s\", answer_ttl: \"1900ms\", \
                                          plain_window: \"3s\", copies_within: \"400us\")";
 
-/// A directory with a cluster.ron, which goes with the value.
+/// A temporary directory with a cluster.ron.
 pub(crate) struct Files {
     pub(crate) directory: PathBuf,
     pub(crate) config: PathBuf,
@@ -44,8 +45,8 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// One group of `nodes` on loopback addresses that nobody else has; `fields` are more of its fields, in which SWITCH is an address for an
-    /// aggregator.
+    /// One group of `nodes` on unused loopback addresses. `fields` adds group fields, in which SWITCH is replaced by an
+    /// aggregator address.
     pub(crate) fn new(nodes: u8, fields: &str) -> Self {
         let [third, fourth] = network_of_our_own(100..200);
         let directory = format!("hovercraft-node-test-{}-{third}", std::process::id());
@@ -87,7 +88,7 @@ impl Files {
         self.cluster.groups[0].members[usize::from(id) - 1].admin
     }
 
-    /// What a node says; `None` when it does not.
+    /// A node's status, or `None` if it does not respond.
     pub(crate) fn status(&self, id: u8) -> Option<NodeStatus> {
         let answer = ctl::get(self.admin(id), "/status", Duration::from_secs(2)).ok()?;
         Some(serde_json::from_slice(&answer).unwrap())
@@ -98,7 +99,7 @@ impl Files {
         String::from_utf8(answer).unwrap()
     }
 
-    /// Waits until the living nodes `ids` agree on a leader among them; which.
+    /// Waits until the running nodes `ids` agree on a leader among them, and returns it.
     pub(crate) fn leader(&self, ids: &[u8]) -> u8 {
         wait_for("a leader that all agree on", || {
             let statuses: Option<Vec<NodeStatus>> = ids.iter().map(|&id| self.status(id)).collect();

@@ -11,7 +11,7 @@ use super::{Files, wait_for};
 pub(crate) const NODE: &str = env!("CARGO_BIN_EXE_hovercraft-node");
 pub(crate) const CTL: &str = env!("CARGO_BIN_EXE_hovercraft-ctl");
 
-/// A node's process; killed when the value goes.
+/// A node's process, which is killed on drop.
 pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
@@ -33,12 +33,12 @@ impl Process {
         assert!(killed.unwrap().success());
     }
 
-    /// Waits for the end; the exit code, none after a signal.
+    /// Waits for the process to exit. Returns the exit code, or `None` after a signal.
     pub(crate) fn end(&mut self) -> Option<i32> {
         wait_for("end of the process", || self.0.try_wait().unwrap()).code()
     }
 
-    /// Time on processors, by `/proc`.
+    /// CPU time, from `/proc`.
     pub(crate) fn processor_time(&self) -> Duration {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.0.id())).unwrap();
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
@@ -55,7 +55,7 @@ impl Drop for Process {
     }
 }
 
-/// The switch of the file's group; it answers questions at `admin`.
+/// Starts the switch of the file's group, with its admin port at `admin`.
 pub(crate) fn switch(files: &Files, admin: Option<SocketAddr>) -> Process {
     switch_of(files, &files.config, admin)
 }

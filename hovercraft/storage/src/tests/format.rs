@@ -1,4 +1,5 @@
-//! Format 1, written by hand from docs/internals/storage-format.md; the checksums are zlib's. These bytes are a promise.
+//! Format 1, written by hand from docs/internals/storage-format.md; the checksums are zlib's. These bytes are a
+//! promise.
 
 use super::*;
 

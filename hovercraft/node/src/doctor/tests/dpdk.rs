@@ -1,4 +1,5 @@
-//! `doctor --for dpdk` passes the set-ups in which a node starts, and no others. deploy/tests/nics.sh checks some on a real kernel.
+//! `doctor --for dpdk` passes the set-ups in which a node starts, and no others. deploy/tests/nics.sh checks some on a
+//! real kernel.
 
 use super::*;
 

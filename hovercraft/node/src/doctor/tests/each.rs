@@ -1,8 +1,8 @@
-//! Each check where something is not well: its state, and the words by which an operator knows what to do.
+//! Tests the state and the advice of each check on a machine with a problem.
 
 use super::*;
 
-/// What is changed: a file's text, a link's target, a path that goes.
+/// A change to the machine: a file's text, a link's target, or a removed path.
 enum Change {
     Put(&'static str, &'static str),
     Link(&'static str, &'static str),
@@ -12,12 +12,12 @@ use Change::{Link, Put, Remove};
 
 const CPU: &str = "sys/devices/system/cpu";
 
-/// On a machine where all is well but for these changes, the check says so.
+/// Asserts a check's result on a healthy machine with these changes.
 fn reports(name: &str, changes: &[Change], state: State, words: &str) {
     reports_with(name, ("idle: spin", "idle: spin"), changes, state, words);
 }
 
-/// The same with other words in the node's file.
+/// The same, after replacing some text in cluster.ron.
 fn reports_with(name: &str, words: (&str, &str), changes: &[Change], state: State, expected: &str) {
     let made = Made::well("each");
     for change in changes {
@@ -192,7 +192,7 @@ fn devices() {
     reports_with("NUMA", ("cores: [2, 3], ", ""), &[], State::NotApplicable, "--cores");
 }
 
-/// D4: a card is named for DPDK only where the kernel has nothing up on it.
+/// D4: a NIC is suggested for DPDK only if none of its kernel interfaces is up.
 #[test]
 fn d4_a_nic_in_use_is_never_suggested_for_dpdk() {
     const NIC: &str = "sys/bus/pci/devices/0000:01:00.0/driver";
@@ -210,7 +210,7 @@ fn d4_a_nic_in_use_is_never_suggested_for_dpdk() {
             reports("devices", &nic(flags(kept)), State::Fail, "eth0 in use");
         }
     }
-    // In a container the interface is not to be seen, and its host's all the same.
+    // A container does not see the interface, but its host still uses it.
     reports("devices", &[Link(NIC, "../virtio-pci")], State::Fail, share);
     let made = Made::well("one-card");
     made.link(NIC, "../virtio-pci");

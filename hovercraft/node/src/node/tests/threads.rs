@@ -1,4 +1,4 @@
-//! HC12 on the real threads, over kernel UDP: what a warm node allocates per request, told by the thread that does.
+//! HC12 on real threads over kernel UDP: each thread of a warm node reports its allocations per request.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,16 +9,16 @@ use kv::{Kv, Request};
 use super::*;
 use crate::testing::cluster;
 
-/// Requests of one count.
+/// Requests per measurement.
 const REQUESTS: u64 = 5_000;
 
-/// Counts of which one must be none.
+/// Number of measurements. One of them must show no allocation.
 const COUNTS_MAX: u32 = 20;
 
 /// Keys that are written again and again.
 const KEYS: u64 = 100;
 
-/// A queue that tells, at every flush, how much its thread has allocated.
+/// A queue that reports its thread's allocations at every flush.
 #[derive(Debug)]
 struct Watched {
     queue: Udp,
@@ -56,13 +56,13 @@ impl Queue for Watched {
     }
 }
 
-/// What each thread of each node has allocated, network and application by turns.
+/// The allocations of each node's threads, alternating network and application.
 type Counts = Vec<Arc<AtomicU64>>;
 
 fn start(mode: &str, threads: &str) -> (hovercraft_config::Cluster, Vec<Node>, Counts) {
     let nodes = if mode == "unreplicated" { 1 } else { 3 };
-    // Small: followers keep applied bodies until a limit is reached (HC1d), and are warm only then. So is who has room for the replies
-    // of a plain window at the highest rate that there is: a short one.
+    // Keep these small. Followers keep applied bodies up to a limit (HC1d), and are warm only after that. A node must
+    // also have capacity for the replies of one `plain_window` at the peak rate.
     let cluster = cluster(
         nodes,
         &format!(
@@ -100,10 +100,10 @@ fn start(mode: &str, threads: &str) -> (hovercraft_config::Cluster, Vec<Node>, C
     (cluster, nodes, counts)
 }
 
-/// Puts and gets by turns, sixteen open at a time.
+/// Alternates puts and gets, with sixteen in flight.
 ///
-/// Without a session a write is repeated only within the plain window, which is shorter here than a stall of the machine. So the
-/// writes that are open during a stall may time out.
+/// Without a session, a write is retried only within `plain_window`, which is shorter here than a machine stall. Writes
+/// that are in flight during a stall may therefore time out.
 fn serve(client: &mut Client, count: u64, has_session: bool) {
     let mut body = Vec::new();
     let (mut submitted, mut answered, mut timed_out) = (0, 0, 0);
@@ -136,9 +136,9 @@ fn serve(client: &mut Client, count: u64, has_session: bool) {
     }
 }
 
-/// A count of none shows that no request allocates. Replies are kept for the plain window, so that a node is warm when that
-/// has passed; a burst may still be longer, and a window fuller, than any before, on a machine that has other things to do:
-/// what grows to its greatest size ends some day, what each request allocates never.
+/// One measurement without allocations shows that requests do not allocate. Replies are cached for `plain_window`, so a
+/// node is warm after that time. On a busy machine, a burst or a window can still be larger than any before. Growth to
+/// a peak size stops eventually, but an allocation per request never does.
 fn allocates_nothing(mode: &str, threads: &str) {
     let (cluster, _nodes, counts) = start(mode, threads);
     let wait = Duration::from_secs(60);
