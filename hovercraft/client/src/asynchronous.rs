@@ -151,7 +151,7 @@ fn no_thread(cause: io::Error) -> ConnectError {
         address: SocketAddr::from(([0; 4], 0)),
         operation: "start a thread for the client",
         cause,
-        remedy: "raise the limit of threads (`ulimit -u`)",
+        remedy: "raise the thread limit (`ulimit -u`)",
     })
 }
 

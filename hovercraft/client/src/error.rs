@@ -14,7 +14,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum ConnectError {
     /// The configuration has no such group.
-    #[error("no group at place {place}: the configuration has {groups}")]
+    #[error("no group at index {place}: the configuration has {groups}")]
     NoGroup {
         /// The requested group index, from 0.
         place: usize,
@@ -23,7 +23,7 @@ pub enum ConnectError {
     },
     /// This host has no route to the cluster. If `cause` is [`io::ErrorKind::PermissionDenied`], the client key may be
     /// unreadable instead.
-    #[error("no way to {to}: {cause}")]
+    #[error("cannot connect to {to}: {cause}")]
     NoRoute {
         /// The first member.
         to: SocketAddr,
@@ -38,7 +38,9 @@ pub enum ConnectError {
     Backend(#[from] BackendError),
     /// No node replied to the request for a session before the timeout.
     #[error(
-        "nobody opened a session within {0:?}: is a majority of the cluster running, does the file name one of its members, and do packets reach it from here? Where clients have keys, does it know this one (`hovercraft-ctl clients list`)?"
+        "no node opened a session within {0:?}. Check that a majority of the cluster is running, that cluster.ron \
+         lists a current member, and that packets from this host reach it. If clients need keys, check that the \
+         cluster knows this one (`hovercraft-ctl clients list`)"
     )]
     NoAnswer(Duration),
     /// The cluster replied, but refused to open a session until the timeout.
@@ -51,8 +53,9 @@ pub enum ConnectError {
     },
     /// Members reply to unicast packets, but no reply arrives for packets sent to their multicast address.
     #[error(
-        "nobody opened a session within {waited:?}. Members answer from here, but not what is sent to their multicast address {group}: either it does not get \
-         there: {advice}. Or a firewall or NAT on this side drops answers of members that this client did not write to: let UDP in from {from}",
+        "no node opened a session within {waited:?}. Members reply to unicast, but not to packets sent to their \
+         multicast address {group}. If multicast does not reach them, {advice}. A firewall or NAT on this side may \
+         also drop replies from members that this client did not send to. In that case, allow UDP from {from}",
         advice = advice::MULTICAST,
         from = .members.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(", ")
     )]
@@ -70,8 +73,8 @@ pub enum ConnectError {
 fn opening_text(reason: Reason) -> &'static str {
     match reason {
         Reason::AboveWindow => {
-            "the cluster's sessions are full (limits.sessions_max). Close clients that are not needed; those that were killed are forgotten after \
-             limits.session_expiry"
+            "the cluster's sessions are full (limits.sessions_max). Close unused clients. The sessions of killed \
+             clients expire after limits.session_expiry"
         }
         reason => reason_text(reason),
     }
@@ -88,7 +91,9 @@ pub enum CallError {
     Unknown,
     /// The request was not executed and never will be. It never left this host, or an overloaded cluster refused it and
     /// confirmed the refusal.
-    #[error("not sent or not admitted: the cluster is overloaded, or gave no session in time")]
+    #[error(
+        "not sent or not admitted: the cluster is overloaded, or did not open a session in time"
+    )]
     NotSent,
     /// The client did not accept the request.
     #[error(transparent)]
@@ -99,7 +104,7 @@ pub enum CallError {
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum SubmitError {
     /// The session's window or the client's capacity is exhausted, or no session is open. Poll, then try again.
-    #[error("too many requests are open")]
+    #[error("too many requests are in flight")]
     Full,
     /// The request exceeds the maximum message size or the cluster's `limits.request_max`.
     #[error("a request of {len} bytes: must be at most {max}")]
@@ -145,23 +150,23 @@ impl CallError {
 #[must_use]
 pub fn reason_text(reason: Reason) -> &'static str {
     match reason {
-        Reason::Overload => "the cluster has too much to do",
+        Reason::Overload => "the cluster is overloaded",
         Reason::UnknownSession => {
-            "the session is unknown: expired, or of another life of the cluster"
+            "the session is unknown: it expired, or the cluster was bootstrapped again"
         }
-        Reason::AboveWindow => "the request's number lies above its session's window",
+        Reason::AboveWindow => "the request number is beyond the session's window",
         Reason::ChangesState => {
-            "tagged as a read, but it would change state; or this client may only read"
+            "the request is marked as a read but would change state, or this client may only read"
         }
-        Reason::TooLarge => "the request is longer than the cluster takes",
-        Reason::NoLeader => "the node that was asked knows no leader",
+        Reason::TooLarge => "the request is longer than the cluster accepts",
+        Reason::NoLeader => "the node knows no leader",
         Reason::NotKept => "executed, reply lost",
         Reason::Failed => "the service failed or stopped",
         Reason::DiskFull => {
-            "the cluster's disks are full; it goes on by itself when they have room"
+            "the cluster's disks are full. It resumes automatically when space is freed"
         }
         Reason::ReplyTooLong => {
-            "the reply is longer than the cluster sends (limits.reply_max); a write was done"
+            "the reply is longer than limits.reply_max. If the request was a write, it was executed"
         }
     }
 }

@@ -178,7 +178,7 @@ fn nobody_there_is_said_within_the_time_out() {
     assert!(matches!(error, ConnectError::NoAnswer(_)), "{error}");
     let elsewhere = Options { group: 1, ..options() };
     let error = Client::connect(&server.cluster(&[]), &elsewhere).unwrap_err();
-    assert_eq!(error.to_string(), "no group at place 1: the configuration has 1");
+    assert_eq!(error.to_string(), "no group at index 1: the configuration has 1");
 }
 
 #[test]

@@ -40,14 +40,14 @@ impl Check<'_> {
         let port = text.rsplit_once(':').and_then(|(_, port)| port.trim().parse().ok());
         if let Some(port) = port.filter(|&port: &u64| port > u16::MAX.into()) {
             let (found, most) = (Quantity::Count(port), Quantity::Count(u16::MAX.into()));
-            let remedy = "ports end there; give another one";
+            let remedy = "use a valid port number";
             let bound = Bound::AtMost(most);
             return Err(self.error(field, Problem::Bound { found, bound, remedy }));
         }
         let no_address = || Problem::NoAddress { found: text.to_owned() };
         let found: SocketAddr = text.parse().map_err(|_| self.error(field, no_address()))?;
         if found.port() == 0 {
-            let remedy = "port 0 is none; give one from 1 to 65535";
+            let remedy = "port 0 is reserved; use a port from 1 to 65535";
             return Err(self.error(field, Problem::Address { found, remedy }));
         }
         Ok(found)

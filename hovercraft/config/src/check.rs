@@ -35,7 +35,7 @@ const STOP_WAIT: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs
 
 const PATH_MTU: RangeInclusive<u64> = 576..=65_535;
 const PATH_MTU_REMEDIES: Remedies =
-    ["every IPv4 network carries as much", "an IPv4 packet has no more"];
+    ["every IPv4 network supports that size", "that is the largest IPv4 packet"];
 
 /// The highest core number.
 const CORE_MAX: u64 = 1_023;
@@ -53,13 +53,13 @@ pub(crate) fn cluster(
     match key_file.as_deref() {
         None => warnings.push(Warning::NoKey),
         Some("") => {
-            let remedy = "name a file, or leave the field out to run without authentication";
+            let remedy = "specify a file, or omit the field to run without authentication";
             return Err(check.error("key_file", Problem::Missing { remedy }));
         }
         Some(_) => {}
     }
     if groups.is_empty() {
-        let remedy = "give at least one group with its members";
+        let remedy = "add at least one group with its members";
         return Err(check.error("groups", Problem::Missing { remedy }));
     }
     let mut taken = Taken::default();
@@ -99,7 +99,7 @@ impl Check<'_> {
     ) -> Result<Group, ConfigError> {
         let name = settings.name.clone();
         self.label(&format!("{base}.name"), &name)?;
-        let remedy = "give each group a name of its own";
+        let remedy = "give each group a unique name";
         self.differs(&format!("{base}.name"), name.clone(), &mut taken.names, remedy)?;
         let aggregated = settings.mode.0.eq_ignore_ascii_case(HOVERCRAFT_PLUS_PLUS);
         let mode = match aggregated {
@@ -182,8 +182,7 @@ impl Check<'_> {
     ) -> Result<Vec<SocketAddr>, ConfigError> {
         let field = &format!("{base}.switches");
         if used && settings.is_empty() {
-            let remedy =
-                "mode \"hovercraft++\" and a middlebox need some, like [\"10.71.0.9:8000\"]";
+            let remedy = "mode \"hovercraft++\" and a middlebox need at least one switch, like [\"10.71.0.9:8000\"]";
             return Err(self.error(field, Problem::Missing { remedy }));
         }
         let mut switches = Vec::with_capacity(settings.len());
@@ -191,7 +190,7 @@ impl Check<'_> {
             let field = &format!("{field}[{place}]");
             let found = self.data_host(field, text, taken)?;
             if !used {
-                let remedy = "only mode \"hovercraft++\" and a middlebox use switches: choose one of them, or take these out";
+                let remedy = "only mode \"hovercraft++\" and a middlebox use switches; enable one of them, or remove `switches`";
                 return Err(self.error(field, Problem::Address { found, remedy }));
             }
             switches.push(found);
@@ -208,8 +207,9 @@ impl Check<'_> {
         let Some(settings) = settings else { return Ok(None) };
         let field = |name| format!("{base}.middlebox.{name}");
         if mode == Mode::Raft {
-            let found = "one in mode raft".to_owned();
-            let remedy = "its leader refuses by resources.in_system_max; take the middlebox out";
+            let found = "a middlebox in mode raft".to_owned();
+            let remedy =
+                "the leader limits admission with resources.in_system_max; remove the middlebox";
             return Err(
                 self.error(&format!("{base}.middlebox"), Problem::NotServed { found, remedy })
             );
@@ -233,13 +233,14 @@ impl Check<'_> {
         let field = &format!("{base}.members");
         let count = settings.len() as u64;
         if count == 0 {
-            let remedy = "list the first members, as (id: 1, data: \"10.71.0.1:8000\", admin: \"10.71.0.1:9000\")";
+            let remedy = "list the initial members, like (id: 1, data: \"10.71.0.1:8000\", admin: \"10.71.0.1:9000\")";
             return Err(self.error(field, Problem::Missing { remedy }));
         }
         let found = Quantity::Count(count);
         if alone && count != 1 {
             let bound = Bound::Exactly(Quantity::Count(1));
-            let remedy = "mode unreplicated is one server; take the other members out, or give a middlebox that shares requests out among them";
+            let remedy = "mode unreplicated has one server. Remove the other members, or add a middlebox to balance requests \
+                 among them";
             return Err(self.error(field, Problem::Bound { found, bound, remedy }));
         }
         let mut ids: Vec<(u64, String)> = Vec::new();
@@ -261,12 +262,12 @@ impl Check<'_> {
     ) -> Result<Member, ConfigError> {
         let field = format!("{base}.id");
         let last = u64::from(NodeId::MAX_NODES) - 1;
-        let remedy = "give each member a number from 1 to 15";
+        let remedy = "give each member an ID in that range";
         let bound = Bound::Within(Quantity::Count(1), Quantity::Count(last));
         let found = Quantity::Count(settings.id);
         let id = u8::try_from(settings.id).ok().filter(|&id| id > 0).and_then(NodeId::new);
         let id = id.ok_or_else(|| self.error(&field, Problem::Bound { found, bound, remedy }))?;
-        self.differs(&field, settings.id, ids, "give each member an id of its own")?;
+        self.differs(&field, settings.id, ids, "give each member a unique ID")?;
         let data = self.data_host(&format!("{base}.data"), &settings.data, taken)?;
         let admin = self.host(&format!("{base}.admin"), &settings.admin, &mut taken.admin)?;
         Ok(Member { id, data, admin })
@@ -281,8 +282,7 @@ impl Check<'_> {
     ) -> Result<SocketAddr, ConfigError> {
         let found = self.host(field, text, &mut taken.data)?;
         if !found.is_ipv4() {
-            let remedy =
-                "nodes, switches and clients speak IPv4 to each other; give such an address";
+            let remedy = "the data plane does not support IPv6; use an IPv4 address";
             return Err(self.error(field, Problem::Address { found, remedy }));
         }
         Ok(found)
@@ -298,12 +298,14 @@ impl Check<'_> {
         let found = self.address(field, text)?;
         let refused = |remedy| Err(self.error(field, Problem::Address { found, remedy }));
         if found.ip().is_multicast() {
-            return refused("it is a group's address; give the member's own");
+            return refused("it is a multicast address; use the host's own address");
         }
         if found.ip().is_unspecified() {
-            return refused("others cannot reach it; give the address by which they do");
+            return refused(
+                "other hosts cannot send to a wildcard address; use the host's own address",
+            );
         }
-        self.differs(field, found, taken, "give each member an address or port of its own")?;
+        self.differs(field, found, taken, "give each member a unique address or port")?;
         Ok(found)
     }
 
@@ -356,7 +358,8 @@ impl Check<'_> {
         let bounds = heartbeat * 3..=longest;
         let election_min =
             self.time(&field("election_min"), settings.election_min, bounds, remedies)?;
-        let remedies = ["raise it to 1.25 times election_min, so that nodes differ", "lower it"];
+        let remedies =
+            ["raise it to 1.25 times election_min, so that timeouts can be randomized", "lower it"];
         let bounds = election_min + election_min / 4..=2 * longest;
         let election_max =
             self.time(&field("election_max"), settings.election_max, bounds, remedies)?;
@@ -377,7 +380,7 @@ impl Check<'_> {
         };
         let (body, reply) = (u64::from(limits.request_max), u64::from(limits.reply_max));
         let log_entries = count("log_entries", settings.log_entries, 1_024..=1 << 24, PLAIN)?;
-        let remedies = ["raise it", "lower it, or raise log_entries, of which it may be half"];
+        let remedies = ["raise it", "lower it, or raise log_entries to twice this value"];
         let half = log_entries as u64 / 2;
         let log_reserve = count("log_reserve", settings.log_reserve, 16..=half, remedies)?;
         let room = (log_entries - log_reserve) as u64;
@@ -437,8 +440,8 @@ impl Check<'_> {
     ) -> Result<Vec<usize>, ConfigError> {
         let Some(cores) = cores else { return Ok(Vec::new()) };
         let (wanted, remedy) = match threads {
-            Threads::Split => (2, "threads: split runs two threads; name a core for each"),
-            Threads::Inline => (1, "threads: inline runs one thread; name its core"),
+            Threads::Split => (2, "`threads: split` runs two threads, so list two cores"),
+            Threads::Inline => (1, "`threads: inline` runs one thread, so list one core"),
         };
         if cores.len() != wanted {
             let found = Quantity::Count(cores.len() as u64);

@@ -27,7 +27,7 @@ const RIGHTS: Words<Right> = Words {
 
 const WITHOUT_KEY: Words<Right> = Words {
     words: &[("read", Right::Read), ("write", Right::Write)],
-    choices: "read or write: to operate takes a key",
+    choices: "read or write (operate requires a key)",
 };
 
 /// [`Clients`] as written.
@@ -80,15 +80,16 @@ impl Check<'_> {
         let refused =
             |field: &str, found, remedy| self.error(field, Problem::NotServed { found, remedy });
         if cluster.key_file.is_none() {
-            let remedy = "`clients` needs it: nodes pass requests on to each other, and without it anybody could";
+            let remedy = "`clients` needs it, because nodes forward requests to each other and forwarded requests could \
+                 otherwise be forged";
             return Err(self.error("key_file", Problem::Missing { remedy }));
         }
         if cluster.groups.iter().any(|group| group.mode == Mode::Unreplicated) {
-            let remedy = "keys stand in the log; one member in mode raft has one";
+            let remedy = "client keys are stored in the log, and this mode has none; use mode raft with one member";
             return Err(refused("clients", "mode unreplicated".to_owned(), remedy));
         }
         if written == ClientsSettings::default() {
-            let remedy = "name a key or an address, or leave `clients` out to let everybody in";
+            let remedy = "add a key or an address, or omit `clients` to admit all clients";
             return Err(self.error("clients.keys", Problem::Missing { remedy }));
         }
         let lists = [
@@ -103,7 +104,7 @@ impl Check<'_> {
         for (place, key) in written.keys.iter().enumerate() {
             let [name, may] = ["name", "may"].map(|field| format!("clients.keys[{place}].{field}"));
             self.label(&name, &key.name)?;
-            self.differs(&name, key.name.clone(), &mut names, "give each key a name of its own")?;
+            self.differs(&name, key.name.clone(), &mut names, "give each key a unique name")?;
             rights.push(self.choice(&may, &key.may, &RIGHTS)?);
         }
         let (mut addresses, mut networks) = (Vec::new(), Vec::new());
@@ -113,7 +114,12 @@ impl Check<'_> {
             let remedy = "write an IPv4 address as \"10.0.0.7\", or a network by its first address as \"10.0.0.0/24\"";
             let (network, prefix) = network(&one.from)
                 .ok_or_else(|| refused(&from, format!("{:?}", one.from), remedy))?;
-            self.differs(&from, format!("{network}/{prefix}"), &mut networks, "take one out")?;
+            self.differs(
+                &from,
+                format!("{network}/{prefix}"),
+                &mut networks,
+                "remove one of them",
+            )?;
             addresses.push(AddressGrant {
                 network,
                 prefix,
@@ -150,7 +156,8 @@ impl Cluster {
                 nodes.first == file.first || nodes.second.as_ref() == Some(&file.first)
             };
             if of_nodes.as_ref().is_some_and(is_it) {
-                let remedy = "it has the cluster key, with which a client could do anything; make another with `openssl rand -hex 32`";
+                let remedy = "it contains the cluster key, which would give a client full control; generate a separate key \
+                     with `openssl rand -hex 32`";
                 return Err(self.refused(&field, path.display().to_string(), remedy));
             }
             warnings.extend(open.map(|mode| Warning::KeyReadable { path, mode }));
@@ -164,7 +171,7 @@ impl Cluster {
             self.refused(
                 "clients.keys",
                 format!("a list whose {error}"),
-                "make one of them anew with `openssl rand -hex 32`",
+                "regenerate one of them with `openssl rand -hex 32`",
             )
         })?;
         Ok((list, warnings))
@@ -187,8 +194,7 @@ impl Cluster {
                 let path =
                     keys.find(|(key, _)| name == *key.name).map(|(key, _)| self.beside(&key.file));
                 // The error omits the value, because it might be the secret itself.
-                let remedy =
-                    "it takes the name of one of clients.keys, or the path of a key's file";
+                let remedy = "set it to a name from clients.keys, or to the path of a key file";
                 let path = path.or_else(|| Some(PathBuf::from(name)).filter(|path| path.exists()));
                 (
                     KEY_VARIABLE,
@@ -208,7 +214,8 @@ impl Cluster {
                     Some((path, _)) => ("clients.keys", path),
                     None if !clients.addresses.is_empty() => return Ok(None),
                     None => {
-                        let remedy = "none of these files can be read here; put one where it is named, or name it in HOVERCRAFT_KEY";
+                        let remedy = "none of these key files is readable on this host; copy one to its configured path, or \
+                             set HOVERCRAFT_KEY to its path";
                         return Err(self.refused(
                             "clients.keys",
                             "a client without a key".to_owned(),
@@ -229,7 +236,7 @@ impl Cluster {
         let problem = |error| self.error_of(field, Problem::Key { path: path.to_owned(), error });
         let (file, open) = KeyFile::load(path).map_err(problem)?;
         if file.second.is_some() {
-            let remedy = "it has two keys; a client's next key gets a name and a file of its own";
+            let remedy = "it contains two keys; give a client's next key its own name and file";
             return Err(self.refused(field, path.display().to_string(), remedy));
         }
         Ok((file, open))
@@ -262,11 +269,11 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         for (clients, said) in [
-            ("()", "leave `clients` out"),
+            ("()", "omit `clients`"),
             (r#"(keys: [(name: "a", may: all, file: "a")])"#, "choose read, write or operate"),
             (r#"(addresses: [(from: "10.0.0.7/24", may: read)])"#, "by its first address"),
             (r#"(addresses: [(from: "10.0.0.0/33", may: read)])"#, "by its first address"),
-            (r#"(addresses: [(from: "10.0.0.7", may: operate)])"#, "to operate takes a key"),
+            (r#"(addresses: [(from: "10.0.0.7", may: operate)])"#, "operate requires a key"),
         ] {
             let error = read(&format!("key_file: \"k\", clients: {clients}")).unwrap_err();
             assert!(error.contains(said), "{error}");

@@ -30,26 +30,26 @@ pub struct ConfigError {
 #[derive(Debug, Error)]
 pub enum Problem {
     /// The file could not be read.
-    #[error("cannot be read: {0}; give the path of a cluster.ron")]
+    #[error("cannot be read: {0}; specify the path of a cluster.ron")]
     Unreadable(io::Error),
     /// No file was specified, and none exists at the default path.
     #[error(
-        "there is no such file; name the cluster's with --config FILE or in {}, or put it at {}",
+        "no such file. Specify the cluster file with --config FILE or {}, or put it at {}",
         crate::CLUSTER_FILE_VARIABLE,
         crate::CLUSTER_FILE
     )]
     NoFile,
     /// The text is not valid RON, or a value has the wrong type.
-    #[error("cannot be read: {0}; correct the text here")]
+    #[error("cannot be parsed: {0}")]
     Syntax(ron::Error),
     /// An unknown field.
-    #[error("is no field here; known are {}", known.join(", "))]
+    #[error("unknown field; expected one of {}", known.join(", "))]
     UnknownField {
         /// The fields that are valid here.
         known: &'static [&'static str],
     },
     /// A field that is given twice.
-    #[error("is given twice; take one out")]
+    #[error("is set twice; remove one")]
     Twice,
     /// A number is out of range.
     #[error("{found} must be {bound}; {remedy}")]
@@ -62,7 +62,7 @@ pub enum Problem {
         remedy: &'static str,
     },
     /// The value is not one of the valid choices.
-    #[error("{found} is not known; choose {choices}")]
+    #[error("{found} is not valid; choose {choices}")]
     Choice {
         /// The value in the file.
         found: String,
@@ -70,7 +70,7 @@ pub enum Problem {
         choices: &'static str,
     },
     /// The value is not supported here, usually because it conflicts with another setting.
-    #[error("{found} is not served: {remedy}")]
+    #[error("{found} is not supported: {remedy}")]
     NotServed {
         /// The value in the file.
         found: String,
@@ -84,7 +84,7 @@ pub enum Problem {
         remedy: &'static str,
     },
     /// A value that must be unique occurs twice.
-    #[error("{found} stands in line {} already; {remedy}", first.line)]
+    #[error("{found} is already used in line {}; {remedy}", first.line)]
     Duplicate {
         /// The value in the file.
         found: String,
@@ -94,14 +94,14 @@ pub enum Problem {
         remedy: &'static str,
     },
     /// The value is not an address with a port.
-    #[error("\"{found}\" is no address and port; write it as \"10.71.0.1:8000\"")]
+    #[error("\"{found}\" is not an address with a port; write it like \"10.71.0.1:8000\"")]
     NoAddress {
         /// The value in the file.
         found: String,
     },
     /// A host name cannot be resolved, and no other member of the group can be resolved either.
     #[error(
-        "{found:?} cannot be looked up: {cause}; see that the name is right and this machine's resolver knows it, or write the address"
+        "{found:?} cannot be resolved: {cause}. Check the name and this host's resolver, or use an IP address"
     )]
     UnknownName {
         /// The value in the file.
@@ -111,7 +111,8 @@ pub enum Problem {
     },
     /// This host's own name resolves to a loopback address.
     #[error(
-        "{found:?} is {address} on this machine (see /etc/hosts), where nobody else reaches it; give the name its network address there, or write that here"
+        "{found:?} resolves to {address} on this host, which other hosts cannot reach. Map the name to its network \
+         address in /etc/hosts, or use that address here"
     )]
     OwnName {
         /// The value in the file.
@@ -134,19 +135,19 @@ pub enum Problem {
         found: String,
     },
     /// The gateway is not a unicast IPv4 address.
-    #[error("{found:?} is no machine's IPv4 address; give the router's, or leave the field out")]
+    #[error("{found:?} is not a unicast IPv4 address; use the router's address, or omit the field")]
     NoGateway {
         /// The value in the file.
         found: String,
     },
     /// The value is not a unicast IPv4 address.
-    #[error("{found:?} is no machine's IPv4 address; write it as \"10.71.0.1\"")]
+    #[error("{found:?} is not a unicast IPv4 address; write it like \"10.71.0.1\"")]
     NoHost {
         /// The value in the file.
         found: String,
     },
     /// The value is not a unicast Ethernet address.
-    #[error("{found:?} is no interface's Ethernet address; write it as \"02:00:00:00:00:01\"")]
+    #[error("{found:?} is not a unicast Ethernet address; write it like \"02:00:00:00:00:01\"")]
     NoMac {
         /// The value in the file.
         found: String,
@@ -191,7 +192,8 @@ pub enum Bound {
 pub enum Warning {
     /// No key file is configured.
     #[error(
-        "no key_file: messages between nodes are not authenticated, and whoever reaches their ports can disturb them (HC13)"
+        "no key_file: messages between nodes are not authenticated, so any host that reaches their ports can disrupt \
+         the cluster (HC13)"
     )]
     NoKey,
     /// Other users can read the key file.
@@ -203,7 +205,9 @@ pub enum Warning {
         mode: u32,
     },
     /// A host name cannot be resolved.
-    #[error("{name} cannot be looked up: {cause}. It counts as absent until it can")]
+    #[error(
+        "{name} cannot be resolved: {cause}. The host is treated as unreachable until its name resolves"
+    )]
     UnknownName {
         /// The name with its port.
         name: String,
@@ -211,7 +215,7 @@ pub enum Warning {
         cause: String,
     },
     /// An even number of members tolerates no more failures than the next lower odd number.
-    #[error("group {group}: {members} members bear no more failures than {}", members - 1)]
+    #[error("group {group}: {members} members tolerate no more failures than {}", members - 1)]
     EvenMembers {
         /// The group's name.
         group: String,
@@ -220,7 +224,8 @@ pub enum Warning {
     },
     /// The group lists more members than the maximum number of voters.
     #[error(
-        "group {group}: {members} members, of which {} may vote: no cluster is born with more; list those, and add the others to it",
+        "group {group}: {members} members, but at most {} can vote, and a cluster cannot bootstrap with more. List \
+         only the voters, and add the other members later",
         crate::VOTERS_MAX
     )]
     ManyMembers {

@@ -57,8 +57,9 @@ impl Check<'_> {
     ) -> Result<Option<Fabric>, ConfigError> {
         let Some(settings) = settings else { return Ok(None) };
         if key_file.is_some() {
-            let found = "a programmable switch under a cluster key".to_owned();
-            let remedy = "it cannot check a MAC (HC13): on a fabric that you trust take key_file out, else take fabric out and run hovercraft-switch";
+            let found = "a programmable switch with a cluster key".to_owned();
+            let remedy = "the switch cannot verify MACs (HC13). On a trusted network, remove key_file. Otherwise remove fabric \
+                 and run hovercraft-switch";
             return Err(self.error("fabric", Problem::NotServed { found, remedy }));
         }
         if let Some(group) = groups.iter().find(|group| {
@@ -66,7 +67,8 @@ impl Check<'_> {
         }) {
             let found =
                 format!("a programmable middlebox and an `mtu` below 1500 in group {}", group.name);
-            let remedy = "it drops the pieces of long requests: take `mtu` out, or take fabric out and run hovercraft-switch";
+            let remedy = "the switch drops the fragments of long requests. Remove `mtu`, or remove fabric and run \
+                 hovercraft-switch";
             return Err(self.error("fabric", Problem::NotServed { found, remedy }));
         }
         let mac = self.interface("fabric.mac", &settings.mac)?;
@@ -77,7 +79,7 @@ impl Check<'_> {
             let address = address.filter(|one| !one.is_multicast() && !one.is_unspecified());
             let no_host = || Problem::NoHost { found: host.address.clone() };
             let address = address.ok_or_else(|| self.error(&field("address"), no_host()))?;
-            let remedy = "each host stands here once";
+            let remedy = "list each host once";
             self.differs(&field("address"), address, &mut taken, remedy)?;
             let mac = self.interface(&field("mac"), &host.mac)?;
             self.differs(&field("mac"), mac, &mut macs, remedy)?;
@@ -87,7 +89,7 @@ impl Check<'_> {
         for member in groups.iter().flat_map(|group| &group.members) {
             if !hosts.iter().any(|host| host.address == member.data.ip()) {
                 let remedy =
-                    "every member's data address stands here, with its Ethernet address and port";
+                    "list every member's data address here, with its Ethernet address and port";
                 return Err(
                     self.error("fabric.hosts", Problem::Address { found: member.data, remedy })
                 );

@@ -21,8 +21,8 @@ impl Check<'_> {
         let fan_out = self.choice(&format!("{base}.fan_out"), &settings.fan_out, &FAN_OUTS)?;
         let by_group = fan_out == FanOut::Multicast || settings.middlebox.is_some();
         if mode == Mode::Hovercraft && by_group && multicast.is_none() {
-            let remedy = "fan_out: multicast, and a middlebox, need a group address that no other cluster has: \"239.A.B.C:8000\" with three \
-                          numbers of your choice";
+            let remedy = "fan_out: multicast and a middlebox need a multicast address that no other cluster uses, like \
+                 \"239.A.B.C:8000\" with three numbers of your choice";
             return Err(self.error(&format!("{base}.multicast"), Problem::Missing { remedy }));
         }
         Ok((multicast, fan_out))
@@ -38,10 +38,10 @@ impl Check<'_> {
         let Some(text) = text else { return Ok(None) };
         let found = self.address(field, text)?;
         if !found.ip().is_multicast() || !found.is_ipv4() {
-            let remedy = "it is no multicast address of IPv4; take one of 239.0.0.0/8";
+            let remedy = "it is not an IPv4 multicast address; use one in 239.0.0.0/8";
             return Err(self.error(field, Problem::Address { found, remedy }));
         }
-        let remedy = "give each group an address or port of its own";
+        let remedy = "give each group a unique address or port";
         self.differs(field, found, &mut taken.data, remedy)?;
         Ok(Some(found))
     }

@@ -18,26 +18,26 @@ impl Check<'_> {
         } else if has_key {
             (
                 either,
-                "under a cluster key",
-                "the kernel cannot check a MAC (HC13); take it out, or, on a network that you trust, key_file",
+                "with a cluster key",
+                "the kernel cannot verify MACs (HC13). Remove this setting, or remove key_file on a trusted network",
             )
         } else if group.aggregated || group.mode == Mode::Unreplicated {
             (
                 either,
                 "in this mode",
-                "no acknowledgements go to a leader; take it out, or take mode hovercraft",
+                "this mode sends no acknowledgements to a leader. Remove this setting, or use mode hovercraft",
             )
         } else if fast_ack && group.durability == Durability::Disk {
             (
                 "fast_ack",
                 "with durability: disk",
-                "the kernel would acknowledge what is not synced (HC1c); take it out",
+                "the kernel would acknowledge entries that are not synced (HC1c). Remove this setting",
             )
         } else if fast_ack && group.mode == Mode::Raft {
             (
                 "fast_ack",
                 "in mode raft",
-                "a follower has no body before its append; take it out, or take mode hovercraft",
+                "a follower has no body before its append arrives. Remove this setting, or use mode hovercraft",
             )
         } else {
             return Ok(());
@@ -63,9 +63,9 @@ mod tests {
             (
                 key,
                 "kernel_quorum: true",
-                "kernel_quorum = true under a cluster key is not served: the kernel cannot check a MAC",
+                "kernel_quorum = true with a cluster key is not supported: the kernel cannot verify MACs",
             ),
-            (key, "fast_ack: true", "groups[0].fast_ack = true under a cluster key"),
+            (key, "fast_ack: true", "groups[0].fast_ack = true with a cluster key"),
             ("", r#"fast_ack: true, durability: disk, data_dir: "d""#, "not synced"),
             ("", "fast_ack: true, mode: raft", "no body before its append"),
             ("", "kernel_quorum: true, mode: unreplicated", "no acknowledgements"),

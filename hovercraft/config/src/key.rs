@@ -39,12 +39,13 @@ pub struct KeyFile {
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::NotFound => {
-            "copy it from a node that has it, for all need the same; the first one is made with `openssl rand -hex 32`"
+            "copy it from another node, because all nodes need the same key. For a new cluster, generate it with \
+             `openssl rand -hex 32`"
         }
         io::ErrorKind::FileTooLarge | io::ErrorKind::IsADirectory => {
             "a key file has one or two lines of 64 hex digits"
         }
-        _ => "let the user read it who runs this",
+        _ => "make it readable for the user that runs this program",
     }
 }
 
@@ -55,11 +56,11 @@ pub enum KeyError {
     #[error("cannot be read: {0}; {todo}", todo = remedy(.0))]
     Unreadable(#[from] io::Error),
     /// The file contains no key.
-    #[error("holds no key; create it with `openssl rand -hex 32`")]
+    #[error("contains no key; generate one with `openssl rand -hex 32`")]
     Empty,
     /// Too few or too many digits.
     #[error(
-        "line {line}: has {found} characters, must have 64 hex digits; make a key with `openssl rand -hex 32`"
+        "line {line}: has {found} characters, must have 64 hex digits; generate a key with `openssl rand -hex 32`"
     )]
     Length {
         /// The line number, from 1.
@@ -68,7 +69,9 @@ pub enum KeyError {
         found: usize,
     },
     /// A character is not a hex digit.
-    #[error("line {line}: character {at} is no hex digit; make a key with `openssl rand -hex 32`")]
+    #[error(
+        "line {line}: character {at} is not a hex digit; generate a key with `openssl rand -hex 32`"
+    )]
     Digit {
         /// The line number, from 1.
         line: usize,
@@ -76,14 +79,14 @@ pub enum KeyError {
         at: usize,
     },
     /// The second key equals the first.
-    #[error("line {line}: the first key again; leave it out, or put another one there")]
+    #[error("line {line}: repeats the first key; remove it, or use a different key")]
     Twice {
         /// The line number, from 1.
         line: usize,
     },
     /// A third key.
     #[error(
-        "line {line}: a third key, where two are accepted at most; leave out the one that no node sends under any more"
+        "line {line}: a third key, but at most two are allowed; remove the key that no node sends with any more"
     )]
     Third {
         /// The line number, from 1.
@@ -96,8 +99,8 @@ pub enum KeyError {
 pub enum StepError {
     /// The first key is one that this node does not accept now.
     #[error(
-        "the first key, {first}, is one that this node does not accept yet: put {sends}, under which it sends, first and \
-         {first} second, on every node; then {first} first"
+        "this node does not accept the first key, {first}, yet. On every node, put the current key {sends} first and \
+         {first} second. Then swap them"
     )]
     Unknown {
         /// The first key in the file.
@@ -107,7 +110,7 @@ pub enum StepError {
     },
     /// The node's current sending key is not in the file.
     #[error(
-        "{sends}, under which this node sends now, is not in it: keep it as the second until every node sends under {first}"
+        "the file lacks this node's current key {sends}. Keep it as the second key until every node sends with {first}"
     )]
     Dropped {
         /// The first key in the file.
@@ -260,24 +263,24 @@ mod tests {
         let text = |text: &str| KeyFile::from_text(text).unwrap_err().to_string();
         assert_eq!(
             text("0102"),
-            "line 1: has 4 characters, must have 64 hex digits; make a key with `openssl rand -hex 32`"
+            "line 1: has 4 characters, must have 64 hex digits; generate a key with `openssl rand -hex 32`"
         );
         assert_eq!(
             text(&format!("# old\n{}", HEX.replace("0a", "0g"))),
-            "line 2: character 22 is no hex digit; make a key with `openssl rand -hex 32`"
+            "line 2: character 22 is not a hex digit; generate a key with `openssl rand -hex 32`"
         );
         assert_eq!(
             text(&format!("{HEX}\n{}é", &HEX[1..])),
             text(&format!("{HEX}\n{}g", &HEX[1..]))
         );
-        assert_eq!(text(" \n# nothing\n"), "holds no key; create it with `openssl rand -hex 32`");
-        let twice = text(&format!("{HEX}\n\n{}", HEX.to_lowercase()));
-        assert_eq!(twice, "line 3: the first key again; leave it out, or put another one there");
-        let third = text(&format!("{HEX}\n{}\n{}", second(), "33".repeat(32)));
-        assert!(
-            third.starts_with("line 3: a third key, where two are accepted at most"),
-            "{third}"
+        assert_eq!(
+            text(" \n# nothing\n"),
+            "contains no key; generate one with `openssl rand -hex 32`"
         );
+        let twice = text(&format!("{HEX}\n\n{}", HEX.to_lowercase()));
+        assert_eq!(twice, "line 3: repeats the first key; remove it, or use a different key");
+        let third = text(&format!("{HEX}\n{}\n{}", second(), "33".repeat(32)));
+        assert!(third.starts_with("line 3: a third key, but at most two are allowed"), "{third}");
     }
 
     #[test]

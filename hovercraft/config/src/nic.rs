@@ -15,9 +15,9 @@ const QUEUE: RangeInclusive<u64> = 64..=16_384;
 const MTU: RangeInclusive<u64> = hovercraft_types::PACKET_MAX as u64 + 28..=9_000;
 
 const MTU_REMEDIES: Remedies =
-    ["packets between nodes are so large; raise it, on the switches too", "lower it"];
+    ["packets between nodes need that size, so raise it here and on the switches", "lower it"];
 
-const VLAN: Remedies = ["leave it out for frames without a tag", "a VLAN's number has 12 bits"];
+const VLAN: Remedies = ["omit it for untagged frames", "a VLAN ID has 12 bits"];
 
 /// Settings that work around a NIC or its driver.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -45,7 +45,7 @@ impl Check<'_> {
         xdp: Option<&XdpFile>,
     ) -> Result<Nic, ConfigError> {
         let field = format!("{base}.dpdk.transmit_queues");
-        let remedies = ["raise it", "a node has two threads that send, so lower it"];
+        let remedies = ["raise it", "a node has only two sending threads, so lower it"];
         let queues = dpdk.transmit_queues.map(|count| self.count(&field, count, 1..=2, remedies));
         let default = Nic::default();
         Ok(Nic {

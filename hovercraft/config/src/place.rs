@@ -71,8 +71,8 @@ mod tests {
 
     #[test]
     fn where_none_is_the_message_names_all_three_ways() {
-        let ways = "there is no such file; name the cluster's with --config FILE or in HOVERCRAFT_CONFIG, or put it at \
-                    /etc/hovercraft/cluster.ron";
+        let ways = "no such file. Specify the cluster file with --config FILE or HOVERCRAFT_CONFIG, or put it at \
+         /etc/hovercraft/cluster.ron";
         let error = choose(None, None, Path::new("/nowhere/usual.ron")).unwrap_err();
         assert_eq!(error.to_string(), format!("/nowhere/usual.ron: {ways}"));
         let named = Some(OsString::from("/nowhere/named.ron"));

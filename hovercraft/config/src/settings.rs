@@ -381,6 +381,8 @@ impl<'de> Deserialize<'de> for Name {
         if name.0.chars().all(word) {
             return Ok(name);
         }
-        Err(de::Error::custom(format_args!("expected a word or a text in quotes, found `{text}`")))
+        Err(de::Error::custom(format_args!(
+            "expected an identifier or a quoted string, found `{text}`"
+        )))
     }
 }

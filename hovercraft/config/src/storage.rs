@@ -55,27 +55,26 @@ impl Check<'_> {
         match (durability, settings.data_dir.as_deref().filter(|path| !path.trim().is_empty())) {
             (Durability::Memory, None) => {}
             (Durability::Memory, Some(path)) => {
-                let remedy =
-                    "nothing would be written there; add `durability: disk`, or take this out";
+                let remedy = "nothing would be written there; add `durability: disk`, or remove this setting";
                 return refused(&folder, format!("{path:?}"), remedy);
             }
             (Durability::Disk, _) if mode == Mode::Unreplicated => {
-                let remedy = "mode unreplicated has no log; one member in mode raft has one";
+                let remedy = "mode unreplicated has no log; use mode raft with one member";
                 return refused(&chosen, settings.durability.to_string(), remedy);
             }
             (Durability::Disk, None) => {
-                let remedy = "`durability: disk` needs a folder, like \"/var/lib/hovercraft/g0\"";
+                let remedy =
+                    "`durability: disk` needs a data directory, like \"/var/lib/hovercraft/g0\"";
                 return Err(self.error(&folder, Problem::Missing { remedy }));
             }
             (Durability::Disk, Some(path))
                 if path.starts_with(['~', '$']) || path.trim() != path =>
             {
-                let remedy =
-                    "no shell reads this file; write the path out, without blanks around it";
+                let remedy = "the path is not expanded by a shell; write it in full, without surrounding spaces";
                 return refused(&folder, format!("{path:?}"), remedy);
             }
             (Durability::Disk, Some(path)) => {
-                let remedy = "give each group a folder of its own";
+                let remedy = "give each group its own directory";
                 self.differs(
                     &folder,
                     path.trim_end_matches('/').to_owned(),

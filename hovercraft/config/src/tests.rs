@@ -158,8 +158,8 @@ fn what_deserves_a_word_is_warned_of() {
     assert_eq!(
         warnings,
         [
-            "no key_file: messages between nodes are not authenticated, and whoever reaches their ports can disturb them (HC13)",
-            "group g0: 2 members bear no more failures than 1",
+            "no key_file: messages between nodes are not authenticated, so any host that reaches their ports can disrupt the cluster (HC13)",
+            "group g0: 2 members tolerate no more failures than 1",
         ]
     );
 }
@@ -190,7 +190,7 @@ fn the_key_stands_beside_the_file() {
     assert_eq!(
         missing,
         format!(
-            "{shown}: key_file: {}: cannot be read: No such file or directory (os error 2); copy it from a node that has it, for all need the same; the first one is made with `openssl rand -hex 32`",
+            "{shown}: key_file: {}: cannot be read: No such file or directory (os error 2); copy it from another node, because all nodes need the same key. For a new cluster, generate it with `openssl rand -hex 32`",
             directory.join("cluster.key").display()
         )
     );

@@ -36,7 +36,7 @@ pub(crate) const REPLIERS: Words<ReplierPolicy> = Words {
         ("random", ReplierPolicy::Random),
         ("leader", ReplierPolicy::Leader),
     ],
-    choices: "jbsq, random or leader",
+    choices: "jbsq, jbsq_rotating, random or leader",
 };
 pub(crate) const FAN_OUTS: Words<FanOut> = Words {
     words: &[

@@ -89,7 +89,7 @@ pub enum ListError {
     )]
     TooLarge,
     /// The same key occurs twice, or the IDs of two keys collide.
-    #[error("keys {0} and {1} cannot be told apart")]
+    #[error("keys {0} and {1} have the same ID")]
     SameId(String, String),
 }
 

@@ -187,7 +187,7 @@ impl Limits {
             "session_expiry",
             ms(self.session_expiry),
             10 * ms(self.plain_window),
-            "raise it to ten plain windows",
+            "raise it to ten times plain_window",
         )?;
         at_most("plain_window", ms(self.plain_window), 3_600_000, "lower it")?;
         at_most(

@@ -40,7 +40,7 @@ const NO_CLIENT: RawOutcome = RawOutcome {
     index: 0,
     body: ptr::null(),
     length: 0,
-    why: c"there is no client".as_ptr(),
+    why: c"the client is NULL".as_ptr(),
 };
 
 impl RawOutcome {
@@ -137,7 +137,7 @@ unsafe fn connect(
     size: usize,
 ) -> *mut Calls {
     let connected = if config.is_null() {
-        Err("no name of a cluster file".to_owned())
+        Err("the path of the cluster file is NULL".to_owned())
     } else {
         // SAFETY: guaranteed by the caller.
         let config = Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(config) }.to_bytes()));

@@ -365,7 +365,7 @@ class AsyncClient(_Connecting):
                     return
                 call.submitted = True
                 if taken == _library.TOO_LONG:
-                    self._end(tag, NotExecuted("the request is longer than the cluster takes"))
+                    self._end(tag, NotExecuted("the request is longer than the cluster accepts"))
             else:
                 self._open.pop(tag, None)
             self._waiting.popleft()

@@ -159,7 +159,7 @@ class Asynchronous(unittest.IsolatedAsyncioTestCase):
         connecting = asyncio.ensure_future(hovercraft.AsyncClient(CONFIG, group=7).__aenter__())
         await asyncio.sleep(0)
         self.assertLess(time.monotonic() - begin, 1)
-        with self.assertRaisesRegex(hovercraft.ConnectError, "no group at place 7"):
+        with self.assertRaisesRegex(hovercraft.ConnectError, "no group at index 7"):
             await connecting
 
 

@@ -19,48 +19,37 @@ fn added(field: &str, wanted: &str) {
 
 #[test]
 fn what_is_no_ron_is_placed() {
-    replaced(
-        "],\n  )],",
-        "],\n",
-        "12:1: groups[0]: cannot be read: Expected comma; correct the text here",
-    );
+    replaced("],\n  )],", "],\n", "12:1: groups[0]: cannot be parsed: Expected comma");
     let whole = |text: &str| read(text).unwrap_err().to_string();
     assert_eq!(
         whole(""),
-        "lab/cluster.ron:1:1: cannot be read: Expected opening `(` for struct `Settings`; correct the text here"
+        "lab/cluster.ron:1:1: cannot be parsed: Expected opening `(` for struct `Settings`"
     );
     assert_eq!(
         Cluster::load("/nowhere/cluster.ron".as_ref()).unwrap_err().to_string(),
-        "/nowhere/cluster.ron: cannot be read: No such file or directory (os error 2); give the path of a cluster.ron"
+        "/nowhere/cluster.ron: cannot be read: No such file or directory (os error 2); specify the path of a cluster.ron"
     );
 }
 
 #[test]
 fn a_wrong_kind_of_value_names_its_field() {
-    replaced(
-        "id: 2",
-        "id: x",
-        "7:12: groups[0].members[0].id: cannot be read: Expected integer; correct the text here",
-    );
-    added(
-        "audit: 1",
-        "5:12: groups[0].audit: cannot be read: Expected boolean; correct the text here",
-    );
+    replaced("id: 2", "id: x", "7:12: groups[0].members[0].id: cannot be parsed: Expected integer");
+    added("audit: 1", "5:12: groups[0].audit: cannot be parsed: Expected boolean");
     added(
         "mode: (1)",
-        "5:14: groups[0].mode: cannot be read: expected a word or a text in quotes, found `(1)`; correct the text here",
+        "5:14: groups[0].mode: cannot be parsed: expected an identifier or a quoted string, found `(1)`",
     );
     added(
         "limits: (answer_ttl: 501)",
-        "5:26: groups[0].limits.answer_ttl: cannot be read: Expected a duration in quotes, like \"400ms\" or \"1s\" but found the unsigned integer `501` instead; correct the text here",
+        "5:26: groups[0].limits.answer_ttl: cannot be parsed: Expected a duration in quotes, like \"400ms\" or \"1s\" but found the unsigned integer `501` instead",
     );
     added(
         "limits: (answer_ttl: \"501\")",
-        "5:27: groups[0].limits.answer_ttl: cannot be read: \"501\" must end in one of the units ns, us, ms, s, min, h; correct the text here",
+        "5:27: groups[0].limits.answer_ttl: cannot be parsed: \"501\" must end in one of the units ns, us, ms, s, min, h",
     );
     added(
         "limits: (request_max: \"5Mbit\")",
-        "5:28: groups[0].limits.request_max: cannot be read: \"5Mbit\" must end in one of the units B, KiB, MiB, GiB; correct the text here",
+        "5:28: groups[0].limits.request_max: cannot be parsed: \"5Mbit\" must end in one of the units B, KiB, MiB, GiB",
     );
 }
 
@@ -69,14 +58,14 @@ fn fields_unknown_missing_and_doubled_are_named() {
     replaced(
         "groups: [(",
         "groupz: [(",
-        "4:3: groupz: is no field here; known are name, key_file, groups, fabric, clients",
+        "4:3: groupz: unknown field; expected one of name, key_file, groups, fabric, clients",
     );
     added(
         "timing: (beat: 7)",
-        "5:14: groups[0].timing.beat: is no field here; known are heartbeat, election_min, election_max",
+        "5:14: groups[0].timing.beat: unknown field; expected one of heartbeat, election_min, election_max",
     );
     replaced("id: 2,", "", "7:7: groups[0].members[0].id: is missing; add it");
-    added("bound: 1, bound: 2", "5:15: groups[0].bound: is given twice; take one out");
+    added("bound: 1, bound: 2", "5:15: groups[0].bound: is set twice; remove one");
 }
 
 #[test]
@@ -89,7 +78,7 @@ fn a_cluster_has_a_name_groups_and_members() {
     replaced(
         "Some(\"cluster.key\")",
         "\"\"",
-        "3:13: key_file: is missing; name a file, or leave the field out to run without authentication",
+        "3:13: key_file: is missing; specify a file, or omit the field to run without authentication",
     );
     added(
         "service: \"a b\"",
@@ -102,51 +91,57 @@ fn a_cluster_has_a_name_groups_and_members() {
     let whole = |text: &str| read(text).unwrap_err().to_string();
     assert_eq!(
         whole("()"),
-        "lab/cluster.ron:1:1: groups: is missing; give at least one group with its members"
+        "lab/cluster.ron:1:1: groups: is missing; add at least one group with its members"
     );
     assert_eq!(
         whole("(groups: [(multicast: \"239.1.1.1:1\")])"),
-        "lab/cluster.ron:1:11: groups[0].members: is missing; list the first members, as (id: 1, data: \"10.71.0.1:8000\", admin: \"10.71.0.1:9000\")"
+        "lab/cluster.ron:1:11: groups[0].members: is missing; list the initial members, like (id: 1, data: \"10.71.0.1:8000\", admin: \"10.71.0.1:9000\")"
     );
     assert_eq!(
         whole(
             "(groups: [\n (mode: raft, members: [(id: 1, data: \"10.0.0.1:1\", admin: \"10.0.0.1:1\")]),\n (mode: raft)])"
         ),
-        "lab/cluster.ron:3:2: groups[1].name = g0 stands in line 2 already; give each group a name of its own"
+        "lab/cluster.ron:3:2: groups[1].name = g0 is already used in line 2; give each group a unique name"
     );
 }
 
 #[test]
 fn members_differ_and_can_be_reached() {
     let (id, data) = ("8:12: groups[0].members[1].id", "8:21: groups[0].members[1].data");
-    let bound = "must be 1 to 15; give each member a number from 1 to 15";
+    let bound = "must be 1 to 15; give each member an ID in that range";
     replaced("id: 1", "id: 0", &format!("{id} = 0 {bound}"));
     replaced("id: 1", "id: 16", &format!("{id} = 16 {bound}"));
     replaced("id: 1", "id: 257", &format!("{id} = 257 {bound}"));
     replaced(
         "id: 1",
         "id: 2",
-        &format!("{id} = 2 stands in line 7 already; give each member an id of its own"),
+        &format!("{id} = 2 is already used in line 7; give each member a unique ID"),
     );
     let own = "\"10.71.0.1:8000\"";
     for (address, wanted) in [
-        ("10.71.0.1", "\"10.71.0.1\" is no address and port; write it as \"10.71.0.1:8000\""),
-        ("10.71.0.1:0", "10.71.0.1:0 cannot be used: port 0 is none; give one from 1 to 65535"),
+        (
+            "10.71.0.1",
+            "\"10.71.0.1\" is not an address with a port; write it like \"10.71.0.1:8000\"",
+        ),
+        (
+            "10.71.0.1:0",
+            "10.71.0.1:0 cannot be used: port 0 is reserved; use a port from 1 to 65535",
+        ),
         (
             "0.0.0.0:8000",
-            "0.0.0.0:8000 cannot be used: others cannot reach it; give the address by which they do",
+            "0.0.0.0:8000 cannot be used: other hosts cannot send to a wildcard address; use the host's own address",
         ),
         (
             "239.1.1.1:8000",
-            "239.1.1.1:8000 cannot be used: it is a group's address; give the member's own",
+            "239.1.1.1:8000 cannot be used: it is a multicast address; use the host's own address",
         ),
         (
             "[::1]:8000",
-            "[::1]:8000 cannot be used: nodes, switches and clients speak IPv4 to each other; give such an address",
+            "[::1]:8000 cannot be used: the data plane does not support IPv6; use an IPv4 address",
         ),
         (
             "10.71.0.2:8000",
-            "10.71.0.2:8000 stands in line 7 already; give each member an address or port of its own",
+            "10.71.0.2:8000 is already used in line 7; give each member a unique address or port",
         ),
     ] {
         replaced(own, &format!("\"{address}\""), &format!("{data} = {wanted}"));
@@ -154,7 +149,7 @@ fn members_differ_and_can_be_reached() {
     replaced(
         "\"10.71.0.1:9000\"",
         "\"10.71.0.2:9000\"",
-        "8:46: groups[0].members[1].admin = 10.71.0.2:9000 stands in line 7 already; give each member an address or port of its own",
+        "8:46: groups[0].members[1].admin = 10.71.0.2:9000 is already used in line 7; give each member a unique address or port",
     );
 }
 
@@ -162,23 +157,23 @@ fn members_differ_and_can_be_reached() {
 fn a_mode_has_what_it_needs() {
     added(
         "mode: raftt",
-        "5:11: groups[0].mode = raftt is not known; choose unreplicated, raft, hovercraft or \"hovercraft++\"",
+        "5:11: groups[0].mode = raftt is not valid; choose unreplicated, raft, hovercraft or \"hovercraft++\"",
     );
     added(
         "mode: \"hovercraft++\"",
-        "4:12: groups[0].switches: is missing; mode \"hovercraft++\" and a middlebox need some, like [\"10.71.0.9:8000\"]",
+        "4:12: groups[0].switches: is missing; mode \"hovercraft++\" and a middlebox need at least one switch, like [\"10.71.0.9:8000\"]",
     );
     added(
         "switches: [\"10.71.0.9:8000\"]",
-        "5:16: groups[0].switches[0] = 10.71.0.9:8000 cannot be used: only mode \"hovercraft++\" and a middlebox use switches: choose one of them, or take these out",
+        "5:16: groups[0].switches[0] = 10.71.0.9:8000 cannot be used: only mode \"hovercraft++\" and a middlebox use switches; enable one of them, or remove `switches`",
     );
     added(
         "middlebox: ()",
-        "4:12: groups[0].switches: is missing; mode \"hovercraft++\" and a middlebox need some, like [\"10.71.0.9:8000\"]",
+        "4:12: groups[0].switches: is missing; mode \"hovercraft++\" and a middlebox need at least one switch, like [\"10.71.0.9:8000\"]",
     );
     added(
         "mode: raft, middlebox: ()",
-        "5:28: groups[0].middlebox = one in mode raft is not served: its leader refuses by resources.in_system_max; take the middlebox out",
+        "5:28: groups[0].middlebox = a middlebox in mode raft is not supported: the leader limits admission with resources.in_system_max; remove the middlebox",
     );
     added(
         "switches: [\"10.71.0.9:8000\"], middlebox: (limit: 0)",
@@ -186,38 +181,41 @@ fn a_mode_has_what_it_needs() {
     );
     added(
         "switches: [\"10.71.0.9:8000\"], middlebox: (routing: rr)",
-        "5:56: groups[0].middlebox.routing = rr is not known; choose jbsq, random or rotation",
+        "5:56: groups[0].middlebox.routing = rr is not valid; choose jbsq, random or rotation",
     );
     added(
         "mode: unreplicated",
-        "6:14: groups[0].members = 3 must be exactly 1; mode unreplicated is one server; take the other members out, or give a middlebox that shares requests out among them",
+        "6:14: groups[0].members = 3 must be exactly 1; mode unreplicated has one server. Remove the other members, or add a middlebox to balance requests among them",
     );
     replaced(
         "multicast: \"239.255.71.1:8000\",",
         "fan_out: multicast,",
-        "4:12: groups[0].multicast: is missing; fan_out: multicast, and a middlebox, need a group address that no other cluster has: \"239.A.B.C:8000\" with three numbers of your choice",
+        "4:12: groups[0].multicast: is missing; fan_out: multicast and a middlebox need a multicast address that no other cluster uses, like \"239.A.B.C:8000\" with three numbers of your choice",
     );
     replaced(
         "\"239.255.71.1:8000\"",
         "\"10.0.0.1:8000\"",
-        "5:16: groups[0].multicast = 10.0.0.1:8000 cannot be used: it is no multicast address of IPv4; take one of 239.0.0.0/8",
+        "5:16: groups[0].multicast = 10.0.0.1:8000 cannot be used: it is not an IPv4 multicast address; use one in 239.0.0.0/8",
     );
 }
 
 #[test]
 fn choices_are_listed() {
-    added("replier: x", "5:14: groups[0].replier = x is not known; choose jbsq, random or leader");
+    added(
+        "replier: x",
+        "5:14: groups[0].replier = x is not valid; choose jbsq, jbsq_rotating, random or leader",
+    );
     added(
         "threads: \"2\"",
-        "5:14: groups[0].threads = \"2\" is not known; choose split, inline or auto",
+        "5:14: groups[0].threads = \"2\" is not valid; choose split, inline or auto",
     );
     added(
         "idle: nap",
-        "5:11: groups[0].idle = nap is not known; choose spin, yield, sleep or auto",
+        "5:11: groups[0].idle = nap is not valid; choose spin, yield, sleep or auto",
     );
     added(
         "durability: paper",
-        "5:17: groups[0].durability = paper is not known; choose memory or disk",
+        "5:17: groups[0].durability = paper is not valid; choose memory or disk",
     );
 }
 
@@ -225,15 +223,15 @@ fn choices_are_listed() {
 fn a_disk_and_its_folder_come_together() {
     added(
         "durability: Disk, data_dir: \" \"",
-        "5:33: groups[0].data_dir: is missing; `durability: disk` needs a folder, like \"/var/lib/hovercraft/g0\"",
+        "5:33: groups[0].data_dir: is missing; `durability: disk` needs a data directory, like \"/var/lib/hovercraft/g0\"",
     );
     added(
         "data_dir: \"d\"",
-        "5:15: groups[0].data_dir = \"d\" is not served: nothing would be written there; add `durability: disk`, or take this out",
+        "5:15: groups[0].data_dir = \"d\" is not supported: nothing would be written there; add `durability: disk`, or remove this setting",
     );
     added(
         "durability: disk, data_dir: \"~/d\"",
-        "5:33: groups[0].data_dir = \"~/d\" is not served: no shell reads this file; write the path out, without blanks around it",
+        "5:33: groups[0].data_dir = \"~/d\" is not supported: the path is not expanded by a shell; write it in full, without surrounding spaces",
     );
 }
 
@@ -246,7 +244,7 @@ fn limits_hold_together_and_say_it_in_the_files_units() {
         ),
         (
             "session_expiry: \"9999ms\"",
-            "30: groups[0].limits.session_expiry = 9999ms must be at least 10s; raise it to ten plain windows",
+            "30: groups[0].limits.session_expiry = 9999ms must be at least 10s; raise it to ten times plain_window",
         ),
         (
             "request_max: \"5GiB\"",
@@ -286,7 +284,7 @@ fn timing_leaves_room_for_lost_heartbeats() {
         ),
         (
             "election_max: \"160ms\"",
-            "28: groups[0].timing.election_max = 160ms must be at least 187500us; raise it to 1.25 times election_min, so that nodes differ",
+            "28: groups[0].timing.election_max = 160ms must be at least 187500us; raise it to 1.25 times election_min, so that timeouts can be randomized",
         ),
         (
             "election_min: \"70s\"",
@@ -307,7 +305,7 @@ fn the_trace_is_bounded() {
 fn a_node_that_ends_waits_an_hour_at_most() {
     added(
         "mtu: 575",
-        "5:10: groups[0].mtu = 575 must be at least 576; every IPv4 network carries as much",
+        "5:10: groups[0].mtu = 575 must be at least 576; every IPv4 network supports that size",
     );
     added("stop_wait: \"2h\"", "5:16: groups[0].stop_wait = 2h must be at most 1h; lower it");
 }
@@ -321,7 +319,7 @@ fn memory_is_bounded_both_ways() {
         ),
         (
             "log_entries: 1024",
-            "16: groups[0].resources.log_reserve = 1024 must be at most 512; lower it, or raise log_entries, of which it may be half",
+            "16: groups[0].resources.log_reserve = 1024 must be at most 512; lower it, or raise log_entries to twice this value",
         ),
         (
             "in_system_max: 300000",
@@ -381,26 +379,20 @@ fn a_network_on_dpdk_is_bounded() {
         ("prefix: 0", "20: groups[0].dpdk.prefix = 0 must be at least 1; raise it"),
         (
             "gateway: \"10.0.0.256\"",
-            "21: groups[0].dpdk.gateway = \"10.0.0.256\" is no machine's IPv4 address; give the router's, or leave \
-             the field out",
+            "21: groups[0].dpdk.gateway = \"10.0.0.256\" is not a unicast IPv4 address; use the router's address, or omit the field",
         ),
         (
             "gateway: \"224.0.0.1\"",
-            "21: groups[0].dpdk.gateway = \"224.0.0.1\" is no machine's IPv4 address; give the router's, or leave \
-             the field out",
+            "21: groups[0].dpdk.gateway = \"224.0.0.1\" is not a unicast IPv4 address; use the router's address, or omit the field",
         ),
-        (
-            "vlan: 0",
-            "18: groups[0].dpdk.vlan = 0 must be at least 1; leave it out for frames without a tag",
-        ),
+        ("vlan: 0", "18: groups[0].dpdk.vlan = 0 must be at least 1; omit it for untagged frames"),
         (
             "vlan: 4095",
-            "18: groups[0].dpdk.vlan = 4095 must be at most 4094; a VLAN's number has 12 bits",
+            "18: groups[0].dpdk.vlan = 4095 must be at most 4094; a VLAN ID has 12 bits",
         ),
         (
             "mtu: 1499",
-            "17: groups[0].dpdk.mtu = 1499 must be at least 1500; packets between nodes are so large; raise it, on \
-             the switches too",
+            "17: groups[0].dpdk.mtu = 1499 must be at least 1500; packets between nodes need that size, so raise it here and on the switches",
         ),
         (
             "receive_descriptors: 63",
@@ -415,11 +407,11 @@ fn a_network_on_dpdk_is_bounded() {
 fn each_thread_has_a_core() {
     added(
         "threads: split, cores: [1]",
-        "5:28: groups[0].cores = 1 must be exactly 2; threads: split runs two threads; name a core for each",
+        "5:28: groups[0].cores = 1 must be exactly 2; `threads: split` runs two threads, so list two cores",
     );
     added(
         "threads: inline, cores: Some([1,2])",
-        "5:29: groups[0].cores = 2 must be exactly 1; threads: inline runs one thread; name its core",
+        "5:29: groups[0].cores = 2 must be exactly 1; `threads: inline` runs one thread, so list one core",
     );
     added("cores: [1, 5000]", "5:16: groups[0].cores[1] = 5000 must be at most 1023; lower it");
 }
@@ -456,27 +448,27 @@ fn a_programmable_switch_knows_every_member_and_no_key() {
     replaced(
         "  fabric",
         "  key_file: Some(\"cluster.key\"), fabric",
-        "2:42: fabric = a programmable switch under a cluster key is not served: it cannot check a MAC (HC13): on a fabric that you trust take key_file out, else take fabric out and run hovercraft-switch",
+        "2:42: fabric = a programmable switch with a cluster key is not supported: the switch cannot verify MACs (HC13). On a trusted network, remove key_file. Otherwise remove fabric and run hovercraft-switch",
     );
     replaced(
         "address: \"10.71.0.2\"",
         "address: \"10.71.0.3\"",
-        "4:12: fabric.hosts = 10.71.0.2:8000 cannot be used: every member's data address stands here, with its Ethernet address and port",
+        "4:12: fabric.hosts = 10.71.0.2:8000 cannot be used: list every member's data address here, with its Ethernet address and port",
     );
     replaced(
         "address: \"10.71.0.2\"",
         "address: \"239.1.1.1\"",
-        "6:17: fabric.hosts[1].address: \"239.1.1.1\" is no machine's IPv4 address; write it as \"10.71.0.1\"",
+        "6:17: fabric.hosts[1].address: \"239.1.1.1\" is not a unicast IPv4 address; write it like \"10.71.0.1\"",
     );
     replaced(
         "02:00:00:00:00:02",
         "02:00:00:00:00:01",
-        "6:35: fabric.hosts[1].mac = 02:00:00:00:00:01 stands in line 5 already; each host stands here once",
+        "6:35: fabric.hosts[1].mac = 02:00:00:00:00:01 is already used in line 5; list each host once",
     );
     replaced(
         "02:00:00:00:00:02",
         "ff:ff:ff:ff:ff:ff",
-        "6:35: fabric.hosts[1].mac: \"ff:ff:ff:ff:ff:ff\" is no interface's Ethernet address; write it as \"02:00:00:00:00:01\"",
+        "6:35: fabric.hosts[1].mac: \"ff:ff:ff:ff:ff:ff\" is not a unicast Ethernet address; write it like \"02:00:00:00:00:01\"",
     );
     replaced(
         "port: 2",
