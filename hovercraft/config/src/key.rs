@@ -99,8 +99,8 @@ pub enum KeyError {
 pub enum StepError {
     /// The first key is one that this node does not accept now.
     #[error(
-        "this node does not accept the first key, {first}, yet. On every node, put the current key {sends} first and \
-         {first} second. Then swap them"
+        "the first key, {first}, is not accepted by this node yet. On every node, put the current key {sends} first \
+         and {first} second. Then swap them"
     )]
     Unknown {
         /// The first key in the file.
