@@ -1,4 +1,5 @@
-//! docs/guide/configuration.md has every field with its default and its bounds, as the code has them. `REWRITE=1` writes both columns.
+//! Checks that docs/guide/configuration.md lists every field with its real default and bounds.
+//! `REWRITE=1` regenerates both columns.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -36,7 +37,7 @@ fn fields(text: &str) -> Vec<Field> {
     fields
 }
 
-/// A file that holds together, with everything in it that may be left out.
+/// A valid file that has every optional field.
 fn whole() -> Settings {
     let member = |id: u64| MemberSettings {
         id,
@@ -64,8 +65,21 @@ fn with_newer_fields(settings: Settings, transmit_queues: Option<u64>) -> String
     file.to_ron()
 }
 
-/// What a value that is too small, or too large, is told.
+/// The tightest bound on the side of `value`.
+///
+/// A field can have several checks, and only the first that fails is reported. So the reported maximum is tried too.
 fn bound(text: &str, field: &Field, value: &str) -> Option<String> {
+    let reported = violated(text, field, value)?;
+    let maximum = match reported {
+        Bound::AtMost(Quantity::Count(count)) => count.to_string(),
+        Bound::AtMost(quantity) => format!("\"{quantity}\""),
+        _ => return Some(reported.to_string()),
+    };
+    bound(text, field, &maximum).or_else(|| Some(reported.to_string()))
+}
+
+/// The bound in the error that the field gets for `value`.
+fn violated(text: &str, field: &Field, value: &str) -> Option<Bound> {
     let mut lines: Vec<&str> = text.lines().collect();
     let name = field.path.rsplit('.').next().unwrap_or_default();
     let changed = format!("{name}: {value},");
@@ -76,10 +90,10 @@ fn bound(text: &str, field: &Field, value: &str) -> Option<String> {
     let mut all = core::iter::once(&error).chain(&error.more);
     let of_field = all.find(|error| error.field == path)?;
     let Problem::Bound { bound, .. } = &*of_field.problem else { return None };
-    Some(bound.to_string())
+    Some(*bound)
 }
 
-/// Default and bounds of each field, as the page has them.
+/// The default and bounds columns of each field.
 fn columns() -> BTreeMap<String, String> {
     let text = with_newer_fields(whole(), Some(1));
     let defaults = Settings {
@@ -98,9 +112,7 @@ fn columns() -> BTreeMap<String, String> {
         let least_and_most = match field.value.trim_matches('"') {
             value if value.parse::<u64>().is_ok() => ["0", "18446744073709551615"],
             value if value.ends_with('B') => ["\"0B\"", "\"1048576GiB\""],
-            value if value.ends_with('s') && value.starts_with(|c: char| c.is_ascii_digit()) => {
-                ["\"0s\"", "\"1000000h\""]
-            }
+            value if value.parse::<Span>().is_ok() => ["\"0s\"", "\"1000000h\""],
             _ => ["", ""],
         };
         let bounds = least_and_most.map(|value| match value {
@@ -115,11 +127,11 @@ fn columns() -> BTreeMap<String, String> {
             (None, None) => least,
         };
         let default = match defaults.get(&field.path).map_or("", String::as_str) {
-            "\"\"" | "0" if field.path.contains("members") => "needed".to_owned(),
+            "\"\"" | "0" if field.path.contains("members") => "required".to_owned(),
             "None" | "" | "[]" => "none".to_owned(),
             value => format!("`{value}`"),
         };
-        // As one writes it inside a group; both it and the file have a name.
+        // Paths are relative to the group, except for its name, which would collide with the cluster's.
         let inside = field.path.strip_prefix("groups.").filter(|&name| name != "name");
         (inside.unwrap_or(&field.path).to_owned(), format!("{default} | {bounds}"))
     };
@@ -135,8 +147,9 @@ fn the_page_of_fields_says_what_the_code_does() {
         let mut cells = line.split(" | ");
         let name = cells.next().and_then(|cell| cell.strip_prefix("| `")?.strip_suffix('`'));
         let Some(name) = name else { return line.to_owned() };
-        let columns =
-            missing.remove(name).unwrap_or_else(|| panic!("{name} is no field, or there twice"));
+        let columns = missing
+            .remove(name)
+            .unwrap_or_else(|| panic!("{name} is not a field, or is listed twice"));
         let text = line.splitn(4, " | ").nth(3).unwrap_or("|");
         assert!(text.len() > 4, "{name} is not described");
         format!("| `{name}` | {columns} | {text}")
@@ -146,6 +159,6 @@ fn the_page_of_fields_says_what_the_code_does() {
     if std::env::var_os("REWRITE").is_some() {
         std::fs::write(&path, right).unwrap();
     } else {
-        assert_eq!(page, right, "REWRITE=1 writes the page anew");
+        assert_eq!(page, right, "REWRITE=1 regenerates the page");
     }
 }
