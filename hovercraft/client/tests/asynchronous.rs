@@ -1,4 +1,4 @@
-//! The client's futures, on executors that it knows nothing of.
+//! The client's futures on third-party executors.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::future::Future;
@@ -16,7 +16,7 @@ use hovercraft_client::{AsyncClient, CallError, ConnectError, Kind, Options};
 use hovercraft_config::Mode;
 use kv::{Kv, Request, Response};
 
-/// Thousands of calls wait seconds for room in a small window, also without a stall.
+/// Thousands of calls wait seconds for space in a small window, even without a stall.
 const SOON: Duration = Duration::from_secs(25);
 
 fn options() -> Options {
@@ -37,7 +37,7 @@ async fn add(client: &AsyncClient) -> Result<i64, CallError> {
     }
 }
 
-/// More than there is room for, from tasks of several threads; some answers and requests are lost.
+/// More calls than the window holds, from tasks on several threads. Some requests and replies are lost.
 #[test]
 fn thousands_of_tasks_wait_for_one_call_each() {
     for (mode, window) in [(Mode::Hovercraft, 4_096), (Mode::Raft, 64), (Mode::Unreplicated, 64)] {
@@ -65,7 +65,7 @@ fn f1_what_is_dropped_disturbs_nobody() {
     // Never polled.
     drop(client.call(Kind::Write, &increment()));
     assert_eq!(block_on(add(&client)), Ok(1));
-    // Of these the first eight are sent, and those behind them have no room while nobody answers.
+    // The first eight are sent. The window stays full for the others while the server is silent.
     server.faults().silent.store(true, Relaxed);
     let calls: Vec<_> = (0..20).map(|_| Box::pin(add(&client))).collect();
     let mut calls = calls;

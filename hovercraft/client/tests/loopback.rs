@@ -1,4 +1,4 @@
-//! The client against a server on loopback, with everything that a network and a cluster may do to it.
+//! The client against a server on loopback, under network and cluster faults.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ fn kv_server(mode: Mode) -> TestServer {
     TestServer::start(mode, Box::new(Kv::default()), WINDOW)
 }
 
-/// Quick to repeat, slow to give up: a loaded machine must not make a test fail.
+/// Retries early and times out late, so that a loaded machine does not fail a test.
 fn options() -> Options {
     Options {
         retry_after: Duration::from_millis(5),
@@ -48,7 +48,7 @@ fn increment() -> Vec<u8> {
     bytes(Request::Increment { key: b"n", by: 1 })
 }
 
-/// Submits `count` increments, as room permits, and collects all completions.
+/// Submits `count` increments as the window permits, and collects all completions.
 fn increments(client: &mut Client, count: u64) -> Vec<Completion> {
     let (body, mut done, mut next) = (increment(), Vec::new(), 0);
     let until = client.now() + 3 * SOON;
@@ -184,10 +184,10 @@ fn nobody_there_is_said_within_the_time_out() {
 #[test]
 fn in_mode_raft_a_dead_member_is_passed_over() {
     let server = kv_server(Mode::Raft);
-    // Bound and never read: as silent as a dead node.
+    // The socket is bound and never read, like a dead node.
     let dead: Vec<UdpSocket> = (0..2).map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()).collect();
     let before: Vec<SocketAddr> = dead.iter().map(|socket| socket.local_addr().unwrap()).collect();
-    // Longer than a busy machine lets the living one wait for its processor.
+    // Longer than the live node waits for a CPU on a busy machine.
     let patient = Options {
         retry_after: Duration::from_millis(200),
         retry_max: Duration::from_secs(1),
@@ -195,15 +195,15 @@ fn in_mode_raft_a_dead_member_is_passed_over() {
     };
     let mut client = Client::connect(&server.cluster(&before), &patient).unwrap();
     assert_exactly_once(&increments(&mut client, 500), 500);
-    // Only what went out before the living one was found had to be repeated.
+    // Only requests that were sent before the live node was found needed a retry.
     testing::timely!(client.counters().repeated < 500, "{:?}", client.counters());
 }
 
 #[test]
 fn a_lost_session_is_opened_anew_and_its_requests_are_not_repeated_in_it() {
     let server = kv_server(Mode::Hovercraft);
-    // No stall causes a repetition: a request that is refused after one ends as unknown, and the server opens a session for each
-    // copy of an opening.
+    // No stall may cause a retry. A request that is refused after a retry ends as unknown, and the server opens a
+    // session for each copy of an open request.
     let patient = Options { retry_after: Duration::from_secs(3), ..options() };
     let mut client = Client::connect(&server.cluster(&[]), &patient).unwrap();
     client.call(Kind::Write, &increment()).unwrap();
@@ -303,7 +303,7 @@ fn closing_ends_the_session() {
     assert!(connect(&server).close(SOON));
 }
 
-/// Gives a lease of a second to who asks, unless somebody has it.
+/// Grants a one-second lease unless it is already held.
 #[derive(Default)]
 struct Leases {
     until_us: u64,

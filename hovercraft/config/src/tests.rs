@@ -14,7 +14,7 @@ mod mistakes;
 mod page;
 mod printing;
 
-/// A file that says only what it must.
+/// A file with only the required fields.
 const SHORT: &str = r#"(
   name: "demo",
   key_file: Some("cluster.key"),
@@ -83,7 +83,7 @@ fn hosts_may_stand_by_name() {
     assert_eq!(read(&cluster.to_ron()).unwrap(), cluster);
 }
 
-/// HC7c: files from when clients without sessions repeated requests say so by their window, printed ones by both.
+/// HC7c: older files, whose sessionless clients retry, set only `plain_window`. Printed files set `copies_within` too.
 #[test]
 fn a_file_with_a_plain_window_has_clients_that_repeat() {
     let copies_within = |limits: &str| {

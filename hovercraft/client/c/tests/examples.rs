@@ -22,7 +22,7 @@ fn built(name: &str) -> PathBuf {
     file
 }
 
-/// Three nodes and their folder, gone with the value.
+/// Three nodes and their directory. Both are removed on drop.
 struct Counters {
     nodes: Vec<Child>,
     folder: PathBuf,
@@ -141,7 +141,7 @@ fn submit_and_poll_in_c() {
     counters.count(Command::new(program));
 }
 
-/// A program of the Python package; none, said on standard error, where there is no Python.
+/// A command that uses the Python package. Without Python, returns `None` and reports the skip.
 fn python(program: &str) -> Option<Command> {
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../python");
     if Command::new("python3").arg("--version").output().is_err() {
@@ -168,7 +168,7 @@ fn python_tells_ends_apart() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// What is wrong is said.
+/// Errors have a message.
 #[test]
 fn a_file_that_is_not_there_is_an_error() {
     let counters = Counters::start(3);
