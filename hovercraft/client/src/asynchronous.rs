@@ -100,10 +100,10 @@ impl AsyncClient {
                     settings: (cluster, options),
                     child: OnceLock::new(),
                 });
-                let desk = Desk::new(client, Arc::downgrade(&inbox), options.request_timeout);
+                let worker = Worker::new(client, Arc::downgrade(&inbox), options.request_timeout);
                 // If the caller has stopped waiting, the last clone is dropped with the message.
                 let _ = connected.send(Ok(Self { inbox }));
-                desk.run();
+                worker.run();
             }
             Err(error) => drop(connected.send(Err(error))),
         };
@@ -162,7 +162,7 @@ fn connect(cluster: &Cluster, options: &Options) -> Result<(Client, Waker), Conn
 }
 
 /// The state of the background thread.
-struct Desk {
+struct Worker {
     client: Client,
     inbox: Weak<Inbox>,
     timeout: Duration,
@@ -175,7 +175,7 @@ struct Desk {
     taken: Vec<Call>,
 }
 
-impl Desk {
+impl Worker {
     fn new(client: Client, inbox: Weak<Inbox>, timeout: Duration) -> Self {
         let (waiting, taken) = (VecDeque::new(), Vec::new());
         Self { client, inbox, timeout, ends: Vec::new(), free: Vec::new(), waiting, taken }
@@ -198,8 +198,8 @@ impl Desk {
             }
             if !has_submitted && !has_ended {
                 let now = self.client.now();
-                let room = self.waiting.front().map(|(_, until)| *until);
-                let due = self.client.deadline().into_iter().chain(room).min();
+                let queued_deadline = self.waiting.front().map(|(_, until)| *until);
+                let due = self.client.deadline().into_iter().chain(queued_deadline).min();
                 let wait = due.map_or(WAIT_MAX, |due| due.saturating_sub(now).min(WAIT_MAX));
                 self.client.wait(wait);
             }

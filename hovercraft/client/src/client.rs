@@ -169,7 +169,7 @@ impl<Q: Queue> Client<Q> {
         let group = group(cluster, options)?;
         let config = endpoint_config(group, options);
         let opens = config.mode == Numbering::Session;
-        let (everybody, shares) = (config.group, config.mode != Numbering::Plain);
+        let (all_nodes, shares) = (config.group, config.mode != Numbering::Plain);
         let untagged = options.plain && group.mode == Mode::Unreplicated;
         let seed = system_seed() ^ options.seed.unwrap_or(0);
         let mut endpoint = Endpoint::new(config, seed, queue.now())?;
@@ -186,7 +186,7 @@ impl<Q: Queue> Client<Q> {
         let mut client = Self {
             endpoint,
             queue: Coalescing::new(queue),
-            group: everybody,
+            group: all_nodes,
             shares,
             address,
             request_max,

@@ -76,7 +76,7 @@ pub(crate) fn endpoint_config(group: &Group, options: &Options) -> ClientConfig 
     let retry_max = options.retry_max.max(options.retry_after);
     ClientConfig {
         members_every: Some(MEMBERS_EVERY.max(retry_max)),
-        group: everybody(group, mode),
+        group: all_nodes(group, mode),
         or_copies: matches!(group.fan_out, FanOut::Auto | FanOut::Tc) && mode == Numbering::Session,
         middleboxes: group.middleboxes().to_vec(),
         open_max: options.open_max,
@@ -92,7 +92,7 @@ pub(crate) fn endpoint_config(group: &Group, options: &Options) -> ClientConfig 
 
 /// The destination that reaches all nodes. Standard R2P2 clients send no copies, so without multicast they use one
 /// node.
-fn everybody(group: &Group, mode: Numbering) -> Option<SocketAddr> {
+fn all_nodes(group: &Group, mode: Numbering) -> Option<SocketAddr> {
     if group.mode != Mode::Hovercraft {
         return None;
     }

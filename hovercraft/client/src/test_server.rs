@@ -92,7 +92,7 @@ struct Serving {
     kept: BTreeMap<RequestId, (u64, Outcome, Vec<u8>)>,
     index: u64,
     /// The requests that count for faults: all except duplicates and those that open or close a session.
-    struck: u64,
+    fault_candidates: u64,
     reply: Vec<u8>,
 }
 
@@ -125,7 +125,7 @@ impl TestServer {
             sessions: BTreeSet::new(),
             kept: BTreeMap::new(),
             index: 0,
-            struck: 0,
+            fault_candidates: 0,
             reply: Vec::new(),
         };
         let stopping = Arc::clone(&stop);
@@ -184,7 +184,7 @@ impl TestServer {
     #[allow(clippy::expect_used, reason = "for tests, which fail by panicking")]
     pub fn cluster(&self, before: &[SocketAddr]) -> Cluster {
         Cluster::from_str_at(Path::new("test.ron"), &self.config(before))
-            .expect("a configuration that holds together")
+            .expect("a valid configuration")
     }
 }
 
@@ -267,10 +267,10 @@ impl Serving {
     }
 
     fn serve(&mut self, now: Duration, request: &Request, form: AnswerForm) {
-        self.struck += 1;
+        self.fault_candidates += 1;
         let every = |fault: &AtomicU64| {
             let every = fault.load(Relaxed);
-            every != 0 && self.struck.is_multiple_of(every)
+            every != 0 && self.fault_candidates.is_multiple_of(every)
         };
         if every(&self.faults.lose_request_every) {
             return;
@@ -301,10 +301,10 @@ impl Serving {
             self.server.refuse(to, form, Refusal::new(Reason::ReplyTooLong));
             return;
         }
-        let told = if self.mode == Mode::Unreplicated { 0 } else { self.index };
-        self.kept.insert(request.id, (told, outcome, self.reply.clone()));
+        let reported_index = if self.mode == Mode::Unreplicated { 0 } else { self.index };
+        self.kept.insert(request.id, (reported_index, outcome, self.reply.clone()));
         if !lost {
-            self.server.send(now, to, form.response_of(told, outcome), &self.reply);
+            self.server.send(now, to, form.response_of(reported_index, outcome), &self.reply);
         }
     }
 }

@@ -8,10 +8,10 @@ use std::path::Path;
 use hovercraft_types::limits::{LimitBound, LimitError, Limits};
 
 use crate::error::{Bound, ConfigError, Problem};
+use crate::keywords::Keywords;
 use crate::position::Positions;
 use crate::quantity::{Quantity, Size, Span};
 use crate::settings::Name;
-use crate::words::Words;
 
 /// The file that is being validated.
 pub(crate) struct Check<'a> {
@@ -57,10 +57,10 @@ impl Check<'_> {
         &self,
         field: &str,
         name: &Name,
-        words: &Words<T>,
+        keywords: &Keywords<T>,
     ) -> Result<T, ConfigError> {
-        let word = words.words.iter().find(|(word, _)| word.eq_ignore_ascii_case(&name.0));
-        let unknown = || Problem::Choice { found: name.to_string(), choices: words.choices };
+        let word = keywords.keywords.iter().find(|(word, _)| word.eq_ignore_ascii_case(&name.0));
+        let unknown = || Problem::Choice { found: name.to_string(), choices: keywords.choices };
         word.map(|&(_, meaning)| meaning).ok_or_else(|| self.error(field, unknown()))
     }
 

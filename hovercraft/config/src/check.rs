@@ -17,12 +17,12 @@ use crate::cluster::{
 };
 use crate::error::{Bound, ConfigError, Problem, Warning};
 use crate::file::{File, GroupFile, Groups};
+use crate::keywords::{HOVERCRAFT_PLUS_PLUS, IDLES, MODES, REPLIERS, ROUTINGS, THREADS};
 use crate::position::Positions;
 use crate::quantity::{Quantity, Size, Span};
 use crate::settings::{
     LimitSettings, MemberSettings, MiddleboxSettings, ResourceSettings, TimingSettings,
 };
-use crate::words::{HOVERCRAFT_PLUS_PLUS, IDLES, MODES, REPLIERS, ROUTINGS, THREADS};
 
 /// The upper bound of memory sizes.
 const TIB: u64 = 1 << 40;
@@ -87,7 +87,7 @@ pub(crate) struct Taken {
     names: Vec<(String, String)>,
     pub(crate) data: Vec<(SocketAddr, String)>,
     admin: Vec<(SocketAddr, String)>,
-    pub(crate) folders: Vec<(String, String)>,
+    pub(crate) directories: Vec<(String, String)>,
 }
 
 impl Check<'_> {
@@ -117,12 +117,12 @@ impl Check<'_> {
         let resources =
             self.resources(&format!("{base}.resources"), &settings.resources, &limits)?;
         // HC4 and HC12: a replier's backlog must fit into the log without using the reserve.
-        let room = (resources.log_entries - resources.log_reserve) as u64;
+        let capacity = (resources.log_entries - resources.log_reserve) as u64;
         let remedies = ["raise it", "lower it, or raise resources.log_entries"];
-        let bounds = 1..=room.min(65_536);
+        let bounds = 1..=capacity.min(65_536);
         // The default shrinks to fit a small log.
-        let usual = settings.bound == GroupFile::default().bound;
-        let wanted = if usual { settings.bound.min(room) } else { settings.bound };
+        let is_default = settings.bound == GroupFile::default().bound;
+        let wanted = if is_default { settings.bound.min(capacity) } else { settings.bound };
         let bound = self.count(&format!("{base}.bound"), wanted, bounds, remedies)?;
         let alone = mode == Mode::Unreplicated && middlebox.is_none();
         let (threads, threads_chosen) = self.threads(base, &settings)?;
@@ -383,8 +383,8 @@ impl Check<'_> {
         let remedies = ["raise it", "lower it, or raise log_entries to twice this value"];
         let half = log_entries as u64 / 2;
         let log_reserve = count("log_reserve", settings.log_reserve, 16..=half, remedies)?;
-        let room = (log_entries - log_reserve) as u64;
-        let room_remedies = ["raise it", "lower it, or raise log_entries"];
+        let capacity = (log_entries - log_reserve) as u64;
+        let capacity_remedies = ["raise it", "lower it, or raise log_entries"];
         let longest = limits.unordered_expiry;
         let ttl = format!("{base}.reassembly_ttl");
         let reassembly_ttl = self.time(
@@ -408,7 +408,7 @@ impl Check<'_> {
                 body..=TIB,
                 body_remedies,
             )?,
-            in_system_max: count("in_system_max", in_system, 1..=room, room_remedies)?,
+            in_system_max: count("in_system_max", in_system, 1..=capacity, capacity_remedies)?,
             parked_max: count("parked_max", settings.parked_max, 1..=65_536, PLAIN)?,
             reassembly_ttl,
             reassembly_max: count("reassembly_max", settings.reassembly_max, 1..=1 << 20, PLAIN)?,
@@ -428,8 +428,8 @@ impl Check<'_> {
     fn threads(&self, base: &str, settings: &GroupFile) -> Result<(Threads, bool), ConfigError> {
         let chosen = self.choice(&format!("{base}.threads"), &settings.threads, &THREADS)?;
         let two = settings.cores.as_ref().is_some_and(|cores| cores.len() == 2);
-        let usual = if two { Threads::Split } else { Threads::Inline };
-        Ok((chosen.unwrap_or(usual), chosen.is_some()))
+        let automatic = if two { Threads::Split } else { Threads::Inline };
+        Ok((chosen.unwrap_or(automatic), chosen.is_some()))
     }
 
     fn cores(

@@ -14,19 +14,19 @@ use crate::bounds::Check;
 use crate::cluster::{Cluster, Mode};
 use crate::error::{ConfigError, Problem, Warning};
 use crate::key::KeyFile;
+use crate::keywords::Keywords;
 use crate::settings::Name;
-use crate::words::Words;
 
 /// The environment variable that selects a program's client key. It holds a key name from cluster.ron, or a file path.
 pub const KEY_VARIABLE: &str = "HOVERCRAFT_KEY";
 
-const RIGHTS: Words<Right> = Words {
-    words: &[("read", Right::Read), ("write", Right::Write), ("operate", Right::Operate)],
+const RIGHTS: Keywords<Right> = Keywords {
+    keywords: &[("read", Right::Read), ("write", Right::Write), ("operate", Right::Operate)],
     choices: "read, write or operate",
 };
 
-const WITHOUT_KEY: Words<Right> = Words {
-    words: &[("read", Right::Read), ("write", Right::Write)],
+const WITHOUT_KEY: Keywords<Right> = Keywords {
+    keywords: &[("read", Right::Read), ("write", Right::Write)],
     choices: "read or write (operate requires a key)",
 };
 

@@ -23,7 +23,7 @@ use crate::nic::Nic;
 use crate::position::{self, Position, Positions};
 use crate::settings::{Name, ron_options};
 use crate::storage::Storage;
-use crate::{mistakes, text, words};
+use crate::{keywords, mistakes, text};
 
 /// A validated cluster.ron.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -470,8 +470,8 @@ impl Group {
     #[must_use]
     pub fn mode_name(&self) -> Name {
         match self.mode {
-            Mode::Hovercraft if self.aggregated => words::HOVERCRAFT_PLUS_PLUS.into(),
-            mode => words::MODES.name(mode),
+            Mode::Hovercraft if self.aggregated => keywords::HOVERCRAFT_PLUS_PLUS.into(),
+            mode => keywords::MODES.name(mode),
         }
     }
 }

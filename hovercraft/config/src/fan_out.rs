@@ -7,7 +7,7 @@ use crate::check::Taken;
 use crate::cluster::{FanOut, Mode};
 use crate::error::{ConfigError, Problem};
 use crate::file::GroupFile;
-use crate::words::FAN_OUTS;
+use crate::keywords::FAN_OUTS;
 
 impl Check<'_> {
     pub(crate) fn fan_out(

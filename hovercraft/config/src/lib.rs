@@ -21,16 +21,18 @@ mod bounds;
 mod check;
 mod clients;
 mod cluster;
+mod effective;
 mod error;
 mod fabric;
 mod fan_out;
 mod file;
 mod kernel;
 mod key;
+mod keywords;
+mod location;
 mod mistakes;
 mod names;
 mod nic;
-mod place;
 mod position;
 mod quantity;
 mod settings;
@@ -38,8 +40,6 @@ mod storage;
 #[cfg(test)]
 mod tests;
 pub mod text;
-mod words;
-mod written;
 
 pub use clients::{Clients, KEY_VARIABLE};
 pub use cluster::{
@@ -51,9 +51,9 @@ pub use fabric::{Fabric, FabricSettings, Host, HostSettings};
 pub use hovercraft_types::VOTERS_MAX;
 pub use hovercraft_types::middlebox::Routing;
 pub use key::{ClusterKey, KeyError, KeyFile, StepError};
+pub use location::{CLUSTER_FILE, CLUSTER_FILE_VARIABLE, cluster_file, usual_cluster_file};
 pub use names::{Named, look_up};
 pub use nic::Nic;
-pub use place::{CLUSTER_FILE, CLUSTER_FILE_VARIABLE, cluster_file, usual_cluster_file};
 pub use position::{Position, Positions};
 pub use quantity::{Quantity, QuantityError, Size, Span};
 pub use settings::{

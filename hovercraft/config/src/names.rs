@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! - N1. An unresolvable name does not prevent startup, as long as one member of its group resolves. Its host gets the
-//!   address [`nowhere`].
+//!   address [`unroutable`].
 //! - N2. A host's own name must not resolve to loopback, as it does in Debian's `/etc/hosts`. Other hosts could not
 //!   reach that address.
 
@@ -45,7 +45,7 @@ fn is_name(text: &str) -> bool {
 }
 
 /// An unroutable address (RFC 1112, section 4), distinct for each unresolved host.
-fn nowhere(number: usize, name: &str) -> SocketAddr {
+fn unroutable(number: usize, name: &str) -> SocketAddr {
     let port = name.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(1);
     let host = u32::try_from(number).unwrap_or(0) & 0xff_ffff;
     SocketAddr::from((Ipv4Addr::from_bits(0xf000_0001 + host), port))
@@ -75,7 +75,7 @@ pub(crate) fn look_up_all(
                 continue;
             }
             if !ask {
-                (known, *text) = (known | is_data, nowhere(found.names.len(), text).to_string());
+                (known, *text) = (known | is_data, unroutable(found.names.len(), text).to_string());
                 found.names.push((SocketAddr::from(([0; 4], 0)), String::new()));
                 continue;
             }
@@ -102,7 +102,7 @@ pub(crate) fn look_up_all(
                         .push(Warning::UnknownName { name: name.clone(), cause: cause.clone() });
                     unknown
                         .get_or_insert_with(|| error(Problem::UnknownName { found: name, cause }));
-                    nowhere(found.names.len(), text)
+                    unroutable(found.names.len(), text)
                 }
             };
             found.names.push((address, core::mem::replace(text, address.to_string())));
@@ -152,6 +152,6 @@ mod tests {
             assert!(!is_name(other), "{other}");
         }
         assert_eq!(look_up("localhost:8000").unwrap()[0].port(), 8_000);
-        assert_ne!(nowhere(0, "a:1"), nowhere(1, "a:1"));
+        assert_ne!(unroutable(0, "a:1"), unroutable(1, "a:1"));
     }
 }

@@ -449,7 +449,7 @@ Cluster(
         let positions = Positions::of(TEXT);
         assert_eq!(positions.find("groups[0].limits.n"), at(7, 9));
         assert_eq!(positions.find("groups[7]"), at(6, 13));
-        assert_eq!(positions.find("nowhere"), at(3, 1));
+        assert_eq!(positions.find("unroutable"), at(3, 1));
         assert_eq!(Positions::of("").find("a.b[0]"), at(1, 1));
     }
 

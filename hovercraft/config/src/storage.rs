@@ -10,7 +10,7 @@ use crate::check::Taken;
 use crate::cluster::{Cluster, Durability, Group, Mode};
 use crate::error::{ConfigError, Problem};
 use crate::file::GroupFile;
-use crate::words::DURABILITIES;
+use crate::keywords::DURABILITIES;
 
 /// Expands to the node ID in `data_dir`.
 const ID: &str = "{id}";
@@ -47,7 +47,7 @@ impl Check<'_> {
         settings: &GroupFile,
         taken: &mut Taken,
     ) -> Result<(Durability, Storage), ConfigError> {
-        let [chosen, folder, after] =
+        let [chosen, directory, after] =
             ["durability", "data_dir", "snapshot_after"].map(|name| format!("{base}.{name}"));
         let durability = self.choice(&chosen, &settings.durability, &DURABILITIES)?;
         let refused =
@@ -56,7 +56,7 @@ impl Check<'_> {
             (Durability::Memory, None) => {}
             (Durability::Memory, Some(path)) => {
                 let remedy = "nothing would be written there; add `durability: disk`, or remove this setting";
-                return refused(&folder, format!("{path:?}"), remedy);
+                return refused(&directory, format!("{path:?}"), remedy);
             }
             (Durability::Disk, _) if mode == Mode::Unreplicated => {
                 let remedy = "mode unreplicated has no log; use mode raft with one member";
@@ -65,20 +65,20 @@ impl Check<'_> {
             (Durability::Disk, None) => {
                 let remedy =
                     "`durability: disk` needs a data directory, like \"/var/lib/hovercraft/g0\"";
-                return Err(self.error(&folder, Problem::Missing { remedy }));
+                return Err(self.error(&directory, Problem::Missing { remedy }));
             }
             (Durability::Disk, Some(path))
                 if path.starts_with(['~', '$']) || path.trim() != path =>
             {
                 let remedy = "the path is not expanded by a shell; write it in full, without surrounding spaces";
-                return refused(&folder, format!("{path:?}"), remedy);
+                return refused(&directory, format!("{path:?}"), remedy);
             }
             (Durability::Disk, Some(path)) => {
                 let remedy = "give each group its own directory";
                 self.differs(
-                    &folder,
+                    &directory,
                     path.trim_end_matches('/').to_owned(),
-                    &mut taken.folders,
+                    &mut taken.directories,
                     remedy,
                 )?;
             }

@@ -149,7 +149,7 @@ fn every_field_can_be_given() {
 }
 
 #[test]
-fn what_deserves_a_word_is_warned_of() {
+fn risky_settings_cause_warnings() {
     let text = SHORT
         .replace("key_file: Some(\"cluster.key\"),", "")
         .replace("(id: 3, data: \"10.71.0.3:8000\", admin: \"10.71.0.3:9000\"),", "");
@@ -207,7 +207,7 @@ fn the_key_stands_beside_the_file() {
 }
 
 #[test]
-fn the_files_that_we_ship_hold_together() {
+fn the_shipped_files_are_valid() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/clusters");
     let mut files = 0;
     for entry in std::fs::read_dir(directory).unwrap() {

@@ -111,7 +111,7 @@ impl Ended {
             Err(error) if error.may_have_been_executed() => End::Unknown,
             Err(_) => End::NotExecuted,
         };
-        let in_words = |error: CallError| CString::new(error.to_string()).unwrap_or_default();
-        Self { tag, result: result.map_err(in_words), end }
+        let message = |error: CallError| CString::new(error.to_string()).unwrap_or_default();
+        Self { tag, result: result.map_err(message), end }
     }
 }

@@ -187,11 +187,11 @@ pub(crate) unsafe extern "C" fn hovercraft_call(
 ) -> End {
     // SAFETY: guaranteed by the caller.
     let (client, body) = unsafe { (client.as_mut(), bytes(body, length)) };
-    let told = client.map_or(NO_CLIENT, |client| RawOutcome::new(client.call(kind_of(kind), body)));
-    let end = told.end;
+    let raw = client.map_or(NO_CLIENT, |client| RawOutcome::new(client.call(kind_of(kind), body)));
+    let end = raw.end;
     if !outcome.is_null() {
         // SAFETY: there is space for one.
-        unsafe { outcome.write(told) };
+        unsafe { outcome.write(raw) };
     }
     end
 }

@@ -16,8 +16,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Programs and libraries of this build.
 fn built(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
-    let folder = test.ancestors().nth(2).unwrap().to_owned();
-    let file = folder.join(name);
+    let directory = test.ancestors().nth(2).unwrap().to_owned();
+    let file = directory.join(name);
     assert!(file.is_file(), "no {}: run the tests of the whole workspace", file.display());
     file
 }
@@ -25,7 +25,7 @@ fn built(name: &str) -> PathBuf {
 /// Three nodes and their directory. Both are removed on drop.
 struct Counters {
     nodes: Vec<Child>,
-    folder: PathBuf,
+    directory: PathBuf,
     network: String,
 }
 
@@ -35,15 +35,15 @@ impl Drop for Counters {
             let _ = node.kill();
             let _ = node.wait();
         }
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.directory);
     }
 }
 
 impl Counters {
     fn start(test: u8) -> Self {
         let process = std::process::id();
-        let folder = std::env::temp_dir().join(format!("clients-{process}-{test}"));
-        fs::create_dir_all(&folder).unwrap();
+        let directory = std::env::temp_dir().join(format!("clients-{process}-{test}"));
+        fs::create_dir_all(&directory).unwrap();
         let network = format!("127.{}.{}", 100 + test, process % 251);
         let member = |id| {
             format!("(id: {id}, data: \"{network}.{id}:8400\", admin: \"{network}.{id}:9400\")")
@@ -55,17 +55,17 @@ impl Counters {
             process % 251,
             members.join(", ")
         );
-        fs::write(folder.join("cluster.ron"), text).unwrap();
+        fs::write(directory.join("cluster.ron"), text).unwrap();
         let start = |id: u8| {
             let mut command = Command::new(built("counter"));
             command.args(["--", "--id", &id.to_string(), "--config"]);
-            command.arg(folder.join("cluster.ron")).stderr(Stdio::null()).spawn().unwrap()
+            command.arg(directory.join("cluster.ron")).stderr(Stdio::null()).spawn().unwrap()
         };
-        Self { nodes: (1..=3).map(start).collect(), folder, network }
+        Self { nodes: (1..=3).map(start).collect(), directory, network }
     }
 
     fn config(&self) -> PathBuf {
-        self.folder.join("cluster.ron")
+        self.directory.join("cluster.ron")
     }
 
     fn status(&self) -> io::Result<String> {
@@ -122,7 +122,7 @@ fn tasks_in_rust() {
 
 fn compile(counters: &Counters, source: &str, arguments: &[&str]) -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let program = counters.folder.join("program");
+    let program = counters.directory.join("program");
     let libraries = built("deps/libhovercraft_c.so");
     let libraries = libraries.parent().unwrap();
     let mut compiler = Command::new("cc");

@@ -22,7 +22,7 @@ impl<Q: Queue> Client<Q> {
             if left.is_zero() || stopped() {
                 return Err(match self.endpoint.opening_refusal() {
                     Some(reason) => ConnectError::Refused { after: timeout, reason },
-                    None => self.silence(timeout, group),
+                    None => self.timeout_error(timeout, group),
                 });
             }
             self.turn_or_wait(left);
@@ -31,7 +31,7 @@ impl<Q: Queue> Client<Q> {
     }
 
     /// Diagnoses a connect timeout from the packets that did arrive.
-    fn silence(&self, waited: Duration, group: &Group) -> ConnectError {
+    fn timeout_error(&self, waited: Duration, group: &Group) -> ConnectError {
         let counters = self.endpoint.counters();
         // A refusal proves that multicast reached a node.
         let only_members = counters.members_learned > 0 && counters.backed_off == 0;

@@ -220,7 +220,7 @@ fn choices_are_listed() {
 }
 
 #[test]
-fn a_disk_and_its_folder_come_together() {
+fn disk_durability_and_data_dir_require_each_other() {
     added(
         "durability: Disk, data_dir: \" \"",
         "5:33: groups[0].data_dir: is missing; `durability: disk` needs a data directory, like \"/var/lib/hovercraft/g0\"",

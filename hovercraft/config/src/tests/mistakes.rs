@@ -21,8 +21,8 @@ fn all_mistakes_are_told_at_once_each_with_its_place() {
     timing: (heartbeat: "0s")
   )],
 )"#;
-    let said = read(text).unwrap_err().to_string();
-    let said: Vec<&str> = said.lines().collect();
+    let reported = read(text).unwrap_err().to_string();
+    let reported: Vec<&str> = reported.lines().collect();
     let wanted = [
         "2:9: name = \"de mo\" must be",
         "3:12: groups[0].multicast: is missing; fan_out: multicast",
@@ -36,14 +36,14 @@ fn all_mistakes_are_told_at_once_each_with_its_place() {
         "12:7: groups[0].members[4].admin: is missing",
         "15:25: groups[0].timing.heartbeat = 0ns must be at least 1ms",
     ];
-    assert_eq!(said.len(), wanted.len(), "{said:#?}");
-    for (said, wanted) in said.iter().zip(wanted) {
-        assert!(said.starts_with(&format!("lab/cluster.ron:{wanted}")), "{said}: {wanted}");
+    assert_eq!(reported.len(), wanted.len(), "{reported:#?}");
+    for (reported, wanted) in reported.iter().zip(wanted) {
+        assert!(reported.starts_with(&format!("lab/cluster.ron:{wanted}")), "{reported}: {wanted}");
     }
 }
 
 #[test]
 fn behind_a_bracket_that_is_missing_nothing_is_read() {
-    let said = read("(name: \"a b\", groups: [(bound: 0, members: [)])").unwrap_err();
-    assert_eq!(said.more.len(), 0, "{said}");
+    let reported = read("(name: \"a b\", groups: [(bound: 0, members: [)])").unwrap_err();
+    assert_eq!(reported.more.len(), 0, "{reported}");
 }

@@ -18,9 +18,9 @@ struct Field {
 /// Every field of a printed file.
 fn fields(text: &str) -> Vec<Field> {
     let (mut above, mut fields) = (Vec::new(), Vec::new());
-    for (line, said) in text.lines().enumerate() {
-        let said = said.trim().trim_end_matches(',');
-        let (name, value) = said.split_once(": ").unwrap_or(("", said));
+    for (line, content) in text.lines().enumerate() {
+        let content = content.trim().trim_end_matches(',');
+        let (name, value) = content.split_once(": ").unwrap_or(("", content));
         if value.ends_with(['(', '[']) {
             if value == "[" && !matches!(name, "groups" | "members") {
                 fields.push(Field { path: format!("groups.{name}"), value: String::new(), line });

@@ -31,15 +31,15 @@ fn words_that_ron_takes_for_its_own_are_quoted() {
 
 fn limits() -> impl Strategy<Value = LimitSettings> {
     (10_u64..500, 0_u64..100, 10_u64..500, 1_u64..1 << 13, 1_u64..32_768, 1_u64..200_000).prop_map(
-        |(expiry, life, ttl, sessions, window, bytes)| {
+        |(expiry, lifetime, ttl, sessions, window, bytes)| {
             let ms = |ms| Span(Duration::from_millis(ms));
-            let plain = expiry + life + ttl;
+            let plain = expiry + lifetime + ttl;
             LimitSettings {
                 unordered_expiry: ms(expiry),
-                packet_life: ms(life),
+                packet_life: ms(lifetime),
                 answer_ttl: ms(ttl),
                 plain_window: ms(plain),
-                copies_within: ms(life.min(ttl % 3)),
+                copies_within: ms(lifetime.min(ttl % 3)),
                 session_expiry: ms(10 * plain + window),
                 sessions_max: sessions,
                 session_window: window,

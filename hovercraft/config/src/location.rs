@@ -17,11 +17,11 @@ pub const CLUSTER_FILE_VARIABLE: &str = "HOVERCRAFT_CONFIG";
 /// The path that programs use without `--config`. The file may not exist.
 #[must_use]
 pub fn usual_cluster_file() -> PathBuf {
-    usual(env::var_os(CLUSTER_FILE_VARIABLE), Path::new(CLUSTER_FILE))
+    default_path(env::var_os(CLUSTER_FILE_VARIABLE), Path::new(CLUSTER_FILE))
 }
 
-fn usual(named: Option<OsString>, usual: &Path) -> PathBuf {
-    named.filter(|name| !name.is_empty()).map_or_else(|| usual.to_owned(), PathBuf::from)
+fn default_path(named: Option<OsString>, default_path: &Path) -> PathBuf {
+    named.filter(|name| !name.is_empty()).map_or_else(|| default_path.to_owned(), PathBuf::from)
 }
 
 /// Returns the path of the configuration file. `given` is the value of `--config`.
@@ -36,9 +36,9 @@ pub fn cluster_file(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
 fn choose(
     given: Option<&Path>,
     named: Option<OsString>,
-    usual: &Path,
+    default_path: &Path,
 ) -> Result<PathBuf, ConfigError> {
-    let file = self::usual(named, usual);
+    let file = self::default_path(named, default_path);
     if let Some(given) = given.filter(|given| **given != *file) {
         return Ok(given.to_owned());
     }
@@ -71,12 +71,12 @@ mod tests {
 
     #[test]
     fn where_none_is_the_message_names_all_three_ways() {
-        let ways = "no such file. Specify the cluster file with --config FILE or HOVERCRAFT_CONFIG, or put it at \
+        let message = "no such file. Specify the cluster file with --config FILE or HOVERCRAFT_CONFIG, or put it at \
          /etc/hovercraft/cluster.ron";
         let error = choose(None, None, Path::new("/nowhere/usual.ron")).unwrap_err();
-        assert_eq!(error.to_string(), format!("/nowhere/usual.ron: {ways}"));
+        assert_eq!(error.to_string(), format!("/nowhere/usual.ron: {message}"));
         let named = Some(OsString::from("/nowhere/named.ron"));
         let error = choose(None, named, Path::new(HERE)).unwrap_err();
-        assert_eq!(error.to_string(), format!("/nowhere/named.ron: {ways}"));
+        assert_eq!(error.to_string(), format!("/nowhere/named.ron: {message}"));
     }
 }

@@ -10,7 +10,7 @@ use crate::settings::{
     DpdkSettings, GroupSettings, LimitSettings, MemberSettings, MiddleboxSettings, Name,
     ResourceSettings, Settings, TimingSettings, TraceSettings,
 };
-use crate::{names, words};
+use crate::{keywords, names};
 
 impl From<&Cluster> for File {
     fn from(cluster: &Cluster) -> Self {
@@ -64,12 +64,12 @@ impl From<&Group> for GroupFile {
             name: group.name.clone(),
             mode: group.mode_name(),
             multicast: group.multicast.map(|address| address.to_string()),
-            fan_out: words::FAN_OUTS.name(group.fan_out),
+            fan_out: keywords::FAN_OUTS.name(group.fan_out),
             mtu: group.mtu.into(),
             switches: group.switches.iter().map(SocketAddr::to_string).collect(),
             middlebox: group.middlebox.as_ref().map(MiddleboxSettings::from),
             service: Name(group.service.clone()),
-            replier: words::REPLIERS.name(group.replier),
+            replier: keywords::REPLIERS.name(group.replier),
             bound: group.bound.into(),
             members: group.members.iter().map(member).collect(),
             limits: LimitSettings::from(&group.limits),
@@ -78,12 +78,12 @@ impl From<&Group> for GroupFile {
                 election_min: Span(group.timing.election_min),
                 election_max: Span(group.timing.election_max),
             },
-            durability: words::DURABILITIES.name(group.durability),
+            durability: keywords::DURABILITIES.name(group.durability),
             data_dir: storage.data_dir.clone(),
             snapshot_after: Size(storage.snapshot_after),
             resources: ResourceSettings::from(resources),
-            threads: words::THREADS.name(threads_chosen.then_some(*threads)),
-            idle: words::IDLES.name(*idle),
+            threads: keywords::THREADS.name(threads_chosen.then_some(*threads)),
+            idle: keywords::IDLES.name(*idle),
             cores: (!cores.is_empty()).then(|| cores.iter().map(|&core| core as u64).collect()),
             dpdk: DpdkFile {
                 transmit_queues: nic.transmit_queues.map(u64::from),
@@ -106,7 +106,7 @@ impl From<&Middlebox> for MiddleboxSettings {
         Self {
             limit: middlebox.limit.into(),
             resync: Span(middlebox.resync),
-            routing: words::ROUTINGS.name(middlebox.routing),
+            routing: keywords::ROUTINGS.name(middlebox.routing),
             slots: middlebox.slots.into(),
         }
     }

@@ -5,15 +5,15 @@ use crate::settings::Name;
 use hovercraft_types::middlebox::Routing;
 
 /// The keywords of one field with their values, and the list that an error shows.
-pub(crate) struct Words<T: 'static> {
-    pub(crate) words: &'static [(&'static str, T)],
+pub(crate) struct Keywords<T: 'static> {
+    pub(crate) keywords: &'static [(&'static str, T)],
     pub(crate) choices: &'static str,
 }
 
-impl<T: Copy + PartialEq> Words<T> {
+impl<T: Copy + PartialEq> Keywords<T> {
     /// The keyword for `value`.
     pub(crate) fn name(&self, value: T) -> Name {
-        let word = self.words.iter().find(|&&(_, meaning)| meaning == value);
+        let word = self.keywords.iter().find(|&&(_, meaning)| meaning == value);
         word.map_or_else(Name::default, |&(word, _)| word.into())
     }
 }
@@ -21,16 +21,16 @@ impl<T: Copy + PartialEq> Words<T> {
 /// Mode `hovercraft`, with aggregators.
 pub(crate) const HOVERCRAFT_PLUS_PLUS: &str = "hovercraft++";
 
-pub(crate) const MODES: Words<Mode> = Words {
-    words: &[
+pub(crate) const MODES: Keywords<Mode> = Keywords {
+    keywords: &[
         ("unreplicated", Mode::Unreplicated),
         ("raft", Mode::Raft),
         ("hovercraft", Mode::Hovercraft),
     ],
     choices: "unreplicated, raft, hovercraft or \"hovercraft++\"",
 };
-pub(crate) const REPLIERS: Words<ReplierPolicy> = Words {
-    words: &[
+pub(crate) const REPLIERS: Keywords<ReplierPolicy> = Keywords {
+    keywords: &[
         ("jbsq", ReplierPolicy::Jbsq),
         ("jbsq_rotating", ReplierPolicy::JbsqRotating),
         ("random", ReplierPolicy::Random),
@@ -38,8 +38,8 @@ pub(crate) const REPLIERS: Words<ReplierPolicy> = Words {
     ],
     choices: "jbsq, jbsq_rotating, random or leader",
 };
-pub(crate) const FAN_OUTS: Words<FanOut> = Words {
-    words: &[
+pub(crate) const FAN_OUTS: Keywords<FanOut> = Keywords {
+    keywords: &[
         ("multicast", FanOut::Multicast),
         ("unicast", FanOut::Unicast),
         ("auto", FanOut::Auto),
@@ -47,21 +47,25 @@ pub(crate) const FAN_OUTS: Words<FanOut> = Words {
     ],
     choices: "multicast, unicast, auto or tc",
 };
-pub(crate) const ROUTINGS: Words<Routing> = Words {
-    words: &[("jbsq", Routing::Jbsq), ("random", Routing::Random), ("rotation", Routing::Rotation)],
+pub(crate) const ROUTINGS: Keywords<Routing> = Keywords {
+    keywords: &[
+        ("jbsq", Routing::Jbsq),
+        ("random", Routing::Random),
+        ("rotation", Routing::Rotation),
+    ],
     choices: "jbsq, random or rotation",
 };
-pub(crate) const DURABILITIES: Words<Durability> = Words {
-    words: &[("memory", Durability::Memory), ("disk", Durability::Disk)],
+pub(crate) const DURABILITIES: Keywords<Durability> = Keywords {
+    keywords: &[("memory", Durability::Memory), ("disk", Durability::Disk)],
     choices: "memory or disk",
 };
 /// `None` selects one thread for each entry of `cores`.
-pub(crate) const THREADS: Words<Option<Threads>> = Words {
-    words: &[("auto", None), ("split", Some(Threads::Split)), ("inline", Some(Threads::Inline))],
+pub(crate) const THREADS: Keywords<Option<Threads>> = Keywords {
+    keywords: &[("auto", None), ("split", Some(Threads::Split)), ("inline", Some(Threads::Inline))],
     choices: "split, inline or auto",
 };
-pub(crate) const IDLES: Words<Idle> = Words {
-    words: &[
+pub(crate) const IDLES: Keywords<Idle> = Keywords {
+    keywords: &[
         ("spin", Idle::Spin),
         ("yield", Idle::Yield),
         ("sleep", Idle::Sleep),
