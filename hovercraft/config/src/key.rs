@@ -110,7 +110,8 @@ pub enum StepError {
     },
     /// The node's current sending key is not in the file.
     #[error(
-        "the file lacks this node's current key {sends}. Keep it as the second key until every node sends with {first}"
+        "{sends}, this node's current sending key, is not in the file. Keep it as the second key until every node \
+         sends with {first}"
     )]
     Dropped {
         /// The first key in the file.

@@ -175,7 +175,7 @@ fn a_file_with_more_members_than_may_vote_is_read_and_warned_of() {
     );
     let warnings = read(&text).unwrap().warnings;
     let said = warnings.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-    assert!(warnings.len() == 1 && said.contains("11 members, of which 9 may vote"), "{said}");
+    assert!(warnings.len() == 1 && said.contains("11 members, but at most 9 can vote"), "{said}");
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn all_mistakes_are_told_at_once_each_with_its_place() {
         "4:32: groups[0].bound = 0 must be at least 1",
         "5:12: groups[0].audit: cannot be parsed: Expected boolean",
         "6:5: groups[0].beat: unknown field",
-        "8:21: groups[0].members[0].data = 80000 must be at most 65535; ports end there",
+        "8:21: groups[0].members[0].data = 80000 must be at most 65535; use a valid port number",
         "9:12: groups[0].members[1].id = 16 must be 1 to 15",
         "10:21: groups[0].members[2].data = \"10.0.0.3\" is not an address with a port",
         "11:45: groups[0].members[3].admin = \"10.0.0.5\" is not an address with a port",
