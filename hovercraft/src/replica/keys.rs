@@ -15,7 +15,6 @@ use raft_core::entry::Configuration;
 use raft_core::ids::LogIndex;
 use raft_core::message::Message;
 
-use super::standing::hash_key_at_birth;
 use super::{Replica, Settings, is_leader};
 use crate::wire::{
     self, BodyHashKey, ClusterKeys, Encoder, GroupConfig, Head, KeyCheck, MacKey, NodeMessage,
@@ -39,15 +38,15 @@ pub struct KeysStatus {
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     /// The other key under which packets are accepted.
-    pub(super) second_mac: Option<MacKey>,
+    second_mac: Option<MacKey>,
     /// Writes for those who understand the faster MAC.
-    pub(super) fast: Encoder,
+    fast: Encoder,
     /// When this leader tries to wrap the hash key anew; never = nothing to do (K3).
-    pub(super) rewrap_at: Instant,
+    rewrap_at: Instant,
     /// What the hash key is wrapped under, when this node cannot unwrap it.
-    pub(super) sealed_under: Option<KeyCheck>,
+    sealed_under: Option<KeyCheck>,
     /// Of the bodies' hashes (HC6b).
-    pub(super) hash_key: BodyHashKey,
+    hash_key: BodyHashKey,
 }
 
 impl Keys {
@@ -59,6 +58,47 @@ impl Keys {
             sealed_under: None,
             hash_key: hash_key_at_birth(settings, 0),
         }
+    }
+
+    /// The key of body hashes (HC6b).
+    #[inline]
+    pub(super) fn hash_key(&self) -> &BodyHashKey {
+        &self.hash_key
+    }
+
+    /// The encoder for peers that support the faster MAC.
+    #[inline]
+    pub(super) fn fast(&self) -> &Encoder {
+        &self.fast
+    }
+
+    /// The second key under which packets are accepted.
+    #[inline]
+    pub(super) fn second_mac(&self) -> Option<&MacKey> {
+        self.second_mac.as_ref()
+    }
+
+    /// When this leader next tries to rewrap the hash key, or `Instant::MAX` (K3).
+    #[inline]
+    pub(super) fn rewrap_at(&self) -> Instant {
+        self.rewrap_at
+    }
+
+    /// The missing cluster key, if this node cannot unwrap the hash key.
+    #[inline]
+    pub(super) fn sealed_under(&self) -> Option<KeyCheck> {
+        self.sealed_under
+    }
+
+    /// Derives the hash key as the first members of the cluster did.
+    #[inline]
+    pub(super) fn derive_hash_key(&mut self, settings: &Settings, cluster_id: u64) {
+        self.hash_key = hash_key_at_birth(settings, cluster_id);
+    }
+
+    #[cfg(test)]
+    pub(super) fn set_hash_key(&mut self, key: BodyHashKey) {
+        self.hash_key = key;
     }
 }
 
@@ -122,12 +162,12 @@ impl Replica {
 
     /// The hash key as a configuration of this node carries it.
     pub(super) fn wrapped_hash_key(&self) -> WrappedHashKey {
-        self.keys.hash_key.wrap(self.cluster_keys().first(), self.cluster_id)
+        self.keys.hash_key.wrap(self.cluster_keys().first(), self.membership.cluster_id())
     }
 
     /// K2.
     pub(super) fn take_hash_key(&mut self, wrapped: &WrappedHashKey) {
-        match BodyHashKey::unwrap(wrapped, self.cluster_keys(), self.cluster_id) {
+        match BodyHashKey::unwrap(wrapped, self.cluster_keys(), self.membership.cluster_id()) {
             Some(key) => {
                 self.keys.hash_key = key;
                 self.keys.sealed_under = None;
@@ -195,4 +235,10 @@ impl Replica {
     fn cluster_keys(&self) -> &ClusterKeys {
         self.settings.keys.as_ref().unwrap_or(&ClusterKeys::NONE)
     }
+}
+
+/// HC6b: the key of the bodies' hashes, made from the cluster key; without one it guards against accidents only.
+fn hash_key_at_birth(settings: &Settings, cluster_id: u64) -> BodyHashKey {
+    let keys = settings.keys.as_ref().unwrap_or(&ClusterKeys::NONE);
+    BodyHashKey::at_birth(keys.first(), cluster_id)
 }

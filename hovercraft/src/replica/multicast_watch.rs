@@ -16,6 +16,8 @@ use core::time::Duration;
 
 use r2p2::Instant;
 
+use super::Replica;
+
 /// Requests that others heard and this node did not, and between the first and the last of them so much time.
 const MISSED: u32 = 8;
 const MISSED_FOR: Duration = Duration::from_secs(5);
@@ -43,7 +45,7 @@ pub(super) struct MulticastWatch {
     long: Signs,
     way: FanOut,
     /// The group has no multicast address.
-    pub(super) is_unused: bool,
+    is_unused: bool,
 }
 
 /// How the last request came that a client sent to all nodes.
@@ -127,13 +129,6 @@ impl MulticastWatch {
     }
 }
 
-impl super::Replica {
-    /// The group has no multicast address, so none is missed.
-    pub fn expect_no_multicast(&mut self) {
-        self.deaf_leader.multicast_watch.is_unused = true;
-    }
-}
-
 impl Signs {
     fn add(&mut self, now: Instant) {
         if self.count == 0 {
@@ -145,6 +140,13 @@ impl Signs {
 
     fn say(&self, count: u32, during: Duration) -> bool {
         self.count >= count && self.last.saturating_sub(self.first) >= during
+    }
+}
+
+impl Replica {
+    /// The group has no multicast address, so none is missed.
+    pub fn expect_no_multicast(&mut self) {
+        self.multicast_watch.is_unused = true;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use r2p2::Instant;
 
-use super::{CHUNK_BYTES_PER_TURN, Life, Mode, Replica};
+use super::{Life, Mode, Replica};
 use crate::outbox::Output;
 
 impl Replica {
@@ -12,11 +12,8 @@ impl Replica {
         if self.is_silenced() {
             return;
         }
-        self.chunk_bytes_left = CHUNK_BYTES_PER_TURN;
-        if core::mem::take(&mut self.unpark_due) {
-            self.unpark(now);
-        }
-        if self.life == Life::Member {
+        self.end_recovery_burst(now);
+        if self.membership.life() == Life::Member {
             self.order(now);
             self.send_ordered(now);
             self.drain_core(now, now);
@@ -32,14 +29,14 @@ impl Replica {
             if !self.settings.aggregators.is_empty() {
                 self.check_aggregator(now);
             }
-            self.deaf_leader.end_burst(now);
+            self.intake.end_burst(now);
         }
         self.watch_queue(now);
         self.store.end_burst();
         self.make_room();
         self.pool.trim(now);
         self.hear_own(now);
-        self.heard.sample(now, self.limits.unordered_expiry);
+        self.heard.sample(now, self.dispatch.limits().unordered_expiry);
         self.spans.flush();
     }
 
@@ -53,7 +50,7 @@ impl Replica {
             self.tick_birth(now);
         }
         let round = self.core.newest_round().0;
-        if self.life == Life::Member && self.core.deadline() <= now {
+        if self.membership.life() == Life::Member && self.core.deadline() <= now {
             self.core.tick(now);
             self.drain_core(now, now);
             self.send_snapshot_needed(now);
@@ -64,17 +61,15 @@ impl Replica {
         self.check_snapshots(now);
         self.report_catch_up(now);
         self.tick_throttle(now);
-        if self.keys.rewrap_at <= now {
+        if self.keys.rewrap_at() <= now {
             self.drain_core(now, now);
         }
         self.check_parked(now);
         self.send_body_requests(now);
         self.send_packets_wanted(now);
         self.send_in_system(now);
-        self.copies_end = self.copies_end.filter(|&end| end > now);
-        self.reassembly.expire(now, &mut self.pool);
-        self.forwards.expire(now, &mut self.pool);
-        let expiry = self.limits.unordered_expiry;
+        self.intake.expire(now, &mut self.pool);
+        let expiry = self.dispatch.limits().unordered_expiry;
         self.store.expire(now, self.heard.passed_us(), expiry, &mut self.pool);
     }
 
@@ -90,25 +85,14 @@ impl Replica {
         if self.is_silenced() {
             return Instant::MAX;
         }
-        let mut first = self.keys.rewrap_at;
+        let mut first = self.keys.rewrap_at();
         let mut or = |other: Option<Instant>| first = other.map_or(first, |other| first.min(other));
-        or((self.life == Life::Member).then(|| self.core.deadline()));
-        or(self.birth_deadline());
-        or(self.leave_deadline());
-        or(self.recovery.deadline());
-        or((!self.parked.is_empty()).then_some(self.parked_check));
-        or(self.applied_deadline());
-        or(self.tail_probe.deadline());
-        or(self.catch_up_deadline());
-        or(self.snapshots_deadline());
-        or(self.aggregator_deadline());
-        or(self.admission_deadline());
-        or(self.copies_end);
-        if !self.reassembly.is_empty() {
-            or(self.reassembly.ask_deadline().filter(|_| self.asks_clients()));
-            or(self.reassembly.deadline());
-        }
-        or(self.store.expires_at(self.limits.unordered_expiry));
+        or((self.membership.life() == Life::Member).then(|| self.core.deadline()));
+        self.membership_deadlines(&mut or);
+        self.replication_deadlines(&mut or);
+        self.catch_up_deadlines(&mut or);
+        self.intake_deadlines(&mut or);
+        or(self.store.expires_at(self.dispatch.limits().unordered_expiry));
         first
     }
 }

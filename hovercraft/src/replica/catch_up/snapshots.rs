@@ -1,0 +1,217 @@
+//! Snapshots between nodes: who needs one, who gives one, and how a node goes on behind one (design, section 4; HC1d, HC3b).
+
+use r2p2::Instant;
+use raft_core::ids::{LogIndex, Member, NodeSet, Seq, Term};
+use raft_core::progress::Progress;
+
+use crate::disk::CHECKPOINT;
+use crate::replica::{Replica, is_leader};
+use crate::snapshot::serve::Admitted;
+use crate::snapshot::{Part, Unwanted};
+use crate::wire::{NoSnapshot, NodeMessage, Notice, PACKET_MAX, SnapshotChunk, SnapshotRequest};
+
+/// Chunks that leave in one turn, so that requests have their turns in between.
+const BATCH: usize = 64;
+/// Receivers of earlier releases have no congestion window. They get so many chunks at a time, with a pause after them.
+const PACED_BATCH: usize = 16;
+const PAUSE: Instant = Instant::from_micros(200);
+
+impl Replica {
+    /// The snapshot that this node gives, and whether another block of it has room.
+    #[must_use]
+    pub fn giving(&self) -> Option<(u64, bool)> {
+        self.catch_up
+            .serve
+            .stream()
+            .map(|stream| (stream, self.catch_up.serve.wants_block() == Some(stream)))
+    }
+
+    /// The next [`crate::snapshot::BLOCK_LEN`] bytes of a snapshot that this node gives; fewer in the `last` block only.
+    pub fn snapshot_block(&mut self, stream: u64, bytes: Vec<u8>, last: bool) {
+        self.catch_up.serve.block(stream, bytes, last);
+    }
+
+    /// The stream of the snapshot that this node gets, from the first part on until it is installed or given up.
+    #[must_use]
+    pub fn getting(&self) -> Option<u64> {
+        self.catch_up.fetch.stream()
+    }
+
+    /// Bytes of it that follow those taken before. To be asked for whenever there is room for them.
+    pub fn take_snapshot_part(&mut self) -> Option<Part> {
+        self.catch_up.fetch.take_part()
+    }
+
+    /// A leader tells those whom its log does not reach, and goes on with those whom it reaches again.
+    pub(in crate::replica) fn send_snapshot_needed(&mut self, now: Instant) {
+        let core = &mut self.core;
+        if !is_leader(core) {
+            return;
+        }
+        let behind = |one: &&Progress| one.needs_snapshot && one.reachable();
+        let behind = core.followers().iter().filter(behind).map(|one| one.member);
+        let behind: Vec<Member> = behind.collect();
+        if behind.is_empty() {
+            return;
+        }
+        let mut to = NodeSet::EMPTY;
+        for member in behind {
+            to.insert(member.id);
+            if let Some(applied) = self.ordering.repliers().applied_by(member) {
+                core.resume(member, applied);
+            }
+        }
+        core.end_burst(now);
+        self.drain_core(now, now);
+        let core = &self.core;
+        let (term, before) = (core.term(), core.first_index().prev());
+        let mut packet = [0; PACKET_MAX];
+        let len = self.encoder.snapshot_needed(&mut packet, &self.head(now), term, before);
+        self.outbox.to_nodes(to, &packet[..len], Seq::ZERO);
+    }
+
+    pub(in crate::replica) fn on_snapshot_message(
+        &mut self,
+        now: Instant,
+        from: Member,
+        message: &NodeMessage<'_>,
+    ) {
+        match *message {
+            NodeMessage::SnapshotRequest(ref request) => {
+                self.on_snapshot_request(now, from, request);
+            }
+            NodeMessage::SnapshotChunk(ref chunk) => self.on_snapshot_chunk(now, from, chunk),
+            NodeMessage::NoSnapshot { stream, .. } => {
+                self.multicast_watch.get(None);
+                self.catch_up.fetch.refused(now, from.id, stream);
+            }
+            NodeMessage::SnapshotNeeded { term, index } => {
+                self.on_snapshot_needed(now, from, term, index);
+            }
+            _ => self.counters.unexpected_packets += 1,
+        }
+    }
+
+    /// The leader's log does not reach back to what this node lacks.
+    fn on_snapshot_needed(&mut self, now: Instant, from: Member, term: Term, before: LogIndex) {
+        let core = &self.core;
+        if core.term() != term || core.leader_member() != Some(from) {
+            return self.counters.unexpected_packets += 1;
+        }
+        // A service that a panic ended executes nothing any more, whatever its state.
+        if before > core.commit() && !self.dispatch.is_stopped() && !self.has_disk_trouble(now) {
+            // Nothing has followed the last snapshot: the leader's log went round while that was on its way.
+            let is_bare = core.last_index() < core.first_index() && core.commit() > LogIndex::ZERO;
+            self.counters.snapshots_overtaken +=
+                u64::from(is_bare && self.catch_up.fetch.is_idle());
+            self.catch_up.fetch.want(now, before);
+        }
+    }
+
+    /// Somebody wants a snapshot, or chunks of the one that it gets.
+    fn on_snapshot_request(&mut self, now: Instant, from: Member, request: &SnapshotRequest) {
+        let named = self.core.configuration().names(from);
+        // The highest number is the disk's own.
+        if !named || request.stream == CHECKPOINT {
+            return self.counters.unexpected_packets += 1;
+        }
+        let refusal = match self.catch_up.serve.on_request(now, from, request) {
+            Admitted::Noted => return,
+            Admitted::Pending => {
+                return self.send_notice(now, from.id, Notice::SnapshotPending(request.stream));
+            }
+            Admitted::Busy => NoSnapshot::Busy,
+            Admitted::New if self.has_diverged() => NoSnapshot::Busy,
+            Admitted::New => match self.begin_snapshot(request.stream, request.needs) {
+                Ok(()) => {
+                    self.counters.snapshots_given += 1;
+                    return self.catch_up.serve.begin(now, from, request);
+                }
+                Err(refusal) => refusal,
+            },
+        };
+        let mut packet = [0; PACKET_MAX];
+        let head = self.head(now);
+        let len = self.encoder.no_snapshot(&mut packet, &head, request.stream, refusal);
+        self.outbox.to_nodes(NodeSet::only(from.id), &packet[..len], Seq::ZERO);
+    }
+
+    fn on_snapshot_chunk(&mut self, now: Instant, from: Member, chunk: &SnapshotChunk<'_>) {
+        let SnapshotChunk { stream, number, last, bytes } = *chunk;
+        // The last one may be short, and is not alone.
+        self.multicast_watch.get(Some(bytes.len()).filter(|_| !last));
+        if self.catch_up.fetch.chunk(now, from.id, stream, number, last, bytes) {
+            self.counters.snapshot_chunks_received += 1;
+        } else {
+            self.counters.snapshot_chunks_unwanted += 1;
+        }
+    }
+
+    /// Asks for what is due, and sends what others asked for.
+    pub(in crate::replica) fn check_snapshots(&mut self, now: Instant) {
+        if self.has_no_snapshots() {
+            return;
+        }
+        if !self.catch_up.fetch.is_idle() {
+            self.install_built(now);
+            self.send_snapshot_requests(now);
+        }
+        self.catch_up.serve.expire(now);
+        let receiver = self.catch_up.serve.receiver().filter(|_| now >= self.catch_up.chunks_due);
+        let Some(is_paced) = receiver.map(|to| !self.understands_notices(to)) else { return };
+        let head = self.head(now);
+        let mut packet = [0; PACKET_MAX];
+        for _ in 0..if is_paced { PACED_BATCH } else { BATCH } {
+            let Some((to, stream, number, last, bytes)) = self.catch_up.serve.poll() else {
+                return;
+            };
+            let chunk = SnapshotChunk { stream, number, last, bytes };
+            let len = self.encoder.snapshot_chunk(&mut packet, &head, &chunk);
+            self.outbox.to_nodes(NodeSet::only(to), &packet[..len], Seq::ZERO);
+            self.counters.snapshot_chunks_sent += 1;
+        }
+        self.catch_up.chunks_due = if is_paced { now + PAUSE } else { now };
+    }
+
+    fn send_snapshot_requests(&mut self, now: Instant) {
+        let core = &self.core;
+        self.catch_up.fetch.reached(core.commit());
+        if self.catch_up.fetch.is_idle() {
+            // The log has come that far without what waits here.
+            self.catch_up
+                .unwanted
+                .extend(self.catch_up.built.take().map(|(_, built)| Unwanted::from(built)));
+            return;
+        }
+        let leader = core.leader();
+        let (_, peers) = self.others();
+        let head = self.head(now);
+        let mut packet = [0; PACKET_MAX];
+        while let Some((to, request)) = self.catch_up.fetch.poll(now, peers, leader) {
+            if leader.is_some() {
+                self.multicast_watch.ask_for(now, PACKET_MAX);
+            }
+            let len = self.encoder.snapshot_request(&mut packet, &head, &request);
+            self.outbox.to_nodes(NodeSet::only(to), &packet[..len], Seq::ZERO);
+        }
+    }
+
+    /// None is given, got or wanted, as nearly always.
+    fn has_no_snapshots(&self) -> bool {
+        self.catch_up.fetch.is_idle() && self.catch_up.serve.stream().is_none()
+    }
+
+    pub(super) fn snapshots_deadline(&self) -> Option<Instant> {
+        if self.has_no_snapshots() {
+            return None;
+        }
+        let chunks = self.catch_up.serve.is_ready().then_some(self.catch_up.chunks_due);
+        [chunks, self.catch_up.fetch.deadline(), self.catch_up.serve.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+}
+
+#[cfg(test)]
+mod tests;

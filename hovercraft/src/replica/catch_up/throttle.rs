@@ -1,0 +1,228 @@
+//! Keeping the log for a node that returns by a snapshot (design HC21c).
+//!
+//! The node needs the entries that are written while its snapshot travels. If the ring overwrites them, it needs another snapshot, and
+//! under a heavy load it never returns. So it tells the leader which entries it needs, and the leader slows the writers down.
+//!
+//! The leader allows the rate that would use up the rest of the log in as much time again as the catch-up has taken. That does not
+//! touch a light load, and needs no estimate of the snapshot's size.
+//!
+//! Invariants:
+//! - K1. Only a node that makes progress slows anybody.
+//! - K2. Writers keep a rate that fills the log in [`LOG_LASTS`].
+//! - K3. One member slows them for at most a fifth of the time, so a member that is too slow for good does not set the cluster's pace.
+
+use core::time::Duration;
+
+use r2p2::Instant;
+use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Seq};
+
+use super::CatchUp;
+use crate::log_time::micros;
+use crate::replica::{Arrival, Life, Replica};
+use crate::wire::{self, Notice, PACKET_MAX};
+
+const REPORT_EVERY: Duration = Duration::from_millis(20);
+/// K1: a node reports for so long after its last progress, and a report holds for as long.
+const PROGRESS_WITHIN: Duration = Duration::from_millis(300);
+/// Without a report for so long, the catch-up is over.
+const OVER_AFTER: Duration = Duration::from_secs(3);
+/// What a catch-up is expected to take when it begins.
+const EXPECTED: Duration = Duration::from_secs(2);
+/// K2.
+const LOG_LASTS: Duration = Duration::from_secs(30);
+/// K2: entries per second that are allowed even by a small log. Such a log should be made larger instead.
+const RATE_MIN: u64 = 1_000;
+/// K3: the longest catch-up that slows writers.
+const THROTTLE_MAX: Duration = Duration::from_secs(600);
+/// K3: the pause after a catch-up, as a multiple of its length.
+const REST: u32 = 4;
+/// Slowed writers are served this often.
+const REFILL_EVERY: Duration = Duration::from_millis(1);
+
+/// A follower, from the start of a snapshot until it keeps up.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Returning {
+    /// The stream, and the commit index when it began.
+    stream: (Option<u64>, LogIndex),
+    /// A number that changes with any progress, and when it last did.
+    progress: (u64, Instant),
+    /// When it was last far behind.
+    behind_at: Instant,
+    /// When it last waited for a snapshot.
+    fetched_at: Instant,
+    report_at: Instant,
+}
+
+/// A leader, while a follower reports.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Throttle {
+    member: Member,
+    needs: LogIndex,
+    since: Instant,
+    heard: Instant,
+    /// Entries that may be appended, in millionths, as of that time.
+    allowance: (u64, Instant),
+    refill_at: Instant,
+}
+
+const ENTRY: u64 = 1_000_000;
+
+/// Committed entries beyond a missing body that make a snapshot the shorter way.
+pub(in crate::replica) const FAR: u64 = 64;
+
+impl Replica {
+    pub(super) fn send_notice(&mut self, now: Instant, to: NodeId, notice: Notice) {
+        if self.understands_notices(to) {
+            let mut packet = [0; PACKET_MAX];
+            let len = self.encoder.notice(&mut packet, &self.head(now), notice);
+            self.outbox.to_nodes(NodeSet::only(to), &packet[..len], Seq::ZERO);
+        }
+    }
+
+    /// Takes a packet that is no [`NodeMessage`](wire::NodeMessage); false if it is no notice either.
+    #[cold]
+    pub(in crate::replica) fn receive_notice(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+    ) -> bool {
+        let by_second = || wire::parse_notice(arrival.bytes, Some(self.keys.second_mac()?));
+        let parsed = wire::parse_notice(arrival.bytes, self.encoder.key()).or_else(by_second);
+        let Some((head, notice)) = parsed else { return false };
+        let is_member =
+            self.membership.life() == Life::Member && self.hear_member(&head, arrival).is_some();
+        // HC13: a recorded notice slows nobody.
+        let is_recent = head.log_time_us + micros(OVER_AFTER) >= self.log_time_us(now);
+        match notice {
+            Notice::SnapshotPending(stream)
+                if is_member && self.catch_up.fetch.pending(now, head.sender.id, stream) =>
+            {
+                self.multicast_watch.get(None);
+                self.catch_up.pending += 1;
+            }
+            Notice::CatchingUp(term, needs)
+                if is_member && is_recent && term == self.core.term() && self.leads() =>
+            {
+                self.on_catching_up(now, head.sender, needs);
+            }
+            _ => self.counters.unexpected_packets += 1,
+        }
+        true
+    }
+
+    /// A follower tells its leader what it needs, while it makes progress.
+    pub(in crate::replica) fn report_catch_up(&mut self, now: Instant) {
+        let (fetch, core) = (&self.catch_up.fetch, &self.core);
+        if self.catch_up.returning.map_or(fetch.is_idle(), |it| now < it.report_at) {
+            return;
+        }
+        let (last, commit) = (core.last_index(), core.leader_commit().unwrap_or(core.commit()));
+        let progress =
+            self.counters.snapshot_chunks_received + self.catch_up.pending + last.to_wire();
+        let returning = self.catch_up.returning.get_or_insert(Returning {
+            stream: (None, commit),
+            progress: (progress, Instant::ZERO),
+            behind_at: now,
+            fetched_at: now,
+            report_at: now,
+        });
+        returning.report_at = now + REPORT_EVERY;
+        if returning.stream.0 != fetch.stream() {
+            returning.stream = (fetch.stream(), commit);
+        }
+        if returning.progress.0 != progress || fetch.is_building() {
+            returning.progress = (progress, now);
+        }
+        if !fetch.is_idle() {
+            returning.fetched_at = now;
+        }
+        if !fetch.is_idle() || commit > last.plus(FAR) {
+            returning.behind_at = now;
+        }
+        // Until the requests that it holds in vain have expired, it has no room for a full load.
+        let keeps_up = now >= returning.behind_at + self.dispatch.limits().unordered_expiry;
+        // K3: a node that is still far behind so long after its snapshot is simply slow, or far away.
+        if keeps_up || now >= returning.fetched_at + LOG_LASTS {
+            return self.catch_up.returning = None;
+        }
+        let needs = if fetch.is_idle() { last } else { returning.stream.1 };
+        let leader = core.leader().filter(|_| now < returning.progress.1 + PROGRESS_WITHIN);
+        if let Some(leader) = leader.filter(|&leader| leader != self.settings.me) {
+            self.send_notice(now, leader, Notice::CatchingUp(core.term(), needs));
+        }
+    }
+
+    fn on_catching_up(&mut self, now: Instant, member: Member, needs: LogIndex) {
+        self.expire_throttle(now);
+        let rests = self.catch_up.resting.is_some_and(|(who, until)| who == member && now < until);
+        if rests || !self.core.configuration().names(member) {
+            return;
+        }
+        let allowance = (0, now);
+        let new = Throttle { member, needs, since: now, heard: now, allowance, refill_at: now };
+        let throttle = self.catch_up.throttle.get_or_insert(new);
+        if throttle.member == member {
+            (throttle.needs, throttle.heard) = (needs, now);
+        }
+    }
+
+    /// Ends the throttle when its follower no longer reports, or when it has lasted too long (K3).
+    fn expire_throttle(&mut self, now: Instant) {
+        let Some(Throttle { member, since, heard, needs, .. }) = self.catch_up.throttle else {
+            return;
+        };
+        let is_overtaken = self.core.last_index().since(needs) > self.log_capacity();
+        let longest = if is_overtaken { LOG_LASTS } else { THROTTLE_MAX };
+        if now >= heard + OVER_AFTER || now >= since + longest || !self.leads() {
+            self.catch_up.throttle = None;
+            self.catch_up.resting = Some((member, heard + heard.saturating_sub(since) * REST));
+        }
+    }
+
+    /// Whether one more entry may be appended now.
+    pub(in crate::replica) fn may_append(&mut self, now: Instant) -> bool {
+        let Some(throttle) = self.catch_up.throttle else { return true };
+        let (used, capacity) = (self.core.last_index().since(throttle.needs), self.log_capacity());
+        if now >= throttle.heard + PROGRESS_WITHIN || used > capacity {
+            return true;
+        }
+        // An eighth is kept in reserve: the snapshot may be a little older than its receiver thinks.
+        let left = (capacity - capacity / 8).saturating_sub(used);
+        let horizon = EXPECTED + now.saturating_sub(throttle.since);
+        let least = if capacity == self.settings.log_entries.into() { RATE_MIN } else { 1 };
+        let rate =
+            (left * 1_000_000 / micros(horizon)).max(capacity / LOG_LASTS.as_secs()).max(least);
+        let (allowance, at) = throttle.allowance;
+        let most = (rate * micros(REFILL_EVERY * 4)).max(ENTRY);
+        let allowance =
+            allowance.saturating_add(rate.saturating_mul(micros(now.saturating_sub(at)))).min(most);
+        let may = allowance >= ENTRY;
+        let allowance = (if may { allowance - ENTRY } else { allowance }, now);
+        self.catch_up.throttle = Some(Throttle { allowance, ..throttle });
+        self.catch_up.throttled += u64::from(!may);
+        may
+    }
+
+    /// Entries that the log holds with their bodies, if they are as long as the present ones.
+    fn log_capacity(&self) -> u64 {
+        let bytes = self.pool.budget().saturating_sub(self.settings.reassembly_bytes);
+        let each = self.pool.used() / self.store.bodies().max(1);
+        ((bytes / each.max(1)) as u64).min(self.settings.log_entries.into())
+    }
+
+    #[inline]
+    pub(super) fn catch_up_deadline(&self) -> Option<Instant> {
+        let CatchUp { returning, throttle, .. } = &self.catch_up;
+        let refill = throttle.as_ref().map(|throttle| throttle.refill_at);
+        refill.or(returning.as_ref().map(|returning| returning.report_at))
+    }
+
+    /// Requests that wait for the throttle need another turn soon.
+    pub(in crate::replica) fn tick_throttle(&mut self, now: Instant) {
+        self.expire_throttle(now);
+        if let Some(throttle) = &mut self.catch_up.throttle {
+            let is_active = now < throttle.heard + PROGRESS_WITHIN;
+            throttle.refill_at = now + if is_active { REFILL_EVERY } else { REPORT_EVERY };
+        }
+    }
+}

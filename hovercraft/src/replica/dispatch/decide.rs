@@ -1,0 +1,310 @@
+//! From committed entries to commands for the application half, and back (design HC3, HC5, HC7).
+//!
+//! The tables decide here, in the order of the log; the application half executes what was decided. Both see the same order, so
+//! the decision belongs to the replicated state though it is taken on the network thread.
+
+use std::collections::VecDeque;
+
+use planted::Plant;
+use r2p2::Instant;
+use r2p2::refusal::Reason;
+use raft_core::entry::Payload;
+use raft_core::ids::{LogIndex, Term};
+
+use crate::access::CLUSTER;
+use crate::audit::{AuditEntry, Decided};
+use crate::command::{AnswerTo, Command, Completion, Execute, Tell, Told};
+use crate::entry::Request;
+use crate::limits::Limits;
+use crate::log_meta::EntryMeta;
+use crate::log_time::micros;
+use crate::replica::{Core, Life, Replica, is_leader, planted_bugs};
+use crate::spans::Span;
+use crate::table::{Decision, Slot, Table};
+use crate::trace::Phase;
+
+impl Replica {
+    /// Hands committed entries over, as long as the ring to the application half has room: for an entry, and for whoever
+    /// asked for it again.
+    #[inline(always)]
+    pub(in crate::replica) fn hand_over(&mut self) {
+        if self.dispatch.handed < self.core.commit() {
+            self.hand_over_usual();
+            if self.dispatch.handed < self.core.commit() {
+                self.hand_over_any();
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn hand_over_any(&mut self) {
+        // After a service ended, nothing is applied any more: nothing more is decided either.
+        while !self.dispatch.stopped && self.dispatch.outstanding + 1 < self.settings.commands_max {
+            let core = &self.core;
+            let index = self.dispatch.handed.next();
+            if index > core.commit() {
+                return;
+            }
+            let entry = core.entry(index).expect("HC1a: a committed entry is in the log");
+            let term = entry.term;
+            match entry.payload {
+                Payload::NoOp => self.record(index, None, Decided::Executed),
+                Payload::Configuration => {
+                    // HC7a: the limits at an entry's index decide for it.
+                    self.adopt_limits(core.configuration_at(index).data.limits);
+                    self.record(index, None, Decided::Executed);
+                }
+                Payload::Command(request) => {
+                    let answers = index > self.storage.found_to()
+                        && answers_here(core, index, &request)
+                        && !self.is_late(term, &request);
+                    self.decide(index, &request, answers);
+                    // Reads that others answer are not handed over.
+                    if self.dispatch.pending.back() == Some(&index) {
+                        let (id, replier) = (&request.id, request.replier);
+                        self.trace.record_more(Phase::HandedOver, index, id, replier, 0);
+                    }
+                }
+            }
+            self.dispatch.handed = index;
+            if self.dispatch.pending.is_empty() {
+                self.set_applied(index);
+            }
+        }
+    }
+
+    /// HC3c for a plain client's entry, by what was heard until now: in its own term by that term's leader, and of an earlier term
+    /// by anybody. What passes from now on the application half sees by its own clock, and by the leader it hears then, whose log
+    /// time may begin behind this one.
+    fn is_late(&self, term: Term, request: &Request) -> bool {
+        if !request.plain {
+            return false;
+        }
+        let earlier = term < self.heard.term();
+        let heard_us = if earlier { self.heard.us() } else { self.heard.in_term_us() };
+        let age_us = heard_us.saturating_sub(request.stamp_us);
+        age_us > micros(self.dispatch.limits.answer_ttl)
+    }
+
+    /// Decides one entry and queues what the application half has to do for it, if anything.
+    fn decide(&mut self, index: LogIndex, request: &Request, answers: bool) {
+        let meta = self.meta.get_mut(index).expect("an unapplied entry has its meta");
+        let EntryMeta { body, arrived, adds, .. } = *meta;
+        let asked_again = self.dispatch.spare_askers.take(&mut meta.asked_again);
+        let answer = answers.then(|| AnswerTo {
+            // HC3e: behind some NATs each node sees another address.
+            client: body.and_then(|body| self.store.sender(body)).unwrap_or(request.client),
+            plain: request.plain,
+            session: request.id.session,
+            number: request.id.number,
+            asked: arrived,
+        });
+        self.record_span(Span::Committed, arrived);
+        self.unapplied.subtract(adds);
+        let misread = self.planted_misreading(request, body);
+        let request = misread.as_ref().unwrap_or(request);
+        let cancels = self.is_cancellation(request, body);
+        if let Some(to) = answer.or(asked_again).filter(|_| cancels) {
+            self.confirm_cancellation(request, &to);
+        }
+        let decision = self.dispatch.table.decide(
+            index,
+            request,
+            &self.dispatch.limits,
+            self.membership.cluster_id(),
+        );
+        let decision = planted_bugs::decision(decision, request, body);
+        self.record(index, Some(request), decided(&decision));
+        let (keep, read) = match decision {
+            Decision::Execute { slot } => (Some(slot), false),
+            Decision::ExecuteRead if cancels => return,
+            Decision::ExecuteRead if answer.is_some() || asked_again.is_some() => (None, true),
+            Decision::Dropped if request.client == CLUSTER => {
+                self.dispatch.table.access = body.map(|body| self.store.body(body)[..].into());
+                return self.follow_access();
+            }
+            Decision::Dropped if request.plain => return self.intake.count_copy(),
+            Decision::ExecuteRead | Decision::Dropped => return,
+            decision => {
+                let what = self.tell_of(decision, request);
+                let tell = Tell { index, stamp_us: request.stamp_us, what, answer };
+                return self.give(index, Command::Tell(tell), asked_again);
+            }
+        };
+        let execute = Execute {
+            index,
+            replicated: true,
+            stamp_us: request.stamp_us,
+            read,
+            body: self.store.body(body.expect("HC1a")).clone(),
+            keep,
+            reply_keep_max: self.keep_max(keep),
+            reply_max: self.dispatch.limits.reply_max,
+            answer,
+        };
+        self.give(index, Command::Execute(execute), asked_again);
+    }
+
+    /// What the application half is told of a decision that executes nothing.
+    fn tell_of(&mut self, decision: Decision, request: &Request) -> Told {
+        match decision {
+            Decision::Opened { session, slot } => {
+                let expiry = self.dispatch.limits.session_expiry.as_millis();
+                Told::Opened {
+                    session,
+                    window: self.dispatch.limits.session_window,
+                    expiry_ms: u32::try_from(expiry).unwrap_or(u32::MAX),
+                    keep: slot,
+                }
+            }
+            Decision::Closed => Told::Closed,
+            // HC7f: two clients share this session. The refusal makes this one open its own.
+            Decision::Repetition(kept)
+                if self.dispatch.table.is_of_other_body(kept.slot, request.hash) =>
+            {
+                self.dispatch.shared_sessions += 1;
+                Told::Refused(Reason::UnknownSession)
+            }
+            Decision::Repetition(kept) => {
+                self.counters.repetitions_applied += 1;
+                Told::Repetition { slot: kept.slot, first: kept.index }
+            }
+            Decision::Refused(reason) => Told::Refused(reason),
+            Decision::Execute { .. } | Decision::ExecuteRead | Decision::Dropped => {
+                unreachable!("{decision:?} is no news")
+            }
+        }
+    }
+
+    /// Longest reply that is kept in `slot`. HC12: beyond the room for replies none is but an empty one, on every node alike.
+    pub(super) fn keep_max(&mut self, slot: Option<Slot>) -> u32 {
+        if slot.is_none_or(|slot| Table::keeps_reply(slot, &self.dispatch.limits)) {
+            return self.dispatch.limits.reply_keep_max;
+        }
+        self.counters.replies_without_room += 1;
+        0
+    }
+
+    /// Queues the command of an entry, and the answer to whoever asked again meanwhile (HC7d).
+    #[inline]
+    fn give(&mut self, index: LogIndex, command: Command, asked_again: Option<AnswerTo>) {
+        self.dispatch.pending.push_back(index);
+        self.command(command);
+        if let Some(to) = asked_again {
+            self.command(Command::Also(to));
+        }
+    }
+
+    /// Queues any command.
+    #[inline]
+    pub(in crate::replica) fn command(&mut self, command: Command) {
+        self.dispatch.outstanding += 1;
+        self.outbox.command(command);
+    }
+
+    /// Puts all commands behind those of `to`, in one piece: [`Self::poll_output`] then has packets alone.
+    #[inline]
+    pub fn take_commands(&mut self, to: &mut VecDeque<Command>) {
+        self.outbox.take_commands(to);
+    }
+
+    /// The application half took commands and applied entries.
+    pub fn completed(&mut self, now: Instant, completion: Completion) {
+        self.trace.at(now);
+        self.dispatch.outstanding = self.dispatch.outstanding.saturating_sub(completion.commands);
+        self.dispatch.stopped |= completion.stopped;
+        if self.dispatch.pending.back().is_some_and(|&last| last <= completion.applied) {
+            self.dispatch.pending.clear();
+        }
+        while self.dispatch.pending.front().is_some_and(|&index| index <= completion.applied) {
+            self.dispatch.pending.pop_front();
+        }
+        let applied =
+            self.dispatch.pending.front().map_or(self.dispatch.handed, |index| index.prev());
+        self.set_applied(applied);
+        self.hand_over();
+        self.hear_own(now);
+        self.spans.flush();
+    }
+
+    /// Everything up to `index` is applied here.
+    fn set_applied(&mut self, index: LogIndex) {
+        if index <= self.dispatch.applied {
+            return;
+        }
+        self.meta.drain_applied(index, |body, at| self.store.applied(body, at));
+        self.dispatch.applied = index;
+        if planted::is(Plant::Hc1dEvicted) {
+            self.store.release(index, &mut self.pool);
+        }
+        if self.membership.life() == Life::Unreplicated {
+            return;
+        }
+        let core = &mut self.core;
+        core.release(index);
+        // The own commit index would not do: it waits for what this log lacks (HC2b).
+        self.dispatch.caught_up |= core.leader_commit().is_some_and(|word| index >= word);
+    }
+
+    /// Keeps the dump that a history check wants.
+    fn record(&mut self, index: LogIndex, request: Option<&Request>, decided: Decided) {
+        if self.settings.audit_max > 0 {
+            let entry = AuditEntry {
+                index,
+                log_time_us: self.dispatch.table.log_time_us(),
+                request: request.copied(),
+                decided,
+            };
+            self.counters.audit_lost +=
+                keep_audit(&mut self.dispatch.audit, self.settings.audit_max, entry);
+        }
+    }
+
+    /// HC7d: the entry is in the log and not yet handed over: the leader answers this asker, too, at its place.
+    pub(in crate::replica) fn note(&mut self, index: LogIndex, asker: AnswerTo) {
+        let leads = self.leads();
+        if let Some(meta) = self.meta.get_mut(index).filter(|_| leads) {
+            self.dispatch.spare_askers.put(&mut meta.asked_again, asker);
+            self.counters.repetitions_noted += 1;
+        }
+    }
+
+    /// The limits of a configuration are in force from now on.
+    pub(in crate::replica) fn adopt_limits(&mut self, limits: Limits) {
+        self.dispatch.limits = limits;
+        self.intake.set_limits(&limits);
+    }
+}
+
+/// How many older ones went for it.
+#[inline(never)]
+pub(super) fn keep_audit(audit: &mut VecDeque<AuditEntry>, max: u32, entry: AuditEntry) -> u64 {
+    let lost = audit.len() >= max as usize && audit.pop_front().is_some();
+    audit.push_back(entry);
+    lost.into()
+}
+
+fn decided(decision: &Decision) -> Decided {
+    match decision {
+        Decision::Execute { .. } | Decision::ExecuteRead => Decided::Executed,
+        Decision::Opened { .. } | Decision::Closed => Decided::Executed,
+        Decision::Repetition(_) => Decided::Repetition,
+        Decision::Refused(_) => Decided::Refused,
+        Decision::Dropped => Decided::Dropped,
+    }
+}
+
+/// Whether this node answers the entry unasked: the incarnation that the configuration at its index gives to its replier (HC3a).
+fn answers_here(core: &Core, index: LogIndex, request: &Request) -> bool {
+    let found = core.first_of_term().is_some_and(|first| index < first);
+    if planted::is(Plant::H12) && is_leader(core) && found {
+        return true;
+    }
+    let (configuration, newest) = (core.configuration_at(index), core.configuration());
+    let alone = !configuration.is_joint() && configuration.learners.is_empty();
+    if alone && configuration.epoch == newest.epoch {
+        // The same, without a look at each voter.
+        return request.replier == core.me().id && core.is_voter();
+    }
+    configuration.incarnation_of(request.replier) == Some(core.me())
+}

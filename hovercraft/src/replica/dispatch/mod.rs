@@ -1,0 +1,141 @@
+//! Dispatch: decides committed entries against the replicated tables, and sends commands to the application half.
+//!
+//! | file | job |
+//! |---|---|
+//! | `decide.rs` | the general path, and completions from the application half (HC3a, HC5, HC7a to HC7c) |
+//! | `fast_path.rs` | runs of session writes |
+//! | `snapshots.rs` | commands that take or install a snapshot |
+//! | `stall.rs` | an application that lags or stalls (HC12) |
+//! | `unreplicated.rs` | mode `unreplicated`, which dispatches without a log |
+
+use std::collections::VecDeque;
+
+use raft_core::ids::LogIndex;
+
+use super::{Mode, Replica, Settings};
+use crate::audit::AuditEntry;
+use crate::command::AnswerTo;
+use crate::limits::Limits;
+use crate::spare::SpareBoxes;
+use crate::table::Table;
+
+mod decide;
+mod fast_path;
+mod snapshots;
+mod stall;
+#[cfg(test)]
+pub(super) mod test_hooks;
+mod unreplicated;
+
+use stall::Still;
+
+/// The state of dispatch.
+#[derive(Clone, Debug)]
+pub(super) struct Dispatch {
+    table: Table,
+    limits: Limits,
+    handed: LogIndex,
+    applied: LogIndex,
+    /// Entries that were dispatched and are not yet reported as applied.
+    pending: VecDeque<LogIndex>,
+    outstanding: u32,
+    caught_up: bool,
+    stopped: bool,
+    spare_askers: SpareBoxes<AnswerTo>,
+    still: Still,
+    audit: VecDeque<AuditEntry>,
+    shared_sessions: u64,
+}
+
+impl Dispatch {
+    pub(super) fn new(settings: &Settings) -> Self {
+        Self {
+            table: Table::new(&settings.group.limits, settings.seed),
+            limits: settings.group.limits,
+            handed: LogIndex::ZERO,
+            applied: LogIndex::ZERO,
+            pending: VecDeque::with_capacity(settings.commands_max as usize),
+            outstanding: 0,
+            caught_up: settings.mode == Mode::Unreplicated,
+            stopped: false,
+            spare_askers: SpareBoxes::new(AnswerTo::default()),
+            still: Still::default(),
+            audit: VecDeque::new(),
+            shared_sessions: 0,
+        }
+    }
+
+    /// The replicated tables of sessions and request IDs, as of the last dispatched entry.
+    #[inline]
+    pub(super) fn table(&self) -> &Table {
+        &self.table
+    }
+
+    /// The limits of the last dispatched configuration.
+    #[inline]
+    pub(super) fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    /// Entries up to this index are decided and dispatched to the application half.
+    #[inline]
+    pub(super) fn handed(&self) -> LogIndex {
+        self.handed
+    }
+
+    /// Entries up to this index are applied.
+    #[inline]
+    pub(super) fn applied(&self) -> LogIndex {
+        self.applied
+    }
+
+    /// The entries that were dispatched and are not yet reported as applied.
+    #[inline]
+    pub(super) fn pending(&self) -> impl Iterator<Item = LogIndex> {
+        self.pending.iter().copied()
+    }
+
+    /// The number of commands in flight to the application half.
+    #[inline]
+    pub(super) fn outstanding(&self) -> u32 {
+        self.outstanding
+    }
+
+    /// Whether this node has at some time applied every entry that it knew to be committed.
+    #[inline]
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.caught_up
+    }
+
+    /// Whether the service has stopped after a panic.
+    #[inline]
+    pub(super) fn is_stopped(&self) -> bool {
+        self.stopped
+    }
+
+    /// The number of writes that reused the session and number of another body (HC7f).
+    #[inline]
+    pub(super) fn shared_sessions(&self) -> u64 {
+        self.shared_sessions
+    }
+
+    /// Sets the log time of the empty tables, for a cluster that starts from a snapshot.
+    #[inline]
+    pub(super) fn begin_table_at(&mut self, stamp_us: u64) {
+        self.table.begin_at(stamp_us);
+    }
+
+    /// Installs the tables of a snapshot, and returns the old ones.
+    #[inline]
+    pub(super) fn replace_table(&mut self, table: Table) -> Table {
+        core::mem::replace(&mut self.table, table)
+    }
+}
+
+impl Replica {
+    /// The latest decisions of this node, in index order. Empty unless [`Settings::audit_max`] is set.
+    #[must_use]
+    pub fn audit(&self) -> &VecDeque<AuditEntry> {
+        &self.dispatch.audit
+    }
+}

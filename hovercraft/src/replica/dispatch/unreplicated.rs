@@ -1,0 +1,114 @@
+//! Mode `unreplicated`: one server, no log. The same tables keep it from executing a repetition twice within the plain window;
+//! an own count stands for the index, and own time for log time.
+
+use r2p2::Instant;
+use r2p2::buffer::Body;
+use r2p2::header::Policy;
+use r2p2::reassembly::Request as Incoming;
+use r2p2::refusal::Reason;
+use raft_core::ids::LogIndex;
+
+use crate::command::{AnswerTo, Command, Execute};
+use crate::copies::Reach;
+use crate::entry::{EntryKind, Request};
+use crate::log_time::micros;
+use crate::replica::Replica;
+use crate::table::{Decision, Slot};
+use crate::trace::Phase;
+use crate::wire::body_hash;
+
+impl Replica {
+    /// A whole request: decided and handed over at once.
+    pub(in crate::replica) fn execute_unreplicated(
+        &mut self,
+        now: Instant,
+        request: Incoming,
+        asker: AnswerTo,
+    ) {
+        let session = request.id.session != 0 || request.flags.opens || request.flags.closes;
+        if session
+            || self.dispatch.stopped
+            || self.dispatch.outstanding >= self.settings.commands_max
+        {
+            let reason = match session {
+                true => Reason::UnknownSession,
+                false if self.dispatch.stopped => Reason::Failed,
+                false => Reason::Overload,
+            };
+            self.pool.give_back(request.body);
+            return self.refuse_asker(&asker, reason);
+        }
+        if self.refuses_for_delay(now, &asker, &request.body) {
+            return self.pool.give_back(request.body);
+        }
+        // HC8: what waited here, while this process stood still, may be a copy of what the window has forgotten since.
+        if now.saturating_sub(request.age_from) >= self.dispatch.limits.unordered_expiry {
+            self.store.counters.unordered_expired += 1;
+            return self.pool.give_back(request.body);
+        }
+        let read = request.policy == Policy::ReplicatedRead;
+        // HC7c: nobody else ordered anything.
+        let age = now.saturating_sub(request.age_from);
+        let reach = Reach::of(&self.dispatch.limits, age, true).to_wire();
+        let index = self.dispatch.handed.next();
+        let entry = Request {
+            id: request.id,
+            client: request.client,
+            plain: request.plain,
+            kind: if read { EntryKind::Read } else { EntryKind::Write },
+            hash: body_hash(self.keys.hash_key(), &request.body),
+            len: u32::try_from(request.body.len()).unwrap_or(u32::MAX),
+            above_floor: if request.plain { reach } else { 0 },
+            stamp_us: micros(now),
+            replier: self.settings.me,
+            inline: false,
+        };
+        let body = request.body.clone();
+        self.pool.give_back(request.body);
+        match self.dispatch.table.decide(index, &entry, &self.dispatch.limits, 0) {
+            Decision::Execute { slot } => {
+                self.hand_over_unreplicated(now, index, entry, body, Some(slot), asker)
+            }
+            Decision::ExecuteRead => {
+                self.hand_over_unreplicated(now, index, entry, body, None, asker)
+            }
+            Decision::Repetition(kept) => {
+                self.counters.repetitions_answered += 1;
+                self.command(Command::Kept { slot: kept.slot, index: kept.index, to: asker });
+            }
+            Decision::Refused(reason) => self.refuse_asker(&asker, reason),
+            Decision::Opened { .. } | Decision::Closed | Decision::Dropped => {}
+        }
+    }
+
+    fn hand_over_unreplicated(
+        &mut self,
+        now: Instant,
+        index: LogIndex,
+        entry: Request,
+        body: Body,
+        keep: Option<Slot>,
+        asker: AnswerTo,
+    ) {
+        self.counters.ordered += 1;
+        let replier = self.settings.me;
+        self.trace.record_more(Phase::HandedOver, index, &entry.id, replier, 0);
+        self.dispatch.handed = index;
+        if entry.plain {
+            self.intake.expect_copies_until(now + Reach::longest(&self.dispatch.limits));
+        }
+        let execute = Execute {
+            index,
+            replicated: false,
+            stamp_us: entry.stamp_us,
+            read: entry.kind == EntryKind::Read,
+            body,
+            keep,
+            reply_keep_max: self.keep_max(keep),
+            reply_max: self.dispatch.limits.reply_max,
+            answer: Some(asker),
+        };
+        self.dispatch.pending.push_back(index);
+        self.command(Command::Execute(execute));
+    }
+}

@@ -1,0 +1,296 @@
+//! A cluster that is closed to strangers (design HC16).
+//!
+//! Invariants:
+//! - G1. A packet without a good MAC, from an address that needs one, changes a counter and nothing else.
+//! - G2. The leader judges a request when it orders it, by the last list before its entry: while one is on its way nothing is ordered.
+//! - G3. A file's list counts until the log has one, and of it the addresses alone: no entry names a key before all understand that.
+//! - G4. A list that cannot be unsealed lets nobody in.
+
+use std::sync::Arc;
+
+use r2p2::Instant;
+use r2p2::header::{DATAGRAM_MAX, MessageKind};
+use r2p2::packet::Packet;
+use r2p2::request_id::{ClientAddress, RequestId};
+use r2p2::signed::{self, Buffer, KeyId, Sender};
+use raft_core::entry::Payload;
+use raft_core::ids::LogIndex;
+use thiserror::Error;
+
+use super::packets::Arrival;
+use crate::access::{AccessList, CLUSTER, Right};
+use crate::entry::{EntryKind, Request};
+use crate::log_time::micros;
+use crate::replica::log::is_inline;
+use crate::replica::{Mode, NotNewer, Replica};
+use crate::replier::Work;
+use crate::store::{BodyKey, BodyRef};
+use crate::totals::totals;
+use crate::wire::body_hash;
+
+/// The [`PROTOCOL`](crate::wire::PROTOCOL) with which lists came.
+pub(in crate::replica) const LISTS: u16 = 3;
+
+totals! {
+    /// Who was not let in.
+    pub(in crate::replica) GateCounters {
+        /// Packets without a key, from an address that needs one.
+        clients_without_key,
+        /// Packets under a key that the cluster has not got, forged or damaged.
+        clients_wrong_key,
+        /// Requests whose right was gone when they were to be ordered.
+        clients_too_late,
+        /// Writes of who may only read.
+        clients_read_only,
+    }
+}
+
+/// Why the cluster goes on by the list that it has.
+#[derive(Clone, Debug, Eq, Error, PartialEq)]
+#[non_exhaustive]
+pub enum AccessError {
+    /// Not here, not now, or not with these members.
+    #[error(transparent)]
+    Cluster(#[from] NotNewer),
+    /// Anybody could pass requests on as a node does.
+    #[error("the cluster runs without a key_file")]
+    NoClusterKey,
+    /// A copy of a write that it was refused could yet be executed.
+    #[error("key {0} may only read, and stays so; make a new key for writing")]
+    Raised(String),
+}
+
+/// The list in force, and where it is from.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Gate {
+    pub(super) closed: bool,
+    list: Arc<AccessList>,
+    /// Of the file, until the log has one (G3).
+    first: Option<Arc<AccessList>>,
+    /// A leader's last entry with a list.
+    newest: LogIndex,
+    packet: Option<Box<Buffer>>,
+    pub(super) counters: GateCounters,
+}
+
+impl Replica {
+    /// The list of this node's file: as leader it appends it to a log that has none.
+    ///
+    /// # Panics
+    ///
+    /// Without a cluster key, or a log.
+    pub fn set_first_access(&mut self, list: AccessList) {
+        assert!(self.settings.keys.is_some() && self.settings.mode != Mode::Unreplicated, "HC16");
+        if self.dispatch.table().access.is_none() && !list.is_open() {
+            self.intake.gate.closed = true;
+            self.intake.gate.list = Arc::new(list.without_keys());
+            self.intake.gate.first = Some(Arc::new(list));
+        }
+    }
+
+    /// Who is let in, as far as this node has come in its log. Another list has another `Arc`.
+    #[must_use]
+    pub fn access(&self) -> &Arc<AccessList> {
+        &self.intake.gate.list
+    }
+
+    /// Whether clients have keys, or will have when this node has learned them.
+    #[must_use]
+    pub fn asks_for_keys(&self) -> bool {
+        let list = self.intake.gate.first.as_ref().unwrap_or(&self.intake.gate.list);
+        self.intake.gate.closed && (list.is_open() || !list.keys().is_empty())
+    }
+
+    /// The operator wants this list. Whether it is in force; if not it is on its way, and is to be asked for again.
+    ///
+    /// # Errors
+    ///
+    /// [`AccessError`].
+    pub fn change_access(&mut self, now: Instant, list: &AccessList) -> Result<bool, AccessError> {
+        if !self.leads() {
+            return Err(NotNewer::NotLeader.into());
+        }
+        if self.settings.keys.is_none() {
+            return Err(AccessError::NoClusterKey);
+        }
+        if self.intake.gate.newest > self.dispatch.handed()
+            || self.core.first_of_term() > Some(self.dispatch.handed())
+        {
+            return Ok(false);
+        }
+        if *list == *self.intake.gate.list && self.intake.gate.first.is_none() {
+            return Ok(true);
+        }
+        for new in list.keys().iter().filter(|new| new.may > Right::Read) {
+            if self.intake.gate.list.key(new.key.id()).is_some_and(|old| old.may == Right::Read) {
+                return Err(AccessError::Raised(new.name.clone()));
+            }
+        }
+        self.append_access(now, list)?;
+        self.core.end_burst(now);
+        self.drain_core(now, now);
+        Ok(false)
+    }
+
+    /// G1: a packet for a closed cluster, that is none of a node's.
+    #[inline(never)]
+    pub(in crate::replica) fn receive_at_gate(&mut self, now: Instant, arrival: &Arrival<'_>) {
+        let client = ClientAddress::from(arrival.from);
+        let Some(id) = KeyId::of_packet(arrival.bytes) else {
+            if arrival.from.is_ipv6() || self.intake.gate.list.right_of(client).is_none() {
+                return self.intake.gate.counters.clients_without_key += 1;
+            }
+            return self.receive_admitted(now, arrival);
+        };
+        let mut packet = self.intake.gate.packet.take();
+        let known = self.intake.gate.list.key(id).zip(packet.as_mut());
+        match known.and_then(|(grant, out)| grant.key.check(Sender::Client, arrival.bytes, out)) {
+            None => self.intake.gate.counters.clients_wrong_key += 1,
+            Some(bytes) => {
+                let arrival = Arrival { from: client.with_key(id).socket(), bytes, ..*arrival };
+                self.receive_admitted(now, &arrival);
+            }
+        }
+        self.intake.gate.packet = packet;
+    }
+
+    /// HC16c, for a signed packet: whether it would do no harm as a recorded one.
+    pub(super) fn is_safe_to_repeat(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        packet: &Packet<'_>,
+    ) -> bool {
+        let Some(extension) = packet.extension else { return false };
+        if packet.header.kind != MessageKind::Request || extension.flags.members {
+            return true;
+        }
+        if !packet.header.policy.is_replicated()
+            || (extension.session == 0 && !extension.flags.opens)
+        {
+            self.counters.bad_packets += 1;
+            return false;
+        }
+        if extension.session != 0 || self.is_fresh(now, packet.payload) {
+            return true;
+        }
+        if self.leads() || !(arrival.group || extension.flags.copies) {
+            let said = (self.log_time_us(now) ^ self.membership.cluster_id()).to_be_bytes();
+            self.outbox.to_client(arrival.from, &[&signed::challenge(extension.number), &said]);
+        }
+        false
+    }
+
+    /// Whether an opening's body is a recent challenge of this cluster.
+    fn is_fresh(&self, now: Instant, body: &[u8]) -> bool {
+        let said =
+            body.try_into().map(|said| u64::from_be_bytes(said) ^ self.membership.cluster_id());
+        said.is_ok_and(|said| {
+            said.abs_diff(self.log_time_us(now)) <= micros(self.dispatch.limits().plain_window)
+        })
+    }
+
+    /// G2: as what a waiting request is ordered. A reader's write is a read, which the service refuses if it would change state.
+    #[inline(never)]
+    pub(in crate::replica) fn permitted(&mut self, now: Instant, at: BodyRef) -> Option<EntryKind> {
+        let origin = self.store.origin(at);
+        let opens = origin.kind == EntryKind::Open && origin.client.key().is_some();
+        let right = self.intake.gate.list.right_of(origin.client);
+        match right.filter(|_| !opens || self.is_fresh(now, self.store.body(at))) {
+            None => {
+                self.intake.gate.counters.clients_too_late += 1;
+                self.store.drop_waiting(at, &mut self.pool);
+                None
+            }
+            Some(Right::Read) if origin.kind == EntryKind::Write => {
+                self.intake.gate.counters.clients_read_only += 1;
+                Some(EntryKind::Read)
+            }
+            Some(_) => Some(origin.kind),
+        }
+    }
+
+    /// G2, G3: whether a leader knows the list by which it orders.
+    #[inline]
+    pub(in crate::replica) fn is_access_in_force(&mut self, now: Instant) -> bool {
+        if self.intake.gate.newest <= self.dispatch.handed()
+            && let Some(first) = self.intake.gate.first.clone()
+        {
+            // Tried again in each turn; `hovercraft-ctl clients apply` says what stands in its way.
+            let _ = self.append_access(now, &first);
+        }
+        self.intake.gate.newest <= self.dispatch.handed()
+    }
+
+    /// Whether whoever goes on from this leader's log has to understand lists.
+    pub(in crate::replica) fn has_lists(&self) -> bool {
+        self.dispatch.table().access.is_some() || self.intake.gate.newest > LogIndex::ZERO
+    }
+
+    /// A new leader looks for a list that is not yet in force.
+    pub(in crate::replica) fn find_newest_access(&mut self) {
+        let is_list = |&index: &LogIndex| {
+            let payload = self.core.entry(index).map(|entry| &entry.payload);
+            matches!(payload, Some(Payload::Command(request)) if request.client == CLUSTER)
+        };
+        let unhanded = self.dispatch.handed().next().to_wire()..=self.core.last_index().to_wire();
+        self.intake.gate.newest =
+            unhanded.map(LogIndex::from_wire).rfind(is_list).unwrap_or(LogIndex::ZERO);
+    }
+
+    /// The tables have another list, or this node has learned the key under which they have it.
+    #[cold]
+    pub(in crate::replica) fn follow_access(&mut self) {
+        let Some(sealed) = &self.dispatch.table().access else { return };
+        let list = AccessList::unseal(sealed, &self.keys.hash_key().for_sealing());
+        let closed = list.as_ref().is_none_or(|list| !list.is_open()); // G4
+        let (gate, list) = (&mut self.intake.gate, list.unwrap_or_default());
+        if gate.first.take().is_some() || (closed, &list) != (gate.closed, &gate.list) {
+            (gate.closed, gate.list) = (closed, Arc::new(list));
+            gate.packet.get_or_insert_with(|| Box::new([0; DATAGRAM_MAX]));
+            self.outbox.signer.follow(&gate.list);
+        }
+    }
+
+    /// An opening by the cluster itself, whose body followers recover as any other.
+    #[cold]
+    fn append_access(&mut self, now: Instant, list: &AccessList) -> Result<(), NotNewer> {
+        // Those who were taken in since the first list understand it, heard or not.
+        if !self.has_lists() {
+            self.all_understand(LISTS)?;
+        }
+        if !self.are_limits_in_force(&self.core)
+            || self.core.is_transferring()
+            || self.keys.sealed_under().is_some()
+        {
+            return Err(NotNewer::Busy);
+        }
+        let (term, index) = (self.core.term(), self.core.last_index().next());
+        let nonce = u128::from(term.to_wire()) << 64 | u128::from(index.to_wire());
+        let sealed = list.seal(&self.keys.hash_key().for_sealing(), nonce);
+        let id = RequestId::new(CLUSTER, 0, index.to_wire());
+        let key = BodyKey { id, hash: body_hash(self.keys.hash_key(), &sealed) };
+        if self.store.find(&key).is_none() {
+            let body = self.pool.copy(&sealed).ok_or(NotNewer::Busy)?;
+            self.take_body(now, key, body);
+        }
+        let at = self.store.find(&key).ok_or(NotNewer::Busy)?;
+        let len = u32::try_from(sealed.len()).unwrap_or(u32::MAX);
+        let request = Request {
+            id,
+            client: CLUSTER,
+            plain: false,
+            kind: EntryKind::Open,
+            hash: key.hash,
+            len,
+            above_floor: 0,
+            stamp_us: self.log_time_us(now),
+            replier: self.settings.me,
+            inline: self.settings.mode == Mode::Raft && is_inline(len),
+        };
+        self.intake.gate.newest = self.core.propose(now, request).map_err(|_| NotNewer::Busy)?;
+        self.bind_own(index, &request, at, term, now);
+        self.ordering.appended(Work::Write);
+        Ok(())
+    }
+}

@@ -1,0 +1,284 @@
+//! A whole request on its way into the store: new, a repetition, or the network's copy (design HC7c, HC7d, HC8).
+
+use planted::Plant;
+use r2p2::Instant;
+use r2p2::header::Policy;
+use r2p2::reassembly::Request as Incoming;
+use r2p2::refusal::Reason;
+use raft_core::entry::Payload;
+use raft_core::ids::LogIndex;
+
+use crate::command::{AnswerTo, Command};
+use crate::copies::Reach;
+use crate::entry::EntryKind;
+use crate::log_meta::Unapplied;
+use crate::log_time::micros;
+use crate::replica::Replica;
+use crate::replica::log::key_of;
+use crate::store::{BodyKey, BodyRef, Origin};
+use crate::table::{Asked, Kept, Known};
+use crate::wire::body_hash;
+
+/// What the tables say of a request before it is ordered.
+enum Judged {
+    /// Nothing that speaks against it.
+    Orderable,
+    /// It was applied.
+    Applied(Kept),
+    /// The network made it of one that was applied: nobody waits for an answer.
+    Copy,
+    /// Its client does not ask about it any more.
+    Forgotten,
+    /// There is no room for its id (HC7c).
+    Full,
+}
+
+/// What a request is to an entry of the log with its id and body.
+enum Named {
+    /// The client asks for it again.
+    Repetition,
+    /// The network made it of what was ordered.
+    Copy,
+    /// Another request.
+    Another,
+}
+
+impl Replica {
+    /// A request for the log.
+    pub(super) fn admit(&mut self, now: Instant, request: Incoming, asker: AnswerTo, group: bool) {
+        let Some(kind) = kind_of(&request) else {
+            self.counters.bad_packets += 1;
+            return self.pool.give_back(request.body);
+        };
+        let hash = body_hash(self.keys.hash_key(), &request.body);
+        let key = BodyKey { id: request.id, hash };
+        let origin = Origin {
+            client: request.client,
+            plain: request.plain,
+            kind,
+            above_floor: request.above_floor,
+            age_from: request.age_from,
+            age_log_us: self.heard.passed_by(request.age_from),
+        };
+        // What nobody else has got a follower passes on, unless it can answer it itself; repetitions too.
+        let passes_on = self.has_alone(group) && !self.leads();
+        let found = if passes_on { None } else { self.store.find(&key) };
+        if let Some(at) = found {
+            let index = self.store.logged_at(at);
+            // What was cut off may have been ordered twice: another entry may stand there now.
+            let is_of_it = |&index: &LogIndex| {
+                let entry = self.core.entry(index);
+                index > self.dispatch.handed() && entry.and_then(key_of) == Some(key)
+            };
+            let index = index.filter(is_of_it);
+            match index.map(|index| (index, self.compare(now, &key, &origin, index))) {
+                Some((index, Named::Repetition)) => {
+                    self.pool.give_back(request.body);
+                    if planted::is(Plant::Hc7dEarly) && self.leads() {
+                        return self.refuse_asker(&asker, Reason::UnknownSession);
+                    }
+                    return self.note(index, asker);
+                }
+                Some((_, Named::Copy)) => {
+                    self.intake.copies_dropped += 1;
+                    return self.pool.give_back(request.body);
+                }
+                Some((_, Named::Another)) | None => {}
+            }
+            if self.store.is_waiting(at) {
+                self.store.client_copy(at, origin, false);
+                self.pool.give_back(request.body);
+                return;
+            }
+        }
+        if kind != EntryKind::Read && self.answers_repetition(now, &key, &origin, asker, group) {
+            self.pool.give_back(request.body);
+            return;
+        }
+        if passes_on {
+            return self.forward(now, request, &key, asker);
+        }
+        let costs = matches!(kind, EntryKind::Write | EntryKind::Read) && self.leads();
+        if costs && self.refuses_for_delay(now, &asker, &request.body) {
+            return self.pool.give_back(request.body);
+        }
+        if let Some(at) = found {
+            self.store.client_copy(at, origin, true);
+            self.pool.give_back(request.body);
+            return;
+        }
+        self.store_from_client(key, origin, request.body);
+    }
+
+    /// HC7c: what a request is to the entry at `index`, which names its id and body. Without a session, an id that is older than the
+    /// window is another process's, which was told nothing of what went before the entry.
+    fn compare(&self, now: Instant, key: &BodyKey, origin: &Origin, index: LogIndex) -> Named {
+        let entry = self.core.entry(index);
+        let Some(Payload::Command(request)) = entry.map(|entry| entry.payload) else {
+            return Named::Repetition;
+        };
+        let (asked, now_us) = (self.asked(now, key, origin), self.log_time_us(now));
+        if asked.is_copied_only(self.dispatch.limits()) {
+            let reach = Reach::from_wire(asked.above_floor);
+            let copied = reach.covers(request.stamp_us, now_us);
+            return if copied { Named::Copy } else { Named::Another };
+        }
+        let age_us = now_us.saturating_sub(request.stamp_us);
+        let repeated = key.id.session != 0 || age_us < micros(self.dispatch.limits().plain_window);
+        if repeated { Named::Repetition } else { Named::Another }
+    }
+
+    /// What the tables are asked of a request: what its entry would say, were it ordered now.
+    pub(in crate::replica) fn asked(&self, now: Instant, key: &BodyKey, origin: &Origin) -> Asked {
+        let Origin { kind, above_floor, plain, .. } = *origin;
+        let asked = Asked { id: key.id, kind, hash: key.hash, above_floor, plain };
+        if !asked.is_copied_only(self.dispatch.limits()) {
+            return asked;
+        }
+        let last = self.store.find(key).and_then(|at| self.store.logged_at(at));
+        let last = last.or_else(|| self.dispatch.table().last_use(&asked));
+        let led_from = self.core.first_of_term();
+        let own = last.is_none_or(|last| led_from.is_some_and(|first| first <= last));
+        let age = origin.age(now, self.heard.passed_us());
+        let reach = Reach::of(self.dispatch.limits(), age, own);
+        Asked { above_floor: reach.to_wire(), ..asked }
+    }
+
+    /// HC7c, d: whether the request is known to the tables, answered or not; only saves work, the decision falls at apply.
+    fn answers_repetition(
+        &mut self,
+        now: Instant,
+        key: &BodyKey,
+        origin: &Origin,
+        asker: AnswerTo,
+        group: bool,
+    ) -> bool {
+        let alone = self.has_alone(group);
+        match self.judge(now, key, origin) {
+            Judged::Orderable => return false,
+            // Where nobody else has got it the leader tells, who alone knows the time.
+            Judged::Copy if alone && !self.leads() => return false,
+            Judged::Copy => self.intake.copies_dropped += 1,
+            Judged::Applied(kept) => {
+                let own_session = key.id.session != 0 && !group;
+                if !self.leads() && !own_session {
+                    return !alone;
+                }
+                self.answer_from_kept(kept, asker);
+            }
+            Judged::Forgotten => {}
+            Judged::Full => {
+                self.counters.refused_plain_full += 1;
+                self.refuse_asker(&asker, self.reason_of_full(now, origin));
+            }
+        }
+        true
+    }
+
+    /// What the tables say of a request at the stamp that it would get now (HC7c). Reads never enter them (HC5).
+    fn judge(&self, now: Instant, key: &BodyKey, origin: &Origin) -> Judged {
+        if origin.kind == EntryKind::Read {
+            return Judged::Orderable;
+        }
+        let stamp_us = self.log_time_us(now);
+        match self.dispatch.table().lookup(
+            &self.asked(now, key, origin),
+            stamp_us,
+            self.dispatch.limits(),
+        ) {
+            Known::Applied(_) if planted::is(Plant::R32) || planted::is(Plant::Hc7aFirst) => {
+                Judged::Orderable
+            }
+            // HC7f: it is refused when it is applied.
+            Known::Applied(kept) if self.dispatch.table().is_of_other_body(kept.slot, key.hash) => {
+                Judged::Orderable
+            }
+            Known::Applied(kept) => Judged::Applied(kept),
+            Known::Copy if planted::is(Plant::Hc7aFirst) => Judged::Orderable,
+            Known::Copy => Judged::Copy,
+            Known::BelowFloor => Judged::Forgotten,
+            // Its opening may be in the log and not applied here: decided when applied.
+            Known::New | Known::UnknownSession | Known::AboveWindow => {
+                let full = key.id.session == 0 && self.leads() && self.is_full(stamp_us, origin);
+                if full { Judged::Full } else { Judged::Orderable }
+            }
+        }
+    }
+
+    /// HC7d: while the application half has room; else the client asks again.
+    fn answer_from_kept(&mut self, kept: Kept, asker: AnswerTo) {
+        if self.dispatch.outstanding() < self.settings.commands_max {
+            self.counters.repetitions_answered += 1;
+            self.command(Command::Kept { slot: kept.slot, index: kept.index, to: asker });
+        }
+    }
+
+    /// HC7c: whether the tables have no room for one more id without a session, or for one more session.
+    fn is_full(&self, stamp_us: u64, origin: &Origin) -> bool {
+        let Unapplied { plain, openings } = self.unapplied;
+        let (plain, openings) = (plain as usize, openings as usize);
+        self.dispatch.table().is_plain_full(stamp_us, plain, self.dispatch.limits())
+            || (origin.kind == EntryKind::Open
+                && self.dispatch.table().are_sessions_full(
+                    stamp_us,
+                    openings,
+                    self.dispatch.limits(),
+                ))
+    }
+
+    /// What a client hears when the tables are full: as many sessions as may be are open, or there is too much to do.
+    fn reason_of_full(&self, now: Instant, origin: &Origin) -> Reason {
+        let (stamp_us, openings) = (self.log_time_us(now), self.unapplied.openings as usize);
+        let full =
+            self.dispatch.table().are_sessions_full(stamp_us, openings, self.dispatch.limits());
+        if full && origin.kind == EntryKind::Open { Reason::AboveWindow } else { Reason::Overload }
+    }
+
+    /// HC7c: judged again, at the stamp that it would get now: other requests came between, and time passed while it waited. What
+    /// has no place in the log waits no more.
+    #[inline(never)]
+    pub(in crate::replica) fn is_admitted(&mut self, now: Instant, at: BodyRef) -> bool {
+        let (key, origin) = (self.store.key(at), self.store.origin(at));
+        // Judged in this burst, and its session's fullness is no matter of others.
+        if key.id.session != 0 && self.store.is_fresh(at) {
+            return true;
+        }
+        let asker = AnswerTo {
+            client: origin.client,
+            plain: origin.plain,
+            session: key.id.session,
+            number: key.id.number,
+            asked: origin.age_from,
+        };
+        match self.judge(now, &key, &origin) {
+            Judged::Orderable => return true,
+            Judged::Applied(kept) => self.answer_from_kept(kept, asker),
+            Judged::Forgotten => {}
+            Judged::Copy => self.intake.copies_dropped += 1,
+            Judged::Full => {
+                self.counters.refused_plain_full += 1;
+                self.refuse_asker(&asker, self.reason_of_full(now, &origin));
+            }
+        }
+        self.store.drop_waiting(at, &mut self.pool);
+        false
+    }
+
+    /// Whether a published program was served lately: then it matters when exactly packets come (HC7c).
+    #[must_use]
+    pub fn expects_copies(&self) -> bool {
+        self.intake.copies_end.is_some()
+    }
+}
+
+/// None for flags that contradict each other or the session: no entry can say it, and nobody would take such an append (HC13).
+fn kind_of(request: &Incoming) -> Option<EntryKind> {
+    let in_session = request.id.session != 0;
+    match (request.flags.opens, request.flags.closes) {
+        (false, false) if request.policy == Policy::ReplicatedRead => Some(EntryKind::Read),
+        (false, false) => Some(EntryKind::Write),
+        (true, false) if !in_session && !request.plain => Some(EntryKind::Open),
+        (false, true) if in_session => Some(EntryKind::Close),
+        _ => None,
+    }
+}

@@ -1,0 +1,230 @@
+//! Admission by queueing delay (design HC20).
+//!
+//! Like `CoDel` (RFC 8289), the leader tolerates a burst and acts on a queue that stands. It measures how many requests are executed
+//! per *target* delay. When more than that wait and the queue does not drain, it admits only that many until the refusals stop.
+
+use core::time::Duration;
+
+use planted::Bug;
+use r2p2::answer::AnswerForm;
+use r2p2::refusal::{Reason, Refusal};
+use r2p2::request_id::RequestId;
+use r2p2::{Instant, cancel};
+use raft_core::ids::LogIndex;
+
+use crate::command::AnswerTo;
+use crate::entry::{EntryKind, Request};
+use crate::log_time::micros;
+use crate::replica::{Life, Replica};
+use crate::store::BodyRef;
+
+/// The target is this part of `limits.unordered_expiry`: 20 ms by default.
+const TARGETS_PER_EXPIRY: u32 = 20;
+/// So many requests are always admitted, to keep all nodes busy.
+const LIMIT_MIN: u64 = 8;
+/// Samples in a row in which the queue must be too long.
+const STANDING: u32 = 3;
+/// A queue that does not grow is tolerated up to so many targets. Clients in a closed loop cause such a queue, and bound it themselves.
+const TOLERATED: u64 = 10;
+/// Standard R2P2 clients do not retry, so they are refused only when the limit has stood for so many targets.
+const PLAIN_GRACE: u32 = 15;
+/// The limit is lifted after so many targets without a refusal.
+const QUIET: u32 = 25;
+/// Refusals must go on for this long before `health` reports them.
+const REPORTED_AFTER: Duration = Duration::from_secs(1);
+
+/// The state of the controller.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Overload {
+    /// Requests in the system above which new ones are refused.
+    limit: Option<u64>,
+    /// When the limit was set, and when it last refused a request.
+    since: Instant,
+    refused_at: Instant,
+    /// When the present sample began, the applied index then, and when it may end.
+    began: (Instant, u64),
+    next: Instant,
+    /// Requests executed per target, smoothed.
+    rate: u64,
+    /// Samples in a row with too long a queue, and its length in the first of them.
+    standing: (u32, u64),
+    /// Requests confirmed as not executed. Total.
+    pub(super) cancelled: u64,
+}
+
+impl Overload {
+    #[inline]
+    pub(super) fn is_limiting(&self) -> bool {
+        self.limit.is_some()
+    }
+
+    pub(super) fn is_reported(&self) -> bool {
+        self.is_limiting() && self.refused_at >= self.since + REPORTED_AFTER
+    }
+
+    /// Ends a sample, at which `applied` entries are executed and `waiting` requests are not. A commit takes `commit_time`.
+    fn sample(
+        &mut self,
+        now: Instant,
+        target: Duration,
+        commit_time: Duration,
+        (applied, waiting): (u64, u64),
+    ) {
+        let (elapsed, done) =
+            (now.saturating_sub(self.began.0), applied.saturating_sub(self.began.1));
+        if self.limit.is_some() && now >= self.refused_at + target * QUIET {
+            (self.limit, self.standing) = (None, (0, 0));
+        }
+        // A stall is no overload. The sample goes on until there is progress, so it counts once.
+        if done == 0 && waiting > 0 && elapsed < target * TARGETS_PER_EXPIRY {
+            return self.next = now + target / 4;
+        }
+        (self.began, self.next) = ((now, applied), now + target);
+        let rate = done.saturating_mul(micros(target)) / micros(elapsed).max(1);
+        self.rate = rate.max(self.rate.midpoint(rate));
+        // Requests that wait for their commit are no queue.
+        let in_commit = self.rate.saturating_mul(2 * micros(commit_time)) / micros(target).max(1);
+        let limit = self.rate.saturating_add(in_commit).max(LIMIT_MIN);
+        self.standing = match self.standing {
+            _ if waiting <= limit => (0, 0),
+            (0, _) => (1, waiting),
+            (samples, first) => (samples.saturating_add(1), first.min(waiting)),
+        };
+        let (samples, least) = self.standing;
+        let is_long = waiting > least.saturating_add(limit) || waiting / TOLERATED > limit;
+        if self.limit.is_none() && samples >= STANDING && is_long {
+            (self.limit, self.since, self.refused_at) = (Some(limit), now, now);
+        }
+        self.limit = self.limit.map(|_| limit);
+    }
+}
+
+impl Replica {
+    /// At the end of a burst.
+    #[inline]
+    pub(in crate::replica) fn watch_queue(&mut self, now: Instant) {
+        if now >= self.intake.overload.next {
+            self.sample_queue(now);
+        }
+    }
+
+    #[inline(never)]
+    fn sample_queue(&mut self, now: Instant) {
+        let (applied, waiting) = self.load();
+        let waiting =
+            if self.leads() || self.membership.life() == Life::Unreplicated { waiting } else { 0 };
+        let commit_time = self.replication.commit_time();
+        self.intake.overload.sample(now, self.delay_target(), commit_time, (applied, waiting));
+    }
+
+    fn delay_target(&self) -> Duration {
+        self.dispatch.limits().unordered_expiry / TARGETS_PER_EXPIRY
+    }
+
+    /// The applied index, and the requests behind it. The fastest member counts: a slow leader is no overloaded cluster.
+    fn load(&self) -> (u64, u64) {
+        let applied = self.dispatch.applied().max(self.ordering.repliers().furthest());
+        (applied.to_wire(), self.waiting_behind(applied))
+    }
+
+    /// HC20a: refuses a new request if the queue is at its limit. Cancellations, and opening or closing a session, cost the service nothing.
+    pub(in crate::replica) fn refuses_for_delay(
+        &mut self,
+        now: Instant,
+        asker: &AnswerTo,
+        body: &[u8],
+    ) -> bool {
+        let is_full = self.intake.overload.limit.is_some_and(|limit| self.load().1 >= limit);
+        let is_spared = || now < self.intake.overload.since + self.delay_target() * PLAIN_GRACE;
+        if !is_full || body == cancel::BODY || (asker.plain && is_spared()) {
+            return false;
+        }
+        self.intake.overload.refused_at = now;
+        self.counters.refused_overload += 1;
+        let pause = u32::try_from(micros(self.delay_target() / 2)).unwrap_or(u32::MAX);
+        let refusal =
+            Refusal { reason: Reason::Overload, retry_after_us: pause.clamp(1, u32::MAX - 1) };
+        self.send_refusal(
+            AnswerForm::new(&asker.id(), asker.plain),
+            asker.client.socket(),
+            refusal,
+        );
+        true
+    }
+
+    /// Whether this entry is a cancellation, which the service does not see.
+    pub(in crate::replica) fn is_cancellation(
+        &self,
+        request: &Request,
+        body: Option<BodyRef>,
+    ) -> bool {
+        request.kind == EntryKind::Read
+            && request.len as usize == cancel::BODY.len()
+            && request.id.session != 0
+            && body.is_some_and(|body| self.store.body(body)[..] == cancel::BODY)
+    }
+
+    /// HC20c, before a committed cancellation raises its session's floor: tells the client if the request below that floor was not executed.
+    pub(in crate::replica) fn confirm_cancellation(&mut self, request: &Request, to: &AnswerTo) {
+        let RequestId { session, number, .. } = request.id;
+        let Some(number) = number.checked_sub(u64::from(request.above_floor) + 1) else { return };
+        let is_open =
+            self.dispatch.table().is_open(session, request.stamp_us, self.dispatch.limits());
+        if is_open
+            && (self.dispatch.table().is_new(session, number)
+                || Bug::RefusalOfExecuted.is_planted())
+        {
+            self.intake.overload.cancelled += 1;
+            let packet = AnswerForm::Extended { session, number }.refusal(Refusal::NOT_EXECUTED);
+            self.outbox.to_client(to.client.socket(), &[&packet]);
+        }
+    }
+
+    /// Requests unordered, or in the log and not yet applied here.
+    pub(super) fn in_system(&self) -> u64 {
+        self.waiting_behind(self.dispatch.applied())
+    }
+
+    /// Requests unordered, or in the log behind `applied`.
+    pub(super) fn waiting_behind(&self, applied: LogIndex) -> u64 {
+        if self.membership.life() == Life::Unreplicated {
+            return self.dispatch.outstanding().into();
+        }
+        self.core.last_index().since(applied) + u64::from(self.store.unordered())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TARGET: Duration = Duration::from_millis(20);
+
+    /// The limit after samples in which 40 requests are executed, with these queue lengths.
+    fn limit_after(queues: &[u64]) -> Option<u64> {
+        let mut overload = Overload::default();
+        for (step, &waiting) in (1..).zip(queues) {
+            overload.sample(TARGET * step, TARGET, Duration::ZERO, (40 * u64::from(step), waiting));
+        }
+        overload.limit
+    }
+
+    #[test]
+    fn only_a_queue_that_grows_or_is_far_too_long_sets_a_limit() {
+        assert_eq!(limit_after(&[160, 320, 480]), Some(40));
+        assert_eq!(limit_after(&[2_000; 3]), Some(40));
+        assert_eq!(limit_after(&[256; 50]), None, "a closed loop");
+        assert_eq!(limit_after(&[400, 360, 320, 280, 240]), None, "a burst that drains");
+        assert_eq!(limit_after(&[160, 320, 30, 160, 320]), None);
+    }
+
+    #[test]
+    fn a_stall_sets_no_limit_and_a_limit_ends_with_the_refusals() {
+        let mut overload = Overload::default();
+        for step in 1..30 {
+            overload.sample(TARGET * step, TARGET, Duration::ZERO, (0, 100 * u64::from(step)));
+        }
+        assert_eq!(overload.limit, None);
+        assert_eq!(limit_after(&[&[160, 320, 480][..], &[0; 25]].concat()), None);
+    }
+}

@@ -1,0 +1,287 @@
+//! What clients send: admission, reassembly, queries (design HC6d, HC10).
+
+use core::net::SocketAddr;
+
+use r2p2::Instant;
+use r2p2::answer::{self, AnswerForm};
+use r2p2::drops::DropReason;
+use r2p2::extension::Extension;
+use r2p2::header::{MessageKind, Place};
+use r2p2::packet::Packet;
+use r2p2::reassembly::{Arrived, Progress, Request as Incoming};
+use r2p2::refusal::{Reason, Refusal};
+use r2p2::request_id::{ClientAddress, RequestId};
+use raft_core::ids::{LogIndex, NodeId};
+
+use crate::command::{AnswerTo, Command, WANTED_MAX};
+use crate::replica::{Life, Mode, Replica};
+use crate::spans::Span;
+use crate::strangers::{self, Verdict};
+use crate::trace::Phase;
+
+/// A packet from outside, as the back end brought it.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrival<'a> {
+    /// Who sent it.
+    pub from: SocketAddr,
+    /// Whether it came to the group's address; else to this node's own.
+    pub group: bool,
+    /// When it was surely not yet waiting here (HC8).
+    pub not_before: Instant,
+    /// UDP payload.
+    pub bytes: &'a [u8],
+}
+
+impl Replica {
+    #[inline(never)]
+    pub(super) fn receive_client(&mut self, now: Instant, arrival: &Arrival<'_>) {
+        let packet = match Packet::parse(arrival.bytes) {
+            Ok(packet) => packet,
+            Err(error) => {
+                self.counters.bad_packets += 1;
+                let form = answer::not_understood(arrival.bytes, error);
+                let form = form.filter(|_| !arrival.group || self.leads());
+                return form.map_or((), |form| self.refuse(form, arrival.from, Reason::Failed));
+            }
+        };
+        if arrival.group {
+            self.multicast_watch.hear();
+        }
+        let signed = ClientAddress::from(arrival.from).key().is_some();
+        if signed && !self.is_safe_to_repeat(now, arrival, &packet) {
+            return;
+        }
+        match packet.header.kind {
+            MessageKind::Request if packet.asks_members() => {
+                self.on_members_asked(now, arrival, &packet);
+            }
+            MessageKind::Request => self.on_request_packet(now, arrival, &packet),
+            MessageKind::Ack => self.on_packets_wanted(arrival, &packet),
+            _ => self.counters.unexpected_packets += 1,
+        }
+    }
+
+    fn on_request_packet(&mut self, now: Instant, arrival: &Arrival<'_>, packet: &Packet<'_>) {
+        self.counters.request_packets += 1;
+        let leads = self.leads();
+        // A copy for each server is as good as one for all.
+        let copies = packet.extension.is_some_and(|extension| extension.flags.copies);
+        self.multicast_watch.came(arrival.group, copies);
+        let arrival = &Arrival { group: arrival.group || copies, ..*arrival };
+        if arrival.group {
+            self.intake.deaf_leader.group_heard =
+                if leads { now } else { arrival.not_before.min(now) };
+        }
+        if !self.takes_requests() {
+            self.counters.not_standing += 1;
+            return;
+        }
+        if let Some(extension) = &packet.extension
+            && !self.is_for_us(arrival, extension)
+        {
+            return;
+        }
+        let client = ClientAddress::from(arrival.from);
+        let first = matches!(packet.header.place, Place::First { .. });
+        let long_plain = first && !packet.header.place.is_single() && packet.extension.is_none();
+        // HC6d: the first packet of a long plain request, sent to the group, is the leader's; the others recover the body.
+        if long_plain && arrival.group && !leads {
+            if packet.header.policy.is_replicated() {
+                self.note_long_plain(now);
+            }
+            return;
+        }
+        if first && leads && self.is_overloaded() {
+            self.counters.refused_overload += 1;
+            return self.refuse(form_of(packet), arrival.from, Reason::Overload);
+        }
+        if first {
+            self.trace.record(Phase::Received, LogIndex::ZERO, &id_of(&form_of(packet), client));
+        }
+        let arrived = Arrived { now, not_before: arrival.not_before, from: client };
+        let progress = self.intake.reassembly.request(arrived, packet, &mut self.pool);
+        if matches!(progress, Progress::Whole(_) | Progress::Partial) {
+            self.counters.body_bytes_copied += packet.payload.len() as u64;
+        }
+        match progress {
+            Progress::Whole(request) => {
+                if !packet.header.place.is_single() {
+                    self.record_span(Span::Complete, request.age_from);
+                }
+                self.on_request(now, request, arrival.group);
+            }
+            Progress::Partial | Progress::Duplicate if long_plain => {
+                let packet = answer::ack(packet.header.request_id);
+                self.outbox.to_client(arrival.from, &[&packet]);
+            }
+            Progress::Partial | Progress::Duplicate => {}
+            Progress::Dropped(DropReason::TooLong) => {
+                let says = first || packet.header.place.is_last();
+                if says && (!arrival.group || leads) {
+                    self.refuse(form_of(packet), arrival.from, Reason::TooLarge);
+                }
+            }
+            Progress::Dropped(_) => self.make_room(),
+        }
+    }
+
+    /// HC7b: whether a request is of a session that this cluster may have opened. One of another cluster at the same multicast address is
+    /// left alone; where nobody else can tell its client, that hears so.
+    fn is_for_us(&mut self, arrival: &Arrival<'_>, extension: &Extension) -> bool {
+        if self.membership.life() == Life::Unreplicated {
+            return true;
+        }
+        let core = &self.core;
+        let heard =
+            core.leader_commit().map_or(core.last_index(), |word| word.max(core.last_index()));
+        let Extension { session, number, flags, .. } = *extension;
+        let asked = strangers::Asked { session, group: arrival.group, repeats: flags.repeats };
+        let verdict = strangers::judge(
+            asked,
+            self.membership.cluster_id() ^ ClientAddress::from(arrival.from).session_mask(),
+            heard,
+        );
+        if verdict == Verdict::Take {
+            return true;
+        }
+        self.counters.strangers += 1;
+        self.intake.stranger = Some(ClientAddress::from(arrival.from).without_key().socket());
+        // Clusters may share client keys. Older clients take a signed refusal of a first attempt as proof that it was not executed.
+        let misleads = !flags.repeats && ClientAddress::from(arrival.from).key().is_some();
+        if verdict == Verdict::Refuse && !misleads && (!arrival.group || self.leads()) {
+            let form = AnswerForm::Extended { session, number };
+            self.refuse(form, arrival.from, Reason::UnknownSession);
+        }
+        false
+    }
+
+    /// A client of another cluster, which has the same multicast address; the one heard last.
+    #[must_use]
+    pub fn stranger(&self) -> Option<SocketAddr> {
+        self.intake.stranger
+    }
+
+    /// HC6d, packets wanted: a leader that holds the first packet of a session's request asks its client for the rest.
+    pub(in crate::replica) fn send_packets_wanted(&mut self, now: Instant) {
+        if !self.asks_clients() {
+            return;
+        }
+        let mut payload = [0; 4 * r2p2::ack::PAIRS_MAX - r2p2::signed::MAC_LEN];
+        while let Some(ask) = self.intake.reassembly.poll_wanted(now, &mut payload) {
+            let head = answer::wanted(ask.session, ask.number);
+            self.outbox.to_client(ask.to.socket(), &[&head, &payload[..ask.len]]);
+            self.counters.packets_wanted += 1;
+        }
+    }
+
+    /// Followers in mode `hovercraft` recover what they miss; an ask would only keep a partial message alive (HC6d).
+    pub(super) fn asks_clients(&self) -> bool {
+        self.leads() || self.settings.mode != Mode::Hovercraft
+    }
+
+    pub(in crate::replica) fn is_overloaded(&self) -> bool {
+        let bounds = (self.settings.in_system_max, self.settings.commands_max);
+        let most = if self.membership.life() == Life::Unreplicated { bounds.1 } else { bounds.0 };
+        self.in_system() >= most.into()
+    }
+
+    /// A whole request is here.
+    pub(super) fn on_request(&mut self, now: Instant, request: Incoming, group: bool) {
+        self.trace.record(Phase::Complete, LogIndex::ZERO, &request.id);
+        let asker = AnswerTo {
+            client: request.client,
+            plain: request.plain,
+            session: request.id.session,
+            number: request.id.number,
+            asked: request.age_from,
+        };
+        if request.body.len() > self.dispatch.limits().request_max as usize {
+            self.pool.give_back(request.body);
+            if !group || self.leads() {
+                self.refuse_asker(&asker, Reason::TooLarge);
+            }
+            return;
+        }
+        let ordered = request.policy.is_replicated();
+        if self.settings.mode == Mode::Unreplicated {
+            self.execute_unreplicated(now, request, asker);
+        } else if ordered {
+            self.admit(now, request, asker, group);
+        } else {
+            self.query(request, asker, group);
+        }
+    }
+
+    /// HC: outside the log, answered from the state as it is, by a node that has caught up once.
+    fn query(&mut self, request: Incoming, asker: AnswerTo, group: bool) {
+        let alone = !group || self.leads();
+        if !alone
+            || !self.dispatch.has_caught_up()
+            || self.dispatch.outstanding() >= self.settings.commands_max
+        {
+            self.counters.queries_ignored += 1;
+            return self.pool.give_back(request.body);
+        }
+        self.counters.queries += 1;
+        let body = request.body.clone();
+        self.pool.give_back(request.body);
+        self.command(Command::Query { body, to: asker, refuse: true });
+    }
+
+    /// A client asks for packets of a long answer again.
+    fn on_packets_wanted(&mut self, arrival: &Arrival<'_>, packet: &Packet<'_>) {
+        let wanted = packet.extension.filter(|extension| extension.flags.wanted);
+        let parsed = r2p2::ack::Wanted::parse(packet.payload);
+        let (Some(extension), Ok(parsed)) = (wanted, parsed) else {
+            self.counters.bad_packets += 1;
+            return;
+        };
+        let mut ranges = [(0, 0); WANTED_MAX];
+        for (range, hole) in ranges.iter_mut().zip(parsed.ranges(r2p2::header::PACKETS_MAX)) {
+            *range = (hole.start, hole.end - hole.start);
+        }
+        if self.dispatch.outstanding() < self.settings.commands_max {
+            self.command(Command::Wanted {
+                client: ClientAddress::from(arrival.from),
+                session: extension.session,
+                number: extension.number,
+                ranges,
+            });
+        }
+    }
+
+    pub(in crate::replica) fn refuse_asker(&mut self, asker: &AnswerTo, reason: Reason) {
+        let form = AnswerForm::new(&asker.id(), asker.plain);
+        self.refuse(form, asker.client.socket(), reason);
+    }
+
+    fn refuse(&mut self, form: AnswerForm, to: SocketAddr, reason: Reason) {
+        self.send_refusal(form, to, Refusal::new(reason));
+    }
+
+    pub(super) fn send_refusal(&mut self, form: AnswerForm, to: SocketAddr, refusal: Refusal) {
+        let reason = refusal.reason;
+        self.intake.refusals.count(reason);
+        self.intake.deaf_leader.declined = true;
+        let id = id_of(&form, ClientAddress::from(to));
+        let (nobody, detail) = (NodeId::default(), reason as u16);
+        self.trace.record_more(Phase::Refused, LogIndex::ZERO, &id, nobody, detail);
+        self.outbox.to_client(to, &[&form.refusal(refusal)]);
+    }
+}
+
+fn id_of(form: &AnswerForm, client: ClientAddress) -> RequestId {
+    match *form {
+        AnswerForm::Plain { request_id } => RequestId::new(client, 0, request_id.into()),
+        AnswerForm::Extended { session, number } => RequestId::new(client, session, number),
+    }
+}
+
+fn form_of(packet: &Packet<'_>) -> AnswerForm {
+    match packet.extension {
+        None => AnswerForm::Plain { request_id: packet.header.request_id },
+        Some(extension) => {
+            AnswerForm::Extended { session: extension.session, number: extension.number }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! A leader's care for the members: fresh lives, wishes, joint configurations (design HC11; [`crate::members`]).
+
+use core::net::SocketAddr;
+
+use planted::Plant;
+use r2p2::Instant;
+use raft_core::ids::{Member, NodeId, NodeSet, Seq};
+use raft_core::progress::Progress;
+
+use crate::members::{ChangeError, MemberChange, MemberState, Standing, states};
+use crate::replica::{Core, Life, Replica, is_leader};
+use crate::wire::{self, PACKET_MAX};
+
+/// Entries that a learner may be behind and count as caught up; nobody waits for a voter that has them soon.
+const NEARLY: u64 = 256;
+
+impl Replica {
+    /// Who takes part, by the configuration in force, and the wish that waits; nobody before this node stands in a cluster.
+    #[must_use]
+    pub fn members(&self) -> (Vec<MemberState>, Option<MemberChange>) {
+        (states(self.core.configuration()), self.membership.roster.wish())
+    }
+
+    /// Whether the configuration in force is known to be committed.
+    #[must_use]
+    pub fn is_configuration_committed(&self) -> bool {
+        let epoch = self.core.configuration().epoch;
+        self.membership.life == Life::Member && epoch <= self.core.commit()
+    }
+
+    /// The operator wants a change. It goes on by itself; [`Self::members`] shows how far it is.
+    ///
+    /// # Errors
+    ///
+    /// [`ChangeError`].
+    pub fn wish(&mut self, now: Instant, wish: MemberChange) -> Result<(), ChangeError> {
+        let mut roster =
+            core::mem::replace(&mut self.membership.roster, crate::members::Roster::new(0));
+        let core = &self.core;
+        let taken = if !is_leader(core) {
+            Err(ChangeError::NotLeader)
+        } else if core.configuration().epoch > core.commit() {
+            Err(ChangeError::Busy)
+        } else {
+            roster.take(wish, &self.members_standing(now, core))
+        };
+        self.membership.roster = roster;
+        self.check_members(now);
+        taken
+    }
+
+    /// Two nodes with one number: whose it is, where the member is, and where the other one asks to join.
+    #[must_use]
+    pub fn namesake(&self, now: Instant) -> Option<(NodeId, SocketAddr, SocketAddr)> {
+        let (id, at) = self.membership.roster.namesake(now).filter(|_| self.leads())?;
+        Some((id, self.address_of(id)?, at))
+    }
+
+    /// A fresh life asks: it is asked back, and remembered.
+    pub(super) fn on_applicant(&mut self, now: Instant, life: Member, at: SocketAddr) {
+        let core = &self.core;
+        if !is_leader(core) {
+            return;
+        }
+        let configuration = core.configuration();
+        let awaited = self.membership.roster.awaited().is_some_and(|one| one.id == life.id);
+        let is_one = configuration.everybody().contains(life.id) || awaited;
+        if !is_one || configuration.names(life) || !self.understands_rules(life) {
+            return;
+        }
+        // Members pass questions on as they came.
+        let is_elsewhere = configuration.data.addresses.iter().all(|one| one.data != at);
+        if is_elsewhere {
+            self.membership.roster.asks_elsewhere(now, life, at);
+        }
+        if let Some(nonce) = self.membership.roster.asks(now, life) {
+            let head = self.head(now);
+            let mut packet = [0; PACKET_MAX];
+            let len = self.encoder.question(&mut packet, &head, nonce);
+            self.outbox.to_nodes(NodeSet::only(life.id), &packet[..len], Seq::ZERO);
+        }
+    }
+
+    /// The next step of whatever is under way.
+    pub(in crate::replica) fn check_members(&mut self, now: Instant) {
+        let core = &self.core;
+        if !is_leader(core) {
+            return;
+        }
+        let newest = core.configuration();
+        let opened = core.first_of_term().is_some_and(|first| core.commit() >= first);
+        let settled = (newest.epoch <= core.commit() && opened) || planted::is(Plant::R15);
+        if !settled || core.is_transferring() {
+            return;
+        }
+        let mut roster =
+            core::mem::replace(&mut self.membership.roster, crate::members::Roster::new(0));
+        let next = roster.next(&self.members_standing(now, core));
+        self.membership.roster = roster;
+        let Some(next) = next.or_else(|| self.with_moved()) else { return };
+        // What a message cannot carry must not come to stand in a log: an address in another form, say.
+        self.membership.configuration_bytes.clear();
+        if wire::configuration::encode(&next, &mut self.membership.configuration_bytes).is_err() {
+            return self.counters.configurations_refused += 1;
+        }
+        let core = &mut self.core;
+        match core.propose_configuration(now, next) {
+            Ok(_) => self.counters.configurations_proposed += 1,
+            Err(_) => self.counters.configurations_refused += 1,
+        }
+        core.end_burst(now);
+        self.drain_core(now, now);
+    }
+
+    fn members_standing<'a>(
+        &'a self,
+        now: Instant,
+        core: &'a Core,
+    ) -> Standing<'a, impl Fn(Member) -> bool + 'a, impl Fn(NodeId) -> bool + 'a> {
+        let caught_up = move |member: Member| {
+            let mut followers = core.followers().iter();
+            let progress = followers.find(|progress| progress.member == member);
+            let matched = progress.is_some_and(|one| one.matched.plus(NEARLY) >= core.last_index());
+            let applied = self.ordering.repliers().applied_by(member);
+            matched && applied.is_some_and(|applied| applied.plus(NEARLY) >= core.commit())
+        };
+        // Nobody is removed while that would leave a majority to nodes that do not answer.
+        let may_leave = move |id: NodeId| {
+            let rest = core.configuration().voters.iter().filter(|voter| voter.id != id);
+            let (mut count, mut there) = (0, 0);
+            for voter in rest {
+                let mut followers = core.followers().iter();
+                let follows =
+                    followers.any(|one| one.member == *voter && answers_of_late(core, one));
+                count += 1;
+                there += usize::from(follows || *voter == core.me());
+            }
+            2 * there > count
+        };
+        Standing {
+            now,
+            configuration: core.configuration(),
+            me: core.me(),
+            since: self.ordering.elected_at(),
+            timeout: self.settings.election_timeout_max,
+            caught_up,
+            may_leave,
+        }
+    }
+}
+
+/// Whether a follower has answered one of the last rounds.
+pub(in crate::replica) fn answers_of_late(core: &Core, follower: &Progress) -> bool {
+    let (newest, _) = core.newest_round();
+    follower.answered.to_wire() + 3 >= newest.to_wire()
+}

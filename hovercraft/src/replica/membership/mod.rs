@@ -1,0 +1,219 @@
+//! Membership: which cluster this node belongs to, who its members are, where they are, and what they support.
+//!
+//! | file | job |
+//! |---|---|
+//! | `bootstrap.rs` | cluster discovery, bootstrap and joining (HC11) |
+//! | `changes.rs` | new incarnations, learners and joint configurations (HC11a, HC11b) |
+//! | `leave.rs` | graceful shutdown (HC11e) |
+//! | `leadership.rs` | leadership transfer, and hints that the leader has failed (HC19) |
+//! | `reconfigure.rs` | changes of limits and admin addresses through the log (HC7a) |
+//! | `addresses.rs` | the current address of each member |
+//! | `moved.rs` | members that restart from disk at another address (HC11d, HC18c) |
+//! | `releases.rs` | clusters of mixed releases (HC14) |
+//! | `suspects.rs` | members that diverged, were rolled back or were copied (HC18) |
+
+use core::net::SocketAddr;
+
+use r2p2::Instant;
+use raft_core::ids::{Member, NodeId, NodeSet};
+use raft_core::message::Append;
+
+use super::{Mode, Replica, Settings};
+use crate::birth::Birth;
+use crate::members::Roster;
+use crate::wire::Head;
+
+mod addresses;
+mod bootstrap;
+mod changes;
+mod leadership;
+mod leave;
+mod moved;
+mod reconfigure;
+mod releases;
+mod suspects;
+#[cfg(test)]
+pub(super) mod test_hooks;
+
+pub use addresses::AddressesVersion;
+use addresses::Senders;
+pub(super) use addresses::{newest_configuration, slots};
+pub(super) use bootstrap::no_member;
+pub(super) use changes::answers_of_late;
+use leave::Leavers;
+pub use leave::Leaving;
+pub use reconfigure::ReconfigureError;
+pub use releases::{NotNewer, Rules};
+use suspects::Suspects;
+pub use suspects::{Conflict, Suspicions};
+
+/// Whether this incarnation belongs to a cluster.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Life {
+    /// It is in no cluster yet. It runs cluster discovery and accepts no requests (HC11).
+    Joining,
+    /// Its cluster knows it, and it has a replicated log.
+    Member,
+    /// It serves alone and without a log, in mode `unreplicated`.
+    Unreplicated,
+}
+
+/// The state of membership.
+#[derive(Clone, Debug)]
+pub(super) struct Membership {
+    life: Life,
+    cluster_id: u64,
+    birth: Birth,
+    is_founder: bool,
+    /// Which members are alive, and the change that the operator has requested.
+    roster: Roster,
+    leavers: Leavers,
+    senders: Senders,
+    suspects: Suspects,
+    /// A reusable buffer for an encoded configuration.
+    configuration_bytes: Vec<u8>,
+    /// The last node that reported another mode.
+    other_mode: Option<NodeId>,
+    /// The last node that reported another durability (memory or disk).
+    other_durability: Option<NodeId>,
+}
+
+/// A read-only view of [`Membership`] for status reports.
+pub(super) struct View {
+    /// The protocol state of graceful shutdowns.
+    pub(super) leaves: (u8, Option<Member>),
+    pub(super) has_conflict: bool,
+    pub(super) rollbacks: u64,
+    pub(super) wrong_address_packets: u64,
+}
+
+impl Membership {
+    pub(super) fn new(settings: &Settings, now: Instant) -> Self {
+        let is_alone = settings.mode == Mode::Unreplicated;
+        Self {
+            life: if is_alone { Life::Unreplicated } else { Life::Joining },
+            cluster_id: 0,
+            birth: bootstrap::unborn(settings, now),
+            is_founder: false,
+            roster: Roster::new(settings.seed),
+            leavers: Leavers::default(),
+            senders: Senders::default(),
+            suspects: Suspects::default(),
+            configuration_bytes: Vec::new(),
+            other_mode: None,
+            other_durability: None,
+        }
+    }
+
+    /// Whether this incarnation belongs to a cluster.
+    #[inline]
+    pub(super) fn life(&self) -> Life {
+        self.life
+    }
+
+    /// The ID of the cluster, or 0 until it is known.
+    #[inline]
+    pub(super) fn cluster_id(&self) -> u64 {
+        self.cluster_id
+    }
+
+    /// The state of cluster discovery.
+    #[inline]
+    pub(super) fn birth(&self) -> &Birth {
+        &self.birth
+    }
+
+    /// Sets the hash of the state from which this node would bootstrap a cluster.
+    #[inline]
+    pub(super) fn set_origin(&mut self, hash: u64) {
+        self.birth.begin_with(hash);
+    }
+
+    /// Skips cluster discovery, because the data directory names the cluster.
+    #[inline]
+    pub(super) fn remember_cluster(&mut self, cluster_id: u64, origin: u64) {
+        self.birth.remember(cluster_id, origin);
+    }
+
+    /// Whether this node may shut down (HC11e), or has found that its log conflicts with its leader's (HC18a).
+    #[inline]
+    pub(super) fn has_withdrawn(&self) -> bool {
+        self.leavers.is_granted() || self.suspects.conflict.is_some()
+    }
+
+    /// The incarnation that this leader last allowed to shut down.
+    #[inline]
+    pub(super) fn let_go(&self) -> Option<Member> {
+        self.leavers.let_go()
+    }
+
+    /// Removes diverged and rolled-back members from `repliers`, unless that leaves none.
+    #[inline]
+    pub(super) fn trusted_of(&self, repliers: NodeSet) -> NodeSet {
+        self.suspects.trusted_of(repliers)
+    }
+
+    /// Whether all of `nodes` have advertised the faster MAC.
+    #[inline]
+    pub(super) fn understand_fast_mac(&self, nodes: NodeSet) -> bool {
+        self.senders.protocols.are_fast(nodes)
+    }
+
+    /// Notes the protocol level that a message advertises.
+    #[inline]
+    pub(super) fn hear_protocol(&mut self, head: &Head) {
+        self.senders.protocols.hear(head);
+    }
+
+    /// Notes the source address of an append.
+    #[inline]
+    pub(super) fn hear_leader(&mut self, head: &Head, from: SocketAddr, append: &Append) {
+        self.senders.hear_leader(head, from, append);
+    }
+
+    /// Notes that a member has answered a new round, and is therefore alive.
+    #[inline]
+    pub(super) fn hear_round_answer(&mut self, now: Instant, member: Member) {
+        self.roster.heard(now, member);
+    }
+
+    /// The sender of the last message on the general path, and its source address.
+    #[inline]
+    pub(super) fn sender(&self) -> Option<(NodeId, SocketAddr)> {
+        self.senders.at_hand
+    }
+
+    /// Notes the sender of the current message.
+    #[inline]
+    pub(super) fn set_sender(&mut self, id: NodeId, from: SocketAddr) {
+        self.senders.at_hand = Some((id, from));
+    }
+
+    /// Forgets what this node learned as leader of an earlier term.
+    #[inline]
+    pub(super) fn reset_for_new_leader(&mut self) {
+        self.roster.reset();
+        self.leavers.reset();
+        self.suspects.forget_rollbacks();
+    }
+
+    /// The state that status reports read.
+    #[inline]
+    pub(super) fn view(&self) -> View {
+        View {
+            leaves: self.leavers.protocol_state(),
+            has_conflict: self.suspects.conflict.is_some(),
+            rollbacks: self.suspects.rollbacks,
+            wrong_address_packets: self.suspects.wrong_address_packets,
+        }
+    }
+}
+
+impl Replica {
+    /// Passes each deadline of membership to `or`.
+    #[inline(always)]
+    pub(super) fn membership_deadlines(&self, or: &mut impl FnMut(Option<Instant>)) {
+        or(self.birth_deadline());
+        or(self.leave_deadline());
+    }
+}

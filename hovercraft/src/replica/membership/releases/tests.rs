@@ -1,0 +1,173 @@
+use core::net::SocketAddr;
+use core::time::Duration;
+
+use r2p2::extension::Flags;
+use r2p2::fragment::Form;
+use r2p2::header::Policy;
+use r2p2::packet::Packet;
+use r2p2::refusal::{Reason, Refusal};
+use raft_core::ids::Seq;
+use raft_core::message::Append;
+
+use super::*;
+use crate::access::{AccessList, AddressGrant, Right};
+use crate::outbox::Output;
+use crate::replica::fixtures::settings;
+use crate::replica::{Arrival, dispatch};
+use crate::wire::{self, Encoder, NodeMessage, PACKET_MAX};
+
+const OTHER: u8 = 2;
+
+fn at() -> SocketAddr {
+    "10.0.0.2:1".parse().unwrap()
+}
+
+fn member(life: u64) -> Member {
+    Member { id: NodeId::new(OTHER).unwrap(), incarnation: Incarnation::from_wire(life) }
+}
+
+/// A life of node 2 asks who is here, and says what it understands; how many questions it got back.
+fn hear(replica: &mut Replica, now: Instant, life: u64, protocol: u16) -> usize {
+    let head = Head { sender: member(life), state_hash: protocol.into(), ..Head::default() };
+    let mut packet = [0; PACKET_MAX];
+    let len = Encoder::new(None).question(&mut packet, &head, 7);
+    let bytes = &packet[..len];
+    replica.receive(now, &Arrival { from: at(), group: false, not_before: now, bytes });
+    let mut asked = 0;
+    while let Some(output) = replica.poll_output() {
+        let (Output::ToClient { packet, .. } | Output::ToNodes { packet, .. }) = output else {
+            continue;
+        };
+        let message = wire::parse(packet, None).unwrap().1;
+        asked += usize::from(matches!(message, NodeMessage::Question { .. }));
+    }
+    asked
+}
+
+/// A cluster of one that was born while such a node was heard.
+fn born_beside(protocol: Option<u16>) -> (Replica, Instant) {
+    let mut now = Duration::from_secs(1);
+    let mut replica = Replica::new(settings(), now);
+    if let Some(protocol) = protocol {
+        hear(&mut replica, now, 20, protocol);
+    }
+    for _ in 0..200 {
+        now += Duration::from_millis(1);
+        replica.tick(now);
+        let is_readable = |rules: Rules| protocol != Some(0) || rules.in_force == 1;
+        assert!(replica.rules().is_none_or(is_readable), "from the birth list on");
+        replica.end_burst(now);
+        while replica.poll_output().is_some() {}
+    }
+    (replica, now)
+}
+
+fn rules(replica: &Replica) -> (u16, u16) {
+    let Rules { in_force, wanted } = replica.rules().unwrap();
+    (in_force, wanted)
+}
+
+/// Node 2 is a learner from now on.
+fn add(replica: &mut Replica, now: Instant, life: u64) {
+    let core = &mut replica.core;
+    let mut next = core.configuration().clone();
+    next.learners.push(member(life));
+    let (id, data) = (member(life).id, at());
+    next.data.addresses.push(wire::MemberAddress { id, data, admin: data });
+    core.propose_configuration(now, next).unwrap();
+    core.end_burst(now);
+    replica.drain_core(now, now);
+}
+
+#[test]
+fn hc14_a_cluster_is_born_with_what_all_understand() {
+    assert_eq!(rules(&born_beside(None).0), (2, 2));
+    assert_eq!(rules(&born_beside(Some(2)).0), (2, 2));
+    assert_eq!(rules(&born_beside(Some(0)).0), (1, 2));
+}
+
+#[test]
+fn hc14_newer_rules_come_once_every_member_understands_them() {
+    let (mut replica, now) = born_beside(Some(0));
+    add(&mut replica, now, 20);
+    let other = member(20).id;
+    assert_eq!(replica.take_newer_rules(now), Err(NotNewer::Earlier(other)));
+    hear(&mut replica, now, 21, PROTOCOL);
+    assert_eq!(replica.take_newer_rules(now), Err(NotNewer::Unheard(other)), "another life");
+    hear(&mut replica, now, 20, PROTOCOL);
+    assert_eq!(replica.take_newer_rules(now), Ok(true));
+    assert_eq!((rules(&replica), replica.limits().copies_within.is_zero()), ((2, 2), false));
+    assert_eq!(replica.take_newer_rules(now), Ok(false));
+}
+
+#[test]
+fn hc14_who_does_not_understand_the_rules_is_not_taken_in() {
+    for (born, asks, asked_back) in [(0, 0, 1), (2, 0, 0), (2, 2, 1)] {
+        let (mut replica, now) = born_beside(Some(born));
+        add(&mut replica, now, 20);
+        assert_eq!(hear(&mut replica, now, 30, asks), asked_back, "{born}, {asks}");
+    }
+}
+
+#[test]
+fn hc7a_nothing_is_ordered_while_other_limits_are_on_their_way() {
+    let (mut replica, _) = born_beside(Some(0));
+    assert!(replica.are_limits_in_force(&replica.core));
+    dispatch::test_hooks::limits(&mut replica).copies_within = Duration::from_micros(400);
+    assert!(!replica.are_limits_in_force(&replica.core));
+}
+
+/// An opening of a version to come.
+#[test]
+fn a_client_that_speaks_a_later_version_is_told() {
+    let (mut replica, now) = born_beside(None);
+    let form = Form::Request {
+        session: 0,
+        number: 77,
+        above_floor: 0,
+        policy: Policy::Replicated,
+        flags: Flags { opens: true, ..Flags::NONE },
+    };
+    let mut bytes = form.fragments(0).unwrap().next().unwrap().head.to_vec();
+    bytes[28] = 2;
+    replica.receive(now, &Arrival { from: at(), group: true, not_before: now, bytes: &bytes });
+    let Some(Output::ToClient { to, packet }) = replica.poll_output() else { panic!("silence") };
+    let packet = Packet::parse(packet).unwrap();
+    let refusal = Refusal::parse(packet.payload).unwrap();
+    assert_eq!((to, refusal.reason), (at(), Reason::Failed));
+    assert_eq!(packet.extension.unwrap().number, 77);
+}
+
+#[test]
+fn hc14_the_faster_mac_and_lists_of_clients_wait_for_who_lacks_them() {
+    let (mut replica, now) = born_beside(Some(0));
+    add(&mut replica, now, 20);
+    replica.settings.keys = Some(wire::ClusterKeys::NONE);
+    replica.set_keys(now, wire::ClusterKeys::NONE);
+    let grant = AddressGrant { network: [10, 0, 0, 0].into(), prefix: 8, may: Right::Read };
+    let list = AccessList::new(Vec::new(), vec![grant]).unwrap();
+    assert_eq!(replica.change_access(now, &list), Err(NotNewer::Earlier(member(20).id).into()));
+    for (protocol, version) in [(2, 1), (PROTOCOL, 2), (0, 1), (PROTOCOL, 2)] {
+        while replica.poll_output().is_some() {}
+        replica.membership.senders.protocols.hear(&Head {
+            sender: member(20),
+            state_hash: protocol.into(),
+            ..Head::default()
+        });
+        replica.send_append(now, NodeSet::only(member(20).id), Append::default(), Seq::ZERO);
+        let Some(Output::ToNodes { packet, .. }) = replica.poll_output() else {
+            panic!("no append")
+        };
+        let (mut packet, key) = (packet.to_vec(), replica.encoder.key());
+        assert_eq!((packet[8], wire::parse(&packet, key).is_ok()), (version, true));
+        packet[8] = 3 - version;
+        assert_eq!(wire::parse(&packet, key).unwrap_err(), wire::WireError::Mac);
+    }
+    assert_eq!(replica.change_access(now, &list), Ok(false));
+    replica.membership.senders.protocols.hear(&Head {
+        sender: member(21),
+        state_hash: 2,
+        ..Head::default()
+    });
+    assert!(!replica.understands_rules(member(21)), "Y3");
+}

@@ -1,0 +1,219 @@
+//! Members whose state cannot be trusted: diverged, rolled back, or copied (design HC18).
+//!
+//! Invariants:
+//! - S1. A node on disk stops when a leader's log contradicts what it has committed. It stops before it stores that leader's term.
+//! - S2. A member that has diverged, or has lost entries that it acknowledged, is no replier while another one can be.
+//! - S3. A node on disk ignores a member that speaks from an address which neither its log nor its file gives that member.
+
+use core::net::SocketAddr;
+use core::time::Duration;
+
+use r2p2::Instant;
+use raft_core::entry::{Entry, Payload};
+use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Term};
+use raft_core::message::{Append, Message};
+
+use super::addresses::newest_configuration;
+use super::changes::answers_of_late;
+use crate::entry::Request;
+use crate::replica::Replica;
+use crate::wire::{Head, MemberAddress, Way};
+
+/// How long a packet from a wrong address is reported.
+const REPORTED_FOR: Duration = Duration::from_secs(3);
+
+/// A leader's log contradicts the entries that this node has committed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Conflict {
+    /// The leader.
+    pub leader: NodeId,
+    /// An index at which the logs differ. They may differ earlier.
+    pub index: LogIndex,
+}
+
+/// What a replica has found out about its own log and about other members.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Suspicions {
+    /// Why this node has stopped.
+    pub conflict: Option<Conflict>,
+    /// Followers that lack entries which they acknowledged to this leader.
+    pub rolled_back: NodeSet,
+    /// The member that last spoke from a wrong address, and that address.
+    pub wrong_address: Option<(NodeId, SocketAddr)>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Suspects {
+    pub(super) conflict: Option<Conflict>,
+    diverged: NodeSet,
+    rolled_back: NodeSet,
+    /// Since when each follower has rejected every round below its acknowledged index.
+    rejecting_since: [Option<Instant>; NodeId::MAX_NODES as usize],
+    wrong_address: Option<(NodeId, SocketAddr, Instant)>,
+    pub(super) rollbacks: u64,
+    pub(super) wrong_address_packets: u64,
+}
+
+impl Suspects {
+    /// S2.
+    pub(super) fn trusted_of(&self, repliers: NodeSet) -> NodeSet {
+        let trusted = repliers.without(self.diverged.or(self.rolled_back));
+        if trusted.is_empty() { repliers } else { trusted }
+    }
+
+    /// A new leader has seen no acknowledgement yet.
+    pub(super) fn forget_rollbacks(&mut self) {
+        (self.rolled_back, self.rejecting_since) = Default::default();
+    }
+}
+
+impl Replica {
+    /// What this node has found out.
+    #[must_use]
+    pub fn suspicions(&self, now: Instant) -> Suspicions {
+        let Suspects { conflict, rolled_back, wrong_address, .. } = self.membership.suspects;
+        let wrong_address = wrong_address.filter(|&(.., at)| now < at + REPORTED_FOR);
+        Suspicions {
+            conflict,
+            rolled_back: if self.leads() { rolled_back } else { NodeSet::EMPTY },
+            wrong_address: wrong_address.map(|(id, from, _)| (id, from)),
+        }
+    }
+
+    /// The states of these members differ from the majority's. They still vote and apply entries, but they are no repliers, avoid
+    /// leading, and give no snapshot to other nodes.
+    pub fn set_diverged(&mut self, members: NodeSet) {
+        self.membership.suspects.diverged = members;
+        self.forget_eligible();
+    }
+
+    #[inline]
+    pub(in crate::replica) fn has_diverged(&self) -> bool {
+        self.membership.suspects.diverged.contains(self.settings.me)
+    }
+
+    /// A leader that has diverged transfers leadership.
+    #[cold]
+    pub(in crate::replica) fn step_aside(&mut self, now: Instant) {
+        let core = &self.core;
+        let sound = core.followers().iter().filter(|one| {
+            core.configuration().is_voter(one.member)
+                && answers_of_late(core, one)
+                && !self
+                    .membership
+                    .suspects
+                    .diverged
+                    .or(self.membership.suspects.rolled_back)
+                    .contains(one.member.id)
+        });
+        let best = sound.max_by_key(|one| one.matched).map(|one| one.member.id);
+        if best.is_some() && !core.is_transferring() {
+            self.hand_leadership_over(now, best);
+        }
+    }
+
+    /// S1: whether this append contradicts what is committed, or an earlier one has stopped the node.
+    pub(in crate::replica) fn stops_at_conflict(
+        &mut self,
+        leader: Member,
+        append: &Append,
+        entries: &[Entry<Request>],
+    ) -> bool {
+        if self.membership.suspects.conflict.is_none() && append.term >= self.core.term() {
+            let index = self.conflict_with(append, entries);
+            // Without a key, a stranger's packet must not stop a node.
+            let is_member = || newest_configuration(&self.core).names(leader);
+            if index.is_some() && self.settings.keys.is_none() && !is_member() {
+                self.counters.unexpected_packets += 1;
+                return true;
+            }
+            self.membership.suspects.conflict =
+                index.map(|index| Conflict { leader: leader.id, index });
+        }
+        self.membership.suspects.conflict.is_some()
+    }
+
+    fn conflict_with(&self, append: &Append, entries: &[Entry<Request>]) -> Option<LogIndex> {
+        let (core, commit) = (&self.core, self.core.commit());
+        let contradicts = |index: LogIndex, term: Term| {
+            let is_known = index > LogIndex::ZERO && term > Term::ZERO;
+            is_known && index <= commit && core.term_at(index).is_some_and(|own| own != term)
+        };
+        // From its first entry on, the leader's log has only its own term.
+        let first = append.first_of_term;
+        if first > LogIndex::ZERO && first <= commit && contradicts(commit, append.term) {
+            return Some(commit);
+        }
+        if contradicts(append.previous_index, append.previous_term) {
+            return Some(append.previous_index);
+        }
+        let indexes = (1..).map(|offset| append.previous_index.plus(offset));
+        let mut held = indexes.zip(entries).take_while(|(index, _)| *index <= core.last_index());
+        let differs = |(index, theirs): &(LogIndex, &Entry<Request>)| {
+            // A disk that went back in time can give one term a second leader.
+            let is_other = |own: &Entry<Request>| own.term == theirs.term && !is_same(own, theirs);
+            contradicts(*index, theirs.term) || core.entry(*index).is_some_and(is_other)
+        };
+        held.find(differs).map(|(index, _)| index)
+    }
+
+    /// A follower has answered a new round. One late rejection proves nothing, so they must last for an election timeout.
+    pub(in crate::replica) fn watch_for_rollback(
+        &mut self,
+        now: Instant,
+        follower: Member,
+        answer: &Message,
+    ) {
+        let Some(progress) = self.core.followers().iter().find(|one| one.member == follower) else {
+            return;
+        };
+        let forgot = matches!(*answer, Message::Reject { hint, .. } if hint < progress.matched);
+        let since = &mut self.membership.suspects.rejecting_since[follower.id.place()];
+        *since = forgot.then(|| since.unwrap_or(now));
+        let is_certain =
+            since.is_some_and(|since| now >= since + self.settings.election_timeout_max);
+        if is_certain == self.membership.suspects.rolled_back.contains(follower.id) {
+            return;
+        }
+        if is_certain {
+            self.membership.suspects.rolled_back.insert(follower.id);
+            self.membership.suspects.rollbacks += 1;
+        } else {
+            self.membership.suspects.rolled_back.remove(follower.id);
+        }
+        self.forget_eligible();
+    }
+
+    /// S3: whether the message is to be ignored.
+    #[inline]
+    pub(in crate::replica) fn is_from_wrong_address(&self, head: &Head, from: SocketAddr) -> bool {
+        self.storage.is_on_disk() && head.way == Way::Direct && self.is_elsewhere(head.sender, from)
+    }
+
+    #[inline(never)]
+    fn is_elsewhere(&self, sender: Member, from: SocketAddr) -> bool {
+        let configuration = newest_configuration(&self.core);
+        let mut known = configuration.data.addresses.iter().chain(&self.settings.group.addresses);
+        let is_there = |one: &MemberAddress| one.id == sender.id && one.data == from;
+        !known.any(is_there) && configuration.names(sender)
+    }
+
+    pub(in crate::replica) fn note_wrong_address(
+        &mut self,
+        now: Instant,
+        id: NodeId,
+        from: SocketAddr,
+    ) {
+        self.membership.suspects.wrong_address = Some((id, from, now));
+        self.membership.suspects.wrong_address_packets += 1;
+    }
+}
+
+fn is_same(one: &Entry<Request>, other: &Entry<Request>) -> bool {
+    match (&one.payload, &other.payload) {
+        (Payload::Command(a), Payload::Command(b)) => (a.stamp_us, a.hash) == (b.stamp_us, b.hash),
+        (a, b) => a == b,
+    }
+}

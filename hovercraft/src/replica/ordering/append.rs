@@ -1,0 +1,112 @@
+//! The leader: from unordered requests to entries of the log (HovercRaft, "ordering"; design HC4, HC6, HC7).
+
+use r2p2::Instant;
+use raft_core::ids::NodeSet;
+use raft_core::raft::ProposeError;
+
+use super::repliers::work_of;
+use crate::copies::Reach;
+use crate::entry::{EntryKind, Request};
+use crate::replica::log::INLINE_MAX;
+use crate::replica::{Mode, Replica};
+use crate::spans::Span;
+use crate::store::BodyRef;
+
+impl Replica {
+    /// Appends what waits, oldest first, as long as somebody has room to answer it (HC4).
+    pub(in crate::replica) fn order(&mut self, now: Instant) {
+        if !self.leads() || (self.storage.is_on_disk() && !self.check_disks(now)) {
+            return;
+        }
+        // HC7a: nor is anything ordered before this leader's log has a configuration.
+        if !self.are_limits_in_force(&self.core) || !self.is_access_in_force(now) {
+            return;
+        }
+        let expiry = self.dispatch.limits().unordered_expiry;
+        self.store.expire(now, self.heard.passed_us(), expiry, &mut self.pool);
+        let eligible = self.eligible();
+        self.report_own();
+        self.ordering.repliers.set_slack(self.replication.aggregator_slack());
+        if self.store.unordered() == 0 {
+            return;
+        }
+        self.ordering.repliers.favour(self.favoured());
+        let before = self.core.last_index();
+        // Entries that are appended at one moment have one stamp.
+        let stamp_us = self.note_own_time(now);
+        self.order_usual(now, eligible, stamp_us);
+        let mut next = self.store.next_waiting(None);
+        while let Some(at) = next {
+            next = self.store.next_waiting(Some(at));
+            let origin = self.store.origin(at);
+            let is_old = origin.age(now, self.heard.passed_us()) >= expiry;
+            if !self.store.is_orderable(at) || is_old || !self.is_admitted(now, at) {
+                continue;
+            }
+            let is_judged = self.intake.checks_access() || origin.client.key().is_some();
+            let kind = if is_judged { self.permitted(now, at) } else { Some(origin.kind) };
+            let Some(kind) = kind else { continue };
+            if !self.may_append(now) || !self.append_entry(now, at, kind, eligible, stamp_us) {
+                break;
+            }
+        }
+        self.spare_news(now, before);
+    }
+
+    /// False when the log or every replier's queue is full.
+    #[inline(never)]
+    fn append_entry(
+        &mut self,
+        now: Instant,
+        at: BodyRef,
+        kind: EntryKind,
+        eligible: NodeSet,
+        stamp_us: u64,
+    ) -> bool {
+        let me = self.settings.me;
+        let mut chosen = self.ordering.repliers.choose_for(kind, eligible, me);
+        if chosen.is_none() {
+            self.report_applied(self.me(), self.dispatch.applied());
+            chosen = self.ordering.repliers.choose_for(kind, eligible, me);
+        }
+        let Some(replier) = chosen else { return false };
+        let (key, origin) = (self.store.key(at), self.store.origin(at));
+        let (mut above_floor, mut is_copied) = (origin.above_floor, false);
+        if origin.plain {
+            let asked = self.asked(now, &key, &origin);
+            (above_floor, is_copied) =
+                (asked.above_floor, asked.is_copied_only(self.dispatch.limits()));
+        }
+        let core = &mut self.core;
+        let len = self.store.body(at).len();
+        let request = Request {
+            id: key.id,
+            client: origin.client,
+            plain: origin.plain,
+            kind,
+            hash: key.hash,
+            len: u32::try_from(len).unwrap_or(u32::MAX),
+            above_floor,
+            stamp_us,
+            replier,
+            inline: self.settings.mode == Mode::Raft && len <= INLINE_MAX,
+        };
+        let term = core.term();
+        let index = match core.propose(now, request) {
+            Ok(index) => index,
+            Err(error) => {
+                self.counters.log_full += u64::from(error == ProposeError::Full);
+                return false;
+            }
+        };
+        assert!(index == self.meta.last().next(), "HC1a: every entry before has its body");
+        self.bind_own(index, &request, at, term, now);
+        if is_copied {
+            self.intake.expect_copies_until(now + Reach::longest(self.dispatch.limits()));
+        }
+        self.counters.ordered += 1;
+        self.record_span(Span::Ordered, origin.age_from);
+        self.ordering.repliers.appended(work_of(&request));
+        true
+    }
+}

@@ -1,0 +1,72 @@
+//! The fast path of ordering: the leader appends a run of session requests in one loop.
+
+use planted::Plant;
+use r2p2::Instant;
+use raft_core::ids::NodeSet;
+
+use super::repliers::work_of;
+use crate::entry::Request;
+use crate::log_meta::EntryMeta;
+use crate::log_time::{LastStamp, micros};
+use crate::replica::log::is_inline;
+use crate::replica::{Mode, Replica};
+use crate::replier::ReplierPolicy;
+use crate::spans::Span;
+use crate::trace::Phase;
+
+impl Replica {
+    /// The leader appends the sessions' requests of this burst, as long as nothing else waits before them; `ordering.rs` goes on from there.
+    #[inline(never)]
+    pub(super) fn order_usual(&mut self, now: Instant, eligible: NodeSet, stamp_us: u64) {
+        let (room, reserve) = self.core.room();
+        // Who draws a replier in vain has changed something (U1).
+        let draws = self.settings.replier_policy() == ReplierPolicy::Random;
+        let is_held = self.core.is_transferring() || self.catch_up.is_throttling();
+        if !self.short_way || draws || self.intake.checks_access() || is_held {
+            return;
+        }
+        let (me, expiry, passed_us) =
+            (self.settings.me, self.dispatch.limits().unordered_expiry, self.heard.passed_us());
+        let young = (now.saturating_sub(expiry), passed_us.checked_sub(micros(expiry)));
+        let stamp = LastStamp { stamp_us, appended_at: now, term: self.core.term() };
+        let inlines = self.settings.mode == Mode::Raft;
+        assert!(
+            self.meta.last() == self.core.last_index(),
+            "HC1a: every entry before has its body"
+        );
+        for _ in reserve..room {
+            let Some((at, key, origin, body)) = self.store.oldest_fresh() else { return };
+            let is_young = origin.age_from > young.0 && Some(origin.age_log_us) > young.1;
+            if key.id.session == 0 || !is_young || origin.plain || origin.client.key().is_some() {
+                return;
+            }
+            let Some(replier) = self.ordering.repliers.choose_for(origin.kind, eligible, me) else {
+                return;
+            };
+            let request = || Request {
+                id: key.id,
+                client: origin.client,
+                plain: false,
+                kind: origin.kind,
+                hash: key.hash,
+                len: body.size(),
+                above_floor: if planted::is(Plant::Hc6aShort) { 0 } else { origin.above_floor },
+                stamp_us,
+                replier,
+                inline: inlines && is_inline(body.size()),
+            };
+            let index = self.core.propose_with(request).expect("a leader with room, that stays");
+            self.ordering.repliers.appended(work_of(&request()));
+            self.trace.record_more(Phase::Ordered, index, &key.id, replier, 0);
+            self.spans.took(Span::Ordered, origin.age_from, self.trace.now_ns());
+            self.store.pin(at, index);
+            self.meta.push(EntryMeta {
+                arrived: now,
+                stamp,
+                body: Some(at),
+                ..EntryMeta::default()
+            });
+            self.counters.ordered += 1;
+        }
+    }
+}

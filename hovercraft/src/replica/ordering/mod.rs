@@ -1,0 +1,82 @@
+//! Ordering: the leader turns waiting requests into log entries, and gives each a timestamp and a replier.
+//!
+//! | file | job |
+//! |---|---|
+//! | `append.rs` | the general path: which waiting requests are appended (HC4, HC6a) |
+//! | `fast_path.rs` | runs of session requests |
+//! | `repliers.rs` | eligible repliers and their applied indexes (HC3a, HC4) |
+//! | `light_load.rs` | replies by the leader under a light load (HC4b) |
+//! | `log_time.rs` | timestamps of entries (HC7e) |
+
+use r2p2::Instant;
+use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
+
+use super::Settings;
+use crate::replier::{Repliers, Work};
+
+mod append;
+mod fast_path;
+mod light_load;
+mod log_time;
+mod repliers;
+
+/// The state of ordering.
+#[derive(Clone, Debug)]
+pub(super) struct Ordering {
+    repliers: Repliers,
+    /// The eligible repliers, cached by configuration epoch and by the generation of `repliers`.
+    eligible: ((LogIndex, u64), NodeSet),
+    /// Whether the light-load rules can apply: replies are short, and no aggregator is configured.
+    may_be_light: bool,
+    /// The log time that this node last computed as leader, cached by local time and term.
+    own_time: Option<((Instant, Term), u64)>,
+    elected_at: Instant,
+}
+
+impl Ordering {
+    pub(super) fn new(settings: &Settings, now: Instant) -> Self {
+        Self {
+            repliers: Repliers::new(settings.replier_policy(), settings.bound, settings.seed),
+            eligible: ((LogIndex::ZERO, u64::MAX), NodeSet::EMPTY),
+            may_be_light: false,
+            own_time: None,
+            elected_at: now,
+        }
+    }
+
+    /// The leader's view of each member's queue and applied index.
+    #[inline]
+    pub(super) fn repliers(&self) -> &Repliers {
+        &self.repliers
+    }
+
+    /// Forgets all reports of repliers, after a change of role.
+    #[inline]
+    pub(super) fn reset_repliers(&mut self) {
+        self.repliers.reset();
+    }
+
+    /// Accounts for an entry that another module has appended.
+    #[inline]
+    pub(super) fn appended(&mut self, work: Work) {
+        self.repliers.appended(work);
+    }
+
+    /// Accounts for an append of `len` bytes that this leader has sent (HC4d).
+    #[inline]
+    pub(super) fn sent(&mut self, me: NodeId, len: usize, to: NodeSet) {
+        self.repliers.sent(me, len, to);
+    }
+
+    /// The local time at which this node last became leader (HC7e).
+    #[inline]
+    pub(super) fn elected_at(&self) -> Instant {
+        self.elected_at
+    }
+
+    /// Notes that this node has become leader.
+    #[inline]
+    pub(super) fn set_elected_at(&mut self, now: Instant) {
+        self.elected_at = now;
+    }
+}

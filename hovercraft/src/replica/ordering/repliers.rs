@@ -1,0 +1,86 @@
+//! Which members may be chosen as repliers, and how far each has applied the log (design HC3a, HC4).
+
+use raft_core::entry::Payload;
+use raft_core::ids::{LogIndex, Member, NodeSet};
+
+use crate::entry::{EntryKind, Request};
+use crate::replica::{Core, Replica, is_leader};
+use crate::replier::Work;
+
+impl Replica {
+    /// A follower's word of what it applied is old when it comes: by a round trip, in which many entries may have been appended. The
+    /// leader's own counts no further than the newest of them, or it would always have the shortest queue.
+    pub(in crate::replica) fn report_own(&mut self) {
+        self.report_applied(
+            self.me(),
+            self.dispatch.applied().min(self.ordering.repliers.furthest()),
+        );
+    }
+
+    /// Whether this node's answers are long, and made on the thread that orders. It then orders only when it has just emptied its own queue,
+    /// and would be given the most, while everybody waits for it (HC4c).
+    #[inline]
+    pub fn set_answers_hold_up(&mut self, hold_up: bool) {
+        self.ordering.repliers.spare_leader(hold_up);
+    }
+
+    /// Voters of the configuration in force whose answers can count: one incarnation each (HC3a, HC4).
+    pub(super) fn eligible(&mut self) -> NodeSet {
+        let core = &self.core;
+        let configuration = core.configuration();
+        let stands = (configuration.epoch, self.ordering.repliers.generation());
+        if self.ordering.eligible.0 == stands {
+            return self.ordering.eligible.1;
+        }
+        let mut set = NodeSet::EMPTY;
+        // Only a learner, or who is on the way out, can have a voter's number.
+        let change = configuration.is_joint() || !configuration.learners.is_empty();
+        for member in &configuration.voters {
+            let alone = !change || configuration.incarnation_of(member.id) == Some(*member);
+            // HC11e: who was let go answers nobody.
+            let stays = self.membership.let_go() != Some(*member);
+            if alone && stays && !self.ordering.repliers.is_of_another_life(*member) {
+                set.insert(member.id);
+            }
+        }
+        self.ordering.eligible = (stands, self.membership.trusted_of(set));
+        self.ordering.eligible.1
+    }
+
+    pub(in crate::replica) fn forget_eligible(&mut self) {
+        self.ordering.eligible.0 = (LogIndex::ZERO, u64::MAX);
+    }
+
+    /// A node says how far it applied, in this term of this leader.
+    pub(in crate::replica) fn report_applied(&mut self, member: Member, applied: LogIndex) {
+        let core = &self.core;
+        if is_leader(core) {
+            let held = (core.first_index().prev(), core.last_index());
+            self.ordering.repliers.report(member, applied, held, |index| work_at(core, index));
+        }
+    }
+
+    /// HC4: how far a member applied, in its newest life: a learner's, where another life of its number has yet to lose its vote.
+    pub(in crate::replica) fn report_of(&mut self, sender: Member, applied: LogIndex) {
+        let configuration = self.core.configuration();
+        let mut all = configuration.learners.iter().chain(&configuration.voters);
+        if all.find(|member| member.id == sender.id) == Some(&sender) {
+            self.report_applied(sender, applied);
+        }
+    }
+}
+
+/// What the entry at `index` costs its nodes.
+fn work_at(core: &Core, index: LogIndex) -> Work {
+    match core.entry(index).map(|entry| &entry.payload) {
+        Some(Payload::Command(request)) => work_of(request),
+        _ => Work::Nothing,
+    }
+}
+
+pub(super) fn work_of(request: &Request) -> Work {
+    match request.kind {
+        EntryKind::Read => Work::Read(request.replier),
+        EntryKind::Write | EntryKind::Open | EntryKind::Close => Work::Write,
+    }
+}

@@ -1,0 +1,238 @@
+//! What other nodes send, and appends with their missing bodies (design HC1, HC11, HC13).
+
+use planted::Plant;
+use r2p2::Instant;
+use raft_core::entry::{Configuration, Entry, Payload};
+use raft_core::ids::{LogIndex, Member};
+use raft_core::message::Append;
+
+use super::{CHUNK_BYTES_PER_TURN, Replication};
+use crate::entry::Request;
+use crate::parked::ParkedAppend;
+use crate::replica::Replica;
+use crate::replica::log::key_of;
+use crate::store::BodyKey;
+use crate::wire::{Bodies, GroupConfig, body_hash};
+
+/// How often parked appends are tried again.
+const CHECK_PARKED_EVERY: Instant = Instant::from_millis(10);
+
+impl Replica {
+    /// Handles an append, fresh or parked before; returns its list of entries for further use.
+    pub(super) fn on_append(
+        &mut self,
+        now: Instant,
+        arrived: ParkedAppend<GroupConfig>,
+    ) -> Vec<Entry<Request>> {
+        self.replication.aggregation.came = arrived.came;
+        let entries = self.take_append(now, arrived);
+        self.replication.aggregation.came = None;
+        entries
+    }
+
+    fn take_append(
+        &mut self,
+        now: Instant,
+        arrived: ParkedAppend<GroupConfig>,
+    ) -> Vec<Entry<Request>> {
+        let ParkedAppend { from, append, arrived: at, entries, configuration, .. } = arrived;
+        let core = &self.core;
+        if append.term < core.term() {
+            self.feed(now, at, from, Append { count: 0, ..append }, &[], None);
+            return entries;
+        }
+        let beyond = append.previous_index > core.last_index();
+        let last = core.last_index();
+        if beyond && self.replication.parked.covers(append.term, last, append.previous_index) {
+            // It continues what is parked: no mismatch (HC1a). What is known to match answers for now.
+            let rest = entries.iter().copied();
+            let came = self.replication.aggregation.came;
+            self.replication.parked.park(from, append, came, at, rest, configuration);
+            self.answer_with_verified(now, at, from, append);
+            self.want_missing(now, from, append.previous_index, &entries);
+            return entries;
+        }
+        let present = self.present(append.previous_index, &entries);
+        let cut = Append { count: u16::try_from(present).unwrap_or(u16::MAX), ..append };
+        let whole = present == entries.len();
+        let carried = if whole { configuration.as_ref() } else { None };
+        self.feed(now, at, from, cut, &entries[..present], carried);
+        if !whole {
+            if planted::is(Plant::H2) {
+                self.core.append_parked(now, from, append);
+                self.drain_core(now, at);
+            }
+            self.park_rest(now, at, from, append, present, &entries, configuration);
+        }
+        entries
+    }
+
+    /// How many of the entries, from the first on, are in the log already or have their body here (HC1a).
+    pub(super) fn present(&mut self, previous: LogIndex, entries: &[Entry<Request>]) -> usize {
+        if planted::is(Plant::H27) {
+            return entries.len();
+        }
+        let Self { core, store, replication: Replication { found, .. }, .. } = self;
+        found.clear();
+        let (mut index, mut agrees) = (previous, true);
+        // Requests mostly came here in the order in which they came to the leader.
+        let mut next = store.next_waiting(None);
+        let missing = entries.iter().position(|entry| {
+            index = index.next();
+            // Behind the first entry that differs the log will be cut, whatever a forged append says of later ones.
+            agrees = index <= core.commit() || (agrees && core.term_at(index) == Some(entry.term));
+            let (Payload::Command(request), false) = (&entry.payload, agrees) else { return false };
+            let expected = next.filter(|&at| store.is_of(at, request));
+            let Some(body) = expected.or_else(|| store.find_to_bind(&key_of(entry)?)) else {
+                return true;
+            };
+            next = store.waiting_behind(body);
+            found.push((index, body));
+            false
+        });
+        missing.unwrap_or(entries.len())
+    }
+
+    #[expect(clippy::too_many_arguments, reason = "the parts of one append")]
+    fn park_rest(
+        &mut self,
+        now: Instant,
+        arrived: Instant,
+        from: Member,
+        append: Append,
+        present: usize,
+        entries: &[Entry<Request>],
+        configuration: Option<Configuration<GroupConfig>>,
+    ) {
+        let core = &self.core;
+        let cut_at = append.previous_index.plus(present as u64);
+        let cut_term = present.checked_sub(1).map_or(append.previous_term, |at| entries[at].term);
+        // A refused append is not parked: its entries may be of another history.
+        let fits = core.term() == append.term && core.last_index() >= cut_at;
+        if !fits || (core.term_at(cut_at) != Some(cut_term) && cut_at > core.commit()) {
+            return;
+        }
+        let rest = &entries[present..];
+        let append = Append {
+            previous_index: cut_at,
+            previous_term: cut_term,
+            count: u16::try_from(rest.len()).unwrap_or(u16::MAX),
+            ..append
+        };
+        self.counters.appends_parked += 1;
+        let came = self.replication.aggregation.came;
+        self.replication.parked.park(
+            from,
+            append,
+            came,
+            arrived,
+            rest.iter().copied(),
+            configuration,
+        );
+        self.want_missing(now, from, cut_at, rest);
+    }
+
+    /// The round, the commit and the epoch of an append that cannot be taken yet, on what is known to match.
+    fn answer_with_verified(&mut self, now: Instant, at: Instant, from: Member, append: Append) {
+        let core = &self.core;
+        if core.term() != append.term {
+            return;
+        }
+        let verified = core.verified();
+        let Some(term) = core.term_at(verified) else { return };
+        let head = Append { previous_index: verified, previous_term: term, count: 0, ..append };
+        self.feed(now, at, from, head, &[], None);
+    }
+
+    pub(super) fn feed(
+        &mut self,
+        now: Instant,
+        arrived: Instant,
+        from: Member,
+        mut append: Append,
+        mut entries: &[Entry<Request>],
+        configuration: Option<&Configuration<GroupConfig>>,
+    ) {
+        if self.storage.is_on_disk() {
+            if self.stops_at_conflict(from, &append, entries) {
+                return;
+            }
+            entries = &entries[..self.disk_takes(entries)];
+            append.count = u16::try_from(entries.len()).unwrap_or(u16::MAX);
+        }
+        self.enter_term(append.term);
+        let core = &mut self.core;
+        core.append(now, from, append, entries, configuration);
+        for entry in entries {
+            if let Payload::Command(request) = &entry.payload {
+                self.heard.hear(request.stamp_us);
+            }
+        }
+        self.drain_core(now, arrived);
+    }
+
+    /// Renews the budget for body chunks, and resumes the parked appends whose bodies arrived in this burst.
+    #[inline(always)]
+    pub(in crate::replica) fn end_recovery_burst(&mut self, now: Instant) {
+        self.replication.chunk_bytes_left = CHUNK_BYTES_PER_TURN;
+        if core::mem::take(&mut self.replication.unpark_due) {
+            self.unpark(now);
+        }
+    }
+
+    /// Bodies came: parked appends go on as if they came at this moment (HC1a).
+    fn unpark(&mut self, now: Instant) {
+        while let Some(parked) = self.replication.parked.take_ready(self.core.last_index()) {
+            let previous = parked.append.previous_index;
+            if !parked.entries.is_empty() && self.present(previous, &parked.entries) == 0 {
+                // What was here when it was parked may have expired since.
+                self.want_missing(now, parked.from, previous, &parked.entries);
+                return self.replication.parked.put_back(parked);
+            }
+            let entries = self.on_append(now, parked);
+            self.replication.parked.done(entries);
+        }
+    }
+
+    /// Tries parked appends again, now and then: a body that they had may have expired. Without any, no body is missed.
+    pub(in crate::replica) fn check_parked(&mut self, now: Instant) {
+        if self.replication.parked.is_empty() {
+            self.replication.recovery.clear(&mut self.pool);
+        } else if now >= self.replication.parked_check {
+            self.replication.parked_check = now + CHECK_PARKED_EVERY;
+            self.unpark(now);
+        }
+    }
+
+    /// Bodies that travelled with their entries (mode `raft`).
+    pub(super) fn take_inline(
+        &mut self,
+        now: Instant,
+        entries: &[Entry<Request>],
+        bodies: &Bodies<'_>,
+    ) {
+        for (entry, body) in entries.iter().zip(bodies.iter()) {
+            let (Some(key), Some(body)) = (key_of(entry), body) else { continue };
+            self.take_inline_body(now, key, body);
+        }
+    }
+
+    /// One of them, if it is the body of that name and not here yet.
+    #[inline(always)]
+    pub(super) fn take_inline_body(&mut self, now: Instant, key: BodyKey, body: &[u8]) {
+        if self.store.find(&key).is_some() || body_hash(self.keys.hash_key(), body) != key.hash {
+            return;
+        }
+        self.counters.body_bytes_copied += body.len() as u64;
+        let origin = self.origin_of_recovered(now, &key);
+        if self.store.insert_copy(key, origin, body, false, &mut self.pool) {
+            return;
+        }
+        if let Some(body) = self.pool.copy(body).or_else(|| {
+            self.store.evict_kept(&mut self.pool);
+            self.pool.copy(body)
+        }) {
+            self.take_body(now, key, body);
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! Bodies that are missed, here and elsewhere (design HC1d, HC6c).
+
+use planted::Plant;
+use r2p2::Instant;
+use r2p2::buffer::Body;
+use raft_core::entry::{Entry, Payload};
+use raft_core::ids::{LogIndex, Member, NodeSet, Seq};
+
+use crate::entry::{EntryKind, Request};
+use crate::recovery::{Ask, LostBody};
+use crate::replica::catch_up::FAR;
+use crate::replica::log::{is_inline, key_of};
+use crate::replica::membership::newest_configuration;
+use crate::replica::{Mode, Replica};
+use crate::store::{BodyKey, Origin};
+use crate::trace::Phase;
+use crate::wire::{
+    BodyQuestion, CHUNK_LEN, Chunk, Head, PACKET_MAX, WANTED_MAX, Wanted, body_hash,
+};
+
+/// A short chunk costs its source as much as one of this many bytes.
+const CHUNK_COST_MIN: usize = CHUNK_LEN / 4;
+
+impl Replica {
+    /// Of the entries after `previous`, the bodies that are not here are asked for.
+    pub(super) fn want_missing(
+        &mut self,
+        now: Instant,
+        from: Member,
+        previous: LogIndex,
+        entries: &[Entry<Request>],
+    ) {
+        let mut index = previous;
+        for entry in entries {
+            index = index.next();
+            let Payload::Command(request) = entry.payload else { continue };
+            let key = BodyKey { id: request.id, hash: request.hash };
+            if self.store.find(&key).is_none() {
+                let pool = &mut self.pool;
+                let pulled = self.settings.mode == Mode::Raft && !is_inline(request.len);
+                if self.replication.recovery.want(now, key, request.len, from.id, index, pool) {
+                    self.trace.record(Phase::Missed, index, &request.id);
+                    self.counters.bodies_pulled += u64::from(pulled);
+                    self.counters.bodies_missed += u64::from(!pulled);
+                    if self.settings.mode == Mode::Hovercraft {
+                        let age_us = self.heard.in_term_us().saturating_sub(request.stamp_us);
+                        self.multicast_watch.miss(now, age_us);
+                    }
+                }
+            }
+        }
+    }
+
+    /// A body from another node: bound by appends only (S3).
+    pub(in crate::replica) fn take_body(&mut self, now: Instant, key: BodyKey, body: Body) {
+        let origin = self.origin_of_recovered(now, &key);
+        let _ = self.store.insert(key, origin, body, false, &mut self.pool);
+    }
+
+    /// Stores a new body from a client. If a parked append waits for it, its recovery ends.
+    #[inline(always)]
+    pub(in crate::replica) fn store_from_client(
+        &mut self,
+        key: BodyKey,
+        origin: Origin,
+        body: Body,
+    ) {
+        let wanted = self.replication.recovery.is_wanted(&key);
+        if wanted {
+            self.replication.recovery.forget(&key, &mut self.pool);
+        }
+        if self.store.insert(key, origin, body, true, &mut self.pool).is_ok() && wanted {
+            self.replication.unpark_due = true;
+        }
+    }
+
+    /// Of a body that another node gave.
+    #[inline]
+    pub(super) fn origin_of_recovered(&self, now: Instant, key: &BodyKey) -> Origin {
+        Origin {
+            client: key.id.client,
+            plain: false,
+            kind: EntryKind::Write,
+            above_floor: 0,
+            age_from: now,
+            age_log_us: self.heard.passed_us(),
+        }
+    }
+
+    pub(super) fn on_chunk(&mut self, now: Instant, chunk: &Chunk<'_>) {
+        // A chunk that comes too late still shows that long packets arrive.
+        self.multicast_watch.get(Some(chunk.bytes.len()));
+        let key = BodyKey { id: chunk.id, hash: chunk.hash };
+        if !self.replication.recovery.is_wanted(&key) {
+            return self.counters.stale_bodies += 1;
+        }
+        let hash_key = self.keys.hash_key();
+        let hash = |bytes: &[u8]| body_hash(hash_key, bytes);
+        let (number, bytes) = (chunk.chunk, chunk.bytes);
+        let body = self.replication.recovery.chunk(now, &key, number, bytes, &mut self.pool, hash);
+        self.counters.body_bytes_copied += bytes.len() as u64;
+        if let Some(body) = body {
+            self.trace.record(Phase::Recovered, LogIndex::ZERO, &key.id);
+            if self.store.find(&key).is_none() {
+                self.take_body(now, key, body);
+            } else {
+                self.pool.give_back(body);
+            }
+            self.replication.unpark_due = true;
+        }
+    }
+
+    /// Another node misses a body: its chunks, as far as this burst's budget goes (HC6c).
+    pub(super) fn give_body(
+        &mut self,
+        now: Instant,
+        to: Member,
+        question: &BodyQuestion,
+        wanted: &Wanted,
+    ) {
+        let key = BodyKey { id: wanted.id, hash: wanted.hash };
+        let Some(at) = self.store.find(&key) else {
+            assert!(!planted::is(Plant::H20), "H20: a body that was let go");
+            return self.send_no_body(now, to, question, wanted);
+        };
+        let head = self.head(now);
+        let (origin, body) = (self.store.origin(at), self.store.body(at));
+        let mut packet = [0; PACKET_MAX];
+        for chunk in wanted.iter() {
+            if self.replication.chunk_bytes_left == 0 {
+                return self.counters.recovery_throttled += 1;
+            }
+            let client = if key.id.session == 0 { key.id.client } else { origin.client };
+            let plain = origin.plain && key.id.session == 0;
+            let chunk = Chunk::of(key.id, client, plain, key.hash, body, chunk);
+            let Some(chunk) = chunk.filter(|chunk| chunk.len == wanted.len) else { return };
+            let len = self.encoder.body_chunk(&mut packet, &head, &chunk);
+            self.outbox.to_nodes(NodeSet::only(to.id), &packet[..len], Seq::ZERO);
+            let cost = chunk.bytes.len().max(CHUNK_COST_MIN);
+            self.replication.chunk_bytes_left =
+                self.replication.chunk_bytes_left.saturating_sub(cost);
+            self.counters.chunks_sent += 1;
+        }
+    }
+
+    /// HC1d: this node has not got a body; whether it has applied it, every message says. Who is in another term says nothing: the
+    /// append that named it may be void. Nor does a leader whose own log does not name it: nobody may end a node by an append
+    /// that the leader never sent, or lost with its power before it was synced.
+    fn send_no_body(&mut self, now: Instant, to: Member, question: &BodyQuestion, wanted: &Wanted) {
+        self.counters.bodies_not_here += 1;
+        let core = &self.core;
+        let key = BodyKey { id: wanted.id, hash: wanted.hash };
+        let named = || core.entry(question.index).and_then(key_of) == Some(key);
+        let applied = question.index <= self.dispatch.applied();
+        let may_have_led = core.leader().is_none_or(|leader| leader == core.me().id);
+        if core.term() != question.term || (may_have_led && !applied && !named()) {
+            return;
+        }
+        let mut packet = [0; PACKET_MAX];
+        let len = self.encoder.no_body(&mut packet, &self.head(now), question, wanted);
+        self.outbox.to_nodes(NodeSet::only(to.id), &packet[..len], Seq::ZERO);
+    }
+
+    /// HC1d: a member has not got a body that is missed here. When none has it, or has applied it, this node cannot go on.
+    pub(super) fn on_no_body(
+        &mut self,
+        now: Instant,
+        head: &Head,
+        question: &BodyQuestion,
+        wanted: &Wanted,
+    ) {
+        // While a snapshot is awaited, a short answer does not explain why no long packets arrive.
+        if !self.catch_up.is_fetching() {
+            self.multicast_watch.get(None);
+        }
+        let core = &self.core;
+        let key = BodyKey { id: wanted.id, hash: wanted.hash };
+        if question.index <= core.commit()
+            && self.replication.recovery.is_asked(&key, question.number)
+        {
+            // It came another way meanwhile. Asked for on and on, it would keep the place of one that is missed.
+            return self.replication.recovery.forget(&key, &mut self.pool);
+        }
+        if core.term() == question.term && head.applied >= question.index {
+            // Let go by one that applied it. HC1d: nobody else gave it for long, or this node is so far behind that it would have to
+            // ask so for one body after the other.
+            let behind = self.replication.recovery.is_asked(&key, question.number)
+                && core.leader_commit().is_some_and(|word| word >= question.index.plus(FAR));
+            if (behind || self.replication.recovery.is_late(&key, question.number))
+                && !self.has_disk_trouble(now)
+            {
+                self.catch_up.want_snapshot(now, question.index);
+            }
+            // While a snapshot is on its way, there is no hurry.
+            if !self.catch_up.is_fetching() {
+                self.replication.recovery.ask_next(now, &key, question.number);
+            }
+            return;
+        }
+        let (epoch, others) = self.others();
+        let is_one = newest_configuration(core).names(head.sender)
+            || core.leader_member() == Some(head.sender);
+        let counts = core.term() == question.term && is_one && head.applied < question.index;
+        if !counts {
+            return self.counters.stale_bodies += 1;
+        }
+        let from = head.sender.id;
+        if self.replication.recovery.lacks(&key, question.number, epoch, from, others) {
+            self.replication.lost_body = Some(LostBody { index: question.index, key });
+        }
+    }
+
+    /// Sends due requests for missing bodies. First requests share a packet. A source answers "no body" under the question of the
+    /// first in a packet, so a retry goes alone (HC1d).
+    pub(in crate::replica) fn send_body_requests(&mut self, now: Instant) {
+        if self.replication.recovery.deadline().is_none_or(|due| due > now) {
+            return;
+        }
+        let (epoch, peers) = self.others();
+        let patience = self.dispatch.limits().unordered_expiry + self.dispatch.limits().packet_life;
+        let mut next = self.replication.recovery.poll(now, peers, epoch, patience);
+        while let Some(first) = next {
+            let (mut wanted, mut count) = ([first.wanted; WANTED_MAX], 1);
+            next = self.replication.recovery.poll(now, peers, epoch, patience);
+            let shares = |ask: &Ask| first.is_first && ask.is_first && ask.to == first.to;
+            while let Some(ask) = next.filter(|ask| count < WANTED_MAX && shares(ask)) {
+                wanted[count] = ask.wanted;
+                count += 1;
+                next = self.replication.recovery.poll(now, peers, epoch, patience);
+            }
+            self.send_body_request(now, &first, &wanted[..count]);
+        }
+    }
+
+    fn send_body_request(&mut self, now: Instant, first: &Ask, wanted: &[Wanted]) {
+        if self.core.leader().is_some() {
+            self.multicast_watch.ask_for(now, first.wanted.len as usize);
+        }
+        let question =
+            BodyQuestion { term: self.core.term(), index: first.index, number: first.question };
+        let (head, mut packet) = (self.head(now), [0; PACKET_MAX]);
+        let len = self.encoder.body_request(&mut packet, &head, &question, wanted.iter().copied());
+        self.outbox.to_nodes(NodeSet::only(first.to), &packet[..len], Seq::ZERO);
+    }
+}

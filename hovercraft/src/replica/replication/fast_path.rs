@@ -1,0 +1,188 @@
+//! The usual messages of a member: an acknowledgement, an aggregate, and an append of requests.
+//!
+//! `nodes.rs` parses every kind of message, and prepares an append for being parked. These go from their bytes to the core, and in memory
+//! mode to its steady state, whose answers need no list of outputs. U1 and U2 of `usual.rs` hold.
+
+use r2p2::Instant;
+use r2p2::request_id::RequestId;
+use raft_core::entry::{Entry, Payload};
+use raft_core::ids::{LogIndex, Member, NodeSet, Seq};
+use raft_core::message::{Append, Message};
+
+use crate::entry::Request;
+use crate::parked::{Came, ParkedAppend};
+use crate::replica::log::bind;
+use crate::replica::{Arrival, Life, Replica};
+use crate::store::BodyKey;
+use crate::trace::Phase;
+use crate::wire::{self, Aggregate, Head};
+
+impl Replica {
+    /// `None` for what is not usual.
+    #[inline(always)]
+    pub(super) fn receive_usual_message(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+    ) -> Option<()> {
+        if !self.short_way || self.membership.life() != Life::Member {
+            return None;
+        }
+        if let Some((head, said)) = wire::parse_aggregate(arrival.bytes, self.encoder.key()) {
+            return self.hear_member(&head, arrival).map(|()| self.on_aggregate(now, &said));
+        }
+        if self.leads() {
+            let (head, ack) = wire::parse_ack(arrival.bytes, self.encoder.key())?;
+            self.hear_member(&head, arrival)?;
+            if self.take_steady_ack(now, &head, ack).is_none() {
+                self.on_any_ack(now, &head, ack);
+            }
+            return Some(());
+        }
+        let mut entries = core::mem::take(&mut self.replication.scratch);
+        let taken = self.receive_requests(now, arrival, &mut entries);
+        self.replication.scratch = entries;
+        taken
+    }
+
+    #[inline(always)]
+    fn receive_requests(
+        &mut self,
+        now: Instant,
+        arrival: &Arrival<'_>,
+        entries: &mut Vec<Entry<Request>>,
+    ) -> Option<()> {
+        let (head, append, bodies) =
+            wire::parse_requests(arrival.bytes, self.encoder.key(), entries)?;
+        if append.term != self.core.term() || append.previous_index > self.core.last_index() {
+            return None;
+        }
+        self.hear_member(&head, arrival)?;
+        self.heard.hear_leader(append.term, head.log_time_us);
+        self.membership.hear_leader(&head, arrival.from, &append);
+        self.mark_inline(entries);
+        if let Some(bodies) = bodies {
+            self.take_all_inline(now, entries, bodies);
+        }
+        let (from, arrived) = (head.sender, arrival.not_before.min(now));
+        let came = Came::of(arrival.from, head.way, &append);
+        if self.present(append.previous_index, entries) < entries.len() {
+            let cut = ParkedAppend {
+                from,
+                append,
+                came,
+                arrived,
+                entries: core::mem::take(entries),
+                configuration: None,
+            };
+            *entries = self.on_append(now, cut);
+            return Some(());
+        }
+        self.replication.aggregation.came = came;
+        if self.take_steady_append(now, arrived, from, &append, entries).is_none() {
+            self.feed(now, arrived, from, append, entries, None);
+        }
+        self.replication.aggregation.came = None;
+        Some(())
+    }
+
+    /// Mode `raft`: a body for each entry, one behind the other.
+    #[inline(never)]
+    fn take_all_inline(&mut self, now: Instant, entries: &[Entry<Request>], mut bodies: &[u8]) {
+        for entry in entries {
+            let Payload::Command(request) = &entry.payload else { continue };
+            let Some(body) = bodies.split_off(..request.len as usize) else { return };
+            self.take_inline_body(now, BodyKey { id: request.id, hash: request.hash }, body);
+        }
+    }
+
+    #[inline(always)]
+    fn take_steady_ack(&mut self, now: Instant, head: &Head, ack: Message) -> Option<()> {
+        let Message::Ack { term, index, round, .. } = ack else { return None };
+        // A learner may be a voter's next life, whose reports count in its place.
+        if self.storage.is_on_disk() || !self.core.configuration().learners.is_empty() {
+            return None;
+        }
+        let acknowledged = self.core.steady_ack(head.sender, term, index, round)?;
+        self.counters.acks_received += 1;
+        self.counters.append_acks_received += u64::from(acknowledged.is_news);
+        self.trace_commit(acknowledged.committed);
+        self.drain_core(now, now);
+        self.report_applied(head.sender, head.applied);
+        if !acknowledged.is_news {
+            self.report_own();
+        }
+        Some(())
+    }
+
+    #[inline(never)]
+    fn on_any_ack(&mut self, now: Instant, head: &Head, ack: Message) {
+        self.on_raft(now, head, ack);
+    }
+
+    /// The bodies of its entries were found just now.
+    #[inline(always)]
+    fn take_steady_append(
+        &mut self,
+        now: Instant,
+        arrived: Instant,
+        from: Member,
+        append: &Append,
+        entries: &[Entry<Request>],
+    ) -> Option<()> {
+        if self.storage.is_on_disk() || self.replication.found.len() != entries.len() {
+            return None;
+        }
+        let appended = self.core.steady_append(from, append, entries)?;
+        let Append { epoch, term, round, .. } = *append;
+        self.enter_term(term);
+        self.trace_commit(appended.committed);
+        if let Some(needs) = appended.needs {
+            let ack = Message::Ack { epoch, term, index: append.last_index(), round };
+            self.send_message(self.route_of(from.id, &ack), self.head(now), &ack, needs);
+            self.replication.applied_sent = (self.dispatch.applied(), now);
+        }
+        for (entry, &(index, body)) in entries.iter().zip(&self.replication.found) {
+            let Payload::Command(request) = &entry.payload else { unreachable!("it has a body") };
+            self.heard.hear(request.stamp_us);
+            self.trace.record_more(Phase::Appended, index, &request.id, request.replier, 0);
+            self.store.pin(body, index);
+            bind(&mut self.meta, &mut self.unapplied, request, body, term, (now, arrived));
+        }
+        self.drain_core(now, arrived);
+        Some(())
+    }
+
+    /// The core hears an aggregator's word that `set` holds the log so far.
+    #[inline(always)]
+    pub(super) fn hear_quorum(&mut self, now: Instant, said: &Aggregate, set: NodeSet) {
+        let Aggregate { epoch, term, index, .. } = *said;
+        let is_short = self.short_way && !self.storage.is_on_disk();
+        match is_short.then(|| self.core.steady_quorum_ack(epoch, term, index, set)).flatten() {
+            Some(committed) => self.trace_commit(committed),
+            None => {
+                self.core.receive(now, self.me(), Message::QuorumAck { epoch, term, index, set })
+            }
+        }
+    }
+
+    /// The core's end of a burst.
+    #[inline(always)]
+    pub(in crate::replica) fn send_ordered(&mut self, now: Instant) {
+        let is_short = self.short_way && !self.storage.is_on_disk();
+        match is_short.then(|| self.core.steady_send()).flatten() {
+            Some((to, append)) if self.replication.aggregation.takes_appends() => {
+                self.route_append(now, to, append, Seq::ZERO)
+            }
+            Some((to, append)) => self.send_append(now, to, append, Seq::ZERO),
+            None => self.core.end_burst(now),
+        }
+    }
+
+    #[inline(always)]
+    fn trace_commit(&mut self, committed: Option<LogIndex>) {
+        if let Some(index) = committed {
+            self.trace.record(Phase::Committed, index, &RequestId::default());
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! What a replica leaves to its deputy in the kernel, and how it takes over what that has kept (design HC17).
+
+use core::time::Duration;
+
+use r2p2::Instant;
+use raft_core::election::Role;
+use raft_core::entry::{Entry, Payload};
+use raft_core::ids::Member;
+use raft_core::progress::Flow;
+
+use crate::deputy::{Duties, Mandate, name, peer};
+use crate::entry::Request;
+use crate::replica::{Arrival, Leaving, Life, Mode, Replica};
+use crate::wire::{self, ENTRIES_MAX, NodeMessage};
+
+impl Replica {
+    /// Writes what a deputy may do until this replica's next input; false when that is nothing (HC17c).
+    pub fn mandate(&self, now: Instant, duties: Duties, to: &mut Mandate) -> bool {
+        let core = &self.core;
+        let configuration = core.configuration();
+        let is_calm = self.membership.life() == Life::Member
+            && !self.is_silenced()
+            && !self.dispatch.is_stopped()
+            && self.leaving() == Leaving::Stays
+            && self.encoder.key().is_none()
+            && self.settings.aggregators.is_empty()
+            && core.is_voter()
+            && !configuration.is_joint()
+            && configuration.epoch <= core.commit();
+        let first = core.first_of_term().filter(|&first| is_calm && first <= core.commit());
+        let Some(first) = first else { return false };
+        (to.cluster_id, to.epoch) = (self.membership.cluster_id(), configuration.epoch.to_wire());
+        (to.term, to.first_of_term) = (core.term().to_wire(), first.to_wire());
+        (to.commit, to.last) = (core.commit().to_wire(), core.last_index().to_wire());
+        (to.leads, to.named, to.peers) = (self.leads().into(), 0, Default::default());
+        match core.role() {
+            Role::Leader => duties.quorum && self.mandate_to_count(to),
+            Role::Follower => duties.fast_ack && self.mandate_to_acknowledge(now, to),
+            _ => false,
+        }
+    }
+
+    /// HC17d: only what would make this leader send nothing may wait.
+    fn mandate_to_count(&self, to: &mut Mandate) -> bool {
+        let core = &self.core;
+        let (voters, round) = (&core.configuration().voters, core.newest_round().0);
+        (to.round, to.counted) = (round.to_wire(), 0);
+        for one in core.followers().iter().filter(|one| voters.contains(&one.member)) {
+            to.counted |= u64::from(one.matched > core.commit()) << one.member.id.number();
+            let keeps_up =
+                matches!(one.flow, Flow::Replicate { .. }) && one.next > core.last_index();
+            if keeps_up && one.answered == round {
+                self.name_peer(one.member, to);
+            }
+        }
+        to.lacking =
+            (voters.len() as u64 / 2).saturating_sub(to.counted.count_ones().into()).max(1);
+        // Requests that are left wait for an applied index (HC4).
+        self.store.unordered() == 0 && !core.is_transferring()
+    }
+
+    fn mandate_to_acknowledge(&self, now: Instant, to: &mut Mandate) -> bool {
+        let core = &self.core;
+        let is_level = !self.storage.is_on_disk()
+            && self.settings.mode == Mode::Hovercraft
+            && self.replication.parked.is_empty()
+            && core.verified() == core.last_index()
+            && core.last_term() == core.term()
+            && core.leader_commit() == Some(core.commit());
+        let Some(leader) = core.leader_member().filter(|_| is_level) else { return false };
+        self.name_peer(leader, to);
+        let head = self.head(now);
+        let (incarnation, applied) = (head.sender.incarnation.to_wire(), head.applied.to_wire());
+        to.signature = [head.log_time_us, incarnation, applied, head.state_hash];
+        (to.id, to.round) = (head.sender.id.number().into(), core.heard_round().to_wire());
+        to.last_max = to.last + core.room().0 as u64;
+        let (older, newer) = core.entries(core.commit().next(), core.last_index());
+        let is_anothers = |entry: &&Entry<Request>| matches!(&entry.payload, Payload::Command(one) if one.replier != self.settings.me);
+        to.commit +=
+            older.iter().chain(newer).take(ENTRIES_MAX).take_while(is_anothers).count() as u64;
+        let next = |after| self.store.next_waiting(after);
+        let waiting = core::iter::successors(next(None), |&at| next(Some(at)));
+        for (place, body) in to.names.iter_mut().zip(waiting) {
+            *place = name(&self.store.key(body));
+            to.named += 1;
+        }
+        to.named > 0
+    }
+
+    fn name_peer(&self, member: Member, to: &mut Mandate) {
+        if let Some(address) = self.address_of(member.id) {
+            to.peers[member.id.place()] = peer(member.incarnation.to_wire(), address);
+        }
+    }
+
+    /// A packet of the deputy's ring: all of them, in order, before any other input (HC17a).
+    ///
+    /// # Panics
+    ///
+    /// When the log does not take what was acknowledged: a life that cannot keep its promise has to end (HC11a).
+    pub fn receive_kept(&mut self, now: Instant, kept: &Arrival<'_>) {
+        self.receive(now, kept);
+        let (_, message) =
+            wire::parse(kept.bytes, None).expect("HC17: a deputy keeps messages only");
+        if let NodeMessage::Append { append, .. } = message {
+            let holds =
+                self.core.term() == append.term && self.core.verified() >= append.last_index();
+            assert!(holds, "HC17: the log does not take what the kernel has acknowledged");
+        }
+    }
+
+    /// All bodies that wait expire (HC8): for the model, in which no time passes.
+    pub fn expire_unordered(&mut self) {
+        self.store.expire(Instant::ZERO, 0, Duration::ZERO, &mut self.pool);
+    }
+}

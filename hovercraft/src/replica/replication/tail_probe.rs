@@ -1,0 +1,87 @@
+//! The leader's tail-loss probe (design HC21b).
+//!
+//! A follower reports a gap as soon as the next append arrives. Nothing follows the last append, so the leader times how long entries
+//! take to commit, and sends an overdue append again. Heartbeats remain as the fallback.
+
+use core::time::Duration;
+
+use r2p2::Instant;
+use r2p2::rtt::Rtt;
+use raft_core::ids::LogIndex;
+
+use crate::replica::Replica;
+
+/// A commit is overdue when it is at least this much later than usual, in nanoseconds.
+const MARGIN: u64 = 500_000;
+
+/// Probes for one entry, at doubling intervals.
+const PROBES_MAX: u32 = 6;
+
+/// The one entry whose commit is being timed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct TailProbe {
+    /// Zero when there is none.
+    index: LogIndex,
+    /// When it was appended, in nanoseconds.
+    since: u64,
+    probes: u32,
+    /// From an append to its commit.
+    pub(super) rtt: Rtt,
+    /// Appends sent again. Total.
+    pub(super) retransmitted: u64,
+}
+
+impl TailProbe {
+    /// A new term has begun.
+    pub(super) fn reset(&mut self) {
+        self.index = LogIndex::ZERO;
+    }
+
+    #[inline]
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let is_armed =
+            self.index > LogIndex::ZERO && self.probes < PROBES_MAX && self.rtt.is_known();
+        is_armed.then(|| {
+            let wait = self.rtt.timeout_ns(MARGIN) * ((2 << self.probes) - 1);
+            Duration::from_nanos(self.since.saturating_add(wait))
+        })
+    }
+}
+
+impl Replica {
+    /// At the end of a leader's burst: takes a sample if the timed entry is committed, and times the next one.
+    #[inline]
+    pub(in crate::replica) fn time_commit(&mut self) {
+        let (commit, last, now) = (self.core.commit(), self.core.last_index(), self.trace.now_ns());
+        let probe = &mut self.replication.tail_probe;
+        if probe.index > commit {
+            return;
+        }
+        if probe.index > LogIndex::ZERO {
+            let took = now.saturating_sub(probe.since);
+            // After a probe the sample is only an upper bound. It still counts a little, because the path may have become slower.
+            let most = if probe.probes == 0 { took } else { 2 * probe.rtt.timeout_ns(MARGIN) };
+            probe.rtt.sample_ns(took.min(most));
+        }
+        probe.index = if last > commit { last } else { LogIndex::ZERO };
+        (probe.since, probe.probes) = (now, 0);
+    }
+
+    /// Sends overdue appends again.
+    pub(in crate::replica) fn probe_tail(&mut self, now: Instant, sent_heartbeat: bool) {
+        if self.replication.tail_probe.deadline().is_none_or(|due| due > now) {
+            return;
+        }
+        self.replication.tail_probe.probes += 1;
+        // An aggregator has probes of its own, and the leader does not see the acknowledgements that it has collected.
+        if self.leads() && !sent_heartbeat && !self.replication.aggregation.takes_appends() {
+            self.replication.tail_probe.retransmitted +=
+                self.core.retransmit(self.replication.tail_probe.index);
+            self.drain_core(now, now);
+        }
+        // After a stall, one probe is enough.
+        while self.replication.tail_probe.deadline().is_some_and(|due| due <= now) {
+            self.replication.tail_probe.probes += 1;
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! A replica as a model checker sees it: what decides its answers, free of absolute times, counters, caches and chance (design,
+//! section 5).
+//!
+//! Own times enter as an order (which body is older, who agreed first) or not at all. Log times are data: they stand in the entries of
+//! the log. Where nodes are is left out: in a model nobody moves. Outputs are to be drained before two states are compared.
+
+use core::hash::Hasher;
+
+use raft_core::ids::{LogIndex, Member};
+
+use crate::birth::BirthState;
+use crate::entry::Request;
+use crate::limits::Limits;
+use crate::log_meta::{MetaState, Unapplied};
+use crate::parked::ParkedState;
+use crate::recovery::{LostBody, WantState};
+use crate::replica::replication::AggregationState;
+use crate::replica::{Life, Replica};
+use crate::store::{BodyKey, BodyState};
+use crate::wire::{GroupConfig, body_hash};
+
+/// A view that can be compared and hashed; by [`Replica::protocol_state`].
+#[derive(Debug, Eq, Hash, PartialEq)]
+pub struct ProtocolState<'a> {
+    core: Option<raft_core::ProtocolState<'a, Request, GroupConfig>>,
+    birth: BirthState,
+    cluster_id: u64,
+    /// Of a body without bytes: keys that agree in it are equal.
+    hash_key: u64,
+    limits: Limits,
+    /// Tables, and partial messages, as they feed a hasher.
+    table: Vec<u64>,
+    partial: Vec<u64>,
+    bodies: (usize, Vec<BodyState>),
+    forwards: Vec<(BodyKey, (u32, Vec<u64>))>,
+    wants: Vec<WantState>,
+    parked: Vec<ParkedState>,
+    aggregation: AggregationState,
+    repliers: (Vec<u64>, Vec<Option<LogIndex>>, u8, u64),
+    meta: Vec<MetaState>,
+    heard: (u64, raft_core::ids::Term, u64),
+    place: Place,
+}
+
+impl ProtocolState<'_> {
+    /// The last entry that has passed the tables.
+    #[must_use]
+    pub fn decided(&self) -> LogIndex {
+        self.place.handed
+    }
+}
+
+/// How far the log is applied, and who knows.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+struct Place {
+    handed: LogIndex,
+    applied: LogIndex,
+    applied_sent: LogIndex,
+    held: (LogIndex, LogIndex),
+    pending: Vec<LogIndex>,
+    outstanding: u32,
+    unapplied: Unapplied,
+    caught_up: bool,
+    stopped: bool,
+    lost_body: Option<LostBody>,
+    unpark_due: bool,
+    wants_configuration: bool,
+    /// Whether this node wants to end, or may, and whom it let go.
+    leaves: (u8, Option<Member>),
+    /// Whether a snapshot is being got, and how much of it has come; the one being given.
+    snapshots: (bool, u64, Option<u64>),
+}
+
+/// Keeps what it is fed, so that it can be compared.
+#[derive(Default)]
+struct Words(Vec<u64>);
+
+impl Hasher for Words {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0.extend(bytes.iter().map(|&byte| u64::from(byte)));
+    }
+
+    fn write_u64(&mut self, word: u64) {
+        self.0.push(word);
+    }
+
+    fn finish(&self) -> u64 {
+        unreachable!("it is fed, and read by its words")
+    }
+}
+
+impl Replica {
+    /// What decides this node's answers.
+    #[must_use]
+    pub fn protocol_state(&self) -> ProtocolState<'_> {
+        self.state_with(LogIndex::ZERO, self.store.protocol_state())
+    }
+
+    /// For two replicas with one clock, whose states were equal when they had [decided](ProtocolState::decided) `index`: all that can have changed
+    /// since. Entries up to there are left out, and the tables until another is decided; bodies that are kept for them are only counted.
+    #[must_use]
+    pub fn protocol_state_after(&self, index: LogIndex) -> ProtocolState<'_> {
+        self.state_with(index, self.store.protocol_state_after(index, self.meta.bodies()))
+    }
+
+    fn state_with(&self, after: LogIndex, bodies: Vec<BodyState>) -> ProtocolState<'_> {
+        let (mut table, mut partial) = (Words::default(), Words::default());
+        if after == LogIndex::ZERO || after != self.dispatch.handed() {
+            self.dispatch.table().hash_protocol_state(&mut table);
+        }
+        let (intake, replication) = (self.intake.view(), self.replication.view());
+        let (membership, catch_up) = (self.membership.view(), self.catch_up.view());
+        intake.reassembly.hash_protocol_state(&mut partial);
+        ProtocolState {
+            core: (self.membership.life() == Life::Member)
+                .then(|| self.core.protocol_state_after(after)),
+            birth: self.membership.birth().protocol_state(),
+            cluster_id: self.membership.cluster_id(),
+            hash_key: body_hash(self.keys.hash_key(), &[]),
+            limits: *self.dispatch.limits(),
+            table: table.0,
+            partial: partial.0,
+            bodies: (self.store.bodies(), bodies),
+            forwards: intake.forwards.protocol_state(),
+            wants: self.replication.recovery().protocol_state(),
+            parked: self.replication.parked().protocol_state(),
+            aggregation: self.replication.aggregation_state(self.settings.aggregators.len()),
+            repliers: self.ordering.repliers().protocol_state(),
+            meta: self.meta.protocol_state(),
+            heard: self.heard.protocol_state(),
+            place: Place {
+                handed: self.dispatch.handed(),
+                applied: self.dispatch.applied(),
+                applied_sent: replication.applied_sent,
+                held: replication.held_by_all,
+                pending: self.dispatch.pending().collect(),
+                outstanding: self.dispatch.outstanding(),
+                unapplied: self.unapplied,
+                caught_up: self.dispatch.has_caught_up(),
+                stopped: self.dispatch.is_stopped(),
+                lost_body: self.replication.lost_body(),
+                unpark_due: replication.unpark_due,
+                wants_configuration: replication.wants_configuration,
+                leaves: membership.leaves,
+                snapshots: (self.catch_up.is_fetching(), catch_up.fetched, catch_up.serving),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,135 @@
+//! Disks that are full, slow, or stand still (design HC15d, HC15e).
+//!
+//! Invariants:
+//! - T1. A leader orders what it and a majority of those who answer have room for, and refuses the rest by name.
+//! - T2. A follower takes no requests into the room for elections, and nobody takes any while thousands wait for its disk.
+//! - T3. A leader whose own disk is what holds the cluster back hands over.
+
+use r2p2::Instant;
+use r2p2::refusal::Reason;
+use raft_core::entry::{Entry, Payload};
+use raft_core::ids::{NodeId, NodeSet};
+use raft_core::progress::Progress;
+
+use crate::command::AnswerTo;
+use crate::disk::Room;
+use crate::entry::{EntryKind, Request};
+use crate::replica::Replica;
+use crate::replica::membership::answers_of_late;
+use crate::wire::Head;
+
+/// Writes that may wait for the driver before T2.
+const WAITING_MAX: usize = 4_096;
+
+/// By [`NodeId::place`]: this node's own, and what the others said in answer to its rounds.
+pub(super) type Rooms = [Room; NodeId::MAX_NODES as usize];
+
+impl Replica {
+    /// What this node's disk has room for from now on.
+    pub fn set_room(&mut self, room: Room) {
+        if let Some(disk) = &mut self.storage.disk {
+            disk.rooms[self.settings.me.place()] = room;
+        }
+    }
+
+    fn room_of(&self, id: NodeId) -> Room {
+        self.storage.disk.as_ref().map_or(Room::Writes, |disk| disk.rooms[id.place()])
+    }
+
+    pub(super) fn room_on_wire(&self) -> u64 {
+        (self.room_of(self.settings.me) as u64) << 56
+    }
+
+    /// A follower answered a new round.
+    pub(in crate::replica) fn hear_room(&mut self, head: &Head) {
+        if let Some(disk) = &mut self.storage.disk {
+            disk.rooms[head.sender.id.place()] = Room::from_wire(head.state_hash.to_be_bytes()[0]);
+        }
+    }
+
+    /// Whether no sync has ended for an election timeout, though one is waited for.
+    pub(super) fn disk_stalls(&self, now: Instant) -> bool {
+        let owed = self.storage.disk.as_ref().and_then(|disk| disk.owed);
+        owed.is_some_and(|(_, since)| now >= since + self.settings.election_timeout_max)
+    }
+
+    /// Whether this node is a poor candidate, and a snapshot of no use to it.
+    #[inline]
+    pub(in crate::replica) fn has_disk_trouble(&self, now: Instant) -> bool {
+        self.storage.disk.is_some()
+            && (self.room_of(self.settings.me) > Room::Writes || self.disk_stalls(now))
+    }
+
+    /// T2: how many of an append's entries a follower takes.
+    pub(in crate::replica) fn disk_takes(&self, entries: &[Entry<Request>]) -> usize {
+        if self.room_of(self.settings.me) < Room::Elections && self.writes_waiting() < WAITING_MAX {
+            return entries.len();
+        }
+        entries.iter().take_while(|entry| !matches!(entry.payload, Payload::Command(_))).count()
+    }
+
+    /// Before a leader orders: whether it may.
+    #[inline(never)]
+    pub(in crate::replica) fn check_disks(&mut self, now: Instant) -> bool {
+        if self.disk_stalls(now) {
+            self.send_held_appends_directly(now);
+            self.make_way(now, |it, one| one.matched > it.core.durable());
+        }
+        if self.storage.disk.as_ref().is_some_and(|disk| disk.rooms != Rooms::default()) {
+            let (own, majority) = (self.room_of(self.settings.me), self.room_of_majority());
+            if majority < own {
+                self.make_way(now, |it, one| it.room_of(one.member.id) <= majority);
+            }
+            // What waits is the next leader's.
+            if own.max(majority) > Room::Writes && !self.core.is_transferring() {
+                self.refuse_without_room(own.max(majority));
+            }
+        }
+        self.writes_waiting() < WAITING_MAX
+    }
+
+    fn voters_that_answer(&self) -> impl Iterator<Item = &Progress> {
+        let core = &self.core;
+        let counts = |one: &&Progress| {
+            core.configuration().is_voter(one.member) && answers_of_late(core, one)
+        };
+        core.followers().iter().filter(counts)
+    }
+
+    fn room_of_majority(&self) -> Room {
+        let suffices = |&room: &Room| {
+            let all = self.voters_that_answer().map(|one| one.member.id).chain([self.settings.me]);
+            let able = all.filter(|&id| self.room_of(id) <= room).map(NodeSet::only);
+            self.core.configuration().is_quorum(able.fold(NodeSet::EMPTY, NodeSet::or))
+        };
+        // Without any majority it is not room that is missing.
+        [Room::Writes, Room::Reads, Room::Elections].into_iter().find(suffices).unwrap_or_default()
+    }
+
+    /// T3.
+    fn make_way(&mut self, now: Instant, is_better: impl Fn(&Self, &Progress) -> bool) {
+        let better = self.voters_that_answer().filter(|one| is_better(self, one));
+        let best = better.max_by_key(|one| one.matched).map(|one| one.member.id);
+        if best.is_some() && !self.core.is_transferring() {
+            self.hand_leadership_over(now, best);
+        }
+    }
+
+    /// T1.
+    fn refuse_without_room(&mut self, room: Room) {
+        let mut next = self.store.next_waiting(None);
+        while let Some(at) = next {
+            next = self.store.next_waiting(Some(at));
+            let (id, origin) = (self.store.key(at).id, self.store.origin(at));
+            if self.store.is_orderable(at)
+                && (room == Room::Elections || origin.kind == EntryKind::Write)
+            {
+                let (client, plain, asked) = (origin.client, origin.plain, origin.age_from);
+                let asker =
+                    AnswerTo { client, plain, session: id.session, number: id.number, asked };
+                self.refuse_asker(&asker, Reason::DiskFull);
+                self.store.drop_waiting(at, &mut self.pool);
+            }
+        }
+    }
+}

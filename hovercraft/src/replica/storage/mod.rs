@@ -1,0 +1,80 @@
+//! Storage: makes votes and entries durable before a message depends on them. It does nothing in memory mode.
+//!
+//! | file | job |
+//! |---|---|
+//! | `writes.rs` | records for the driver to write (HC1c, HC11d, HC15) |
+//! | `held.rs` | messages that wait for a write (HC1c) |
+//! | `resume.rs` | restart from the data directory (HC11d) |
+//! | `faults.rs` | full, slow and stalled disks (HC15d, HC15e) |
+
+use std::collections::VecDeque;
+
+use r2p2::Instant;
+use raft_core::ids::{LogIndex, Seq};
+use raft_core::output::Persist;
+
+use crate::disk::{Record, Write};
+
+mod faults;
+mod held;
+mod resume;
+mod writes;
+
+/// The state of storage.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Storage {
+    /// `None` in memory mode.
+    disk: Option<Box<Disk>>,
+    found_to: LogIndex,
+}
+
+impl Storage {
+    /// Whether this node keeps its log on disk.
+    #[inline]
+    pub(super) fn is_on_disk(&self) -> bool {
+        self.disk.is_some()
+    }
+
+    /// The end of the log that was read from disk at the start. Only retries get replies for these entries (HC3b).
+    #[inline]
+    pub(super) fn found_to(&self) -> LogIndex {
+        self.found_to
+    }
+
+    /// Queues the core's request to make something durable. Returns false in memory mode.
+    #[inline]
+    pub(super) fn persist(&mut self, now: Instant, seq: Seq, what: Persist) -> bool {
+        let Some(disk) = &mut self.disk else { return false };
+        disk.ask(now, seq, what);
+        true
+    }
+}
+
+/// On its way to the disk, and what waits for it.
+#[derive(Clone, Debug, Default)]
+struct Disk {
+    /// What the core wants durable, until its entries have their bodies.
+    asked: VecDeque<(Seq, Persist)>,
+    writes: VecDeque<Write>,
+    /// The last number given out, and since when the disk owes an answer.
+    owed: Option<(Seq, Instant)>,
+    /// Written last (D2).
+    committed: LogIndex,
+    held: held::Held,
+    rooms: faults::Rooms,
+}
+
+impl Disk {
+    fn ask(&mut self, now: Instant, seq: Seq, what: Persist) {
+        self.owed = Some((seq, self.owed.map_or(now, |(_, since)| since)));
+        self.asked.push_back((seq, what));
+    }
+
+    fn write(&mut self, seq: Seq, what: Record) {
+        if matches!(what, Record::Vote { .. }) {
+            // HC12: terms go by while a disk stands still.
+            self.writes.pop_back_if(|last| matches!(last.what, Record::Vote { .. }));
+        }
+        self.writes.push_back(Write { seq, what });
+    }
+}
