@@ -14,6 +14,6 @@ use super::Replica;
 impl Replica {
     /// Every request goes the long way from now on (U2).
     pub fn take_no_short_way(&mut self) {
-        self.short_way = false;
+        self.fast_path = false;
     }
 }

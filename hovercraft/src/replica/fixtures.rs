@@ -106,7 +106,7 @@ pub(super) fn replica(start: Instant) -> Replica {
     request(&mut replica, now, 9, &[7; 3_000], 0);
     drain(&mut replica);
     assert_eq!(
-        (replica.dispatch.applied(), replica.dispatch.handed()),
+        (replica.dispatch.applied(), replica.dispatch.dispatched()),
         (applied, LogIndex::from_wire(6))
     );
     assert_eq!((replica.store.unordered(), replica.intake.view().reassembly.len()), (1, 1));

@@ -56,7 +56,7 @@ impl Keys {
             fast: Encoder::fast(settings.keys.as_ref().map(ClusterKeys::first_mac)),
             rewrap_at: Instant::MAX,
             sealed_under: None,
-            hash_key: hash_key_at_birth(settings, 0),
+            hash_key: initial_hash_key(settings, 0),
         }
     }
 
@@ -93,7 +93,7 @@ impl Keys {
     /// Derives the hash key as the first members of the cluster did.
     #[inline]
     pub(super) fn derive_hash_key(&mut self, settings: &Settings, cluster_id: u64) {
-        self.hash_key = hash_key_at_birth(settings, cluster_id);
+        self.hash_key = initial_hash_key(settings, cluster_id);
     }
 
     #[cfg(test)]
@@ -238,7 +238,7 @@ impl Replica {
 }
 
 /// HC6b: the key of the bodies' hashes, made from the cluster key; without one it guards against accidents only.
-fn hash_key_at_birth(settings: &Settings, cluster_id: u64) -> BodyHashKey {
+fn initial_hash_key(settings: &Settings, cluster_id: u64) -> BodyHashKey {
     let keys = settings.keys.as_ref().unwrap_or(&ClusterKeys::NONE);
     BodyHashKey::at_birth(keys.first(), cluster_id)
 }

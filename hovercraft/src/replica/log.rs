@@ -22,15 +22,15 @@ impl Replica {
     /// A packet found no buffer, or did not fit: bodies kept for laggards make room for what comes (HC1d), the longest request
     /// included.
     #[inline]
-    pub(super) fn make_room(&mut self) {
+    pub(super) fn evict_for_space(&mut self) {
         if self.pool.used() == 0 {
             return;
         }
         let longest = Pool::charge(self.dispatch.limits().request_max as usize);
         let room = (self.pool.budget() / 16).max(longest);
         for _ in 0..EVICTED_AT_ONCE {
-            let is_room = self.pool.used() + room <= self.pool.budget();
-            if is_room || !self.store.evict_kept(&mut self.pool) {
+            let has_space = self.pool.used() + room <= self.pool.budget();
+            if has_space || !self.store.evict_kept(&mut self.pool) {
                 return;
             }
         }

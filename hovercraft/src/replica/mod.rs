@@ -56,7 +56,7 @@ pub use keys::KeysStatus;
 pub use membership::{
     AddressesVersion, Conflict, Leaving, NotNewer, ReconfigureError, Rules, Suspicions,
 };
-use membership::{Life, Membership};
+use membership::{Membership, Stage};
 pub use multicast_watch::FanOut;
 use multicast_watch::MulticastWatch;
 use ordering::Ordering;
@@ -87,7 +87,7 @@ pub struct Replica {
     // Shared by all modules.
     settings: Settings,
     /// Whether the fast path is enabled.
-    short_way: bool,
+    fast_path: bool,
     /// Until this node belongs to a cluster, the core has no voters and does nothing.
     core: Core,
     /// Local data for each unapplied entry of the core's log, such as its body.
@@ -122,7 +122,7 @@ impl Replica {
             catch_up: CatchUp::new(settings.seed, now),
             storage: Storage::default(),
             keys: Keys::new(&settings),
-            short_way: true,
+            fast_path: true,
             core: membership::no_member(&settings, now),
             meta: LogMeta::new(settings.log_entries as usize),
             unapplied: Unapplied::default(),
@@ -151,7 +151,7 @@ impl Replica {
         if (5..=7).contains(&kind) && self.settings.mode != Mode::Unreplicated {
             self.receive_node(now, arrival);
         } else if self.intake.checks_access() {
-            self.receive_at_gate(now, arrival);
+            self.receive_checked(now, arrival);
         } else {
             self.receive_admitted(now, arrival);
         }

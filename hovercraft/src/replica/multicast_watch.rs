@@ -43,7 +43,7 @@ pub(super) struct MulticastWatch {
     missed: Signs,
     asked: Signs,
     long: Signs,
-    way: FanOut,
+    fan_out: FanOut,
     /// The group has no multicast address.
     is_unused: bool,
 }
@@ -97,18 +97,18 @@ impl MulticastWatch {
     /// A client's request came by the group's address, or as one of the copies for each node, or as neither.
     #[inline]
     pub(super) fn came(&mut self, by_group: bool, as_copy: bool) {
-        self.way = match (by_group, as_copy) {
+        self.fan_out = match (by_group, as_copy) {
             (true, _) => FanOut::Multicast,
             (false, true) => {
                 self.hear(); // E4
                 FanOut::Unicast
             }
-            (false, false) => self.way,
+            (false, false) => self.fan_out,
         };
     }
 
-    pub(super) fn way(&self) -> FanOut {
-        self.way
+    pub(super) fn fan_out(&self) -> FanOut {
+        self.fan_out
     }
 
     /// An append names a request that is not here, ordered `age_us` ago.
@@ -124,7 +124,7 @@ impl MulticastWatch {
     }
 
     pub(super) fn is_deaf(&self) -> bool {
-        let is_asked = self.way != FanOut::Unicast && self.asked.say(ASKED, ASKED_FOR);
+        let is_asked = self.fan_out != FanOut::Unicast && self.asked.say(ASKED, ASKED_FOR);
         !self.is_unused && (is_asked || self.missed.say(MISSED, MISSED_FOR))
     }
 }

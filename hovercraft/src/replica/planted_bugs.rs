@@ -70,6 +70,6 @@ pub(super) fn in_order(voters: &[Member]) -> impl Iterator<Item = &Member> {
 
 /// Whether a bug is planted in what only the long way to the application half looks at.
 #[inline]
-pub(super) fn is_on_long_way() -> bool {
+pub(super) fn is_on_general_path() -> bool {
     [Plant::Hc6aFloor, Plant::Hc7aOwn, Plant::H12].into_iter().any(planted::is)
 }

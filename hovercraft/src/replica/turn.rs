@@ -2,7 +2,7 @@
 
 use r2p2::Instant;
 
-use super::{Life, Mode, Replica};
+use super::{Mode, Replica, Stage};
 use crate::outbox::Output;
 
 impl Replica {
@@ -13,7 +13,7 @@ impl Replica {
             return;
         }
         self.end_recovery_burst(now);
-        if self.membership.life() == Life::Member {
+        if self.membership.stage() == Stage::Member {
             self.order(now);
             self.send_ordered(now);
             self.drain_core(now, now);
@@ -33,7 +33,7 @@ impl Replica {
         }
         self.watch_queue(now);
         self.store.end_burst();
-        self.make_room();
+        self.evict_for_space();
         self.pool.trim(now);
         self.hear_own(now);
         self.heard.sample(now, self.dispatch.limits().unordered_expiry);
@@ -47,10 +47,10 @@ impl Replica {
             return;
         }
         if self.settings.mode != Mode::Unreplicated {
-            self.tick_birth(now);
+            self.tick_bootstrap(now);
         }
         let round = self.core.newest_round().0;
-        if self.membership.life() == Life::Member && self.core.deadline() <= now {
+        if self.membership.stage() == Stage::Member && self.core.deadline() <= now {
             self.core.tick(now);
             self.drain_core(now, now);
             self.send_snapshot_needed(now);
@@ -87,7 +87,7 @@ impl Replica {
         }
         let mut first = self.keys.rewrap_at();
         let mut or = |other: Option<Instant>| first = other.map_or(first, |other| first.min(other));
-        or((self.membership.life() == Life::Member).then(|| self.core.deadline()));
+        or((self.membership.stage() == Stage::Member).then(|| self.core.deadline()));
         self.membership_deadlines(&mut or);
         self.replication_deadlines(&mut or);
         self.catch_up_deadlines(&mut or);

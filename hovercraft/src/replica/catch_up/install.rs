@@ -44,7 +44,7 @@ impl Replica {
     pub(in crate::replica) fn begin_behind_origin(&mut self, now: Instant) {
         let Some(origin) = self.catch_up.origin.take() else { return };
         let Beginning { hash, head, state } = *origin;
-        if hash != self.membership.birth().origin() {
+        if hash != self.membership.bootstrap().origin() {
             return self.catch_up.unwanted.push(Unwanted { _table: None, _state: Some(state) });
         }
         let core = &mut self.core;
@@ -106,7 +106,7 @@ impl Replica {
             if let Some(body) = meta.body {
                 self.store.applied(body, at);
             }
-            if at > self.dispatch.handed() {
+            if at > self.dispatch.dispatched() {
                 self.unapplied.subtract(meta.adds);
             }
         }

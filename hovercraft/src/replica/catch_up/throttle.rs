@@ -18,7 +18,7 @@ use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Seq};
 
 use super::CatchUp;
 use crate::log_time::micros;
-use crate::replica::{Arrival, Life, Replica};
+use crate::replica::{Arrival, Replica, Stage};
 use crate::wire::{self, Notice, PACKET_MAX};
 
 const REPORT_EVERY: Duration = Duration::from_millis(20);
@@ -90,7 +90,7 @@ impl Replica {
         let parsed = wire::parse_notice(arrival.bytes, self.encoder.key()).or_else(by_second);
         let Some((head, notice)) = parsed else { return false };
         let is_member =
-            self.membership.life() == Life::Member && self.hear_member(&head, arrival).is_some();
+            self.membership.stage() == Stage::Member && self.hear_member(&head, arrival).is_some();
         // HC13: a recorded notice slows nobody.
         let is_recent = head.log_time_us + micros(OVER_AFTER) >= self.log_time_us(now);
         match notice {

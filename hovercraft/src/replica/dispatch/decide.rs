@@ -18,7 +18,7 @@ use crate::entry::Request;
 use crate::limits::Limits;
 use crate::log_meta::EntryMeta;
 use crate::log_time::micros;
-use crate::replica::{Core, Life, Replica, is_leader, planted_bugs};
+use crate::replica::{Core, Replica, Stage, is_leader, planted_bugs};
 use crate::spans::Span;
 use crate::table::{Decision, Slot, Table};
 use crate::trace::Phase;
@@ -27,21 +27,21 @@ impl Replica {
     /// Hands committed entries over, as long as the ring to the application half has room: for an entry, and for whoever
     /// asked for it again.
     #[inline(always)]
-    pub(in crate::replica) fn hand_over(&mut self) {
-        if self.dispatch.handed < self.core.commit() {
-            self.hand_over_usual();
-            if self.dispatch.handed < self.core.commit() {
-                self.hand_over_any();
+    pub(in crate::replica) fn dispatch_committed(&mut self) {
+        if self.dispatch.dispatched < self.core.commit() {
+            self.dispatch_fast();
+            if self.dispatch.dispatched < self.core.commit() {
+                self.dispatch_general();
             }
         }
     }
 
     #[inline(never)]
-    fn hand_over_any(&mut self) {
+    fn dispatch_general(&mut self) {
         // After a service ended, nothing is applied any more: nothing more is decided either.
         while !self.dispatch.stopped && self.dispatch.outstanding + 1 < self.settings.commands_max {
             let core = &self.core;
-            let index = self.dispatch.handed.next();
+            let index = self.dispatch.dispatched.next();
             if index > core.commit() {
                 return;
             }
@@ -55,7 +55,7 @@ impl Replica {
                     self.record(index, None, Decided::Executed);
                 }
                 Payload::Command(request) => {
-                    let answers = index > self.storage.found_to()
+                    let answers = index > self.storage.resumed_to()
                         && answers_here(core, index, &request)
                         && !self.is_late(term, &request);
                     self.decide(index, &request, answers);
@@ -66,7 +66,7 @@ impl Replica {
                     }
                 }
             }
-            self.dispatch.handed = index;
+            self.dispatch.dispatched = index;
             if self.dispatch.pending.is_empty() {
                 self.set_applied(index);
             }
@@ -123,7 +123,7 @@ impl Replica {
                 self.dispatch.table.access = body.map(|body| self.store.body(body)[..].into());
                 return self.follow_access();
             }
-            Decision::Dropped if request.plain => return self.intake.count_copy(),
+            Decision::Dropped if request.plain => return self.intake.count_network_duplicate(),
             Decision::ExecuteRead | Decision::Dropped => return,
             decision => {
                 let what = self.tell_of(decision, request);
@@ -220,9 +220,9 @@ impl Replica {
             self.dispatch.pending.pop_front();
         }
         let applied =
-            self.dispatch.pending.front().map_or(self.dispatch.handed, |index| index.prev());
+            self.dispatch.pending.front().map_or(self.dispatch.dispatched, |index| index.prev());
         self.set_applied(applied);
-        self.hand_over();
+        self.dispatch_committed();
         self.hear_own(now);
         self.spans.flush();
     }
@@ -237,13 +237,13 @@ impl Replica {
         if planted::is(Plant::Hc1dEvicted) {
             self.store.release(index, &mut self.pool);
         }
-        if self.membership.life() == Life::Unreplicated {
+        if self.membership.stage() == Stage::Unreplicated {
             return;
         }
         let core = &mut self.core;
         core.release(index);
         // The own commit index would not do: it waits for what this log lacks (HC2b).
-        self.dispatch.caught_up |= core.leader_commit().is_some_and(|word| index >= word);
+        self.dispatch.caught_up |= core.leader_commit().is_some_and(|commit| index >= commit);
     }
 
     /// Keeps the dump that a history check wants.
@@ -261,7 +261,7 @@ impl Replica {
     }
 
     /// HC7d: the entry is in the log and not yet handed over: the leader answers this asker, too, at its place.
-    pub(in crate::replica) fn note(&mut self, index: LogIndex, asker: AnswerTo) {
+    pub(in crate::replica) fn note_retry(&mut self, index: LogIndex, asker: AnswerTo) {
         let leads = self.leads();
         if let Some(meta) = self.meta.get_mut(index).filter(|_| leads) {
             self.dispatch.spare_askers.put(&mut meta.asked_again, asker);

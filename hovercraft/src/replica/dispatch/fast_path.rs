@@ -20,22 +20,22 @@ use crate::trace::Phase;
 impl Replica {
     /// Committed writes of sessions go to the application half, up to the first entry that is anything else; `commit.rs` goes on from there.
     #[inline(never)]
-    pub(super) fn hand_over_usual(&mut self) {
+    pub(super) fn dispatch_fast(&mut self) {
         let Self { core, meta, store, dispatch: Dispatch { table, limits, .. }, .. } = self;
-        let (members, mut index) = (core.configuration(), self.dispatch.handed);
+        let (members, mut index) = (core.configuration(), self.dispatch.dispatched);
         let is_settled =
             members.epoch <= index && !members.is_joint() && members.learners.is_empty();
-        let is_free = self.short_way
+        let is_free = self.fast_path
             && !self.dispatch.stopped
-            && index >= self.storage.found_to()
-            && !planted_bugs::is_on_long_way();
+            && index >= self.storage.resumed_to()
+            && !planted_bugs::is_on_general_path();
         if !is_free || !is_settled || !table.goes_by(limits) {
             return;
         }
         let me = core.is_voter().then_some(self.settings.me);
         let room = self.settings.commands_max.saturating_sub(self.dispatch.outstanding + 1);
         let (entries, _) = core.entries(index.next(), core.commit().min(index.plus(room.into())));
-        let mut writes = entries.iter().zip(meta.run_from(index.next())).map_while(usual_write);
+        let mut writes = entries.iter().zip(meta.run_from(index.next())).map_while(fast_write);
         let mut next = writes.next();
         // Of one session and one burst.
         while let Some((first, _, arrived)) = next {
@@ -81,18 +81,18 @@ impl Replica {
             self.dispatch.outstanding += count;
             self.spans.each_took(count, Span::Committed, *arrived, self.trace.now_ns());
         }
-        self.dispatch.handed = index;
+        self.dispatch.dispatched = index;
     }
 }
 
 /// A session's write that nobody has asked for again, its body, and when it came.
 #[inline(always)]
-fn usual_write<'a>(
+fn fast_write<'a>(
     (entry, meta): (&'a Entry<Request>, &'a EntryMeta),
 ) -> Option<(&'a Request, BodyRef, &'a Instant)> {
     let Payload::Command(request) = &entry.payload else { return None };
-    let is_usual = request.kind == EntryKind::Write
+    let is_fast = request.kind == EntryKind::Write
         && request.id.session != 0
         && (meta.asked_again.is_none() || planted::is(Plant::Hc7dRun));
-    is_usual.then_some((request, meta.body?, &meta.arrived))
+    is_fast.then_some((request, meta.body?, &meta.arrived))
 }

@@ -27,14 +27,14 @@ mod stall;
 pub(super) mod test_hooks;
 mod unreplicated;
 
-use stall::Still;
+use stall::Stall;
 
 /// The state of dispatch.
 #[derive(Clone, Debug)]
 pub(super) struct Dispatch {
     table: Table,
     limits: Limits,
-    handed: LogIndex,
+    dispatched: LogIndex,
     applied: LogIndex,
     /// Entries that were dispatched and are not yet reported as applied.
     pending: VecDeque<LogIndex>,
@@ -42,7 +42,7 @@ pub(super) struct Dispatch {
     caught_up: bool,
     stopped: bool,
     spare_askers: SpareBoxes<AnswerTo>,
-    still: Still,
+    stall: Stall,
     audit: VecDeque<AuditEntry>,
     shared_sessions: u64,
 }
@@ -52,14 +52,14 @@ impl Dispatch {
         Self {
             table: Table::new(&settings.group.limits, settings.seed),
             limits: settings.group.limits,
-            handed: LogIndex::ZERO,
+            dispatched: LogIndex::ZERO,
             applied: LogIndex::ZERO,
             pending: VecDeque::with_capacity(settings.commands_max as usize),
             outstanding: 0,
             caught_up: settings.mode == Mode::Unreplicated,
             stopped: false,
             spare_askers: SpareBoxes::new(AnswerTo::default()),
-            still: Still::default(),
+            stall: Stall::default(),
             audit: VecDeque::new(),
             shared_sessions: 0,
         }
@@ -79,8 +79,8 @@ impl Dispatch {
 
     /// Entries up to this index are decided and dispatched to the application half.
     #[inline]
-    pub(super) fn handed(&self) -> LogIndex {
-        self.handed
+    pub(super) fn dispatched(&self) -> LogIndex {
+        self.dispatched
     }
 
     /// Entries up to this index are applied.

@@ -33,7 +33,7 @@ impl Replica {
         if self.dispatch.stopped || self.dispatch.outstanding >= self.settings.commands_max {
             return Err(NoSnapshot::Busy);
         }
-        let head = self.head_at(self.dispatch.handed, needs, None)?;
+        let head = self.head_at(self.dispatch.dispatched, needs, None)?;
         let start = Start::new(stream, head, &mut self.dispatch.table);
         self.command(Command::Snapshot(Box::new(start)));
         Ok(())
@@ -57,9 +57,9 @@ impl Replica {
     /// Sends a snapshot's state to the application half.
     pub(in crate::replica) fn dispatch_install(&mut self, install: Install) {
         // Applied as soon as the application half has come to it: everything before stays as it is till then.
-        self.dispatch.pending.push_back(self.dispatch.handed.next());
+        self.dispatch.pending.push_back(self.dispatch.dispatched.next());
         if !planted::is(Plant::R13) {
-            self.dispatch.handed = install.index;
+            self.dispatch.dispatched = install.index;
         }
         self.command(Command::Install(Box::new(install)));
     }

@@ -9,18 +9,18 @@ use crate::replica::{Replica, is_leader};
 use crate::spans::nanoseconds;
 
 /// A leader whose application applies nothing for so many of the longest election timeouts, though there is something to apply, is a poor one.
-const STILL_MAX: u64 = 10;
+const STALL_MAX: u64 = 10;
 
 /// Since when an application stands still.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Still {
+pub(super) struct Stall {
     at: LogIndex,
     /// Both in nanoseconds.
     looked: u64,
     lasts: u64,
 }
 
-impl Still {
+impl Stall {
     /// Whether nothing was applied for [`STILL_MAX`] election timeouts though `due` should be. Of a time without a look, in which this whole
     /// process stood still, no more than a quarter of one counts.
     #[inline]
@@ -30,7 +30,7 @@ impl Still {
         let passed = now.saturating_sub(self.looked).min(timeout / 4);
         self.lasts = if stands { self.lasts + passed } else { 0 };
         (self.at, self.looked) = (applied, now);
-        stands && self.lasts >= timeout.saturating_mul(STILL_MAX)
+        stands && self.lasts >= timeout.saturating_mul(STALL_MAX)
     }
 }
 
@@ -54,8 +54,8 @@ impl Replica {
         } else {
             core.commit()
         };
-        let stands_still = self.dispatch.still.look(now, applied, due, timeout);
-        let is_full = (room <= reserve || refuses || stands_still) && applied < core.commit();
+        let is_stalled = self.dispatch.stall.look(now, applied, due, timeout);
+        let is_full = (room <= reserve || refuses || is_stalled) && applied < core.commit();
         core.set_campaign_delay(is_full || disk_trouble || diverged);
         if !is_leader(core) || !is_full || core.is_transferring() {
             return;

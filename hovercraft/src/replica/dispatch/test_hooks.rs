@@ -16,7 +16,7 @@ pub(in crate::replica) const CHANGES: &[(&str, Change)] = &[
         let other = Request { hash: 1, ..request };
         let _ = it.dispatch.table.decide(LogIndex::from_wire(7), &other, &it.dispatch.limits, 1);
     }),
-    ("handed", |it| it.dispatch.handed = it.dispatch.handed.next()),
+    ("handed", |it| it.dispatch.dispatched = it.dispatch.dispatched.next()),
     ("applied", |it| it.dispatch.applied = it.dispatch.applied.next()),
     ("pending", |it| it.dispatch.pending.clear()),
     ("outstanding", |it| it.dispatch.outstanding += 1),

@@ -50,7 +50,7 @@ impl Replica {
         // HC7c: nobody else ordered anything.
         let age = now.saturating_sub(request.age_from);
         let reach = Reach::of(&self.dispatch.limits, age, true).to_wire();
-        let index = self.dispatch.handed.next();
+        let index = self.dispatch.dispatched.next();
         let entry = Request {
             id: request.id,
             client: request.client,
@@ -67,10 +67,10 @@ impl Replica {
         self.pool.give_back(request.body);
         match self.dispatch.table.decide(index, &entry, &self.dispatch.limits, 0) {
             Decision::Execute { slot } => {
-                self.hand_over_unreplicated(now, index, entry, body, Some(slot), asker)
+                self.dispatch_unreplicated(now, index, entry, body, Some(slot), asker)
             }
             Decision::ExecuteRead => {
-                self.hand_over_unreplicated(now, index, entry, body, None, asker)
+                self.dispatch_unreplicated(now, index, entry, body, None, asker)
             }
             Decision::Repetition(kept) => {
                 self.counters.repetitions_answered += 1;
@@ -81,7 +81,7 @@ impl Replica {
         }
     }
 
-    fn hand_over_unreplicated(
+    fn dispatch_unreplicated(
         &mut self,
         now: Instant,
         index: LogIndex,
@@ -93,7 +93,7 @@ impl Replica {
         self.counters.ordered += 1;
         let replier = self.settings.me;
         self.trace.record_more(Phase::HandedOver, index, &entry.id, replier, 0);
-        self.dispatch.handed = index;
+        self.dispatch.dispatched = index;
         if entry.plain {
             self.intake.expect_copies_until(now + Reach::longest(&self.dispatch.limits));
         }

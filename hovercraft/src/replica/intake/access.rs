@@ -33,7 +33,7 @@ pub(in crate::replica) const LISTS: u16 = 3;
 
 totals! {
     /// Who was not let in.
-    pub(in crate::replica) GateCounters {
+    pub(in crate::replica) AccessCounters {
         /// Packets without a key, from an address that needs one.
         clients_without_key,
         /// Packets under a key that the cluster has not got, forged or damaged.
@@ -62,7 +62,7 @@ pub enum AccessError {
 
 /// The list in force, and where it is from.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Gate {
+pub(super) struct AccessControl {
     pub(super) closed: bool,
     list: Arc<AccessList>,
     /// Of the file, until the log has one (G3).
@@ -70,7 +70,7 @@ pub(super) struct Gate {
     /// A leader's last entry with a list.
     newest: LogIndex,
     packet: Option<Box<Buffer>>,
-    pub(super) counters: GateCounters,
+    pub(super) counters: AccessCounters,
 }
 
 impl Replica {
@@ -82,23 +82,23 @@ impl Replica {
     pub fn set_first_access(&mut self, list: AccessList) {
         assert!(self.settings.keys.is_some() && self.settings.mode != Mode::Unreplicated, "HC16");
         if self.dispatch.table().access.is_none() && !list.is_open() {
-            self.intake.gate.closed = true;
-            self.intake.gate.list = Arc::new(list.without_keys());
-            self.intake.gate.first = Some(Arc::new(list));
+            self.intake.access.closed = true;
+            self.intake.access.list = Arc::new(list.without_keys());
+            self.intake.access.first = Some(Arc::new(list));
         }
     }
 
     /// Who is let in, as far as this node has come in its log. Another list has another `Arc`.
     #[must_use]
     pub fn access(&self) -> &Arc<AccessList> {
-        &self.intake.gate.list
+        &self.intake.access.list
     }
 
     /// Whether clients have keys, or will have when this node has learned them.
     #[must_use]
     pub fn asks_for_keys(&self) -> bool {
-        let list = self.intake.gate.first.as_ref().unwrap_or(&self.intake.gate.list);
-        self.intake.gate.closed && (list.is_open() || !list.keys().is_empty())
+        let list = self.intake.access.first.as_ref().unwrap_or(&self.intake.access.list);
+        self.intake.access.closed && (list.is_open() || !list.keys().is_empty())
     }
 
     /// The operator wants this list. Whether it is in force; if not it is on its way, and is to be asked for again.
@@ -113,16 +113,16 @@ impl Replica {
         if self.settings.keys.is_none() {
             return Err(AccessError::NoClusterKey);
         }
-        if self.intake.gate.newest > self.dispatch.handed()
-            || self.core.first_of_term() > Some(self.dispatch.handed())
+        if self.intake.access.newest > self.dispatch.dispatched()
+            || self.core.first_of_term() > Some(self.dispatch.dispatched())
         {
             return Ok(false);
         }
-        if *list == *self.intake.gate.list && self.intake.gate.first.is_none() {
+        if *list == *self.intake.access.list && self.intake.access.first.is_none() {
             return Ok(true);
         }
         for new in list.keys().iter().filter(|new| new.may > Right::Read) {
-            if self.intake.gate.list.key(new.key.id()).is_some_and(|old| old.may == Right::Read) {
+            if self.intake.access.list.key(new.key.id()).is_some_and(|old| old.may == Right::Read) {
                 return Err(AccessError::Raised(new.name.clone()));
             }
         }
@@ -134,24 +134,24 @@ impl Replica {
 
     /// G1: a packet for a closed cluster, that is none of a node's.
     #[inline(never)]
-    pub(in crate::replica) fn receive_at_gate(&mut self, now: Instant, arrival: &Arrival<'_>) {
+    pub(in crate::replica) fn receive_checked(&mut self, now: Instant, arrival: &Arrival<'_>) {
         let client = ClientAddress::from(arrival.from);
         let Some(id) = KeyId::of_packet(arrival.bytes) else {
-            if arrival.from.is_ipv6() || self.intake.gate.list.right_of(client).is_none() {
-                return self.intake.gate.counters.clients_without_key += 1;
+            if arrival.from.is_ipv6() || self.intake.access.list.right_of(client).is_none() {
+                return self.intake.access.counters.clients_without_key += 1;
             }
             return self.receive_admitted(now, arrival);
         };
-        let mut packet = self.intake.gate.packet.take();
-        let known = self.intake.gate.list.key(id).zip(packet.as_mut());
+        let mut packet = self.intake.access.packet.take();
+        let known = self.intake.access.list.key(id).zip(packet.as_mut());
         match known.and_then(|(grant, out)| grant.key.check(Sender::Client, arrival.bytes, out)) {
-            None => self.intake.gate.counters.clients_wrong_key += 1,
+            None => self.intake.access.counters.clients_wrong_key += 1,
             Some(bytes) => {
                 let arrival = Arrival { from: client.with_key(id).socket(), bytes, ..*arrival };
                 self.receive_admitted(now, &arrival);
             }
         }
-        self.intake.gate.packet = packet;
+        self.intake.access.packet = packet;
     }
 
     /// HC16c, for a signed packet: whether it would do no harm as a recorded one.
@@ -195,15 +195,15 @@ impl Replica {
     pub(in crate::replica) fn permitted(&mut self, now: Instant, at: BodyRef) -> Option<EntryKind> {
         let origin = self.store.origin(at);
         let opens = origin.kind == EntryKind::Open && origin.client.key().is_some();
-        let right = self.intake.gate.list.right_of(origin.client);
+        let right = self.intake.access.list.right_of(origin.client);
         match right.filter(|_| !opens || self.is_fresh(now, self.store.body(at))) {
             None => {
-                self.intake.gate.counters.clients_too_late += 1;
+                self.intake.access.counters.clients_too_late += 1;
                 self.store.drop_waiting(at, &mut self.pool);
                 None
             }
             Some(Right::Read) if origin.kind == EntryKind::Write => {
-                self.intake.gate.counters.clients_read_only += 1;
+                self.intake.access.counters.clients_read_only += 1;
                 Some(EntryKind::Read)
             }
             Some(_) => Some(origin.kind),
@@ -213,18 +213,18 @@ impl Replica {
     /// G2, G3: whether a leader knows the list by which it orders.
     #[inline]
     pub(in crate::replica) fn is_access_in_force(&mut self, now: Instant) -> bool {
-        if self.intake.gate.newest <= self.dispatch.handed()
-            && let Some(first) = self.intake.gate.first.clone()
+        if self.intake.access.newest <= self.dispatch.dispatched()
+            && let Some(first) = self.intake.access.first.clone()
         {
             // Tried again in each turn; `hovercraft-ctl clients apply` says what stands in its way.
             let _ = self.append_access(now, &first);
         }
-        self.intake.gate.newest <= self.dispatch.handed()
+        self.intake.access.newest <= self.dispatch.dispatched()
     }
 
     /// Whether whoever goes on from this leader's log has to understand lists.
     pub(in crate::replica) fn has_lists(&self) -> bool {
-        self.dispatch.table().access.is_some() || self.intake.gate.newest > LogIndex::ZERO
+        self.dispatch.table().access.is_some() || self.intake.access.newest > LogIndex::ZERO
     }
 
     /// A new leader looks for a list that is not yet in force.
@@ -233,9 +233,10 @@ impl Replica {
             let payload = self.core.entry(index).map(|entry| &entry.payload);
             matches!(payload, Some(Payload::Command(request)) if request.client == CLUSTER)
         };
-        let unhanded = self.dispatch.handed().next().to_wire()..=self.core.last_index().to_wire();
-        self.intake.gate.newest =
-            unhanded.map(LogIndex::from_wire).rfind(is_list).unwrap_or(LogIndex::ZERO);
+        let undispatched =
+            self.dispatch.dispatched().next().to_wire()..=self.core.last_index().to_wire();
+        self.intake.access.newest =
+            undispatched.map(LogIndex::from_wire).rfind(is_list).unwrap_or(LogIndex::ZERO);
     }
 
     /// The tables have another list, or this node has learned the key under which they have it.
@@ -244,11 +245,11 @@ impl Replica {
         let Some(sealed) = &self.dispatch.table().access else { return };
         let list = AccessList::unseal(sealed, &self.keys.hash_key().for_sealing());
         let closed = list.as_ref().is_none_or(|list| !list.is_open()); // G4
-        let (gate, list) = (&mut self.intake.gate, list.unwrap_or_default());
-        if gate.first.take().is_some() || (closed, &list) != (gate.closed, &gate.list) {
-            (gate.closed, gate.list) = (closed, Arc::new(list));
-            gate.packet.get_or_insert_with(|| Box::new([0; DATAGRAM_MAX]));
-            self.outbox.signer.follow(&gate.list);
+        let (access, list) = (&mut self.intake.access, list.unwrap_or_default());
+        if access.first.take().is_some() || (closed, &list) != (access.closed, &access.list) {
+            (access.closed, access.list) = (closed, Arc::new(list));
+            access.packet.get_or_insert_with(|| Box::new([0; DATAGRAM_MAX]));
+            self.outbox.signer.follow(&access.list);
         }
     }
 
@@ -288,7 +289,7 @@ impl Replica {
             replier: self.settings.me,
             inline: self.settings.mode == Mode::Raft && is_inline(len),
         };
-        self.intake.gate.newest = self.core.propose(now, request).map_err(|_| NotNewer::Busy)?;
+        self.intake.access.newest = self.core.propose(now, request).map_err(|_| NotNewer::Busy)?;
         self.bind_own(index, &request, at, term, now);
         self.ordering.appended(Work::Write);
         Ok(())

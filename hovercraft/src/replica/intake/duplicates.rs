@@ -36,7 +36,7 @@ enum Judged {
 /// What a request is to an entry of the log with its id and body.
 enum Named {
     /// The client asks for it again.
-    Repetition,
+    Retry,
     /// The network made it of what was ordered.
     Copy,
     /// Another request.
@@ -68,16 +68,16 @@ impl Replica {
             // What was cut off may have been ordered twice: another entry may stand there now.
             let is_of_it = |&index: &LogIndex| {
                 let entry = self.core.entry(index);
-                index > self.dispatch.handed() && entry.and_then(key_of) == Some(key)
+                index > self.dispatch.dispatched() && entry.and_then(key_of) == Some(key)
             };
             let index = index.filter(is_of_it);
             match index.map(|index| (index, self.compare(now, &key, &origin, index))) {
-                Some((index, Named::Repetition)) => {
+                Some((index, Named::Retry)) => {
                     self.pool.give_back(request.body);
                     if planted::is(Plant::Hc7dEarly) && self.leads() {
                         return self.refuse_asker(&asker, Reason::UnknownSession);
                     }
-                    return self.note(index, asker);
+                    return self.note_retry(index, asker);
                 }
                 Some((_, Named::Copy)) => {
                     self.intake.copies_dropped += 1;
@@ -91,7 +91,7 @@ impl Replica {
                 return;
             }
         }
-        if kind != EntryKind::Read && self.answers_repetition(now, &key, &origin, asker, group) {
+        if kind != EntryKind::Read && self.answers_duplicate(now, &key, &origin, asker, group) {
             self.pool.give_back(request.body);
             return;
         }
@@ -115,7 +115,7 @@ impl Replica {
     fn compare(&self, now: Instant, key: &BodyKey, origin: &Origin, index: LogIndex) -> Named {
         let entry = self.core.entry(index);
         let Some(Payload::Command(request)) = entry.map(|entry| entry.payload) else {
-            return Named::Repetition;
+            return Named::Retry;
         };
         let (asked, now_us) = (self.asked(now, key, origin), self.log_time_us(now));
         if asked.is_copied_only(self.dispatch.limits()) {
@@ -125,7 +125,7 @@ impl Replica {
         }
         let age_us = now_us.saturating_sub(request.stamp_us);
         let repeated = key.id.session != 0 || age_us < micros(self.dispatch.limits().plain_window);
-        if repeated { Named::Repetition } else { Named::Another }
+        if repeated { Named::Retry } else { Named::Another }
     }
 
     /// What the tables are asked of a request: what its entry would say, were it ordered now.
@@ -145,7 +145,7 @@ impl Replica {
     }
 
     /// HC7c, d: whether the request is known to the tables, answered or not; only saves work, the decision falls at apply.
-    fn answers_repetition(
+    fn answers_duplicate(
         &mut self,
         now: Instant,
         key: &BodyKey,

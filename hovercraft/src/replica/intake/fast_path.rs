@@ -7,7 +7,7 @@ use r2p2::usual::UsualRequest;
 
 use super::packets::Arrival;
 use crate::entry::EntryKind;
-use crate::replica::{Life, Replica};
+use crate::replica::{Replica, Stage};
 use crate::store::{BodyKey, Origin};
 use crate::strangers;
 use crate::wire::body_hash;
@@ -16,21 +16,21 @@ impl Replica {
     /// A packet of a client that is let in.
     #[inline(never)]
     pub(in crate::replica) fn receive_admitted(&mut self, now: Instant, arrival: &Arrival<'_>) {
-        if !self.receive_usual(now, arrival) {
+        if !self.receive_fast(now, arrival) {
             self.receive_client(now, arrival);
         }
     }
 
     /// False for what is not usual.
     #[inline]
-    fn receive_usual(&mut self, now: Instant, arrival: &Arrival<'_>) -> bool {
+    fn receive_fast(&mut self, now: Instant, arrival: &Arrival<'_>) -> bool {
         let Some(request) = UsualRequest::parse(arrival.bytes) else { return false };
         let UsualRequest { session, number, above_floor, reads, copies, body, .. } = request;
         let group = arrival.group || copies;
         let leads = self.leads();
         let client = ClientAddress::from(arrival.from);
-        let is_free = self.short_way
-            && self.membership.life() == Life::Member
+        let is_free = self.fast_path
+            && self.membership.stage() == Stage::Member
             && self.intake.reassembly.is_empty()
             && self.replication.recovery().len() == 0
             && strangers::is_ours(

@@ -11,7 +11,7 @@ use crate::wire::{InSystem, PACKET_MAX, SlotList};
 
 /// Whom a leader tells, and when.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Admission {
+pub(super) struct Middleboxes {
     boxes: Vec<SocketAddr>,
     every: Duration,
     due: Instant,
@@ -20,14 +20,14 @@ pub(super) struct Admission {
 impl Replica {
     /// Tells these middleboxes every so often how many requests there are, while this node leads; nobody before.
     pub fn set_middleboxes(&mut self, boxes: Vec<SocketAddr>, every: Duration) {
-        self.intake.admission = Admission { boxes, every, due: Instant::ZERO };
+        self.intake.middleboxes = Middleboxes { boxes, every, due: Instant::ZERO };
     }
 
     pub(in crate::replica) fn send_in_system(&mut self, now: Instant) {
-        if self.admission_deadline().is_none_or(|due| due > now) {
+        if self.middleboxes_deadline().is_none_or(|due| due > now) {
             return;
         }
-        self.intake.admission.due = now + self.intake.admission.every;
+        self.intake.middleboxes.due = now + self.intake.middleboxes.every;
         // What the fastest member has applied: a leader that stands still itself must not keep all requests from the others.
         let applied = self.dispatch.applied().max(self.ordering.repliers().furthest());
         let requests = u32::try_from(self.waiting_behind(applied)).unwrap_or(u32::MAX);
@@ -37,13 +37,13 @@ impl Replica {
         let said = InSystem { term, requests, voters };
         let mut packet = [0; PACKET_MAX];
         let len = self.encoder.in_system(&mut packet, &self.head(now), &said);
-        self.outbox.to_addresses(&self.intake.admission.boxes, &packet[..len]);
+        self.outbox.to_addresses(&self.intake.middleboxes.boxes, &packet[..len]);
         self.counters.recounts_sent += 1;
     }
 
     /// When [`Self::send_in_system`] next has something to do.
-    pub(super) fn admission_deadline(&self) -> Option<Instant> {
+    pub(super) fn middleboxes_deadline(&self) -> Option<Instant> {
         let leads = is_leader(&self.core);
-        (leads && !self.intake.admission.boxes.is_empty()).then_some(self.intake.admission.due)
+        (leads && !self.intake.middleboxes.boxes.is_empty()).then_some(self.intake.middleboxes.due)
     }
 }

@@ -39,22 +39,22 @@ pub(super) mod test_hooks;
 
 pub use access::AccessError;
 pub(super) use access::LISTS;
-use access::{Gate, GateCounters};
+use access::{AccessControl, AccessCounters};
 use deaf_leader::DeafLeader;
-use middleboxes::Admission;
+use middleboxes::Middleboxes;
 use overload::Overload;
 pub use packets::Arrival;
 
 /// The state of intake.
 #[derive(Clone, Debug)]
 pub(super) struct Intake {
-    gate: Gate,
+    access: AccessControl,
     /// Partial requests from clients.
     reassembly: Reassembly,
     /// Partial requests that followers forward.
     forwards: Forwards,
     overload: Overload,
-    admission: Admission,
+    middleboxes: Middleboxes,
     deaf_leader: DeafLeader,
     /// When the last network duplicate of the latest standard R2P2 write must have arrived. A sleeping driver polls
     /// once more at that time, so that it can recognise the next such write as new (HC7c).
@@ -62,7 +62,7 @@ pub(super) struct Intake {
     /// Standard R2P2 requests that were dropped as network duplicates (HC7c).
     copies_dropped: u64,
     /// The last client that used a session of another cluster.
-    stranger: Option<SocketAddr>,
+    foreign_client: Option<SocketAddr>,
     refusals: Refusals,
 }
 
@@ -71,7 +71,7 @@ pub(super) struct View<'a> {
     pub(super) reassembly: &'a Reassembly,
     pub(super) forwards: &'a Forwards,
     pub(super) refusals: &'a Refusals,
-    pub(super) access: &'a GateCounters,
+    pub(super) access: &'a AccessCounters,
     pub(super) copies_dropped: u64,
     pub(super) cancelled: u64,
 }
@@ -79,15 +79,15 @@ pub(super) struct View<'a> {
 impl Intake {
     pub(super) fn new(settings: &Settings, now: Instant) -> Self {
         Self {
-            gate: Gate::default(),
+            access: AccessControl::default(),
             reassembly: Reassembly::new(settings.reassembly(), settings.seed),
             forwards: Forwards::new(settings.reassembly_max),
             overload: Overload::default(),
-            admission: Admission::default(),
+            middleboxes: Middleboxes::default(),
             deaf_leader: DeafLeader::new(now),
             copies_end: None,
             copies_dropped: 0,
-            stranger: None,
+            foreign_client: None,
             refusals: Refusals::default(),
         }
     }
@@ -95,7 +95,7 @@ impl Intake {
     /// Whether an access list restricts clients (HC16).
     #[inline]
     pub(super) fn checks_access(&self) -> bool {
-        self.gate.closed
+        self.access.closed
     }
 
     /// Whether admission control has refused requests for long enough to report it.
@@ -106,7 +106,7 @@ impl Intake {
 
     /// Counts a request that was dropped as a network duplicate.
     #[inline]
-    pub(super) fn count_copy(&mut self) {
+    pub(super) fn count_network_duplicate(&mut self) {
         self.copies_dropped += 1;
     }
 
@@ -144,7 +144,7 @@ impl Intake {
             reassembly: &self.reassembly,
             forwards: &self.forwards,
             refusals: &self.refusals,
-            access: &self.gate.counters,
+            access: &self.access.counters,
             copies_dropped: self.copies_dropped,
             cancelled: self.overload.cancelled,
         }
@@ -155,7 +155,7 @@ impl Replica {
     /// Passes each deadline of intake to `or`.
     #[inline(always)]
     pub(super) fn intake_deadlines(&self, or: &mut impl FnMut(Option<Instant>)) {
-        or(self.admission_deadline());
+        or(self.middleboxes_deadline());
         or(self.intake.copies_end);
         let reassembly = &self.intake.reassembly;
         if !reassembly.is_empty() {

@@ -15,7 +15,7 @@ use raft_core::ids::LogIndex;
 use crate::command::AnswerTo;
 use crate::entry::{EntryKind, Request};
 use crate::log_time::micros;
-use crate::replica::{Life, Replica};
+use crate::replica::{Replica, Stage};
 use crate::store::BodyRef;
 
 /// The target is this part of `limits.unordered_expiry`: 20 ms by default.
@@ -111,8 +111,11 @@ impl Replica {
     #[inline(never)]
     fn sample_queue(&mut self, now: Instant) {
         let (applied, waiting) = self.load();
-        let waiting =
-            if self.leads() || self.membership.life() == Life::Unreplicated { waiting } else { 0 };
+        let waiting = if self.leads() || self.membership.stage() == Stage::Unreplicated {
+            waiting
+        } else {
+            0
+        };
         let commit_time = self.replication.commit_time();
         self.intake.overload.sample(now, self.delay_target(), commit_time, (applied, waiting));
     }
@@ -187,7 +190,7 @@ impl Replica {
 
     /// Requests unordered, or in the log behind `applied`.
     pub(super) fn waiting_behind(&self, applied: LogIndex) -> u64 {
-        if self.membership.life() == Life::Unreplicated {
+        if self.membership.stage() == Stage::Unreplicated {
             return self.dispatch.outstanding().into();
         }
         self.core.last_index().since(applied) + u64::from(self.store.unordered())

@@ -14,7 +14,7 @@ use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::ids::{LogIndex, NodeId};
 
 use crate::command::{AnswerTo, Command, WANTED_MAX};
-use crate::replica::{Life, Mode, Replica};
+use crate::replica::{Mode, Replica, Stage};
 use crate::spans::Span;
 use crate::strangers::{self, Verdict};
 use crate::trace::Phase;
@@ -121,19 +121,19 @@ impl Replica {
                     self.refuse(form_of(packet), arrival.from, Reason::TooLarge);
                 }
             }
-            Progress::Dropped(_) => self.make_room(),
+            Progress::Dropped(_) => self.evict_for_space(),
         }
     }
 
     /// HC7b: whether a request is of a session that this cluster may have opened. One of another cluster at the same multicast address is
     /// left alone; where nobody else can tell its client, that hears so.
     fn is_for_us(&mut self, arrival: &Arrival<'_>, extension: &Extension) -> bool {
-        if self.membership.life() == Life::Unreplicated {
+        if self.membership.stage() == Stage::Unreplicated {
             return true;
         }
         let core = &self.core;
         let heard =
-            core.leader_commit().map_or(core.last_index(), |word| word.max(core.last_index()));
+            core.leader_commit().map_or(core.last_index(), |commit| commit.max(core.last_index()));
         let Extension { session, number, flags, .. } = *extension;
         let asked = strangers::Asked { session, group: arrival.group, repeats: flags.repeats };
         let verdict = strangers::judge(
@@ -145,7 +145,7 @@ impl Replica {
             return true;
         }
         self.counters.strangers += 1;
-        self.intake.stranger = Some(ClientAddress::from(arrival.from).without_key().socket());
+        self.intake.foreign_client = Some(ClientAddress::from(arrival.from).without_key().socket());
         // Clusters may share client keys. Older clients take a signed refusal of a first attempt as proof that it was not executed.
         let misleads = !flags.repeats && ClientAddress::from(arrival.from).key().is_some();
         if verdict == Verdict::Refuse && !misleads && (!arrival.group || self.leads()) {
@@ -158,7 +158,7 @@ impl Replica {
     /// A client of another cluster, which has the same multicast address; the one heard last.
     #[must_use]
     pub fn stranger(&self) -> Option<SocketAddr> {
-        self.intake.stranger
+        self.intake.foreign_client
     }
 
     /// HC6d, packets wanted: a leader that holds the first packet of a session's request asks its client for the rest.
@@ -181,7 +181,7 @@ impl Replica {
 
     pub(in crate::replica) fn is_overloaded(&self) -> bool {
         let bounds = (self.settings.in_system_max, self.settings.commands_max);
-        let most = if self.membership.life() == Life::Unreplicated { bounds.1 } else { bounds.0 };
+        let most = if self.membership.stage() == Stage::Unreplicated { bounds.1 } else { bounds.0 };
         self.in_system() >= most.into()
     }
 

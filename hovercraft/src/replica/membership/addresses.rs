@@ -20,7 +20,7 @@ pub(super) struct Senders {
     newest: (Term, Round),
     moves: u64,
     /// Who sent the message at hand, or the last one; for votes, and not noted by `usual_messages.rs`.
-    pub(super) at_hand: Option<(NodeId, SocketAddr)>,
+    pub(super) current: Option<(NodeId, SocketAddr)>,
     pub(super) protocols: Protocols,
     /// Which member's fresh life asked last, and from where.
     pub(super) applicant: Option<(NodeId, SocketAddr)>,

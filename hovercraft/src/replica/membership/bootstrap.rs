@@ -9,11 +9,11 @@ use raft_core::raft::Start;
 
 use crate::birth::{self, Birth, Output, Standing};
 use crate::entry::Request;
-use crate::replica::{Arrival, Core, Life, Mode, Replica, Settings, is_leader};
+use crate::replica::{Arrival, Core, Mode, Replica, Settings, Stage, is_leader};
 use crate::wire::{self, GroupConfig, Head, PACKET_MAX, Report, ReportHead, Way};
 
 /// A node without memory begins to ask who the others are.
-pub(super) fn unborn(settings: &Settings, now: Instant) -> Birth {
+pub(super) fn undiscovered(settings: &Settings, now: Instant) -> Birth {
     let mut members = NodeSet::EMPTY;
     for address in &settings.group.addresses {
         members.insert(address.id);
@@ -35,7 +35,7 @@ pub(in crate::replica) fn no_member(settings: &Settings, now: Instant) -> Core {
 }
 
 /// A configuration before any that the log has.
-fn birth_list(voters: Vec<Member>, data: GroupConfig) -> Configuration<GroupConfig> {
+fn initial_configuration(voters: Vec<Member>, data: GroupConfig) -> Configuration<GroupConfig> {
     let (outgoing, learners) = (Vec::new(), Vec::new());
     Configuration { epoch: LogIndex::ZERO, voters, outgoing, learners, data }
 }
@@ -47,39 +47,44 @@ impl Replica {
 
     /// Whether requests have a place here: in a cluster, or alone.
     pub(in crate::replica) fn takes_requests(&self) -> bool {
-        self.membership.life != Life::Joining
+        self.membership.stage != Stage::Joining
     }
 
     /// Whether the cluster that lives does not know this life (HC11b).
     pub(in crate::replica) fn is_silent(&self) -> bool {
-        matches!(self.membership.birth.standing(), Standing::Silent { .. })
+        matches!(self.membership.bootstrap.standing(), Standing::Silent { .. })
     }
 
-    pub(super) fn birth_deadline(&self) -> Option<Instant> {
-        let is_born = matches!(self.membership.birth.standing(), Standing::Member { .. });
-        (!is_born && self.settings.mode != Mode::Unreplicated)
-            .then(|| self.membership.birth.deadline())
+    pub(super) fn bootstrap_deadline(&self) -> Option<Instant> {
+        let is_member = matches!(self.membership.bootstrap.standing(), Standing::Member { .. });
+        (!is_member && self.settings.mode != Mode::Unreplicated)
+            .then(|| self.membership.bootstrap.deadline())
     }
 
-    pub(in crate::replica) fn tick_birth(&mut self, now: Instant) {
-        if self.membership.birth.deadline() <= now {
-            self.membership.birth.tick(now);
-            self.drain_birth(now, None);
+    pub(in crate::replica) fn tick_bootstrap(&mut self, now: Instant) {
+        if self.membership.bootstrap.deadline() <= now {
+            self.membership.bootstrap.tick(now);
+            self.drain_bootstrap(now, None);
         }
     }
 
     /// A cluster lives, and its member stands elsewhere than this node's file says: it is asked, so that nobody is born beside a cluster
     /// because of an old file (HC11c).
-    pub(in crate::replica) fn ask_stranger(&mut self, now: Instant, head: &Head, at: SocketAddr) {
+    pub(in crate::replica) fn ask_unlisted_member(
+        &mut self,
+        now: Instant,
+        head: &Head,
+        at: SocketAddr,
+    ) {
         // A switch answers no question.
         let speaks = head.way == Way::Direct && head.sender != Member::default();
-        if self.membership.life != Life::Joining
+        if self.membership.stage != Stage::Joining
             || !speaks
             || self.address_of(head.sender.id) == Some(at)
         {
             return;
         }
-        if let Some(nonce) = self.membership.birth.ask_stranger(now) {
+        if let Some(nonce) = self.membership.bootstrap.ask_stranger(now) {
             let mut packet = [0; PACKET_MAX];
             let len = self.encoder.question(&mut packet, &self.head(now), nonce);
             self.outbox.to_client(at, &[&packet[..len]]);
@@ -97,9 +102,9 @@ impl Replica {
         let from = head.sender;
         self.membership.senders.protocols.hear(head);
         self.counters.questions += 1;
-        if self.membership.life != Life::Member {
-            self.membership.birth.on_question(from.id, nonce);
-            return self.drain_birth(now, Some(arrival.from));
+        if self.membership.stage != Stage::Member {
+            self.membership.bootstrap.on_question(from.id, nonce);
+            return self.drain_bootstrap(now, Some(arrival.from));
         }
         let core = &self.core;
         let configuration = core.committed_configuration();
@@ -115,7 +120,7 @@ impl Replica {
                 .expect("a configuration in force was checked");
         }
         let carried = answer.configuration.then_some(&self.membership.configuration_bytes[..]);
-        let head = Head { state_hash: self.membership.birth.origin(), ..self.head(now) };
+        let head = Head { state_hash: self.membership.bootstrap.origin(), ..self.head(now) };
         let mut packet = [0; PACKET_MAX];
         let lives = [head.sender];
         let about =
@@ -152,7 +157,7 @@ impl Replica {
             self.membership.other_mode = Some(head.sender.id);
             return self.counters.other_mode += 1;
         }
-        if self.membership.life == Life::Member {
+        if self.membership.stage == Stage::Member {
             // Without memory of any cluster: HC11b.
             if report.head.memory
                 || !self.membership.roster.answers(now, head.sender, report.head.nonce)
@@ -164,14 +169,14 @@ impl Replica {
         // Whose configuration cannot be read is heard as a node with memory, and adopted once it wraps the key anew.
         let sealed = report.configuration.is_some_and(|bytes| self.is_sealed(head, bytes));
         let configuration = report.configuration.filter(|_| !sealed);
-        self.membership.birth.on_report(now, head, &Report { configuration, ..*report });
-        self.drain_birth(now, None);
+        self.membership.bootstrap.on_report(now, head, &Report { configuration, ..*report });
+        self.drain_bootstrap(now, None);
     }
 
     /// `asked_from`: where the question at hand came from.
-    fn drain_birth(&mut self, now: Instant, asked_from: Option<SocketAddr>) {
+    fn drain_bootstrap(&mut self, now: Instant, asked_from: Option<SocketAddr>) {
         let mut packet = [0; PACKET_MAX];
-        while let Some(output) = self.membership.birth.poll_output() {
+        while let Some(output) = self.membership.bootstrap.poll_output() {
             let head = self.head(now);
             match output {
                 Output::Question { to, nonce } => {
@@ -179,7 +184,7 @@ impl Replica {
                     self.outbox.to_nodes(NodeSet::only(to), &packet[..len], Seq::ZERO);
                 }
                 Output::Report { to, nonce, lives } => {
-                    let head = Head { state_hash: self.membership.birth.origin(), ..head };
+                    let head = Head { state_hash: self.membership.bootstrap.origin(), ..head };
                     let raft = self.settings.mode == Mode::Raft;
                     let about = ReportHead { nonce, memory: false, raft };
                     let len = self.encoder.report(&mut packet, &head, about, &lives, None);
@@ -194,7 +199,7 @@ impl Replica {
                     // HC14: who is not born yet has to read it in a report.
                     let data =
                         GroupConfig { limits: self.first_limits(), ..self.settings.group.clone() };
-                    let birth = birth_list(members.to_vec(), data);
+                    let birth = initial_configuration(members.to_vec(), data);
                     self.begin(now, cluster_id, birth, Start::default());
                     self.write_membership();
                     self.begin_behind_origin(now);
@@ -221,12 +226,12 @@ impl Replica {
         self.membership.is_founder = birth.is_voter(me);
         self.keys.derive_hash_key(&self.settings, cluster_id);
         self.core = Core::new(me, config, birth, start, seed, now);
-        self.membership.life = Life::Member;
+        self.membership.stage = Stage::Member;
     }
 
     fn adopt(&mut self, now: Instant, cluster_id: u64, configuration: &Configuration<GroupConfig>) {
         self.planted_at_adoption(configuration);
-        let birth = birth_list(configuration.voters.clone(), configuration.data.clone());
+        let birth = initial_configuration(configuration.voters.clone(), configuration.data.clone());
         self.begin(now, cluster_id, birth, Start::default());
         self.write_membership();
         self.begin_behind_origin(now);
@@ -266,13 +271,13 @@ impl Replica {
     /// Who would begin a cluster with another state than this node, and the hash of that; 0 = an empty one.
     #[must_use]
     pub fn other_origin(&self) -> Option<(NodeId, u64)> {
-        self.membership.birth.other_origin().filter(|_| self.membership.life != Life::Member)
+        self.membership.bootstrap.other_origin().filter(|_| self.membership.stage != Stage::Member)
     }
 
     /// Hash of the state with which this node's cluster begins, or began; 0 = an empty one.
     #[must_use]
     pub fn origin(&self) -> u64 {
-        self.membership.birth.origin()
+        self.membership.bootstrap.origin()
     }
 
     /// Whether this incarnation was one of the cluster's first members.

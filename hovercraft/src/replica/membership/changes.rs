@@ -8,7 +8,7 @@ use raft_core::ids::{Member, NodeId, NodeSet, Seq};
 use raft_core::progress::Progress;
 
 use crate::members::{ChangeError, MemberChange, MemberState, Standing, states};
-use crate::replica::{Core, Life, Replica, is_leader};
+use crate::replica::{Core, Replica, Stage, is_leader};
 use crate::wire::{self, PACKET_MAX};
 
 /// Entries that a learner may be behind and count as caught up; nobody waits for a voter that has them soon.
@@ -25,7 +25,7 @@ impl Replica {
     #[must_use]
     pub fn is_configuration_committed(&self) -> bool {
         let epoch = self.core.configuration().epoch;
-        self.membership.life == Life::Member && epoch <= self.core.commit()
+        self.membership.stage == Stage::Member && epoch <= self.core.commit()
     }
 
     /// The operator wants a change. It goes on by itself; [`Self::members`] shows how far it is.
@@ -57,27 +57,27 @@ impl Replica {
     }
 
     /// A fresh life asks: it is asked back, and remembered.
-    pub(super) fn on_applicant(&mut self, now: Instant, life: Member, at: SocketAddr) {
+    pub(super) fn on_applicant(&mut self, now: Instant, applicant: Member, at: SocketAddr) {
         let core = &self.core;
         if !is_leader(core) {
             return;
         }
         let configuration = core.configuration();
-        let awaited = self.membership.roster.awaited().is_some_and(|one| one.id == life.id);
-        let is_one = configuration.everybody().contains(life.id) || awaited;
-        if !is_one || configuration.names(life) || !self.understands_rules(life) {
+        let awaited = self.membership.roster.awaited().is_some_and(|one| one.id == applicant.id);
+        let is_one = configuration.everybody().contains(applicant.id) || awaited;
+        if !is_one || configuration.names(applicant) || !self.understands_rules(applicant) {
             return;
         }
         // Members pass questions on as they came.
         let is_elsewhere = configuration.data.addresses.iter().all(|one| one.data != at);
         if is_elsewhere {
-            self.membership.roster.asks_elsewhere(now, life, at);
+            self.membership.roster.asks_elsewhere(now, applicant, at);
         }
-        if let Some(nonce) = self.membership.roster.asks(now, life) {
+        if let Some(nonce) = self.membership.roster.asks(now, applicant) {
             let head = self.head(now);
             let mut packet = [0; PACKET_MAX];
             let len = self.encoder.question(&mut packet, &head, nonce);
-            self.outbox.to_nodes(NodeSet::only(life.id), &packet[..len], Seq::ZERO);
+            self.outbox.to_nodes(NodeSet::only(applicant.id), &packet[..len], Seq::ZERO);
         }
     }
 
@@ -131,7 +131,7 @@ impl Replica {
             for voter in rest {
                 let mut followers = core.followers().iter();
                 let follows =
-                    followers.any(|one| one.member == *voter && answers_of_late(core, one));
+                    followers.any(|one| one.member == *voter && answered_recently(core, one));
                 count += 1;
                 there += usize::from(follows || *voter == core.me());
             }
@@ -150,7 +150,7 @@ impl Replica {
 }
 
 /// Whether a follower has answered one of the last rounds.
-pub(in crate::replica) fn answers_of_late(core: &Core, follower: &Progress) -> bool {
+pub(in crate::replica) fn answered_recently(core: &Core, follower: &Progress) -> bool {
     let (newest, _) = core.newest_round();
     follower.answered.to_wire() + 3 >= newest.to_wire()
 }

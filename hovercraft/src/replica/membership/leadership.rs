@@ -6,7 +6,7 @@ use r2p2::Instant;
 use raft_core::ids::{NodeId, Term};
 use raft_core::progress::Progress;
 
-use crate::replica::{Life, Replica, is_leader};
+use crate::replica::{Replica, Stage, is_leader};
 
 impl Replica {
     /// The present term and the admin address of its leader, while this node follows one.
@@ -29,7 +29,7 @@ impl Replica {
     /// There is evidence that the leader of `term` is dead. A false hint does not affect safety. Repeat a hint until the
     /// term changes.
     pub fn suspect_leader(&mut self, now: Instant, term: Term) {
-        if self.membership.life == Life::Member && !self.is_silenced() {
+        if self.membership.stage == Stage::Member && !self.is_silenced() {
             self.trace.at(now);
             self.core.suspect_leader(now, term);
             self.drain_core(now, now);

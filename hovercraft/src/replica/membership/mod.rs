@@ -39,7 +39,7 @@ pub use addresses::AddressesVersion;
 use addresses::Senders;
 pub(super) use addresses::{newest_configuration, slots};
 pub(super) use bootstrap::no_member;
-pub(super) use changes::answers_of_late;
+pub(super) use changes::answered_recently;
 use leave::Leavers;
 pub use leave::Leaving;
 pub use reconfigure::ReconfigureError;
@@ -49,7 +49,7 @@ pub use suspects::{Conflict, Suspicions};
 
 /// Whether this incarnation belongs to a cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Life {
+pub(super) enum Stage {
     /// It is in no cluster yet. It runs cluster discovery and accepts no requests (HC11).
     Joining,
     /// Its cluster knows it, and it has a replicated log.
@@ -61,9 +61,9 @@ pub(super) enum Life {
 /// The state of membership.
 #[derive(Clone, Debug)]
 pub(super) struct Membership {
-    life: Life,
+    stage: Stage,
     cluster_id: u64,
-    birth: Birth,
+    bootstrap: Birth,
     is_founder: bool,
     /// Which members are alive, and the change that the operator has requested.
     roster: Roster,
@@ -91,9 +91,9 @@ impl Membership {
     pub(super) fn new(settings: &Settings, now: Instant) -> Self {
         let is_alone = settings.mode == Mode::Unreplicated;
         Self {
-            life: if is_alone { Life::Unreplicated } else { Life::Joining },
+            stage: if is_alone { Stage::Unreplicated } else { Stage::Joining },
             cluster_id: 0,
-            birth: bootstrap::unborn(settings, now),
+            bootstrap: bootstrap::undiscovered(settings, now),
             is_founder: false,
             roster: Roster::new(settings.seed),
             leavers: Leavers::default(),
@@ -107,8 +107,8 @@ impl Membership {
 
     /// Whether this incarnation belongs to a cluster.
     #[inline]
-    pub(super) fn life(&self) -> Life {
-        self.life
+    pub(super) fn stage(&self) -> Stage {
+        self.stage
     }
 
     /// The ID of the cluster, or 0 until it is known.
@@ -119,20 +119,20 @@ impl Membership {
 
     /// The state of cluster discovery.
     #[inline]
-    pub(super) fn birth(&self) -> &Birth {
-        &self.birth
+    pub(super) fn bootstrap(&self) -> &Birth {
+        &self.bootstrap
     }
 
     /// Sets the hash of the state from which this node would bootstrap a cluster.
     #[inline]
     pub(super) fn set_origin(&mut self, hash: u64) {
-        self.birth.begin_with(hash);
+        self.bootstrap.begin_with(hash);
     }
 
     /// Skips cluster discovery, because the data directory names the cluster.
     #[inline]
     pub(super) fn remember_cluster(&mut self, cluster_id: u64, origin: u64) {
-        self.birth.remember(cluster_id, origin);
+        self.bootstrap.remember(cluster_id, origin);
     }
 
     /// Whether this node may shut down (HC11e), or has found that its log conflicts with its leader's (HC18a).
@@ -180,13 +180,13 @@ impl Membership {
     /// The sender of the last message on the general path, and its source address.
     #[inline]
     pub(super) fn sender(&self) -> Option<(NodeId, SocketAddr)> {
-        self.senders.at_hand
+        self.senders.current
     }
 
     /// Notes the sender of the current message.
     #[inline]
     pub(super) fn set_sender(&mut self, id: NodeId, from: SocketAddr) {
-        self.senders.at_hand = Some((id, from));
+        self.senders.current = Some((id, from));
     }
 
     /// Forgets what this node learned as leader of an earlier term.
@@ -213,7 +213,7 @@ impl Replica {
     /// Passes each deadline of membership to `or`.
     #[inline(always)]
     pub(super) fn membership_deadlines(&self, or: &mut impl FnMut(Option<Instant>)) {
-        or(self.birth_deadline());
+        or(self.bootstrap_deadline());
         or(self.leave_deadline());
     }
 }

@@ -24,7 +24,7 @@ impl Replica {
     pub fn have_all_moved(&self) -> bool {
         let has_moved =
             |one: &MemberAddress| self.in_file(one.id).is_none_or(|now| now.data != one.data);
-        self.storage.found_to() > LogIndex::ZERO
+        self.storage.resumed_to() > LogIndex::ZERO
             && newest_configuration(&self.core).data.addresses.iter().all(has_moved)
     }
 
@@ -35,7 +35,7 @@ impl Replica {
 
     /// The message at hand is of an election.
     pub(in crate::replica) fn hear_moved(&mut self, sender: Member) {
-        let Some((_, from)) = self.membership.senders.at_hand.filter(|_| self.storage.is_on_disk())
+        let Some((_, from)) = self.membership.senders.current.filter(|_| self.storage.is_on_disk())
         else {
             return;
         };
@@ -53,7 +53,7 @@ impl Replica {
         let in_force = Some(self.core.configuration()).filter(|_| self.storage.is_on_disk())?;
         let all = self.have_all_moved();
         let moved = |one: &MemberAddress| {
-            let is_back = one.id == self.settings.me && self.storage.found_to() > LogIndex::ZERO;
+            let is_back = one.id == self.settings.me && self.storage.resumed_to() > LogIndex::ZERO;
             let believed =
                 all || is_back || self.membership.senders.is_as_filed(in_force.epoch, one.id);
             self.in_file(one.id).filter(|filed| believed && filed.data != one.data)

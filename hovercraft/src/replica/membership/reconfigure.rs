@@ -70,7 +70,7 @@ impl Replica {
         let newest = self.core.configuration();
         let wanted = wanted.under_rules_of(&newest.data.limits);
         if wanted == newest.data.limits {
-            return Ok(newest.epoch <= self.dispatch.handed());
+            return Ok(newest.epoch <= self.dispatch.dispatched());
         }
         wanted.check()?;
         self.check_fit(&wanted)?;
@@ -102,7 +102,7 @@ impl Replica {
             self.dispatch.table().plain_ids() as u64 + u64::from(self.unapplied.plain) + openings;
         // The table never gives slots back, and its image lists all of them.
         let slots = self.dispatch.table().slots() as u64
-            + self.core.last_index().since(self.dispatch.handed());
+            + self.core.last_index().since(self.dispatch.dispatched());
         let for_slots = slots.saturating_sub(u64::from(sessions_max) * u64::from(session_window));
         let floors = [
             (

@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::limits::Limits;
 use crate::replica::intake::LISTS;
-use crate::replica::{Core, Life, Replica, is_leader};
+use crate::replica::{Core, Replica, Stage, is_leader};
 use crate::wire::{Head, NOTICES, PROTOCOL, configuration};
 
 const NODES: usize = NodeId::MAX_NODES as usize;
@@ -76,7 +76,8 @@ impl Protocols {
     }
 
     fn of(&self, member: Member) -> Option<u16> {
-        let heard = self.said[member.id.place()].filter(|(life, _)| *life == member.incarnation);
+        let heard = self.said[member.id.place()]
+            .filter(|(incarnation, _)| *incarnation == member.incarnation);
         heard.map(|(_, protocol)| protocol)
     }
 
@@ -100,7 +101,7 @@ impl Replica {
     /// By which rules its cluster goes; none before it stands in one.
     #[must_use]
     pub fn rules(&self) -> Option<Rules> {
-        let core = Some(&self.core).filter(|_| self.membership.life == Life::Member)?;
+        let core = Some(&self.core).filter(|_| self.membership.stage == Stage::Member)?;
         let in_force = configuration::protocol_of(&core.committed_configuration().data.limits);
         let wanted = configuration::protocol_of(&self.settings.group.limits).max(in_force);
         Some(Rules { in_force, wanted })
@@ -152,10 +153,10 @@ impl Replica {
     }
 
     /// Y3.
-    pub(super) fn understands_rules(&self, life: Member) -> bool {
+    pub(super) fn understands_rules(&self, member: Member) -> bool {
         let needed = configuration::protocol_of(&self.core.configuration().data.limits);
         let needed = if self.has_lists() { needed.max(LISTS) } else { needed };
-        self.membership.senders.protocols.of(life).is_none_or(|said| said >= needed)
+        self.membership.senders.protocols.of(member).is_none_or(|said| said >= needed)
     }
 
     /// HC7a: whether what is ordered now will be decided by the limits that this leader goes by. While others are on their way it waits.

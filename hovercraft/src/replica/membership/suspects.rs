@@ -14,7 +14,7 @@ use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Term};
 use raft_core::message::{Append, Message};
 
 use super::addresses::newest_configuration;
-use super::changes::answers_of_late;
+use super::changes::answered_recently;
 use crate::entry::Request;
 use crate::replica::Replica;
 use crate::wire::{Head, MemberAddress, Way};
@@ -100,7 +100,7 @@ impl Replica {
         let core = &self.core;
         let sound = core.followers().iter().filter(|one| {
             core.configuration().is_voter(one.member)
-                && answers_of_late(core, one)
+                && answered_recently(core, one)
                 && !self
                     .membership
                     .suspects

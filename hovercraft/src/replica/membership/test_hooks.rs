@@ -2,12 +2,12 @@
 
 use r2p2::Instant;
 
-use super::{Life, Membership};
+use super::{Membership, Stage};
 use crate::replica::fixtures::{Change, settings};
 
 /// Changes to this module's state that the protocol state must reflect.
 pub(in crate::replica) const CHANGES: &[(&str, Change)] = &[
-    ("life", |it| it.membership.life = Life::Joining),
-    ("birth", |it| it.membership.birth = Membership::new(&settings(), Instant::ZERO).birth),
+    ("life", |it| it.membership.stage = Stage::Joining),
+    ("birth", |it| it.membership.bootstrap = Membership::new(&settings(), Instant::ZERO).bootstrap),
     ("cluster", |it| it.membership.cluster_id += 1),
 ];

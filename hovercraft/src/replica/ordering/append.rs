@@ -34,7 +34,7 @@ impl Replica {
         let before = self.core.last_index();
         // Entries that are appended at one moment have one stamp.
         let stamp_us = self.note_own_time(now);
-        self.order_usual(now, eligible, stamp_us);
+        self.order_fast(now, eligible, stamp_us);
         let mut next = self.store.next_waiting(None);
         while let Some(at) = next {
             next = self.store.next_waiting(Some(at));
@@ -50,7 +50,7 @@ impl Replica {
                 break;
             }
         }
-        self.spare_news(now, before);
+        self.defer_commit_notification(now, before);
     }
 
     /// False when the log or every replier's queue is full.

@@ -17,12 +17,12 @@ use crate::trace::Phase;
 impl Replica {
     /// The leader appends the sessions' requests of this burst, as long as nothing else waits before them; `ordering.rs` goes on from there.
     #[inline(never)]
-    pub(super) fn order_usual(&mut self, now: Instant, eligible: NodeSet, stamp_us: u64) {
+    pub(super) fn order_fast(&mut self, now: Instant, eligible: NodeSet, stamp_us: u64) {
         let (room, reserve) = self.core.room();
         // Who draws a replier in vain has changed something (U1).
         let draws = self.settings.replier_policy() == ReplierPolicy::Random;
         let is_held = self.core.is_transferring() || self.catch_up.is_throttling();
-        if !self.short_way || draws || self.intake.checks_access() || is_held {
+        if !self.fast_path || draws || self.intake.checks_access() || is_held {
             return;
         }
         let (me, expiry, passed_us) =

@@ -16,7 +16,7 @@ use crate::replier::{Favoured, ReplierPolicy};
 const FEW: u64 = 16;
 
 /// From an entry to the news of its commit, where no further entries carry that.
-const NEWS_WITHIN: Duration = Duration::from_millis(1);
+const NOTIFY_WITHIN: Duration = Duration::from_millis(1);
 
 impl Replica {
     /// What [`Application::replies_are_short`](crate::application::Application::replies_are_short) says. Until it is told, no load is light.
@@ -52,14 +52,14 @@ impl Replica {
 
     /// What was ordered behind `before` needs no news of its commit, if this leader answers all of it.
     #[inline]
-    pub(super) fn spare_news(&mut self, now: Instant, before: LogIndex) {
+    pub(super) fn defer_commit_notification(&mut self, now: Instant, before: LogIndex) {
         // Without a session the same id may come again at once, and should find its last use applied everywhere (HC7c).
         let is_own = |one: &Request| one.replier == self.settings.me && one.id.session != 0;
         if self.ordering.may_be_light
             && before < self.core.last_index()
             && self.are_all_behind(before, is_own)
         {
-            self.core.tell_commit_late(before, now + NEWS_WITHIN);
+            self.core.tell_commit_late(before, now + NOTIFY_WITHIN);
         }
     }
 

@@ -3,7 +3,7 @@
 use r2p2::Instant;
 
 use crate::log_time::micros;
-use crate::replica::{Life, Replica, is_leader};
+use crate::replica::{Replica, Stage, is_leader};
 
 impl Replica {
     /// The stamp that a request would get now; for a follower the latest one heard (HC3c).
@@ -31,7 +31,7 @@ impl Replica {
                 (self.core.term(), self.ordering.elected_at),
                 self.dispatch.limits().plain_window,
             )
-        } else if self.membership.life() == Life::Unreplicated {
+        } else if self.membership.stage() == Stage::Unreplicated {
             micros(now)
         } else {
             self.heard.in_term_us()
@@ -41,7 +41,7 @@ impl Replica {
     /// Who gives stamps tells the time by itself.
     #[inline]
     pub(in crate::replica) fn hear_own(&mut self, now: Instant) {
-        if is_leader(&self.core) || self.membership.life() == Life::Unreplicated {
+        if is_leader(&self.core) || self.membership.stage() == Stage::Unreplicated {
             let us = self.note_own_time(now);
             self.heard.hear_leader(self.core.term(), us);
         }

@@ -195,7 +195,7 @@ impl Aggregation {
 
 /// Which ways an append goes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Ways {
+pub(super) struct AppendRoutes {
     pub(super) direct: NodeSet,
     pub(super) switch: Option<(SocketAddr, Ticket)>,
 }
@@ -207,8 +207,13 @@ impl Replica {
     }
 
     /// G1: the ways of an append for `to`.
-    pub(super) fn ways_of(&mut self, now: Instant, to: NodeSet, append: &Append) -> Ways {
-        let all = Ways { direct: to, switch: None };
+    pub(super) fn append_routes(
+        &mut self,
+        now: Instant,
+        to: NodeSet,
+        append: &Append,
+    ) -> AppendRoutes {
+        let all = AppendRoutes { direct: to, switch: None };
         let used = matches!(self.replication.aggregation.state, State::Used(_));
         if !self.replication.aggregation.takes_appends() {
             return all;
@@ -234,7 +239,7 @@ impl Replica {
         };
         let direct = if used { to.without(self.replication.aggregation.served(now)) } else { to };
         self.replication.aggregation.sends(now, append.last_index());
-        Ways { direct, switch: self.aggregator().map(|to| (to, ticket)) }
+        AppendRoutes { direct, switch: self.aggregator().map(|to| (to, ticket)) }
     }
 
     /// G4: what goes directly in place of this append. When the aggregator has been silent for a while, nothing is on its way any more.

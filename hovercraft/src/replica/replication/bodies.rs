@@ -185,7 +185,7 @@ impl Replica {
             // Let go by one that applied it. HC1d: nobody else gave it for long, or this node is so far behind that it would have to
             // ask so for one body after the other.
             let behind = self.replication.recovery.is_asked(&key, question.number)
-                && core.leader_commit().is_some_and(|word| word >= question.index.plus(FAR));
+                && core.leader_commit().is_some_and(|commit| commit >= question.index.plus(FAR));
             if (behind || self.replication.recovery.is_late(&key, question.number))
                 && !self.has_disk_trouble(now)
             {

@@ -35,7 +35,7 @@ impl Replica {
         if !is_drained {
             self.drain_outputs(now, arrived);
         }
-        self.hand_over();
+        self.dispatch_committed();
     }
 
     #[inline(never)]
@@ -155,15 +155,15 @@ impl Replica {
         append: Append,
         needs: Seq,
     ) {
-        let ways = self.ways_of(now, to, &append);
-        if let Some((switch, ticket)) = ways.switch {
+        let routes = self.append_routes(now, to, &append);
+        if let Some((switch, ticket)) = routes.switch {
             let len = self.write_append(now, Way::Switch(ticket), false, &append);
             self.outbox.written_to(switch, len);
             self.counters.appends_aggregated += 1;
         }
-        if !ways.direct.is_empty() {
+        if !routes.direct.is_empty() {
             let append = self.direct(now, append);
-            self.send_append(now, ways.direct, append, needs);
+            self.send_append(now, routes.direct, append, needs);
         }
     }
 

@@ -12,7 +12,7 @@ use raft_core::message::{Append, Message};
 use crate::entry::Request;
 use crate::parked::{Came, ParkedAppend};
 use crate::replica::log::bind;
-use crate::replica::{Arrival, Life, Replica};
+use crate::replica::{Arrival, Replica, Stage};
 use crate::store::BodyKey;
 use crate::trace::Phase;
 use crate::wire::{self, Aggregate, Head};
@@ -20,12 +20,12 @@ use crate::wire::{self, Aggregate, Head};
 impl Replica {
     /// `None` for what is not usual.
     #[inline(always)]
-    pub(super) fn receive_usual_message(
+    pub(super) fn receive_fast_message(
         &mut self,
         now: Instant,
         arrival: &Arrival<'_>,
     ) -> Option<()> {
-        if !self.short_way || self.membership.life() != Life::Member {
+        if !self.fast_path || self.membership.stage() != Stage::Member {
             return None;
         }
         if let Some((head, said)) = wire::parse_aggregate(arrival.bytes, self.encoder.key()) {
@@ -35,7 +35,7 @@ impl Replica {
             let (head, ack) = wire::parse_ack(arrival.bytes, self.encoder.key())?;
             self.hear_member(&head, arrival)?;
             if self.take_steady_ack(now, &head, ack).is_none() {
-                self.on_any_ack(now, &head, ack);
+                self.on_general_ack(now, &head, ack);
             }
             return Some(());
         }
@@ -116,7 +116,7 @@ impl Replica {
     }
 
     #[inline(never)]
-    fn on_any_ack(&mut self, now: Instant, head: &Head, ack: Message) {
+    fn on_general_ack(&mut self, now: Instant, head: &Head, ack: Message) {
         self.on_raft(now, head, ack);
     }
 
@@ -157,8 +157,8 @@ impl Replica {
     #[inline(always)]
     pub(super) fn hear_quorum(&mut self, now: Instant, said: &Aggregate, set: NodeSet) {
         let Aggregate { epoch, term, index, .. } = *said;
-        let is_short = self.short_way && !self.storage.is_on_disk();
-        match is_short.then(|| self.core.steady_quorum_ack(epoch, term, index, set)).flatten() {
+        let is_fast = self.fast_path && !self.storage.is_on_disk();
+        match is_fast.then(|| self.core.steady_quorum_ack(epoch, term, index, set)).flatten() {
             Some(committed) => self.trace_commit(committed),
             None => {
                 self.core.receive(now, self.me(), Message::QuorumAck { epoch, term, index, set })
@@ -169,8 +169,8 @@ impl Replica {
     /// The core's end of a burst.
     #[inline(always)]
     pub(in crate::replica) fn send_ordered(&mut self, now: Instant) {
-        let is_short = self.short_way && !self.storage.is_on_disk();
-        match is_short.then(|| self.core.steady_send()).flatten() {
+        let is_fast = self.fast_path && !self.storage.is_on_disk();
+        match is_fast.then(|| self.core.steady_send()).flatten() {
             Some((to, append)) if self.replication.aggregation.takes_appends() => {
                 self.route_append(now, to, append, Seq::ZERO)
             }

@@ -7,20 +7,20 @@ use raft_core::ids::NodeId;
 use raft_core::message::Message;
 
 use crate::parked::{Came, ParkedAppend};
-use crate::replica::{Arrival, Life, Replica};
+use crate::replica::{Arrival, Replica, Stage};
 use crate::spans::Span;
 use crate::wire::{self, Head, NodeMessage, WireError};
 
 impl Replica {
     #[inline(never)]
     pub(in crate::replica) fn receive_node(&mut self, now: Instant, arrival: &Arrival<'_>) {
-        if self.receive_usual_message(now, arrival).is_none() {
-            self.receive_any_message(now, arrival);
+        if self.receive_fast_message(now, arrival).is_none() {
+            self.receive_general_message(now, arrival);
         }
     }
 
     #[inline(never)]
-    fn receive_any_message(&mut self, now: Instant, arrival: &Arrival<'_>) {
+    fn receive_general_message(&mut self, now: Instant, arrival: &Arrival<'_>) {
         let bytes = arrival.bytes;
         match wire::parse(bytes, self.encoder.key()) {
             Ok((ref head, ref message)) => self.on_node_message(now, arrival, head, message, false),
@@ -49,10 +49,11 @@ impl Replica {
             NodeMessage::Question { nonce } => return self.on_question(now, head, nonce, arrival),
             _ => self.membership.hear_protocol(head),
         }
-        if self.membership.life() != Life::Member || head.cluster_id != self.membership.cluster_id()
+        if self.membership.stage() != Stage::Member
+            || head.cluster_id != self.membership.cluster_id()
         {
-            self.ask_stranger(now, head, arrival.from);
-            if self.membership.life() == Life::Member
+            self.ask_unlisted_member(now, head, arrival.from);
+            if self.membership.stage() == Stage::Member
                 && matches!(message, NodeMessage::Append { .. })
             {
                 self.replication.other_leader = Some((head.sender.id, head.cluster_id));
@@ -160,7 +161,7 @@ impl Replica {
             // Nothing else is a sign of life: what was recorded may come again at any time (HC11b, HC13).
             self.membership.hear_round_answer(now, head.sender);
             let (newest, opened) = core.newest_round();
-            self.hear_room(head);
+            self.hear_space(head);
             if self.storage.is_on_disk() {
                 self.watch_for_rollback(now, head.sender, &message);
             }

@@ -10,7 +10,7 @@ use raft_core::progress::Flow;
 
 use crate::deputy::{Duties, Mandate, name, peer};
 use crate::entry::Request;
-use crate::replica::{Arrival, Leaving, Life, Mode, Replica};
+use crate::replica::{Arrival, Leaving, Mode, Replica, Stage};
 use crate::wire::{self, ENTRIES_MAX, NodeMessage};
 
 impl Replica {
@@ -18,7 +18,7 @@ impl Replica {
     pub fn mandate(&self, now: Instant, duties: Duties, to: &mut Mandate) -> bool {
         let core = &self.core;
         let configuration = core.configuration();
-        let is_calm = self.membership.life() == Life::Member
+        let is_calm = self.membership.stage() == Stage::Member
             && !self.is_silenced()
             && !self.dispatch.is_stopped()
             && self.leaving() == Leaving::Stays
@@ -34,14 +34,14 @@ impl Replica {
         (to.commit, to.last) = (core.commit().to_wire(), core.last_index().to_wire());
         (to.leads, to.named, to.peers) = (self.leads().into(), 0, Default::default());
         match core.role() {
-            Role::Leader => duties.quorum && self.mandate_to_count(to),
-            Role::Follower => duties.fast_ack && self.mandate_to_acknowledge(now, to),
+            Role::Leader => duties.quorum && self.offload_quorum(to),
+            Role::Follower => duties.fast_ack && self.offload_acks(now, to),
             _ => false,
         }
     }
 
     /// HC17d: only what would make this leader send nothing may wait.
-    fn mandate_to_count(&self, to: &mut Mandate) -> bool {
+    fn offload_quorum(&self, to: &mut Mandate) -> bool {
         let core = &self.core;
         let (voters, round) = (&core.configuration().voters, core.newest_round().0);
         (to.round, to.counted) = (round.to_wire(), 0);
@@ -59,7 +59,7 @@ impl Replica {
         self.store.unordered() == 0 && !core.is_transferring()
     }
 
-    fn mandate_to_acknowledge(&self, now: Instant, to: &mut Mandate) -> bool {
+    fn offload_acks(&self, now: Instant, to: &mut Mandate) -> bool {
         let core = &self.core;
         let is_level = !self.storage.is_on_disk()
             && self.settings.mode == Mode::Hovercraft

@@ -11,7 +11,7 @@ const HELD_ENTRIES: u64 = 512;
 const HELD_AFTER: Instant = Instant::from_millis(100);
 
 /// How long news of an applied index may wait for an acknowledgement to ride on.
-const TELL_AFTER: Instant = Instant::from_millis(2);
+const REPORT_AFTER: Instant = Instant::from_millis(2);
 
 impl Replica {
     /// HC1d: what every member has acknowledged, and this node applied, need not be kept for others.
@@ -63,7 +63,7 @@ impl Replica {
             return;
         }
         let behind = self.dispatch.applied().since(self.replication.applied_sent.0);
-        let waited = now.saturating_sub(self.replication.applied_sent.1) >= TELL_AFTER;
+        let waited = now.saturating_sub(self.replication.applied_sent.1) >= REPORT_AFTER;
         let due = behind >= u64::from(self.settings.bound / 4).max(1) || waited;
         let Some(leader) = core.leader().filter(|_| due) else { return };
         let mut packet = [0; PACKET_MAX];
@@ -78,7 +78,7 @@ impl Replica {
         let core = &self.core;
         let follows = core.leader().is_some() && !is_leader(core);
         (follows && self.dispatch.applied() > self.replication.applied_sent.0)
-            .then_some(self.replication.applied_sent.1 + TELL_AFTER)
+            .then_some(self.replication.applied_sent.1 + REPORT_AFTER)
     }
 
     pub(super) fn on_applied(&mut self, head: &Head, term: Term) {

@@ -4,7 +4,7 @@
 use raft_core::ids::{LogIndex, NodeId};
 
 use super::summary::Queue;
-use crate::replica::{Leaving, Life, Replica, is_leader};
+use crate::replica::{Leaving, Replica, Stage, is_leader};
 use crate::totals::totals;
 
 totals! {
@@ -73,7 +73,7 @@ impl Replica {
     pub fn gauges(&self) -> Gauges {
         let core = &self.core;
         let (commit, last) = self.ends();
-        let is_member = self.membership.life() == Life::Member;
+        let is_member = self.membership.stage() == Stage::Member;
         let (log_room, log_reserve) = if is_member { core.room() } else { (0, 0) };
         Gauges {
             role: self.role() as u64,
@@ -97,12 +97,12 @@ impl Replica {
             plain_ids: self.dispatch.table().plain_ids() as u64,
             kept_replies: self.dispatch.table().slots() as u64,
             body_bytes: self.pool.used() as u64,
-            older_lives: self.membership.birth().older_lives(),
+            older_lives: self.membership.bootstrap().older_lives(),
             log_time_us: self.heard.us(),
             hash_key_sealed: self.keys.sealed_under().is_some().into(),
             deaf: self.multicast_watch.is_deaf().into(),
             narrow: self.multicast_watch.is_narrow().into(),
-            way: self.multicast_watch.way() as u64,
+            way: self.multicast_watch.fan_out() as u64,
         }
     }
 

@@ -5,13 +5,13 @@ use core::hash::{BuildHasher, Hasher};
 use foldhash::fast::FixedState;
 use raft_core::ids::LogIndex;
 
-use crate::replica::{Core, Life, Replica};
+use crate::replica::{Core, Replica, Stage};
 
 impl Replica {
     /// The consensus core, once this life stands in a cluster.
     #[must_use]
     pub fn core(&self) -> Option<&Core> {
-        (self.membership.life() == Life::Member).then_some(&self.core)
+        (self.membership.stage() == Stage::Member).then_some(&self.core)
     }
 
     /// The body bound to the entry at `index`; none where it has none, or is applied here.
@@ -25,6 +25,6 @@ impl Replica {
     pub fn tables(&self) -> (LogIndex, u64) {
         let mut hasher = FixedState::with_seed(7).build_hasher();
         self.dispatch.table().hash_protocol_state(&mut hasher);
-        (self.dispatch.handed(), hasher.finish())
+        (self.dispatch.dispatched(), hasher.finish())
     }
 }

@@ -15,7 +15,7 @@ use crate::log_meta::{MetaState, Unapplied};
 use crate::parked::ParkedState;
 use crate::recovery::{LostBody, WantState};
 use crate::replica::replication::AggregationState;
-use crate::replica::{Life, Replica};
+use crate::replica::{Replica, Stage};
 use crate::store::{BodyKey, BodyState};
 use crate::wire::{GroupConfig, body_hash};
 
@@ -46,14 +46,14 @@ impl ProtocolState<'_> {
     /// The last entry that has passed the tables.
     #[must_use]
     pub fn decided(&self) -> LogIndex {
-        self.place.handed
+        self.place.dispatched
     }
 }
 
 /// How far the log is applied, and who knows.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 struct Place {
-    handed: LogIndex,
+    dispatched: LogIndex,
     applied: LogIndex,
     applied_sent: LogIndex,
     held: (LogIndex, LogIndex),
@@ -105,16 +105,16 @@ impl Replica {
 
     fn state_with(&self, after: LogIndex, bodies: Vec<BodyState>) -> ProtocolState<'_> {
         let (mut table, mut partial) = (Words::default(), Words::default());
-        if after == LogIndex::ZERO || after != self.dispatch.handed() {
+        if after == LogIndex::ZERO || after != self.dispatch.dispatched() {
             self.dispatch.table().hash_protocol_state(&mut table);
         }
         let (intake, replication) = (self.intake.view(), self.replication.view());
         let (membership, catch_up) = (self.membership.view(), self.catch_up.view());
         intake.reassembly.hash_protocol_state(&mut partial);
         ProtocolState {
-            core: (self.membership.life() == Life::Member)
+            core: (self.membership.stage() == Stage::Member)
                 .then(|| self.core.protocol_state_after(after)),
-            birth: self.membership.birth().protocol_state(),
+            birth: self.membership.bootstrap().protocol_state(),
             cluster_id: self.membership.cluster_id(),
             hash_key: body_hash(self.keys.hash_key(), &[]),
             limits: *self.dispatch.limits(),
@@ -129,7 +129,7 @@ impl Replica {
             meta: self.meta.protocol_state(),
             heard: self.heard.protocol_state(),
             place: Place {
-                handed: self.dispatch.handed(),
+                dispatched: self.dispatch.dispatched(),
                 applied: self.dispatch.applied(),
                 applied_sent: replication.applied_sent,
                 held: replication.held_by_all,

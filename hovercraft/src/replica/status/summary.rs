@@ -3,7 +3,7 @@
 use raft_core::ids::{LogIndex, NodeId, Term};
 
 use crate::recovery::LostBody;
-use crate::replica::{CoreRole, KeysStatus, Leaving, Life, Replica, is_leader};
+use crate::replica::{CoreRole, KeysStatus, Leaving, Replica, Stage, is_leader};
 
 /// What a node does in its cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -163,20 +163,20 @@ impl Replica {
 
     /// The last entries committed and appended; without a log the last one executed.
     pub(super) fn ends(&self) -> (LogIndex, LogIndex) {
-        match self.membership.life() {
-            Life::Unreplicated => (self.dispatch.handed(), self.dispatch.handed()),
-            Life::Joining | Life::Member => (self.core.commit(), self.core.last_index()),
+        match self.membership.stage() {
+            Stage::Unreplicated => (self.dispatch.dispatched(), self.dispatch.dispatched()),
+            Stage::Joining | Stage::Member => (self.core.commit(), self.core.last_index()),
         }
     }
 
     /// What the configuration in force says of this node.
     #[must_use]
     pub fn standing(&self) -> Standing {
-        match self.membership.life() {
-            Life::Unreplicated => return Standing::Alone,
-            Life::Joining if self.is_silent() => return Standing::Silent,
-            Life::Joining => return Standing::Joining,
-            Life::Member => {}
+        match self.membership.stage() {
+            Stage::Unreplicated => return Standing::Alone,
+            Stage::Joining if self.is_silent() => return Standing::Silent,
+            Stage::Joining => return Standing::Joining,
+            Stage::Member => {}
         }
         let core = &self.core;
         let (me, configuration) = (core.me(), core.configuration());
@@ -196,8 +196,8 @@ impl Replica {
     /// on its way to that vote, and until then the loss of one more voter may cost the cluster its memory (HC11).
     #[must_use]
     pub fn is_in_place(&self) -> bool {
-        if self.membership.life() != Life::Member {
-            return self.membership.life() == Life::Unreplicated;
+        if self.membership.stage() != Stage::Member {
+            return self.membership.stage() == Stage::Unreplicated;
         }
         let core = &self.core;
         let (me, committed) = (core.me(), core.committed_configuration());
@@ -209,13 +209,13 @@ impl Replica {
     }
 
     pub(super) fn role(&self) -> Role {
-        match (self.membership.life(), self.core.role()) {
-            (Life::Unreplicated, _) => Role::Alone,
-            (Life::Joining, _) if self.is_silent() => Role::Silent,
-            (Life::Joining, _) => Role::Joining,
-            (Life::Member, CoreRole::Leader) => Role::Leader,
-            (Life::Member, CoreRole::Follower) => Role::Follower,
-            (Life::Member, _) => Role::Candidate,
+        match (self.membership.stage(), self.core.role()) {
+            (Stage::Unreplicated, _) => Role::Alone,
+            (Stage::Joining, _) if self.is_silent() => Role::Silent,
+            (Stage::Joining, _) => Role::Joining,
+            (Stage::Member, CoreRole::Leader) => Role::Leader,
+            (Stage::Member, CoreRole::Follower) => Role::Follower,
+            (Stage::Member, _) => Role::Candidate,
         }
     }
 

@@ -15,35 +15,36 @@ use crate::command::AnswerTo;
 use crate::disk::Room;
 use crate::entry::{EntryKind, Request};
 use crate::replica::Replica;
-use crate::replica::membership::answers_of_late;
+use crate::replica::membership::answered_recently;
 use crate::wire::Head;
 
 /// Writes that may wait for the driver before T2.
 const WAITING_MAX: usize = 4_096;
 
 /// By [`NodeId::place`]: this node's own, and what the others said in answer to its rounds.
-pub(super) type Rooms = [Room; NodeId::MAX_NODES as usize];
+pub(super) type FreeSpace = [Room; NodeId::MAX_NODES as usize];
 
 impl Replica {
     /// What this node's disk has room for from now on.
     pub fn set_room(&mut self, room: Room) {
         if let Some(disk) = &mut self.storage.disk {
-            disk.rooms[self.settings.me.place()] = room;
+            disk.free_space[self.settings.me.place()] = room;
         }
     }
 
-    fn room_of(&self, id: NodeId) -> Room {
-        self.storage.disk.as_ref().map_or(Room::Writes, |disk| disk.rooms[id.place()])
+    fn space_of(&self, id: NodeId) -> Room {
+        self.storage.disk.as_ref().map_or(Room::Writes, |disk| disk.free_space[id.place()])
     }
 
-    pub(super) fn room_on_wire(&self) -> u64 {
-        (self.room_of(self.settings.me) as u64) << 56
+    pub(super) fn space_on_wire(&self) -> u64 {
+        (self.space_of(self.settings.me) as u64) << 56
     }
 
     /// A follower answered a new round.
-    pub(in crate::replica) fn hear_room(&mut self, head: &Head) {
+    pub(in crate::replica) fn hear_space(&mut self, head: &Head) {
         if let Some(disk) = &mut self.storage.disk {
-            disk.rooms[head.sender.id.place()] = Room::from_wire(head.state_hash.to_be_bytes()[0]);
+            disk.free_space[head.sender.id.place()] =
+                Room::from_wire(head.state_hash.to_be_bytes()[0]);
         }
     }
 
@@ -57,12 +58,13 @@ impl Replica {
     #[inline]
     pub(in crate::replica) fn has_disk_trouble(&self, now: Instant) -> bool {
         self.storage.disk.is_some()
-            && (self.room_of(self.settings.me) > Room::Writes || self.disk_stalls(now))
+            && (self.space_of(self.settings.me) > Room::Writes || self.disk_stalls(now))
     }
 
     /// T2: how many of an append's entries a follower takes.
     pub(in crate::replica) fn disk_takes(&self, entries: &[Entry<Request>]) -> usize {
-        if self.room_of(self.settings.me) < Room::Elections && self.writes_waiting() < WAITING_MAX {
+        if self.space_of(self.settings.me) < Room::Elections && self.writes_waiting() < WAITING_MAX
+        {
             return entries.len();
         }
         entries.iter().take_while(|entry| !matches!(entry.payload, Payload::Command(_))).count()
@@ -73,16 +75,16 @@ impl Replica {
     pub(in crate::replica) fn check_disks(&mut self, now: Instant) -> bool {
         if self.disk_stalls(now) {
             self.send_held_appends_directly(now);
-            self.make_way(now, |it, one| one.matched > it.core.durable());
+            self.transfer_to_better(now, |it, one| one.matched > it.core.durable());
         }
-        if self.storage.disk.as_ref().is_some_and(|disk| disk.rooms != Rooms::default()) {
-            let (own, majority) = (self.room_of(self.settings.me), self.room_of_majority());
+        if self.storage.disk.as_ref().is_some_and(|disk| disk.free_space != FreeSpace::default()) {
+            let (own, majority) = (self.space_of(self.settings.me), self.space_of_majority());
             if majority < own {
-                self.make_way(now, |it, one| it.room_of(one.member.id) <= majority);
+                self.transfer_to_better(now, |it, one| it.space_of(one.member.id) <= majority);
             }
             // What waits is the next leader's.
             if own.max(majority) > Room::Writes && !self.core.is_transferring() {
-                self.refuse_without_room(own.max(majority));
+                self.refuse_disk_full(own.max(majority));
             }
         }
         self.writes_waiting() < WAITING_MAX
@@ -91,15 +93,15 @@ impl Replica {
     fn voters_that_answer(&self) -> impl Iterator<Item = &Progress> {
         let core = &self.core;
         let counts = |one: &&Progress| {
-            core.configuration().is_voter(one.member) && answers_of_late(core, one)
+            core.configuration().is_voter(one.member) && answered_recently(core, one)
         };
         core.followers().iter().filter(counts)
     }
 
-    fn room_of_majority(&self) -> Room {
+    fn space_of_majority(&self) -> Room {
         let suffices = |&room: &Room| {
             let all = self.voters_that_answer().map(|one| one.member.id).chain([self.settings.me]);
-            let able = all.filter(|&id| self.room_of(id) <= room).map(NodeSet::only);
+            let able = all.filter(|&id| self.space_of(id) <= room).map(NodeSet::only);
             self.core.configuration().is_quorum(able.fold(NodeSet::EMPTY, NodeSet::or))
         };
         // Without any majority it is not room that is missing.
@@ -107,7 +109,7 @@ impl Replica {
     }
 
     /// T3.
-    fn make_way(&mut self, now: Instant, is_better: impl Fn(&Self, &Progress) -> bool) {
+    fn transfer_to_better(&mut self, now: Instant, is_better: impl Fn(&Self, &Progress) -> bool) {
         let better = self.voters_that_answer().filter(|one| is_better(self, one));
         let best = better.max_by_key(|one| one.matched).map(|one| one.member.id);
         if best.is_some() && !self.core.is_transferring() {
@@ -116,7 +118,7 @@ impl Replica {
     }
 
     /// T1.
-    fn refuse_without_room(&mut self, room: Room) {
+    fn refuse_disk_full(&mut self, room: Room) {
         let mut next = self.store.next_waiting(None);
         while let Some(at) = next {
             next = self.store.next_waiting(Some(at));

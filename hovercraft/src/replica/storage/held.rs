@@ -93,7 +93,7 @@ impl Replica {
 
     fn send_durable(&mut self, now: Instant, route: Route, message: &Message) {
         let mut head = self.head(now);
-        head.state_hash |= self.room_on_wire();
+        head.state_hash |= self.space_on_wire();
         if matches!(route, Route::Switch(..)) && !planted::is(Plant::Hc1cApplied) {
             // A leader takes what an aggregator says that a voter applied for what it holds.
             head.applied = head.applied.min(self.core.durable());

@@ -25,7 +25,7 @@ mod writes;
 pub(super) struct Storage {
     /// `None` in memory mode.
     disk: Option<Box<Disk>>,
-    found_to: LogIndex,
+    resumed_to: LogIndex,
 }
 
 impl Storage {
@@ -37,8 +37,8 @@ impl Storage {
 
     /// The end of the log that was read from disk at the start. Only retries get replies for these entries (HC3b).
     #[inline]
-    pub(super) fn found_to(&self) -> LogIndex {
-        self.found_to
+    pub(super) fn resumed_to(&self) -> LogIndex {
+        self.resumed_to
     }
 
     /// Queues the core's request to make something durable. Returns false in memory mode.
@@ -61,7 +61,7 @@ struct Disk {
     /// Written last (D2).
     committed: LogIndex,
     held: held::Held,
-    rooms: faults::Rooms,
+    free_space: faults::FreeSpace,
 }
 
 impl Disk {

@@ -22,7 +22,7 @@ impl Replica {
         let Found { membership, term, vote, snapshot } = found;
         let Membership { cluster_id, origin, birth, adopted } = membership;
         self.membership.remember_cluster(cluster_id, origin);
-        self.storage.found_to = LogIndex::from_wire(u64::MAX);
+        self.storage.resumed_to = LogIndex::from_wire(u64::MAX);
         self.begin(now, cluster_id, birth, Start { term, vote, ..Start::default() });
         if let Some(configuration) = adopted {
             self.core.adopt(configuration);

@@ -21,18 +21,18 @@ use raft_core::output::Persist;
 
 use super::Disk;
 use crate::disk::{CHECKPOINT, Membership, Record, Write};
-use crate::replica::{Life, Replica};
+use crate::replica::{Replica, Stage};
 use crate::wire::{self, NoSnapshot};
 
 impl Replica {
     /// From now on nothing is acknowledged, and nobody voted for, before that is durable. To be said before the first packet; `starts` is higher
     /// in each run of one life.
     pub fn keep_on_disk(&mut self, starts: u64) {
-        self.storage.found_to = self.core.last_index();
+        self.storage.resumed_to = self.core.last_index();
         self.encoder.keep_on_disk();
         self.catch_up.count_streams_from(starts);
         let mut disk = Box::new(Disk { committed: self.core.commit(), ..Disk::default() });
-        if self.membership.life() == Life::Member {
+        if self.membership.stage() == Stage::Member {
             // A snapshot may have brought a later term than was found.
             disk.write(Seq::ZERO, Record::Vote { term: self.core.term(), vote: self.core.vote() });
         }
@@ -81,7 +81,8 @@ impl Replica {
     /// The entries that were not handed to the application yet, with their bodies, for a recovery. It works in memory mode too.
     #[must_use]
     pub fn unapplied_entries(&self) -> Vec<Record> {
-        let indexes = self.dispatch.handed().next().to_wire()..=self.core.last_index().to_wire();
+        let indexes =
+            self.dispatch.dispatched().next().to_wire()..=self.core.last_index().to_wire();
         indexes.map(|index| self.logged(LogIndex::from_wire(index))).collect()
     }
 
@@ -90,7 +91,7 @@ impl Replica {
         let Some(disk) = &mut self.storage.disk else { return };
         let membership = Membership {
             cluster_id: self.membership.cluster_id(),
-            origin: self.membership.birth().origin(),
+            origin: self.membership.bootstrap().origin(),
             birth: self.core.configurations()[0].clone(),
             adopted: self.core.adopted().cloned(),
         };

@@ -36,23 +36,23 @@ fn hc11a_where_a_fresh_life_asks_from_is_known() {
     let mut replica = replica(Duration::from_secs(1));
     let now = Duration::from_secs(10);
     let here: SocketAddr = "10.0.9.2:1".parse().unwrap();
-    let life = Member { id: NodeId::new(2).unwrap(), incarnation: Incarnation::from_wire(99) };
+    let restarted = Member { id: NodeId::new(2).unwrap(), incarnation: Incarnation::from_wire(99) };
     let mut packet = [0; PACKET_MAX];
-    let head = Head { sender: life, ..Head::default() };
+    let head = Head { sender: restarted, ..Head::default() };
     let len = Encoder::new(None).question(&mut packet, &head, 7);
     assert_eq!(replica.applicant(), None);
     let bytes = &packet[..len];
     replica.receive(now, &Arrival { from: here, group: false, not_before: now, bytes });
-    assert_eq!(replica.applicant(), Some((life.id, here)));
+    assert_eq!(replica.applicant(), Some((restarted.id, here)));
 
     let mut settings = settings();
-    let place = |data| MemberAddress { id: life.id, data, admin: here };
+    let place = |data| MemberAddress { id: restarted.id, data, admin: here };
     settings.group.addresses.push(place("10.0.0.2:1".parse().unwrap()));
-    let mut unborn = Replica::new(settings, now);
-    let before = unborn.addresses_version();
-    unborn.moved(place(here));
-    assert_eq!(unborn.address_of(life.id), Some(here));
-    assert_ne!(unborn.addresses_version(), before, "who sends asks again");
+    let mut undiscovered = Replica::new(settings, now);
+    let before = undiscovered.addresses_version();
+    undiscovered.moved(place(here));
+    assert_eq!(undiscovered.address_of(restarted.id), Some(here));
+    assert_ne!(undiscovered.addresses_version(), before, "who sends asks again");
 }
 
 /// HC11c: this node's file names itself alone, and is older than the cluster of which it was a member.

@@ -22,13 +22,13 @@ fn at() -> SocketAddr {
     "10.0.0.2:1".parse().unwrap()
 }
 
-fn member(life: u64) -> Member {
-    Member { id: NodeId::new(OTHER).unwrap(), incarnation: Incarnation::from_wire(life) }
+fn member(incarnation: u64) -> Member {
+    Member { id: NodeId::new(OTHER).unwrap(), incarnation: Incarnation::from_wire(incarnation) }
 }
 
 /// A life of node 2 asks who is here, and says what it understands; how many questions it got back.
-fn hear(replica: &mut Replica, now: Instant, life: u64, protocol: u16) -> usize {
-    let head = Head { sender: member(life), state_hash: protocol.into(), ..Head::default() };
+fn hear(replica: &mut Replica, now: Instant, incarnation: u64, protocol: u16) -> usize {
+    let head = Head { sender: member(incarnation), state_hash: protocol.into(), ..Head::default() };
     let mut packet = [0; PACKET_MAX];
     let len = Encoder::new(None).question(&mut packet, &head, 7);
     let bytes = &packet[..len];
@@ -45,7 +45,7 @@ fn hear(replica: &mut Replica, now: Instant, life: u64, protocol: u16) -> usize 
 }
 
 /// A cluster of one that was born while such a node was heard.
-fn born_beside(protocol: Option<u16>) -> (Replica, Instant) {
+fn bootstrapped_beside(protocol: Option<u16>) -> (Replica, Instant) {
     let mut now = Duration::from_secs(1);
     let mut replica = Replica::new(settings(), now);
     if let Some(protocol) = protocol {
@@ -68,11 +68,11 @@ fn rules(replica: &Replica) -> (u16, u16) {
 }
 
 /// Node 2 is a learner from now on.
-fn add(replica: &mut Replica, now: Instant, life: u64) {
+fn add(replica: &mut Replica, now: Instant, incarnation: u64) {
     let core = &mut replica.core;
     let mut next = core.configuration().clone();
-    next.learners.push(member(life));
-    let (id, data) = (member(life).id, at());
+    next.learners.push(member(incarnation));
+    let (id, data) = (member(incarnation).id, at());
     next.data.addresses.push(wire::MemberAddress { id, data, admin: data });
     core.propose_configuration(now, next).unwrap();
     core.end_burst(now);
@@ -81,14 +81,14 @@ fn add(replica: &mut Replica, now: Instant, life: u64) {
 
 #[test]
 fn hc14_a_cluster_is_born_with_what_all_understand() {
-    assert_eq!(rules(&born_beside(None).0), (2, 2));
-    assert_eq!(rules(&born_beside(Some(2)).0), (2, 2));
-    assert_eq!(rules(&born_beside(Some(0)).0), (1, 2));
+    assert_eq!(rules(&bootstrapped_beside(None).0), (2, 2));
+    assert_eq!(rules(&bootstrapped_beside(Some(2)).0), (2, 2));
+    assert_eq!(rules(&bootstrapped_beside(Some(0)).0), (1, 2));
 }
 
 #[test]
 fn hc14_newer_rules_come_once_every_member_understands_them() {
-    let (mut replica, now) = born_beside(Some(0));
+    let (mut replica, now) = bootstrapped_beside(Some(0));
     add(&mut replica, now, 20);
     let other = member(20).id;
     assert_eq!(replica.take_newer_rules(now), Err(NotNewer::Earlier(other)));
@@ -102,16 +102,16 @@ fn hc14_newer_rules_come_once_every_member_understands_them() {
 
 #[test]
 fn hc14_who_does_not_understand_the_rules_is_not_taken_in() {
-    for (born, asks, asked_back) in [(0, 0, 1), (2, 0, 0), (2, 2, 1)] {
-        let (mut replica, now) = born_beside(Some(born));
+    for (bootstrapped, asks, asked_back) in [(0, 0, 1), (2, 0, 0), (2, 2, 1)] {
+        let (mut replica, now) = bootstrapped_beside(Some(bootstrapped));
         add(&mut replica, now, 20);
-        assert_eq!(hear(&mut replica, now, 30, asks), asked_back, "{born}, {asks}");
+        assert_eq!(hear(&mut replica, now, 30, asks), asked_back, "{bootstrapped}, {asks}");
     }
 }
 
 #[test]
 fn hc7a_nothing_is_ordered_while_other_limits_are_on_their_way() {
-    let (mut replica, _) = born_beside(Some(0));
+    let (mut replica, _) = bootstrapped_beside(Some(0));
     assert!(replica.are_limits_in_force(&replica.core));
     dispatch::test_hooks::limits(&mut replica).copies_within = Duration::from_micros(400);
     assert!(!replica.are_limits_in_force(&replica.core));
@@ -120,7 +120,7 @@ fn hc7a_nothing_is_ordered_while_other_limits_are_on_their_way() {
 /// An opening of a version to come.
 #[test]
 fn a_client_that_speaks_a_later_version_is_told() {
-    let (mut replica, now) = born_beside(None);
+    let (mut replica, now) = bootstrapped_beside(None);
     let form = Form::Request {
         session: 0,
         number: 77,
@@ -140,7 +140,7 @@ fn a_client_that_speaks_a_later_version_is_told() {
 
 #[test]
 fn hc14_the_faster_mac_and_lists_of_clients_wait_for_who_lacks_them() {
-    let (mut replica, now) = born_beside(Some(0));
+    let (mut replica, now) = bootstrapped_beside(Some(0));
     add(&mut replica, now, 20);
     replica.settings.keys = Some(wire::ClusterKeys::NONE);
     replica.set_keys(now, wire::ClusterKeys::NONE);
