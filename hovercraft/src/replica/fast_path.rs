@@ -1,18 +1,20 @@
-//! The usual request: one packet in a session, new, and nothing in its way.
+//! The fast path: fewer steps for the common case, over the same data as the general path.
 //!
-//! It ends where any other does, waiting in the store, with the same counters and the same trace, by fewer steps: `client.rs` makes of a
-//! packet a message, of that a request, and asks the tables at a stamp. Here one look at each table shows that none of this matters.
-//! It is ordered and handed over by the run: what is the same for a burst is looked at once.
+//! Intake, ordering, replication and dispatch each have a `fast_path.rs`. The common request is a new, single-packet
+//! request of a session. The general path parses the packet, reassembles a request, and looks it up in the tables at a
+//! timestamp. The fast path shows with one check per table that none of this is needed. The request ends up in the body
+//! store with the same counters and the same trace. Ordering and dispatch then work on runs of requests, and check only
+//! once what is the same for a whole burst.
 //!
 //! Invariants:
-//! - U1. Whoever is not usual has changed nothing that the long way would not: that takes it as if it had just come.
-//! - U2. A replica that takes every request by `client.rs` ([`Replica::take_no_short_way`]) sends the same packets and has the same
-//!   protocol state after every burst; the simulator holds both beside each other.
+//! - U1. If the fast path declines an input, the general path can process it from the start with the same result.
+//! - U2. A replica without the fast path ([`Replica::take_no_short_way`]) sends the same packets, and has the same
+//!   protocol state after every burst. The simulator runs both side by side.
 
 use super::Replica;
 
 impl Replica {
-    /// Every request goes the long way from now on (U2).
+    /// Disables the fast path, so that every input takes the general path. The results are the same (U2).
     pub fn take_no_short_way(&mut self) {
         self.fast_path = false;
     }

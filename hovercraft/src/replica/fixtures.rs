@@ -64,7 +64,7 @@ pub(super) fn settings() -> Settings {
     }
 }
 
-/// Packet `which` of a request.
+/// Delivers packet number `which` of a request.
 pub(super) fn request(replica: &mut Replica, now: Instant, number: u16, body: &[u8], which: usize) {
     let form = Form::PlainRequest { request_id: number, policy: Policy::Replicated };
     let fragment = form.fragments(body.len()).unwrap().nth(which).unwrap();
@@ -82,7 +82,8 @@ fn drain(replica: &mut Replica) -> u32 {
     commands
 }
 
-/// A cluster of one: one write applied, three decided and not applied, one that waits for a replier, and a partial message.
+/// A single-node cluster with one applied write, three decided writes that are not applied, one request that waits for
+/// a replier, and one partial request.
 pub(super) fn replica(start: Instant) -> Replica {
     let mut replica = Replica::new(settings(), start);
     let mut now = start;

@@ -1,12 +1,16 @@
-//! Cluster keys: two accepted, one of them sent under; the hash key wrapped under the new one (design HC6b, HC13).
+//! Cluster keys and their rotation (design HC6b, HC13).
+//!
+//! A node accepts packets under two keys and sends under the first. The key of body hashes never changes. Each
+//! configuration carries it, wrapped under a cluster key.
 //!
 //! Invariants:
-//! - K1. A packet is checked under the first key; under the second only when that fails.
-//! - K2. The hash key is taken out of a configuration by the cluster key that its check value names, or not at all: whoever has not got
-//!   that one adopts no configuration, keeps the hash key that it has, counts it, and says so; it goes on once it has the key.
-//! - K3. A leader wraps the hash key under its first key once all that answered its rounds, in three of the largest election timeouts,
-//!   did so under that key: then every member that lives sends under it, and whoever can read the packet that brings the
-//!   configuration has the key to unwrap it. Only answers to fresh rounds count, so that nothing recorded delays it.
+//! - K1. A packet is verified under the first key, and under the second only if that fails.
+//! - K2. The hash key is unwrapped only with the cluster key that its check value names. A node without that key adopts
+//!   no configuration, keeps its current hash key, and counts and reports the problem. It continues once it has the
+//!   key.
+//! - K3. A leader rewraps the hash key under its first key after all answers to its rounds have used that key for three
+//!   maximum election timeouts. Every live member then sends under that key, and any node that can verify the new
+//!   configuration can also unwrap the hash key. Only answers to new rounds count, so a replay cannot delay this.
 
 use core::time::Duration;
 
@@ -21,31 +25,31 @@ use crate::wire::{
     WireError, WrappedHashKey,
 };
 
-/// A node's cluster keys by their check values.
+/// A node's cluster keys, identified by their check values.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct KeysStatus {
-    /// The one that it sends under.
+    /// The key under which the node sends.
     pub sends: KeyCheck,
-    /// The other that it accepts.
+    /// The second key that the node accepts.
     pub accepts: Option<KeyCheck>,
-    /// The one that wraps the hash key in the newest configuration that it knows to be committed.
+    /// The key that wraps the hash key in the last configuration known to be committed.
     pub wraps: Option<KeyCheck>,
-    /// The one that it lacks to take the hash key out of a configuration that it was told.
+    /// A key that the node lacks, and needs to unwrap the hash key of a configuration.
     pub lacks: Option<KeyCheck>,
 }
 
-/// What a node has of cluster keys beside the one that it sends under.
+/// The keys other than the one in the replica's encoder.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     /// The other key under which packets are accepted.
     second_mac: Option<MacKey>,
-    /// Writes for those who understand the faster MAC.
+    /// The encoder for peers that support the faster MAC.
     fast: Encoder,
-    /// When this leader tries to wrap the hash key anew; never = nothing to do (K3).
+    /// When this leader next tries to rewrap the hash key, or `Instant::MAX` (K3).
     rewrap_at: Instant,
-    /// What the hash key is wrapped under, when this node cannot unwrap it.
+    /// The missing cluster key, if this node cannot unwrap the hash key.
     sealed_under: Option<KeyCheck>,
-    /// Of the bodies' hashes (HC6b).
+    /// The key of body hashes (HC6b).
     hash_key: BodyHashKey,
 }
 
@@ -102,17 +106,21 @@ impl Keys {
     }
 }
 
-/// Largest election timeouts for which everybody has to answer under the new key (K3).
+/// The number of maximum election timeouts for which all answers must use the new key (K3).
 const QUIET: u32 = 3;
 
 impl Replica {
-    /// From now on these keys; what is on its way under others may be lost. A cluster's hash key stays what it is.
+    /// Replaces the cluster keys. Packets in flight under other keys may be lost. The cluster's hash key does not
+    /// change.
     ///
     /// # Panics
     ///
-    /// When this node has none: a cluster is born with a key or without.
+    /// If this node was started without a cluster key. Authentication is chosen when a cluster is bootstrapped.
     pub fn set_keys(&mut self, now: Instant, keys: ClusterKeys) {
-        assert!(self.settings.keys.is_some(), "a cluster is born with a key or without");
+        assert!(
+            self.settings.keys.is_some(),
+            "a cluster that was bootstrapped without a key cannot get one"
+        );
         self.encoder.set_key(keys.first_mac());
         self.keys.fast = Encoder::fast(Some(keys.first_mac()));
         self.keys.second_mac = keys.second_mac();
@@ -133,7 +141,7 @@ impl Replica {
         })
     }
 
-    /// K1, for a packet that the first key did not let through.
+    /// Verifies under the second key a packet that failed under the first (K1).
     #[cold]
     #[inline(never)]
     pub(super) fn parse_by_second<'a>(
@@ -149,7 +157,8 @@ impl Replica {
         Ok(parsed)
     }
 
-    /// An answer to a fresh round under the second key: its sender may not know that the first is to be used (K3).
+    /// Handles a Raft message under the second key. If it answers a new round, its sender may not have switched keys
+    /// yet, so the wait starts again (K3).
     #[cold]
     pub(super) fn on_raft_by_second(&mut self, now: Instant, head: &Head, message: Message) {
         let answered = |it: &Self| it.core.counters().rounds_answered;
@@ -160,7 +169,7 @@ impl Replica {
         }
     }
 
-    /// The hash key as a configuration of this node carries it.
+    /// The hash key, wrapped under this node's first key.
     pub(super) fn wrapped_hash_key(&self) -> WrappedHashKey {
         self.keys.hash_key.wrap(self.cluster_keys().first(), self.membership.cluster_id())
     }
@@ -177,7 +186,7 @@ impl Replica {
         }
     }
 
-    /// K2: whether a configuration that a report brings cannot be adopted.
+    /// Whether the configuration in a report cannot be adopted, because its hash key cannot be unwrapped (K2).
     pub(super) fn is_sealed(&mut self, head: &Head, bytes: &[u8]) -> bool {
         let Ok(configuration) = wire::configuration::decode(bytes) else { return false };
         let wrapped = configuration.data.wrapped_hash_key;
@@ -189,7 +198,7 @@ impl Replica {
         sealed
     }
 
-    /// Another configuration came into the log, or other keys to this node.
+    /// Unwraps the hash key again, after a new configuration or new cluster keys.
     pub(super) fn follow_configuration(&mut self, now: Instant) {
         let core = &self.core;
         let newest = core.configuration();
@@ -200,7 +209,7 @@ impl Replica {
         self.consider_rewrap(now);
     }
 
-    /// K3: begins to wait, when this node leads and the hash key is not wrapped under its first key.
+    /// Starts the wait of K3, if this node is the leader and the hash key is not wrapped under its first key.
     pub(super) fn consider_rewrap(&mut self, now: Instant) {
         let newest = self.core.configuration();
         let under = newest.data.wrapped_hash_key.under;
@@ -211,7 +220,8 @@ impl Replica {
         self.keys.rewrap_at = if lacks { now + quiet } else { Instant::MAX };
     }
 
-    /// K3, when the time has come. What stands in the way now, another configuration or a transfer, is over the next time.
+    /// Proposes a configuration with the rewrapped hash key (K3). If another change or a leadership transfer prevents
+    /// that, it is retried after the next wait.
     pub(super) fn rewrap(&mut self, now: Instant) {
         self.consider_rewrap(now);
         let wrapped_hash_key = self.wrapped_hash_key();
@@ -237,7 +247,8 @@ impl Replica {
     }
 }
 
-/// HC6b: the key of the bodies' hashes, made from the cluster key; without one it guards against accidents only.
+/// Derives the key of body hashes from the cluster key (HC6b). Without a cluster key, the hash protects only against
+/// accidents.
 fn initial_hash_key(settings: &Settings, cluster_id: u64) -> BodyHashKey {
     let keys = settings.keys.as_ref().unwrap_or(&ClusterKeys::NONE);
     BodyHashKey::at_birth(keys.first(), cluster_id)

@@ -12,15 +12,15 @@ use crate::log_time::LastStamp;
 use crate::store::{BodyKey, BodyRef};
 use crate::trace::Phase;
 
-/// Kept bodies that go at once when buffers run short.
+/// The maximum number of retained bodies that are evicted at once when buffers run short.
 const EVICTED_AT_ONCE: usize = 64;
 
-/// A body up to this length travels inside its append in mode `raft`; a longer one is recovered from the leader.
+/// In mode `raft`, a body up to this length travels inside its append. Followers fetch a longer one from the leader.
 pub(super) const INLINE_MAX: usize = 1_200;
 
 impl Replica {
-    /// A packet found no buffer, or did not fit: bodies kept for laggards make room for what comes (HC1d), the longest request
-    /// included.
+    /// Evicts bodies that are retained for lagging members, until the pool has space for new requests, including the
+    /// longest one (HC1d).
     #[inline]
     pub(super) fn evict_for_space(&mut self) {
         if self.pool.used() == 0 {
@@ -47,7 +47,7 @@ impl Replica {
         }
     }
 
-    /// The entry at `index`, which this leader has just appended, is this request, with this body.
+    /// Binds a body to the entry that this leader has just appended at `index`.
     #[inline(always)]
     pub(super) fn bind_own(
         &mut self,
@@ -68,7 +68,7 @@ pub(super) fn is_inline(len: u32) -> bool {
     len as usize <= INLINE_MAX
 }
 
-/// The body that an entry names.
+/// The key of an entry's body.
 pub(super) fn key_of(entry: &Entry<Request>) -> Option<BodyKey> {
     match entry.payload {
         Payload::Command(request) => Some(BodyKey { id: request.id, hash: request.hash }),
@@ -76,8 +76,9 @@ pub(super) fn key_of(entry: &Entry<Request>) -> Option<BodyKey> {
     }
 }
 
-/// The next entry of the log is this request, with this body, which is pinned. Its age counts from when it surely had not arrived (HC3c),
-/// log time from when it was here (HC7e): a node that stood still would else be ahead by that.
+/// Records the metadata of the next log entry, whose body is already pinned. The entry's age counts from its earliest
+/// possible arrival (HC3c). Log time counts from `now` (HC7e), or a node that was paused would be ahead by the length
+/// of the pause.
 #[inline(always)]
 pub(super) fn bind(
     meta: &mut LogMeta,

@@ -1,4 +1,5 @@
-//! The network half of a node: one value fed with packets and time, drained of outputs (design, sections 4 and 5).
+//! The network half of a node: a state machine that consumes packets and time, and produces packets and commands
+//! (design sections 4 and 5).
 //!
 //! ```text
 //!   packets ──► receive ──► end_burst ──► poll_output ──► packets, commands
@@ -6,8 +7,27 @@
 //!    time ──► tick ┘            └── completed ◄── application half (crate::application)
 //! ```
 //!
-//! The driver feeds it all that arrived, says that the burst has ended, and does what [`Replica::poll_output`] says, in order.
-//! No socket, clock, thread, random source or logger inside.
+//! The driver passes in every packet of a burst, calls [`Replica::end_burst`], and performs the outputs of
+//! [`Replica::poll_output`] in order. The replica has no socket, clock, thread, random source or logger.
+//!
+//! # Structure
+//!
+//! A request passes through the first four of these private modules:
+//!
+//! | module | job |
+//! |---|---|
+//! | `intake` | authenticates, reassembles and admits client requests |
+//! | `ordering` | appends requests to the leader's log, and chooses repliers |
+//! | `replication` | drives the Raft core, and recovers missing bodies |
+//! | `dispatch` | decides committed entries, and sends them to the application half |
+//! | `membership` | bootstrap, joining, membership changes, addresses and mixed releases |
+//! | `catch_up` | snapshot transfer and installation |
+//! | `storage` | the log on disk |
+//! | `status` | read-only reports |
+//!
+//! Each module except `status` has a state struct whose fields are private to it. Other modules use the methods in its
+//! `mod.rs`, and its `Replica` methods that are marked `pub(in crate::replica)`. `turn.rs` calls the modules in order.
+//! Comments cite the rules of design.md, such as HC7c, where the code enforces them.
 
 #![allow(
     clippy::expect_used,
@@ -65,10 +85,10 @@ pub use settings::{Mode, Settings};
 pub use status::{Counters, Gauges, ProtocolState, Queue, Role, Standing, Status};
 use storage::Storage;
 
-/// Raft over this crate's entries and configurations.
+/// The Raft core, with this crate's entries and configurations.
 pub type Core = Raft<Request, GroupConfig>;
 
-/// Bytes of packets between two drains of the outputs.
+/// The capacity of the outbox: bytes of packets between two drains of the outputs.
 const OUTBOX_BYTES: usize = 4 << 20;
 
 /// One node's replica.
@@ -110,7 +130,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// A node with an empty memory (HC11a).
+    /// Creates a replica without any state from earlier runs (HC11a).
     #[must_use]
     pub fn new(settings: Settings, now: Instant) -> Self {
         Self {
@@ -139,7 +159,7 @@ impl Replica {
         }
     }
 
-    /// A packet came.
+    /// Handles a received packet.
     #[inline]
     pub fn receive(&mut self, now: Instant, arrival: &Arrival<'_>) {
         self.trace.at(now);
@@ -157,34 +177,36 @@ impl Replica {
         }
     }
 
-    /// The highest log time heard from the newest leader, in microseconds: the application half judges late answers by it (HC3c).
+    /// The highest log time from the newest leader, in microseconds. The application half uses it to detect late
+    /// replies (HC3c).
     #[must_use]
     pub fn heard_us(&self) -> u64 {
         self.heard.in_term_us()
     }
 
-    /// Keeps what happens to requests from now on; off before.
+    /// Enables request tracing, which is off by default.
     pub fn set_trace(&mut self, trace: Trace) {
         self.trace = trace;
     }
 
-    /// Counts from now on how long requests take; off before.
+    /// Enables latency measurements, which are off by default.
     pub fn set_spans(&mut self, spans: Spans) {
         self.spans = spans;
     }
 
-    /// A span that began at `since` ends now.
+    /// Records a span from `since` until now.
     fn record_span(&mut self, span: Span, since: Instant) {
         self.spans.took(span, since, self.trace.now_ns());
     }
 
-    /// Totals.
+    /// The event counters of this replica.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// Whether it takes no part any more: it misses a body that nobody has (HC1d), was let go (HC11e), or contradicts its leader (HC18a).
+    /// Whether this node has stopped taking part: it needs a body that no member has (HC1d), may shut down (HC11e), or
+    /// has a log that conflicts with its leader's (HC18a).
     #[inline]
     fn is_silenced(&self) -> bool {
         self.replication.lost_body().is_some() || self.membership.has_withdrawn()
@@ -194,7 +216,7 @@ impl Replica {
         is_leader(&self.core)
     }
 
-    /// What stands in every message of this node.
+    /// The header of every message from this node.
     fn head(&self, now: Instant) -> Head {
         Head {
             way: Way::Direct,
@@ -207,7 +229,7 @@ impl Replica {
     }
 }
 
-/// Whether this node leads.
+/// Whether this node is the leader.
 fn is_leader(core: &Core) -> bool {
     core.role() == CoreRole::Leader
 }

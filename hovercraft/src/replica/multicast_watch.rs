@@ -1,16 +1,16 @@
-//! Whether clients' multicast reaches this node: what it gets in other ways alone says that it does not.
+//! Detects that client multicast or long packets do not reach this node, and records how clients send their requests.
 //!
-//! And by which way clients' requests come: by the group's address, or as a copy for each node.
-//!
-//! Nothing here decides anything; an operator is told. A leader that hears no clients hands over (`deaf_leader.rs`), and is found out as a
-//! follower.
+//! The results are only reported to the operator. A leader that receives no multicast transfers leadership
+//! (`intake/deaf_leader.rs`), and detects the problem here as a follower. A node is *deaf* if multicast does not reach
+//! it. A path is *narrow* if it drops long packets.
 //!
 //! Invariants:
-//! - E1. Whoever heard a client at the group's address last, and nothing in another way since, is not called deaf: an idle cluster is well.
-//! - E3. A way is called narrow when members are heard and none of their long packets, though they were asked for some for a while.
-//! - E2. What a node fetches because it was away, or because packets were lost, is no sign: only requests ordered just now count, and they have to
-//!   come for a while.
-//! - E4. A node that gets a copy of each request needs no multicast.
+//! - E1. A node is not deaf unless it has had evidence since its last multicast packet. An idle cluster is healthy.
+//! - E2. Bodies that a node recovers after downtime or packet loss are no evidence. Only recently ordered requests
+//!   count, and they must be missed over a period of time.
+//! - E3. A path is narrow if short packets from members arrive, but long packets that were requested for a while do
+//!   not.
+//! - E4. A node that gets a unicast copy of each request needs no multicast.
 
 use core::time::Duration;
 
@@ -18,45 +18,46 @@ use r2p2::Instant;
 
 use super::Replica;
 
-/// Requests that others heard and this node did not, and between the first and the last of them so much time.
+/// A node is deaf after it has missed this many requests, over at least this much time.
 const MISSED: u32 = 8;
 const MISSED_FOR: Duration = Duration::from_secs(5);
 
-/// Clients ask the group first who the members are, and each member when nobody answers: so many such questions, so far apart.
+/// A client asks the multicast group for the member list first, and each member only if that fails. A node is deaf
+/// after this many unicast queries, over at least this much time.
 const ASKED: u32 = 2;
 const ASKED_FOR: Duration = Duration::from_secs(1);
 
-/// Questions for what comes in long packets, and between the first and the last unanswered one so much time: longer than a member takes to
-/// begin with a snapshot.
+/// A path is narrow after this many unanswered requests for long packets, over at least this much time. The time is
+/// longer than a member needs to start a snapshot.
 const ASKED_LONG: u32 = 8;
 const ASKED_LONG_FOR: Duration = Duration::from_secs(10);
 
-/// Bytes of a body's piece in a packet that any way carries.
+/// A chunk of up to this many bytes fits the MTU of any path.
 const SHORT: usize = 1_000;
 
-/// A request that was ordered longer ago than this, in microseconds, may have come while this node was away.
+/// A request that was ordered longer ago than this, in microseconds, may have been sent while this node was down.
 const FRESH_US: u64 = 1_000_000;
 
-/// What came in other ways since the group's address last brought anything of a client.
+/// The evidence that multicast or long packets do not arrive.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MulticastWatch {
     missed: Signs,
     asked: Signs,
     long: Signs,
     fan_out: FanOut,
-    /// The group has no multicast address.
+    /// The cluster has no multicast address.
     is_unused: bool,
 }
 
-/// How the last request came that a client sent to all nodes.
+/// How the last request arrived that a client sent to all nodes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum FanOut {
-    /// None came.
+    /// No such request has arrived.
     #[default]
     Unknown,
-    /// By the group's multicast address.
+    /// By multicast.
     Multicast,
-    /// As a copy for each node.
+    /// As a unicast copy for each node.
     Unicast,
 }
 
@@ -68,20 +69,20 @@ struct Signs {
 }
 
 impl MulticastWatch {
-    /// The group's address brought something of a client.
+    /// Notes a multicast packet from a client.
     #[inline]
     pub(super) fn hear(&mut self) {
         (self.missed.count, self.asked.count) = (0, 0);
     }
 
-    /// A member that is heard was asked for so many bytes.
+    /// Notes a request for this many bytes to a member that is alive.
     pub(super) fn ask_for(&mut self, now: Instant, bytes: usize) {
         if bytes > SHORT {
             self.long.add(now);
         }
     }
 
-    /// A member gave so many bytes in a packet, or said that it has none.
+    /// Notes a member's answer: a chunk of this many bytes, or `None` if the member has no data to send.
     #[inline]
     pub(super) fn get(&mut self, bytes: Option<usize>) {
         if bytes.is_none_or(|bytes| bytes > SHORT) {
@@ -94,7 +95,7 @@ impl MulticastWatch {
         self.long.say(ASKED_LONG, ASKED_LONG_FOR)
     }
 
-    /// A client's request came by the group's address, or as one of the copies for each node, or as neither.
+    /// Notes whether a request arrived by multicast, as one of the unicast copies for each node, or as neither.
     #[inline]
     pub(super) fn came(&mut self, by_group: bool, as_copy: bool) {
         self.fan_out = match (by_group, as_copy) {
@@ -111,14 +112,14 @@ impl MulticastWatch {
         self.fan_out
     }
 
-    /// An append names a request that is not here, ordered `age_us` ago.
+    /// Notes that an append names a missing request, which was ordered `age_us` ago.
     pub(super) fn miss(&mut self, now: Instant, age_us: u64) {
         if age_us < FRESH_US {
             self.missed.add(now);
         }
     }
 
-    /// A client asked this node itself who the members are.
+    /// Notes a unicast query for the member list.
     pub(super) fn asked(&mut self, now: Instant) {
         self.asked.add(now);
     }
@@ -144,7 +145,7 @@ impl Signs {
 }
 
 impl Replica {
-    /// The group has no multicast address, so none is missed.
+    /// Declares that the cluster has no multicast address, so that missing multicast is not reported.
     pub fn expect_no_multicast(&mut self) {
         self.multicast_watch.is_unused = true;
     }
@@ -154,7 +155,7 @@ impl Replica {
 mod tests {
     use super::*;
 
-    /// After signs every 600 ms for so long.
+    /// The state after `sign` was called every 600 ms for this long.
     fn after(
         during: Duration,
         mut sign: impl FnMut(&mut MulticastWatch, Instant),

@@ -1,5 +1,5 @@
-//! Bugs that a test build can be told to have, where they need code of their own; elsewhere [`planted::is`] stands in the line that it
-//! spoils. In every other build nothing of this is left.
+//! Planted bugs that need code of their own. Other planted bugs call [`planted::is`] in the line that they break. Only
+//! a test build contains any of them.
 
 use planted::Plant;
 use raft_core::entry::Configuration;
@@ -12,7 +12,7 @@ use crate::table::Decision;
 use crate::wire::GroupConfig;
 
 impl Replica {
-    /// What is decided in place of what the entry says.
+    /// A corrupt version of the request, which is decided instead of the entry.
     #[inline]
     pub(super) fn planted_misreading(
         &self,
@@ -27,7 +27,7 @@ impl Replica {
         planted::is(Plant::Hc7aOwn).then_some(Request { stamp_us, ..*request })
     }
 
-    /// Who begins to lead or to follow forgets what waits.
+    /// A node drops its unordered requests when it becomes leader or follower.
     #[inline]
     pub(super) fn planted_at_new_role(&mut self) {
         while planted::is(Plant::H6)
@@ -37,7 +37,7 @@ impl Replica {
         }
     }
 
-    /// A node that lost its memory goes on under the name of its old life.
+    /// A node that has lost its state continues under its old incarnation.
     #[inline]
     pub(super) fn planted_at_adoption(&mut self, configuration: &Configuration<GroupConfig>) {
         if planted::is(Plant::R2)
@@ -48,7 +48,7 @@ impl Replica {
     }
 }
 
-/// A repetition is executed by whoever has its body.
+/// A node that has the body of a duplicate executes it again.
 #[inline]
 pub(super) fn decision(decision: Decision, request: &Request, body: Option<BodyRef>) -> Decision {
     match decision {
@@ -61,14 +61,14 @@ pub(super) fn decision(decision: Decision, request: &Request, body: Option<BodyR
     }
 }
 
-/// Voters, or the same beginning with the second one.
+/// The voters in order, or rotated by one.
 #[inline]
 pub(super) fn in_order(voters: &[Member]) -> impl Iterator<Item = &Member> {
     let (first, rest) = voters.split_at(usize::from(planted::is(Plant::H25)) % voters.len().max(1));
     rest.iter().chain(first)
 }
 
-/// Whether a bug is planted in what only the long way to the application half looks at.
+/// Whether a bug is planted in code that only the general path of dispatch runs.
 #[inline]
 pub(super) fn is_on_general_path() -> bool {
     [Plant::Hc6aFloor, Plant::Hc7aOwn, Plant::H12].into_iter().any(planted::is)

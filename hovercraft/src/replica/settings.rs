@@ -1,4 +1,4 @@
-//! What a replica is told at its start.
+//! The settings of a replica.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -10,68 +10,69 @@ use crate::replier::ReplierPolicy;
 use crate::store::StoreSettings;
 use crate::wire::{ClusterKeys, GroupConfig};
 
-/// How requests are replicated (design, section 2).
+/// How requests are replicated (design section 2).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Mode {
-    /// One server, no log.
+    /// One server without a log.
     Unreplicated,
-    /// Bodies travel in the leader's appends; the leader answers.
+    /// The leader's appends carry the request bodies, and the leader replies.
     Raft,
-    /// Clients multicast; appends carry metadata; repliers are chosen per entry.
+    /// Clients multicast their requests, appends carry only metadata, and each entry names its replier.
     Hovercraft,
 }
 
-/// Everything that a replica needs to know, checked.
+/// The validated settings of a replica.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Who this node is.
+    /// The ID of this node.
     pub me: NodeId,
-    /// This life of its memory: wall-clock milliseconds at the start, then random bits (HC11).
+    /// This incarnation of the node: the wall-clock milliseconds at its start, followed by random bits (HC11).
     pub incarnation: Incarnation,
-    /// How it replicates.
+    /// The replication mode.
     pub mode: Mode,
-    /// Members of the birth list, with their addresses, and the limits that a first configuration gets.
+    /// The initial members with their addresses, and the limits of the first configuration.
     pub group: GroupConfig,
-    /// Keys of messages between nodes, and secret from which the bodies' hash key is made at birth; none = a trusted network (HC13).
+    /// The keys that authenticate messages between nodes. The key of body hashes is derived from the first one at
+    /// bootstrap. `None` is for a trusted network (HC13).
     pub keys: Option<ClusterKeys>,
-    /// Aggregators, the first one preferred; none = appends go to each node (HovercRaft++).
+    /// The aggregators for HovercRaft++, in order of preference. Without any, appends go to each node.
     pub aggregators: Vec<SocketAddr>,
-    /// Who answers.
+    /// How repliers are chosen.
     pub replier: ReplierPolicy,
-    /// Replies that a node may owe (HC4).
+    /// The maximum number of outstanding replies per node (HC4).
     pub bound: u32,
-    /// Heartbeats, elections, log and appends.
+    /// The settings of the Raft core: heartbeats, elections, log and appends.
     pub raft: raft_core::config::Config,
-    /// Longest election timeout: births wait three of it (HC11c).
+    /// The maximum election timeout. A bootstrap waits three times as long (HC11c).
     pub election_timeout_max: Duration,
-    /// Entries of the log.
+    /// The capacity of the log, in entries.
     pub log_entries: u32,
-    /// Bounds of the body store.
+    /// The limits of the body store.
     pub store: StoreSettings,
-    /// Bytes of bodies in all states.
+    /// The maximum total bytes of bodies, in all states.
     pub body_bytes: usize,
-    /// Requests unordered and in the log, not yet applied, before the leader refuses (HC10).
+    /// The number of unordered and unapplied requests at which the leader refuses new ones (HC10).
     pub in_system_max: u32,
-    /// Appends that may wait for a body.
+    /// The maximum number of appends that wait for a body.
     pub parked_max: u32,
-    /// Bodies that may be missed at a time.
+    /// The maximum number of bodies in recovery.
     pub wants_max: u32,
-    /// Messages that may be in reassembly.
+    /// The maximum number of messages in reassembly.
     pub reassembly_max: u32,
-    /// Bytes of their bodies, of [`Self::body_bytes`].
+    /// The part of [`Self::body_bytes`] that messages in reassembly may use.
     pub reassembly_bytes: usize,
-    /// How long a partial plain message lives (HC6d).
+    /// The reassembly timeout for standard R2P2 messages (HC6d).
     pub reassembly_ttl: Duration,
-    /// Commands that may be on their way to the application half.
+    /// The maximum number of commands in flight to the application half.
     pub commands_max: u32,
-    /// Newest decisions kept for a history check; 0 = none.
+    /// The number of recent decisions to keep for a history check. 0 disables the audit.
     pub audit_max: u32,
-    /// Seed of everything random.
+    /// The seed of all random choices.
     pub seed: u64,
 }
 
 impl Settings {
-    /// Mode `raft` always answers from the leader, as the paper's baseline does.
+    /// In mode `raft` the leader always replies, as in the paper's baseline.
     pub(super) fn replier_policy(&self) -> ReplierPolicy {
         if self.mode == Mode::Raft { ReplierPolicy::Leader } else { self.replier }
     }

@@ -1,4 +1,4 @@
-//! The rest of a turn, when its packets are in: the end of the burst, time, outputs, and when the next turn is due.
+//! The steps of a turn after its packets are received: the end of the burst, timers, outputs and the next deadline.
 
 use r2p2::Instant;
 
@@ -6,7 +6,8 @@ use super::{Mode, Replica, Stage};
 use crate::outbox::Output;
 
 impl Replica {
-    /// Nothing more has arrived: requests are ordered, appends and acknowledgements for the whole burst leave now.
+    /// Ends a burst of packets. Orders the waiting requests, and queues the appends and acknowledgements for the whole
+    /// burst.
     pub fn end_burst(&mut self, now: Instant) {
         self.trace.at(now);
         if self.is_silenced() {
@@ -40,7 +41,7 @@ impl Replica {
         self.spans.flush();
     }
 
-    /// Time passed. Harmless when early.
+    /// Runs the timers that are due. An early call is harmless.
     pub fn tick(&mut self, now: Instant) {
         self.trace.at(now);
         if self.is_silenced() {
@@ -73,7 +74,7 @@ impl Replica {
         self.store.expire(now, self.heard.passed_us(), expiry, &mut self.pool);
     }
 
-    /// What to do next: packets, oldest first, then commands, oldest first.
+    /// The next output: all packets first, then all commands, each oldest first.
     #[inline]
     pub fn poll_output(&mut self) -> Option<Output<'_>> {
         self.outbox.poll()

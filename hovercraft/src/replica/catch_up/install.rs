@@ -11,7 +11,8 @@ use crate::snapshot::{ApplicationPart, Beginning, Built, NetworkPart, SnapshotHe
 use crate::table::Known;
 
 impl Replica {
-    /// What was built of a whole snapshot. Taken over as soon as the ring to the application half has room.
+    /// Installs the state that was built from a complete snapshot, as soon as the ring to the application half has a
+    /// free slot.
     pub fn install(&mut self, now: Instant, stream: u64, built: Built) {
         if self.catch_up.fetch.stream() == Some(stream) {
             self.catch_up.built = Some((stream, built));
@@ -21,26 +22,26 @@ impl Replica {
         }
     }
 
-    /// A state that this half lets go, to be dropped on a thread that may take its time.
+    /// Returns an obsolete state. The caller should drop it on a thread that is not latency-sensitive.
     #[inline]
     pub fn take_unwanted(&mut self) -> Option<Unwanted> {
         self.catch_up.unwanted.pop()
     }
 
-    /// Nothing could be built of it.
+    /// Reports that no state could be built from the snapshot with this stream number.
     pub fn snapshot_failed(&mut self, now: Instant, stream: u64) {
         self.counters.snapshots_failed += 1;
         self.catch_up.fetch.ended(now, stream);
     }
 
-    /// A cluster that is born with this node begins with this state. To be said before anything else; without it, and in any other
-    /// cluster, this node begins empty.
+    /// Sets the initial state for a cluster that this node bootstraps. Call this before any other input. The node
+    /// starts empty without this call, or if it joins a cluster with another initial state.
     pub fn begin_with(&mut self, origin: Beginning) {
         self.membership.set_origin(origin.hash);
         self.catch_up.origin = Some(Box::new(origin));
     }
 
-    /// The cluster is known, the log empty: it begins behind the state that all first members have, if this node has it.
+    /// Installs the cluster's initial state, if this node has it. The cluster must be known, and the log must be empty.
     pub(in crate::replica) fn begin_behind_origin(&mut self, now: Instant) {
         let Some(origin) = self.catch_up.origin.take() else { return };
         let Beginning { hash, head, state } = *origin;
@@ -87,7 +88,7 @@ impl Replica {
         self.drain_core(now, now);
     }
 
-    /// The core has taken the snapshot: tables, log and state go on behind it.
+    /// Replaces the tables and the service's state, after the core has installed the snapshot.
     pub(in crate::replica) fn take_over(&mut self, now: Instant, built: Built) {
         let Built { network: NetworkPart { head, table }, application } = built;
         let replaced = self.dispatch.replace_table(table);
@@ -96,7 +97,7 @@ impl Replica {
         self.go_on_behind(now, &head, application);
     }
 
-    /// The log begins behind the snapshot: so does all that stands beside it.
+    /// Resets all state that accompanies the log, which now starts after the snapshot.
     fn go_on_behind(&mut self, now: Instant, head: &SnapshotHead, state: ApplicationPart) {
         let SnapshotPoint { index, term, ref configuration, .. } = head.point;
         let durable = self.perform_outputs(now, now);
@@ -110,7 +111,7 @@ impl Replica {
                 self.unapplied.subtract(meta.adds);
             }
         }
-        // Covered by a snapshot counts as appended now (HC7e).
+        // For log time, the last entry that the snapshot covers counts as appended now (HC7e).
         let stamped = head.stamp_us > 0;
         let stamp = LastStamp { stamp_us: head.stamp_us, appended_at: now, term };
         self.meta.restart(index, if stamped { stamp } else { LastStamp::default() });
@@ -126,7 +127,7 @@ impl Replica {
         }
     }
 
-    /// HC8: what the tables know is not held as unordered.
+    /// Drops unordered requests that the new tables show as applied (HC8).
     fn forget_applied(&mut self, now: Instant) {
         let stamp_us = self.log_time_us(now);
         let mut next = self.store.next_waiting(None);

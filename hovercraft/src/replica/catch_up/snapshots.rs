@@ -1,4 +1,4 @@
-//! Snapshots between nodes: who needs one, who gives one, and how a node goes on behind one (design, section 4; HC1d, HC3b).
+//! Snapshot transfer between nodes, as source and as receiver (design section 4, HC1d, HC3b).
 
 use r2p2::Instant;
 use raft_core::ids::{LogIndex, Member, NodeSet, Seq, Term};
@@ -10,14 +10,14 @@ use crate::snapshot::serve::Admitted;
 use crate::snapshot::{Part, Unwanted};
 use crate::wire::{NoSnapshot, NodeMessage, Notice, PACKET_MAX, SnapshotChunk, SnapshotRequest};
 
-/// Chunks that leave in one turn, so that requests have their turns in between.
+/// Chunks sent per turn. The bound keeps a snapshot from delaying requests.
 const BATCH: usize = 64;
-/// Receivers of earlier releases have no congestion window. They get so many chunks at a time, with a pause after them.
+/// Receivers of earlier releases have no congestion window. They get this many chunks at a time, followed by a pause.
 const PACED_BATCH: usize = 16;
 const PAUSE: Instant = Instant::from_micros(200);
 
 impl Replica {
-    /// The snapshot that this node gives, and whether another block of it has room.
+    /// The stream number of the snapshot that this node sends, and whether the replica can accept another block of it.
     #[must_use]
     pub fn giving(&self) -> Option<(u64, bool)> {
         self.catch_up
@@ -26,23 +26,26 @@ impl Replica {
             .map(|stream| (stream, self.catch_up.serve.wants_block() == Some(stream)))
     }
 
-    /// The next [`crate::snapshot::BLOCK_LEN`] bytes of a snapshot that this node gives; fewer in the `last` block only.
+    /// Supplies the next [`crate::snapshot::BLOCK_LEN`] bytes of the snapshot that this node sends. Only the `last`
+    /// block may be shorter.
     pub fn snapshot_block(&mut self, stream: u64, bytes: Vec<u8>, last: bool) {
         self.catch_up.serve.block(stream, bytes, last);
     }
 
-    /// The stream of the snapshot that this node gets, from the first part on until it is installed or given up.
+    /// The stream number of the snapshot that this node receives, from its first part until it is installed or
+    /// abandoned.
     #[must_use]
     pub fn getting(&self) -> Option<u64> {
         self.catch_up.fetch.stream()
     }
 
-    /// Bytes of it that follow those taken before. To be asked for whenever there is room for them.
+    /// Returns the next bytes of the snapshot that this node receives. Call this whenever there is space for them.
     pub fn take_snapshot_part(&mut self) -> Option<Part> {
         self.catch_up.fetch.take_part()
     }
 
-    /// A leader tells those whom its log does not reach, and goes on with those whom it reaches again.
+    /// As leader, notifies the followers that need entries from before the start of the log. Resumes replication to
+    /// those that have installed a snapshot.
     pub(in crate::replica) fn send_snapshot_needed(&mut self, now: Instant) {
         let core = &mut self.core;
         if !is_leader(core) {
@@ -92,15 +95,15 @@ impl Replica {
         }
     }
 
-    /// The leader's log does not reach back to what this node lacks.
+    /// Handles the leader's notification that its log no longer has the entries that this node needs.
     fn on_snapshot_needed(&mut self, now: Instant, from: Member, term: Term, before: LogIndex) {
         let core = &self.core;
         if core.term() != term || core.leader_member() != Some(from) {
             return self.counters.unexpected_packets += 1;
         }
-        // A service that a panic ended executes nothing any more, whatever its state.
+        // A service that has panicked executes nothing more, so a snapshot would not help.
         if before > core.commit() && !self.dispatch.is_stopped() && !self.has_disk_trouble(now) {
-            // Nothing has followed the last snapshot: the leader's log went round while that was on its way.
+            // No entry has followed the last snapshot, so the leader's log wrapped around during that transfer.
             let is_bare = core.last_index() < core.first_index() && core.commit() > LogIndex::ZERO;
             self.counters.snapshots_overtaken +=
                 u64::from(is_bare && self.catch_up.fetch.is_idle());
@@ -108,10 +111,10 @@ impl Replica {
         }
     }
 
-    /// Somebody wants a snapshot, or chunks of the one that it gets.
+    /// Handles a request for a new snapshot, or for chunks of the current one.
     fn on_snapshot_request(&mut self, now: Instant, from: Member, request: &SnapshotRequest) {
         let named = self.core.configuration().names(from);
-        // The highest number is the disk's own.
+        // The highest stream number is reserved for disk checkpoints.
         if !named || request.stream == CHECKPOINT {
             return self.counters.unexpected_packets += 1;
         }
@@ -138,7 +141,7 @@ impl Replica {
 
     fn on_snapshot_chunk(&mut self, now: Instant, from: Member, chunk: &SnapshotChunk<'_>) {
         let SnapshotChunk { stream, number, last, bytes } = *chunk;
-        // The last one may be short, and is not alone.
+        // The last chunk may be short, which is no evidence about long packets.
         self.multicast_watch.get(Some(bytes.len()).filter(|_| !last));
         if self.catch_up.fetch.chunk(now, from.id, stream, number, last, bytes) {
             self.counters.snapshot_chunks_received += 1;
@@ -147,7 +150,7 @@ impl Replica {
         }
     }
 
-    /// Asks for what is due, and sends what others asked for.
+    /// Sends the snapshot requests that are due, and the chunks that another node has requested.
     pub(in crate::replica) fn check_snapshots(&mut self, now: Instant) {
         if self.has_no_snapshots() {
             return;
@@ -177,7 +180,7 @@ impl Replica {
         let core = &self.core;
         self.catch_up.fetch.reached(core.commit());
         if self.catch_up.fetch.is_idle() {
-            // The log has come that far without what waits here.
+            // The log has caught up without the snapshot, so a state that waits for installation is obsolete.
             self.catch_up
                 .unwanted
                 .extend(self.catch_up.built.take().map(|(_, built)| Unwanted::from(built)));
@@ -196,7 +199,7 @@ impl Replica {
         }
     }
 
-    /// None is given, got or wanted, as nearly always.
+    /// Whether this node neither sends, receives nor needs a snapshot. This is the common case.
     fn has_no_snapshots(&self) -> bool {
         self.catch_up.fetch.is_idle() && self.catch_up.serve.stream().is_none()
     }

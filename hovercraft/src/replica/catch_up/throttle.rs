@@ -1,15 +1,17 @@
-//! Keeping the log for a node that returns by a snapshot (design HC21c).
+//! Slows writers so that the log keeps the entries that a node needs after its snapshot (design HC21c).
 //!
-//! The node needs the entries that are written while its snapshot travels. If the ring overwrites them, it needs another snapshot, and
-//! under a heavy load it never returns. So it tells the leader which entries it needs, and the leader slows the writers down.
+//! The node needs the entries that are written during the snapshot transfer. If the log's ring overwrites them, the
+//! node needs another snapshot, and under a heavy load it never catches up. The node therefore reports which entries it
+//! needs, and the leader throttles the writers.
 //!
-//! The leader allows the rate that would use up the rest of the log in as much time again as the catch-up has taken. That does not
-//! touch a light load, and needs no estimate of the snapshot's size.
+//! The leader allows the rate that would use up the rest of the log in as much time again as the catch-up has taken.
+//! This does not affect a light load, and needs no estimate of the snapshot's size.
 //!
 //! Invariants:
-//! - K1. Only a node that makes progress slows anybody.
-//! - K2. Writers keep a rate that fills the log in [`LOG_LASTS`].
-//! - K3. One member slows them for at most a fifth of the time, so a member that is too slow for good does not set the cluster's pace.
+//! - K1. Only a node that makes progress throttles writers.
+//! - K2. Writers keep at least the rate that fills the log in [`LOG_LASTS`].
+//! - K3. One member throttles writers for at most a fifth of the time. A member that is permanently too slow therefore
+//!   does not set the cluster's throughput.
 
 use core::time::Duration;
 
@@ -22,52 +24,52 @@ use crate::replica::{Arrival, Replica, Stage};
 use crate::wire::{self, Notice, PACKET_MAX};
 
 const REPORT_EVERY: Duration = Duration::from_millis(20);
-/// K1: a node reports for so long after its last progress, and a report holds for as long.
+/// K1: a node reports for this long after its last progress. A report is valid for the same time.
 const PROGRESS_WITHIN: Duration = Duration::from_millis(300);
-/// Without a report for so long, the catch-up is over.
+/// The catch-up counts as finished after this long without a report.
 const OVER_AFTER: Duration = Duration::from_secs(3);
-/// What a catch-up is expected to take when it begins.
+/// The initial estimate of a catch-up's duration.
 const EXPECTED: Duration = Duration::from_secs(2);
 /// K2.
 const LOG_LASTS: Duration = Duration::from_secs(30);
-/// K2: entries per second that are allowed even by a small log. Such a log should be made larger instead.
+/// K2: the entries per second that even a small log allows. Such a log should be enlarged instead.
 const RATE_MIN: u64 = 1_000;
-/// K3: the longest catch-up that slows writers.
+/// K3: the longest time for which one catch-up throttles writers.
 const THROTTLE_MAX: Duration = Duration::from_secs(600);
 /// K3: the pause after a catch-up, as a multiple of its length.
 const REST: u32 = 4;
-/// Slowed writers are served this often.
+/// The interval at which throttled requests are ordered.
 const REFILL_EVERY: Duration = Duration::from_millis(1);
 
-/// A follower, from the start of a snapshot until it keeps up.
+/// A follower's state, from the start of a snapshot until it keeps up with the leader.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Returning {
     /// The stream, and the commit index when it began.
     stream: (Option<u64>, LogIndex),
-    /// A number that changes with any progress, and when it last did.
+    /// A value that changes with any progress, and the time of its last change.
     progress: (u64, Instant),
-    /// When it was last far behind.
+    /// When the follower was last far behind.
     behind_at: Instant,
-    /// When it last waited for a snapshot.
+    /// When the follower last waited for a snapshot.
     fetched_at: Instant,
     report_at: Instant,
 }
 
-/// A leader, while a follower reports.
+/// A leader's state while a follower reports that it is catching up.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Throttle {
     member: Member,
     needs: LogIndex,
     since: Instant,
     heard: Instant,
-    /// Entries that may be appended, in millionths, as of that time.
+    /// The entries that may be appended, in millionths, and when that was computed.
     allowance: (u64, Instant),
     refill_at: Instant,
 }
 
 const ENTRY: u64 = 1_000_000;
 
-/// Committed entries beyond a missing body that make a snapshot the shorter way.
+/// With this many committed entries after a missing body, a snapshot is faster than body recovery.
 pub(in crate::replica) const FAR: u64 = 64;
 
 impl Replica {
@@ -79,7 +81,7 @@ impl Replica {
         }
     }
 
-    /// Takes a packet that is no [`NodeMessage`](wire::NodeMessage); false if it is no notice either.
+    /// Handles a packet that is not a [`NodeMessage`](wire::NodeMessage). Returns false if it is not a notice either.
     #[cold]
     pub(in crate::replica) fn receive_notice(
         &mut self,
@@ -91,7 +93,7 @@ impl Replica {
         let Some((head, notice)) = parsed else { return false };
         let is_member =
             self.membership.stage() == Stage::Member && self.hear_member(&head, arrival).is_some();
-        // HC13: a recorded notice slows nobody.
+        // HC13: a replayed notice must not throttle writers.
         let is_recent = head.log_time_us + micros(OVER_AFTER) >= self.log_time_us(now);
         match notice {
             Notice::SnapshotPending(stream)
@@ -110,7 +112,7 @@ impl Replica {
         true
     }
 
-    /// A follower tells its leader what it needs, while it makes progress.
+    /// As follower, reports to the leader which entries this node needs, as long as it makes progress.
     pub(in crate::replica) fn report_catch_up(&mut self, now: Instant) {
         let (fetch, core) = (&self.catch_up.fetch, &self.core);
         if self.catch_up.returning.map_or(fetch.is_idle(), |it| now < it.report_at) {
@@ -139,9 +141,9 @@ impl Replica {
         if !fetch.is_idle() || commit > last.plus(FAR) {
             returning.behind_at = now;
         }
-        // Until the requests that it holds in vain have expired, it has no room for a full load.
+        // The node has no capacity for a full load until its stale unordered requests have expired.
         let keeps_up = now >= returning.behind_at + self.dispatch.limits().unordered_expiry;
-        // K3: a node that is still far behind so long after its snapshot is simply slow, or far away.
+        // K3: a node that is still far behind this long after its snapshot is slow, or has a slow link.
         if keeps_up || now >= returning.fetched_at + LOG_LASTS {
             return self.catch_up.returning = None;
         }
@@ -186,7 +188,7 @@ impl Replica {
         if now >= throttle.heard + PROGRESS_WITHIN || used > capacity {
             return true;
         }
-        // An eighth is kept in reserve: the snapshot may be a little older than its receiver thinks.
+        // An eighth is kept in reserve, because the snapshot may be a little older than its receiver assumes.
         let left = (capacity - capacity / 8).saturating_sub(used);
         let horizon = EXPECTED + now.saturating_sub(throttle.since);
         let least = if capacity == self.settings.log_entries.into() { RATE_MIN } else { 1 };
@@ -203,7 +205,7 @@ impl Replica {
         may
     }
 
-    /// Entries that the log holds with their bodies, if they are as long as the present ones.
+    /// The number of entries that the log can hold with their bodies, at the current average body size.
     fn log_capacity(&self) -> u64 {
         let bytes = self.pool.budget().saturating_sub(self.settings.reassembly_bytes);
         let each = self.pool.used() / self.store.bodies().max(1);
@@ -217,7 +219,7 @@ impl Replica {
         refill.or(returning.as_ref().map(|returning| returning.report_at))
     }
 
-    /// Requests that wait for the throttle need another turn soon.
+    /// Schedules the next turn for throttled requests.
     pub(in crate::replica) fn tick_throttle(&mut self, now: Instant) {
         self.expire_throttle(now);
         if let Some(throttle) = &mut self.catch_up.throttle {

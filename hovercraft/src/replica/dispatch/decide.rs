@@ -1,7 +1,7 @@
-//! From committed entries to commands for the application half, and back (design HC3, HC5, HC7).
+//! Turns committed entries into commands for the application half, and handles completions (design HC3, HC5, HC7).
 //!
-//! The tables decide here, in the order of the log; the application half executes what was decided. Both see the same order, so
-//! the decision belongs to the replicated state though it is taken on the network thread.
+//! The tables decide each entry here, in log order, and the application half executes the decision. Both halves see the
+//! same order. The decision is therefore part of the replicated state, although the network thread makes it.
 
 use std::collections::VecDeque;
 
@@ -24,8 +24,8 @@ use crate::table::{Decision, Slot, Table};
 use crate::trace::Phase;
 
 impl Replica {
-    /// Hands committed entries over, as long as the ring to the application half has room: for an entry, and for whoever
-    /// asked for it again.
+    /// Dispatches committed entries while the ring to the application half has two free slots: one for the entry, and
+    /// one for the reply to a retry.
     #[inline(always)]
     pub(in crate::replica) fn dispatch_committed(&mut self) {
         if self.dispatch.dispatched < self.core.commit() {
@@ -38,7 +38,7 @@ impl Replica {
 
     #[inline(never)]
     fn dispatch_general(&mut self) {
-        // After a service ended, nothing is applied any more: nothing more is decided either.
+        // A stopped service applies nothing more, so nothing more is decided.
         while !self.dispatch.stopped && self.dispatch.outstanding + 1 < self.settings.commands_max {
             let core = &self.core;
             let index = self.dispatch.dispatched.next();
@@ -50,7 +50,7 @@ impl Replica {
             match entry.payload {
                 Payload::NoOp => self.record(index, None, Decided::Executed),
                 Payload::Configuration => {
-                    // HC7a: the limits at an entry's index decide for it.
+                    // HC7a: each entry is decided under the limits in force at its index.
                     self.adopt_limits(core.configuration_at(index).data.limits);
                     self.record(index, None, Decided::Executed);
                 }
@@ -59,7 +59,7 @@ impl Replica {
                         && answers_here(core, index, &request)
                         && !self.is_late(term, &request);
                     self.decide(index, &request, answers);
-                    // Reads that others answer are not handed over.
+                    // A read is dispatched only on the node that replies to it.
                     if self.dispatch.pending.back() == Some(&index) {
                         let (id, replier) = (&request.id, request.replier);
                         self.trace.record_more(Phase::HandedOver, index, id, replier, 0);
@@ -73,9 +73,11 @@ impl Replica {
         }
     }
 
-    /// HC3c for a plain client's entry, by what was heard until now: in its own term by that term's leader, and of an earlier term
-    /// by anybody. What passes from now on the application half sees by its own clock, and by the leader it hears then, whose log
-    /// time may begin behind this one.
+    /// Whether it is too late to reply to a standard R2P2 client (HC3c).
+    ///
+    /// An entry of the current term is judged by the log time of that term's leader. An entry of an earlier term is
+    /// judged by the highest log time from any node. The application half measures any further delay by its own clock
+    /// and by the leader of that moment, whose log time may start behind this one.
     fn is_late(&self, term: Term, request: &Request) -> bool {
         if !request.plain {
             return false;
@@ -86,13 +88,13 @@ impl Replica {
         age_us > micros(self.dispatch.limits.answer_ttl)
     }
 
-    /// Decides one entry and queues what the application half has to do for it, if anything.
+    /// Decides one entry, and queues its command for the application half, if it has one.
     fn decide(&mut self, index: LogIndex, request: &Request, answers: bool) {
         let meta = self.meta.get_mut(index).expect("an unapplied entry has its meta");
         let EntryMeta { body, arrived, adds, .. } = *meta;
         let asked_again = self.dispatch.spare_askers.take(&mut meta.asked_again);
         let answer = answers.then(|| AnswerTo {
-            // HC3e: behind some NATs each node sees another address.
+            // HC3e: behind some NATs, each node sees a different client address.
             client: body.and_then(|body| self.store.sender(body)).unwrap_or(request.client),
             plain: request.plain,
             session: request.id.session,
@@ -145,7 +147,7 @@ impl Replica {
         self.give(index, Command::Execute(execute), asked_again);
     }
 
-    /// What the application half is told of a decision that executes nothing.
+    /// The message to the application half for a decision that executes nothing.
     fn tell_of(&mut self, decision: Decision, request: &Request) -> Told {
         match decision {
             Decision::Opened { session, slot } => {
@@ -171,12 +173,13 @@ impl Replica {
             }
             Decision::Refused(reason) => Told::Refused(reason),
             Decision::Execute { .. } | Decision::ExecuteRead | Decision::Dropped => {
-                unreachable!("{decision:?} is no news")
+                unreachable!("{decision:?} has no message for the application half")
             }
         }
     }
 
-    /// Longest reply that is kept in `slot`. HC12: beyond the room for replies none is but an empty one, on every node alike.
+    /// The longest reply that is kept in `slot`. Beyond the capacity for replies, every node keeps only empty ones
+    /// (HC12).
     pub(super) fn keep_max(&mut self, slot: Option<Slot>) -> u32 {
         if slot.is_none_or(|slot| Table::keeps_reply(slot, &self.dispatch.limits)) {
             return self.dispatch.limits.reply_keep_max;
@@ -185,7 +188,7 @@ impl Replica {
         0
     }
 
-    /// Queues the command of an entry, and the answer to whoever asked again meanwhile (HC7d).
+    /// Queues the command of an entry, and the reply to a retry that has arrived meanwhile (HC7d).
     #[inline]
     fn give(&mut self, index: LogIndex, command: Command, asked_again: Option<AnswerTo>) {
         self.dispatch.pending.push_back(index);
@@ -195,20 +198,20 @@ impl Replica {
         }
     }
 
-    /// Queues any command.
+    /// Queues a command for the application half.
     #[inline]
     pub(in crate::replica) fn command(&mut self, command: Command) {
         self.dispatch.outstanding += 1;
         self.outbox.command(command);
     }
 
-    /// Puts all commands behind those of `to`, in one piece: [`Self::poll_output`] then has packets alone.
+    /// Appends all queued commands to `to` at once. [`Self::poll_output`] then returns only packets.
     #[inline]
     pub fn take_commands(&mut self, to: &mut VecDeque<Command>) {
         self.outbox.take_commands(to);
     }
 
-    /// The application half took commands and applied entries.
+    /// Reports that the application half has consumed commands and applied entries.
     pub fn completed(&mut self, now: Instant, completion: Completion) {
         self.trace.at(now);
         self.dispatch.outstanding = self.dispatch.outstanding.saturating_sub(completion.commands);
@@ -227,7 +230,7 @@ impl Replica {
         self.spans.flush();
     }
 
-    /// Everything up to `index` is applied here.
+    /// Notes that this node has applied every entry up to `index`.
     fn set_applied(&mut self, index: LogIndex) {
         if index <= self.dispatch.applied {
             return;
@@ -242,11 +245,11 @@ impl Replica {
         }
         let core = &mut self.core;
         core.release(index);
-        // The own commit index would not do: it waits for what this log lacks (HC2b).
+        // The local commit index would not do, because it cannot pass the end of this log (HC2b).
         self.dispatch.caught_up |= core.leader_commit().is_some_and(|commit| index >= commit);
     }
 
-    /// Keeps the dump that a history check wants.
+    /// Records a decision for the history check, if the audit is enabled.
     fn record(&mut self, index: LogIndex, request: Option<&Request>, decided: Decided) {
         if self.settings.audit_max > 0 {
             let entry = AuditEntry {
@@ -260,7 +263,8 @@ impl Replica {
         }
     }
 
-    /// HC7d: the entry is in the log and not yet handed over: the leader answers this asker, too, at its place.
+    /// Notes a retry of an entry that is in the log and not yet dispatched. The leader replies to it when it applies
+    /// the entry (HC7d).
     pub(in crate::replica) fn note_retry(&mut self, index: LogIndex, asker: AnswerTo) {
         let leads = self.leads();
         if let Some(meta) = self.meta.get_mut(index).filter(|_| leads) {
@@ -269,14 +273,14 @@ impl Replica {
         }
     }
 
-    /// The limits of a configuration are in force from now on.
+    /// Puts the limits of a configuration in force.
     pub(in crate::replica) fn adopt_limits(&mut self, limits: Limits) {
         self.dispatch.limits = limits;
         self.intake.set_limits(&limits);
     }
 }
 
-/// How many older ones went for it.
+/// Appends `entry` to the audit. Returns the number of older entries that were dropped for it.
 #[inline(never)]
 pub(super) fn keep_audit(audit: &mut VecDeque<AuditEntry>, max: u32, entry: AuditEntry) -> u64 {
     let lost = audit.len() >= max as usize && audit.pop_front().is_some();
@@ -294,7 +298,7 @@ fn decided(decision: &Decision) -> Decided {
     }
 }
 
-/// Whether this node answers the entry unasked: the incarnation that the configuration at its index gives to its replier (HC3a).
+/// Whether this node is the entry's replier. The configuration at the entry's index names the incarnation (HC3a).
 fn answers_here(core: &Core, index: LogIndex, request: &Request) -> bool {
     let found = core.first_of_term().is_some_and(|first| index < first);
     if planted::is(Plant::H12) && is_leader(core) && found {
@@ -303,7 +307,7 @@ fn answers_here(core: &Core, index: LogIndex, request: &Request) -> bool {
     let (configuration, newest) = (core.configuration_at(index), core.configuration());
     let alone = !configuration.is_joint() && configuration.learners.is_empty();
     if alone && configuration.epoch == newest.epoch {
-        // The same, without a look at each voter.
+        // This gives the same result without a search of the voters.
         return request.replier == core.me().id && core.is_voter();
     }
     configuration.incarnation_of(request.replier) == Some(core.me())

@@ -18,7 +18,8 @@ use crate::table::Table;
 use crate::trace::Phase;
 
 impl Replica {
-    /// Committed writes of sessions go to the application half, up to the first entry that is anything else; `commit.rs` goes on from there.
+    /// Dispatches committed session writes, up to the first entry of another kind. The general path continues from
+    /// there.
     #[inline(never)]
     pub(super) fn dispatch_fast(&mut self) {
         let Self { core, meta, store, dispatch: Dispatch { table, limits, .. }, .. } = self;
@@ -37,7 +38,7 @@ impl Replica {
         let (entries, _) = core.entries(index.next(), core.commit().min(index.plus(room.into())));
         let mut writes = entries.iter().zip(meta.run_from(index.next())).map_while(fast_write);
         let mut next = writes.next();
-        // Of one session and one burst.
+        // Each iteration handles a run of writes from one session and one burst.
         while let Some((first, _, arrived)) = next {
             let (before, log_time_us) = (index, table.log_time_us().max(first.stamp_us));
             let Some(mut decide) = table.decide_usual(first, limits) else { break };
@@ -85,7 +86,7 @@ impl Replica {
     }
 }
 
-/// A session's write that nobody has asked for again, its body, and when it came.
+/// The request, body and arrival time of a session write that has no retry waiting.
 #[inline(always)]
 fn fast_write<'a>(
     (entry, meta): (&'a Entry<Request>, &'a EntryMeta),

@@ -11,12 +11,13 @@ use crate::table::Table;
 use crate::wire::NoSnapshot;
 
 impl Replica {
-    /// A snapshot for an operator: the application half gives it under the number 0, which no node's request has. Of a service that a
-    /// panic ended it is what that left, and says so (P4 of `snapshot`).
+    /// Starts a snapshot for an operator. The application half produces it under stream number 0, which no node
+    /// requests. After a panic of the service, the snapshot has the state that the panic left, and is marked as such
+    /// (P4 in `snapshot`).
     ///
     /// # Errors
     ///
-    /// [`NoSnapshot`]: not now, or not here.
+    /// [`NoSnapshot`] if this node is busy, or has no entry to take a snapshot at.
     pub fn save_snapshot(&mut self) -> Result<(), NoSnapshot> {
         if self.dispatch.stopped {
             return self.begin_after_panic();
@@ -24,7 +25,8 @@ impl Replica {
         self.begin_snapshot(OPERATORS, LogIndex::ZERO)
     }
 
-    /// The snapshot stands where the application half will be when it takes this command from the ring.
+    /// Starts a snapshot at the last dispatched entry. The application half has applied exactly that much when it reads
+    /// the command.
     pub(in crate::replica) fn begin_snapshot(
         &mut self,
         stream: u64,
@@ -39,8 +41,8 @@ impl Replica {
         Ok(())
     }
 
-    /// The service stands at the last index applied, and the tables further on: what was handed over since was never executed. So the
-    /// tables are empty, as they are in whatever cluster begins with this.
+    /// Starts a snapshot at the last applied index. The tables are ahead of it, because later entries were dispatched
+    /// and never executed. The snapshot therefore gets empty tables, as any cluster that is bootstrapped from it does.
     fn begin_after_panic(&mut self) -> Result<(), NoSnapshot> {
         if self.dispatch.outstanding >= self.settings.commands_max {
             return Err(NoSnapshot::Busy);
@@ -56,7 +58,7 @@ impl Replica {
 
     /// Sends a snapshot's state to the application half.
     pub(in crate::replica) fn dispatch_install(&mut self, install: Install) {
-        // Applied as soon as the application half has come to it: everything before stays as it is till then.
+        // The applied index stays unchanged until the application half has installed the snapshot.
         self.dispatch.pending.push_back(self.dispatch.dispatched.next());
         if !planted::is(Plant::R13) {
             self.dispatch.dispatched = install.index;

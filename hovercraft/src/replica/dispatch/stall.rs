@@ -8,21 +8,21 @@ use raft_core::ids::{LogIndex, NodeId};
 use crate::replica::{Replica, is_leader};
 use crate::spans::nanoseconds;
 
-/// A leader whose application applies nothing for so many of the longest election timeouts, though there is something to apply, is a poor one.
+/// An application has stalled if it applies none of its pending entries for this many maximum election timeouts.
 const STALL_MAX: u64 = 10;
 
-/// Since when an application stands still.
+/// How long the application has made no progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stall {
     at: LogIndex,
-    /// Both in nanoseconds.
+    /// The time of the last check, and the duration of the stall, in nanoseconds.
     looked: u64,
     lasts: u64,
 }
 
 impl Stall {
-    /// Whether nothing was applied for [`STILL_MAX`] election timeouts though `due` should be. Of a time without a look, in which this whole
-    /// process stood still, no more than a quarter of one counts.
+    /// Whether the application has stayed below `due` without progress for [`STALL_MAX`] election timeouts. A gap
+    /// between two checks counts for at most a quarter of a timeout, because the whole process may have been paused.
     #[inline]
     fn look(&mut self, now: Instant, applied: LogIndex, due: LogIndex, timeout: Duration) -> bool {
         let stands = applied == self.at && applied < due;
@@ -35,8 +35,8 @@ impl Stall {
 }
 
 impl Replica {
-    /// HC12: a node whose log is full of entries that it has not applied, or whose application stands still, is a poor candidate. If it
-    /// leads, it hands over to a voter that is further.
+    /// Delays this node's candidacy if its log is full of unapplied entries, or if its application has stalled (HC12).
+    /// A leader in that state transfers leadership to a voter that has applied more.
     pub(in crate::replica) fn check_stall(&mut self, now: Instant) {
         let diverged = self.has_diverged();
         if diverged && self.leads() {

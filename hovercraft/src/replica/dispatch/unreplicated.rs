@@ -1,5 +1,7 @@
-//! Mode `unreplicated`: one server, no log. The same tables keep it from executing a repetition twice within the plain window;
-//! an own count stands for the index, and own time for log time.
+//! Mode `unreplicated`: one server without a log.
+//!
+//! The same tables as in the other modes detect duplicates within `plain_window`. A local counter replaces the log
+//! index, and local time replaces log time.
 
 use r2p2::Instant;
 use r2p2::buffer::Body;
@@ -18,7 +20,7 @@ use crate::trace::Phase;
 use crate::wire::body_hash;
 
 impl Replica {
-    /// A whole request: decided and handed over at once.
+    /// Decides and dispatches a complete request at once.
     pub(in crate::replica) fn execute_unreplicated(
         &mut self,
         now: Instant,
@@ -41,13 +43,13 @@ impl Replica {
         if self.refuses_for_delay(now, &asker, &request.body) {
             return self.pool.give_back(request.body);
         }
-        // HC8: what waited here, while this process stood still, may be a copy of what the window has forgotten since.
+        // HC8: a request that waited while this process was paused may duplicate one that has since left the window.
         if now.saturating_sub(request.age_from) >= self.dispatch.limits.unordered_expiry {
             self.store.counters.unordered_expired += 1;
             return self.pool.give_back(request.body);
         }
         let read = request.policy == Policy::ReplicatedRead;
-        // HC7c: nobody else ordered anything.
+        // HC7c: no other node has ordered any request.
         let age = now.saturating_sub(request.age_from);
         let reach = Reach::of(&self.dispatch.limits, age, true).to_wire();
         let index = self.dispatch.dispatched.next();

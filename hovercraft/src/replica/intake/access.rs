@@ -1,10 +1,12 @@
-//! A cluster that is closed to strangers (design HC16).
+//! Client authentication and access control (design HC16).
 //!
 //! Invariants:
-//! - G1. A packet without a good MAC, from an address that needs one, changes a counter and nothing else.
-//! - G2. The leader judges a request when it orders it, by the last list before its entry: while one is on its way nothing is ordered.
-//! - G3. A file's list counts until the log has one, and of it the addresses alone: no entry names a key before all understand that.
-//! - G4. A list that cannot be unsealed lets nobody in.
+//! - G1. A packet without a valid MAC, from an address that needs one, changes only a counter.
+//! - G2. The leader checks a request's rights when it orders the request, against the last access list before its
+//!   entry. It orders nothing while a new list is in flight.
+//! - G3. The list from the configuration file applies until the log has a list, and only its address grants apply. No
+//!   entry names a client key before all members support client keys.
+//! - G4. An access list that cannot be decrypted admits no client.
 
 use std::sync::Arc;
 
@@ -28,57 +30,58 @@ use crate::store::{BodyKey, BodyRef};
 use crate::totals::totals;
 use crate::wire::body_hash;
 
-/// The [`PROTOCOL`](crate::wire::PROTOCOL) with which lists came.
+/// The [`PROTOCOL`](crate::wire::PROTOCOL) level that introduced access lists.
 pub(in crate::replica) const LISTS: u16 = 3;
 
 totals! {
-    /// Who was not let in.
+    /// Counters of denied access.
     pub(in crate::replica) AccessCounters {
         /// Packets without a key, from an address that needs one.
         clients_without_key,
-        /// Packets under a key that the cluster has not got, forged or damaged.
+        /// Packets under an unknown key, and forged or corrupt packets.
         clients_wrong_key,
-        /// Requests whose right was gone when they were to be ordered.
+        /// Requests whose client had lost its right before they were ordered.
         clients_too_late,
-        /// Writes of who may only read.
+        /// Writes from read-only clients.
         clients_read_only,
     }
 }
 
-/// Why the cluster goes on by the list that it has.
+/// Why the access list was not changed.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum AccessError {
-    /// Not here, not now, or not with these members.
+    /// This node is not the leader, another change is in progress, or a member may not support access lists.
     #[error(transparent)]
     Cluster(#[from] NotNewer),
-    /// Anybody could pass requests on as a node does.
+    /// Without a cluster key, any host could forward requests as if it were a node.
     #[error("the cluster runs without a key_file")]
     NoClusterKey,
-    /// A copy of a write that it was refused could yet be executed.
-    #[error("key {0} may only read, and stays so; make a new key for writing")]
+    /// A read-only key cannot get write access, because a replay of a write that was refused could then be executed.
+    #[error("key {0} is read-only and cannot be given write access: create a new key for writing")]
     Raised(String),
 }
 
-/// The list in force, and where it is from.
+/// The access list in force.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AccessControl {
     pub(super) closed: bool,
     list: Arc<AccessList>,
-    /// Of the file, until the log has one (G3).
+    /// The list from the configuration file, until the log has one (G3).
     first: Option<Arc<AccessList>>,
-    /// A leader's last entry with a list.
+    /// The index of this leader's last entry with an access list.
     newest: LogIndex,
     packet: Option<Box<Buffer>>,
     pub(super) counters: AccessCounters,
 }
 
 impl Replica {
-    /// The list of this node's file: as leader it appends it to a log that has none.
+    /// Sets the access list from this node's configuration file. As leader, the node appends it to a log that has no
+    /// list.
     ///
     /// # Panics
     ///
-    /// Without a cluster key, or a log.
+    /// If this node has no cluster key, or runs in mode `unreplicated`.
     pub fn set_first_access(&mut self, list: AccessList) {
         assert!(self.settings.keys.is_some() && self.settings.mode != Mode::Unreplicated, "HC16");
         if self.dispatch.table().access.is_none() && !list.is_open() {
@@ -88,20 +91,20 @@ impl Replica {
         }
     }
 
-    /// Who is let in, as far as this node has come in its log. Another list has another `Arc`.
+    /// The access list as of the last dispatched entry. Each change produces a new `Arc`.
     #[must_use]
     pub fn access(&self) -> &Arc<AccessList> {
         &self.intake.access.list
     }
 
-    /// Whether clients have keys, or will have when this node has learned them.
+    /// Whether clients authenticate with keys, or will do so once this node has learned the keys.
     #[must_use]
     pub fn asks_for_keys(&self) -> bool {
         let list = self.intake.access.first.as_ref().unwrap_or(&self.intake.access.list);
         self.intake.access.closed && (list.is_open() || !list.keys().is_empty())
     }
 
-    /// The operator wants this list. Whether it is in force; if not it is on its way, and is to be asked for again.
+    /// Requests a new access list. Returns whether it is in force. Call this again until it is.
     ///
     /// # Errors
     ///
@@ -132,7 +135,7 @@ impl Replica {
         Ok(false)
     }
 
-    /// G1: a packet for a closed cluster, that is none of a node's.
+    /// Authenticates a client packet, in a cluster with an access list (G1).
     #[inline(never)]
     pub(in crate::replica) fn receive_checked(&mut self, now: Instant, arrival: &Arrival<'_>) {
         let client = ClientAddress::from(arrival.from);
@@ -154,7 +157,7 @@ impl Replica {
         self.intake.access.packet = packet;
     }
 
-    /// HC16c, for a signed packet: whether it would do no harm as a recorded one.
+    /// Whether a signed packet would be harmless as a replay (HC16c).
     pub(super) fn is_safe_to_repeat(
         &mut self,
         now: Instant,
@@ -181,7 +184,7 @@ impl Replica {
         false
     }
 
-    /// Whether an opening's body is a recent challenge of this cluster.
+    /// Whether the body of a request to open a session is a recent challenge from this cluster.
     fn is_fresh(&self, now: Instant, body: &[u8]) -> bool {
         let said =
             body.try_into().map(|said| u64::from_be_bytes(said) ^ self.membership.cluster_id());
@@ -190,7 +193,8 @@ impl Replica {
         })
     }
 
-    /// G2: as what a waiting request is ordered. A reader's write is a read, which the service refuses if it would change state.
+    /// The kind of entry that a waiting request may become, or `None` if it was dropped (G2). A write from a read-only
+    /// client becomes a read, which the service refuses if it would change state.
     #[inline(never)]
     pub(in crate::replica) fn permitted(&mut self, now: Instant, at: BodyRef) -> Option<EntryKind> {
         let origin = self.store.origin(at);
@@ -210,24 +214,24 @@ impl Replica {
         }
     }
 
-    /// G2, G3: whether a leader knows the list by which it orders.
+    /// Whether the last access list in this leader's log is in force, so that the leader may order requests (G2, G3).
     #[inline]
     pub(in crate::replica) fn is_access_in_force(&mut self, now: Instant) -> bool {
         if self.intake.access.newest <= self.dispatch.dispatched()
             && let Some(first) = self.intake.access.first.clone()
         {
-            // Tried again in each turn; `hovercraft-ctl clients apply` says what stands in its way.
+            // This is retried in each turn. `hovercraft-ctl clients apply` reports why it fails.
             let _ = self.append_access(now, &first);
         }
         self.intake.access.newest <= self.dispatch.dispatched()
     }
 
-    /// Whether whoever goes on from this leader's log has to understand lists.
+    /// Whether a node must support access lists to follow this leader's log.
     pub(in crate::replica) fn has_lists(&self) -> bool {
         self.dispatch.table().access.is_some() || self.intake.access.newest > LogIndex::ZERO
     }
 
-    /// A new leader looks for a list that is not yet in force.
+    /// Searches a new leader's log for an access list that is not yet in force.
     pub(in crate::replica) fn find_newest_access(&mut self) {
         let is_list = |&index: &LogIndex| {
             let payload = self.core.entry(index).map(|entry| &entry.payload);
@@ -239,7 +243,7 @@ impl Replica {
             undispatched.map(LogIndex::from_wire).rfind(is_list).unwrap_or(LogIndex::ZERO);
     }
 
-    /// The tables have another list, or this node has learned the key under which they have it.
+    /// Decrypts the access list of the tables and puts it in force. Called when the list or the hash key has changed.
     #[cold]
     pub(in crate::replica) fn follow_access(&mut self) {
         let Some(sealed) = &self.dispatch.table().access else { return };
@@ -253,10 +257,11 @@ impl Replica {
         }
     }
 
-    /// An opening by the cluster itself, whose body followers recover as any other.
+    /// Appends an access list, as an `Open` entry whose client is the cluster. Followers recover its body like any
+    /// other.
     #[cold]
     fn append_access(&mut self, now: Instant, list: &AccessList) -> Result<(), NotNewer> {
-        // Those who were taken in since the first list understand it, heard or not.
+        // Every member that joined after the first list supports lists, even if this node has not heard from it.
         if !self.has_lists() {
             self.all_understand(LISTS)?;
         }

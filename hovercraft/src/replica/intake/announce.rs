@@ -1,4 +1,4 @@
-//! Mode `raft`: a new leader tells the recent clients about itself, so that they need no timeout to find it (design HC19d).
+//! In mode `raft`, a new leader notifies recent clients, so that they find it without a timeout (design HC19d).
 
 use core::time::Duration;
 
@@ -10,7 +10,7 @@ use raft_core::ids::LogIndex;
 use crate::log_time::micros;
 use crate::replica::{Mode, Replica};
 
-/// The clients of so many entries at the end of the log are told, if the entry is no older than that.
+/// The leader notifies the clients of this many entries at the end of the log, unless an entry is older than `AGE_MAX`.
 const ENTRIES: u64 = 4_096;
 const AGE_MAX: Duration = Duration::from_secs(5);
 

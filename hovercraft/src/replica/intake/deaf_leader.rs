@@ -1,17 +1,19 @@
-//! Clients whose multicast reaches followers and not their leader: a member of the group cut off, a switch that forgot it.
+//! Transfers leadership when client multicast reaches the followers but not the leader.
 //!
-//! The leader lives, so nobody stands for election, and it orders nothing, for it hears nothing. A follower that holds a request for
-//! longer than clients wait to repeat one says so, and a leader that has heard no request since then hands over to it. What waits there
-//! is ordered at once (HC8). So does a follower that heard the first packet of a long plain request, which the leader alone answers
-//! (HC6d), when nothing was ordered since.
+//! This happens when a switch drops the leader from the multicast group. The leader is alive, so no election starts,
+//! but it receives no requests. A follower reports to the leader when it has held a request for longer than a client's
+//! retry timeout. If the leader has received no request in that time, it transfers leadership to that follower, which
+//! orders the waiting requests at once (HC8). A follower also reports when it saw the first packet of a long standard
+//! R2P2 request and the log has not grown since. Only the leader acknowledges such a packet (HC6d).
 //!
 //! Invariants:
-//! - N1. A leader that hears clients, has requests waiting itself, or refused some of late, stays: requests that wait at a follower do
-//!   not prove that the leader is deaf.
-//! - N2. Only a message about one of its last rounds moves it, so that nothing recorded does (HC13), from a member that heard the group after
-//!   it did, so that nothing sent to one node does. A process may stand still: what waited unread counts from the earliest moment at which
-//!   it can have come, and before a leader believes that it missed something it reads on.
-//! - N3. It hands over only to who has its whole log: a member that catches up holds requests that were answered long ago.
+//! - N1. A leader stays if it receives requests, has requests waiting, or refused requests recently. Requests that wait
+//!   at a follower do not prove that multicast misses the leader.
+//! - N2. The leader acts only on a report about one of its last rounds, so a replay has no effect (HC13). The follower
+//!   must have received multicast later than the leader, so a unicast request has no effect. A process may be paused,
+//!   so an unread packet counts from its earliest possible arrival, and the leader reads one more burst before it acts.
+//! - N3. The leader transfers only to a follower that has its whole log. A member that is catching up holds requests
+//!   that were answered long ago.
 
 use core::time::Duration;
 
@@ -22,27 +24,27 @@ use crate::replica::{Mode, Replica, is_leader};
 use crate::store::BodyRef;
 use crate::wire::{PACKET_MAX, RequestsWait};
 
-/// Longer than a client waits, by default, before it repeats a request, and shorter than it takes most clusters to elect. Where
-/// requests expire sooner, nobody speaks.
+/// Longer than a client's default retry timeout, and shorter than an election in most clusters. If requests expire
+/// sooner than this, followers send no report.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// What came to two members by the group came within this.
+/// The longest assumed time between the arrivals of one multicast packet at two members.
 const SPREAD: Duration = Duration::from_millis(5);
 
-/// Rounds that a word may be old.
+/// The maximum age of a report, in rounds.
 const ROUNDS: u64 = 3;
 
-/// What a node knows of who hears clients, and who does not.
+/// The evidence on whether client multicast reaches the leader.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DeafLeader {
-    /// When the group's address last brought a request: a leader knows by when, the others since when at the earliest.
+    /// When the last multicast request arrived. This is an upper bound on a leader, and a lower bound on a follower.
     pub(super) group_heard: Instant,
-    /// Whether a request was refused in this burst, and when one was last.
+    /// Whether a request was refused in this burst, and when the last one was.
     pub(super) declined: bool,
     declined_at: Option<Instant>,
-    /// The body that waits the longest to be ordered, with its age, and since when that is known.
+    /// The oldest unordered body with its arrival time, and since when it has been the oldest.
     pub(super) oldest_waiting: (Option<(BodyRef, Instant)>, Instant),
-    /// None when the log has grown since.
+    /// `None` if the log has grown since that packet.
     long_plain: Option<LongPlain>,
     missed: Option<Missed>,
 }
@@ -59,7 +61,7 @@ impl DeafLeader {
         }
     }
 
-    /// The burst ends.
+    /// Called at the end of each burst.
     pub(super) fn end_burst(&mut self, now: Instant) {
         if core::mem::take(&mut self.declined) {
             self.declined_at = Some(now);
@@ -67,28 +69,28 @@ impl DeafLeader {
     }
 }
 
-/// The first packet of a long plain request, which is the leader's.
+/// The first packet of a long standard R2P2 request, which only the leader acknowledges.
 #[derive(Clone, Copy, Debug)]
 struct LongPlain {
     read: Instant,
     heard: Instant,
-    /// The end of the log then.
+    /// The last index of the log at that time.
     last: LogIndex,
 }
 
-/// A leader that seems to have missed what others heard.
+/// Evidence that this leader has missed requests that a follower received.
 #[derive(Clone, Copy, Debug)]
 struct Missed {
-    /// Who says so.
+    /// The follower that reported it.
     by: NodeId,
-    /// When it had last heard the group itself.
+    /// When the leader last received a multicast request.
     heard: Instant,
-    /// Everything that came before the word was read since.
+    /// Whether the leader has since read every packet that arrived before the report.
     read_on: bool,
 }
 
 impl Replica {
-    /// A follower heard the first packet of a request whose rest the leader has to ask for.
+    /// Notes on a follower the first packet of a long standard R2P2 request. The leader must ask for the rest.
     pub(super) fn note_long_plain(&mut self, now: Instant) {
         let long_plain = LongPlain {
             read: now,
@@ -98,10 +100,10 @@ impl Replica {
         self.intake.deaf_leader.long_plain.get_or_insert(long_plain);
     }
 
-    /// A follower with a request that nobody orders says so, as often as it has waited for so long.
+    /// As follower, reports a request that the leader does not order. The report is repeated every [`PATIENCE`].
     #[inline]
     pub(in crate::replica) fn send_requests_wait(&mut self, now: Instant) {
-        // A body that comes later may get the same place.
+        // A later body may reuse the slot, so the arrival time is compared too.
         let oldest = self.store.next_waiting(None);
         let oldest = oldest.map(|at| (at, self.store.origin(at).age_from));
         let Some((since, heard)) = self.waits_since(now, oldest) else { return };
@@ -110,7 +112,7 @@ impl Replica {
         }
         (self.intake.deaf_leader.oldest_waiting, self.intake.deaf_leader.long_plain) =
             ((oldest, now), None);
-        // What came to this node's own address came to nobody else's, and does not show that the leader is deaf.
+        // A unicast request reached no other node, so it is no evidence about the leader.
         if now > self.intake.deaf_leader.group_heard + self.dispatch.limits().unordered_expiry {
             return;
         }
@@ -127,7 +129,8 @@ impl Replica {
         self.outbox.to_nodes(NodeSet::only(leader), &packet[..len], Seq::ZERO);
     }
 
-    /// Since when something waits, and when the leader must have heard the group as well; none when that is news, or nothing waits.
+    /// Since when a request has waited, and when the leader should have received multicast too. `None` if no request
+    /// waits, or if the oldest one has just changed.
     #[inline]
     fn waits_since(
         &mut self,
@@ -152,7 +155,8 @@ impl Replica {
         None
     }
 
-    /// N1 to N3. `came`: the word was not here before.
+    /// Handles a follower's report of waiting requests (N1 to N3). `came` is the earliest possible arrival of the
+    /// report.
     pub(in crate::replica) fn on_requests_wait(
         &mut self,
         now: Instant,
@@ -167,7 +171,7 @@ impl Replica {
         if !is_leader(core) || core.term() != said.term || !fresh {
             return self.counters.unexpected_packets += 1;
         }
-        // Followers hold what it refused until that expires.
+        // Followers hold the requests that the leader refused until they expire.
         let expiry = self.dispatch.limits().unordered_expiry;
         let declined = self.intake.deaf_leader.declined_at.map_or(Instant::ZERO, |at| at + expiry);
         let deaf_since =
@@ -183,7 +187,8 @@ impl Replica {
         }
     }
 
-    /// At the end of the burst after the word the leader goes, if nothing came meanwhile (N2).
+    /// Transfers leadership at the end of the burst after a report, unless a multicast request has arrived meanwhile
+    /// (N2).
     #[inline]
     pub(in crate::replica) fn check_deaf_leader(&mut self, now: Instant) {
         let Some(missed) = self.intake.deaf_leader.missed.take() else { return };

@@ -1,9 +1,12 @@
-//! Clients ask who the members are (wire.md 6): told at once, outside log and sessions, by whoever stands in a cluster.
+//! Answers clients that ask for the member list (see wire.md). Any member replies at once, without an entry or a
+//! session.
 //!
 //! Invariants:
-//! - T1. Only a committed configuration is told: one that is removed from the log again could have a higher epoch than the next.
-//! - T2. To the group the leader alone answers, and no answer is longer than its question (HC13).
-//! - T3. Nothing without a leader: one that was cut off while the others were replaced would tell its old list for ever.
+//! - T1. Only a committed configuration is reported. An uncommitted one may be truncated, and could have a higher epoch
+//!   than its successor.
+//! - T2. Only the leader answers a multicast query. No reply is longer than its query (HC13).
+//! - T3. A node without a leader does not reply. Otherwise a node that was partitioned while the others were replaced
+//!   would report its old list forever.
 
 use r2p2::Instant;
 use r2p2::members::{self, Contact, MEMBERS_MAX, MemberList};
@@ -42,7 +45,8 @@ impl Replica {
         self.outbox.to_client(arrival.from, &[&list.emit(nonce)]);
     }
 
-    /// The voters, once the log has a committed configuration (T1, T3): before, nobody knows more than the file says.
+    /// The voters of the committed configuration (T1, T3). Before there is one, no node knows more than the client's
+    /// file.
     fn member_list(&self) -> Option<MemberList> {
         let core = &self.core;
         let configuration = core.committed_configuration();

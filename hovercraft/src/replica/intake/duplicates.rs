@@ -1,4 +1,4 @@
-//! A whole request on its way into the store: new, a repetition, or the network's copy (design HC7c, HC7d, HC8).
+//! Classifies a complete request as new, as a retry or as a network duplicate (design HC7c, HC7d, HC8).
 
 use planted::Plant;
 use r2p2::Instant;
@@ -19,32 +19,32 @@ use crate::store::{BodyKey, BodyRef, Origin};
 use crate::table::{Asked, Kept, Known};
 use crate::wire::body_hash;
 
-/// What the tables say of a request before it is ordered.
+/// The result of looking up a request in the tables before it is ordered.
 enum Judged {
-    /// Nothing that speaks against it.
+    /// The request may be ordered.
     Orderable,
-    /// It was applied.
+    /// The request was already applied.
     Applied(Kept),
-    /// The network made it of one that was applied: nobody waits for an answer.
+    /// A network duplicate of an applied request. No client waits for a reply.
     Copy,
-    /// Its client does not ask about it any more.
+    /// The request is below its session's floor, so its client no longer waits for it.
     Forgotten,
-    /// There is no room for its id (HC7c).
+    /// The tables have no capacity for its ID (HC7c).
     Full,
 }
 
-/// What a request is to an entry of the log with its id and body.
+/// How a request relates to a log entry with the same ID and body.
 enum Named {
-    /// The client asks for it again.
+    /// The client has retried the entry's request.
     Retry,
-    /// The network made it of what was ordered.
+    /// The network has duplicated the entry's request.
     Copy,
-    /// Another request.
+    /// It is a different request.
     Another,
 }
 
 impl Replica {
-    /// A request for the log.
+    /// Stores a request that needs ordering, unless it is a duplicate or must be forwarded or refused.
     pub(super) fn admit(&mut self, now: Instant, request: Incoming, asker: AnswerTo, group: bool) {
         let Some(kind) = kind_of(&request) else {
             self.counters.bad_packets += 1;
@@ -60,12 +60,12 @@ impl Replica {
             age_from: request.age_from,
             age_log_us: self.heard.passed_by(request.age_from),
         };
-        // What nobody else has got a follower passes on, unless it can answer it itself; repetitions too.
+        // A follower forwards a request that only it has received, even a retry, unless it can reply itself.
         let passes_on = self.has_alone(group) && !self.leads();
         let found = if passes_on { None } else { self.store.find(&key) };
         if let Some(at) = found {
             let index = self.store.logged_at(at);
-            // What was cut off may have been ordered twice: another entry may stand there now.
+            // A truncated request may have been ordered twice, and another entry may be at its index now.
             let is_of_it = |&index: &LogIndex| {
                 let entry = self.core.entry(index);
                 index > self.dispatch.dispatched() && entry.and_then(key_of) == Some(key)
@@ -110,8 +110,8 @@ impl Replica {
         self.store_from_client(key, origin, request.body);
     }
 
-    /// HC7c: what a request is to the entry at `index`, which names its id and body. Without a session, an id that is older than the
-    /// window is another process's, which was told nothing of what went before the entry.
+    /// Compares a request with the entry at `index`, which has the same ID and body (HC7c). A sessionless ID that is
+    /// older than the window comes from another client process, which knows nothing of the earlier request.
     fn compare(&self, now: Instant, key: &BodyKey, origin: &Origin, index: LogIndex) -> Named {
         let entry = self.core.entry(index);
         let Some(Payload::Command(request)) = entry.map(|entry| entry.payload) else {
@@ -128,7 +128,7 @@ impl Replica {
         if repeated { Named::Retry } else { Named::Another }
     }
 
-    /// What the tables are asked of a request: what its entry would say, were it ordered now.
+    /// The table lookup for a request: the fields that its entry would have if it were ordered now.
     pub(in crate::replica) fn asked(&self, now: Instant, key: &BodyKey, origin: &Origin) -> Asked {
         let Origin { kind, above_floor, plain, .. } = *origin;
         let asked = Asked { id: key.id, kind, hash: key.hash, above_floor, plain };
@@ -144,7 +144,8 @@ impl Replica {
         Asked { above_floor: reach.to_wire(), ..asked }
     }
 
-    /// HC7c, d: whether the request is known to the tables, answered or not; only saves work, the decision falls at apply.
+    /// Whether the tables know the request or have no capacity for it. Replies if this node should (HC7c, HC7d). This
+    /// only saves work. The binding decision is made when an entry is applied.
     fn answers_duplicate(
         &mut self,
         now: Instant,
@@ -156,7 +157,7 @@ impl Replica {
         let alone = self.has_alone(group);
         match self.judge(now, key, origin) {
             Judged::Orderable => return false,
-            // Where nobody else has got it the leader tells, who alone knows the time.
+            // If only this follower has the request, the leader decides, because only the leader knows the log time.
             Judged::Copy if alone && !self.leads() => return false,
             Judged::Copy => self.intake.copies_dropped += 1,
             Judged::Applied(kept) => {
@@ -175,7 +176,7 @@ impl Replica {
         true
     }
 
-    /// What the tables say of a request at the stamp that it would get now (HC7c). Reads never enter them (HC5).
+    /// Looks up a request at the timestamp that it would get now (HC7c). Reads never enter the tables (HC5).
     fn judge(&self, now: Instant, key: &BodyKey, origin: &Origin) -> Judged {
         if origin.kind == EntryKind::Read {
             return Judged::Orderable;
@@ -189,7 +190,7 @@ impl Replica {
             Known::Applied(_) if planted::is(Plant::R32) || planted::is(Plant::Hc7aFirst) => {
                 Judged::Orderable
             }
-            // HC7f: it is refused when it is applied.
+            // HC7f: the request is refused when it is applied.
             Known::Applied(kept) if self.dispatch.table().is_of_other_body(kept.slot, key.hash) => {
                 Judged::Orderable
             }
@@ -197,7 +198,7 @@ impl Replica {
             Known::Copy if planted::is(Plant::Hc7aFirst) => Judged::Orderable,
             Known::Copy => Judged::Copy,
             Known::BelowFloor => Judged::Forgotten,
-            // Its opening may be in the log and not applied here: decided when applied.
+            // The entry that opens its session may not be applied here yet, so the decision waits until dispatch.
             Known::New | Known::UnknownSession | Known::AboveWindow => {
                 let full = key.id.session == 0 && self.leads() && self.is_full(stamp_us, origin);
                 if full { Judged::Full } else { Judged::Orderable }
@@ -205,7 +206,7 @@ impl Replica {
         }
     }
 
-    /// HC7d: while the application half has room; else the client asks again.
+    /// Sends the kept reply, if the ring to the application half has a free slot. Otherwise the client retries (HC7d).
     fn answer_from_kept(&mut self, kept: Kept, asker: AnswerTo) {
         if self.dispatch.outstanding() < self.settings.commands_max {
             self.counters.repetitions_answered += 1;
@@ -213,7 +214,7 @@ impl Replica {
         }
     }
 
-    /// HC7c: whether the tables have no room for one more id without a session, or for one more session.
+    /// Whether the tables have no capacity for another sessionless ID, or for another session (HC7c).
     fn is_full(&self, stamp_us: u64, origin: &Origin) -> bool {
         let Unapplied { plain, openings } = self.unapplied;
         let (plain, openings) = (plain as usize, openings as usize);
@@ -226,7 +227,7 @@ impl Replica {
                 ))
     }
 
-    /// What a client hears when the tables are full: as many sessions as may be are open, or there is too much to do.
+    /// The reason of a refusal when the tables are full: too many open sessions, or overload.
     fn reason_of_full(&self, now: Instant, origin: &Origin) -> Reason {
         let (stamp_us, openings) = (self.log_time_us(now), self.unapplied.openings as usize);
         let full =
@@ -234,12 +235,12 @@ impl Replica {
         if full && origin.kind == EntryKind::Open { Reason::AboveWindow } else { Reason::Overload }
     }
 
-    /// HC7c: judged again, at the stamp that it would get now: other requests came between, and time passed while it waited. What
-    /// has no place in the log waits no more.
+    /// Checks a waiting request again just before it is ordered, because the tables and the time have changed since it
+    /// arrived (HC7c). Drops a request that must not enter the log.
     #[inline(never)]
     pub(in crate::replica) fn is_admitted(&mut self, now: Instant, at: BodyRef) -> bool {
         let (key, origin) = (self.store.key(at), self.store.origin(at));
-        // Judged in this burst, and its session's fullness is no matter of others.
+        // The request was checked in this burst, and other clients cannot fill its session.
         if key.id.session != 0 && self.store.is_fresh(at) {
             return true;
         }
@@ -264,14 +265,15 @@ impl Replica {
         false
     }
 
-    /// Whether a published program was served lately: then it matters when exactly packets come (HC7c).
+    /// Whether a standard R2P2 client was served recently. Duplicate detection then needs exact arrival times (HC7c).
     #[must_use]
     pub fn expects_copies(&self) -> bool {
         self.intake.copies_end.is_some()
     }
 }
 
-/// None for flags that contradict each other or the session: no entry can say it, and nobody would take such an append (HC13).
+/// `None` if the flags contradict each other or the session. No entry can encode that, and followers would reject the
+/// append (HC13).
 fn kind_of(request: &Incoming) -> Option<EntryKind> {
     let in_session = request.id.session != 0;
     match (request.flags.opens, request.flags.closes) {

@@ -13,7 +13,7 @@ use crate::strangers;
 use crate::wire::body_hash;
 
 impl Replica {
-    /// A packet of a client that is let in.
+    /// Handles a client packet that has passed access control.
     #[inline(never)]
     pub(in crate::replica) fn receive_admitted(&mut self, now: Instant, arrival: &Arrival<'_>) {
         if !self.receive_fast(now, arrival) {
@@ -21,7 +21,7 @@ impl Replica {
         }
     }
 
-    /// False for what is not usual.
+    /// Returns false if the packet needs the general path.
     #[inline]
     fn receive_fast(&mut self, now: Instant, arrival: &Arrival<'_>) -> bool {
         let Some(request) = UsualRequest::parse(arrival.bytes) else { return false };
@@ -41,7 +41,7 @@ impl Replica {
             && body.len()
                 <= self.dispatch.limits().request_max.min(self.settings.group.limits.request_max)
                     as usize;
-        // Refused, or passed on to the leader.
+        // The general path refuses requests, and forwards them to the leader.
         let is_busy = leads && (self.intake.overload.is_limiting() || self.is_overloaded());
         if !is_free || is_busy || (!leads && self.has_alone(group)) {
             return false;

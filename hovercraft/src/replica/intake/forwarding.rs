@@ -1,5 +1,6 @@
-//! Requests that clients sent to a follower alone, on their way to its leader (design, section 2): all of them in mode `raft`, those of published
-//! programs where there is no multicast.
+//! Forwards to the leader the requests that reached only a follower (design section 2).
+//!
+//! This applies to all requests in mode `raft`, and to those of standard R2P2 clients on networks without multicast.
 
 use core::time::Duration;
 
@@ -18,13 +19,13 @@ use crate::trace::Phase;
 use crate::wire::{self, Chunk, PACKET_MAX, body_hash};
 
 impl Replica {
-    /// Whether no other node has a request that came here, by the group's address or not.
+    /// Whether only this node has received a request. `group` is true if the client sent it to all nodes.
     pub(super) fn has_alone(&self, group: bool) -> bool {
         self.settings.mode == Mode::Raft || !group
     }
 
-    /// A follower passes a whole request on, once, to its leader. What waited here too long is not: the way to the
-    /// leader and the wait have to stay within a packet's life, which the plain window allows for (HC8).
+    /// Forwards a complete request to the leader, once. Drops a request that has waited too long: the wait and the
+    /// extra hop must stay within `packet_life`, which `plain_window` allows for (HC8).
     pub(super) fn forward(
         &mut self,
         now: Instant,
@@ -37,7 +38,7 @@ impl Replica {
         if let Some(leader) = leader.filter(|_| !late) {
             self.send_forward(now, leader, &request, key);
         } else if leader.is_none() {
-            // A plain refusal has one meaning only, and a client that got it would ask here again and again.
+            // A standard R2P2 refusal carries no reason, so the client would keep retrying at this node.
             if asker.plain {
                 self.counters.not_standing += 1;
             } else {
@@ -73,7 +74,7 @@ impl Replica {
         }
     }
 
-    /// The leader: a request that a follower passed on, whole when its last chunk is here.
+    /// As leader, handles one chunk of a forwarded request.
     pub(in crate::replica) fn on_forward(
         &mut self,
         now: Instant,
@@ -95,8 +96,8 @@ impl Replica {
         let key = BodyKey { id: forward.body.id, hash: forward.body.hash };
         let hash_key = self.keys.hash_key();
         let hash = |bytes: &[u8]| body_hash(hash_key, bytes);
-        // HC8: it waited at the follower, by that one's clock, and then here, by ours. The way from there counts for as long as copies
-        // of a packet may differ (HC7c).
+        // HC8: the age is the wait at the follower by its clock, plus the wait here by ours. The hop between them
+        // counts as `copies_within` (HC7c).
         let waited = Duration::from_micros(forward.age_us.into());
         let age_from = not_before.saturating_sub(waited + self.dispatch.limits().copies_within);
         let pool = &mut self.pool;

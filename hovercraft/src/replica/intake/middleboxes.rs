@@ -1,4 +1,4 @@
-//! A leader's word to the middleboxes of how many requests are in the system: it replaces what they counted (HC10).
+//! The leader reports the number of requests in the system to middleboxes, which correct their own counts (HC10).
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -9,7 +9,7 @@ use crate::replica::membership::slots;
 use crate::replica::{Replica, is_leader};
 use crate::wire::{InSystem, PACKET_MAX, SlotList};
 
-/// Whom a leader tells, and when.
+/// The middleboxes, and when the next report is due.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Middleboxes {
     boxes: Vec<SocketAddr>,
@@ -18,7 +18,8 @@ pub(super) struct Middleboxes {
 }
 
 impl Replica {
-    /// Tells these middleboxes every so often how many requests there are, while this node leads; nobody before.
+    /// Reports the number of requests to these middleboxes at this interval, while this node is the leader. By default,
+    /// no reports are sent.
     pub fn set_middleboxes(&mut self, boxes: Vec<SocketAddr>, every: Duration) {
         self.intake.middleboxes = Middleboxes { boxes, every, due: Instant::ZERO };
     }
@@ -28,7 +29,7 @@ impl Replica {
             return;
         }
         self.intake.middleboxes.due = now + self.intake.middleboxes.every;
-        // What the fastest member has applied: a leader that stands still itself must not keep all requests from the others.
+        // Use the fastest member's applied index. A leader whose application has stalled must not block all requests.
         let applied = self.dispatch.applied().max(self.ordering.repliers().furthest());
         let requests = u32::try_from(self.waiting_behind(applied)).unwrap_or(u32::MAX);
         let core = &self.core;

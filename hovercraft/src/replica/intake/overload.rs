@@ -1,7 +1,8 @@
-//! Admission by queueing delay (design HC20).
+//! Admission control by queueing delay (design HC20).
 //!
-//! Like `CoDel` (RFC 8289), the leader tolerates a burst and acts on a queue that stands. It measures how many requests are executed
-//! per *target* delay. When more than that wait and the queue does not drain, it admits only that many until the refusals stop.
+//! Like `CoDel` (RFC 8289), the leader tolerates a burst and acts on a standing queue. It measures how many requests
+//! are executed per *target* delay. When more than that wait and the queue does not drain, it admits only that many
+//! until the refusals stop.
 
 use core::time::Duration;
 
@@ -18,17 +19,19 @@ use crate::log_time::micros;
 use crate::replica::{Replica, Stage};
 use crate::store::BodyRef;
 
-/// The target is this part of `limits.unordered_expiry`: 20 ms by default.
+/// The target is `limits.unordered_expiry` divided by this: 20 ms by default.
 const TARGETS_PER_EXPIRY: u32 = 20;
-/// So many requests are always admitted, to keep all nodes busy.
+/// This many requests are always admitted, to keep all nodes busy.
 const LIMIT_MIN: u64 = 8;
 /// Samples in a row in which the queue must be too long.
 const STANDING: u32 = 3;
-/// A queue that does not grow is tolerated up to so many targets. Clients in a closed loop cause such a queue, and bound it themselves.
+/// A queue that does not grow is tolerated up to this many targets. Closed-loop clients cause such a queue, and bound
+/// it themselves.
 const TOLERATED: u64 = 10;
-/// Standard R2P2 clients do not retry, so they are refused only when the limit has stood for so many targets.
+/// Standard R2P2 clients do not retry, so they are refused only after the limit has been in force for this many
+/// targets.
 const PLAIN_GRACE: u32 = 15;
-/// The limit is lifted after so many targets without a refusal.
+/// The limit is lifted after this many targets without a refusal.
 const QUIET: u32 = 25;
 /// Refusals must go on for this long before `health` reports them.
 const REPORTED_AFTER: Duration = Duration::from_secs(1);
@@ -46,7 +49,7 @@ pub(super) struct Overload {
     next: Instant,
     /// Requests executed per target, smoothed.
     rate: u64,
-    /// Samples in a row with too long a queue, and its length in the first of them.
+    /// Consecutive samples with too long a queue, and its shortest length in them.
     standing: (u32, u64),
     /// Requests confirmed as not executed. Total.
     pub(super) cancelled: u64,
@@ -62,7 +65,8 @@ impl Overload {
         self.is_limiting() && self.refused_at >= self.since + REPORTED_AFTER
     }
 
-    /// Ends a sample, at which `applied` entries are executed and `waiting` requests are not. A commit takes `commit_time`.
+    /// Ends a sample, at which `applied` entries are executed and `waiting` requests are not. A commit takes
+    /// `commit_time`.
     fn sample(
         &mut self,
         now: Instant,
@@ -75,14 +79,14 @@ impl Overload {
         if self.limit.is_some() && now >= self.refused_at + target * QUIET {
             (self.limit, self.standing) = (None, (0, 0));
         }
-        // A stall is no overload. The sample goes on until there is progress, so it counts once.
+        // A stall is not an overload. The sample continues until there is progress, so the stall counts once.
         if done == 0 && waiting > 0 && elapsed < target * TARGETS_PER_EXPIRY {
             return self.next = now + target / 4;
         }
         (self.began, self.next) = ((now, applied), now + target);
         let rate = done.saturating_mul(micros(target)) / micros(elapsed).max(1);
         self.rate = rate.max(self.rate.midpoint(rate));
-        // Requests that wait for their commit are no queue.
+        // Requests that wait for their commit do not count as queued.
         let in_commit = self.rate.saturating_mul(2 * micros(commit_time)) / micros(target).max(1);
         let limit = self.rate.saturating_add(in_commit).max(LIMIT_MIN);
         self.standing = match self.standing {
@@ -124,13 +128,15 @@ impl Replica {
         self.dispatch.limits().unordered_expiry / TARGETS_PER_EXPIRY
     }
 
-    /// The applied index, and the requests behind it. The fastest member counts: a slow leader is no overloaded cluster.
+    /// The applied index, and the number of requests after it. The fastest member counts, because a slow leader does
+    /// not mean an overloaded cluster.
     fn load(&self) -> (u64, u64) {
         let applied = self.dispatch.applied().max(self.ordering.repliers().furthest());
         (applied.to_wire(), self.waiting_behind(applied))
     }
 
-    /// HC20a: refuses a new request if the queue is at its limit. Cancellations, and opening or closing a session, cost the service nothing.
+    /// Refuses a new request if the queue is at its limit (HC20a). Cancellations and requests to open or close a
+    /// session are exempt, because they cost the service nothing.
     pub(in crate::replica) fn refuses_for_delay(
         &mut self,
         now: Instant,
@@ -167,7 +173,8 @@ impl Replica {
             && body.is_some_and(|body| self.store.body(body)[..] == cancel::BODY)
     }
 
-    /// HC20c, before a committed cancellation raises its session's floor: tells the client if the request below that floor was not executed.
+    /// Notifies the client if the cancelled request was not executed (HC20c). Called before the committed cancellation
+    /// raises its session's floor above that request.
     pub(in crate::replica) fn confirm_cancellation(&mut self, request: &Request, to: &AnswerTo) {
         let RequestId { session, number, .. } = request.id;
         let Some(number) = number.checked_sub(u64::from(request.above_floor) + 1) else { return };
@@ -183,12 +190,12 @@ impl Replica {
         }
     }
 
-    /// Requests unordered, or in the log and not yet applied here.
+    /// The number of requests that are unordered, or in the log and not yet applied here.
     pub(super) fn in_system(&self) -> u64 {
         self.waiting_behind(self.dispatch.applied())
     }
 
-    /// Requests unordered, or in the log behind `applied`.
+    /// The number of requests that are unordered, or in the log after `applied`.
     pub(super) fn waiting_behind(&self, applied: LogIndex) -> u64 {
         if self.membership.stage() == Stage::Unreplicated {
             return self.dispatch.outstanding().into();

@@ -1,4 +1,4 @@
-//! What clients send: admission, reassembly, queries (design HC6d, HC10).
+//! The general path for client packets: parsing, admission, reassembly, queries and refusals (design HC6d, HC10).
 
 use core::net::SocketAddr;
 
@@ -19,14 +19,14 @@ use crate::spans::Span;
 use crate::strangers::{self, Verdict};
 use crate::trace::Phase;
 
-/// A packet from outside, as the back end brought it.
+/// A received packet, as the back end delivers it.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival<'a> {
-    /// Who sent it.
+    /// The source address.
     pub from: SocketAddr,
-    /// Whether it came to the group's address; else to this node's own.
+    /// Whether it was sent to the multicast group rather than to this node's own address.
     pub group: bool,
-    /// When it was surely not yet waiting here (HC8).
+    /// The earliest time at which it can have arrived (HC8).
     pub not_before: Instant,
     /// UDP payload.
     pub bytes: &'a [u8],
@@ -64,7 +64,7 @@ impl Replica {
     fn on_request_packet(&mut self, now: Instant, arrival: &Arrival<'_>, packet: &Packet<'_>) {
         self.counters.request_packets += 1;
         let leads = self.leads();
-        // A copy for each server is as good as one for all.
+        // A unicast copy for each server counts as multicast.
         let copies = packet.extension.is_some_and(|extension| extension.flags.copies);
         self.multicast_watch.came(arrival.group, copies);
         let arrival = &Arrival { group: arrival.group || copies, ..*arrival };
@@ -84,7 +84,7 @@ impl Replica {
         let client = ClientAddress::from(arrival.from);
         let first = matches!(packet.header.place, Place::First { .. });
         let long_plain = first && !packet.header.place.is_single() && packet.extension.is_none();
-        // HC6d: the first packet of a long plain request, sent to the group, is the leader's; the others recover the body.
+        // HC6d: only the leader handles a long standard R2P2 request that was multicast. Followers recover the body.
         if long_plain && arrival.group && !leads {
             if packet.header.policy.is_replicated() {
                 self.note_long_plain(now);
@@ -125,8 +125,8 @@ impl Replica {
         }
     }
 
-    /// HC7b: whether a request is of a session that this cluster may have opened. One of another cluster at the same multicast address is
-    /// left alone; where nobody else can tell its client, that hears so.
+    /// Whether this cluster may have opened the request's session (HC7b). A request for another cluster on the same
+    /// multicast address is ignored. It is refused instead if no other cluster can answer its client.
     fn is_for_us(&mut self, arrival: &Arrival<'_>, extension: &Extension) -> bool {
         if self.membership.stage() == Stage::Unreplicated {
             return true;
@@ -146,7 +146,8 @@ impl Replica {
         }
         self.counters.strangers += 1;
         self.intake.foreign_client = Some(ClientAddress::from(arrival.from).without_key().socket());
-        // Clusters may share client keys. Older clients take a signed refusal of a first attempt as proof that it was not executed.
+        // Clusters may share client keys. Older clients take a signed refusal of a first attempt as proof that it was
+        // not executed.
         let misleads = !flags.repeats && ClientAddress::from(arrival.from).key().is_some();
         if verdict == Verdict::Refuse && !misleads && (!arrival.group || self.leads()) {
             let form = AnswerForm::Extended { session, number };
@@ -155,13 +156,13 @@ impl Replica {
         false
     }
 
-    /// A client of another cluster, which has the same multicast address; the one heard last.
+    /// The last client that used a session of another cluster, for example one with the same multicast address.
     #[must_use]
     pub fn stranger(&self) -> Option<SocketAddr> {
         self.intake.foreign_client
     }
 
-    /// HC6d, packets wanted: a leader that holds the first packet of a session's request asks its client for the rest.
+    /// Asks clients for the missing packets of partial session requests (HC6d).
     pub(in crate::replica) fn send_packets_wanted(&mut self, now: Instant) {
         if !self.asks_clients() {
             return;
@@ -174,7 +175,8 @@ impl Replica {
         }
     }
 
-    /// Followers in mode `hovercraft` recover what they miss; an ask would only keep a partial message alive (HC6d).
+    /// Followers in mode `hovercraft` recover missing bodies from other nodes. Asking the client would only keep a
+    /// partial request alive (HC6d).
     pub(super) fn asks_clients(&self) -> bool {
         self.leads() || self.settings.mode != Mode::Hovercraft
     }
@@ -185,7 +187,7 @@ impl Replica {
         self.in_system() >= most.into()
     }
 
-    /// A whole request is here.
+    /// Handles a complete request.
     pub(super) fn on_request(&mut self, now: Instant, request: Incoming, group: bool) {
         self.trace.record(Phase::Complete, LogIndex::ZERO, &request.id);
         let asker = AnswerTo {
@@ -212,7 +214,7 @@ impl Replica {
         }
     }
 
-    /// HC: outside the log, answered from the state as it is, by a node that has caught up once.
+    /// Answers a query from the current state, without a log entry. The node must have caught up once.
     fn query(&mut self, request: Incoming, asker: AnswerTo, group: bool) {
         let alone = !group || self.leads();
         if !alone
@@ -228,7 +230,7 @@ impl Replica {
         self.command(Command::Query { body, to: asker, refuse: true });
     }
 
-    /// A client asks for packets of a long answer again.
+    /// Handles a client's request to retransmit packets of a long reply.
     fn on_packets_wanted(&mut self, arrival: &Arrival<'_>, packet: &Packet<'_>) {
         let wanted = packet.extension.filter(|extension| extension.flags.wanted);
         let parsed = r2p2::ack::Wanted::parse(packet.payload);

@@ -1,4 +1,5 @@
-//! Where the other nodes are: members come and move while a node serves, and its file and its log may be older than that.
+//! The current address of each node. Members join and move at run time, so both the configuration file and the log can
+//! be out of date.
 
 use core::net::SocketAddr;
 
@@ -11,27 +12,27 @@ use super::releases::Protocols;
 use crate::replica::{Core, Replica};
 use crate::wire::{GroupConfig, Head, MemberAddress, SLOTS_MAX, Slot, Way};
 
-/// Where messages come from. Numbers may have moved since this node's log was written: an answer to where the leader was would keep this
-/// node from ever getting the entry that says so.
+/// The source addresses of messages. The leader may have moved since this node's log was written. If this node answered
+/// at the old address, it would never get the entry with the new one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Senders {
-    /// Who leads, and where its newest round came from.
+    /// The leader, and the source address of its newest round.
     leader: Option<(NodeId, SocketAddr)>,
     newest: (Term, Round),
     moves: u64,
-    /// Who sent the message at hand, or the last one; for votes, and not noted by `usual_messages.rs`.
+    /// The sender of the current or last message, for routing votes. The fast path does not update it.
     pub(super) current: Option<(NodeId, SocketAddr)>,
     pub(super) protocols: Protocols,
-    /// Which member's fresh life asked last, and from where.
+    /// The last member that asked to join with a new incarnation, and its source address.
     pub(super) applicant: Option<(NodeId, SocketAddr)>,
-    /// Who is where this node's file says, whatever the configuration of this epoch does.
+    /// The members whose address comes from the configuration file rather than from the configuration of this epoch.
     as_filed: (LogIndex, NodeSet),
 }
 
-/// Of all that [`Replica::address_of`] goes by.
+/// A version of all the data that [`Replica::address_of`] depends on.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct AddressesVersion {
-    /// Epochs of the configuration in force, and of the one that this node was told when it joined.
+    /// The epochs of the configuration in force, and of the one that this node adopted when it joined.
     epochs: [LogIndex; 2],
     awaits: bool,
     leader: Option<NodeId>,
@@ -50,7 +51,7 @@ impl Senders {
         self.moves += 1;
     }
 
-    /// An append came. What was recorded changes nothing (HC13).
+    /// Notes the source address of an append. A replayed append changes nothing (HC13).
     #[inline]
     pub(super) fn hear_leader(&mut self, head: &Head, from: SocketAddr, append: &Append) {
         let (leader, round) = (head.sender.id, (append.term, append.round));
@@ -66,7 +67,7 @@ impl Senders {
 }
 
 impl Replica {
-    /// Changes with every change of an address: who sends asks [`Self::address_of`] again.
+    /// Changes whenever an address changes. The driver must then call [`Self::address_of`] again.
     #[must_use]
     pub fn addresses_version(&self) -> AddressesVersion {
         let (awaits, moves) =
@@ -76,7 +77,8 @@ impl Replica {
         AddressesVersion { epochs, awaits, leader: self.leader(), moves }
     }
 
-    /// A member of this node's file is elsewhere now. Where a log has its address, that counts: a leader is asked by [`Self::wish`] to change it.
+    /// Updates the address of a member from the configuration file. An address in the log takes precedence. To change
+    /// that one, call [`Self::wish`] on the leader.
     pub fn moved(&mut self, to: MemberAddress) {
         let listed = self.settings.group.addresses.iter_mut().find(|one| one.id == to.id);
         if let Some(listed) = listed.filter(|listed| **listed != to) {
@@ -85,14 +87,15 @@ impl Replica {
         }
     }
 
-    /// Which member's fresh life asked last who is there, and from where: it may have moved.
+    /// The last member that ran cluster discovery with a new incarnation, and its source address. The member may have
+    /// moved.
     #[must_use]
     pub fn applicant(&self) -> Option<(NodeId, SocketAddr)> {
         self.membership.senders.applicant
     }
 
-    /// Whom this node may ask for what it lacks: the members, and who leads; with the epoch of the configuration that names them. None of
-    /// those that its own log names may live.
+    /// The nodes to ask for missing data, and the epoch of the configuration that names them. The set includes the
+    /// leader, because all members in this node's log may be gone.
     pub(in crate::replica) fn others(&self) -> (LogIndex, NodeSet) {
         let core = &self.core;
         let configuration = newest_configuration(core);
@@ -108,8 +111,8 @@ impl Replica {
         self.core.leader()
     }
 
-    /// Where a node is reached: who leads now where its appends come from; else as the newest configuration says; else the one that is waited
-    /// for; else the file.
+    /// The address of a node. The first of these sources that has one applies: the source address of the leader's
+    /// appends, the newest configuration, a requested membership change, the configuration file.
     #[must_use]
     pub fn address_of(&self, id: NodeId) -> Option<SocketAddr> {
         let leads = |&(leader, _): &(NodeId, SocketAddr)| leader == id && self.leader() == Some(id);
@@ -131,13 +134,13 @@ impl Replica {
     }
 }
 
-/// That in force by the log, or the one that this node was told of when it joined.
+/// The newer of the log's last configuration and the one that this node adopted when it joined.
 pub(in crate::replica) fn newest_configuration(core: &Core) -> &Configuration<GroupConfig> {
     let in_force = core.configuration();
     core.adopted().filter(|told| told.epoch > in_force.epoch).unwrap_or(in_force)
 }
 
-/// The voters as a switch is told of them: the first ones, where there are more than it has places for.
+/// The voters as a switch needs them, limited to the number of its slots.
 pub(in crate::replica) fn slots(
     configuration: &Configuration<GroupConfig>,
 ) -> impl Iterator<Item = Slot> + '_ {

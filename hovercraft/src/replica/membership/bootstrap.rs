@@ -1,4 +1,4 @@
-//! Birth and lives: which cluster this node belongs to, and whether its present life is a member (design HC11).
+//! Cluster discovery: a node bootstraps a new cluster, or joins an existing one as a new incarnation (design HC11).
 
 use core::net::SocketAddr;
 
@@ -12,7 +12,7 @@ use crate::entry::Request;
 use crate::replica::{Arrival, Core, Mode, Replica, Settings, Stage, is_leader};
 use crate::wire::{self, GroupConfig, Head, PACKET_MAX, Report, ReportHead, Way};
 
-/// A node without memory begins to ask who the others are.
+/// Starts cluster discovery for a node without state.
 pub(super) fn undiscovered(settings: &Settings, now: Instant) -> Birth {
     let mut members = NodeSet::EMPTY;
     for address in &settings.group.addresses {
@@ -27,14 +27,14 @@ pub(super) fn undiscovered(settings: &Settings, now: Instant) -> Birth {
     Birth::new(settings, now)
 }
 
-/// The core of a node that is in no cluster.
+/// The placeholder core of a node that is in no cluster.
 pub(in crate::replica) fn no_member(settings: &Settings, now: Instant) -> Core {
     let me = Member { id: settings.me, incarnation: settings.incarnation };
     let data = GroupConfig { addresses: Vec::new(), ..settings.group.clone() };
     Core::outside(me, settings.raft.clone(), data, now)
 }
 
-/// A configuration before any that the log has.
+/// The configuration that precedes the log.
 fn initial_configuration(voters: Vec<Member>, data: GroupConfig) -> Configuration<GroupConfig> {
     let (outgoing, learners) = (Vec::new(), Vec::new());
     Configuration { epoch: LogIndex::ZERO, voters, outgoing, learners, data }
@@ -45,12 +45,12 @@ impl Replica {
         Member { id: self.settings.me, incarnation: self.settings.incarnation }
     }
 
-    /// Whether requests have a place here: in a cluster, or alone.
+    /// Whether this node accepts requests: it is in a cluster, or runs unreplicated.
     pub(in crate::replica) fn takes_requests(&self) -> bool {
         self.membership.stage != Stage::Joining
     }
 
-    /// Whether the cluster that lives does not know this life (HC11b).
+    /// Whether a cluster exists that does not know this incarnation yet (HC11b).
     pub(in crate::replica) fn is_silent(&self) -> bool {
         matches!(self.membership.bootstrap.standing(), Standing::Silent { .. })
     }
@@ -68,15 +68,15 @@ impl Replica {
         }
     }
 
-    /// A cluster lives, and its member stands elsewhere than this node's file says: it is asked, so that nobody is born beside a cluster
-    /// because of an old file (HC11c).
+    /// Queries a cluster member whose address is not in this node's configuration file. This keeps an outdated file
+    /// from bootstrapping a second cluster (HC11c).
     pub(in crate::replica) fn ask_unlisted_member(
         &mut self,
         now: Instant,
         head: &Head,
         at: SocketAddr,
     ) {
-        // A switch answers no question.
+        // A switch does not answer discovery queries.
         let speaks = head.way == Way::Direct && head.sender != Member::default();
         if self.membership.stage != Stage::Joining
             || !speaks
@@ -91,7 +91,7 @@ impl Replica {
         }
     }
 
-    /// Somebody asks who this node is: from memory when it has one, else as the birth says.
+    /// Answers a discovery query. A member answers from its configuration, any other node from its discovery state.
     pub(in crate::replica) fn on_question(
         &mut self,
         now: Instant,
@@ -108,7 +108,7 @@ impl Replica {
         }
         let core = &self.core;
         let configuration = core.committed_configuration();
-        // A question that another member passed on says nothing of the asker's place.
+        // A query that another member forwarded does not show the address of its author.
         let of_member = configuration.data.addresses.iter().any(|one| one.data == arrival.from);
         if !configuration.names(from) && !of_member {
             self.membership.senders.applicant = Some((from.id, arrival.from));
@@ -131,7 +131,7 @@ impl Replica {
         self.pass_question_on(from, arrival);
     }
 
-    /// The file of a fresh life may be older than whoever leads: its question goes on to the leader, once, as it came.
+    /// Forwards a query to the leader, once and unchanged. The file of a restarted node may not list the leader.
     fn pass_question_on(&mut self, asker: Member, arrival: &Arrival<'_>) {
         let core = &self.core;
         if is_leader(core) {
@@ -152,13 +152,13 @@ impl Replica {
             self.membership.other_durability = Some(head.sender.id);
             return self.counters.other_mode += 1; // HC11d
         }
-        // Its requests would take another way: no cluster, no place in one, with a node of another mode.
+        // Nodes of different modes receive requests differently, so they never form one cluster.
         if report.head.raft != (self.settings.mode == Mode::Raft) {
             self.membership.other_mode = Some(head.sender.id);
             return self.counters.other_mode += 1;
         }
         if self.membership.stage == Stage::Member {
-            // Without memory of any cluster: HC11b.
+            // Only a node without state from any cluster can join (HC11b).
             if report.head.memory
                 || !self.membership.roster.answers(now, head.sender, report.head.nonce)
             {
@@ -166,14 +166,15 @@ impl Replica {
             }
             return;
         }
-        // Whose configuration cannot be read is heard as a node with memory, and adopted once it wraps the key anew.
+        // A report whose hash key cannot be unwrapped still shows that a cluster exists. Its configuration is adopted
+        // after the key is rewrapped.
         let sealed = report.configuration.is_some_and(|bytes| self.is_sealed(head, bytes));
         let configuration = report.configuration.filter(|_| !sealed);
         self.membership.bootstrap.on_report(now, head, &Report { configuration, ..*report });
         self.drain_bootstrap(now, None);
     }
 
-    /// `asked_from`: where the question at hand came from.
+    /// Performs the outputs of cluster discovery. `asked_from` is the source address of the current query.
     fn drain_bootstrap(&mut self, now: Instant, asked_from: Option<SocketAddr>) {
         let mut packet = [0; PACKET_MAX];
         while let Some(output) = self.membership.bootstrap.poll_output() {
@@ -188,7 +189,7 @@ impl Replica {
                     let raft = self.settings.mode == Mode::Raft;
                     let about = ReportHead { nonce, memory: false, raft };
                     let len = self.encoder.report(&mut packet, &head, about, &lives, None);
-                    // The file may list a leader where it is no more, or not at all.
+                    // The configuration file may have an old address for the leader, or none.
                     match asked_from.filter(|&from| self.address_of(to) != Some(from)) {
                         Some(asker) => self.outbox.to_client(asker, &[&packet[..len]]),
                         None => self.outbox.to_nodes(NodeSet::only(to), &packet[..len], Seq::ZERO),
@@ -196,7 +197,7 @@ impl Replica {
                 }
                 Output::Born { cluster_id, members } => {
                     self.counters.births += 1;
-                    // HC14: who is not born yet has to read it in a report.
+                    // HC14: nodes that have not bootstrapped yet must be able to read this configuration in a report.
                     let data =
                         GroupConfig { limits: self.first_limits(), ..self.settings.group.clone() };
                     let birth = initial_configuration(members.to_vec(), data);
@@ -212,7 +213,7 @@ impl Replica {
         }
     }
 
-    /// The cluster is known and names this life: Raft begins, with an empty log.
+    /// Starts Raft with an empty log, in a cluster that has this incarnation as a member.
     pub(in crate::replica) fn begin(
         &mut self,
         now: Instant,
@@ -243,7 +244,7 @@ impl Replica {
         self.write_membership();
     }
 
-    /// HC7a: a leader whose log has no configuration appends one from its file.
+    /// Appends the first configuration, from this leader's file (HC7a).
     pub(in crate::replica) fn propose_configuration(&mut self, now: Instant) {
         let (wrapped_hash_key, limits) = (self.wrapped_hash_key(), self.first_limits());
         let core = &mut self.core;
@@ -256,25 +257,26 @@ impl Replica {
         debug_assert!(appended.is_ok(), "the first configuration: {appended:?}");
     }
 
-    /// A node that runs another mode than this one: neither takes the other into a cluster.
+    /// A node that runs in another mode. The two nodes never form a cluster.
     #[must_use]
     pub fn other_mode(&self) -> Option<NodeId> {
         self.membership.other_mode
     }
 
-    /// A node that keeps its log elsewhere than this one, in memory or on disk: neither takes the other into a cluster (HC11d).
+    /// A node with another durability (memory or disk). The two nodes never form a cluster (HC11d).
     #[must_use]
     pub fn other_durability(&self) -> Option<NodeId> {
         self.membership.other_durability
     }
 
-    /// Who would begin a cluster with another state than this node, and the hash of that; 0 = an empty one.
+    /// A node that would bootstrap from another initial state, and the hash of that state. The hash of an empty state
+    /// is 0.
     #[must_use]
     pub fn other_origin(&self) -> Option<(NodeId, u64)> {
         self.membership.bootstrap.other_origin().filter(|_| self.membership.stage != Stage::Member)
     }
 
-    /// Hash of the state with which this node's cluster begins, or began; 0 = an empty one.
+    /// The hash of the cluster's initial state, or 0 for an empty state.
     #[must_use]
     pub fn origin(&self) -> u64 {
         self.membership.bootstrap.origin()

@@ -1,4 +1,5 @@
-//! A leader's care for the members: fresh lives, wishes, joint configurations (design HC11; [`crate::members`]).
+//! Membership changes on the leader: new incarnations, operator requests and joint configurations (design HC11,
+//! [`crate::members`]).
 
 use core::net::SocketAddr;
 
@@ -11,11 +12,12 @@ use crate::members::{ChangeError, MemberChange, MemberState, Standing, states};
 use crate::replica::{Core, Replica, Stage, is_leader};
 use crate::wire::{self, PACKET_MAX};
 
-/// Entries that a learner may be behind and count as caught up; nobody waits for a voter that has them soon.
+/// A learner counts as caught up within this many entries. A voter that close does not delay commits.
 const NEARLY: u64 = 256;
 
 impl Replica {
-    /// Who takes part, by the configuration in force, and the wish that waits; nobody before this node stands in a cluster.
+    /// The members of the configuration in force, and the pending change. The list is empty until this node is in a
+    /// cluster.
     #[must_use]
     pub fn members(&self) -> (Vec<MemberState>, Option<MemberChange>) {
         (states(self.core.configuration()), self.membership.roster.wish())
@@ -28,7 +30,8 @@ impl Replica {
         self.membership.stage == Stage::Member && epoch <= self.core.commit()
     }
 
-    /// The operator wants a change. It goes on by itself; [`Self::members`] shows how far it is.
+    /// Requests a membership change. The leader completes it in the background, and [`Self::members`] shows its
+    /// progress.
     ///
     /// # Errors
     ///
@@ -49,14 +52,15 @@ impl Replica {
         taken
     }
 
-    /// Two nodes with one number: whose it is, where the member is, and where the other one asks to join.
+    /// Two nodes with the same ID: that ID, the member's address, and the address from which the other node asks to
+    /// join.
     #[must_use]
     pub fn namesake(&self, now: Instant) -> Option<(NodeId, SocketAddr, SocketAddr)> {
         let (id, at) = self.membership.roster.namesake(now).filter(|_| self.leads())?;
         Some((id, self.address_of(id)?, at))
     }
 
-    /// A fresh life asks: it is asked back, and remembered.
+    /// Notes a new incarnation that asks to join, and challenges it with a query.
     pub(super) fn on_applicant(&mut self, now: Instant, applicant: Member, at: SocketAddr) {
         let core = &self.core;
         if !is_leader(core) {
@@ -68,7 +72,7 @@ impl Replica {
         if !is_one || configuration.names(applicant) || !self.understands_rules(applicant) {
             return;
         }
-        // Members pass questions on as they came.
+        // A forwarded query has the source address of a member.
         let is_elsewhere = configuration.data.addresses.iter().all(|one| one.data != at);
         if is_elsewhere {
             self.membership.roster.asks_elsewhere(now, applicant, at);
@@ -81,7 +85,7 @@ impl Replica {
         }
     }
 
-    /// The next step of whatever is under way.
+    /// Proposes the next step of the membership change in progress.
     pub(in crate::replica) fn check_members(&mut self, now: Instant) {
         let core = &self.core;
         if !is_leader(core) {
@@ -98,7 +102,8 @@ impl Replica {
         let next = roster.next(&self.members_standing(now, core));
         self.membership.roster = roster;
         let Some(next) = next.or_else(|| self.with_moved()) else { return };
-        // What a message cannot carry must not come to stand in a log: an address in another form, say.
+        // A configuration that no message can carry must not enter the log. An unsupported address format is an
+        // example.
         self.membership.configuration_bytes.clear();
         if wire::configuration::encode(&next, &mut self.membership.configuration_bytes).is_err() {
             return self.counters.configurations_refused += 1;
@@ -124,7 +129,7 @@ impl Replica {
             let applied = self.ordering.repliers().applied_by(member);
             matched && applied.is_some_and(|applied| applied.plus(NEARLY) >= core.commit())
         };
-        // Nobody is removed while that would leave a majority to nodes that do not answer.
+        // A member is removed only if a majority of the remaining voters answers.
         let may_leave = move |id: NodeId| {
             let rest = core.configuration().voters.iter().filter(|voter| voter.id != id);
             let (mut count, mut there) = (0, 0);

@@ -1,4 +1,5 @@
-//! Hints that the leader is dead (design HC19). The driver finds the evidence, and `raft-core` acts on it.
+//! Leadership transfer, and hints that the leader has failed (design HC19). The driver finds the evidence of a failure,
+//! and `raft-core` acts on it.
 
 use core::net::SocketAddr;
 
@@ -26,8 +27,8 @@ impl Replica {
         self.core.leader_heard_at()
     }
 
-    /// There is evidence that the leader of `term` is dead. A false hint does not affect safety. Repeat a hint until the
-    /// term changes.
+    /// There is evidence that the leader of `term` is dead. A false hint does not affect safety. Repeat a hint until
+    /// the term changes.
     pub fn suspect_leader(&mut self, now: Instant, term: Term) {
         if self.membership.stage == Stage::Member && !self.is_silenced() {
             self.trace.at(now);
@@ -36,13 +37,14 @@ impl Replica {
         }
     }
 
-    /// Hands leadership to the follower that has most of the log, if this node leads.
+    /// Starts a leadership transfer to `to`, or by default to the live voter with the longest log. Returns whether it
+    /// has started, which requires that this node is the leader.
     pub fn hand_leadership_over(&mut self, now: Instant, to: Option<NodeId>) -> bool {
         let core = &mut self.core;
         let me = core.me().id;
         let voters = &core.configuration().voters;
         let newest = core.followers().iter().map(|one| one.answered.to_wire()).max();
-        // Who is dead may hold as much of an idle log as anybody, but has not answered of late.
+        // On an idle cluster, a dead follower has as long a log as any other, but it has not answered recently.
         let merit = |one: &&Progress| {
             let lives = Some(one.answered.to_wire() + 1) >= newest;
             (lives, one.matched, one.answered)

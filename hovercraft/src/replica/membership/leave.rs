@@ -1,17 +1,19 @@
-//! A node that was asked to end waits until the others can do without it (design HC11e; [`crate::members::leaves`]).
+//! Graceful shutdown: a node waits until the cluster can do without it (design HC11e, [`crate::members::leaves`]).
 //!
 //! ```text
-//!   wants_leave ──► a voter asks its leader, again and again ──► granted: it says nothing more ──► the driver ends it
-//!                   a leader looks for itself, and hands over when the others can do without it
+//!   wants_leave ──► a voter asks its leader repeatedly ──► granted: it stops sending ──► the driver exits
+//!                   a leader checks for itself, and transfers leadership when the others can do without it
 //! ```
 //!
 //! Invariants:
-//! - V1. Whoever believes a leave says nothing from then on. So it answers no later leader, which counts it as gone without knowing of
-//!   the leave; and whoever has answered a later leader has its term, in which an earlier one's leave is refused.
-//! - V2. A leave names the life that asked, and counts in its term only, from whom this node follows (HC13). Whoever follows nobody asks
-//!   everybody: it may have been removed, which its own log need not say. Then the epoch says whose configuration is the newer one.
-//! - V3. A leader goes after all others that want to, and not before it has led for an election timeout: two that both want to end
-//!   would hand over to each other for ever.
+//! - V1. A node that has accepted a grant sends nothing more. A later leader therefore counts it as gone without
+//!   knowing of the grant. A node that has answered a later leader has that leader's term, and rejects a grant from an
+//!   earlier one.
+//! - V2. A grant names the incarnation that asked. It is valid only in its term and from this node's leader (HC13). A
+//!   node without a leader asks all members, because it may have been removed without its log showing that. The epoch
+//!   then shows whose configuration is newer.
+//! - V3. A leader leaves after all other nodes that want to, and only after it has led for an election timeout.
+//!   Otherwise two leaving nodes would transfer leadership to each other forever.
 
 use r2p2::Instant;
 use raft_core::entry::Configuration;
@@ -21,50 +23,50 @@ use crate::members::leaves::{Leaves, Presence};
 use crate::replica::{Core, Replica, is_leader};
 use crate::wire::{GroupConfig, Head, Leave, PACKET_MAX, Word};
 
-/// What came with the protocol that has them.
+/// The protocol level that introduced graceful shutdown.
 const LEAVES: u16 = 2;
 
-/// Pause between two questions.
+/// The interval between two requests to leave.
 const ASK_EVERY: Instant = Instant::from_millis(20);
 
-/// Whether a node stays.
+/// The progress of a graceful shutdown.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Leaving {
-    /// Nobody asked it to end.
+    /// No shutdown was requested.
     #[default]
     Stays,
-    /// The others cannot do without it yet: this member has to be back first, where one can be named.
+    /// The cluster cannot do without this node yet. The value is the member that must return first, if one is known.
     Waits(Option<NodeId>),
-    /// It may end. It says nothing more.
+    /// The node may exit. It sends nothing more.
     Granted,
 }
 
-/// Both sides of it.
+/// The shutdown state of this node and, on a leader, of the other members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leavers {
-    /// Of this node.
+    /// This node's state.
     own: Leaving,
-    /// When the operator said so.
+    /// When the operator requested the shutdown.
     since: Instant,
-    /// When it next asks.
+    /// When this node next asks its leader.
     ask_at: Instant,
-    /// Of the others, as their leader knows them.
+    /// The other members' state, on a leader.
     others: Leaves,
 }
 
 impl Leavers {
-    /// Whether this node may end, and is silent (V1).
+    /// Whether this node may exit, and has stopped sending (V1).
     #[inline]
     pub(super) fn is_granted(&self) -> bool {
         self.own == Leaving::Granted
     }
 
-    /// A new leader begins.
+    /// Called when this node becomes leader.
     pub(super) fn reset(&mut self) {
         self.others.reset();
     }
 
-    /// The life that was let go last, and has not come back: it answers no client any more.
+    /// The incarnation that was last allowed to leave, unless its node has returned. It no longer replies to clients.
     pub(super) fn let_go(&self) -> Option<Member> {
         self.others.let_go()
     }
@@ -84,7 +86,7 @@ type Answered<'a> = &'a dyn Fn(Member) -> Option<(Round, LogIndex)>;
 type Here<'a> = Presence<'a, Answered<'a>>;
 
 impl Replica {
-    /// The operator wants this node to end; [`Self::leaving`] says when it may. There is no way back.
+    /// Starts a graceful shutdown, which cannot be cancelled. [`Self::leaving`] shows when the node may exit.
     pub fn wants_leave(&mut self, now: Instant) {
         if self.membership.leavers.own == Leaving::Stays {
             self.membership.leavers.own = Leaving::Waits(None);
@@ -93,7 +95,7 @@ impl Replica {
         }
     }
 
-    /// Whether this node stays.
+    /// The progress of a graceful shutdown.
     #[must_use]
     pub fn leaving(&self) -> Leaving {
         self.membership.leavers.own
@@ -104,7 +106,7 @@ impl Replica {
             .then_some(self.membership.leavers.ask_at)
     }
 
-    /// Asks once more, when that is due.
+    /// Repeats the request to leave, if that is due.
     pub(in crate::replica) fn check_leave(&mut self, now: Instant) {
         if self.leave_deadline().is_none_or(|at| now < at) {
             return;
@@ -130,8 +132,8 @@ impl Replica {
         self.outbox.to_nodes(to, &packet[..len], Seq::ZERO);
     }
 
-    /// HC11d: what it promised outlives it, so nobody has to let it go. A leader hands over first, if anybody follows it within an election
-    /// timeout.
+    /// A node on disk needs no permission, because its votes and entries survive it (HC11d). A leader first tries to
+    /// transfer leadership, for up to an election timeout.
     fn leave_with_disk(&mut self, now: Instant) {
         let waited = now >= self.membership.leavers.since + self.settings.election_timeout_max;
         if !is_leader(&self.core) || waited {
@@ -141,7 +143,7 @@ impl Replica {
         }
     }
 
-    /// V3. Its successor decides.
+    /// Transfers leadership when V3 allows it. The new leader then decides.
     fn leave_as_leader(&mut self, now: Instant) {
         let me = self.me();
         let look = |leaves: &mut Leaves, at: &Here<'_>| {
@@ -161,7 +163,7 @@ impl Replica {
         }
     }
 
-    /// A member wants to end: its leader says whether it may.
+    /// Answers a member's request to leave.
     pub(in crate::replica) fn on_wants_leave(&mut self, now: Instant, head: &Head, term: Term) {
         let core = &self.core;
         let (asker, committed) = (head.sender, core.committed_configuration());
@@ -175,7 +177,7 @@ impl Replica {
         let Some(word) = word else { return };
         if self.membership.leavers.let_go() != before {
             self.counters.leaves_granted += 1;
-            // From now on it is nobody's replier.
+            // The member can no longer be a replier.
             self.forget_eligible();
         }
         if word != Word::Granted {
@@ -203,14 +205,14 @@ impl Replica {
         };
     }
 
-    /// Opens a round soon: only its answers show who is there.
+    /// Starts a new round soon, because only the answers to a round show which members are alive.
     fn open_round(&mut self, now: Instant) {
         if now >= self.core.newest_round().1 + ASK_EVERY {
             self.core.ask_anew(now);
         }
     }
 
-    /// Of a leader.
+    /// Calls `look` with this leader's view of which members are alive.
     fn with_leaves<T>(
         &mut self,
         now: Instant,
@@ -234,13 +236,13 @@ impl Replica {
     }
 }
 
-/// The newest committed configuration, and what follows it in the log.
+/// The last committed configuration, and all later ones in the log.
 fn in_force(core: &Core) -> &[Configuration<GroupConfig>] {
     let (all, committed) = (core.configurations(), core.committed_configuration().epoch);
     &all[all.partition_point(|one| one.epoch < committed)..]
 }
 
-/// Whether the others of its cluster would miss this life: it votes, and not alone.
+/// Whether the cluster depends on this incarnation: it is a voter, and not the only one.
 fn is_missed(core: &Core) -> bool {
     let me = core.me();
     let halves = in_force(core).iter().flat_map(|one| [&one.voters, &one.outgoing]);

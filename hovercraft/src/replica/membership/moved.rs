@@ -1,9 +1,11 @@
-//! Lives that come back with their disks at other addresses, all at once perhaps, as pods do (design HC11d).
+//! Members that restart from disk at new addresses, possibly all at once, as pods do (design HC11d).
 //!
-//! Such a one hears no leader, and stands for election. It is believed to have moved only when its words come from where the hearer's own file,
-//! or a name in it, puts it: nothing that was recorded leads anywhere else (HC13). A leader then has the log say so.
+//! Such a node hears no leader, and starts an election. A receiver accepts the new address only if its own
+//! configuration file, or a host name in it, gives the same address. A replayed packet therefore cannot redirect
+//! traffic (HC13). The leader then writes the new address to the log.
 //!
-//! A node whose file puts every member elsewhere may run on a copy of its directory. It sends nothing to the addresses in its log (HC18c).
+//! If a node's file has a new address for every member, the node may be running on a copy of its data directory. It
+//! then sends nothing to the addresses in its log (HC18c).
 
 use core::net::SocketAddr;
 
@@ -19,7 +21,7 @@ impl Replica {
         self.settings.group.addresses.iter().copied().find(|one| one.id == id)
     }
 
-    /// Whether this node came back from its directory, and its file has no member at the address in the log.
+    /// Whether this node restarted from its data directory, and its file has no member at the address in the log.
     #[must_use]
     pub fn have_all_moved(&self) -> bool {
         let has_moved =
@@ -28,12 +30,12 @@ impl Replica {
             && newest_configuration(&self.core).data.addresses.iter().all(has_moved)
     }
 
-    /// Where the file has a member that is not looked for there.
+    /// A member's address in the configuration file, if it differs from the address in use.
     pub(in crate::replica) fn elsewhere(&self, id: NodeId) -> Option<SocketAddr> {
         self.in_file(id).map(|one| one.data).filter(|&at| Some(at) != self.address_of(id))
     }
 
-    /// The message at hand is of an election.
+    /// Checks whether the sender of the current election message has moved.
     pub(in crate::replica) fn hear_moved(&mut self, sender: Member) {
         let Some((_, from)) = self.membership.senders.current.filter(|_| self.storage.is_on_disk())
         else {
@@ -48,7 +50,7 @@ impl Replica {
         }
     }
 
-    /// The configuration that says where they are, this leader too; none when the one in force does.
+    /// A configuration with the new addresses of moved members, including this leader. `None` if no member has moved.
     pub(super) fn with_moved(&self) -> Option<Configuration<GroupConfig>> {
         let in_force = Some(self.core.configuration()).filter(|_| self.storage.is_on_disk())?;
         let all = self.have_all_moved();

@@ -1,4 +1,4 @@
-//! Changes of the replicated configuration that leave the members alone: limits (design HC7a) and admin addresses.
+//! Changes of the replicated configuration that keep the members: limits (design HC7a) and admin addresses.
 //!
 //! Invariant: the tables at any index fit the limits at that index, because a snapshot is read under those limits.
 
@@ -19,10 +19,10 @@ use crate::wire::GroupConfig;
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum ReconfigureError {
-    /// Ask the leader.
-    #[error("this node does not lead")]
+    /// Only the leader can append a configuration.
+    #[error("this node is not the leader")]
     NotLeader,
-    /// One configuration at a time.
+    /// Only one configuration change can be in progress.
     #[error("another change is in progress")]
     Busy,
     /// The limits contradict each other.
@@ -52,9 +52,11 @@ impl Replica {
         *self.dispatch.limits()
     }
 
-    /// Appends a configuration with these limits, unless the log has it. Returns whether they are in force: call it until they are.
+    /// Appends a configuration with these limits, unless the log has it. Returns whether they are in force. Call this
+    /// again until they are.
     ///
-    /// A cluster that follows the first release's rules for plain clients keeps them until [`Self::take_newer_rules`].
+    /// A cluster that follows the first release's rules for standard R2P2 clients keeps them until
+    /// [`Self::take_newer_rules`].
     ///
     /// # Errors
     ///
@@ -100,7 +102,7 @@ impl Replica {
         let sessions = self.dispatch.table().sessions() as u64 + openings;
         let ids =
             self.dispatch.table().plain_ids() as u64 + u64::from(self.unapplied.plain) + openings;
-        // The table never gives slots back, and its image lists all of them.
+        // The table never frees slots, and its snapshot lists all of them.
         let slots = self.dispatch.table().slots() as u64
             + self.core.last_index().since(self.dispatch.dispatched());
         let for_slots = slots.saturating_sub(u64::from(sessions_max) * u64::from(session_window));
@@ -173,8 +175,8 @@ impl Replica {
 
     /// The largest limits that a snapshot from another node may have (see [`crate::snapshot::build()`]).
     ///
-    /// The limits may have been raised while this node was away. Without a cluster key anybody can forge a snapshot, so only the log
-    /// and the file are trusted with memory (HC13).
+    /// The limits may have been raised while this node was down. Without a cluster key, any host can forge a snapshot.
+    /// In that case only the log and the configuration file may determine how much memory is allocated (HC13).
     #[must_use]
     pub fn snapshot_limits(&self) -> Limits {
         let of_log = newest_configuration(&self.core).data.limits;

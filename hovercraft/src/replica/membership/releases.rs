@@ -1,10 +1,11 @@
-//! Releases beside each other: what the others understand, and from when on newer rules decide (design HC14).
+//! Clusters of mixed releases: the protocol level of each member, and the switch to newer rules (design HC14).
 //!
 //! Invariants:
-//! - Y1. What a member does not understand is not sent to it; who was not heard yet is taken to understand everything but rules and MACs.
-//! - Y2. Rules that decide at apply come with a configuration, and only once each of its members, learners too, said that it
-//!   understands them. A first configuration has those that nobody who was heard lacks.
-//! - Y3. No life that does not understand the rules in force is taken in: it could not go on from this log.
+//! - Y1. A member gets no message that it does not support. A member that has sent nothing yet is assumed to support
+//!   everything except newer rules and the faster MAC.
+//! - Y2. Rules that affect how entries are applied change with a configuration, and only after every member, learners
+//!   included, has advertised support. The first configuration has the rules that all nodes heard so far support.
+//! - Y3. An incarnation that does not support the rules in force cannot join, because it could not apply this log.
 
 use r2p2::Instant;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet};
@@ -17,48 +18,48 @@ use crate::wire::{Head, NOTICES, PROTOCOL, configuration};
 
 const NODES: usize = NodeId::MAX_NODES as usize;
 
-/// The protocol with which the faster MAC came.
+/// The protocol level that introduced the faster MAC.
 const FAST: u16 = 3;
 
-/// What each node understands, as its messages say.
+/// The protocol level that each node has advertised.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Protocols {
     said: [Option<(Incarnation, u16)>; NODES],
-    /// Who has said last that it understands the faster MAC.
+    /// The nodes whose last message advertised the faster MAC.
     fast: NodeSet,
 }
 
-/// Why the cluster goes on by the rules that it has.
+/// Why the cluster keeps its current rules.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum NotNewer {
-    /// Ask the leader.
-    #[error("this node does not lead")]
+    /// Only the leader can change the rules.
+    #[error("this node is not the leader")]
     NotLeader,
-    /// One configuration at a time.
-    #[error("a change of the members is under way; wait until it is done")]
+    /// Only one configuration change can be in progress.
+    #[error("a membership change is in progress: wait until it has finished")]
     Busy,
-    /// A member would not understand them.
+    /// This member does not support the newer rules.
     #[error("{0} runs an earlier release")]
     Earlier(NodeId),
-    /// A member may not understand them.
-    #[error("{0} was not heard since this node runs: it may run an earlier release")]
+    /// This member has sent no message, so it may not support the newer rules.
+    #[error("{0} has sent no message since this node started, so it may run an earlier release")]
     Unheard(NodeId),
 }
 
-/// By which rules a cluster goes.
+/// The rules that a cluster follows, as the protocol levels that introduced them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Rules {
-    /// Those in force, by the protocol with which they came.
+    /// The rules in force.
     pub in_force: u16,
-    /// Those that this node's file asks for.
+    /// The rules that this node's configuration file asks for.
     pub wanted: u16,
 }
 
 impl Protocols {
-    /// A message came that is no report: these have something else in its place.
+    /// Notes the protocol level in a message. Do not pass a report, which uses the field for another value.
     #[inline]
     pub(super) fn hear(&mut self, head: &Head) {
-        // The first release says nothing.
+        // The first release sends 0.
         let [.., high, low] = head.state_hash.to_be_bytes();
         let said = u16::from_be_bytes([high, low]).max(1);
         self.said[head.sender.id.place()] = Some((head.sender.incarnation, said));
@@ -69,7 +70,7 @@ impl Protocols {
         }
     }
 
-    /// Whether all of these were heard to understand the faster MAC.
+    /// Whether all of `nodes` have advertised the faster MAC.
     #[inline]
     pub(super) fn are_fast(&self, nodes: NodeSet) -> bool {
         self.fast.and(nodes) == nodes
@@ -81,12 +82,12 @@ impl Protocols {
         heard.map(|(_, protocol)| protocol)
     }
 
-    /// Of the lives heard last.
+    /// The lowest level among the latest incarnations of all nodes heard.
     fn least(&self) -> u16 {
         self.said.iter().flatten().map(|(_, protocol)| *protocol).min().unwrap_or(PROTOCOL)
     }
 
-    /// Y1: who of `nodes` is not known to lack what came with `protocol`.
+    /// The subset of `nodes` that is not known to be below this `protocol` level (Y1).
     pub(super) fn that_understand(&self, protocol: u16, mut nodes: NodeSet) -> NodeSet {
         for id in NodeId::all() {
             if self.said[id.place()].is_some_and(|(_, said)| said < protocol) {
@@ -98,7 +99,7 @@ impl Protocols {
 }
 
 impl Replica {
-    /// By which rules its cluster goes; none before it stands in one.
+    /// The rules of this node's cluster, or `None` if the node is in no cluster.
     #[must_use]
     pub fn rules(&self) -> Option<Rules> {
         let core = Some(&self.core).filter(|_| self.membership.stage == Stage::Member)?;
@@ -107,7 +108,8 @@ impl Replica {
         Some(Rules { in_force, wanted })
     }
 
-    /// The operator wants the newer rules of this node's file: no earlier release can take part from then on. Whether anything was to be done.
+    /// Switches the cluster to the newer rules of this node's configuration file. Earlier releases cannot be members
+    /// afterwards. Returns false if the log already has these rules.
     ///
     /// # Errors
     ///
@@ -144,7 +146,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Y2, for a cluster that is born.
+    /// The limits of a new cluster's first configuration (Y2).
     pub(super) fn first_limits(&self) -> Limits {
         let limits = self.settings.group.limits;
         let is_known =
@@ -159,7 +161,8 @@ impl Replica {
         self.membership.senders.protocols.of(member).is_none_or(|said| said >= needed)
     }
 
-    /// HC7a: whether what is ordered now will be decided by the limits that this leader goes by. While others are on their way it waits.
+    /// Whether an entry that is ordered now will be decided under the limits that this leader uses (HC7a). The leader
+    /// waits while other limits are in flight.
     #[inline]
     pub(in crate::replica) fn are_limits_in_force(&self, core: &Core) -> bool {
         let newest = core.configuration();
@@ -172,7 +175,7 @@ impl Replica {
     }
 }
 
-/// `of_log` with what came later, as `of_file` has it.
+/// The limits `of_log`, with the fields of newer rules taken from `of_file`.
 fn newer(of_log: &Limits, of_file: &Limits) -> Limits {
     match configuration::protocol_of(of_log) < configuration::protocol_of(of_file) {
         true => Limits { copies_within: of_file.copies_within.min(of_log.packet_life), ..*of_log },

@@ -1,9 +1,12 @@
 //! Members whose state cannot be trusted: diverged, rolled back, or copied (design HC18).
 //!
 //! Invariants:
-//! - S1. A node on disk stops when a leader's log contradicts what it has committed. It stops before it stores that leader's term.
-//! - S2. A member that has diverged, or has lost entries that it acknowledged, is no replier while another one can be.
-//! - S3. A node on disk ignores a member that speaks from an address which neither its log nor its file gives that member.
+//! - S1. A node on disk stops when a leader's log contradicts its committed entries. It stops before it stores that
+//!   leader's term.
+//! - S2. A member that has diverged, or has lost entries that it acknowledged, is not a replier while another member
+//!   can be.
+//! - S3. A node on disk ignores a member that sends from an address which neither its log nor its file gives that
+//!   member.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -32,7 +35,7 @@ pub struct Conflict {
     pub index: LogIndex,
 }
 
-/// What a replica has found out about its own log and about other members.
+/// The inconsistencies that a replica has detected in its own log and in other members.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Suspicions {
@@ -40,7 +43,7 @@ pub struct Suspicions {
     pub conflict: Option<Conflict>,
     /// Followers that lack entries which they acknowledged to this leader.
     pub rolled_back: NodeSet,
-    /// The member that last spoke from a wrong address, and that address.
+    /// The member that last sent from a wrong address, and that address.
     pub wrong_address: Option<(NodeId, SocketAddr)>,
 }
 
@@ -70,7 +73,7 @@ impl Suspects {
 }
 
 impl Replica {
-    /// What this node has found out.
+    /// The inconsistencies that this node has detected.
     #[must_use]
     pub fn suspicions(&self, now: Instant) -> Suspicions {
         let Suspects { conflict, rolled_back, wrong_address, .. } = self.membership.suspects;
@@ -82,8 +85,8 @@ impl Replica {
         }
     }
 
-    /// The states of these members differ from the majority's. They still vote and apply entries, but they are no repliers, avoid
-    /// leading, and give no snapshot to other nodes.
+    /// Marks the members whose state differs from the majority's. They still vote and apply entries, but they do not
+    /// reply to clients, avoid leadership, and send no snapshots.
     pub fn set_diverged(&mut self, members: NodeSet) {
         self.membership.suspects.diverged = members;
         self.forget_eligible();
@@ -123,7 +126,7 @@ impl Replica {
     ) -> bool {
         if self.membership.suspects.conflict.is_none() && append.term >= self.core.term() {
             let index = self.conflict_with(append, entries);
-            // Without a key, a stranger's packet must not stop a node.
+            // Without a cluster key, a packet from an unknown node must not stop this node.
             let is_member = || newest_configuration(&self.core).names(leader);
             if index.is_some() && self.settings.keys.is_none() && !is_member() {
                 self.counters.unexpected_packets += 1;
@@ -152,14 +155,15 @@ impl Replica {
         let indexes = (1..).map(|offset| append.previous_index.plus(offset));
         let mut held = indexes.zip(entries).take_while(|(index, _)| *index <= core.last_index());
         let differs = |(index, theirs): &(LogIndex, &Entry<Request>)| {
-            // A disk that went back in time can give one term a second leader.
+            // A rolled-back disk can give one term a second leader.
             let is_other = |own: &Entry<Request>| own.term == theirs.term && !is_same(own, theirs);
             contradicts(*index, theirs.term) || core.entry(*index).is_some_and(is_other)
         };
         held.find(differs).map(|(index, _)| index)
     }
 
-    /// A follower has answered a new round. One late rejection proves nothing, so they must last for an election timeout.
+    /// Checks a follower's answer to a new round for lost entries. One late rejection proves nothing, so the rejections
+    /// must last for an election timeout.
     pub(in crate::replica) fn watch_for_rollback(
         &mut self,
         now: Instant,

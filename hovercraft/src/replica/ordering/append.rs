@@ -1,4 +1,4 @@
-//! The leader: from unordered requests to entries of the log (HovercRaft, "ordering"; design HC4, HC6, HC7).
+//! The leader turns unordered requests into log entries (HovercRaft paper, "ordering", and design HC4, HC6, HC7).
 
 use r2p2::Instant;
 use raft_core::ids::NodeSet;
@@ -13,12 +13,12 @@ use crate::spans::Span;
 use crate::store::BodyRef;
 
 impl Replica {
-    /// Appends what waits, oldest first, as long as somebody has room to answer it (HC4).
+    /// Appends waiting requests, oldest first, as long as some replier's queue has capacity (HC4).
     pub(in crate::replica) fn order(&mut self, now: Instant) {
         if !self.leads() || (self.storage.is_on_disk() && !self.check_disks(now)) {
             return;
         }
-        // HC7a: nor is anything ordered before this leader's log has a configuration.
+        // HC7a: nothing is ordered before this leader's log has a configuration.
         if !self.are_limits_in_force(&self.core) || !self.is_access_in_force(now) {
             return;
         }
@@ -32,7 +32,7 @@ impl Replica {
         }
         self.ordering.repliers.favour(self.favoured());
         let before = self.core.last_index();
-        // Entries that are appended at one moment have one stamp.
+        // Entries that are appended at the same moment share one timestamp.
         let stamp_us = self.note_own_time(now);
         self.order_fast(now, eligible, stamp_us);
         let mut next = self.store.next_waiting(None);
@@ -53,7 +53,7 @@ impl Replica {
         self.defer_commit_notification(now, before);
     }
 
-    /// False when the log or every replier's queue is full.
+    /// Appends one request. Returns false if the log or every replier's queue is full.
     #[inline(never)]
     fn append_entry(
         &mut self,

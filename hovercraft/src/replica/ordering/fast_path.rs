@@ -15,11 +15,12 @@ use crate::spans::Span;
 use crate::trace::Phase;
 
 impl Replica {
-    /// The leader appends the sessions' requests of this burst, as long as nothing else waits before them; `ordering.rs` goes on from there.
+    /// Appends this burst's session requests, up to the first waiting request of another kind. The general path
+    /// continues from there.
     #[inline(never)]
     pub(super) fn order_fast(&mut self, now: Instant, eligible: NodeSet, stamp_us: u64) {
         let (room, reserve) = self.core.room();
-        // Who draws a replier in vain has changed something (U1).
+        // A failed random choice of a replier advances the generator, which would violate U1.
         let draws = self.settings.replier_policy() == ReplierPolicy::Random;
         let is_held = self.core.is_transferring() || self.catch_up.is_throttling();
         if !self.fast_path || draws || self.intake.checks_access() || is_held {
@@ -55,7 +56,10 @@ impl Replica {
                 replier,
                 inline: inlines && is_inline(body.size()),
             };
-            let index = self.core.propose_with(request).expect("a leader with room, that stays");
+            let index = self
+                .core
+                .propose_with(request)
+                .expect("this node is the leader, and its log has capacity");
             self.ordering.repliers.appended(work_of(&request()));
             self.trace.record_more(Phase::Ordered, index, &key.id, replier, 0);
             self.spans.took(Span::Ordered, origin.age_from, self.trace.now_ns());

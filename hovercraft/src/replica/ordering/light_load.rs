@@ -1,6 +1,7 @@
-//! Under a light load the leader answers, and no follower waits for news of the commit (design HC4b).
+//! Under a light load the leader replies itself, so no follower waits for a commit notification (design HC4b).
 //!
-//! A follower answers a hop later, and has to be told first. That pays where the leader has much to do or to send, and only there.
+//! A follower must learn of the commit first, so it replies one hop later. That pays off only when the leader has much
+//! to execute or to send.
 
 use core::time::Duration;
 
@@ -12,21 +13,22 @@ use crate::entry::Request;
 use crate::replica::Replica;
 use crate::replier::{Favoured, ReplierPolicy};
 
-/// Requests that wait at the leader, or for its service, under a light load.
+/// The load is light up to this many requests that are unordered or unapplied at the leader.
 const FEW: u64 = 16;
 
-/// From an entry to the news of its commit, where no further entries carry that.
+/// The longest delay of a commit notification when no later append carries it.
 const NOTIFY_WITHIN: Duration = Duration::from_millis(1);
 
 impl Replica {
-    /// What [`Application::replies_are_short`](crate::application::Application::replies_are_short) says. Until it is told, no load is light.
+    /// Sets the value of [`Application::replies_are_short`](crate::application::Application::replies_are_short). Until
+    /// this is called, no load counts as light.
     #[inline]
     pub fn set_short_replies(&mut self, short: bool) {
-        // An aggregator tells everybody of a commit at once.
+        // An aggregator notifies all members of a commit at once.
         self.ordering.may_be_light = short && self.settings.aggregators.is_empty();
     }
 
-    /// What [`Application::long_reply_bytes`](crate::application::Application::long_reply_bytes) says (HC4d).
+    /// Sets the value of [`Application::long_reply_bytes`](crate::application::Application::long_reply_bytes) (HC4d).
     #[inline]
     pub fn set_long_reply_bytes(&mut self, bytes: u32) {
         self.ordering.repliers.set_reply_bytes(bytes);
@@ -50,10 +52,10 @@ impl Replica {
         }
     }
 
-    /// What was ordered behind `before` needs no news of its commit, if this leader answers all of it.
+    /// Delays the commit notification for the entries after `before`, if this leader is the replier of all of them.
     #[inline]
     pub(super) fn defer_commit_notification(&mut self, now: Instant, before: LogIndex) {
-        // Without a session the same id may come again at once, and should find its last use applied everywhere (HC7c).
+        // A sessionless ID may be reused at once, and its last use should be applied on every node by then (HC7c).
         let is_own = |one: &Request| one.replier == self.settings.me && one.id.session != 0;
         if self.ordering.may_be_light
             && before < self.core.last_index()
@@ -63,7 +65,7 @@ impl Replica {
         }
     }
 
-    /// Whether all entries behind `index` are such requests.
+    /// Whether all entries after `index` are requests that satisfy `is_such`.
     fn are_all_behind(&self, index: LogIndex, is_such: impl Fn(&Request) -> bool) -> bool {
         let (older, newer) = self.core.entries(index.next(), self.core.last_index());
         let is_one = |entry: &Entry<Request>| matches!(&entry.payload, Payload::Command(one) if is_such(one));

@@ -6,7 +6,7 @@ use crate::log_time::micros;
 use crate::replica::{Replica, Stage, is_leader};
 
 impl Replica {
-    /// The stamp that a request would get now; for a follower the latest one heard (HC3c).
+    /// The timestamp that a request would get now. On a follower, this is the latest one received (HC3c).
     #[inline]
     pub(in crate::replica) fn log_time_us(&self, now: Instant) -> u64 {
         match self.ordering.own_time {
@@ -15,7 +15,8 @@ impl Replica {
         }
     }
 
-    /// [`Self::log_time_us`], kept for the rest of the turn: what a leader appends at one moment does not move it.
+    /// [`Self::log_time_us`], cached for the rest of the turn. Entries that a leader appends at one moment do not
+    /// advance it.
     #[inline]
     pub(super) fn note_own_time(&mut self, now: Instant) -> u64 {
         let us = self.log_time_us(now);
@@ -38,7 +39,7 @@ impl Replica {
         }
     }
 
-    /// Who gives stamps tells the time by itself.
+    /// A leader or an unreplicated server takes the log time from its own clock.
     #[inline]
     pub(in crate::replica) fn hear_own(&mut self, now: Instant) {
         if is_leader(&self.core) || self.membership.stage() == Stage::Unreplicated {

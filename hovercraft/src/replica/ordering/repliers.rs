@@ -8,8 +8,9 @@ use crate::replica::{Core, Replica, is_leader};
 use crate::replier::Work;
 
 impl Replica {
-    /// A follower's word of what it applied is old when it comes: by a round trip, in which many entries may have been appended. The
-    /// leader's own counts no further than the newest of them, or it would always have the shortest queue.
+    /// Reports the leader's own applied index, capped at the highest one that a member has reported. A follower's
+    /// report is a round trip old, and many entries may have been appended since. Without the cap, the leader would
+    /// always seem to have the shortest queue.
     pub(in crate::replica) fn report_own(&mut self) {
         self.report_applied(
             self.me(),
@@ -17,14 +18,16 @@ impl Replica {
         );
     }
 
-    /// Whether this node's answers are long, and made on the thread that orders. It then orders only when it has just emptied its own queue,
-    /// and would be given the most, while everybody waits for it (HC4c).
+    /// Sets whether this node's replies are long and are built on the thread that orders requests. Such a leader orders
+    /// only when it has just emptied its own queue. It would therefore get the most requests, while all other nodes
+    /// wait for it (HC4c).
     #[inline]
     pub fn set_answers_hold_up(&mut self, hold_up: bool) {
         self.ordering.repliers.spare_leader(hold_up);
     }
 
-    /// Voters of the configuration in force whose answers can count: one incarnation each (HC3a, HC4).
+    /// The voters that can be repliers. The configuration in force must name exactly one incarnation for each (HC3a,
+    /// HC4).
     pub(super) fn eligible(&mut self) -> NodeSet {
         let core = &self.core;
         let configuration = core.configuration();
@@ -33,11 +36,11 @@ impl Replica {
             return self.ordering.eligible.1;
         }
         let mut set = NodeSet::EMPTY;
-        // Only a learner, or who is on the way out, can have a voter's number.
+        // Only a learner or an outgoing voter can share a voter's ID.
         let change = configuration.is_joint() || !configuration.learners.is_empty();
         for member in &configuration.voters {
             let alone = !change || configuration.incarnation_of(member.id) == Some(*member);
-            // HC11e: who was let go answers nobody.
+            // HC11e: a member that may shut down sends no replies.
             let stays = self.membership.let_go() != Some(*member);
             if alone && stays && !self.ordering.repliers.is_of_another_life(*member) {
                 set.insert(member.id);
@@ -51,7 +54,7 @@ impl Replica {
         self.ordering.eligible.0 = (LogIndex::ZERO, u64::MAX);
     }
 
-    /// A node says how far it applied, in this term of this leader.
+    /// Notes a member's applied index, reported in this leader's term.
     pub(in crate::replica) fn report_applied(&mut self, member: Member, applied: LogIndex) {
         let core = &self.core;
         if is_leader(core) {
@@ -60,7 +63,8 @@ impl Replica {
         }
     }
 
-    /// HC4: how far a member applied, in its newest life: a learner's, where another life of its number has yet to lose its vote.
+    /// Notes a member's applied index, if it comes from the newest incarnation (HC4). That is the learner, if an older
+    /// incarnation with the same ID still has the vote.
     pub(in crate::replica) fn report_of(&mut self, sender: Member, applied: LogIndex) {
         let configuration = self.core.configuration();
         let mut all = configuration.learners.iter().chain(&configuration.voters);
@@ -70,7 +74,7 @@ impl Replica {
     }
 }
 
-/// What the entry at `index` costs its nodes.
+/// The work that the entry at `index` causes.
 fn work_at(core: &Core, index: LogIndex) -> Work {
     match core.entry(index).map(|entry| &entry.payload) {
         Some(Payload::Command(request)) => work_of(request),

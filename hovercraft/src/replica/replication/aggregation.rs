@@ -1,23 +1,29 @@
-//! A leader's appends by way of an aggregator, and what it says of them (HovercRaft++, paper section 4; design HC9).
+//! Sends a leader's appends through an aggregator, and handles its aggregates (HovercRaft++, paper section 4, design
+//! HC9).
+//!
+//! The leader configures the aggregator with a message called an *order*.
 //!
 //! ```text
-//!   direct --configuration committed--> asked --it says so--> trying --it answers an append that also went directly--> in use
-//!     ^                                   |                     |                                                        |
-//!     +--------- silence for a third of the shortest election timeout: another one, after a pause -----------------------+
+//!   Direct --configuration committed--> Asked --order confirmed--> Trying --an append is aggregated--> Used
+//!     ^                                   |                          |                                  |
+//!     +---- no answer for a third of the minimum election timeout: try the next one after a pause ------+
 //! ```
 //!
-//! Heartbeats always go directly: what shows who lives rests on no switch (HC9b). So does everything that the order in force does not
-//! cover, and what who refused an append of late gets.
+//! Heartbeats always go directly, so that failure detection does not depend on a switch (HC9b). Appends that the order
+//! in force does not cover also go directly, and so do appends to a follower that recently rejected one.
 //!
 //! Invariants:
-//! - G1. Through it go only appends whose last index is under the committed configuration that it was told, not joint, with the leader as
-//!   a voter (HC9d).
-//! - G2. One lost packet is no silence: before it counts as gone it was asked again, several times.
-//! - G3. Its silence costs no election: what it swallowed is asked for by a round at once, directly (HC9e).
-//! - G4. A heartbeat, which goes directly, can overtake appends that left earlier through the aggregator. So it asks only for what a majority
-//!   had when it left: asked for more, every follower would refuse, and be served directly for nothing.
-//! - G5. What an aggregate tells of each voter the leader takes in now and then, so that a request costs it hardly more with more of them:
-//!   often enough for the entries that a voter may owe, and for the appends that may be under way. Heartbeats' answers tell the rest.
+//! - G1. An append goes through the aggregator only if its last index is under the committed configuration that the
+//!   aggregator knows. That configuration is not joint, and has the leader as a voter (HC9d).
+//! - G2. One lost packet is not a failure. The leader retries several times before it gives up on the aggregator.
+//! - G3. An aggregator's failure causes no election. The leader at once starts a direct round to recover lost appends
+//!   (HC9e).
+//! - G4. A direct heartbeat can overtake earlier appends that go through the aggregator. It therefore asks only for the
+//!   entries that a majority had when it was sent. Otherwise every follower would reject it, and would needlessly be
+//!   served directly.
+//! - G5. The leader reads the per-voter data of aggregates only at intervals, so that its cost per request hardly grows
+//!   with the number of voters. The interval is short enough for the repliers' queue bound and for the window of
+//!   appends in flight. Answers to heartbeats supply the rest.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -33,64 +39,64 @@ use crate::wire::{Aggregate, Configured, Ticket};
 
 mod orders;
 
-/// The first pause after a failure, doubled by each further one.
+/// The pause after a first failure. Each further failure doubles it.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// The longest; a use that held as long makes the next pause the shortest again.
+/// The longest pause. After an aggregator has worked for this long, the pause is reset to the shortest.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// How often it is asked before it counts as gone.
+/// The number of attempts before an aggregator counts as failed.
 const QUESTIONS: u32 = 4;
-/// Voters of any configuration, at most.
+/// The maximum number of voters in a configuration.
 const NODES: usize = NodeId::MAX_NODES as usize;
-/// So long somebody who refused an append is served directly.
+/// How long a follower that rejected an append is served directly.
 const APART: Duration = Duration::from_millis(500);
 
-/// Where a leader stands with the aggregator.
+/// How a leader uses the aggregator.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum State {
-    /// Nothing goes through it, and nothing is asked before this moment.
+    /// Appends go directly. The next order is not sent before this time.
     Direct(Instant),
-    /// An order is on its way since then.
+    /// An order has been in flight since this time.
     Asked(Instant),
-    /// Appends go both ways until it answers one.
+    /// Appends go both directly and through the aggregator, until it answers one.
     Trying,
-    /// Appends go through it, since then.
+    /// Appends have gone through the aggregator since this time.
     Used(Instant),
 }
 
-/// See the module.
+/// The state of aggregation.
 #[derive(Clone, Debug)]
 pub(super) struct Aggregation {
     state: State,
-    /// Which of the addresses.
+    /// Selects one of the configured aggregators.
     which: usize,
     order: Configured,
-    /// Indexes are counted from here on a ticket.
+    /// The indexes on tickets are relative to this one.
     base: LogIndex,
     pause: Duration,
-    /// The first index that it has not answered, and since when it should.
+    /// The first index that the aggregator has not answered, and since when the leader has waited for it.
     pub(super) owed: Option<(LogIndex, Instant)>,
-    /// When it was last asked again.
+    /// The time of the last retry.
     asked_again: Instant,
-    /// The last one that went through it.
+    /// The last index that was sent through the aggregator.
     sent: LogIndex,
-    /// Served directly, since then.
+    /// The followers that are served directly, and since when.
     apart: (NodeSet, Instant),
-    /// G5: after so many entries the leader looks at each voter again; it did so last at this index.
+    /// G5: the leader reads the per-voter data every `stride` entries. It last did so at `looked`.
     stride: u64,
     looked: LogIndex,
-    /// By how many entries what is known of one voter may be older than what is known of another. An aggregator speaks as soon as a
-    /// majority has answered, and knows from the others what they said to the append before.
+    /// By how many entries the data on one voter may be older than that on another. An aggregator reports as soon as a
+    /// majority has answered. For the other voters it has their answers to the previous append.
     pub(super) slack: u64,
-    /// Of the configuration under which the last order stands.
+    /// The voters of the last order's configuration.
     voters: NodeSet,
-    /// A follower's: how the append at hand came by an aggregator, which wants the answer.
+    /// On a follower: the aggregator that relayed the current append, and that expects the acknowledgement.
     pub(super) came: Option<Came>,
 }
 
-/// What decides: how long something lasts does not.
+/// The protocol state of aggregation, without times.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(in crate::replica) struct AggregationState {
-    /// Of the states of a leader, the how manyth.
+    /// The variant of [`State`], as a number.
     state: u8,
     which: usize,
     order: Configured,
@@ -106,17 +112,17 @@ impl Aggregation {
         matches!(self.state, State::Trying | State::Used(_))
     }
 
-    /// Who refused an append of late.
+    /// The followers that recently rejected an append.
     fn apart(&self, now: Instant) -> NodeSet {
         if now < self.apart.1 + APART { self.apart.0 } else { NodeSet::EMPTY }
     }
 
-    /// Whom it serves: the other voters.
+    /// The voters that the aggregator serves.
     fn served(&self, now: Instant) -> NodeSet {
         self.voters.without(self.apart(now))
     }
 
-    /// Of the addresses there are `all`.
+    /// The protocol state. `all` is the number of configured aggregators.
     pub(super) fn protocol_state(&self, all: usize) -> AggregationState {
         let state = match self.state {
             State::Direct(_) => 0,
@@ -149,7 +155,7 @@ impl Aggregation {
         }
     }
 
-    /// A new term, or another configuration: the next order begins anew.
+    /// Returns to direct appends until the next order, as after a new term or configuration.
     fn restart(&mut self, now: Instant) {
         if matches!(self.state, State::Used(since) if now >= since + PAUSE_MAX) {
             self.pause = PAUSE_MIN;
@@ -168,7 +174,7 @@ impl Aggregation {
         self.which += 1;
     }
 
-    /// An append up to `last` has left through it.
+    /// Notes that an append up to `last` was sent through the aggregator.
     fn sends(&mut self, now: Instant, last: LogIndex) {
         self.sent = self.sent.max(last);
         if self.owed.is_none() {
@@ -176,7 +182,7 @@ impl Aggregation {
         }
     }
 
-    /// What an append up to `last` shows the aggregator; none when it counts nothing there.
+    /// The ticket for an append up to `last`, or `None` if the index is outside the aggregator's range.
     fn ticket(&self, last: LogIndex) -> Option<Ticket> {
         let above = last.to_wire().checked_sub(self.base.to_wire())?;
         let index = u32::try_from(above).ok().filter(|above| (1..=Ticket::LAST).contains(above))?;
@@ -184,7 +190,7 @@ impl Aggregation {
         Some(Ticket { place: number.leader(), number, index })
     }
 
-    /// Everything up to `index` is answered.
+    /// Notes that the aggregator has answered everything up to `index`.
     fn answered(&mut self, now: Instant, index: LogIndex) {
         if self.owed.is_some_and(|(owed, _)| owed <= index) {
             self.owed = (self.sent > index).then_some((self.sent, now));
@@ -193,7 +199,7 @@ impl Aggregation {
     }
 }
 
-/// Which ways an append goes.
+/// The routes of one append.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct AppendRoutes {
     pub(super) direct: NodeSet,
@@ -201,12 +207,12 @@ pub(super) struct AppendRoutes {
 }
 
 impl Replica {
-    /// How long the aggregator may owe an answer: a third of the shortest election timeout (HC9e).
+    /// The timeout for the aggregator's answer: a third of the minimum election timeout (HC9e).
     fn aggregator_patience(&self) -> Duration {
         self.settings.raft.election_timeout_min() / 3
     }
 
-    /// G1: the ways of an append for `to`.
+    /// Chooses the routes of an append for `to` (G1).
     pub(super) fn append_routes(
         &mut self,
         now: Instant,
@@ -225,14 +231,14 @@ impl Replica {
         }
         debug_assert_eq!(core.configuration_at(append.last_index()).epoch, order.epoch);
         let voters = self.replication.aggregation.voters;
-        // Who lags gets what it lacks directly; a majority has to be served by one packet, or it saves nothing.
+        // Lagging followers are served directly. The aggregator helps only if one packet serves a majority.
         let served = NodeSet::only(self.settings.me).or(to).and(voters);
         if served.len() * 2 <= voters.len() {
             return all;
         }
         let Some(ticket) = self.replication.aggregation.ticket(append.last_index()) else {
             if append.last_index() > self.replication.aggregation.base {
-                // Its registers have no more room: the next order counts from a higher base.
+                // The index exceeds the aggregator's registers, so the next order uses a higher base.
                 self.replication.aggregation.restart(now);
             }
             return all;
@@ -242,7 +248,8 @@ impl Replica {
         AppendRoutes { direct, switch: self.aggregator().map(|to| (to, ticket)) }
     }
 
-    /// G4: what goes directly in place of this append. When the aggregator has been silent for a while, nothing is on its way any more.
+    /// The append to send directly instead of this one (G4). After the aggregator has been silent for a while, no
+    /// append is in flight that it could overtake.
     pub(super) fn direct(&self, now: Instant, append: Append) -> Append {
         let used = matches!(self.replication.aggregation.state, State::Used(_));
         let pause = self.aggregator_patience() / QUESTIONS;
@@ -266,7 +273,7 @@ impl Replica {
         used.then(|| self.replication.aggregation.which % self.settings.aggregators.len().max(1))
     }
 
-    /// Who refuses an append is behind, or the aggregator does not reach it.
+    /// Serves a follower directly after a rejection. The follower is behind, or the aggregator does not reach it.
     pub(super) fn refused_an_append(&mut self, now: Instant, id: NodeId) {
         if self.settings.aggregators.is_empty() {
             return;
@@ -276,7 +283,8 @@ impl Replica {
         self.replication.aggregation.apart = (apart, now);
     }
 
-    /// A majority acknowledged, it says (HC2b, HC9a); a leader learns from it what each follower has (HC4).
+    /// Handles an aggregator's report that a majority has acknowledged (HC2b, HC9a). A leader also learns each
+    /// follower's progress from it (HC4).
     pub(super) fn on_aggregate(&mut self, now: Instant, said: &Aggregate) {
         self.counters.aggregates_received += 1;
         let configuration = self.core.configuration();
@@ -303,7 +311,7 @@ impl Replica {
         let Aggregation { stride, looked, .. } = self.replication.aggregation;
         let news = if looked > LogIndex::ZERO { said.index.since(looked) } else { stride };
         let awaited = self.core.is_transferring();
-        // The same index again is the answer to a question, and the last one for a while.
+        // A repeated index answers a retry, and is the last aggregate for a while.
         if 0 < news && news < stride && !awaited {
             return;
         }
@@ -321,14 +329,14 @@ impl Replica {
             count += 1;
         }
         core.held(&heard[..count]);
-        // Who was never heard has not reported (HC4).
+        // An applied index of zero means that the voter has not reported (HC4).
         for &(member, applied) in reported[..count].iter().filter(|one| one.1 > LogIndex::ZERO) {
             self.report_of(member, applied);
         }
     }
 
-    /// HC9c: where an acknowledgement up to `index` goes, when the append at hand came by an aggregator, and this life votes under the
-    /// configuration that the order is for.
+    /// The aggregator and ticket for an acknowledgement up to `index` (HC9c). `None` unless an aggregator relayed the
+    /// current append, and this incarnation is a voter in the order's configuration.
     pub(super) fn answers_aggregator(
         &self,
         epoch: LogIndex,
@@ -343,7 +351,7 @@ impl Replica {
         Some((by, ticket.of_answer(u8::try_from(place).ok()?, behind)?))
     }
 
-    /// How long a leader has waited for the aggregator that it uses (HC9e).
+    /// How long this leader has waited for an answer from its aggregator (HC9e).
     #[must_use]
     pub fn aggregator_owes(&self, now: Instant) -> Duration {
         let owed = self.replication.aggregation.owed;

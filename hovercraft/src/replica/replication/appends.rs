@@ -1,4 +1,5 @@
-//! What other nodes send, and appends with their missing bodies (design HC1, HC11, HC13).
+//! A follower's handling of appends. An entry enters the log only with its body, so the rest of an append is parked
+//! until the body arrives (design HC1a).
 
 use planted::Plant;
 use r2p2::Instant;
@@ -14,11 +15,11 @@ use crate::replica::log::key_of;
 use crate::store::BodyKey;
 use crate::wire::{Bodies, GroupConfig, body_hash};
 
-/// How often parked appends are tried again.
+/// The interval at which parked appends are retried.
 const CHECK_PARKED_EVERY: Instant = Instant::from_millis(10);
 
 impl Replica {
-    /// Handles an append, fresh or parked before; returns its list of entries for further use.
+    /// Handles a new or a parked append. Returns its vector of entries for reuse.
     pub(super) fn on_append(
         &mut self,
         now: Instant,
@@ -44,7 +45,7 @@ impl Replica {
         let beyond = append.previous_index > core.last_index();
         let last = core.last_index();
         if beyond && self.replication.parked.covers(append.term, last, append.previous_index) {
-            // It continues what is parked: no mismatch (HC1a). What is known to match answers for now.
+            // The append continues a parked one, so it is not a mismatch (HC1a). Acknowledge the verified prefix.
             let rest = entries.iter().copied();
             let came = self.replication.aggregation.came;
             self.replication.parked.park(from, append, came, at, rest, configuration);
@@ -67,7 +68,7 @@ impl Replica {
         entries
     }
 
-    /// How many of the entries, from the first on, are in the log already or have their body here (HC1a).
+    /// The number of leading entries that are already in the log or whose bodies are in the store (HC1a).
     pub(super) fn present(&mut self, previous: LogIndex, entries: &[Entry<Request>]) -> usize {
         if planted::is(Plant::H27) {
             return entries.len();
@@ -75,11 +76,11 @@ impl Replica {
         let Self { core, store, replication: Replication { found, .. }, .. } = self;
         found.clear();
         let (mut index, mut agrees) = (previous, true);
-        // Requests mostly came here in the order in which they came to the leader.
+        // Requests mostly arrive here in the same order as at the leader.
         let mut next = store.next_waiting(None);
         let missing = entries.iter().position(|entry| {
             index = index.next();
-            // Behind the first entry that differs the log will be cut, whatever a forged append says of later ones.
+            // The log will be truncated at the first entry that differs, whatever a forged append claims after it.
             agrees = index <= core.commit() || (agrees && core.term_at(index) == Some(entry.term));
             let (Payload::Command(request), false) = (&entry.payload, agrees) else { return false };
             let expected = next.filter(|&at| store.is_of(at, request));
@@ -107,7 +108,7 @@ impl Replica {
         let core = &self.core;
         let cut_at = append.previous_index.plus(present as u64);
         let cut_term = present.checked_sub(1).map_or(append.previous_term, |at| entries[at].term);
-        // A refused append is not parked: its entries may be of another history.
+        // A rejected append is not parked, because its entries may belong to another history.
         let fits = core.term() == append.term && core.last_index() >= cut_at;
         if !fits || (core.term_at(cut_at) != Some(cut_term) && cut_at > core.commit()) {
             return;
@@ -132,7 +133,8 @@ impl Replica {
         self.want_missing(now, from, cut_at, rest);
     }
 
-    /// The round, the commit and the epoch of an append that cannot be taken yet, on what is known to match.
+    /// Passes the round, commit index and epoch of a parked append to the core, as an empty append at the verified
+    /// index.
     fn answer_with_verified(&mut self, now: Instant, at: Instant, from: Member, append: Append) {
         let core = &self.core;
         if core.term() != append.term {
@@ -180,12 +182,12 @@ impl Replica {
         }
     }
 
-    /// Bodies came: parked appends go on as if they came at this moment (HC1a).
+    /// Resumes the parked appends whose bodies have arrived, as if they had just been received (HC1a).
     fn unpark(&mut self, now: Instant) {
         while let Some(parked) = self.replication.parked.take_ready(self.core.last_index()) {
             let previous = parked.append.previous_index;
             if !parked.entries.is_empty() && self.present(previous, &parked.entries) == 0 {
-                // What was here when it was parked may have expired since.
+                // A body that was present when the append was parked may have expired since.
                 self.want_missing(now, parked.from, previous, &parked.entries);
                 return self.replication.parked.put_back(parked);
             }
@@ -194,7 +196,8 @@ impl Replica {
         }
     }
 
-    /// Tries parked appends again, now and then: a body that they had may have expired. Without any, no body is missed.
+    /// Retries parked appends periodically, because one of their bodies may have expired. Ends all body recovery if no
+    /// append is parked.
     pub(in crate::replica) fn check_parked(&mut self, now: Instant) {
         if self.replication.parked.is_empty() {
             self.replication.recovery.clear(&mut self.pool);
@@ -204,7 +207,7 @@ impl Replica {
         }
     }
 
-    /// Bodies that travelled with their entries (mode `raft`).
+    /// Stores the bodies that an append carries in mode `raft`.
     pub(super) fn take_inline(
         &mut self,
         now: Instant,
@@ -217,7 +220,7 @@ impl Replica {
         }
     }
 
-    /// One of them, if it is the body of that name and not here yet.
+    /// Stores one inline body, if it is new and matches its hash.
     #[inline(always)]
     pub(super) fn take_inline_body(&mut self, now: Instant, key: BodyKey, body: &[u8]) {
         if self.store.find(&key).is_some() || body_hash(self.keys.hash_key(), body) != key.hash {

@@ -1,4 +1,4 @@
-//! Bodies that are missed, here and elsewhere (design HC1d, HC6c).
+//! Body recovery: requests missing bodies from other nodes, and serves their requests (design HC1d, HC6c).
 
 use planted::Plant;
 use r2p2::Instant;
@@ -18,11 +18,11 @@ use crate::wire::{
     BodyQuestion, CHUNK_LEN, Chunk, Head, PACKET_MAX, WANTED_MAX, Wanted, body_hash,
 };
 
-/// A short chunk costs its source as much as one of this many bytes.
+/// A shorter chunk is charged to its source's budget as this many bytes.
 const CHUNK_COST_MIN: usize = CHUNK_LEN / 4;
 
 impl Replica {
-    /// Of the entries after `previous`, the bodies that are not here are asked for.
+    /// Starts to recover the missing bodies of `entries`, which follow the index `previous`.
     pub(super) fn want_missing(
         &mut self,
         now: Instant,
@@ -51,7 +51,7 @@ impl Replica {
         }
     }
 
-    /// A body from another node: bound by appends only (S3).
+    /// Stores a body from another node. Only an append can bind it to an entry (S3 in `store`).
     pub(in crate::replica) fn take_body(&mut self, now: Instant, key: BodyKey, body: Body) {
         let origin = self.origin_of_recovered(now, &key);
         let _ = self.store.insert(key, origin, body, false, &mut self.pool);
@@ -74,7 +74,7 @@ impl Replica {
         }
     }
 
-    /// Of a body that another node gave.
+    /// The origin that is recorded for a body from another node.
     #[inline]
     pub(super) fn origin_of_recovered(&self, now: Instant, key: &BodyKey) -> Origin {
         Origin {
@@ -110,7 +110,7 @@ impl Replica {
         }
     }
 
-    /// Another node misses a body: its chunks, as far as this burst's budget goes (HC6c).
+    /// Sends the requested chunks of a body to another node, within this turn's budget (HC6c).
     pub(super) fn give_body(
         &mut self,
         now: Instant,
@@ -143,9 +143,12 @@ impl Replica {
         }
     }
 
-    /// HC1d: this node has not got a body; whether it has applied it, every message says. Who is in another term says nothing: the
-    /// append that named it may be void. Nor does a leader whose own log does not name it: nobody may end a node by an append
-    /// that the leader never sent, or lost with its power before it was synced.
+    /// Reports that this node does not have a body (HC1d). The message header shows whether this node has applied the
+    /// entry.
+    ///
+    /// A node in another term does not answer, because the append that named the body may be obsolete. A leader whose
+    /// log does not name the body does not answer either. An append that the leader never sent, or lost in a power
+    /// failure before the sync, must not stop a node.
     fn send_no_body(&mut self, now: Instant, to: Member, question: &BodyQuestion, wanted: &Wanted) {
         self.counters.bodies_not_here += 1;
         let core = &self.core;
@@ -161,7 +164,8 @@ impl Replica {
         self.outbox.to_nodes(NodeSet::only(to.id), &packet[..len], Seq::ZERO);
     }
 
-    /// HC1d: a member has not got a body that is missed here. When none has it, or has applied it, this node cannot go on.
+    /// Handles a member's report that it does not have a missing body (HC1d). This node stops if no member has the body
+    /// or has applied its entry.
     pub(super) fn on_no_body(
         &mut self,
         now: Instant,
@@ -178,12 +182,13 @@ impl Replica {
         if question.index <= core.commit()
             && self.replication.recovery.is_asked(&key, question.number)
         {
-            // It came another way meanwhile. Asked for on and on, it would keep the place of one that is missed.
+            // The entry was committed here meanwhile. Further requests would occupy the slot of a body that is missing.
             return self.replication.recovery.forget(&key, &mut self.pool);
         }
         if core.term() == question.term && head.applied >= question.index {
-            // Let go by one that applied it. HC1d: nobody else gave it for long, or this node is so far behind that it would have to
-            // ask so for one body after the other.
+            // The sender has applied the entry and released the body. HC1d: fetch a snapshot if no other member has
+            // supplied the body for a long time, or if this node is so far behind that many more bodies will be
+            // missing.
             let behind = self.replication.recovery.is_asked(&key, question.number)
                 && core.leader_commit().is_some_and(|commit| commit >= question.index.plus(FAR));
             if (behind || self.replication.recovery.is_late(&key, question.number))
@@ -191,7 +196,7 @@ impl Replica {
             {
                 self.catch_up.want_snapshot(now, question.index);
             }
-            // While a snapshot is on its way, there is no hurry.
+            // The body is not urgent while a snapshot is in flight.
             if !self.catch_up.is_fetching() {
                 self.replication.recovery.ask_next(now, &key, question.number);
             }
@@ -210,8 +215,8 @@ impl Replica {
         }
     }
 
-    /// Sends due requests for missing bodies. First requests share a packet. A source answers "no body" under the question of the
-    /// first in a packet, so a retry goes alone (HC1d).
+    /// Sends the requests for missing bodies that are due. First attempts share a packet. A retry goes alone, because a
+    /// source answers "no body" under the number of the first request in a packet (HC1d).
     pub(in crate::replica) fn send_body_requests(&mut self, now: Instant) {
         if self.replication.recovery.deadline().is_none_or(|due| due > now) {
             return;

@@ -1,4 +1,4 @@
-//! What the core wants done: packets of elections and appends, entries that are new in the log or cut off it, a new role.
+//! Performs the outputs of the Raft core: messages, appended and truncated entries, and role changes.
 
 use core::net::SocketAddr;
 
@@ -15,7 +15,7 @@ use crate::replica::{Mode, Replica, is_leader};
 use crate::trace::Phase;
 use crate::wire::{Head, Ticket, Way};
 
-/// Where a message of the core goes.
+/// The destination of a message from the core.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(in crate::replica) enum Route {
     Node(NodeId),
@@ -24,7 +24,8 @@ pub(in crate::replica) enum Route {
 }
 
 impl Replica {
-    /// Does what the core wants, until it wants nothing more. Entries that are new in the log came at `arrived`.
+    /// Performs all outputs of the core, then dispatches committed entries. `arrived` is the arrival time of new
+    /// entries.
     #[inline(always)]
     pub(in crate::replica) fn drain_core(&mut self, now: Instant, arrived: Instant) {
         let is_drained = !self.core.has_output()
@@ -49,7 +50,7 @@ impl Replica {
             }
             let core = &mut self.core;
             if durable > Seq::ZERO {
-                // Memory mode: what stands in memory is as durable as it gets (HC1c).
+                // In memory mode, a write counts as durable at once (HC1c).
                 core.persisted(now, durable);
             } else if core::mem::take(&mut self.replication.wants_configuration) {
                 self.propose_configuration(now);
@@ -61,7 +62,7 @@ impl Replica {
         }
     }
 
-    /// Does what the core wants now; what is to be made durable.
+    /// Performs the core's current outputs. In memory mode, returns the last sequence number that it wants persisted.
     pub(in crate::replica) fn perform_outputs(&mut self, now: Instant, arrived: Instant) -> Seq {
         let mut durable = Seq::ZERO;
         while let Some(output) = self.core.poll_output() {
@@ -113,7 +114,7 @@ impl Replica {
                 let switch = self.answers_aggregator(epoch, index);
                 switch.map_or(Route::Node(to), |(at, ticket)| Route::Switch(at, ticket))
             }
-            // A voter may know nothing of a candidate that came while it was cut off, and be the one that is missing.
+            // A candidate that joined while this voter was partitioned has no known address, and may need this vote.
             (Message::Vote { .. }, Some((id, at)))
                 if id == to && self.address_of(id) != Some(at) =>
             {
@@ -134,7 +135,7 @@ impl Replica {
         if let Route::Switch(_, ticket) = route {
             head.way = Way::Switch(ticket);
         }
-        // An election needs nothing that was heard before.
+        // Only acknowledgements use the faster MAC, so that an election does not depend on earlier messages.
         let is_fast = |to| self.membership.understand_fast_mac(NodeSet::only(to));
         let fast =
             matches!((route, message), (Route::Node(to), Message::Ack { .. }) if is_fast(to));
@@ -146,7 +147,7 @@ impl Replica {
         }
     }
 
-    /// Through the aggregator, directly, or both.
+    /// Sends an append through the aggregator, directly, or both.
     #[inline]
     pub(in crate::replica) fn route_append(
         &mut self,
@@ -167,7 +168,7 @@ impl Replica {
         }
     }
 
-    /// Gives every entry that is new in the log its meta, and pins its body (HC1a, S1).
+    /// Creates the metadata of every new log entry, and pins its body (HC1a, S1).
     #[inline(always)]
     fn sync_meta(&mut self, now: Instant, arrived: Instant) {
         if self.meta.last() < self.core.last_index() {
@@ -204,7 +205,7 @@ impl Replica {
         }
     }
 
-    /// HC8: truncation returns bodies to the unordered set, with their age.
+    /// Returns the bodies of truncated entries to the unordered set. They keep their age (HC8).
     fn on_truncated(&mut self, from: LogIndex) {
         while let Some(meta) = self.meta.pop_from(from) {
             self.unapplied.subtract(meta.adds);
@@ -248,7 +249,7 @@ impl Replica {
         }
     }
 
-    /// Its length, as the outbox's next message.
+    /// Encodes an append as the outbox's next message, and returns its length.
     pub(super) fn write_append(
         &mut self,
         now: Instant,
@@ -286,7 +287,7 @@ impl Replica {
                 }
                 let meta = self.meta.get(append.previous_index.plus(1 + place as u64));
                 let applied = || self.store.find(&key_of(entry)?);
-                // A body that was let go is recovered by whoever needs it.
+                // A released body is left out. A follower that needs it recovers it.
                 if let Some(body) = meta.and_then(|meta| meta.body).or_else(applied) {
                     writer.body(place, self.store.body(body));
                 }
@@ -295,7 +296,7 @@ impl Replica {
         writer.finish()
     }
 
-    /// Appends of earlier terms are void, and with them what they missed.
+    /// Drops the parked appends of earlier terms, and ends the recovery of their bodies.
     #[inline]
     pub(super) fn enter_term(&mut self, term: Term) {
         if self.replication.parked.enter(term) {

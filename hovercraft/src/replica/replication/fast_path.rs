@@ -1,7 +1,8 @@
-//! The usual messages of a member: an acknowledgement, an aggregate, and an append of requests.
+//! The fast path of replication: acknowledgements, aggregates, and appends of requests.
 //!
-//! `nodes.rs` parses every kind of message, and prepares an append for being parked. These go from their bytes to the core, and in memory
-//! mode to its steady state, whose answers need no list of outputs. U1 and U2 of `usual.rs` hold.
+//! The general path parses every kind of message, and prepares each append for parking. The fast path passes these
+//! three kinds straight to the core. In memory mode it uses the core's steady-state methods, which need no output
+//! queue. The invariants U1 and U2 of the replica's `fast_path.rs` hold.
 
 use r2p2::Instant;
 use r2p2::request_id::RequestId;
@@ -18,7 +19,7 @@ use crate::trace::Phase;
 use crate::wire::{self, Aggregate, Head};
 
 impl Replica {
-    /// `None` for what is not usual.
+    /// Returns `None` if the message needs the general path.
     #[inline(always)]
     pub(super) fn receive_fast_message(
         &mut self,
@@ -86,7 +87,7 @@ impl Replica {
         Some(())
     }
 
-    /// Mode `raft`: a body for each entry, one behind the other.
+    /// Stores the bodies of an append in mode `raft`. `bodies` has one for each entry, concatenated.
     #[inline(never)]
     fn take_all_inline(&mut self, now: Instant, entries: &[Entry<Request>], mut bodies: &[u8]) {
         for entry in entries {
@@ -99,7 +100,7 @@ impl Replica {
     #[inline(always)]
     fn take_steady_ack(&mut self, now: Instant, head: &Head, ack: Message) -> Option<()> {
         let Message::Ack { term, index, round, .. } = ack else { return None };
-        // A learner may be a voter's next life, whose reports count in its place.
+        // A learner may be a voter's new incarnation, whose reports replace the voter's.
         if self.storage.is_on_disk() || !self.core.configuration().learners.is_empty() {
             return None;
         }
@@ -120,7 +121,7 @@ impl Replica {
         self.on_raft(now, head, ack);
     }
 
-    /// The bodies of its entries were found just now.
+    /// Appends entries in the steady state. `present` must have just found their bodies.
     #[inline(always)]
     fn take_steady_append(
         &mut self,
@@ -153,7 +154,7 @@ impl Replica {
         Some(())
     }
 
-    /// The core hears an aggregator's word that `set` holds the log so far.
+    /// Passes to the core an aggregator's report that the members in `set` have acknowledged an index.
     #[inline(always)]
     pub(super) fn hear_quorum(&mut self, now: Instant, said: &Aggregate, set: NodeSet) {
         let Aggregate { epoch, term, index, .. } = *said;
@@ -166,7 +167,7 @@ impl Replica {
         }
     }
 
-    /// The core's end of a burst.
+    /// Ends the core's burst, which sends the appends for newly ordered entries.
     #[inline(always)]
     pub(in crate::replica) fn send_ordered(&mut self, now: Instant) {
         let is_fast = self.fast_path && !self.storage.is_on_disk();

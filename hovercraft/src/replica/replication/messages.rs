@@ -86,7 +86,7 @@ impl Replica {
                     from: head.sender,
                     append,
                     came: Came::of(from, head.way, &append),
-                    // HC3c: what waited while this process stood still came before it was read.
+                    // HC3c: if this process was paused, the packet arrived long before it was read.
                     arrived: not_before.min(now),
                     entries: scratch,
                     configuration,
@@ -158,7 +158,7 @@ impl Replica {
         if core.counters().rounds_answered > rounds
             && let Message::Ack { round, .. } | Message::Reject { round, .. } = message
         {
-            // Nothing else is a sign of life: what was recorded may come again at any time (HC11b, HC13).
+            // Only an answer to a new round shows that a member is alive. Anything else may be a replay (HC11b, HC13).
             self.membership.hear_round_answer(now, head.sender);
             let (newest, opened) = core.newest_round();
             self.hear_space(head);
@@ -185,7 +185,7 @@ impl Replica {
         }
     }
 
-    /// What every message tells, if it is another member's.
+    /// Notes the protocol level and log time in a message's header. Returns `None` if the sender is not another member.
     #[inline(always)]
     pub(in crate::replica) fn hear_member(
         &mut self,
@@ -200,13 +200,15 @@ impl Replica {
         })
     }
 
-    /// Who last spoke another version of the messages between nodes, and which: refused, and to be told to the operator.
+    /// The last peer that used another version of the messages between nodes, and that version. Its messages are
+    /// dropped.
     #[must_use]
     pub fn other_version(&self) -> Option<(SocketAddr, u8)> {
         self.replication.other_version
     }
 
-    /// Who leads another cluster than this node's and sends appends here, while this node has no leader; with that cluster's id.
+    /// The leader of another cluster that sends appends to this node, and the ID of that cluster. `None` while this
+    /// node has a leader.
     #[must_use]
     pub fn other_leader(&self) -> Option<(NodeId, u64)> {
         self.replication.other_leader.filter(|_| self.core.leader().is_none())

@@ -1,4 +1,5 @@
-//! What a replica leaves to its deputy in the kernel, and how it takes over what that has kept (design HC17).
+//! Writes the state for the BPF offload program, and processes the packets that the program has held back (design
+//! HC17).
 
 use core::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::replica::{Arrival, Leaving, Mode, Replica, Stage};
 use crate::wire::{self, ENTRIES_MAX, NodeMessage};
 
 impl Replica {
-    /// Writes what a deputy may do until this replica's next input; false when that is nothing (HC17c).
+    /// Writes the offload state, which is valid until this replica's next input. Returns false if nothing can be
+    /// offloaded (HC17c).
     pub fn mandate(&self, now: Instant, duties: Duties, to: &mut Mandate) -> bool {
         let core = &self.core;
         let configuration = core.configuration();
@@ -40,7 +42,8 @@ impl Replica {
         }
     }
 
-    /// HC17d: only what would make this leader send nothing may wait.
+    /// Offloads quorum counting. The program may hold back only packets that would make this leader send nothing
+    /// (HC17d).
     fn offload_quorum(&self, to: &mut Mandate) -> bool {
         let core = &self.core;
         let (voters, round) = (&core.configuration().voters, core.newest_round().0);
@@ -55,7 +58,7 @@ impl Replica {
         }
         to.lacking =
             (voters.len() as u64 / 2).saturating_sub(to.counted.count_ones().into()).max(1);
-        // Requests that are left wait for an applied index (HC4).
+        // Unordered requests wait for the applied indexes that acknowledgements carry (HC4).
         self.store.unordered() == 0 && !core.is_transferring()
     }
 
@@ -93,15 +96,16 @@ impl Replica {
         }
     }
 
-    /// A packet of the deputy's ring: all of them, in order, before any other input (HC17a).
+    /// Handles a packet from the offload program's ring. Pass all of them, in order, before any other input (HC17a).
     ///
     /// # Panics
     ///
-    /// When the log does not take what was acknowledged: a life that cannot keep its promise has to end (HC11a).
+    /// If the log does not accept entries that the program has acknowledged. An incarnation that cannot honour its
+    /// acknowledgements must stop (HC11a).
     pub fn receive_kept(&mut self, now: Instant, kept: &Arrival<'_>) {
         self.receive(now, kept);
-        let (_, message) =
-            wire::parse(kept.bytes, None).expect("HC17: a deputy keeps messages only");
+        let (_, message) = wire::parse(kept.bytes, None)
+            .expect("HC17: the offload program holds back only valid messages");
         if let NodeMessage::Append { append, .. } = message {
             let holds =
                 self.core.term() == append.term && self.core.verified() >= append.last_index();
@@ -109,7 +113,7 @@ impl Replica {
         }
     }
 
-    /// All bodies that wait expire (HC8): for the model, in which no time passes.
+    /// Expires all unordered bodies (HC8). This is for the model checker, in which no time passes.
     pub fn expire_unordered(&mut self) {
         self.store.expire(Instant::ZERO, 0, Duration::ZERO, &mut self.pool);
     }

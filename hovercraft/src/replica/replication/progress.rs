@@ -1,4 +1,5 @@
-//! What a lagging application means: a leader hears how far others applied, lets bodies go, hands over (design HC1d, HC4, HC12).
+//! Followers report their applied index, and the leader reports which bodies all members can release (design HC1d,
+//! HC4).
 
 use r2p2::Instant;
 use raft_core::ids::{LogIndex, NodeId, NodeSet, Seq, Term};
@@ -6,15 +7,15 @@ use raft_core::ids::{LogIndex, NodeId, NodeSet, Seq, Term};
 use crate::replica::{Replica, is_leader};
 use crate::wire::{Head, PACKET_MAX};
 
-/// Entries after which, and time after which at the latest, a leader tells what everybody has.
+/// The leader reports `held_by_all` after this many new entries, or at the latest after this time.
 const HELD_ENTRIES: u64 = 512;
 const HELD_AFTER: Instant = Instant::from_millis(100);
 
-/// How long news of an applied index may wait for an acknowledgement to ride on.
+/// How long a new applied index may wait for an acknowledgement to carry it.
 const REPORT_AFTER: Instant = Instant::from_millis(2);
 
 impl Replica {
-    /// HC1d: what every member has acknowledged, and this node applied, need not be kept for others.
+    /// Releases the bodies of entries that every member has acknowledged and this node has applied (HC1d).
     pub(in crate::replica) fn release_bodies(&mut self) {
         if is_leader(&self.core) {
             self.replication.held_by_all =
@@ -24,8 +25,8 @@ impl Replica {
             .release(self.replication.held_by_all.min(self.dispatch.applied()), &mut self.pool);
     }
 
-    /// HC1d: followers keep bodies for laggards, too, and only the leader knows when there are none. A lost word is made good by
-    /// the next one.
+    /// Reports the index that every member has acknowledged (HC1d). Followers also retain bodies for lagging members,
+    /// and only the leader knows when they can stop. The next report makes up for a lost one.
     pub(in crate::replica) fn send_held_by_all(&mut self, now: Instant) {
         let core = &self.core;
         if !is_leader(core) {
@@ -46,7 +47,8 @@ impl Replica {
         self.replication.held_by_all_sent = (index, now);
     }
 
-    /// What is held by all and applied here is the same in every log for good, whoever leads later.
+    /// Notes the leader's report. An entry that all members hold and this node has applied is final under any later
+    /// leader.
     pub(super) fn on_held_by_all(&mut self, from: NodeId, term: Term, index: LogIndex) {
         let core = &self.core;
         if core.term() == term && core.leader() == Some(from) && !is_leader(core) {
@@ -56,7 +58,8 @@ impl Replica {
         }
     }
 
-    /// HC4: a follower whose applied index runs away from what its leader knows says so outside an acknowledgement.
+    /// As follower, sends a separate report when the applied index is far ahead of the last reported one, or has waited
+    /// too long (HC4).
     pub(in crate::replica) fn send_applied(&mut self, now: Instant) {
         let core = &self.core;
         if is_leader(core) || self.dispatch.applied() <= self.replication.applied_sent.0 {
@@ -73,7 +76,7 @@ impl Replica {
         self.replication.applied_sent = (self.dispatch.applied(), now);
     }
 
-    /// When news of an applied index is due that no acknowledgement has carried.
+    /// When a separate report of the applied index is due.
     pub(super) fn applied_deadline(&self) -> Option<Instant> {
         let core = &self.core;
         let follows = core.leader().is_some() && !is_leader(core);

@@ -1,7 +1,7 @@
 //! The leader's tail-loss probe (design HC21b).
 //!
-//! A follower reports a gap as soon as the next append arrives. Nothing follows the last append, so the leader times how long entries
-//! take to commit, and sends an overdue append again. Heartbeats remain as the fallback.
+//! A follower reports a gap as soon as the next append arrives. Nothing follows the last append, so the leader times
+//! how long entries take to commit, and sends an overdue append again. Heartbeats remain as the fallback.
 
 use core::time::Duration;
 
@@ -11,7 +11,7 @@ use raft_core::ids::LogIndex;
 
 use crate::replica::Replica;
 
-/// A commit is overdue when it is at least this much later than usual, in nanoseconds.
+/// A commit is overdue when it is at least this much later than expected, in nanoseconds.
 const MARGIN: u64 = 500_000;
 
 /// Probes for one entry, at doubling intervals.
@@ -25,7 +25,7 @@ pub(super) struct TailProbe {
     /// When it was appended, in nanoseconds.
     since: u64,
     probes: u32,
-    /// From an append to its commit.
+    /// The time from an append to its commit.
     pub(super) rtt: Rtt,
     /// Appends sent again. Total.
     pub(super) retransmitted: u64,
@@ -59,7 +59,8 @@ impl Replica {
         }
         if probe.index > LogIndex::ZERO {
             let took = now.saturating_sub(probe.since);
-            // After a probe the sample is only an upper bound. It still counts a little, because the path may have become slower.
+            // After a probe the sample is only an upper bound. It still counts a little, because the path may have
+            // become slower.
             let most = if probe.probes == 0 { took } else { 2 * probe.rtt.timeout_ns(MARGIN) };
             probe.rtt.sample_ns(took.min(most));
         }

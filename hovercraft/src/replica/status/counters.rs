@@ -1,139 +1,141 @@
-//! What happened how often.
+//! Event counters.
 
 use crate::totals::totals;
 
 totals! {
-    /// Totals of one replica.
+    /// The event counters of one replica.
     pub Counters {
         /// Packets received.
         packets,
-        /// Packets of clients' requests, passed on ones included.
+        /// Packets of client requests, including forwarded ones.
         request_packets,
-        /// Packets that are no message: dropped.
+        /// Malformed packets, which were dropped.
         bad_packets,
-        /// Messages between nodes with a wrong MAC: dropped.
+        /// Messages between nodes that were dropped for a wrong MAC.
         bad_mac,
-        /// Messages between nodes under the second cluster key: taken.
+        /// Messages between nodes that were accepted under the second cluster key.
         second_key,
-        /// Configurations whose hash key is wrapped under a cluster key that this node has not got.
+        /// Configurations whose hash key is wrapped under a cluster key that this node lacks.
         sealed_hash_keys,
-        /// Times that this node as leader wrapped the hash key under another cluster key.
+        /// Times that this node, as leader, rewrapped the hash key under another cluster key.
         hash_keys_rewrapped,
-        /// Messages between nodes of another version: dropped.
+        /// Messages between nodes that were dropped for an unsupported version.
         other_version,
-        /// Reports of nodes that run another mode: no cluster is formed with them.
+        /// Discovery reports from nodes with another mode or durability. No cluster is formed with them.
         other_mode,
-        /// Messages of another cluster, or before this node has one: dropped.
+        /// Messages that were dropped because they are from another cluster, or because this node is in none yet.
         other_cluster,
-        /// Messages under this node's own name: dropped.
+        /// Messages that were dropped because they carry this node's own ID.
         own_packets,
-        /// Messages of a kind that nobody should send here, or of another term or leader than this: dropped.
+        /// Messages that were dropped for an unexpected kind, term or leader.
         unexpected_packets,
-        /// Questions answered, who this node is.
+        /// Discovery queries answered.
         questions,
-        /// Of these, passed on to the leader: of a life that the configuration does not name.
+        /// Discovery queries forwarded to the leader, from incarnations that the configuration does not name.
         questions_passed_on,
-        /// Answers to such a question that this node has no use for any more, or never asked: dropped.
+        /// Discovery reports that were dropped as outdated or unsolicited.
         stale_reports,
-        /// Bodies, or word that there is none, that this node does not wait for: dropped.
+        /// Body chunks and "no body" answers that were dropped because this node does not wait for them.
         stale_bodies,
-        /// Requests while this node is in no cluster, and plain ones in mode raft while it knows no leader: dropped.
+        /// Requests dropped while this node is in no cluster, and standard R2P2 requests that it could not forward for
+        /// lack of a leader.
         not_standing,
         /// Requests appended as leader.
         ordered,
         /// Times that a request waited because the log was full.
         log_full,
-        /// Leadership handed over because this node's application lags behind a full log.
+        /// Leadership transfers because this node's application lags behind a full log.
         handed_over_full,
-        /// Leadership handed over because clients' multicast reaches a follower and not this node.
+        /// Leadership transfers because client multicast reaches a follower but not this node.
         handed_over_deaf,
         /// Elections won.
         elections_won,
         /// Appends with entries sent, one for each destination.
         appends_sent,
-        /// Heartbeats and news of a commit sent, one for each destination.
+        /// Heartbeats and commit notifications sent, one for each destination.
         empty_appends_sent,
-        /// Acknowledgements received, heartbeats' included.
+        /// Acknowledgements received, including those of heartbeats.
         acks_received,
-        /// Of these, the ones that told of entries not acknowledged before.
+        /// Acknowledgements received that covered new entries.
         append_acks_received,
-        /// Applied indexes told outside an acknowledgement.
+        /// Separate reports of the applied index sent.
         reports_sent,
-        /// Applied indexes heard outside an acknowledgement.
+        /// Separate reports of the applied index received.
         reports_received,
-        /// Appends cut at a missing body.
+        /// Appends parked at a missing body.
         appends_parked,
-        /// Chunks of bodies given to other nodes.
+        /// Body chunks sent to other nodes.
         chunks_sent,
-        /// Chunks not given because this turn's budget was spent.
+        /// Body chunks not sent because the turn's budget was spent.
         recovery_throttled,
-        /// Bodies asked for that this node does not have.
+        /// Requests from other nodes for bodies that this node does not have.
         bodies_not_here,
-        /// Bodies that an append named and that were not here yet.
+        /// Bodies that were missing when an append named them.
         bodies_missed,
-        /// Long bodies that mode `raft` fetches from the leader as a matter of course.
+        /// Long bodies fetched from the leader, which is normal in mode `raft`.
         bodies_pulled,
-        /// Packets of requests in sessions that this cluster has not opened: another one's clients, or this one's from before a rebirth.
+        /// Request packets in sessions that this cluster did not open. They are for another cluster, or from before a
+        /// new bootstrap.
         strangers,
-        /// Requests passed on to the leader.
+        /// Requests forwarded to the leader.
         forwarded,
-        /// Requests not passed on because they waited here too long (HC8).
+        /// Requests not forwarded because they had waited here too long (HC8).
         forwards_too_late,
-        /// Clients told who the members are.
+        /// Member lists sent to clients.
         members_told,
-        /// Clients asked for packets.
+        /// Requests to clients to retransmit packets.
         packets_wanted,
-        /// First packets refused because too much is in the system.
+        /// Requests refused because of overload.
         refused_overload,
-        /// Plain requests refused because the window of ids is full.
+        /// Sessionless requests refused because the tables are full.
         refused_plain_full,
-        /// Repetitions noted against an entry not yet applied.
+        /// Retries of an entry that was not yet applied.
         repetitions_noted,
-        /// Repetitions answered from a kept reply.
+        /// Retries answered from a kept reply.
         repetitions_answered,
-        /// Entries that were repetitions when applied.
+        /// Entries that turned out to be duplicates when they were applied.
         repetitions_applied,
         /// Replies not kept because there are too many (HC12).
         replies_without_room,
-        /// Audited entries forgotten for newer ones: the check of histories misses them.
+        /// Audit records dropped for newer ones. The history check does not see them.
         audit_lost,
-        /// Requests answered outside the log.
+        /// Queries answered without a log entry.
         queries,
-        /// Requests outside the log left unanswered.
+        /// Queries left unanswered.
         queries_ignored,
         /// Bytes of bodies copied out of packets.
         body_bytes_copied,
-        /// Configurations appended as leader, but for a cluster's first.
+        /// Configurations appended as leader, except a cluster's first.
         configurations_proposed,
         /// Configurations that could not be appended yet.
         configurations_refused,
-        /// Members let go as leader, which wanted to end (HC11e).
+        /// Graceful shutdowns granted as leader (HC11e).
         leaves_granted,
-        /// Snapshots begun to be given to others.
+        /// Snapshots started for other nodes.
         snapshots_given,
-        /// Chunks of them sent.
+        /// Snapshot chunks sent.
         snapshot_chunks_sent,
-        /// Chunks of a snapshot received.
+        /// Snapshot chunks received.
         snapshot_chunks_received,
-        /// Chunks that came twice, too late, or unasked.
+        /// Snapshot chunks that were duplicate, late or unsolicited.
         snapshot_chunks_unwanted,
         /// Snapshots that replaced this node's state.
         snapshots_installed,
-        /// Snapshots that came whole and could not be used.
+        /// Snapshots that arrived complete and could not be used.
         snapshots_failed,
-        /// Of those installed, the ones behind which the leader's log began no more: another had to be got.
+        /// Installed snapshots that the leader's log had already overtaken, so that another one was needed.
         snapshots_overtaken,
         /// Appends sent once, to an aggregator.
         appends_aggregated,
-        /// An aggregator's words of a quorum.
+        /// Quorum reports received from an aggregator.
         aggregates_received,
         /// Times that appends began to go through an aggregator.
         aggregator_used,
-        /// Times that it fell silent, and they went directly again.
+        /// Times that an aggregator stopped answering, so that appends went directly again.
         aggregator_lost,
-        /// Words to middleboxes of how many requests there are.
+        /// Load reports sent to middleboxes.
         recounts_sent,
-        /// Clusters born here (HC11c): every one is loud.
+        /// Clusters that this node has bootstrapped (HC11c). The driver reports each one.
         births,
     }
 }

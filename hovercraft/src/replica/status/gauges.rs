@@ -1,5 +1,5 @@
-//! Numbers for the control thread: how things stand, and what happened how often. Nothing here allocates, so that the
-//! network thread can publish them every millisecond.
+//! Gauges and counters for the control thread. Nothing here allocates, so the network thread can publish them every
+//! millisecond.
 
 use raft_core::ids::{LogIndex, NodeId};
 
@@ -8,67 +8,67 @@ use crate::replica::{Leaving, Replica, Stage, is_leader};
 use crate::totals::totals;
 
 totals! {
-    /// How things stand; yes is 1, no is 0.
+    /// The current state of a replica as numbers. True is 1, and false is 0.
     pub Gauges {
-        /// Place of [`Role`](crate::replica::Role) in [`Role::ALL`](crate::replica::Role::ALL).
+        /// The position of the [`Role`](crate::replica::Role) in [`Role::ALL`](crate::replica::Role::ALL).
         role,
-        /// Its term.
+        /// The current term.
         term,
-        /// Number of the node that leads; 0 = not known.
+        /// The ID of the leader, or 0 if it is unknown.
         leader,
-        /// Committed up to here.
+        /// The commit index.
         commit,
-        /// Applied up to here.
+        /// The applied index.
         applied,
-        /// Last entry of the log.
+        /// The last index of the log.
         last,
-        /// Whether it once applied all that it had heard to be committed.
+        /// Whether this node has at some time applied every entry that it knew to be committed.
         caught_up,
-        /// Whether this life has the place that it is to have; see [`Replica::is_in_place`].
+        /// Whether this incarnation has its final role. See [`Replica::is_in_place`].
         in_place,
-        /// Whether it is to end, and waits until the others can do without it (HC11e).
+        /// Whether a graceful shutdown was requested (HC11e).
         leaving,
-        /// Whether new requests would be refused for too much in the system (HC10).
+        /// Whether new requests are refused because of overload (HC10).
         overloaded,
-        /// Entries that the log can still take.
+        /// Free entries in the log.
         log_room,
-        /// How many of these are not for requests (HC12).
+        /// Free entries that are reserved for other purposes than requests (HC12).
         log_reserve,
         /// Requests that wait to be ordered.
         unordered,
-        /// Bodies missed.
+        /// Missing bodies.
         missing_bodies,
-        /// Whether nobody has a body that the log names: this node has stopped (HC1d).
+        /// Whether this node has stopped because no member has a body that the log needs (HC1d).
         body_lost,
         /// Appends that wait for a body.
         parked,
-        /// Commands handed over and not reported done.
+        /// Commands in flight to the application half.
         outstanding,
-        /// Sessions open.
+        /// Open sessions.
         sessions,
-        /// Ids in the plain window.
+        /// Sessionless request IDs in the duplicate detection window.
         plain_ids,
-        /// Places of kept replies.
+        /// Slots for kept replies.
         kept_replies,
         /// Bytes of bodies held, in whole buffers.
         body_bytes,
-        /// Messages of earlier lives of members, heard while looking for a cluster (HC11).
+        /// Messages from a member's previous incarnation, received during cluster discovery (HC11).
         older_lives,
-        /// Highest log time heard, in microseconds.
+        /// The highest log time seen, in microseconds.
         log_time_us,
-        /// Whether the cluster's hash key is wrapped under a cluster key that this node has not got (HC6b).
+        /// Whether this node lacks the cluster key that wraps the hash key (HC6b).
         hash_key_sealed,
-        /// Whether clients' requests come by way of others alone, and none to the group's address.
+        /// Whether client multicast fails to reach this node.
         deaf,
-        /// Whether members are heard, and none of their long packets.
+        /// Whether short packets from members arrive, but long ones do not.
         narrow,
-        /// Place of the [`FanOut`](crate::replica::FanOut) in its order.
+        /// The [`FanOut`](crate::replica::FanOut) variant, as its position in the enum.
         way,
     }
 }
 
 impl Replica {
-    /// How things stand.
+    /// The current gauges.
     #[must_use]
     pub fn gauges(&self) -> Gauges {
         let core = &self.core;
@@ -106,13 +106,13 @@ impl Replica {
         }
     }
 
-    /// Another value when requests came or were ordered since: heartbeats alone change nothing.
+    /// A value that changes when requests arrive or are ordered. Heartbeats do not change it.
     #[must_use]
     pub fn traffic(&self) -> (LogIndex, u32) {
         (self.ends().1, self.store.unordered())
     }
 
-    /// Every total of this replica and its parts with its name, always in the same order.
+    /// The name and value of every counter of this replica and its parts, always in the same order.
     pub fn totals(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         let core = *self.core.counters();
         let (intake, replication) = (self.intake.view(), self.replication.view());

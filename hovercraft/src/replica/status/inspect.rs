@@ -1,4 +1,4 @@
-//! What a checker looks at: the simulator's and the model's. Nothing of it is for the hot path.
+//! Views for the simulator and the model checker. They are not meant for the request path.
 
 use core::hash::{BuildHasher, Hasher};
 
@@ -8,19 +8,19 @@ use raft_core::ids::LogIndex;
 use crate::replica::{Core, Replica, Stage};
 
 impl Replica {
-    /// The consensus core, once this life stands in a cluster.
+    /// The Raft core, once this incarnation is in a cluster.
     #[must_use]
     pub fn core(&self) -> Option<&Core> {
         (self.membership.stage() == Stage::Member).then_some(&self.core)
     }
 
-    /// The body bound to the entry at `index`; none where it has none, or is applied here.
+    /// The body of the entry at `index`. `None` if the entry has no body, or is already applied here.
     #[must_use]
     pub fn body_at(&self, index: LogIndex) -> Option<&[u8]> {
         self.meta.get(index)?.body.map(|at| &self.store.body(at)[..])
     }
 
-    /// The index up to which the tables have decided, and a hash of them: equal on every node at the same index (HC7a).
+    /// The last decided index, and a hash of the tables. The hash is equal on every node at the same index (HC7a).
     #[must_use]
     pub fn tables(&self) -> (LogIndex, u64) {
         let mut hasher = FixedState::with_seed(7).build_hasher();

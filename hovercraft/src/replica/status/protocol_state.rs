@@ -1,8 +1,9 @@
-//! A replica as a model checker sees it: what decides its answers, free of absolute times, counters, caches and chance (design,
-//! section 5).
+//! The protocol state of a replica, for a model checker (design section 5).
 //!
-//! Own times enter as an order (which body is older, who agreed first) or not at all. Log times are data: they stand in the entries of
-//! the log. Where nodes are is left out: in a model nobody moves. Outputs are to be drained before two states are compared.
+//! It contains the state that determines the replica's outputs, without absolute times, counters, caches and random
+//! state. Local times are left out, or reduced to an order, such as which body is older. Log times are included,
+//! because entries contain them. Addresses are left out, because no node moves in the model. Drain the outputs before
+//! comparing two states.
 
 use core::hash::Hasher;
 
@@ -19,16 +20,16 @@ use crate::replica::{Replica, Stage};
 use crate::store::{BodyKey, BodyState};
 use crate::wire::{GroupConfig, body_hash};
 
-/// A view that can be compared and hashed; by [`Replica::protocol_state`].
+/// A view of a replica that can be compared and hashed. [`Replica::protocol_state`] returns it.
 #[derive(Debug, Eq, Hash, PartialEq)]
 pub struct ProtocolState<'a> {
     core: Option<raft_core::ProtocolState<'a, Request, GroupConfig>>,
     birth: BirthState,
     cluster_id: u64,
-    /// Of a body without bytes: keys that agree in it are equal.
+    /// The hash of an empty body, which identifies the hash key.
     hash_key: u64,
     limits: Limits,
-    /// Tables, and partial messages, as they feed a hasher.
+    /// The values that the tables and the partial messages write to a hasher.
     table: Vec<u64>,
     partial: Vec<u64>,
     bodies: (usize, Vec<BodyState>),
@@ -43,14 +44,14 @@ pub struct ProtocolState<'a> {
 }
 
 impl ProtocolState<'_> {
-    /// The last entry that has passed the tables.
+    /// The index of the last entry that the tables have decided.
     #[must_use]
     pub fn decided(&self) -> LogIndex {
         self.place.dispatched
     }
 }
 
-/// How far the log is applied, and who knows.
+/// The progress of dispatch, and what was reported of it.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 struct Place {
     dispatched: LogIndex,
@@ -65,13 +66,13 @@ struct Place {
     lost_body: Option<LostBody>,
     unpark_due: bool,
     wants_configuration: bool,
-    /// Whether this node wants to end, or may, and whom it let go.
+    /// This node's shutdown state, and the member that it last allowed to leave.
     leaves: (u8, Option<Member>),
-    /// Whether a snapshot is being got, and how much of it has come; the one being given.
+    /// Whether a snapshot is being received, its progress, and the stream of the snapshot being sent.
     snapshots: (bool, u64, Option<u64>),
 }
 
-/// Keeps what it is fed, so that it can be compared.
+/// A hasher that records its input, so that inputs can be compared.
 #[derive(Default)]
 struct Words(Vec<u64>);
 
@@ -90,14 +91,17 @@ impl Hasher for Words {
 }
 
 impl Replica {
-    /// What decides this node's answers.
+    /// The state that determines this replica's outputs.
     #[must_use]
     pub fn protocol_state(&self) -> ProtocolState<'_> {
         self.state_with(LogIndex::ZERO, self.store.protocol_state())
     }
 
-    /// For two replicas with one clock, whose states were equal when they had [decided](ProtocolState::decided) `index`: all that can have changed
-    /// since. Entries up to there are left out, and the tables until another is decided; bodies that are kept for them are only counted.
+    /// The part of the protocol state that can have changed since `index` was [decided](ProtocolState::decided). It
+    /// compares two replicas that share a clock and were equal at that point.
+    ///
+    /// Entries up to `index` are left out, and their retained bodies are only counted. The tables are left out until
+    /// another entry is decided.
     #[must_use]
     pub fn protocol_state_after(&self, index: LogIndex) -> ProtocolState<'_> {
         self.state_with(index, self.store.protocol_state_after(index, self.meta.bodies()))

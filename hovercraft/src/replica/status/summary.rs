@@ -1,33 +1,33 @@
-//! What an operator may ask of a replica.
+//! The status of a replica, for operators.
 
 use raft_core::ids::{LogIndex, NodeId, Term};
 
 use crate::recovery::LostBody;
 use crate::replica::{CoreRole, KeysStatus, Leaving, Replica, Stage, is_leader};
 
-/// What a node does in its cluster.
+/// The role of a node in its cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Role {
-    /// In no cluster yet: asks the other members for their lives (HC11c).
+    /// The node is in no cluster yet, and runs cluster discovery (HC11c).
     Joining,
-    /// Its present life is not a member of the cluster that lives: it says nothing and waits (HC11b).
+    /// A cluster exists, but this incarnation is not a member yet. The node waits to be added (HC11b).
     Silent,
-    /// Follows a leader, or waits for one.
+    /// The node follows a leader, or waits for one.
     Follower,
-    /// Stands for election.
+    /// The node is a candidate in an election.
     Candidate,
-    /// Leads.
+    /// The node is the leader.
     Leader,
-    /// Serves alone, mode `unreplicated`.
+    /// The node serves alone, in mode `unreplicated`.
     Alone,
 }
 
 impl Role {
-    /// All of them, in their order.
+    /// All roles, in the order of their declaration.
     pub const ALL: [Self; 6] =
         [Self::Joining, Self::Silent, Self::Follower, Self::Candidate, Self::Leader, Self::Alone];
 
-    /// As tools print it.
+    /// The name that tools print.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -41,25 +41,26 @@ impl Role {
     }
 }
 
-/// What the configuration in force says of a node, in the life that it has (HC11).
+/// The membership of this incarnation in the configuration in force (HC11).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Standing {
-    /// It votes.
+    /// The node votes.
     Voter,
-    /// It gets the log, and votes once it has caught up and its number has no other life that votes, or the operator promotes it.
+    /// The node receives the log without voting. It becomes a voter when it has caught up and replaces its previous
+    /// incarnation, or when the operator promotes it.
     Learner,
-    /// The cluster lives, and does not know this life yet.
+    /// A cluster exists, but does not know this incarnation yet.
     Silent,
-    /// It is in no cluster yet.
+    /// The node is in no cluster yet.
     Joining,
-    /// It was a member, and is none any more.
+    /// The node was removed from the cluster.
     Removed,
-    /// It serves alone, mode `unreplicated`.
+    /// The node serves alone, in mode `unreplicated`.
     Alone,
 }
 
 impl Standing {
-    /// As tools print it.
+    /// The name that tools print.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -73,66 +74,67 @@ impl Standing {
     }
 }
 
-/// One moment of a replica.
+/// The status of a replica at one moment.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// This node.
+    /// The ID of this node.
     pub id: NodeId,
-    /// This life.
+    /// The incarnation of this node.
     pub incarnation: u64,
-    /// The cluster; 0 before it is known.
+    /// The ID of the cluster, or 0 until it is known.
     pub cluster_id: u64,
-    /// What it does.
+    /// The role of this node.
     pub role: Role,
-    /// What the configuration says of it.
+    /// Its membership in the configuration in force.
     pub standing: Standing,
-    /// Whether it was asked to end.
+    /// The progress of a graceful shutdown.
     pub leaving: Leaving,
-    /// Its term.
+    /// The current term.
     pub term: Term,
-    /// Whom it follows.
+    /// The leader, if it is known.
     pub leader: Option<NodeId>,
-    /// The aggregator by way of which it leads, by its place in the settings; none: it sends appends directly, or none at all.
+    /// The position in [`Settings::aggregators`](crate::replica::Settings::aggregators) of the aggregator that this
+    /// leader uses. `None` if appends go directly, or if this node is not the leader.
     pub aggregator: Option<usize>,
-    /// Committed up to here.
+    /// The commit index.
     pub commit: LogIndex,
-    /// Applied up to here.
+    /// The applied index.
     pub applied: LogIndex,
-    /// Last entry of the log.
+    /// The last index of the log.
     pub last: LogIndex,
     /// Requests that wait to be ordered.
     pub unordered: u32,
-    /// Bodies missed.
+    /// Missing bodies.
     pub missing_bodies: usize,
     /// Appends that wait for a body.
     pub parked: usize,
-    /// Sessions open.
+    /// Open sessions.
     pub sessions: usize,
-    /// A body that nobody has: this node has stopped, and only an operator can help (HC1d).
+    /// A body that no member has. This node has stopped, and needs an operator (HC1d).
     pub lost_body: Option<LostBody>,
-    /// Highest log time heard, in microseconds.
+    /// The highest log time seen, in microseconds.
     pub log_time_us: u64,
-    /// Cluster keys; none in a cluster without.
+    /// The cluster keys, if the cluster has any.
     pub keys: Option<KeysStatus>,
-    /// The leader's view: each member's applied index and queue, where it has reported in this term (HC4).
+    /// On a leader: the applied index and queue of each member that has reported in this term (HC4).
     pub queues: Vec<Queue>,
 }
 
 /// A member as its leader sees it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Queue {
-    /// Number of the member.
+    /// The ID of the member.
     pub id: NodeId,
-    /// Entries that it has yet to execute.
+    /// The number of entries that the member has yet to execute.
     pub depth: u64,
-    /// How far it said it has applied.
+    /// The applied index that the member last reported.
     pub applied: LogIndex,
-    /// How far its log is known to equal the leader's.
+    /// The index up to which its log is known to match the leader's.
     pub matched: LogIndex,
 }
 
 impl Replica {
-    /// As it is now.
+    /// The current status.
     #[must_use]
     pub fn status(&self) -> Status {
         let core = &self.core;
@@ -161,7 +163,7 @@ impl Replica {
         }
     }
 
-    /// The last entries committed and appended; without a log the last one executed.
+    /// The commit index and the last index. In mode `unreplicated`, both are the last dispatched index.
     pub(super) fn ends(&self) -> (LogIndex, LogIndex) {
         match self.membership.stage() {
             Stage::Unreplicated => (self.dispatch.dispatched(), self.dispatch.dispatched()),
@@ -169,7 +171,7 @@ impl Replica {
         }
     }
 
-    /// What the configuration in force says of this node.
+    /// The membership of this incarnation in the configuration in force.
     #[must_use]
     pub fn standing(&self) -> Standing {
         match self.membership.stage() {
@@ -185,15 +187,16 @@ impl Replica {
         } else if configuration.names(me)
             || core.adopted().is_some_and(|told| told.epoch > configuration.epoch)
         {
-            // Whoever was just taken in has a log that does not say so yet.
+            // The log of a node that has just joined does not name it yet.
             Standing::Learner
         } else {
             Standing::Removed
         }
     }
 
-    /// Whether this life takes part as it is to for good, by what is committed: a learner whose number another life votes under is
-    /// on its way to that vote, and until then the loss of one more voter may cost the cluster its memory (HC11).
+    /// Whether the committed configuration gives this incarnation its final role. This is false for a learner that has
+    /// yet to take over the vote of its previous incarnation. Until then, the loss of one more voter may cost the
+    /// cluster its data (HC11).
     #[must_use]
     pub fn is_in_place(&self) -> bool {
         if self.membership.stage() != Stage::Member {
@@ -201,7 +204,7 @@ impl Replica {
         }
         let core = &self.core;
         let (me, committed) = (core.me(), core.committed_configuration());
-        // Whoever was just taken in has a log that does not say so yet.
+        // The log of a node that has just joined does not name it yet.
         let told = core.adopted().filter(|told| told.epoch > committed.epoch);
         let configuration = told.unwrap_or(committed);
         let mut voters = configuration.voters.iter().chain(&configuration.outgoing);

@@ -1,9 +1,11 @@
-//! Disks that are full, slow, or stand still (design HC15d, HC15e).
+//! Full, slow and stalled disks (design HC15d, HC15e).
 //!
 //! Invariants:
-//! - T1. A leader orders what it and a majority of those who answer have room for, and refuses the rest by name.
-//! - T2. A follower takes no requests into the room for elections, and nobody takes any while thousands wait for its disk.
-//! - T3. A leader whose own disk is what holds the cluster back hands over.
+//! - T1. A leader orders only the requests for which it and a majority of the live voters have disk space. It refuses
+//!   the others with `DiskFull`.
+//! - T2. A follower stores no requests in the space that is reserved for elections. No node accepts requests into its
+//!   log while [`WAITING_MAX`] writes are queued.
+//! - T3. A leader transfers leadership if its own disk holds the cluster back.
 
 use r2p2::Instant;
 use r2p2::refusal::Reason;
@@ -18,14 +20,14 @@ use crate::replica::Replica;
 use crate::replica::membership::answered_recently;
 use crate::wire::Head;
 
-/// Writes that may wait for the driver before T2.
+/// The number of writes that may be queued for the driver before T2 applies.
 const WAITING_MAX: usize = 4_096;
 
-/// By [`NodeId::place`]: this node's own, and what the others said in answer to its rounds.
+/// The free disk space of each node, by [`NodeId::place`]. Followers report theirs in their answers to rounds.
 pub(super) type FreeSpace = [Room; NodeId::MAX_NODES as usize];
 
 impl Replica {
-    /// What this node's disk has room for from now on.
+    /// Sets what this node's disk has free space for.
     pub fn set_room(&mut self, room: Room) {
         if let Some(disk) = &mut self.storage.disk {
             disk.free_space[self.settings.me.place()] = room;
@@ -40,7 +42,7 @@ impl Replica {
         (self.space_of(self.settings.me) as u64) << 56
     }
 
-    /// A follower answered a new round.
+    /// Notes the free space that a follower reports in its answer to a new round.
     pub(in crate::replica) fn hear_space(&mut self, head: &Head) {
         if let Some(disk) = &mut self.storage.disk {
             disk.free_space[head.sender.id.place()] =
@@ -48,20 +50,20 @@ impl Replica {
         }
     }
 
-    /// Whether no sync has ended for an election timeout, though one is waited for.
+    /// Whether a pending sync has made no progress for an election timeout.
     pub(super) fn disk_stalls(&self, now: Instant) -> bool {
         let owed = self.storage.disk.as_ref().and_then(|disk| disk.owed);
         owed.is_some_and(|(_, since)| now >= since + self.settings.election_timeout_max)
     }
 
-    /// Whether this node is a poor candidate, and a snapshot of no use to it.
+    /// Whether this node's disk is full or stalled. The node is then a poor candidate, and cannot use a snapshot.
     #[inline]
     pub(in crate::replica) fn has_disk_trouble(&self, now: Instant) -> bool {
         self.storage.disk.is_some()
             && (self.space_of(self.settings.me) > Room::Writes || self.disk_stalls(now))
     }
 
-    /// T2: how many of an append's entries a follower takes.
+    /// The number of an append's entries that a follower accepts (T2).
     pub(in crate::replica) fn disk_takes(&self, entries: &[Entry<Request>]) -> usize {
         if self.space_of(self.settings.me) < Room::Elections && self.writes_waiting() < WAITING_MAX
         {
@@ -70,7 +72,7 @@ impl Replica {
         entries.iter().take_while(|entry| !matches!(entry.payload, Payload::Command(_))).count()
     }
 
-    /// Before a leader orders: whether it may.
+    /// Whether the disks allow this leader to order requests.
     #[inline(never)]
     pub(in crate::replica) fn check_disks(&mut self, now: Instant) -> bool {
         if self.disk_stalls(now) {
@@ -82,7 +84,7 @@ impl Replica {
             if majority < own {
                 self.transfer_to_better(now, |it, one| it.space_of(one.member.id) <= majority);
             }
-            // What waits is the next leader's.
+            // During a leadership transfer, the waiting requests are left to the next leader.
             if own.max(majority) > Room::Writes && !self.core.is_transferring() {
                 self.refuse_disk_full(own.max(majority));
             }
@@ -104,7 +106,7 @@ impl Replica {
             let able = all.filter(|&id| self.space_of(id) <= room).map(NodeSet::only);
             self.core.configuration().is_quorum(able.fold(NodeSet::EMPTY, NodeSet::or))
         };
-        // Without any majority it is not room that is missing.
+        // If no majority is alive, disk space is not the problem.
         [Room::Writes, Room::Reads, Room::Elections].into_iter().find(suffices).unwrap_or_default()
     }
 

@@ -1,10 +1,12 @@
-//! Messages that rest on what is not durable yet (design HC1c, HC11d).
+//! Holds back messages until the writes that they depend on are durable (design HC1c, HC11d).
 //!
 //! Invariants:
-//! - H1. They leave in the order in which they came; direct acknowledgements that leave together as one. An aggregator gets each: it tries
-//!   no index but that of the one at hand.
-//! - H2. A round is answered at once, as far as the log is durable: a slow disk delays commits, and deposes nobody.
-//! - H3. An aggregator counts the leader silently, so appends wait for its disk while one is in use; when that stands still they go directly.
+//! - H1. Held messages are sent in their original order. Direct acknowledgements that are released together are merged.
+//!   An aggregator gets every acknowledgement, because it checks only the index in the current one for a quorum.
+//! - H2. A round is answered at once, up to the durable index. A slow disk therefore delays commits, but deposes no
+//!   leader.
+//! - H3. An aggregator counts the leader implicitly, so appends through an aggregator wait for the leader's disk. If
+//!   that disk stalls, they are sent directly.
 
 use std::collections::VecDeque;
 
@@ -16,16 +18,16 @@ use raft_core::message::{Append, Message};
 use crate::replica::Replica;
 use crate::replica::replication::Route;
 
-/// Messages that may wait: more are dropped, as a network drops them.
+/// The maximum number of held messages. Further ones are dropped, as if the network had lost them.
 const HELD_MAX: usize = 4_096;
 
-/// What waits, each with what it needs.
+/// The held messages, each with the sequence number of the write that it waits for.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Held {
     messages: VecDeque<(Seq, Route, Message)>,
-    /// Bounded by the appends that may be under way.
+    /// Bounded by the window of appends in flight.
     appends: VecDeque<(Seq, NodeSet, Append)>,
-    /// The last round that was answered ahead (H2).
+    /// The last round that was answered early (H2).
     answered: (Term, Round),
 }
 
@@ -56,7 +58,7 @@ fn says_all_of(later: Message, message: Message) -> bool {
 }
 
 impl Replica {
-    /// Sends a message once what it needs is durable.
+    /// Sends a message as soon as the write `needs` is durable.
     #[inline(never)]
     pub(in crate::replica) fn send_when_durable(
         &mut self,
@@ -95,7 +97,7 @@ impl Replica {
         let mut head = self.head(now);
         head.state_hash |= self.space_on_wire();
         if matches!(route, Route::Switch(..)) && !planted::is(Plant::Hc1cApplied) {
-            // A leader takes what an aggregator says that a voter applied for what it holds.
+            // A leader assumes that a voter has stored every entry that the aggregator reports as applied by it.
             head.applied = head.applied.min(self.core.durable());
         }
         if let (Route::Node(id), Message::RequestVote { .. }) = (route, message)
@@ -106,7 +108,7 @@ impl Replica {
         self.send_message(route, head, message, Seq::ZERO);
     }
 
-    /// H3: sends an append, now or later.
+    /// Sends an append, at once or when its entries are durable (H3).
     #[inline(never)]
     pub(in crate::replica) fn append_when_durable(
         &mut self,
@@ -124,7 +126,7 @@ impl Replica {
             Some(_) if stalls => self.send_append(now, to, append, Seq::ZERO),
             Some(disk) if append.count > 0 => disk.held.appends.push_back((needs, to, append)),
             Some(_) => {
-                // Asked for what has not left, every follower would refuse.
+                // Every follower would reject a heartbeat that refers to entries which are still held.
                 let previous = append.previous_index.min(self.core.commit());
                 self.send_append(
                     now,
@@ -136,7 +138,7 @@ impl Replica {
         }
     }
 
-    /// Everything up to this number is durable.
+    /// Sends the messages that waited for writes up to `durable`.
     pub(super) fn release_held(&mut self, now: Instant, durable: Seq) {
         while let Some((route, message)) =
             self.storage.disk.as_mut().and_then(|disk| disk.held.next_message(durable))
@@ -148,7 +150,7 @@ impl Replica {
         }
     }
 
-    /// H3: this node's disk stands still.
+    /// Sends all held appends directly, because this node's disk has stalled (H3).
     pub(super) fn send_held_appends_directly(&mut self, now: Instant) {
         while let Some((to, append)) = self.next_append(|_| true) {
             self.send_append(now, to, append, Seq::ZERO);

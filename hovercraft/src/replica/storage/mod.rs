@@ -50,15 +50,15 @@ impl Storage {
     }
 }
 
-/// On its way to the disk, and what waits for it.
+/// The queued writes, and the messages that wait for them.
 #[derive(Clone, Debug, Default)]
 struct Disk {
-    /// What the core wants durable, until its entries have their bodies.
+    /// The core's requests to persist. They wait here until their entries have their bodies bound.
     asked: VecDeque<(Seq, Persist)>,
     writes: VecDeque<Write>,
-    /// The last number given out, and since when the disk owes an answer.
+    /// The last sequence number issued, and since when a sync has been pending.
     owed: Option<(Seq, Instant)>,
-    /// Written last (D2).
+    /// The commit index that was last written (D2 in `writes.rs`).
     committed: LogIndex,
     held: held::Held,
     free_space: faults::FreeSpace,
@@ -72,7 +72,7 @@ impl Disk {
 
     fn write(&mut self, seq: Seq, what: Record) {
         if matches!(what, Record::Vote { .. }) {
-            // HC12: terms go by while a disk stands still.
+            // HC12: terms advance while a disk is stalled, so only the last queued vote is kept.
             self.writes.pop_back_if(|last| matches!(last.what, Record::Vote { .. }));
         }
         self.writes.push_back(Write { seq, what });

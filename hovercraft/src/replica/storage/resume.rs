@@ -1,4 +1,5 @@
-//! A life goes on from what an earlier run of it left on disk (design HC11d). What was found is answered by nobody unasked (HC3b).
+//! Resumes an incarnation from its data directory (design HC11d). Only retries get replies for the entries read from
+//! disk (HC3b).
 
 use r2p2::Instant;
 use raft_core::entry::Payload;
@@ -13,11 +14,12 @@ use crate::store::BodyKey;
 use crate::wire;
 
 impl Replica {
-    /// Goes on from what an earlier run of this very life left. To be said to a fresh replica, before anything else.
+    /// Restores the state that an earlier run of this incarnation has stored. Call this on a new replica, before any
+    /// other input.
     ///
     /// # Errors
     ///
-    /// [`FoundError::Snapshot`]; this replica is not to be used then.
+    /// [`FoundError::Snapshot`]. The replica must not be used after an error.
     pub fn resume(&mut self, now: Instant, found: Found) -> Result<(), FoundError> {
         let Found { membership, term, vote, snapshot } = found;
         let Membership { cluster_id, origin, birth, adopted } = membership;
@@ -40,12 +42,13 @@ impl Replica {
         Ok(())
     }
 
-    /// The next entry of the log on disk, with its body or configuration; those up to `committed` are known to be. Commands are to be executed
-    /// before the next one: what is applied makes room for it.
+    /// Supplies the next entry of the log on disk, with its body or configuration. Entries up to `committed` are known
+    /// to be committed. Execute the resulting commands before the next call, because applied entries free space in the
+    /// log.
     ///
     /// # Errors
     ///
-    /// [`FoundError`]; this replica is not to be used then.
+    /// [`FoundError`]. The replica must not be used after an error.
     pub fn found(
         &mut self,
         now: Instant,
@@ -71,11 +74,11 @@ impl Replica {
         Ok(())
     }
 
-    /// The log on disk has no more entries.
+    /// Reports that the log on disk has no more entries.
     ///
     /// # Errors
     ///
-    /// [`FoundError::Key`]; this replica is not to be used then.
+    /// [`FoundError::Key`]. The replica must not be used after an error.
     pub fn found_all(&mut self) -> Result<(), FoundError> {
         let newest = newest_configuration(&self.core);
         if newest.epoch > LogIndex::ZERO {

@@ -1,16 +1,15 @@
-//! What a node keeps on stable storage (design HC1c, HC11d, HC15).
+//! Turns the core's requests to persist into [`Write`]s for the driver, in the same order (design HC1c, HC11d, HC15).
 //!
-//! The core says what is to be made durable; here that becomes [`Write`]s for the driver, in the core's order. In memory mode nothing of this is
-//! in the way: what stands in memory is as durable as it gets.
+//! In memory mode none of this runs, and a write counts as durable at once. On disk, the driver calls these methods:
 //!
 //! ```text
 //!   new ──► [resume ──► found, for each entry ──► found_all ──►] keep_on_disk ──► poll_write ... persisted
 //! ```
 //!
 //! Invariants:
-//! - D1. A membership is written before any vote or entry of it.
-//! - D2. With entries goes how far those written before are committed, if that is news. So what an earlier run had not released when it ended
-//!   fits the log's ring again, however long the log on disk is.
+//! - D1. A membership record is written before any vote or entry of that cluster.
+//! - D2. Entries are written together with the commit index of the earlier ones, if it has changed. The entries that an
+//!   earlier run had not released therefore fit the log's ring again, however long the log on disk is.
 
 use planted::Plant;
 use r2p2::Instant;
@@ -25,33 +24,33 @@ use crate::replica::{Replica, Stage};
 use crate::wire::{self, NoSnapshot};
 
 impl Replica {
-    /// From now on nothing is acknowledged, and nobody voted for, before that is durable. To be said before the first packet; `starts` is higher
-    /// in each run of one life.
+    /// Enables disk mode: no acknowledgement or vote is sent before it is durable. Call this before the first packet.
+    /// `starts` must increase with each run of an incarnation.
     pub fn keep_on_disk(&mut self, starts: u64) {
         self.storage.resumed_to = self.core.last_index();
         self.encoder.keep_on_disk();
         self.catch_up.count_streams_from(starts);
         let mut disk = Box::new(Disk { committed: self.core.commit(), ..Disk::default() });
         if self.membership.stage() == Stage::Member {
-            // A snapshot may have brought a later term than was found.
+            // A snapshot may have brought a later term than the stored one.
             disk.write(Seq::ZERO, Record::Vote { term: self.core.term(), vote: self.core.vote() });
         }
         self.storage.disk = Some(disk);
     }
 
-    /// How many things [`Self::poll_write`] has.
+    /// The number of writes that [`Self::poll_write`] has queued.
     #[must_use]
     pub fn writes_waiting(&self) -> usize {
         self.storage.disk.as_ref().map_or(0, |disk| disk.writes.len())
     }
 
-    /// The next thing to write, in order. While thousands are left here the log takes no requests.
+    /// The next record to write, in order. The log accepts no requests while thousands of records are queued.
     #[inline]
     pub fn poll_write(&mut self) -> Option<Write> {
         self.storage.disk.as_mut()?.writes.pop_front()
     }
 
-    /// Everything up to the write with this number is durable.
+    /// Reports that all writes up to this sequence number are durable.
     pub fn persisted(&mut self, now: Instant, seq: Seq) {
         self.trace.at(now);
         let silenced = self.is_silenced();
@@ -62,23 +61,25 @@ impl Replica {
         self.release_held(now, seq);
     }
 
-    /// Has the application half give a snapshot of what is applied now, for the disk, under the number [`CHECKPOINT`].
+    /// Asks the application half for a snapshot to store on disk, under the stream number [`CHECKPOINT`].
     ///
     /// # Errors
     ///
-    /// [`NoSnapshot`]: not now, or nothing is applied behind `covered`.
+    /// [`NoSnapshot`] if this node is busy, or has dispatched nothing after `covered`.
     pub fn checkpoint(&mut self, covered: LogIndex) -> Result<(), NoSnapshot> {
         self.begin_snapshot(CHECKPOINT, covered.next())
     }
 
-    /// The term and index of the last entry. Of two logs, the one with the greater pair holds every committed entry of the other.
+    /// The term and index of the last entry. Of two logs, the one with the greater pair holds every committed entry of
+    /// the other.
     #[must_use]
     pub fn log_end(&self) -> (Term, LogIndex) {
         let last = self.core.last_index();
         (self.core.term_at(last).unwrap_or(Term::ZERO), last)
     }
 
-    /// The entries that were not handed to the application yet, with their bodies, for a recovery. It works in memory mode too.
+    /// The entries that are not yet dispatched, with their bodies, for a cluster recovery. This also works in memory
+    /// mode.
     #[must_use]
     pub fn unapplied_entries(&self) -> Vec<Record> {
         let indexes =
@@ -86,7 +87,7 @@ impl Replica {
         indexes.map(|index| self.logged(LogIndex::from_wire(index))).collect()
     }
 
-    /// D1: this life belongs to a cluster now, or was told so by another configuration.
+    /// Queues a membership record, after this incarnation has joined a cluster or adopted a configuration (D1).
     pub(in crate::replica) fn write_membership(&mut self) {
         let Some(disk) = &mut self.storage.disk else { return };
         let membership = Membership {
@@ -98,7 +99,7 @@ impl Replica {
         disk.write(Seq::ZERO, Record::Membership(Box::new(membership)));
     }
 
-    /// What the core asked for, with the entries and their bodies as they stand in the log.
+    /// Turns the core's requests into writes, with the entries and bodies that the log has now.
     #[inline(never)]
     pub(in crate::replica) fn hand_to_disk(&mut self) {
         let Some(mut disk) = self.storage.disk.take() else { return };
@@ -127,7 +128,7 @@ impl Replica {
     }
 
     fn logged(&self, index: LogIndex) -> Record {
-        let entry = self.core.entry(index).expect("what is to be written stands in the log");
+        let entry = self.core.entry(index).expect("an entry to be written is in the log");
         let bytes = match entry.payload {
             Payload::NoOp => Body::default(),
             Payload::Command(_) => {

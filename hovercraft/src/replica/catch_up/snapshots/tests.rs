@@ -10,10 +10,10 @@ fn a_state_that_nobody_wants_any_more_is_handed_out_at_once() {
     let begin = Duration::from_secs(1);
     let mut replica = replica(begin);
     let now = begin + Duration::from_secs(1);
-    // Its stream was given up: another leader, or another source.
+    // The stream was abandoned, because the leader or the source changed.
     replica.install(now, 7, built());
     assert!(replica.take_unwanted().is_some() && replica.take_unwanted().is_none());
-    // It waits for room in the ring while the log comes as far.
+    // The log catches up while the state waits for a free slot in the ring.
     replica.catch_up.fetch.want(now, LogIndex::from_wire(1));
     dispatch::test_hooks::fill_ring(&mut replica);
     replica.catch_up.built = Some((7, built()));

@@ -9,7 +9,8 @@ use crate::outbox::Output;
 use crate::replica::fixtures::{replica, settings};
 use crate::wire::{Encoder, MemberAddress, NodeMessage, Ticket};
 
-/// HC11a: number 2 was replaced since this node's file was written, and leads: it asks from where the file does not have it.
+/// HC11a: node 2 was replaced after this node's file was written. It is the leader, and queries from an unlisted
+/// address.
 #[test]
 fn hc11a_who_asks_is_answered_where_it_is() {
     let now = Duration::from_secs(1);
@@ -30,7 +31,8 @@ fn hc11a_who_asks_is_answered_where_it_is() {
     assert_eq!((to, head.nonce, head.memory), (here, 7, false));
 }
 
-/// HC11a: a member lost its memory and its address. Where it asks from is known, for whoever looks its name up; and a place in the file can be changed.
+/// HC11a: a member has lost its state and its address. The replica reports the new source address, so that the driver
+/// can resolve the member's name again and update the listed address.
 #[test]
 fn hc11a_where_a_fresh_life_asks_from_is_known() {
     let mut replica = replica(Duration::from_secs(1));
@@ -55,7 +57,7 @@ fn hc11a_where_a_fresh_life_asks_from_is_known() {
     assert_ne!(undiscovered.addresses_version(), before, "who sends asks again");
 }
 
-/// HC11c: this node's file names itself alone, and is older than the cluster of which it was a member.
+/// HC11c: this node's file lists only the node itself, and is older than the cluster that it belonged to.
 #[test]
 fn hc11c_nobody_is_born_beside_a_cluster_that_its_file_does_not_lead_to() {
     let here: SocketAddr = "10.0.9.2:1".parse().unwrap();
@@ -74,7 +76,7 @@ fn hc11c_nobody_is_born_beside_a_cluster_that_its_file_does_not_lead_to() {
                 replica.receive(now, &Arrival { from: here, group: false, not_before: now, bytes });
             };
             if lives_one_beside {
-                // What a switch passes on is no word of somebody to be asked.
+                // A message that a switch relays does not show an address to query.
                 let by_switch = Head { way: Way::Switch(Ticket::default()), ..head };
                 let len = encoder.append(&mut packet, &by_switch, &Append::default()).finish();
                 let (bytes, from) = (&packet[..len], "10.0.9.99:1".parse().unwrap());
@@ -102,7 +104,8 @@ fn hc11c_nobody_is_born_beside_a_cluster_that_its_file_does_not_lead_to() {
     assert_eq!((births(false), births(true)), (1, 0));
 }
 
-/// It came while this node was cut off: neither the file nor the log knows where it is, and this vote may be the one that it lacks.
+/// The candidate joined while this node was partitioned. Neither the file nor the log has its address, and it may need
+/// this vote.
 #[test]
 fn a_candidate_that_nobody_here_knows_gets_its_answer() {
     let mut replica = replica(Duration::from_secs(1));

@@ -26,7 +26,8 @@ fn member(incarnation: u64) -> Member {
     Member { id: NodeId::new(OTHER).unwrap(), incarnation: Incarnation::from_wire(incarnation) }
 }
 
-/// A life of node 2 asks who is here, and says what it understands; how many questions it got back.
+/// Delivers a discovery query from an incarnation of node 2 at this protocol level. Returns the number of queries sent
+/// back.
 fn hear(replica: &mut Replica, now: Instant, incarnation: u64, protocol: u16) -> usize {
     let head = Head { sender: member(incarnation), state_hash: protocol.into(), ..Head::default() };
     let mut packet = [0; PACKET_MAX];
@@ -44,7 +45,7 @@ fn hear(replica: &mut Replica, now: Instant, incarnation: u64, protocol: u16) ->
     asked
 }
 
-/// A cluster of one that was born while such a node was heard.
+/// A single-node cluster that was bootstrapped after a message from a node at this protocol level.
 fn bootstrapped_beside(protocol: Option<u16>) -> (Replica, Instant) {
     let mut now = Duration::from_secs(1);
     let mut replica = Replica::new(settings(), now);
@@ -67,7 +68,7 @@ fn rules(replica: &Replica) -> (u16, u16) {
     (in_force, wanted)
 }
 
-/// Node 2 is a learner from now on.
+/// Adds node 2 as a learner.
 fn add(replica: &mut Replica, now: Instant, incarnation: u64) {
     let core = &mut replica.core;
     let mut next = core.configuration().clone();
@@ -117,7 +118,7 @@ fn hc7a_nothing_is_ordered_while_other_limits_are_on_their_way() {
     assert!(!replica.are_limits_in_force(&replica.core));
 }
 
-/// An opening of a version to come.
+/// A request to open a session, with a future version number.
 #[test]
 fn a_client_that_speaks_a_later_version_is_told() {
     let (mut replica, now) = bootstrapped_beside(None);

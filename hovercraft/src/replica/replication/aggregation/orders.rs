@@ -14,7 +14,7 @@ use crate::wire::{
 };
 
 impl Replica {
-    /// How many orders this node gave to aggregators.
+    /// The number of configuration orders that this node has issued to aggregators.
     #[must_use]
     pub fn aggregator_orders(&self) -> u64 {
         self.replication.aggregation.order.number.count().into()
@@ -25,14 +25,14 @@ impl Replica {
         self.check_aggregator(now);
     }
 
-    /// Gives orders, and notices silence. Every end of a burst does it; harmless at any other time.
+    /// Configures the aggregator, and detects its failure. [`Self::end_burst`] calls this. Other calls are harmless.
     pub fn check_aggregator(&mut self, now: Instant) {
         if self.settings.aggregators.is_empty() {
             return;
         }
         let core = &self.core;
         if !is_leader(core) {
-            // Who refused what another leader sent may take what this one sends.
+            // A follower that rejected another leader's append may accept this node's.
             self.replication.aggregation.apart.0 = NodeSet::EMPTY;
             return self.replication.aggregation.restart(now);
         }
@@ -75,7 +75,7 @@ impl Replica {
         if self.settings.aggregators.is_empty() {
             return None;
         }
-        // While it cannot be used nothing is due: what changes that comes with a packet.
+        // Nothing is due while the aggregator cannot be used. Only a packet can change that.
         Some(&self.core).filter(|core| is_leader(core)).and_then(aggregated)?;
         match self.replication.aggregation.state {
             State::Direct(until) => Some(until),
@@ -86,7 +86,7 @@ impl Replica {
         }
     }
 
-    /// G2: an empty append behind the last one that went through it, which has an answer as any other.
+    /// Retries with an empty append after the last one sent. The aggregator answers it like any other (G2).
     fn resend_to_aggregator(&mut self, now: Instant) {
         self.replication.aggregation.asked_again = now;
         let Some(to) = self.aggregator() else { return };
@@ -128,7 +128,7 @@ impl Replica {
         self.send_order(now);
     }
 
-    /// The order at hand, which may have been sent before (G2).
+    /// Sends the current order, or sends it again (G2).
     fn send_order(&mut self, now: Instant) {
         self.replication.aggregation.asked_again = now;
         let core = &self.core;
@@ -149,7 +149,7 @@ impl Replica {
         self.outbox.to_client(to, &[&packet[..len]]);
     }
 
-    /// An aggregator says whether it goes by an order.
+    /// Handles an aggregator's report of whether an order is in force.
     pub(in crate::replica::replication) fn on_configured(
         &mut self,
         now: Instant,
@@ -164,13 +164,13 @@ impl Replica {
             State::Direct(_) => {}
             State::Asked(_) if order.in_force => self.replication.aggregation.state = State::Trying,
             State::Trying | State::Used(_) if order.in_force => {}
-            // It was started again, or has another master.
+            // The aggregator has restarted, or serves another leader.
             _ => self.give_up_aggregator(now),
         }
     }
 }
 
-/// The configuration in force when an aggregator may serve it (G1).
+/// The configuration in force, if an aggregator may serve it (G1).
 fn aggregated(core: &Core) -> Option<&Configuration<GroupConfig>> {
     let configuration = core.configuration();
     let first = core.first_of_term()?;

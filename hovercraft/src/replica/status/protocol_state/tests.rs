@@ -43,7 +43,7 @@ fn counters_seeds_audits_and_places_do_not_enter() {
     other.settings.seed += 1;
     dispatch::test_hooks::clear_audit(&mut other);
     replication::test_hooks::spend_chunk_budget(&mut other);
-    // A body that came and went leaves another slot behind.
+    // A body that was stored and dropped changes the free slots of the store.
     let key = BodyKey { id: r2p2::request_id::RequestId::default(), hash: 77 };
     other.take_body(now, key, Body::default());
     assert_ne!(hash(&one), hash(&other), "a body more");
