@@ -52,13 +52,7 @@ impl Replica {
         if self.membership.stage() != Stage::Member
             || head.cluster_id != self.membership.cluster_id()
         {
-            self.ask_unlisted_member(now, head, arrival.from);
-            if self.membership.stage() == Stage::Member
-                && matches!(message, NodeMessage::Append { .. })
-            {
-                self.replication.other_leader = Some((head.sender.id, head.cluster_id));
-            }
-            return self.counters.other_cluster += 1;
+            return self.on_other_cluster(now, from, head, message);
         }
         if self.is_from_wrong_address(head, from) {
             return self.note_wrong_address(now, head.sender.id, from);
@@ -125,6 +119,23 @@ impl Replica {
             }
             NodeMessage::Question { .. } | NodeMessage::Report(_) => {}
         }
+    }
+
+    /// Handles a message from another cluster, or one that arrives before this node is in a cluster.
+    #[inline(always)]
+    fn on_other_cluster(
+        &mut self,
+        now: Instant,
+        from: SocketAddr,
+        head: &Head,
+        message: &NodeMessage<'_>,
+    ) {
+        self.ask_unlisted_member(now, head, from);
+        if self.membership.stage() == Stage::Member && matches!(message, NodeMessage::Append { .. })
+        {
+            self.replication.other_leader = Some((head.sender.id, head.cluster_id));
+        }
+        self.counters.other_cluster += 1;
     }
 
     fn count_wire_error(&mut self, from: SocketAddr, error: WireError) {
