@@ -34,7 +34,7 @@ struct Waiting {
 
 enum Progress {
     Incomplete,
-    /// The head is there, without the empty line that ends it.
+    /// The head has arrived, including the empty line that ends it.
     Complete,
     Refused(Answer),
     Closed,
@@ -60,7 +60,7 @@ impl Waiting {
                 ));
             }
             if end.is_some() {
-                self.head.truncate(len);
+                self.head.truncate(len + 4);
                 return Progress::Complete;
             }
         }

@@ -30,7 +30,7 @@ pub(crate) struct Request<'a> {
     pub(crate) path: &'a str,
     /// Behind it.
     query: &'a str,
-    headers: &'a str,
+    headers: Vec<httparse::Header<'a>>,
 }
 
 /// An answer whose body is known.
@@ -105,21 +105,23 @@ impl Answer {
 }
 
 impl<'a> Request<'a> {
-    /// Reads a head, without the empty line that ends it.
+    /// Parses a request line and headers, including the empty line that ends them.
     pub(crate) fn parse(head: &'a str) -> Result<Self, Answer> {
-        let bad = |text| Err(Answer::text(Status::BadRequest, text));
-        let (line, headers) = head.split_once("\r\n").unwrap_or((head, ""));
-        let mut words = line.split(' ');
-        let (Some(method), Some(target), Some(version), None) =
-            (words.next(), words.next(), words.next(), words.next())
+        // The size limit of the head is the only limit on the number of headers.
+        let mut headers = vec![httparse::EMPTY_HEADER; head.lines().count()];
+        let mut parsed = httparse::Request::new(&mut headers);
+        let mut parser = httparse::ParserConfig::default();
+        parser.ignore_invalid_headers_in_requests(true);
+        let status = parser.parse_request(&mut parsed, head.as_bytes());
+        let is_whole = status == Ok(httparse::Status::Complete(head.len()));
+        let line = parsed.method.zip(parsed.path);
+        let Some((method, target)) = line.filter(|(_, path)| is_whole && path.starts_with('/'))
         else {
-            return bad("the first line must be a method, a path and a version");
+            let text = "malformed request: expected a method, an absolute path and HTTP/1.1";
+            return Err(Answer::text(Status::BadRequest, text));
         };
-        if !version.starts_with("HTTP/1.") || !target.starts_with('/') {
-            return bad("this is HTTP/1.1, with paths");
-        }
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let request = Self { method, target, path, query, headers };
+        let request = Self { method, target, path, query, headers: parsed.headers.to_vec() };
         let body = request.header("content-length").is_some_and(|length| length != "0");
         if body || request.header("transfer-encoding").is_some() {
             return Err(Answer::text(Status::ContentTooLarge, "no request here has a body"));
@@ -140,9 +142,8 @@ impl<'a> Request<'a> {
 
     /// A header, by its name in lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&'a str> {
-        let mut headers = self.headers.split("\r\n").filter_map(|line| line.split_once(':'));
-        let found = headers.find(|(key, _)| key.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| value.trim())
+        let found = self.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?;
+        str::from_utf8(found.value).ok()
     }
 }
 

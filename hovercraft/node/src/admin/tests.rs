@@ -45,15 +45,17 @@ fn raw(address: SocketAddr, bytes: &[u8]) -> String {
 
 #[test]
 fn a_request_is_taken_apart() {
-    let head = "GET /audit?from=7&to=9 HTTP/1.1\r\nHost: x\r\nHovercraft-MAC:  0a \r\n";
+    let head = "GET /audit?from=7&to=9 HTTP/1.1\r\nHost: x\r\nHovercraft-MAC:  0a \r\n\r\n";
     let request = Request::parse(head).unwrap();
     assert_eq!((request.method, request.path), ("GET", "/audit"));
     assert_eq!((request.field("from"), request.field("fro")), (Some("7"), None));
     assert_eq!(request.header("hovercraft-mac"), Some("0a"));
     for bad in ["", "GET", "GET /", "GET x HTTP/1.1", "GET / HTTP/2", "GET /a b HTTP/1.1"] {
-        assert!(Request::parse(bad).is_err(), "{bad}");
+        assert!(Request::parse(&format!("{bad}\r\n\r\n")).is_err(), "{bad}");
     }
-    assert!(Request::parse("GET / HTTP/1.1\r\nContent-Length: 1").is_err());
+    assert!(Request::parse("GET / HTTP/1.1\r\nContent-Length: 1\r\n\r\n").is_err());
+    let many = format!("GET / HTTP/1.0\r\n{}no colon\r\nLast: 1\r\n\r\n", "A: b\r\n".repeat(2_000));
+    assert_eq!(Request::parse(&many).unwrap().header("last"), Some("1"));
 }
 
 #[test]

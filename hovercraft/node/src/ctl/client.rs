@@ -1,17 +1,12 @@
 //! One question to an admin endpoint, with an end to every wait.
 
 use core::time::Duration;
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::time::Instant;
 
+use hovercraft_http::Request;
 use thiserror::Error;
-
-/// The longest answer taken, in bytes.
-const ANSWER_MAX: usize = 16 << 20;
-
-/// The longest head of an answer, in bytes.
-const HEAD_MAX: usize = 8 << 10;
 
 /// How long a node may be silent within a long answer: its application may have much to do before it begins.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
@@ -63,37 +58,8 @@ pub(super) fn post_into(
     end: Instant,
     out: &mut impl Write,
 ) -> Result<(), AdminError> {
-    let mut stream = ask(address, "POST", path, headers, SILENCE_MAX)?;
-    let (mut head, mut piece) = (Vec::new(), vec![0; 256 << 10]);
-    let mut begun = false;
-    loop {
-        let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(io::Error::from(io::ErrorKind::TimedOut).into());
-        }
-        stream.set_read_timeout(Some(left.min(SILENCE_MAX)))?;
-        let len = stream.read(&mut piece).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => io::ErrorKind::TimedOut.into(),
-            _ => error,
-        })?;
-        if begun {
-            if len == 0 {
-                return Ok(());
-            }
-            out.write_all(&piece[..len]).map_err(AdminError::Output)?;
-            continue;
-        }
-        head.extend_from_slice(&piece[..len]);
-        let is_good = head.starts_with(b"HTTP/1.1 200 ");
-        let body = head.windows(4).position(|bytes| bytes == b"\r\n\r\n").map(|end| end + 4);
-        if let Some(body) = body.filter(|_| is_good) {
-            out.write_all(&head[body..]).map_err(AdminError::Output)?;
-            begun = true;
-        } else if len == 0 || head.len() > HEAD_MAX {
-            // A refusal, or nothing that makes sense.
-            return body_of(&head).map(drop);
-        }
-    }
+    let request = Request::new(address, "POST", path, SILENCE_MAX).headers(headers).deadline(end);
+    request.send_into(out).map(drop).map_err(convert)
 }
 
 pub(super) fn exchange(
@@ -103,88 +69,49 @@ pub(super) fn exchange(
     headers: &[(&str, &str)],
     timeout: Duration,
 ) -> Result<Vec<u8>, AdminError> {
-    let end = Instant::now() + timeout;
-    let answer = read_all(&mut ask(address, method, path, headers, timeout)?, end)?;
-    body_of(&answer)
+    let request = Request::new(address, method, path, timeout).headers(headers);
+    Ok(request.deadline(Instant::now() + timeout).send().map_err(convert)?.body)
 }
 
-/// Connects and asks; the answer is to be read.
-fn ask(
-    address: SocketAddr,
-    method: &str,
-    path: &str,
-    headers: &[(&str, &str)],
-    timeout: Duration,
-) -> Result<TcpStream, AdminError> {
-    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
-    stream.set_write_timeout(Some(timeout))?;
-    let mut request = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\n");
-    for (name, value) in headers {
-        request.extend([name, ": ", value, "\r\n"]);
+fn convert(error: hovercraft_http::Error) -> AdminError {
+    use hovercraft_http::Error;
+    match error {
+        Error::Connect(error) | Error::Io(error) => AdminError::Silent(error),
+        Error::Output(error) => AdminError::Output(error),
+        Error::Invalid(why) => AdminError::Strange(why),
+        Error::Truncated { .. } => AdminError::Strange("the response is truncated"),
+        Error::Status { status, text } => AdminError::Refused { status, text },
+        other => AdminError::Silent(io::Error::other(other)),
     }
-    request.push_str("Connection: close\r\nContent-Length: 0\r\n\r\n");
-    stream.write_all(request.as_bytes())?;
-    Ok(stream)
-}
-
-/// Everything until the connection ends.
-fn read_all(stream: &mut TcpStream, end: Instant) -> Result<Vec<u8>, AdminError> {
-    let mut answer = Vec::new();
-    let mut piece = [0; 16 << 10];
-    loop {
-        let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(io::Error::from(io::ErrorKind::TimedOut).into());
-        }
-        stream.set_read_timeout(Some(left))?;
-        match stream.read(&mut piece) {
-            Ok(0) => return Ok(answer),
-            Ok(len) => answer.extend_from_slice(&piece[..len]),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error.into()),
-        }
-        if answer.len() > ANSWER_MAX {
-            return Err(AdminError::Strange("the answer is too long"));
-        }
-    }
-}
-
-/// The body of a whole answer.
-fn body_of(answer: &[u8]) -> Result<Vec<u8>, AdminError> {
-    let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
-    let end = end.ok_or(AdminError::Strange("the answer has no head"))?;
-    let head = str::from_utf8(&answer[..end]);
-    let head = head.map_err(|_| AdminError::Strange("the answer's head is no text"))?;
-    let body = &answer[end + 4..];
-    let (line, headers) = head.split_once("\r\n").unwrap_or((head, ""));
-    let status = line.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1));
-    let status = status.and_then(|status| status.parse().ok());
-    let status: u16 = status.ok_or(AdminError::Strange("the answer has no status"))?;
-    let mut headers = headers.split("\r\n").filter_map(|line| line.split_once(':'));
-    let length = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
-    if let Some((_, length)) = length
-        && length.trim().parse() != Ok(body.len())
-    {
-        return Err(AdminError::Strange("the answer's end did not come"));
-    }
-    if status != 200 {
-        let text = String::from_utf8_lossy(body).trim().to_owned();
-        return Err(AdminError::Refused { status, text });
-    }
-    Ok(body.to_vec())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead as _, BufReader};
+
     use super::*;
 
+    /// The result of a request to a server that sends this response.
+    fn body(response: &str) -> Result<Vec<u8>, String> {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let (mut stream, _) = listener.accept().unwrap();
+                BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+                stream.write_all(response.as_bytes()).unwrap();
+            });
+            let result = exchange(address, "GET", "/", &[], Duration::from_secs(10));
+            result.map_err(|error| error.to_string())
+        })
+    }
+
     #[test]
-    fn a_whole_answer_has_its_body_and_half_a_one_has_none() {
-        let body = |text: &str| body_of(text.as_bytes()).map_err(|error| error.to_string());
+    fn only_a_complete_response_has_a_body() {
         assert_eq!(body("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"), Ok(b"hi".to_vec()));
         assert_eq!(body("HTTP/1.1 200 OK\r\n\r\nhi"), Ok(b"hi".to_vec()));
         let cut = body("HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nhi");
-        assert_eq!(cut, Err("not understood: the answer's end did not come".to_owned()));
+        assert_eq!(cut, Err("not understood: the response is truncated".to_owned()));
         assert_eq!(body("HTTP/1.1 409 Conflict\r\n\r\nno\n"), Err("409: no".to_owned()));
         for strange in ["", "nonsense\r\n\r\n", "HTTP/1.1 x\r\n\r\n"] {
             assert!(body(strange).unwrap_err().starts_with("not understood"), "{strange:?}");

@@ -262,7 +262,7 @@ mod tests {
     }
 
     fn asked(control: &Control, method: &str, target: &str) -> (Status, String) {
-        let head = format!("{method} {target} HTTP/1.1");
+        let head = format!("{method} {target} HTTP/1.1\r\n\r\n");
         let answer = control.answer(method, &Request::parse(&head).unwrap());
         (answer.status, String::from_utf8(answer.body).unwrap())
     }
