@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{error, info};
 
 use crate::admin::metrics::describe;
-use crate::ctl::compare::{Comparison, Verdict};
+use crate::admin_client::compare::{Comparison, Verdict};
 use crate::handle::{AskError, Handle};
 use crate::questions::NetworkQuestion;
 
@@ -152,7 +152,7 @@ impl Handle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ctl::compare::{Missing, SharedState};
+    use crate::admin_client::compare::{Missing, SharedState};
 
     fn compared(index: u64, groups: &[&[u8]], missing: &[u8]) -> Comparison {
         let state = |nodes: &&[u8]| SharedState {

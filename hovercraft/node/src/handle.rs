@@ -106,7 +106,7 @@ impl Handle {
         plan: Plan,
     ) -> Self {
         let started = Instant::now();
-        plan.replica.keys.iter().for_each(crate::ctl::look_under);
+        plan.replica.keys.iter().for_each(crate::admin_client::look_under);
         let keys = Mutex::new(plan.replica.keys.clone());
         let saving = Mutex::new(());
         Self(Arc::new(Inner { network, application, shared, boards, plan, keys, saving, started }))

@@ -64,7 +64,7 @@ impl Handle {
         self.ask_network(|answer| NetworkQuestion::Keys(keys.clone(), answer))?;
         let sends = KeyCheck::of(keys.first()).to_string();
         let accepts = keys.second().map(|key| KeyCheck::of(key).to_string());
-        crate::ctl::look_under(&keys);
+        crate::admin_client::look_under(&keys);
         *in_force = Some(keys);
         Ok(KeysReloaded { sends, accepts })
     }

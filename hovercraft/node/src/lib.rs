@@ -29,7 +29,9 @@
 
 mod access;
 pub mod admin;
+mod admin_client;
 mod application;
+mod backup;
 #[doc(hidden)]
 pub mod bench;
 mod board;

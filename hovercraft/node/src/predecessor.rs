@@ -14,7 +14,7 @@ use dataplane::xdp::XdpError;
 use hovercraft_storage::StorageError;
 use tracing::info;
 
-use crate::ctl::{self, AdminError};
+use crate::admin_client::{self, AdminError};
 
 /// Maximum time between the release of the process's first resource and its last.
 const RELEASE: Duration = Duration::from_secs(1);
@@ -96,7 +96,7 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
         if began.elapsed() + RELEASE >= DEATH {
             continue;
         }
-        if !matches!(ctl::get(address, "/livez", RELEASE), Err(AdminError::Silent(_))) {
+        if !matches!(admin_client::get(address, "/livez", RELEASE), Err(AdminError::Silent(_))) {
             return bound;
         }
         if !core::mem::replace(&mut is_said, true) {

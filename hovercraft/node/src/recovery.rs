@@ -10,7 +10,7 @@ pub(crate) mod running;
 use hovercraft::snapshot::SnapshotHead;
 use raft_core::ids::{Member, NodeSet};
 
-use crate::ctl::names;
+use crate::admin_client::names;
 
 /// What to do about an entry that hangs or kills the service on all nodes.
 pub(crate) fn skip_advice(index: u64) -> String {

@@ -15,9 +15,9 @@ use stdio::eprintln;
 use synthetic::{Pace, Synthetic};
 use tracing::{error, info, warn};
 
+use crate::backup::Output;
 use crate::cli::{self, BackEnd, CliError, NodeArgs};
 use crate::control::{self, Ended};
-use crate::ctl::snapshot::Output;
 use crate::ffi::Signals;
 use crate::node::{Node, Wire};
 use crate::plan::{self, DpdkOptions, Plan, PlanError};

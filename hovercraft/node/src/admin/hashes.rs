@@ -12,10 +12,10 @@ use std::time::Instant;
 use crossbeam::channel::{self, RecvTimeoutError};
 use r2p2::service::{Snapshot, snapshot_hash};
 use raft_core::ids::LogIndex;
-use serde::{Deserialize, Serialize};
 
 use super::http::{Answer, Request, Status};
 use super::routes::{Routes, json, unavailable};
+use crate::admin_client::responses::StateHash;
 use crate::ffi;
 use crate::questions::{ApplicationQuestion, State, Wanted};
 
@@ -27,23 +27,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// The service may stall for one part in so many of the time.
 const STALL_SHARE: u32 = 10_000;
-
-/// The answer to `GET /hash?index=I`.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct StateHash {
-    pub(crate) node: u8,
-    /// The cluster, 16 hex digits.
-    pub(crate) cluster_id: String,
-    pub(crate) index: u64,
-    /// `r2p2::service::snapshot_hash` of the service, 16 hex digits.
-    pub(crate) state_hash: String,
-    /// The same whatever the order of the bytes.
-    pub(crate) letters: String,
-    /// Of the service's snapshot.
-    pub(crate) bytes: u64,
-    /// How long it took to hash them.
-    pub(crate) took_ms: u64,
-}
 
 /// Who hashes, and until when nobody may unasked.
 #[derive(Debug, Default)]

@@ -68,19 +68,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
-use hovercraft::wire::MacKey;
-
 use self::http::Respond;
 use self::stage::Stage;
 use crate::execution::Execution;
 use crate::handle::Handle;
 
 pub use self::challenges::CHALLENGE_LIFE;
-pub(crate) use self::hashes::StateHash;
-pub(crate) use self::noticed::{LogEnd, Noticed};
-
-/// Bytes of a MAC.
-const MAC_LEN: usize = 16;
+pub use crate::admin_client::auth::command_mac;
 
 /// The endpoint of one node. Dropping it ends it; requests in flight are answered.
 #[derive(Debug)]
@@ -143,14 +137,4 @@ impl Drop for Admin {
             let _ = thread.join();
         }
     }
-}
-
-/// The MAC under which a command of an operator is done: over a label, the challenge and the request line's path.
-#[must_use]
-pub fn command_mac(key: &MacKey, challenge: &[u8; 16], path: &str) -> [u8; MAC_LEN] {
-    // No message between nodes begins like this: theirs begin with R2P2's magic byte.
-    let mut bytes = b"hovercraft admin command\0".to_vec();
-    bytes.extend_from_slice(challenge);
-    bytes.extend_from_slice(path.as_bytes());
-    key.mac(&bytes)
 }

@@ -13,20 +13,15 @@ use std::time::Instant;
 
 use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
-use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use super::names::Names;
 use super::upkeep::Upkeep;
 use super::waiting::Waiting;
-use crate::ctl::compare::{Comparison, Verdict, compare};
-use crate::disk::DiskReport;
-use crate::divergence::Divergence;
+use crate::admin_client::compare::{Comparison, Verdict, compare};
+use crate::admin_client::responses::{Born, Compared, LogEnd, Noticed};
 use crate::handle::Handle;
-use crate::limits::Values;
-use crate::nic::Problem;
 use crate::questions::View;
-use crate::report::Namesake;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -38,56 +33,6 @@ const SHARE: u32 = 200;
 /// How long a member may take to answer, and to hash its state.
 const PATIENCE: Duration = Duration::from_secs(2);
 const HASHING_MAX: Duration = Duration::from_secs(120);
-
-/// The answer to `GET /noticed`.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Noticed {
-    /// The birth of its cluster, if this life of the node was there.
-    pub(crate) born: Option<Born>,
-    /// The comparison in which states differed, or else the last one while this node leads.
-    pub(crate) states: Option<Compared>,
-    /// Two nodes with one number, while this node leads and hears both.
-    pub(crate) namesake: Option<Namesake>,
-    /// How its disk is; none in memory mode.
-    pub(crate) disk: Option<DiskReport>,
-    /// What is wrong with its NIC. Earlier releases do not send it.
-    #[serde(default)]
-    pub(crate) nic: Vec<Problem>,
-    /// The alarm that states differ. Earlier releases send none of the fields from here on.
-    pub(crate) divergence: Option<Divergence>,
-    /// The limits in force.
-    pub(crate) limits: Option<Values>,
-    /// Where its log ends.
-    pub(crate) log_end: Option<LogEnd>,
-    /// Followers that lack entries which they acknowledged to this leader.
-    #[serde(default)]
-    pub(crate) rolled_back: Vec<u8>,
-    /// A member that has just spoken from an address at which this node does not know it.
-    pub(crate) wrong_address: Option<(u8, SocketAddr)>,
-}
-
-/// The last entry of a log. The greater one of two is the more advanced.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub(crate) struct LogEnd {
-    pub(crate) term: u64,
-    pub(crate) index: u64,
-}
-
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Born {
-    /// 16 hex digits.
-    pub(crate) cluster_id: String,
-    /// Without a snapshot.
-    pub(crate) empty: bool,
-    pub(crate) seconds_ago: u64,
-}
-
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Compared {
-    pub(crate) seconds_ago: u64,
-    #[serde(flatten)]
-    pub(crate) comparison: Comparison,
-}
 
 /// What was noticed, and when.
 #[derive(Debug, Default)]

@@ -10,8 +10,8 @@ use serde::Serialize;
 
 use super::http::{Answer, Content, Status};
 use super::routes::json;
-use crate::ctl::top::{Row, Sample, rows};
-use crate::ctl::trace;
+use crate::admin_client::sample::{Row, Sample, rows};
+use crate::admin_client::trace;
 use crate::handle::Handle;
 
 /// How long one look is good for.

@@ -1,11 +1,12 @@
 use std::io::{Read, Write};
 use std::net::Shutdown;
 
+use hovercraft::wire::MacKey;
 use kv::Kv;
 
 use super::http::{HEAD_MAX, Request};
 use super::*;
-use crate::ctl::{self, AdminError};
+use crate::admin_client::{self, AdminError};
 use crate::node::Node;
 use crate::plan::Plan;
 use crate::testing::{Scratch, read, text};
@@ -27,7 +28,7 @@ pub(super) fn node(fields: &str) -> (Node, SocketAddr) {
 }
 
 pub(super) fn get(address: SocketAddr, path: &str) -> Result<String, String> {
-    let answer = ctl::get(address, path, PATIENCE).map_err(|error| error.to_string())?;
+    let answer = admin_client::get(address, path, PATIENCE).map_err(|error| error.to_string())?;
     Ok(String::from_utf8(answer).unwrap())
 }
 
@@ -95,12 +96,12 @@ fn every_path_answers_and_others_are_refused() {
         let answer = get(address, path).unwrap_err();
         assert!(answer.starts_with(refused), "{path}: {answer}");
     }
-    let post = ctl::post(address, "/status", &[], PATIENCE).unwrap_err();
+    let post = admin_client::post(address, "/status", &[], PATIENCE).unwrap_err();
     assert!(matches!(post, AdminError::Refused { status: 405, .. }), "{post}");
     // Nobody to hand over to; without a key nobody is asked for a MAC.
-    let post = ctl::post(address, "/transfer", &[], PATIENCE).unwrap_err();
+    let post = admin_client::post(address, "/transfer", &[], PATIENCE).unwrap_err();
     assert!(matches!(post, AdminError::Refused { status: 409, .. }), "{post}");
-    let post = ctl::post(address, "/transfer?to=2", &[], PATIENCE).unwrap_err();
+    let post = admin_client::post(address, "/transfer?to=2", &[], PATIENCE).unwrap_err();
     assert!(matches!(post, AdminError::Refused { status: 400, .. }), "{post}");
     let members: crate::report::Members =
         serde_json::from_str(&get(address, "/members").unwrap()).unwrap();
@@ -111,7 +112,7 @@ fn every_path_answers_and_others_are_refused() {
         ("/members/replace?id=4&data=239.1.1.1:1&admin=10.0.0.4:1", "400: data must be"),
         ("/members/remove?id=4", "503: this node does not lead: ask the one"),
     ] {
-        let answer = ctl::post(address, path, &[], PATIENCE).unwrap_err().to_string();
+        let answer = admin_client::post(address, path, &[], PATIENCE).unwrap_err().to_string();
         assert!(answer.starts_with(refused), "{path}: {answer}");
     }
 }
@@ -165,7 +166,7 @@ fn hc13_commands_need_a_fresh_mac_when_there_is_a_key() {
     let _node = Node::start(plan, Kv::default).unwrap();
     let order = |challenge: &str, mac: &str, path: &str| {
         let headers = [("Hovercraft-Challenge", challenge), ("Hovercraft-Mac", mac)];
-        match ctl::post(address, path, &headers, PATIENCE) {
+        match admin_client::post(address, path, &headers, PATIENCE) {
             Err(AdminError::Refused { status, text }) => format!("{status}: {text}"),
             other => panic!("{other:?}"),
         }
@@ -224,7 +225,7 @@ fn hc13_keys_are_read_again_under_a_mac_of_either_and_in_order_only() {
             ("Hovercraft-Challenge", given.challenge.as_str()),
             ("Hovercraft-Mac", &crate::hex::digits(&mac)),
         ];
-        match ctl::post(address, "/reload", &headers, PATIENCE) {
+        match admin_client::post(address, "/reload", &headers, PATIENCE) {
             Ok(answer) => String::from_utf8(answer).unwrap(),
             Err(error) => error.to_string(),
         }

@@ -7,7 +7,8 @@ use hovercraft::limits::Limits;
 use hovercraft::replica::{Role, Suspicions};
 use tracing::{error, info, warn};
 
-use crate::ctl::{ask_status, remedies, survey};
+use crate::admin_client::survey::survey;
+use crate::admin_client::{ask_status, remedies};
 use crate::handle::Handle;
 use crate::limits::difference;
 use crate::questions::{ApplicationQuestion, NetworkQuestion, View};

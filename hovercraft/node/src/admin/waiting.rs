@@ -8,7 +8,9 @@ use hovercraft_config::Group;
 use raft_core::ids::NodeId;
 use tracing::{info, warn};
 
-use crate::ctl::{KeyedNode, ask_status, names, survey, without_our_key};
+use crate::admin_client::keys::{KeyedNode, without_our_key};
+use crate::admin_client::survey::survey;
+use crate::admin_client::{ask_status, names};
 use crate::handle::Handle;
 use crate::report::Namesake;
 

@@ -14,8 +14,9 @@ use std::time::SystemTime;
 use clap::Args;
 use stdio::eprintln;
 
-use super::survey::survey;
-use super::{Context, NO_LEADER, SOME_SILENT, WRONG, ask_each, get, health, say};
+use super::{Context, NO_LEADER, SOME_SILENT, WRONG, get, health, say};
+use crate::admin_client::ask_each;
+use crate::admin_client::survey::survey;
 
 /// What each member is asked, in this order.
 const ASKED: [&str; 8] = [

@@ -12,11 +12,11 @@ use hovercraft_config::Cluster;
 use serde_json::json;
 use stdio::eprintln;
 
-use super::command::{command, is_unauthorized};
-use super::survey::{Survey, survey};
 use super::{AdminError, Context, LATE, NO_LEADER, Patience, REFUSED, WRONG, aligned, get, say};
 use crate::admin::clients::{Grant, grants};
 use crate::admin::rights::password;
+use crate::admin_client::auth::{command, is_unauthorized};
+use crate::admin_client::survey::{Survey, survey};
 use crate::hex;
 
 #[derive(Clone, Debug, Subcommand)]

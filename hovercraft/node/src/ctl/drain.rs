@@ -4,10 +4,11 @@ use clap::Args;
 use serde_json::json;
 use stdio::eprintln;
 
-use super::health::{look, majority};
-use super::survey::survey;
+use super::health::look;
 use super::transfer::hand_over;
 use super::{Context, NO_LEADER, REFUSED, WRONG, say};
+use crate::admin_client::health::majority;
+use crate::admin_client::survey::survey;
 
 /// Arguments of `drain`.
 #[derive(Args, Clone, Debug)]

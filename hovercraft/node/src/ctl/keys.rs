@@ -6,9 +6,9 @@ use hovercraft_config::Group;
 use serde_json::{Value, json};
 use stdio::eprintln;
 
-use super::command::command;
 use super::status::Row;
 use super::{AdminError, Context, REFUSED, SOME_SILENT, WRONG, say};
+use crate::admin_client::auth::command;
 use crate::report::{KeysReloaded, KeysStatus};
 
 /// Has every member, or one, read its key file again; returns the exit code.
@@ -91,33 +91,6 @@ pub(super) fn lines(rows: &[Row<'_>]) -> Vec<String> {
     lines
 }
 
-/// A node with the cluster keys that it says it has.
-pub(crate) struct KeyedNode {
-    pub(crate) id: u8,
-    pub(crate) keys: Option<KeysStatus>,
-}
-
-/// Who speaks under a cluster key that no other node takes, with what is wrong.
-pub(crate) fn without_our_key(nodes: &[KeyedNode]) -> Vec<(u8, String)> {
-    let takes = |hearer: &KeyedNode, speaker: &KeyedNode| match (&hearer.keys, &speaker.keys) {
-        (Some(own), Some(its)) => {
-            own.sends == its.sends || own.accepts.as_ref() == Some(&its.sends)
-        }
-        (own, its) => own.is_none() && its.is_none(),
-    };
-    let is_lone = |one: &&KeyedNode| {
-        let mut others = nodes.iter().filter(|other| other.id != one.id).peekable();
-        others.peek().is_some() && !others.any(|other| takes(other, one))
-    };
-    let trouble = |one: &KeyedNode| match &one.keys {
-        Some(keys) => {
-            format!("wrong key: it speaks under {}, which no other node takes", keys.sends)
-        }
-        None => "wrong key: it has none, and the others have one".to_owned(),
-    };
-    nodes.iter().filter(is_lone).map(|one| (one.id, trouble(one))).collect()
-}
-
 /// Which step of a change is safe now.
 fn next(known: &[(u8, &KeysStatus)], all: bool) -> String {
     let each = || known.iter().map(|(_, keys)| *keys);
@@ -151,33 +124,5 @@ fn next(known: &[(u8, &KeysStatus)], all: bool) -> String {
             )
         }
         (None, _) => "a step is under way: end it on every member before the next".to_owned(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn node(id: u8, keys: Option<(&str, Option<&str>)>) -> KeyedNode {
-        let keys = keys.map(|(sends, accepts)| KeysStatus {
-            sends: sends.to_owned(),
-            accepts: accepts.map(str::to_owned),
-            wraps: None,
-            lacks: None,
-        });
-        KeyedNode { id, keys }
-    }
-
-    #[test]
-    fn who_speaks_under_a_key_that_nobody_takes_has_the_wrong_one() {
-        let (old, new, both) = (Some(("a", None)), Some(("b", Some("a"))), Some(("a", Some("b"))));
-        let found = |nodes: &[KeyedNode]| -> Vec<u8> {
-            without_our_key(nodes).into_iter().map(|(id, _)| id).collect()
-        };
-        assert_eq!(found(&[node(1, old), node(2, old), node(3, Some(("c", None)))]), [3]);
-        assert_eq!(found(&[node(1, old), node(2, old), node(3, None)]), [3]);
-        assert!(found(&[node(1, None), node(2, None)]).is_empty());
-        assert!(found(&[node(1, new), node(2, both), node(3, both)]).is_empty(), "keys change");
-        assert!(found(&[node(1, old)]).is_empty());
     }
 }

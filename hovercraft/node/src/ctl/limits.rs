@@ -10,9 +10,10 @@ use hovercraft::limits::Limits;
 use serde_json::json;
 use stdio::eprintln;
 
-use super::command::command;
-use super::survey::survey;
-use super::{AdminError, Context, LATE, NO_LEADER, Patience, REFUSED, aligned, ask_each, get, say};
+use super::{AdminError, Context, LATE, NO_LEADER, Patience, REFUSED, aligned, get, say};
+use crate::admin_client::ask_each;
+use crate::admin_client::auth::command;
+use crate::admin_client::survey::survey;
 use crate::hex;
 use crate::limits::{Values, changes, named};
 

@@ -10,8 +10,8 @@ use serde::Serialize;
 use stdio::eprintln;
 
 use self::change::Change;
-use super::survey::{Survey, survey};
 use super::{Context, NO_LEADER, Patience, SOME_SILENT, aligned, say};
+use crate::admin_client::survey::{Survey, survey};
 use crate::report::{ChangeReport, MemberReport};
 
 /// What to do.

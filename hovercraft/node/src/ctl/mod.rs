@@ -13,46 +13,38 @@
 //! behind it. The JSON of a version keeps its fields in the next ones; new ones may come.
 
 mod bundle;
-mod client;
 mod clients;
-mod command;
-pub(crate) mod compare;
+mod compare;
 mod drain;
 mod health;
 mod keys;
 mod limits;
 mod members;
-pub(crate) mod remedies;
-pub(crate) mod snapshot;
+mod snapshot;
 mod status;
 mod storage;
-mod survey;
 mod switch;
 #[cfg(test)]
 mod tests;
-pub(crate) mod top;
-pub(crate) mod trace;
+mod top;
+mod trace;
 mod transfer;
 mod upgrade;
-mod way;
 
 use core::time::Duration;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::thread;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use hovercraft::wire::ClusterKeys;
-use hovercraft_config::{Cluster, Group, KEY_VARIABLE, Member, Span, cluster_file};
+use hovercraft_config::{Cluster, Group, KEY_VARIABLE, Span, cluster_file};
 use serde_json::{Value, json};
 use stdio::eprintln;
 
-pub use self::client::{AdminError, post};
-pub use self::command::{get, look_under};
-pub(crate) use self::compare::names;
-pub(crate) use self::keys::{KeyedNode, without_our_key};
-pub(crate) use self::status::ask as ask_status;
-pub(crate) use self::survey::survey;
+use crate::admin_client::ask_all;
+pub use crate::admin_client::auth::{get, look_under};
+use crate::admin_client::survey::survey;
+pub use crate::admin_client::transport::{AdminError, post};
 
 /// Exit codes, as the module says.
 const REFUSED: u8 = 1;
@@ -288,27 +280,6 @@ fn wrong(text: &str) -> ExitCode {
 fn say(text: &str) -> bool {
     stdio::print!("{text}");
     stdio::is_read()
-}
-
-/// Asks all members of the group at once; in their order.
-fn ask_all<T: Send>(
-    group: &Group,
-    ask: impl Fn(&Member) -> Result<T, AdminError> + Sync,
-) -> Vec<Result<T, AdminError>> {
-    ask_each(&group.members, ask)
-}
-
-/// Asks each at once; in their order.
-pub(crate) fn ask_each<I: Sync, T: Send>(
-    whom: &[I],
-    ask: impl Fn(&I) -> Result<T, AdminError> + Sync,
-) -> Vec<Result<T, AdminError>> {
-    thread::scope(|scope| {
-        let ask = &ask;
-        let asked: Vec<_> = whom.iter().map(|one| scope.spawn(move || ask(one))).collect();
-        let answers = asked.into_iter();
-        answers.map(|answer| answer.join().unwrap_or(Err(AdminError::Panicked))).collect()
-    })
 }
 
 /// Columns that hold words; numbers stand to the right.

@@ -1,29 +1,25 @@
 //! `hovercraft-ctl snapshot`: an operator's backup. `save` brings one node's state into a file, whole or not at all; `show` says what a file
 //! holds.
 
-mod place;
 mod sources;
 
 use core::time::Duration;
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Subcommand;
-use hovercraft::snapshot::{BLOCK_LEN, SnapshotError, SnapshotHead, Summary, inspect};
-use r2p2::service::Snapshot;
-use raft_core::entry::Configuration;
-use serde_json::{Value, json};
+use hovercraft::snapshot::{SnapshotHead, Summary};
 use stdio::{eprint, eprintln};
 
-use self::place::{Kept, Place};
 use self::sources::{Source, Sources};
-use super::command::command_into;
 use super::{AdminError, Context, Patience, REFUSED, WRONG, say};
-use crate::snapshots::FileBytes;
+use crate::admin_client::auth::command_into;
+use crate::backup::place::{Kept, Place};
+use crate::backup::{Failure, kept_report, kept_text, read, report, text, unreadable};
 
 /// What to do.
 #[derive(Clone, Debug, Subcommand)]
@@ -59,9 +55,6 @@ pub(super) enum SnapshotCommand {
 
 /// How long a save may take.
 const USUAL: Duration = Duration::from_secs(3_600);
-
-/// An exit code with its reason.
-type Failure = (u8, String);
 
 /// What was saved or looked at.
 struct Done {
@@ -210,39 +203,6 @@ fn fetch_applied<'a>(
     Err((REFUSED, format!("nothing was saved: {}", refusals.join("; "))))
 }
 
-/// The file of a backup that is made in this process.
-pub(crate) struct Output(Place);
-
-impl Output {
-    pub(crate) fn hold(file: &Path) -> Result<Self, Failure> {
-        if file == Path::new("-") {
-            return Err((WRONG, "-: name a file".to_owned()));
-        }
-        Place::hold(file).map(Self)
-    }
-
-    /// Writes it whole or not at all. Returns what `snapshot show` says of it.
-    pub(crate) fn write(mut self, snapshot: &mut dyn Snapshot) -> Result<String, Failure> {
-        let part = self.0.part().to_owned();
-        let here = |error: io::Error| (REFUSED, format!("{}: {error}", part.display()));
-        let (file, mut block) = (self.0.begin().map_err(here)?, vec![0; BLOCK_LEN]);
-        while let len @ 1.. = snapshot.read(&mut block) {
-            file.write_all(&block[..len]).map_err(here)?;
-        }
-        let summary = read(self.0.whole().map_err(here)?, &part)?;
-        if !summary.whole {
-            return Err((
-                REFUSED,
-                format!("{}: it reads differently than it was written", part.display()),
-            ));
-        }
-        if let Some(kept) = self.0.keep(&summary.head).map_err(|why| (REFUSED, why))? {
-            eprintln!("{}", kept_text(&kept, &summary.head));
-        }
-        Ok(text(None, &summary))
-    }
-}
-
 /// Whose fault it is that nothing came.
 enum Trouble {
     Here(String),
@@ -271,135 +231,4 @@ fn fetch(
         return Err(Trouble::There("what came is damaged: its hash is wrong".to_owned()));
     }
     Ok(summary)
-}
-
-fn unreadable(file: &Path, error: io::Error) -> Failure {
-    (WRONG, format!("{}: {error}", file.display()))
-}
-
-/// All of it; `file` is its name.
-fn read(bytes: File, file: &Path) -> Result<Summary, Failure> {
-    let unreadable = |error: io::Error| unreadable(file, error);
-    let mut bytes = FileBytes::from(bytes);
-    let summary = inspect(&mut bytes);
-    if let Some(error) = bytes.error {
-        return Err(unreadable(error));
-    }
-    let damaged = |why: String| {
-        (REFUSED, format!("{}: no whole snapshot: {why}; take another file", file.display()))
-    };
-    let summary = summary.map_err(|error: SnapshotError| damaged(error.to_string()))?;
-    let rest = bytes.rest().map_err(unreadable)?;
-    if rest > 0 {
-        return Err(damaged(format!("{rest} bytes too many")));
-    }
-    Ok(summary)
-}
-
-fn report(node: Option<u8>, summary: &Summary) -> Value {
-    let point = &summary.head.point;
-    let Configuration { epoch, voters, learners, data, .. } = &point.configuration;
-    let members = voters.iter().map(|member| (member, true));
-    let members = members.chain(learners.iter().map(|member| (member, false)));
-    let members = members.map(|(member, votes)| {
-        let address = data.addresses.iter().find(|address| address.id == member.id);
-        json!({
-            "id": member.id.number(),
-            "incarnation": format!("{:016x}", member.incarnation.to_wire()),
-            "votes": votes,
-            "data": address.map(|address| address.data),
-            "admin": address.map(|address| address.admin),
-        })
-    });
-    let mut report = json!({
-        "cluster_id": format!("{:016x}", summary.head.cluster_id),
-        "name": data.name,
-        "index": point.index.to_wire(),
-        "term": point.term.to_wire(),
-        "epoch": epoch.to_wire(),
-        "members": members.collect::<Vec<_>>(),
-        "log_time_us": summary.head.stamp_us,
-        "sessions": summary.sessions,
-        "plain_ids": summary.plain_ids,
-        "kept_replies": summary.kept_replies,
-        "service_bytes": summary.service_bytes,
-        "bytes": summary.bytes,
-        "hash": format!("{:016x}", summary.hash),
-        "whole": summary.whole,
-    });
-    if let Some(index) = summary.head.panicked {
-        report["panicked"] = index.to_wire().into();
-    }
-    if let Some(node) = node {
-        report["node"] = node.into();
-    }
-    report
-}
-
-fn text(node: Option<u8>, summary: &Summary) -> String {
-    let said = report(None, summary);
-    let members = said["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let members = members.iter().map(|member| {
-        let learns = if member["votes"] == true { "" } else { " (learner)" };
-        format!("{}{learns} at {}", member["id"], member["data"].as_str().unwrap_or("?"))
-    });
-    let members: Vec<String> = members.collect();
-    let from = node.map(|node| format!("saved from node {node}\n")).unwrap_or_default();
-    let hash = if summary.whole { "right" } else { "WRONG: the file is damaged, take another" };
-    let panicked = summary.head.panicked.map_or_else(String::new, |index| {
-        format!(
-            "PANIC          the service panicked over the request at index {index}: half of what that does may be in this state\n"
-        )
-    });
-    let word = |name: &str| said[name].as_str().unwrap_or_default().to_owned();
-    format!(
-        "{from}{panicked}cluster        {} ({})\nlog            index {}, term {}, time {:.3} s\n\
-         configuration  epoch {}: {}\nsessions       {}; plain ids {}; kept replies {}\n\
-         service        {} bytes of {}\nhash           {} {hash}\n",
-        word("cluster_id"),
-        word("name"),
-        said["index"],
-        said["term"],
-        Duration::from_micros(summary.head.stamp_us).as_secs_f64(),
-        said["epoch"],
-        members.join(", "),
-        summary.sessions,
-        summary.plain_ids,
-        summary.kept_replies,
-        summary.service_bytes,
-        summary.bytes,
-        word("hash"),
-    )
-}
-
-fn kept_report(Kept { file, head }: &Kept) -> Value {
-    json!({
-        "file": file.display().to_string(),
-        "cluster_id": head.as_ref().map(|head| format!("{:016x}", head.cluster_id)),
-        "name": head.as_ref().map(|head| &head.point.configuration.data.name),
-        "index": head.as_ref().map(|head| head.point.index.to_wire()),
-    })
-}
-
-/// What stood there before, why it was not replaced, and where it is.
-fn kept_text(Kept { file, head }: &Kept, new: &SnapshotHead) -> String {
-    let file = file.display();
-    let Some(old) = head else {
-        return format!(
-            "KEPT: what stood there is a snapshot that cannot be read here; it is {file} now"
-        );
-    };
-    let (index, now) = (old.point.index, new.point.index);
-    let why = if old.cluster_id != new.cluster_id {
-        format!(
-            "is of another cluster, {:016x}: this one, {:016x}, has none of its data, unless it began with that. If yours was born anew, as \
-             `hovercraft-ctl health` would say, its old data is in that file",
-            old.cluster_id, new.cluster_id
-        )
-    } else if new.panicked.is_some() && old.panicked.is_none() {
-        "is of before the service panicked".to_owned()
-    } else {
-        format!("is newer, of index {index}: this one is of {now}")
-    };
-    format!("KEPT: the snapshot that stood there {why}. It is {file} now")
 }

@@ -6,7 +6,8 @@ use std::thread;
 
 use hovercraft_config::{Group, Member};
 
-use super::{AdminError, NO_LEADER, SOME_SILENT, aligned, ask_all, get, keys, say};
+use super::{AdminError, NO_LEADER, SOME_SILENT, aligned, keys, say};
+use crate::admin_client::{ask_all, ask_status};
 use crate::report::NodeStatus;
 
 /// Time between two looks.
@@ -22,7 +23,7 @@ pub(super) type Row<'a> = (&'a Member, Result<NodeStatus, AdminError>);
 pub(super) fn run(now: impl Fn() -> Group, timeout: Duration, json: bool, watch: bool) -> u8 {
     loop {
         let group = now();
-        let answers = ask_all(&group, |member| ask(member, timeout));
+        let answers = ask_all(&group, |member| ask_status(member, timeout));
         let rows: Vec<Row<'_>> = group.members.iter().zip(answers).collect();
         let text = if json { json_of(&rows) } else { table(&rows) };
         if watch && !json && std::io::stdout().is_terminal() {
@@ -34,12 +35,6 @@ pub(super) fn run(now: impl Fn() -> Group, timeout: Duration, json: bool, watch:
         }
         thread::sleep(EVERY);
     }
-}
-
-/// What a member says of itself.
-pub(crate) fn ask(member: &Member, timeout: Duration) -> Result<NodeStatus, AdminError> {
-    let answer = get(member.admin, "/status", timeout)?;
-    serde_json::from_slice(&answer).map_err(|_| AdminError::Strange("a status of another version"))
 }
 
 /// One line: what each member says, null for one that does not answer.

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use stdio::eprintln;
 
 use super::{REFUSED, say};
+use crate::admin_client::size;
 use crate::execution;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -166,13 +167,4 @@ fn in_words(survey: &Survey, verified: bool, interrupted: Option<u64>) -> String
         )),
     }
     lines.iter().map(|(name, value)| format!("{name:<12} {value}\n")).collect()
-}
-
-/// Bytes as people read them.
-pub(super) fn size(bytes: u64) -> String {
-    let unit =
-        [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(bits, _)| bytes >> bits > 0);
-    let Some((bits, name)) = unit else { return format!("{bytes} bytes") };
-    let tenths = (u128::from(bytes) * 10) >> bits;
-    format!("{}.{} {name}", tenths / 10, tenths % 10)
 }

@@ -2,7 +2,6 @@
 //!
 //! A thread of its own asks the members, so that keys are heard whatever a member takes to answer.
 
-mod sample;
 mod screen;
 
 use core::time::Duration;
@@ -12,9 +11,8 @@ use std::thread;
 use clap::Args;
 use stdio::eprintln;
 
-use self::sample::HEADINGS;
-pub(crate) use self::sample::{Row, Sample, rows};
 use super::{Context, NO_LEADER, SOME_SILENT, aligned, say, span};
+use crate::admin_client::sample::{HEADINGS, Row, Sample, rows};
 use crate::ffi::terminal_size;
 
 /// How to show it.

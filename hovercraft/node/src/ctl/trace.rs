@@ -6,13 +6,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use hovercraft_config::{Group, Member};
-use serde_json::{Value, json};
+use hovercraft_config::Group;
+use serde_json::json;
 use stdio::eprintln;
 
-use super::way::{NodeWay, Way, WayStep, requests, way};
-use super::{AdminError, NO_LEADER, REFUSED, SOME_SILENT, WRONG, ask_all, get, say};
-use crate::report::NodeTrace;
+use super::{NO_LEADER, REFUSED, SOME_SILENT, WRONG, say};
+use crate::admin_client::timeline::{NodeWay, Way, WayStep};
+use crate::admin_client::trace::{Selection, find, json_of};
 use crate::traces::{self, REQUESTS_MAX};
 
 /// What to show.
@@ -42,20 +42,18 @@ struct Which {
     last: Option<u64>,
 }
 
-/// What was found.
-struct Found {
-    ways: Vec<Way>,
-    /// Who did not answer, and why.
-    silent: Vec<(u8, String)>,
-}
-
 /// Returns the exit code.
 pub(super) fn run(group: &Group, timeout: Duration, args: &TraceArgs) -> u8 {
     if let Some(request) = args.which.request.as_ref().filter(|id| traces::parse(id).is_none()) {
         eprintln!("--request {request}: write it as session:number or as ip:port:id");
         return WRONG;
     }
-    let found = find(group, timeout, &args.which);
+    let selection = match &args.which {
+        Which { request: Some(request), .. } => Selection::Request(request),
+        Which { index: Some(index), .. } => Selection::Index(*index),
+        Which { last, .. } => Selection::Last(last.unwrap_or(1)),
+    };
+    let found = find(group, timeout, selection);
     for (node, trouble) in &found.silent {
         eprintln!("node {node}: {trouble}");
     }
@@ -80,64 +78,6 @@ pub(super) fn run(group: &Group, timeout: Duration, args: &TraceArgs) -> u8 {
     } else {
         SOME_SILENT
     }
-}
-
-/// The latest requests in the log, as `trace --last N --json` has them.
-pub(crate) fn latest(group: &Group, timeout: Duration, last: u64) -> Value {
-    json_of(&find(group, timeout, &Which { request: None, index: None, last: Some(last) }))
-}
-
-/// Asks all nodes which requests are meant, then for what they keep of these.
-fn find(group: &Group, timeout: Duration, which: &Which) -> Found {
-    let ids: Vec<String> = match which {
-        Which { request: Some(request), .. } => vec![request.clone()],
-        Which { index: Some(index), .. } => {
-            let (first, silent) = ask(group, timeout, &format!("index={index}"));
-            let ids: Vec<String> = requests(&first).into_keys().take(REQUESTS_MAX).collect();
-            if ids.is_empty() {
-                return Found { ways: Vec::new(), silent };
-            }
-            ids
-        }
-        Which { last, .. } => {
-            let last = last.unwrap_or(1);
-            let (first, silent) = ask(group, timeout, &format!("last={last}"));
-            let mut ids: Vec<(String, u64)> = requests(&first).into_iter().collect();
-            ids.sort_by_key(|&(_, index)| core::cmp::Reverse(index));
-            ids.truncate(usize::try_from(last).unwrap_or(REQUESTS_MAX));
-            if ids.is_empty() {
-                return Found { ways: Vec::new(), silent };
-            }
-            ids.into_iter().map(|(id, _)| id).collect()
-        }
-    };
-    let (answers, silent) = ask(group, timeout, &format!("request={}", ids.join(",")));
-    let ways = ids.iter().map(|id| way(id, &answers));
-    let mut ways: Vec<Way> = ways.filter(|way| !way.nodes.is_empty()).collect();
-    ways.sort_by_key(|way| way.indexes.first().copied());
-    Found { ways, silent }
-}
-
-/// What the nodes answer, and who does not.
-fn ask(group: &Group, timeout: Duration, query: &str) -> (Vec<NodeTrace>, Vec<(u8, String)>) {
-    let question = |member: &Member| {
-        let answer = get(member.admin, &format!("/trace?{query}"), timeout)?;
-        serde_json::from_slice(&answer)
-            .map_err(|_| AdminError::Strange("a trace of another version"))
-    };
-    let (mut traces, mut silent) = (Vec::new(), Vec::new());
-    for (member, answer) in group.members.iter().zip(ask_all(group, question)) {
-        match answer {
-            Ok(trace) => traces.push(trace),
-            Err(error) => silent.push((member.id.number(), error.to_string())),
-        }
-    }
-    (traces, silent)
-}
-
-fn json_of(found: &Found) -> Value {
-    let silent = found.silent.iter().map(|(node, error)| json!({"node": node, "error": error}));
-    json!({"ways": found.ways, "silent": silent.collect::<Vec<_>>()})
 }
 
 /// All steps of a way by their lined-up times, with each node's own beside.

@@ -8,9 +8,9 @@ use std::time::Instant;
 use serde_json::json;
 use stdio::eprintln;
 
-use super::command::command;
-use super::survey::survey;
 use super::{Context, NO_LEADER, REFUSED, WRONG, say};
+use crate::admin_client::auth::command;
+use crate::admin_client::survey::survey;
 
 /// How long the others have to elect the new leader.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(3);

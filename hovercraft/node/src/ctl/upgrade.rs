@@ -3,9 +3,9 @@
 use serde::Serialize;
 use stdio::eprintln;
 
-use super::command::command;
-use super::survey::survey;
 use super::{AdminError, Context, NO_LEADER, REFUSED, say};
+use crate::admin_client::auth::command;
+use crate::admin_client::survey::survey;
 use crate::report::Upgraded;
 
 /// `upgrade --json`.

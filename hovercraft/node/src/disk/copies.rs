@@ -5,7 +5,7 @@ use core::time::Duration;
 use hovercraft::replica::Replica;
 use hovercraft_config::Member;
 
-use crate::ctl::{ask_each, ask_status};
+use crate::admin_client::{ask_each, ask_status};
 use crate::plan::Plan;
 
 /// Timeout for a reply from an old address.

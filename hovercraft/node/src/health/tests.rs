@@ -9,7 +9,7 @@ use kv::Kv;
 use r2p2::service::{Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes};
 
 use super::*;
-use crate::ctl::{self, AdminError};
+use crate::admin_client::{self, AdminError};
 use crate::ends::Ends;
 use crate::halves::{Halves, halves};
 use crate::node::Node;
@@ -62,7 +62,7 @@ fn waiting(threads: &str) -> (Node, Client, Sender<()>) {
 
 fn ask(node: &Node, path: &str) -> Result<String, String> {
     let admin = node.handle().plan().member.admin;
-    match ctl::get(admin, path, NOTICED_WITHIN) {
+    match admin_client::get(admin, path, NOTICED_WITHIN) {
         Ok(text) => Ok(String::from_utf8(text).unwrap()),
         Err(AdminError::Refused { status: 503, text }) => Err(text),
         Err(error) => panic!("{path}: {error}"),

@@ -10,8 +10,8 @@ use serde_json::json;
 use stdio::eprintln;
 
 use super::{AddressArgs, NodeArgs, nobody};
-use crate::ctl::command::command;
-use crate::ctl::survey::{Survey, survey};
+use crate::admin_client::auth::command;
+use crate::admin_client::survey::{Survey, survey};
 use crate::ctl::{AdminError, Context, LATE, NO_LEADER, REFUSED, say};
 use crate::report::{ChangeReport, MemberReport, Members};
 

@@ -8,10 +8,11 @@ use raft_core::ids::{Incarnation, Member, NodeId};
 use serde::de::DeserializeOwned;
 
 use super::Failure;
-use crate::admin::{LogEnd, Noticed};
-use crate::ctl::health::LAG_MAX;
-use crate::ctl::survey::{Survey, survey};
-use crate::ctl::{Context, NO_LEADER, REFUSED, ask_each, get, names};
+use crate::admin_client::health::LAG_MAX;
+use crate::admin_client::responses::{LogEnd, Noticed};
+use crate::admin_client::survey::{Survey, survey};
+use crate::admin_client::{ask_each, get, names};
+use crate::ctl::{Context, NO_LEADER, REFUSED};
 use crate::recovery::completeness;
 use crate::report::{Members, NodeStatus};
 

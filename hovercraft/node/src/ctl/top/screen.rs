@@ -9,8 +9,8 @@ use std::{panic, thread};
 
 use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
 
-use super::sample::{Row, Sample, rows};
 use super::table;
+use crate::admin_client::sample::{Row, Sample, rows};
 use crate::ctl::{Context, say};
 use crate::ffi::{RawTerminal, Signals, terminal_size};
 

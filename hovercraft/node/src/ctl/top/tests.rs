@@ -1,9 +1,9 @@
 use std::time::Instant;
 
-use super::sample::{NodeSample, buckets, quantile};
 use super::screen::frame;
 use super::*;
-use crate::ctl::tests::status;
+use crate::admin_client::fixtures::status;
+use crate::admin_client::sample::{NodeSample, buckets, quantile};
 use crate::report::QueueStatus;
 
 /// As the endpoint writes it; 10 of the 100 took longer than a millisecond.

@@ -40,7 +40,7 @@ pub enum AdminError {
 ///
 /// # Errors
 ///
-/// As [`super::get`].
+/// As [`get`](super::auth::get).
 pub fn post(
     address: SocketAddr,
     path: &str,

@@ -18,7 +18,7 @@ const ASKED_MAX: usize = 64;
 /// What was answered, by the address asked.
 #[derive(Debug)]
 pub(crate) struct Survey {
-    pub(super) answers: Vec<(SocketAddr, Result<Members, AdminError>)>,
+    pub(crate) answers: Vec<(SocketAddr, Result<Members, AdminError>)>,
 }
 
 /// Waits so long for each.
@@ -64,7 +64,7 @@ fn ask(address: SocketAddr, timeout: Duration) -> Result<Members, AdminError> {
 }
 
 impl Survey {
-    pub(super) fn said(&self) -> impl Iterator<Item = (SocketAddr, &Members)> {
+    pub(crate) fn said(&self) -> impl Iterator<Item = (SocketAddr, &Members)> {
         self.answers.iter().filter_map(|(at, said)| Some((*at, said.as_ref().ok()?)))
     }
 
@@ -81,7 +81,7 @@ impl Survey {
     }
 
     /// Whether anybody answered.
-    pub(super) fn is_answered(&self) -> bool {
+    pub(crate) fn is_answered(&self) -> bool {
         self.said().next().is_some()
     }
 
@@ -93,13 +93,13 @@ impl Survey {
     }
 
     /// Why nobody answers there.
-    pub(super) fn silence(&self, at: SocketAddr) -> Option<&AdminError> {
+    pub(crate) fn silence(&self, at: SocketAddr) -> Option<&AdminError> {
         self.answers.iter().find(|(asked, _)| *asked == at)?.1.as_ref().err()
     }
 
     /// The group as it is now: the members that count, and those that stand in the file alone and answer. As the file has it when
     /// nobody knows better.
-    pub(super) fn group(&self, group: &Group) -> Group {
+    pub(crate) fn group(&self, group: &Group) -> Group {
         let Some(best) = self.best() else { return group.clone() };
         let named = best.members.iter().filter_map(|one| {
             Some(Member { id: NodeId::new(one.id)?, data: one.data, admin: one.admin })
@@ -119,7 +119,7 @@ impl Survey {
     }
 
     /// Where everybody is who was named by the file or by what counts: number, admin address.
-    pub(super) fn everybody(&self, group: &Group) -> Vec<(u8, SocketAddr)> {
+    pub(crate) fn everybody(&self, group: &Group) -> Vec<(u8, SocketAddr)> {
         let named = self.best().map(|said| said.members.as_slice()).unwrap_or_default();
         let mut all: Vec<(u8, SocketAddr)> = named.iter().map(|one| (one.id, one.admin)).collect();
         for member in &group.members {

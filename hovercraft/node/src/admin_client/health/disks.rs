@@ -3,7 +3,7 @@
 use hovercraft::disk::Room;
 
 use super::{Finding, Verdict};
-use crate::ctl::storage::size;
+use crate::admin_client::size;
 use crate::disk::DiskReport;
 
 /// A disk is filling when it has less left than so many times what the next snapshot and its log take.

@@ -1,10 +1,11 @@
 //! What an operator must hear before nodes are restarted or backups replaced: that nobody could give them their state back, that a cluster was
 //! born empty, that states differ, that another cluster is at the same address.
 
-use super::super::compare::{Verdict as States, names};
-use super::super::keys::{KeyedNode, without_our_key};
 use super::{Finding, Verdict, data, network, releases};
-use crate::ctl::remedies::LOST_MAJORITY;
+use crate::admin_client::compare::Verdict as States;
+use crate::admin_client::keys::{KeyedNode, without_our_key};
+use crate::admin_client::names;
+use crate::admin_client::remedies::LOST_MAJORITY;
 use crate::report::Namesake;
 
 /// How long it is said that a cluster was born empty, in seconds.

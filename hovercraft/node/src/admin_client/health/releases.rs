@@ -1,7 +1,7 @@
 //! Members of different releases: how far an upgrade is (design HC14).
 
-use super::super::compare::names;
 use super::{Finding, Verdict};
+use crate::admin_client::names;
 use crate::report::NodeStatus;
 
 /// Who cannot go on from this cluster's log. Its own word is none: it only waits.
@@ -49,8 +49,8 @@ fn rules(members: &[Verdict]) -> Option<(u16, u16)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::tests::status;
     use super::*;
+    use crate::admin_client::fixtures::status;
     use crate::report::RulesStatus;
 
     fn member(id: u8, protocol: u16, rules: Option<(u16, u16)>) -> Verdict {

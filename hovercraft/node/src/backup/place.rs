@@ -15,8 +15,7 @@ use std::process;
 
 use hovercraft::snapshot::{Front, SnapshotHead, front};
 
-use super::super::{REFUSED, WRONG};
-use super::Failure;
+use super::{Failure, REFUSED, WRONG};
 use crate::snapshots::FileBytes;
 
 /// Rights of what holds everybody's data: its owner's alone.
@@ -27,7 +26,7 @@ const NAMES_MAX: u32 = 1_000;
 
 /// A place that is held for one save. What was written and not kept goes with the value.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(crate) struct Place {
     /// Behind all links.
     file: PathBuf,
     /// Beside it, so that it can take its place.
@@ -39,15 +38,15 @@ pub(super) struct Place {
 
 /// What stood in the place, and where it is now.
 #[derive(Debug)]
-pub(super) struct Kept {
-    pub(super) file: PathBuf,
+pub(crate) struct Kept {
+    pub(crate) file: PathBuf,
     /// None: it begins as a snapshot and cannot be read here.
-    pub(super) head: Option<Box<SnapshotHead>>,
+    pub(crate) head: Option<Box<SnapshotHead>>,
 }
 
 impl Place {
     /// Holds the place of this name.
-    pub(super) fn hold(name: &Path) -> Result<Self, Failure> {
+    pub(crate) fn hold(name: &Path) -> Result<Self, Failure> {
         let file = behind_links(name)?;
         look(&file)?;
         let mut part = file.file_name().unwrap_or_default().to_owned();
@@ -58,7 +57,7 @@ impl Place {
     }
 
     /// A place without a name, for bytes that go on to standard output: nothing of them is left, however this ends.
-    pub(super) fn nameless() -> Result<Self, Failure> {
+    pub(crate) fn nameless() -> Result<Self, Failure> {
         let part = std::env::temp_dir().join(format!("hovercraft-snapshot-{}", process::id()));
         let bytes = lock(&part)?;
         let removed = fs::remove_file(&part);
@@ -67,7 +66,7 @@ impl Place {
     }
 
     /// The bytes are whole: gives them to standard output.
-    pub(super) fn pass_on(&self) -> Result<(), String> {
+    pub(crate) fn pass_on(&self) -> Result<(), String> {
         let passed = self.whole().and_then(|mut bytes| io::copy(&mut bytes, &mut io::stdout()));
         passed
             .and_then(|_| io::stdout().flush())
@@ -75,25 +74,25 @@ impl Place {
     }
 
     /// What was written, from its first byte on.
-    pub(super) fn whole(&self) -> io::Result<File> {
+    pub(crate) fn whole(&self) -> io::Result<File> {
         let mut bytes = self.bytes.try_clone()?;
         io::Seek::rewind(&mut bytes)?;
         Ok(bytes)
     }
 
     /// Where the bytes go, from the first one on.
-    pub(super) fn begin(&mut self) -> io::Result<&mut File> {
+    pub(crate) fn begin(&mut self) -> io::Result<&mut File> {
         self.bytes.set_len(0)?;
         io::Seek::rewind(&mut self.bytes)?;
         Ok(&mut self.bytes)
     }
 
-    pub(super) fn part(&self) -> &Path {
+    pub(crate) fn part(&self) -> &Path {
         &self.part
     }
 
     /// The bytes are the whole snapshot of `new`: gives them their name. What had to be kept (K2).
-    pub(super) fn keep(mut self, new: &SnapshotHead) -> Result<Option<Kept>, String> {
+    pub(crate) fn keep(mut self, new: &SnapshotHead) -> Result<Option<Kept>, String> {
         let here = |error: io::Error| format!("{}: {error}", self.file.display());
         self.bytes.sync_all().map_err(here)?;
         let kept = match look(&self.file).map_err(|(_, why)| why)? {

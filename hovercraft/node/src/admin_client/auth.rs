@@ -8,11 +8,13 @@ use std::time::Instant;
 
 use hovercraft::wire::{ClusterKeys, MacKey};
 
-use super::client::{exchange, post_into};
+use super::transport::{exchange, post_into};
 use super::{AdminError, post};
-use crate::admin::command_mac;
 use crate::hex;
 use crate::report::Challenge;
+
+/// Bytes of a MAC.
+const MAC_LEN: usize = 16;
 
 /// The answer's status when a MAC is wrong.
 const UNAUTHORIZED: u16 = 401;
@@ -46,13 +48,13 @@ pub fn get(address: SocketAddr, path: &str, timeout: Duration) -> Result<Vec<u8>
 }
 
 /// Whether another key might do.
-pub(super) fn is_unauthorized<T>(answer: &Result<T, AdminError>) -> bool {
+pub(crate) fn is_unauthorized<T>(answer: &Result<T, AdminError>) -> bool {
     matches!(answer, Err(AdminError::Refused { status: UNAUTHORIZED, .. }))
 }
 
 /// Gives the command `path`; the answer's body. Under the first key, and when the node does not know that one under the second:
 /// while keys change, its file may be a step behind this one or before it.
-pub(super) fn command(
+pub(crate) fn command(
     address: SocketAddr,
     timeout: Duration,
     keys: Option<&ClusterKeys>,
@@ -62,7 +64,7 @@ pub(super) fn command(
 }
 
 /// Gives the command `path`, whose answer goes to `out` as it comes, all of it before `end`; as [`command`] otherwise.
-pub(super) fn command_into(
+pub(crate) fn command_into(
     address: SocketAddr,
     timeout: Duration,
     keys: Option<&ClusterKeys>,
@@ -105,4 +107,14 @@ fn under<T>(
     let headers =
         [("Hovercraft-Challenge", challenge.challenge.as_str()), ("Hovercraft-Mac", mac.as_str())];
     tell(&headers)
+}
+
+/// The MAC under which a command of an operator is done: over a label, the challenge and the request line's path.
+#[must_use]
+pub fn command_mac(key: &MacKey, challenge: &[u8; 16], path: &str) -> [u8; MAC_LEN] {
+    // No message between nodes begins like this: theirs begin with R2P2's magic byte.
+    let mut bytes = b"hovercraft admin command\0".to_vec();
+    bytes.extend_from_slice(challenge);
+    bytes.extend_from_slice(path.as_bytes());
+    key.mac(&bytes)
 }

@@ -1,7 +1,9 @@
 //! Findings about the members' data: directories that are outdated or copied, entries that do not finish, limits that are not in force.
 
-use super::{Context, Finding, Survey, Verdict, disks};
-use crate::ctl::remedies::{self, FRESH_DIRECTORY};
+use hovercraft_config::Group;
+
+use super::{Finding, Survey, Verdict, disks};
+use crate::admin_client::remedies::{self, FRESH_DIRECTORY};
 use crate::limits::difference;
 use crate::recovery::skip_advice;
 use crate::report::Members;
@@ -112,9 +114,8 @@ pub(super) fn limits_in_force(members: &[Verdict]) -> Option<hovercraft::limits:
     members.iter().find(leads)?.noticed.as_ref()?.limits.map(Into::into)
 }
 
-pub(super) fn notes(cli: &Context<'_>, members: &[Verdict]) -> Vec<String> {
-    let limits =
-        limits_in_force(members).and_then(|in_force| difference(&in_force, &cli.group.limits));
+pub(super) fn notes(group: &Group, members: &[Verdict]) -> Vec<String> {
+    let limits = limits_in_force(members).and_then(|in_force| difference(&in_force, &group.limits));
     let volatile = members.iter().filter_map(|member| {
         let folder = &disks::report(member).filter(|disk| disk.volatile)?.folder;
         Some(format!(

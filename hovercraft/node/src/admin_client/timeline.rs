@@ -13,37 +13,37 @@ use crate::report::{NodeTrace, TraceStep};
 
 /// A request on all nodes that know of it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Way {
+pub(crate) struct Way {
     /// `session:number` or `ip:port:id`.
-    pub(super) request: String,
+    pub(crate) request: String,
     /// Its places in the log: several when it was repeated.
-    pub(super) indexes: Vec<u64>,
+    pub(crate) indexes: Vec<u64>,
     /// The node whose clock the others are lined up with: the one that ordered it.
-    pub(super) reference: Option<u8>,
-    pub(super) nodes: Vec<NodeWay>,
+    pub(crate) reference: Option<u8>,
+    pub(crate) nodes: Vec<NodeWay>,
 }
 
 /// A request on one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct NodeWay {
-    pub(super) node: u8,
+pub(crate) struct NodeWay {
+    pub(crate) node: u8,
     /// Whether a message between it and the reference is known, or it is the reference.
-    pub(super) lined_up: bool,
-    pub(super) steps: Vec<WayStep>,
+    pub(crate) lined_up: bool,
+    pub(crate) steps: Vec<WayStep>,
 }
 
 /// One step. Times in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct WayStep {
+pub(crate) struct WayStep {
     /// Since the node's own first step.
-    pub(super) own_ns: i64,
+    pub(crate) own_ns: i64,
     /// Since the reference's first step, lined up.
-    pub(super) line_ns: i64,
+    pub(crate) line_ns: i64,
     /// By the reference's clock, lined up: to put several ways on one line.
     #[serde(skip)]
-    pub(super) clock_ns: i64,
+    pub(crate) clock_ns: i64,
     #[serde(flatten)]
-    pub(super) step: TraceStep,
+    pub(crate) step: TraceStep,
 }
 
 /// Causes on the reference and their effects elsewhere.
@@ -51,7 +51,7 @@ const MESSAGES: [(&str, &str); 3] =
     [("ordered", "appended"), ("ordered", "missed"), ("committed", "committed")];
 
 /// The requests that the nodes name, with their highest log index (0 = none known).
-pub(super) fn requests(traces: &[NodeTrace]) -> BTreeMap<String, u64> {
+pub(crate) fn requests(traces: &[NodeTrace]) -> BTreeMap<String, u64> {
     let mut found = BTreeMap::new();
     for step in traces.iter().flat_map(|trace| &trace.events) {
         if let Some(request) = &step.request {
@@ -63,7 +63,7 @@ pub(super) fn requests(traces: &[NodeTrace]) -> BTreeMap<String, u64> {
 }
 
 /// The way of one request.
-pub(super) fn way(request: &str, traces: &[NodeTrace]) -> Way {
+pub(crate) fn way(request: &str, traces: &[NodeTrace]) -> Way {
     let is_named = |step: &&TraceStep| step.request.as_deref() == Some(request);
     let steps = traces.iter().flat_map(|trace| &trace.events);
     let indexes: BTreeSet<u64> =

@@ -67,8 +67,8 @@ pub(super) fn note_copies(members: &[Verdict]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::tests::status;
     use super::*;
+    use crate::admin_client::fixtures::status;
     use crate::report::NodeStatus;
 
     fn member(id: u8, multicast: Option<&str>, deaf: bool) -> Verdict {

@@ -7,12 +7,12 @@ use std::time::Instant;
 use hovercraft_config::Group;
 use serde::Serialize;
 
-use crate::ctl::survey::survey;
-use crate::ctl::{AdminError, ask_each, get};
+use super::survey::survey;
+use super::{AdminError, ask_each, get};
 use crate::report::NodeStatus;
 
 /// Above the rows.
-pub(super) const HEADINGS: [&str; 12] = [
+pub(crate) const HEADINGS: [&str; 12] = [
     "node",
     "role",
     "term",
@@ -28,44 +28,44 @@ pub(super) const HEADINGS: [&str; 12] = [
 ];
 
 /// What a histogram counted up to each bound, in seconds.
-pub(super) type Buckets = Vec<(f64, u64)>;
+pub(crate) type Buckets = Vec<(f64, u64)>;
 
 /// One look.
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) at: Instant,
-    pub(super) nodes: Vec<NodeSample>,
+    pub(crate) nodes: Vec<NodeSample>,
 }
 
 /// One member at one moment.
 #[derive(Debug)]
-pub(super) struct NodeSample {
-    pub(super) id: u8,
-    pub(super) status: Option<NodeStatus>,
+pub(crate) struct NodeSample {
+    pub(crate) id: u8,
+    pub(crate) status: Option<NodeStatus>,
     /// Time from a request's place in the log to its answer.
-    pub(super) answered: Buckets,
+    pub(crate) answered: Buckets,
 }
 
 /// One member as it is shown; what is not known is null.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Row {
-    pub(super) node: u8,
-    pub(super) answers: bool,
+    pub(crate) node: u8,
+    pub(crate) answers: bool,
     /// Empty when it does not answer.
-    pub(super) role: String,
-    pub(super) term: Option<u64>,
-    pub(super) commit: Option<u64>,
-    pub(super) applied: Option<u64>,
+    pub(crate) role: String,
+    pub(crate) term: Option<u64>,
+    pub(crate) commit: Option<u64>,
+    pub(crate) applied: Option<u64>,
     /// Entries between the highest commit index that anybody names and what it has applied.
-    pub(super) lag: Option<u64>,
-    pub(super) applied_per_s: Option<f64>,
-    pub(super) answers_per_s: Option<f64>,
+    pub(crate) lag: Option<u64>,
+    pub(crate) applied_per_s: Option<f64>,
+    pub(crate) answers_per_s: Option<f64>,
     /// What its leader counts against it.
-    pub(super) queue: Option<u64>,
-    pub(super) unordered: Option<u32>,
+    pub(crate) queue: Option<u64>,
+    pub(crate) unordered: Option<u32>,
     /// Of the answers since the last look: from the log to the answer, in microseconds, at most.
-    pub(super) p50_us: Option<f64>,
-    pub(super) p99_us: Option<f64>,
+    pub(crate) p50_us: Option<f64>,
+    pub(crate) p99_us: Option<f64>,
 }
 
 impl Sample {
@@ -90,7 +90,7 @@ fn ask(timeout: Duration, id: u8, admin: SocketAddr) -> NodeSample {
 }
 
 /// The histogram of answered requests in the text of `/metrics`.
-pub(super) fn buckets(metrics: &str) -> Buckets {
+pub(crate) fn buckets(metrics: &str) -> Buckets {
     let own = "hovercraft_request_duration_seconds_bucket{";
     let lines = metrics.lines().filter_map(|line| line.strip_prefix(own)?.split_once('}'));
     let lines = lines.filter(|(labels, _)| labels.contains("phase=\"answered\""));
@@ -115,7 +115,7 @@ fn since(before: &Buckets, after: &Buckets) -> Buckets {
 }
 
 /// The bound below which this share of the counted lies; of the last bucket, which has none, the bound before it.
-pub(super) fn quantile(counted: &Buckets, share: f64) -> Option<f64> {
+pub(crate) fn quantile(counted: &Buckets, share: f64) -> Option<f64> {
     let total = counted.last().map(|&(_, count)| count).filter(|&count| count > 0)?;
     #[expect(clippy::cast_precision_loss, reason = "shares of counts")]
     let place = counted.iter().position(|&(_, count)| count as f64 >= share * total as f64)?;
@@ -165,7 +165,7 @@ pub(crate) fn rows(before: Option<&Sample>, now: &Sample) -> Vec<Row> {
 
 impl Row {
     /// Under [`HEADINGS`].
-    pub(super) fn cells(&self) -> [String; 12] {
+    pub(crate) fn cells(&self) -> [String; 12] {
         let number = |value: Option<u64>| value.map_or_else(none, |value| value.to_string());
         let rate = |value: Option<f64>| value.map_or_else(none, |value| format!("{value:.0}"));
         let time = |value: Option<f64>| match value {

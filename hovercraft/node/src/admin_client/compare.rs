@@ -1,0 +1,264 @@
+//! `hovercraft-ctl compare`: whether all members have the same state at one index of the log. A leader asks the same by itself now and then
+//! (`admin/noticed.rs`), and `health` says what it found.
+//!
+//! An index a little ahead is named to all of them, by how fast the log grows; whoever was past it already when it heard of it has the others
+//! asked again, for a later one.
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::thread;
+
+use hovercraft::wire::ClusterKeys;
+use serde::{Deserialize, Serialize};
+
+use super::auth::command;
+use super::responses::StateHash;
+use super::{AdminError, ask_each, get, names};
+use crate::hex;
+use crate::report::NodeStatus;
+
+/// How often another index is named.
+const TRIES: u32 = 6;
+
+/// How long one looks at the log to see how fast it grows, and how many of that the first index is ahead.
+const LOOK: Duration = Duration::from_millis(20);
+const AHEAD: u64 = 10;
+
+/// What became of it.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Verdict {
+    /// All who answered have the same.
+    Equal,
+    /// The same bytes, in another order: of the service's state, or of its snapshot alone.
+    Reordered,
+    /// They differ.
+    Different,
+    /// Fewer than two answered.
+    Unknown,
+}
+
+/// States at one index.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Comparison {
+    pub(crate) verdict: Verdict,
+    pub(crate) index: u64,
+    /// Each state that somebody has, that of most nodes first.
+    pub(crate) states: Vec<SharedState>,
+    /// Who said nothing of it, and why.
+    pub(crate) missing: Vec<Missing>,
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct SharedState {
+    /// 16 hex digits.
+    pub(crate) state_hash: String,
+    /// The same whatever the order of the bytes.
+    pub(crate) letters: String,
+    pub(crate) bytes: u64,
+    pub(crate) nodes: Vec<u8>,
+}
+
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Missing {
+    pub(crate) node: u8,
+    pub(crate) why: String,
+}
+
+/// Compares the members' states, and tells them the result if `keys` may operate. `more` are more words of the question.
+///
+/// # Errors
+///
+/// The leader does not say how far the log is.
+pub(crate) fn compare(
+    leader: SocketAddr,
+    members: &[(u8, SocketAddr)],
+    more: &str,
+    (timeout, hashing): (Duration, Duration),
+    keys: Option<&ClusterKeys>,
+) -> Result<Comparison, AdminError> {
+    let status = || -> Result<NodeStatus, AdminError> {
+        serde_json::from_slice(&get(leader, "/status", timeout)?)
+            .map_err(|_| AdminError::Strange("a status of another version"))
+    };
+    let committed = || status().map(|status| status.commit);
+    // While a member is replaced two of its lives have one address.
+    let members = &Vec::from_iter(BTreeSet::from_iter(members.iter().copied()));
+    // Who is not there is not waited for as long as hashing may take.
+    let silent = ask_each(members, |&(_, admin)| match get(admin, "/livez", timeout) {
+        Err(AdminError::Silent(error)) => Ok(Some(error.kind())),
+        _ => Ok(None),
+    });
+    let silent: Vec<Option<ErrorKind>> = silent.into_iter().map(|one| one.ok().flatten()).collect();
+    let asked: Vec<_> = members.iter().zip(silent).collect();
+    let NodeStatus { commit: mut before, cluster_id, .. } = status()?;
+    let mut ahead = AHEAD;
+    for tried in 1.. {
+        thread::sleep(LOOK);
+        let now = committed()?;
+        let index = now + now.saturating_sub(before) * ahead;
+        let path = format!("/hash?index={index}{more}");
+        let answers = ask_each(&asked, |&(&(_, admin), silent)| {
+            if let Some(kind) = silent {
+                return Err(AdminError::Silent(kind.into()));
+            }
+            let hash: StateHash = serde_json::from_slice(&get(admin, &path, hashing)?)
+                .map_err(|_| AdminError::Strange("a hash of another version"))?;
+            let is_ours = hash.cluster_id == cluster_id;
+            is_ours.then_some(hash).ok_or(AdminError::Strange("it is in another cluster"))
+        });
+        let late = |answer: &Result<_, AdminError>| {
+            matches!(answer, Err(AdminError::Refused { status: 409, .. }))
+        };
+        // The log has stopped growing meanwhile.
+        let is_beyond =
+            answers.iter().all(Result::is_err) && committed().is_ok_and(|now| now < index);
+        if tried == TRIES || !(is_beyond || answers.iter().any(late)) {
+            let comparison = judge(index, members, answers);
+            let path = comparison.path(&cluster_id);
+            // Earlier releases, and members that are away, miss it. The leader compares again.
+            ask_each(&asked, |&(&(_, admin), silent)| match silent {
+                Some(_) => Ok(Vec::new()),
+                None => command(admin, timeout, keys, &path),
+            });
+            return Ok(comparison);
+        }
+        (before, ahead) = (committed()?, if is_beyond { 1 } else { ahead * 3 });
+    }
+    unreachable!("the last try returns")
+}
+
+fn judge(
+    index: u64,
+    members: &[(u8, SocketAddr)],
+    answers: Vec<Result<StateHash, AdminError>>,
+) -> Comparison {
+    let (mut states, mut missing): (Vec<SharedState>, Vec<Missing>) = (Vec::new(), Vec::new());
+    for (&(node, _), answer) in members.iter().zip(answers) {
+        match answer {
+            Ok(StateHash { state_hash, letters, bytes, .. }) => {
+                match states.iter_mut().find(|state| state.state_hash == state_hash) {
+                    Some(state) => state.nodes.push(node),
+                    None => {
+                        let nodes = vec![node];
+                        states.push(SharedState { state_hash, letters, bytes, nodes });
+                    }
+                }
+            }
+            Err(AdminError::Refused { status: 404, .. }) => {
+                let why = "its version is too old to say".to_owned();
+                missing.push(Missing { node, why });
+            }
+            Err(error) => missing.push(Missing { node, why: error.to_string() }),
+        }
+    }
+    states.sort_by_key(|state| core::cmp::Reverse(state.nodes.len()));
+    let answered: usize = states.iter().map(|state| state.nodes.len()).sum();
+    let verdict = match states.as_slice() {
+        _ if answered < 2 => Verdict::Unknown,
+        [_] => Verdict::Equal,
+        [first, rest @ ..] if rest.iter().all(|other| other.letters == first.letters) => {
+            Verdict::Reordered
+        }
+        _ => Verdict::Different,
+    };
+    Comparison { verdict, index, states, missing }
+}
+
+impl Comparison {
+    /// Who has which state: `nodes 1, 3 differ from node 2`.
+    pub(crate) fn sides(&self) -> String {
+        let sides = self.states.iter().map(|state| names(&state.nodes));
+        sides.collect::<Vec<_>>().join(" differ from ")
+    }
+
+    /// The command that tells a member of this cluster.
+    fn path(&self, cluster_id: &str) -> String {
+        let mut short = self.clone();
+        short.missing.iter_mut().for_each(|one| one.why.clear());
+        let result = hex::digits(&serde_json::to_vec(&short).unwrap_or_default());
+        format!("/compared?cluster={cluster_id}&result={result}")
+    }
+
+    /// What to do about states that differ.
+    pub(crate) fn remedy(&self, on_disk: bool) -> String {
+        match self.states.as_slice() {
+            // Most agree, and one does not: its memory, or its program.
+            [most, alone] if most.nodes.len() > 1 && alone.nodes.len() == 1 => {
+                let node = alone.nodes[0];
+                let restart = match on_disk {
+                    true => "Stop that node alone, move its data directory aside and keep it, and start it on an empty one",
+                    false => "Restart that node alone",
+                };
+                format!(
+                    "is the program of node {node} the others'? {restart}: it gets the state of the others. Then run `hovercraft-ctl compare`. \
+                     If they differ again, the service is not deterministic (a clock, randomness, an order that differs)"
+                )
+            }
+            _ => "the service is not deterministic (a clock, randomness, an order that differs), and answers depend on who gives them. Fix \
+                  it, save the state that you trust (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/operations/recovery.md)"
+                .to_owned(),
+        }
+    }
+
+    pub(crate) fn text(&self, on_disk: bool) -> String {
+        let mut text = format!("index {}\n", self.index);
+        for SharedState { state_hash, bytes, nodes, .. } in &self.states {
+            text.push_str(&format!("state {state_hash}, {bytes} bytes: {}\n", names(nodes)));
+        }
+        for Missing { node, why } in &self.missing {
+            text.push_str(&format!("node {node}: not compared: {why}\n"));
+        }
+        text.push_str(&match self.verdict {
+            Verdict::Equal => "equal\n".to_owned(),
+            Verdict::Unknown => "nothing to compare: fewer than two answered\n".to_owned(),
+            Verdict::Reordered => format!("the same bytes in another order\n    {REORDERED}\n"),
+            Verdict::Different => {
+                format!("DIFFERENT: {}\n    {}\n", self.sides(), self.remedy(on_disk))
+            }
+        });
+        text
+    }
+}
+
+const REORDERED: &str = "the service's snapshot has no fixed order, by which nothing else can be compared: let it write equal states as equal bytes";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verdict(said: &[Option<(&str, &str)>]) -> Comparison {
+        let at = "127.0.0.1:1".parse().unwrap();
+        let members: Vec<(u8, SocketAddr)> = (1..).zip(said).map(|(id, _)| (id, at)).collect();
+        let answers = said.iter().map(|said| match said {
+            None => Err(AdminError::Refused { status: 404, text: "no such path".to_owned() }),
+            Some((hash, letters)) => Ok(StateHash {
+                node: 1,
+                cluster_id: "1".to_owned(),
+                index: 7,
+                state_hash: (*hash).to_owned(),
+                letters: (*letters).to_owned(),
+                bytes: 1,
+                took_ms: 0,
+            }),
+        });
+        judge(7, &members, answers.collect())
+    }
+
+    #[test]
+    fn who_differs_is_named_and_who_cannot_say_too() {
+        let (a, b, c) = (Some(("a", "1")), Some(("b", "1")), Some(("c", "2")));
+        assert_eq!(verdict(&[a, a, a]).verdict, Verdict::Equal);
+        assert_eq!(verdict(&[a, b, a]).verdict, Verdict::Reordered);
+        assert_eq!(verdict(&[a, None, None]).verdict, Verdict::Unknown);
+        let one = verdict(&[c, a, a, None]);
+        assert_eq!(one.verdict, Verdict::Different);
+        assert_eq!(one.sides(), "nodes 2, 3 differ from node 1");
+        assert!(one.remedy(false).contains("Restart that node alone"));
+        assert!(one.text(false).contains("node 4: not compared: its version is too old to say"));
+        let each = verdict(&[a, c]);
+        assert!(!each.remedy(false).contains("estart"), "nobody is known to be right");
+    }
+}

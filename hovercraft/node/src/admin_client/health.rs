@@ -1,0 +1,393 @@
+//! `hovercraft-ctl health`: what is wrong with each member and with the cluster, and what to do about it.
+
+mod data;
+mod disks;
+mod network;
+mod news;
+mod releases;
+
+use core::time::Duration;
+use std::net::SocketAddr;
+
+use hovercraft_config::{Durability, Group};
+use serde::Serialize;
+
+use super::responses::Noticed;
+use super::survey::Survey;
+use super::{AdminError, ask_each, get};
+use crate::nic::Problem;
+use crate::report::{Members, NodeStatus};
+
+/// Entries that a member may lack before it counts as a laggard.
+pub(crate) const LAG_MAX: u64 = 10_000;
+
+/// Something that is wrong.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
+pub(crate) struct Finding {
+    /// What was looked at.
+    pub(crate) check: String,
+    pub(crate) trouble: String,
+    pub(crate) remedy: String,
+}
+
+impl Finding {
+    fn new(check: &str, trouble: &str, remedy: &str) -> Self {
+        Self { check: check.to_owned(), trouble: trouble.to_owned(), remedy: remedy.to_owned() }
+    }
+}
+
+/// A member's verdict.
+#[derive(Debug, Serialize)]
+pub(crate) struct Verdict {
+    pub(crate) id: u8,
+    admin: SocketAddr,
+    /// By the leader's configuration; none when that is not known.
+    pub(crate) standing: Option<String>,
+    pub(crate) answers: bool,
+    pub(crate) well: bool,
+    pub(crate) findings: Vec<Finding>,
+    #[serde(skip)]
+    status: Option<NodeStatus>,
+    #[serde(skip)]
+    noticed: Option<Noticed>,
+}
+
+impl Verdict {
+    /// Whether one of these checks has failed.
+    fn has(&self, checks: &[&str]) -> bool {
+        self.findings.iter().any(|finding| checks.contains(&finding.check.as_str()))
+    }
+
+    /// Of a member that says this, and of which nothing is found yet.
+    #[cfg(test)]
+    fn of(status: NodeStatus) -> Self {
+        Self {
+            id: status.id,
+            admin: "10.0.0.1:9000".parse().unwrap(),
+            standing: None,
+            answers: true,
+            well: true,
+            findings: Vec::new(),
+            status: Some(status),
+            noticed: None,
+        }
+    }
+}
+
+/// The whole of it.
+#[derive(Debug, Serialize)]
+pub(crate) struct Health {
+    pub(crate) healthy: bool,
+    pub(crate) leader: Option<u8>,
+    pub(crate) cluster: Vec<Finding>,
+    /// What is not wrong, and good to know.
+    pub(crate) notes: Vec<String>,
+    pub(crate) members: Vec<Verdict>,
+}
+
+/// What one member said.
+struct Said {
+    live: Result<Vec<u8>, AdminError>,
+    ready: Result<Vec<u8>, AdminError>,
+    status: Result<NodeStatus, AdminError>,
+    /// Older versions notice nothing.
+    noticed: Option<Noticed>,
+}
+
+/// Asks everybody.
+pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
+    let everybody = seen.everybody(group);
+    let said = ask_each(&everybody, |&(_, admin)| Ok(ask(admin, timeout)));
+    let best = seen.best();
+    let mut members = Vec::new();
+    for (&(id, admin), said) in everybody.iter().zip(said) {
+        let Ok(said) = said else { continue };
+        let verdict = verdict(id, admin, said, best);
+        // Who stands in the file alone, and is not there, was removed.
+        if verdict.standing.is_some() || verdict.answers || best.is_none() {
+            members.push(verdict);
+        }
+    }
+    news::other_keys(&mut members);
+    network::find_deaf(&mut members);
+    let on_disk = disks::are_used(&members) || group.durability == Durability::Disk;
+    network::find_narrow(&mut members, on_disk);
+    data::outdated_directories(seen, &mut members);
+    let serves = best.is_some_and(|best| majority(best, &members, None).is_ok());
+    if !serves && !on_disk {
+        news::keep_memories(&mut members);
+    }
+    let blocking = if serves { None } else { data::blocking_entry(&mut members, on_disk) };
+    releases::too_early(&mut members);
+    let mut cluster = judge(group, seen, &members, on_disk);
+    if let Some(blocking) = blocking {
+        // Their advice is for members that are gone.
+        cluster.retain(|finding| finding.check != "quorum");
+        cluster
+            .iter_mut()
+            .filter(|finding| finding.check == "leader")
+            .for_each(|finding| "see `entry`".clone_into(&mut finding.remedy));
+        cluster.push(blocking);
+    }
+    cluster.extend(disks::findings(&members).chain(data::wrong_address(&members)));
+    Health {
+        healthy: cluster.is_empty() && members.iter().all(|member| member.well),
+        leader: seen.leader().map(|(_, said)| said.node),
+        cluster,
+        notes: news::notes(&members).into_iter().chain(data::notes(group, &members)).collect(),
+        members,
+    }
+}
+
+fn ask(admin: SocketAddr, timeout: Duration) -> Said {
+    let status = get(admin, "/status", timeout).and_then(|answer| {
+        let strange = |_| AdminError::Strange("a status of another version");
+        serde_json::from_slice(&answer).map_err(strange)
+    });
+    // One that is not there is not waited for three times.
+    if matches!(status, Err(AdminError::Silent(_))) {
+        let live = get(admin, "/livez?verbose", timeout);
+        let silent = || AdminError::Silent(std::io::ErrorKind::TimedOut.into());
+        let ready =
+            if live.is_ok() { get(admin, "/readyz?verbose", timeout) } else { Err(silent()) };
+        return Said { live, ready, status, noticed: None };
+    }
+    let live = get(admin, "/livez?verbose", timeout);
+    let noticed = get(admin, "/noticed", timeout).ok();
+    let noticed = noticed.and_then(|answer| serde_json::from_slice(&answer).ok());
+    Said { live, ready: get(admin, "/readyz?verbose", timeout), status, noticed }
+}
+
+fn verdict(id: u8, admin: SocketAddr, said: Said, best: Option<&Members>) -> Verdict {
+    let lives: Vec<_> = best.into_iter().flat_map(|best| best.lives(id)).collect();
+    let own = said.status.as_ref().ok().map(|status| status.incarnation.as_str());
+    let life = lives.iter().find(|one| Some(one.incarnation.as_str()) == own).or(lives.first());
+    let standing = life.map(|life| life.standing.clone());
+    let answers = !matches!(said.live, Err(AdminError::Silent(_)));
+    // First, because the other findings follow from them.
+    let nic = said.noticed.iter().flat_map(|noticed| noticed.nic.iter().cloned());
+    let mut findings: Vec<_> =
+        nic.map(|Problem { check, trouble, remedy }| Finding { check, trouble, remedy }).collect();
+    if let Err(error @ AdminError::Silent(_)) = &said.live {
+        let remedy = format!(
+            "start it (`hovercraft-node … --id {id}`), or when its machine is lost `hovercraft-ctl members replace --id {id} …`"
+        );
+        findings.push(Finding { check: "answers".to_owned(), trouble: error.to_string(), remedy });
+    } else {
+        for (name, trouble) in failed(&said.ready).into_iter().chain(failed(&said.live)) {
+            let finding = Finding { remedy: remedy(&name).to_owned(), check: name, trouble };
+            // A full disk is a finding of the cluster.
+            if finding.check != "disk-room"
+                && findings.iter().all(|known: &Finding| known.check != finding.check)
+            {
+                findings.push(finding);
+            }
+        }
+    }
+    let is_busy = findings
+        .iter()
+        .any(|found| ["replay", "application-thread"].contains(&found.check.as_str()));
+    if answers
+        && !is_busy
+        && let Err(error) = &said.status
+    {
+        let remedy = "its threads answer nothing: its log says why; restart it".to_owned();
+        findings.push(Finding { check: "status".to_owned(), trouble: error.to_string(), remedy });
+    }
+    if lives.len() > 1 {
+        let trouble = "its memory was lost: a fresh life of it gets the log".to_owned();
+        let remedy = "it votes again by itself when it has caught up; `members list` shows its lag";
+        findings.push(Finding { check: "life".to_owned(), trouble, remedy: remedy.to_owned() });
+    }
+    if let Some(lag) = life.and_then(|life| life.lag).filter(|&lag| lag > LAG_MAX && answers) {
+        let trouble = format!("{lag} entries behind the leader");
+        let remedy =
+            "look at its machine and network; `hovercraft-ctl top` shows whether it catches up";
+        findings.push(Finding { check: "lag".to_owned(), trouble, remedy: remedy.to_owned() });
+    }
+    let overtaken = said.status.as_ref().map_or(0, overtaken);
+    let lags = findings.iter().any(|found| found.check == "caught-up" || found.check == "lag");
+    if lags && overtaken > 0 {
+        let trouble = format!(
+            "the leader's log went round {overtaken} times while a snapshot was on its way here"
+        );
+        let remedy = "send less until it has caught up, and restart no other node before that. Then raise `resources.log_entries`, \
+                      one node at a time, above requests per second times the seconds that a snapshot takes";
+        findings.push(Finding { check: "log".to_owned(), trouble, remedy: remedy.to_owned() });
+    }
+    let well = findings.is_empty();
+    let Said { status, noticed, .. } = said;
+    Verdict { id, admin, standing, answers, well, findings, status: status.ok(), noticed }
+}
+
+/// How often it got a snapshot in vain.
+fn overtaken(status: &NodeStatus) -> u64 {
+    status.counters.replica.get("snapshots_overtaken").copied().unwrap_or(0)
+}
+
+/// Checks that failed, with what is wrong, of a verbose answer.
+fn failed(answer: &Result<Vec<u8>, AdminError>) -> Vec<(String, String)> {
+    let Err(AdminError::Refused { text, .. }) = answer else { return Vec::new() };
+    let lines = text.lines().filter_map(|line| line.strip_prefix("[-]"));
+    let found = lines.filter_map(|line| line.split_once(" failed: "));
+    found.map(|(name, trouble)| (name.to_owned(), trouble.to_owned())).collect()
+}
+
+/// What to do about a check of `/readyz` that failed.
+fn remedy(check: &str) -> &'static str {
+    match check {
+        "network-thread" | "application-thread" | "inline-thread" => {
+            "its log says what it was at; restart it, it comes back by itself"
+        }
+        "born" => {
+            "start all members of the file, with the same mode, and all with the same --restore file or none: their logs name who differs"
+        }
+        "member" => {
+            "it comes back by itself when a leader hears it; if it was removed, stop it or `members add` it"
+        }
+        "leader" | "diverged" => "see what is said of the cluster",
+        "replay" => {
+            "wait; if it stays at one entry while the others serve, stop it, move its data directory aside, and start it on an empty one"
+        }
+        "history" => super::remedies::HISTORY,
+        "caught-up" => "wait; if it stays, look at its machine and network",
+        "service" => "the others serve: restart this node, and it gets the state from them",
+        "bodies" => {
+            "see what the other nodes say before any is restarted; if only this one says so, restart it"
+        }
+        "hash-key" => {
+            "add the key that `hovercraft-ctl status` names as the second line of its `key_file`, and run `hovercraft-ctl reload`"
+        }
+        "stays" => {
+            "wait: it ends when the others can do without it, or `stop_wait` is over; a second signal ends it at once"
+        }
+        "room" => "less load, or a faster service; more of `resources` helps against peaks only",
+        _ => "its log says more",
+    }
+}
+
+/// What is wrong with them together.
+fn judge(group: &Group, seen: &Survey, members: &[Verdict], on_disk: bool) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut find = |check: &str, trouble: String, remedy: &str| {
+        findings.push(Finding { check: check.to_owned(), trouble, remedy: remedy.to_owned() });
+    };
+    let alone = |one: &Verdict| one.status.as_ref().is_some_and(|status| status.role == "alone");
+    // Of a group without replication nobody leads, whoever is silent.
+    if members.iter().any(alone) && members.iter().all(|one| alone(one) || !one.answers) {
+        return findings;
+    }
+    let leader = seen.leader();
+    if leader.is_none() && (seen.is_answered() || members.iter().any(|one| one.answers)) {
+        let remedy = "a majority of the voters must run and reach each other: see each member";
+        find("leader", "nobody leads".to_owned(), remedy);
+    } else if leader.is_none() {
+        let trouble = format!("nobody of group {} answers", group.name);
+        find("leader", trouble, "start its nodes; or is this the file of another cluster?");
+    }
+    if let Some(best) = seen.best() {
+        if let Err(trouble) = majority(best, members, None) {
+            let (trouble, remedy) = news::no_majority(trouble, members, on_disk);
+            find("quorum", trouble, &remedy);
+        }
+        if let Some((trouble, remedy)) = news::states(members, on_disk) {
+            find("states", trouble, &remedy);
+        }
+        let sessions_max = data::limits_in_force(members).unwrap_or(group.limits).sessions_max;
+        if let Some((trouble, remedy)) = news::full_sessions(members, sessions_max) {
+            find("sessions", trouble, remedy);
+        }
+        if let Some((trouble, remedy)) = news::namesake(members) {
+            find("number", trouble, remedy);
+        }
+        if let Some(wish) = &best.wish {
+            let trouble = format!("{} of node {} waits", wish.what, wish.id);
+            find("change", trouble, "start that node; else the wish is forgotten after a while");
+        } else if !best.is_settled() {
+            let trouble = "a configuration is under way".to_owned();
+            find(
+                "change",
+                trouble,
+                "wait; if it stays, voters of the old or the new ones are missing",
+            );
+        }
+    }
+    let ids = members.iter().filter_map(|member| member.status.as_ref());
+    let mut ids: Vec<&str> = ids.map(|status| status.cluster_id.as_str()).collect();
+    ids.retain(|id| id.bytes().any(|digit| digit != b'0'));
+    ids.sort_unstable();
+    ids.dedup();
+    if ids.len() > 1 {
+        let trouble = format!("members are of different clusters: {}", ids.join(", "));
+        find("cluster", trouble, "stop those that were born beside the cluster that has your data");
+    }
+    findings
+}
+
+/// Whether majorities of the voters live, when `without` is stopped; what is missing otherwise.
+pub(crate) fn majority(
+    of: &Members,
+    members: &[Verdict],
+    without: Option<u8>,
+) -> Result<(), String> {
+    let lives = |incarnation: &str| {
+        let own = |status: &NodeStatus| {
+            let part = matches!(status.role.as_str(), "leader" | "follower" | "candidate");
+            status.incarnation == incarnation && status.serving && part
+        };
+        members
+            .iter()
+            .any(|member| member.status.as_ref().is_some_and(own) && !member.has(&data::UNCOUNTED))
+    };
+    let standings = [("voters", ["voter", "entering"]), ("old voters", ["voter", "leaving"])];
+    for (name, standings) in standings {
+        let voters = of.members.iter().filter(|one| standings.contains(&one.standing.as_str()));
+        let voters: Vec<_> = voters.collect();
+        let there = voters.iter().filter(|one| Some(one.id) != without && lives(&one.incarnation));
+        let there = there.count();
+        if 2 * there <= voters.len() {
+            let rest = without.map(|id| format!(" without node {id}")).unwrap_or_default();
+            return Err(format!("{there} of {} {name} live{rest}: no majority", voters.len()));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin_client::fixtures::status;
+
+    /// What is found of a follower that got so many snapshots in vain.
+    fn findings(overtaken: u64, is_caught_up: bool) -> Vec<String> {
+        let mut status = status(2, "follower", 10);
+        status.counters.replica.insert("snapshots_overtaken".to_owned(), overtaken);
+        let text = "[-]caught-up failed: 990 entries to apply\n".to_owned();
+        let ready = if is_caught_up {
+            Ok(Vec::new())
+        } else {
+            Err(AdminError::Refused { status: 503, text })
+        };
+        let said = Said { live: Ok(Vec::new()), ready, status: Ok(status), noticed: None };
+        let verdict = verdict(2, "10.0.0.2:9000".parse().unwrap(), said, None);
+        verdict.findings.into_iter().map(|finding| finding.check).collect()
+    }
+
+    #[test]
+    fn a_full_table_of_sessions_is_told_with_its_setting() {
+        let status = NodeStatus { sessions: 8, ..status(1, "leader", 10) };
+        let said =
+            Said { live: Ok(Vec::new()), ready: Ok(Vec::new()), status: Ok(status), noticed: None };
+        let members = [verdict(1, "10.0.0.1:9000".parse().unwrap(), said, None)];
+        assert_eq!(news::full_sessions(&members, 9), None);
+        let (trouble, remedy) = news::full_sessions(&members, 8).unwrap();
+        assert!(trouble.starts_with("8 sessions") && remedy.contains("limits.sessions_max"));
+    }
+
+    #[test]
+    fn who_gets_snapshots_in_vain_is_told_of_the_log() {
+        assert_eq!(findings(2, false), ["caught-up", "log"]);
+        assert_eq!(findings(0, false), ["caught-up"]);
+        assert!(findings(2, true).is_empty(), "it has caught up after all");
+    }
+}

@@ -1,0 +1,68 @@
+//! The client of the admin endpoint, and the types that it shares with the server.
+//!
+//! Both `hovercraft-ctl` and the node use it. A node queries its peers for the admin page, to compare states, and to
+//! diagnose why it cannot join. Nothing here parses a command line or prints.
+
+pub(crate) mod auth;
+pub(crate) mod compare;
+#[cfg(test)]
+pub(crate) mod fixtures;
+pub(crate) mod health;
+pub(crate) mod keys;
+pub(crate) mod remedies;
+pub(crate) mod responses;
+pub(crate) mod sample;
+pub(crate) mod survey;
+pub(crate) mod timeline;
+pub(crate) mod trace;
+pub(crate) mod transport;
+
+use core::time::Duration;
+use std::thread;
+
+use hovercraft_config::{Group, Member};
+
+pub(crate) use self::auth::{get, look_under};
+pub(crate) use self::transport::{AdminError, post};
+use crate::report::NodeStatus;
+
+/// Asks all members of the group at once; in their order.
+pub(crate) fn ask_all<T: Send>(
+    group: &Group,
+    ask: impl Fn(&Member) -> Result<T, AdminError> + Sync,
+) -> Vec<Result<T, AdminError>> {
+    ask_each(&group.members, ask)
+}
+
+/// Asks each at once; in their order.
+pub(crate) fn ask_each<I: Sync, T: Send>(
+    whom: &[I],
+    ask: impl Fn(&I) -> Result<T, AdminError> + Sync,
+) -> Vec<Result<T, AdminError>> {
+    thread::scope(|scope| {
+        let ask = &ask;
+        let asked: Vec<_> = whom.iter().map(|one| scope.spawn(move || ask(one))).collect();
+        let answers = asked.into_iter();
+        answers.map(|answer| answer.join().unwrap_or(Err(AdminError::Panicked))).collect()
+    })
+}
+
+/// What a member says of itself.
+pub(crate) fn ask_status(member: &Member, timeout: Duration) -> Result<NodeStatus, AdminError> {
+    let answer = get(member.admin, "/status", timeout)?;
+    serde_json::from_slice(&answer).map_err(|_| AdminError::Strange("a status of another version"))
+}
+
+pub(crate) fn names(nodes: &[u8]) -> String {
+    let numbers: Vec<String> = nodes.iter().map(u8::to_string).collect();
+    format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, numbers.join(", "))
+}
+
+/// Bytes as people read them.
+pub(crate) fn size(bytes: u64) -> String {
+    let unit =
+        [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(bits, _)| bytes >> bits > 0);
+    let Some((bits, name)) = unit else { return format!("{bytes} bytes") };
+    let tenths = (u128::from(bytes) * 10) >> bits;
+    format!("{}.{} {name}", tenths / 10, tenths % 10)
+}

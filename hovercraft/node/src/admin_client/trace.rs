@@ -1,0 +1,86 @@
+//! Collects the traces of requests from all members.
+
+use core::time::Duration;
+
+use hovercraft_config::{Group, Member};
+use serde_json::{Value, json};
+
+use super::timeline::{Way, requests, way};
+use super::{AdminError, ask_all, get};
+use crate::report::NodeTrace;
+use crate::traces::REQUESTS_MAX;
+
+/// The requests to trace.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Selection<'a> {
+    /// By request ID.
+    Request(&'a str),
+    /// By log index.
+    Index(u64),
+    /// This many of the latest requests in the log.
+    Last(u64),
+}
+
+/// What was found.
+pub(crate) struct Found {
+    pub(crate) ways: Vec<Way>,
+    /// Who did not answer, and why.
+    pub(crate) silent: Vec<(u8, String)>,
+}
+
+/// The latest requests in the log, as `trace --last N --json` has them.
+pub(crate) fn latest(group: &Group, timeout: Duration, last: u64) -> Value {
+    json_of(&find(group, timeout, Selection::Last(last)))
+}
+
+/// Asks all nodes which requests are meant, then for what they keep of these.
+pub(crate) fn find(group: &Group, timeout: Duration, selection: Selection<'_>) -> Found {
+    let ids: Vec<String> = match selection {
+        Selection::Request(request) => vec![request.to_owned()],
+        Selection::Index(index) => {
+            let (first, silent) = ask(group, timeout, &format!("index={index}"));
+            let ids: Vec<String> = requests(&first).into_keys().take(REQUESTS_MAX).collect();
+            if ids.is_empty() {
+                return Found { ways: Vec::new(), silent };
+            }
+            ids
+        }
+        Selection::Last(last) => {
+            let (first, silent) = ask(group, timeout, &format!("last={last}"));
+            let mut ids: Vec<(String, u64)> = requests(&first).into_iter().collect();
+            ids.sort_by_key(|&(_, index)| core::cmp::Reverse(index));
+            ids.truncate(usize::try_from(last).unwrap_or(REQUESTS_MAX));
+            if ids.is_empty() {
+                return Found { ways: Vec::new(), silent };
+            }
+            ids.into_iter().map(|(id, _)| id).collect()
+        }
+    };
+    let (answers, silent) = ask(group, timeout, &format!("request={}", ids.join(",")));
+    let ways = ids.iter().map(|id| way(id, &answers));
+    let mut ways: Vec<Way> = ways.filter(|way| !way.nodes.is_empty()).collect();
+    ways.sort_by_key(|way| way.indexes.first().copied());
+    Found { ways, silent }
+}
+
+/// What the nodes answer, and who does not.
+fn ask(group: &Group, timeout: Duration, query: &str) -> (Vec<NodeTrace>, Vec<(u8, String)>) {
+    let question = |member: &Member| {
+        let answer = get(member.admin, &format!("/trace?{query}"), timeout)?;
+        serde_json::from_slice(&answer)
+            .map_err(|_| AdminError::Strange("a trace of another version"))
+    };
+    let (mut traces, mut silent) = (Vec::new(), Vec::new());
+    for (member, answer) in group.members.iter().zip(ask_all(group, question)) {
+        match answer {
+            Ok(trace) => traces.push(trace),
+            Err(error) => silent.push((member.id.number(), error.to_string())),
+        }
+    }
+    (traces, silent)
+}
+
+pub(crate) fn json_of(found: &Found) -> Value {
+    let silent = found.silent.iter().map(|(node, error)| json!({"node": node, "error": error}));
+    json!({"ways": found.ways, "silent": silent.collect::<Vec<_>>()})
+}
