@@ -23,9 +23,10 @@ use crate::traces::{REQUESTS_MAX, Wanted};
 use crate::{hex, traces};
 
 /// Paths that change nothing.
-const LOOKS: [&str; 17] = [
+const LOOKS: [&str; 18] = [
     "/",
     "/cluster",
+    "/cluster/health",
     "/cluster/requests",
     "/status",
     "/audit",
@@ -85,6 +86,7 @@ impl Respond for Routes {
             ),
             "/" => overview::page(),
             "/cluster" => self.overview.members(&self.handle),
+            "/cluster/health" => self.overview.health(&self.handle),
             "/cluster/requests" => self.overview.requests(&self.handle),
             "/audit" => match self.audit_from(request) {
                 Ok(from) => return self.audit(from, out),

@@ -123,6 +123,21 @@ pub(crate) fn quantile(counted: &Buckets, share: f64) -> Option<f64> {
     finite.map(|&(bound, _)| bound)
 }
 
+/// A latency quantile over the replies of all members between two samples, in microseconds.
+pub(crate) fn cluster_quantile_us(before: &Sample, now: &Sample, share: f64) -> Option<f64> {
+    let histograms = now.nodes.iter().filter_map(|node| {
+        let old = before.nodes.iter().find(|old| old.id == node.id)?;
+        // A member that missed the previous sample would contribute all replies since its start.
+        let is_in_both = !old.answered.is_empty() && !node.answered.is_empty();
+        is_in_both.then(|| since(&old.answered, &node.answered))
+    });
+    let total = histograms.reduce(|mut total, histogram| {
+        total.iter_mut().zip(histogram).for_each(|((_, sum), (_, count))| *sum += count);
+        total
+    })?;
+    quantile(&total, share).map(|seconds| seconds * 1e6)
+}
+
 /// A row for each member, the rates as of the time between two looks.
 pub(crate) fn rows(before: Option<&Sample>, now: &Sample) -> Vec<Row> {
     let answered = || now.nodes.iter().filter_map(|node| node.status.as_ref());

@@ -3,7 +3,7 @@ use std::time::Instant;
 use super::screen::frame;
 use super::*;
 use crate::admin_client::fixtures::status;
-use crate::admin_client::sample::{NodeSample, buckets, quantile};
+use crate::admin_client::sample::{NodeSample, buckets, cluster_quantile_us, quantile};
 use crate::report::QueueStatus;
 
 /// As the endpoint writes it; 10 of the 100 took longer than a millisecond.
@@ -57,6 +57,15 @@ fn rates_and_quantiles_are_of_the_time_between_two_looks() {
     let reborn = sample(begin + Duration::from_secs(2), [1_000, 900], [4, 4, 4]);
     assert_eq!(rows(Some(&first), &reborn)[0].answers_per_s, Some(2.0));
     assert_eq!(exit_code(&shown), SOME_SILENT);
+}
+
+#[test]
+fn the_cluster_quantile_weighs_members_by_their_replies() {
+    let before = sample(Instant::now(), [0, 0], [0, 0, 0]);
+    let mut now = sample(Instant::now(), [0, 0], [0, 10, 10]);
+    now.nodes[0].answered = vec![(1e-4, 80), (1e-3, 80), (f64::INFINITY, 80)];
+    let latency = |share| cluster_quantile_us(&before, &now, share);
+    assert_eq!((latency(0.5), latency(0.99)), (Some(100.0), Some(1e3)));
 }
 
 #[test]
