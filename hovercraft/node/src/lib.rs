@@ -1,60 +1,101 @@
-//! A node: the driver around the two pure halves of `hovercraft` (design, section 5).
+//! Runs a replicated service as a node of a cluster.
 //!
-//! A replicated service of your own is a `r2p2::service::Service` and a `main`:
+//! Implement `r2p2::service::Service`, and pass a constructor to [`run`]:
 //!
 //! ```no_run
 //! # use kv::Kv as Counter;
+//! # #[cfg(feature = "jemalloc")]
+//! hovercraft_node::use_jemalloc!();
+//!
 //! fn main() -> std::process::ExitCode {
 //!     hovercraft_node::run("counter", Counter::default)
 //! }
 //! ```
 //!
-//! started as `counter -- --config cluster.ron --id 1`, with `service: counter` in the file.
+//! Set `service: counter` in cluster.ron, and start the program as `counter -- --config cluster.ron --id 1`.
 //!
-//! | thread | does | file |
+//! # Allocator
+//!
+//! `use_jemalloc!()` makes jemalloc the program's global allocator. With glibc's malloc, a node's memory grows with
+//! each burst of large requests, and the node logs a warning when it starts. Omit the line if your program defines its
+//! own global allocator.
+//!
+//! # Features
+//!
+//! | feature | default | provides |
 //! |---|---|---|
-//! | network | packets, consensus, R2P2 | `network.rs` |
-//! | application | executes, answers | `application.rs` |
-//! | log, files, checkpoint | write the folder, with `durability: disk` | `disk/threads.rs` |
-//! | control | signals, logs | `control.rs` |
-//! | admin | HTTP for tools | [`admin`] |
+//! | `jemalloc` | yes | the macro `use_jemalloc!` |
+//! | `services` | yes | the services `kv`, `synthetic` and `redis` (`Services::with_ours`), and `hovercraft-node` |
+//! | `tools` | yes | `hovercraft-ctl`, `hovercraft-switch` and a node's `doctor` command (implies `xdp`) |
+//! | `xdp` | yes | `--xdp`, and the BPF offloads `fan_out: tc`, `fast_ack` and `kernel_quorum` |
+//! | `dpdk` | no | `--dpdk` |
 //!
-//! Beside it, the switch that joins nodes of one machine where no card does: [`switch`]; and nodes without threads, of which
-//! one thread takes the turns: [`stepped`].
+//! With `default-features = false`, a node runs on kernel UDP and keeps its admin endpoint, metrics and `recover`
+//! command. It refuses an option or setting that needs a missing feature, and names the feature.
+//!
+//! # Threads
+//!
+//! This crate drives the two I/O-free halves of a replica from the crate `hovercraft` (design, section 5).
+//!
+//! | thread | job | file |
+//! |---|---|---|
+//! | network | packet I/O, consensus, R2P2 | `network.rs` |
+//! | application | executes requests and sends replies | `application.rs` |
+//! | log, files, checkpoint | write the data directory, with `durability: disk` | `disk/threads.rs` |
+//! | control | signals and logging | `control.rs` |
+//! | admin | the HTTP endpoint for tools | [`admin`] |
+//!
+//! [`stepped`] provides nodes without these threads, whose event loops the caller drives. The module `switch` is a
+//! software switch that connects the nodes of one machine without a NIC.
 //!
 //! Invariants:
-//! - The first two share nothing but a ring, a few numbers and mailboxes (`link.rs`), and never log.
-//! - The other two never touch the first two's values: they ask, and get an answer at the end of a turn ([`Handle`]).
+//! - The network and application threads share only a ring, a few counters and mailboxes (`link.rs`). They never log.
+//! - The control and admin threads never access the state of those two. They send a query through a [`Handle`], and
+//!   get the reply at the end of an event loop iteration.
 #![deny(unsafe_code)]
+#![cfg_attr(
+    not(feature = "tools"),
+    allow(
+        dead_code,
+        unreachable_pub,
+        reason = "the tools use and re-export items of the node; the default build checks these lints"
+    )
+)]
 
 mod access;
 pub mod admin;
 mod admin_client;
+mod allocator;
 mod application;
 mod backup;
 #[doc(hidden)]
 pub mod bench;
 mod board;
 mod cli;
+#[cfg(feature = "tools")]
 mod commands;
 mod companion;
 mod control;
-
+#[cfg(feature = "tools")]
 pub mod ctl;
+#[cfg(feature = "xdp")]
 mod deputy;
 mod disk;
 mod divergence;
+#[cfg(feature = "tools")]
 mod doctor;
 #[cfg(feature = "dpdk")]
 mod dpdk;
 mod ends;
 mod execution;
-#[allow(unsafe_code, reason = "the one door to libc; see its header")]
+mod features;
+#[allow(unsafe_code, reason = "calls libc: see the header of the module")]
 mod ffi;
 mod halves;
 mod handle;
 mod health;
 mod hex;
+#[cfg(feature = "xdp")]
 mod kernel;
 mod keys;
 mod leader_watch;
@@ -79,6 +120,7 @@ mod snapshots;
 mod start_error;
 mod starting;
 pub mod stepped;
+#[cfg(feature = "tools")]
 pub mod switch;
 mod sync;
 #[cfg(test)]
@@ -86,8 +128,11 @@ mod testing;
 mod threads;
 mod traces;
 mod turn;
+#[cfg(not(feature = "xdp"))]
+mod without_xdp;
 mod words;
 
+#[cfg(feature = "tools")]
 pub use commands::commands;
 pub use handle::{AskError, Handle, StateReport};
 pub use keys::ReloadError;
@@ -96,3 +141,8 @@ pub use plan::{DpdkOptions, Plan, PlanError};
 pub use services::{Services, follow, main, run};
 pub use start_error::StartError;
 pub use threads::Started;
+#[cfg(feature = "jemalloc")]
+#[doc(hidden)]
+pub use tikv_jemallocator::Jemalloc;
+#[cfg(not(feature = "xdp"))]
+use without_xdp::{deputy, kernel};

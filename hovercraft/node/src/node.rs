@@ -9,6 +9,7 @@ use crossbeam::channel;
 use dataplane::backend::Queue;
 use dataplane::capture::{Capture, CaptureTotals};
 use dataplane::udp::{BufferSizes, Memberships, Udp, Waker};
+#[cfg(feature = "xdp")]
 use dataplane::xdp::{Xdp, XdpConfig, XdpOptions};
 use hovercraft_config::{Group, Idle, Mode, NodeConfig};
 use r2p2::service::Service;
@@ -66,6 +67,7 @@ impl Node {
         plan: Plan,
         make: impl Fn() -> S + Send + Sync + 'static,
     ) -> Result<Self, StartError> {
+        crate::features::check_xdp(&plan.group, plan.card.is_some())?;
         let address = plan.member.admin;
         let listener = listen(address).map_err(|cause| StartError::Admin { address, cause })?;
         let is_replicated = plan.group.mode != Mode::Unreplicated;
@@ -92,7 +94,10 @@ impl Node {
         Ok(match plan.dpdk.clone() {
             None => match plan.card.clone() {
                 None => Self::start_on_udp(plan, service)?,
+                #[cfg(feature = "xdp")]
                 Some(card) => Self::start_on_xdp(plan, service, &card)?,
+                #[cfg(not(feature = "xdp"))]
+                Some(_) => return Err(StartError::NoXdp("--xdp")),
             },
             #[cfg(feature = "dpdk")]
             Some(options) => {
@@ -131,6 +136,7 @@ impl Node {
     }
 
     /// Starts on kernel UDP plus AF_XDP.
+    #[cfg(feature = "xdp")]
     fn start_on_xdp<S: Service + Send + 'static>(
         plan: Plan,
         service: Make<S>,

@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Instant;
 
 use dataplane::error::BackendError;
+#[cfg(feature = "xdp")]
 use dataplane::xdp::XdpError;
 use hovercraft_storage::StorageError;
 use tracing::info;
@@ -42,6 +43,7 @@ impl Refusal for BackendError {
     }
 }
 
+#[cfg(feature = "xdp")]
 impl Refusal for XdpError {
     fn is_taken(&self) -> bool {
         match self {

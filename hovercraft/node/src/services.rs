@@ -8,11 +8,8 @@ use std::sync::Arc;
 use dataplane::udp::BufferSizes;
 use hovercraft::snapshot::Taken;
 use hovercraft_config::{Cluster, Group, Resources, cluster_file};
-use kv::Kv;
 use r2p2::service::Service;
-use redis_service::Redis;
 use stdio::eprintln;
-use synthetic::{Pace, Synthetic};
 use tracing::{error, info, warn};
 
 use crate::backup::Output;
@@ -25,7 +22,7 @@ use crate::recovery::directories::{self, Recovery};
 use crate::start_error::StartError;
 use crate::stepped::{AnyQueue, Attendant, StepError, Stepped};
 use crate::threads::Started;
-use crate::{doctor, logs, notify, starting, stepped, words};
+use crate::{allocator, features, logs, notify, starting, stepped, words};
 
 /// Exit code when a node could not start or go on.
 const FAILED: u8 = 1;
@@ -91,11 +88,12 @@ impl Services {
     }
 
     /// And those that come with HovercRaft: `kv`, `synthetic` and `redis`.
+    #[cfg(feature = "services")]
     #[must_use]
     pub fn with_ours(self) -> Self {
-        self.with("kv", |_| Kv::default())
-            .with("synthetic", |_| Synthetic::new(Pace::measure()))
-            .with("redis", |_| Redis::start_or_end())
+        self.with("kv", |_| kv::Kv::default())
+            .with("synthetic", |_| synthetic::Synthetic::new(synthetic::Pace::measure()))
+            .with("redis", |_| redis_service::Redis::start_or_end())
     }
 
     /// Makes a node of the plan's service, whose turns are the caller's to take. Packets are received and sent by its
@@ -153,7 +151,12 @@ pub fn follow(
 ) -> ExitCode {
     let mut typed = words.into_iter().peekable();
     if typed.next_if(|word| word == "doctor").is_some() {
-        return doctor::main(program, typed);
+        #[cfg(feature = "tools")]
+        return crate::doctor::main(program, typed);
+        #[cfg(not(feature = "tools"))]
+        return refuse(&*Box::<dyn Error>::from(format!(
+            "doctor: {program} was built without the feature `tools` of hovercraft-node. Enable it, or run `hovercraft-node doctor`"
+        )));
     }
     if typed.next_if(|word| word == "recover").is_some() {
         let words: Vec<OsString> = typed.collect();
@@ -174,7 +177,7 @@ pub fn follow(
     } else {
         plan(services, &args, back_end).map(|(starter, plan)| serve(starter, plan))
     };
-    outcome.unwrap_or_else(|error| refuse(&error))
+    outcome.unwrap_or_else(|error| refuse(&*error))
 }
 
 /// `recover`: writes a backup, and says what it lacks.
@@ -203,11 +206,12 @@ fn recover(services: &Services, args: directories::Args) -> ExitCode {
 }
 
 /// Prints the effective configuration, after a look at everything that a node would look at.
-fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, PlanError> {
+fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let mut warnings = plan::check(&cluster)?;
     for group in &cluster.groups {
         services.find(&cluster, group)?;
+        features::check_xdp(group, false)?;
     }
     if args.id.is_some() || args.group.is_some() {
         warnings = Plan::new(cluster.clone(), args.group.as_deref(), args.id)?.warnings;
@@ -224,7 +228,7 @@ fn plan<'a>(
     services: &'a Services,
     args: &NodeArgs,
     back_end: BackEnd,
-) -> Result<(&'a Starter, Plan), PlanError> {
+) -> Result<(&'a Starter, Plan), Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let plan = Plan::new(cluster, args.group.as_deref(), args.id)?;
     let plan = Plan { owns_process: true, ..plan.restoring(args.restore.clone()) };
@@ -237,6 +241,7 @@ fn plan<'a>(
             plan.on_dpdk(DpdkOptions { eal, port: args.port.clone(), pcap })
         }
     };
+    features::check_xdp(&plan.group, plan.card.is_some())?;
     Ok((&known.starter, plan))
 }
 
@@ -256,6 +261,7 @@ fn serve(starter: &Starter, plan: Plan) -> ExitCode {
         );
     }
     logs::log_start(&plan);
+    allocator::warn_if_unsuitable();
     let wanted = plan.group.node.resources;
     let execution = Arc::clone(&plan.execution);
     let (node, reload) = starting::watched(&execution, Some(&signals), || starter(plan));

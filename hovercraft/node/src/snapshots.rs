@@ -138,7 +138,7 @@ pub(crate) fn origin<S: Service + Send + 'static>(
         return Err(refused("mode unreplicated has no bootstrap. Omit this option".to_owned()));
     }
     let mut bytes = FileBytes::open(file).map_err(|error| refused(error.to_string()))?;
-    if bytes.file.fill_buf().is_ok_and(redis_service::is_rdb) {
+    if bytes.file.fill_buf().is_ok_and(crate::features::is_rdb) {
         return imported(file, bytes, plan, service).map_err(refused);
     }
     let origin = Beginning::read(service, &mut bytes);

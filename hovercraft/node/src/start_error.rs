@@ -15,8 +15,15 @@ pub enum StartError {
     #[error(transparent)]
     Backend(#[from] BackendError),
     /// AF_XDP cannot be set up.
+    #[cfg(feature = "xdp")]
     #[error("--xdp: {0}")]
     Xdp(#[from] dataplane::xdp::XdpError),
+    /// This option or setting needs the feature `xdp`.
+    #[cfg(not(feature = "xdp"))]
+    #[error(
+        "{0}: this program was built without AF_XDP and BPF. Remove the setting, or enable the feature `xdp` of hovercraft-node"
+    )]
+    NoXdp(&'static str),
     /// The admin port cannot be opened.
     #[error("{address}: cannot open the admin port: {cause}; {todo}{hint}", todo = remedy(cause), hint = admin_hint(cause))]
     Admin {
