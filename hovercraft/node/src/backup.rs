@@ -24,18 +24,21 @@ const WRONG: u8 = 2;
 /// An exit code with its reason.
 pub(crate) type Failure = (u8, String);
 
-/// The file of a backup that is made in this process.
+/// The output file of a backup that this process produces itself.
 pub(crate) struct Output(Place);
 
 impl Output {
     pub(crate) fn hold(file: &Path) -> Result<Self, Failure> {
         if file == Path::new("-") {
-            return Err((WRONG, "-: name a file".to_owned()));
+            return Err((
+                WRONG,
+                "-: standard output is not supported here. Give a file name".to_owned(),
+            ));
         }
         Place::hold(file).map(Self)
     }
 
-    /// Writes it whole or not at all. Returns what `snapshot show` says of it.
+    /// Writes the backup atomically. Returns the text that `snapshot show` prints for it.
     pub(crate) fn write(mut self, snapshot: &mut dyn Snapshot) -> Result<String, Failure> {
         let part = self.0.part().to_owned();
         let here = |error: io::Error| (REFUSED, format!("{}: {error}", part.display()));
@@ -47,7 +50,7 @@ impl Output {
         if !summary.whole {
             return Err((
                 REFUSED,
-                format!("{}: it reads differently than it was written", part.display()),
+                format!("{}: the data read back differs from the data written", part.display()),
             ));
         }
         if let Some(kept) = self.0.keep(&summary.head).map_err(|why| (REFUSED, why))? {
@@ -61,7 +64,7 @@ pub(crate) fn unreadable(file: &Path, error: io::Error) -> Failure {
     (WRONG, format!("{}: {error}", file.display()))
 }
 
-/// All of it; `file` is its name.
+/// Reads and checks a whole snapshot. `file` is its name for error messages.
 pub(crate) fn read(bytes: File, file: &Path) -> Result<Summary, Failure> {
     let unreadable = |error: io::Error| unreadable(file, error);
     let mut bytes = FileBytes::from(bytes);
@@ -70,12 +73,12 @@ pub(crate) fn read(bytes: File, file: &Path) -> Result<Summary, Failure> {
         return Err(unreadable(error));
     }
     let damaged = |why: String| {
-        (REFUSED, format!("{}: no whole snapshot: {why}; take another file", file.display()))
+        (REFUSED, format!("{}: not a valid snapshot: {why}. Use another file", file.display()))
     };
     let summary = summary.map_err(|error: SnapshotError| damaged(error.to_string()))?;
     let rest = bytes.rest().map_err(unreadable)?;
     if rest > 0 {
-        return Err(damaged(format!("{rest} bytes too many")));
+        return Err(damaged(format!("{rest} unexpected bytes at the end")));
     }
     Ok(summary)
 }
@@ -129,10 +132,11 @@ pub(crate) fn text(node: Option<u8>, summary: &Summary) -> String {
     });
     let members: Vec<String> = members.collect();
     let from = node.map(|node| format!("saved from node {node}\n")).unwrap_or_default();
-    let hash = if summary.whole { "right" } else { "WRONG: the file is damaged, take another" };
+    let hash = if summary.whole { "right" } else { "WRONG: the file is corrupt, use another" };
     let panicked = summary.head.panicked.map_or_else(String::new, |index| {
         format!(
-            "PANIC          the service panicked over the request at index {index}: half of what that does may be in this state\n"
+            "PANIC          the service panicked on the request at index {index}, which may be partly applied in \
+             this state\n"
         )
     });
     let word = |name: &str| said[name].as_str().unwrap_or_default().to_owned();
@@ -165,25 +169,25 @@ pub(crate) fn kept_report(Kept { file, head }: &Kept) -> Value {
     })
 }
 
-/// What stood there before, why it was not replaced, and where it is.
+/// Explains why the existing file was not replaced, and gives its new name.
 pub(crate) fn kept_text(Kept { file, head }: &Kept, new: &SnapshotHead) -> String {
     let file = file.display();
     let Some(old) = head else {
         return format!(
-            "KEPT: what stood there is a snapshot that cannot be read here; it is {file} now"
+            "KEPT: the existing file is a snapshot that this program cannot read. It is {file} now"
         );
     };
     let (index, now) = (old.point.index, new.point.index);
     let why = if old.cluster_id != new.cluster_id {
         format!(
-            "is of another cluster, {:016x}: this one, {:016x}, has none of its data, unless it began with that. If yours was born anew, as \
-             `hovercraft-ctl health` would say, its old data is in that file",
+            "is from another cluster, {:016x}. The current cluster, {:016x}, has none of that data unless it was \
+             restored from it. If `hovercraft-ctl health` reports a new bootstrap, your old data is in that file",
             old.cluster_id, new.cluster_id
         )
     } else if new.panicked.is_some() && old.panicked.is_none() {
-        "is of before the service panicked".to_owned()
+        "is from before the service panicked".to_owned()
     } else {
-        format!("is newer, of index {index}: this one is of {now}")
+        format!("is newer: it ends at index {index}, and the new one at {now}")
     };
-    format!("KEPT: the snapshot that stood there {why}. It is {file} now")
+    format!("KEPT: the existing snapshot {why}. It is {file} now")
 }

@@ -1,4 +1,4 @@
-//! The halves of a node and the link between them, for `cargo bench -p hovercraft-node`: no part of what users call.
+//! The halves of a node and the ring between them, for `cargo bench -p hovercraft-node`. This is not public API.
 
 use std::sync::Arc;
 
@@ -26,11 +26,11 @@ pub struct NetworkTurns<Q>(Network<Q>);
 #[derive(Debug)]
 pub struct ApplicationTurns<S, Q>(ApplicationHalf<S, Signing<Q>>);
 
-/// Both, over these queues.
+/// Creates both halves on these queues.
 ///
 /// # Errors
 ///
-/// No thread could be started.
+/// A thread cannot be started.
 pub fn halves<S: Service + Send + 'static, Q: Queue>(
     plan: Plan,
     make: impl Fn() -> S + Send + Sync + 'static,
@@ -43,7 +43,7 @@ pub fn halves<S: Service + Send + 'static, Q: Queue>(
 }
 
 impl<Q: Queue> NetworkTurns<Q> {
-    /// One turn; whether it found something to do.
+    /// Runs one event loop iteration. Returns whether it found work.
     pub fn turn(&mut self) -> bool {
         self.0.turn().busy
     }
@@ -71,7 +71,7 @@ pub struct Taking {
     shared: Arc<Shared>,
 }
 
-/// A ring for so many commands, with the numbers beside it.
+/// A ring for this many commands, with its shared counters.
 #[must_use]
 pub fn link(commands: usize) -> (Giving, Taking) {
     let (producer, consumer) = RingBuffer::new(commands);
@@ -81,20 +81,20 @@ pub fn link(commands: usize) -> (Giving, Taking) {
 }
 
 impl Giving {
-    /// Hands one command over; false when the ring is full.
+    /// Enqueues one command. Returns false if the ring is full.
     pub fn give(&mut self, number: u64) -> bool {
         let to = AnswerTo { number, ..AnswerTo::default() };
         self.commands.push(Command::Refuse { to, reason: Reason::Overload }).is_ok()
     }
 
-    /// Commands that were done since the last time.
+    /// The number of commands that completed since the last call.
     pub fn done(&mut self) -> u32 {
         self.shared.completion(&mut self.taken).map_or(0, |completion| completion.commands)
     }
 }
 
 impl Taking {
-    /// Takes one command and reports it done; its number.
+    /// Dequeues one command and reports it as complete. Returns its number.
     pub fn take(&mut self) -> Option<u64> {
         let Command::Refuse { to, .. } = self.commands.pop().ok()? else { return None };
         let applied = LogIndex::from_wire(to.number);

@@ -1,11 +1,11 @@
-//! The command lines of this crate's programs as clap has them, for whoever makes manuals and completions of them.
+//! The clap definitions of this crate's programs, for generating manual pages and shell completions.
 
 use clap::{Arg, ArgAction, Command, CommandFactory as _};
 
 use crate::cli::NodeArgs;
 use crate::{cli, ctl, doctor, switch};
 
-/// `hovercraft-node`, `hovercraft-ctl` and `hovercraft-switch`, each with what stands before `--`.
+/// `hovercraft-node`, `hovercraft-ctl` and `hovercraft-switch`, including the back-end options before `--`.
 #[must_use]
 pub fn commands() -> Vec<Command> {
     let node = cli::described(NodeArgs::command(), "hovercraft-node", cli::USAGE, cli::BEHIND);
@@ -14,16 +14,15 @@ pub fn commands() -> Vec<Command> {
     vec![node, ctl::command(), back_ends(switch::command())]
 }
 
-/// What is read apart from the rest; see `cli::split`.
+/// Adds the options that `cli::split` parses separately.
 fn back_ends(command: Command) -> Command {
     let back_end = |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help);
     command.args([
-        back_end("udp", "Before `--`: packets by kernel UDP, the default")
-            .action(ArgAction::SetTrue),
-        back_end("xdp", "Before `--`: beside it by the shared rings (AF_XDP) of this network card")
-            .value_name("CARD")
+        back_end("udp", "Before `--`: use kernel UDP (the default)").action(ArgAction::SetTrue),
+        back_end("xdp", "Before `--`: use AF_XDP on this NIC, alongside kernel UDP")
+            .value_name("NIC")
             .num_args(0..=1),
-        back_end("dpdk", "Before `--`: packets by DPDK, with the arguments of its EAL")
+        back_end("dpdk", "Before `--`: use DPDK, with these EAL arguments")
             .value_name("EAL")
             .num_args(0..),
     ])

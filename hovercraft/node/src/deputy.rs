@@ -1,17 +1,17 @@
-//! The network half's side of its deputy in the kernel (design HC17).
+//! The network half's interface to the BPF offload program (design HC17).
 
 use dataplane::backend::Instant;
 use hovercraft::deputy::{Duties, Mandate};
 use hovercraft::replica::{Arrival, Replica};
 use hovercraft_kernel::deputy::Gate;
 
-/// See the module.
+/// Exchanges state with the offload program before and after each event loop iteration.
 #[derive(Debug)]
 pub(crate) struct Deputy {
     gate: Gate,
     duties: Duties,
     mandate: Mandate,
-    /// Nothing in the ring came before.
+    /// No packet in the ring arrived before this time.
     lent_at: Instant,
 }
 
@@ -20,7 +20,7 @@ impl Deputy {
         Box::new(Self { gate, duties, mandate: Mandate::default(), lent_at: Instant::ZERO })
     }
 
-    /// Before a turn's first input (HC17a); how many packets it had kept.
+    /// Revokes the offload before an iteration's first input (HC17a). Returns the number of packets that it had held.
     pub(crate) fn recall(&mut self, now: Instant, replica: &mut Replica) -> usize {
         let not_before = self.lent_at;
         self.gate.recall(|from, bytes| {
@@ -28,7 +28,7 @@ impl Deputy {
         })
     }
 
-    /// After its last one.
+    /// Publishes the offload state after an iteration's last input.
     pub(crate) fn lend(&mut self, now: Instant, replica: &Replica) {
         if replica.mandate(now, self.duties, &mut self.mandate) {
             self.lent_at = now;

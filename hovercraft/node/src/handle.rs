@@ -1,4 +1,4 @@
-//! Questions to a running node, from any thread.
+//! Queries to a running node, from any thread.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -29,10 +29,10 @@ use crate::recovery::running::Extender;
 use crate::report::{NodeStatus, QueueStatus, RulesStatus, Totals};
 use crate::words;
 
-/// How long a thread may take to answer a question: it looks once per turn.
+/// The timeout of a query. A thread reads its mailbox once per event loop iteration.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Asks a node's threads; any thread may hold one.
+/// A handle for querying a node's threads. Any thread may hold one.
 #[derive(Clone, Debug)]
 pub struct Handle(Arc<Inner>);
 
@@ -43,45 +43,45 @@ struct Inner {
     shared: Arc<Shared>,
     boards: Boards,
     plan: Plan,
-    /// Those that the network thread was given last; see `keys.rs`.
+    /// The keys that the network thread last received (`keys.rs`).
     keys: Mutex<Option<ClusterKeys>>,
-    /// Held by whoever saves a snapshot; see `snapshots.rs`.
+    /// Held while a snapshot is being saved (`snapshots.rs`).
     saving: Mutex<()>,
     started: Instant,
 }
 
-/// What the halves publish.
+/// The values that the network and application threads publish.
 #[derive(Debug)]
 pub(crate) struct Boards {
     pub(crate) network: Arc<Board>,
     pub(crate) application: Arc<Board>,
-    /// The last steps of requests; empty when the trace is off.
+    /// The latest steps of requests. Empty when tracing is off.
     pub(crate) traces: Vec<TraceReader>,
-    /// How long requests take.
+    /// Latency histograms.
     pub(crate) spans: Vec<SpansReader>,
-    /// What the disk does; none in memory mode.
+    /// Disk statistics. `None` in memory mode.
     pub(crate) disk: Option<Arc<Meter>>,
-    /// Who may do what.
+    /// The access list in force.
     pub(crate) access: Arc<InForce>,
-    /// What programs in the kernel do; set before any thread runs.
+    /// The kernel offloads. Set before any thread starts.
     pub(crate) kernel: OnceLock<Kernel>,
-    /// What is wrong with the NIC.
+    /// Problems with the NIC.
     pub(crate) nic: Problems,
     /// Whether a connection to the leader would report the death of its process.
     pub(crate) is_leader_watched: AtomicBool,
     /// Whether the members' states differ.
     pub(crate) divergence: Divergences,
-    /// For a recovery.
+    /// Executes the unapplied log tail for a `whole-log` backup.
     pub(crate) extender: Extender,
 }
 
-/// Why a question has no answer.
+/// Why a query got no reply.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum AskError {
-    /// Too many questions wait, or the thread is gone.
-    #[error("the {0} thread takes no more questions")]
+    /// The thread's mailbox is full, or the thread has ended.
+    #[error("the {0} thread does not accept queries: its mailbox is full, or it has ended")]
     Refused(&'static str),
-    /// The thread is busy with one thing for long.
+    /// The thread did not reply in time.
     #[error("no answer from the {0} thread within {PATIENCE:?}")]
     Silent(&'static str),
 }
@@ -89,11 +89,11 @@ pub enum AskError {
 /// A service's state between two entries.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct StateReport {
-    /// Last entry executed.
+    /// The index of the last executed entry.
     pub applied: u64,
     /// `r2p2::service::state_hash` of the service.
     pub state_hash: u64,
-    /// The answer to the query; `None` when there was none, or the service refused it.
+    /// The reply to the query. `None` if there was no query, or if the service refused it.
     pub reply: Option<Vec<u8>>,
 }
 
@@ -112,7 +112,7 @@ impl Handle {
         Self(Arc::new(Inner { network, application, shared, boards, plan, keys, saving, started }))
     }
 
-    /// What the threads publish; needs no answer from them.
+    /// The published values. Reading them needs no reply from a thread.
     pub(crate) fn boards(&self) -> &Boards {
         &self.0.boards
     }
@@ -122,22 +122,22 @@ impl Handle {
         Arc::strong_count(&self.0) > 1
     }
 
-    /// The cluster keys in force; none in a cluster without.
+    /// The cluster keys in force, if the cluster has any.
     pub(crate) fn keys(&self) -> &Mutex<Option<ClusterKeys>> {
         &self.0.keys
     }
 
-    /// Whether a snapshot is being saved.
+    /// The lock that is held while a snapshot is being saved.
     pub(crate) fn saving(&self) -> &Mutex<()> {
         &self.0.saving
     }
 
-    /// Since the node was made.
+    /// The time since the node was created.
     pub(crate) fn uptime(&self) -> Duration {
         self.0.started.elapsed()
     }
 
-    /// What the node was started with.
+    /// The plan that the node was started with.
     #[must_use]
     pub fn plan(&self) -> &Plan {
         &self.0.plan
@@ -148,22 +148,22 @@ impl Handle {
         !self.0.shared.is_apart()
     }
 
-    /// Each half has a thread from now on.
+    /// Records that each half now has its own thread.
     pub(crate) fn parts(&self) {
         self.0.shared.part();
     }
 
-    /// Whether the service executes: false after a panic that it does not survive.
+    /// Whether the service is running. False after a panic has stopped it.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         !self.0.shared.is_stopped()
     }
 
-    /// How the node is.
+    /// The node's status.
     ///
     /// # Errors
     ///
-    /// [`AskError`] when one of its threads does not answer.
+    /// [`AskError`] if one of its threads does not reply.
     pub fn status(&self) -> Result<NodeStatus, AskError> {
         let network = self.view()?;
         let plan = self.plan();
@@ -219,7 +219,7 @@ impl Handle {
         })
     }
 
-    /// How clients' requests come to all nodes, by cluster.ron's words; none before the first.
+    /// How client requests reach all nodes, as a value of `fan_out`. `None` before the first request.
     pub(crate) fn fan_out(&self) -> Option<&'static str> {
         let way = self.boards().network.read().get("way");
         [(FanOut::Multicast, "multicast"), (FanOut::Unicast, "unicast")]
@@ -227,21 +227,21 @@ impl Handle {
             .find_map(|(of, word)| (of as u64 == way).then_some(word))
     }
 
-    /// Whether other members are heard, and none of their long packets.
+    /// Whether the node receives small packets from other members but no large ones.
     pub(crate) fn is_narrow(&self) -> bool {
         self.boards().network.read().get("narrow") != 0
     }
 
-    /// Whether clients' multicast does not reach it, as far as it can tell.
+    /// Whether the node has detected that client multicast does not reach it.
     pub(crate) fn is_deaf(&self) -> bool {
         self.boards().network.read().get("deaf") != 0
     }
 
-    /// Totals since the start.
+    /// The counters since the node started.
     ///
     /// # Errors
     ///
-    /// [`AskError`] when one of its threads does not answer.
+    /// [`AskError`] if one of its threads does not reply.
     pub fn totals(&self) -> Result<Totals, AskError> {
         let network = self.ask_network(NetworkQuestion::Totals)?;
         let application = self.ask_application(ApplicationQuestion::Totals)?;
@@ -250,71 +250,71 @@ impl Handle {
         Ok(totals)
     }
 
-    /// Role and place of the replica, and whether the network thread answers at all.
+    /// The replica's role and log position.
     ///
     /// # Errors
     ///
-    /// [`AskError`] when it does not.
+    /// [`AskError`] if the network thread does not reply.
     pub(crate) fn view(&self) -> Result<View, AskError> {
         self.ask_network(NetworkQuestion::View)
     }
 
-    /// A member of the file has another address now.
+    /// Reports a new address for a member in the cluster file.
     pub(crate) fn moved(&self, to: MemberAddress) {
-        // One that does not take it is told again.
+        // If the mailbox is full, the next lookup reports it again.
         self.0.network.put(NetworkQuestion::Moved(to));
     }
 
-    /// Asks the node to hand leadership over, to `to` or to whoever has most of the log; whether that began. It is over
-    /// when [`Self::status`] shows another role.
+    /// Starts a leadership transfer to `to`, or to the member with the most complete log. Returns whether it started.
+    /// The transfer is complete when [`Self::status`] shows another role.
     ///
     /// # Errors
     ///
-    /// [`AskError`] when the network thread does not answer.
+    /// [`AskError`] if the network thread does not reply.
     pub fn hand_leadership_over(&self, to: Option<NodeId>) -> Result<bool, AskError> {
         self.ask_network(|answer| NetworkQuestion::HandOver(to, answer))
     }
 
-    /// The rules of this release are to decide from now on; whether that changed anything.
+    /// Activates the rules of this release. Returns whether that changed anything.
     ///
     /// # Errors
     ///
-    /// [`AskError`] when the network thread does not answer; inside, why the cluster goes on by the rules that it has.
+    /// [`AskError`] if the network thread does not reply. The inner error explains why the cluster keeps its rules.
     pub fn take_newer_rules(&self) -> Result<Result<bool, NotNewer>, AskError> {
         self.ask_network(NetworkQuestion::Upgrade)
     }
 
-    /// The node is to end: asks its leader, and goes on asking; whether it may.
+    /// Starts a graceful shutdown, in which the node keeps asking its leader for permission. Returns the progress.
     ///
     /// # Errors
     ///
-    /// [`AskError`] when the network thread does not answer.
+    /// [`AskError`] if the network thread does not reply.
     pub(crate) fn wants_leave(&self) -> Result<Leaving, AskError> {
         self.ask_network(NetworkQuestion::Leave)
     }
 
-    /// Whether the node keeps an audit: its configuration says so, and it has a log.
+    /// Whether the node keeps an audit. That requires `audit: true` and a replicated mode.
     #[must_use]
     pub fn keeps_audit(&self) -> bool {
         let group = &self.plan().group;
         group.node.audit && group.mode != Mode::Unreplicated
     }
 
-    /// Entries of the audit from `from` on, a page at most.
+    /// At most one page of audit entries, starting at `from`.
     ///
     /// # Errors
     ///
-    /// [`AskError`] when the network thread does not answer.
+    /// [`AskError`] if the network thread does not reply.
     pub(crate) fn audit(&self, from: LogIndex) -> Result<AuditPage, AskError> {
         self.ask_network(|answer| NetworkQuestion::Audit(from, answer))
     }
 
-    /// The service's state after the last entry executed, and its answer to a query at that moment. Hashing is done
-    /// here, not on the application's thread.
+    /// The service's state after the last executed entry, and its reply to a query at that moment. The state is hashed
+    /// on the calling thread.
     ///
     /// # Errors
     ///
-    /// [`AskError`] when the application thread does not answer.
+    /// [`AskError`] if the application thread does not reply.
     pub fn state(&self, query: Option<Vec<u8>>) -> Result<StateReport, AskError> {
         let mut view = self.ask_application(|answer| ApplicationQuestion::State(query, answer))?;
         Ok(StateReport {
@@ -331,7 +331,7 @@ impl Handle {
         ask(&self.0.network, "network", question)
     }
 
-    /// Sends what needs no answer. It is lost if the mailbox is full.
+    /// Sends a message that needs no reply. It is lost if the mailbox is full.
     pub(crate) fn tell_network(&self, message: NetworkQuestion) {
         self.0.network.put(message);
     }
@@ -343,7 +343,7 @@ impl Handle {
         ask(&self.0.application, "application", question)
     }
 
-    /// Tells both threads to end; harmless when they have.
+    /// Asks both threads to stop. This is harmless if they have stopped already.
     pub(crate) fn stop(&self) {
         self.0.network.put(NetworkQuestion::Stop);
         self.0.application.put(ApplicationQuestion::Stop);

@@ -1,7 +1,8 @@
-//! What a node or a switch leaves to programs in the kernel, and how an operator sees it.
+//! The kernel offloads of a node or switch, and their status and metrics.
 //!
 //! Invariants:
-//! - K1. What cluster.ron asks for and the machine lacks stops nothing: the node does it itself, and says so in log, status and metrics.
+//! - K1. A configured offload that the machine does not support stops nothing. The process does the work itself, and
+//!   reports that in its log, status and metrics.
 
 use core::fmt;
 use core::net::IpAddr;
@@ -23,20 +24,21 @@ use tracing::{info, warn};
 use crate::admin::metrics::{count, describe};
 use crate::deputy::Deputy;
 
-/// Before a part's name among the back end's totals of `/status`: 1 in use, 0 asked for and not in use.
+/// The prefix of an offload's back-end counter in `/status`. The value is 1 if it is active, and 0 if it is only
+/// configured.
 pub(crate) const IN_USE: &str = "in_kernel_";
 
 const BYPASSED: &str = "packets do not reach the program, probably because another tc program, such as Cilium's, runs before it \
                         and ends the chain (see `bpftool net`)";
 
-/// Names of totals, and their places in a program's shared memory.
+/// The names of counters, with their positions in a program's shared memory.
 type Totals = &'static [(&'static str, usize)];
 
-/// The parts that were asked for.
+/// The configured offloads.
 #[derive(Debug, Default)]
 pub(crate) struct Kernel {
     parts: Vec<Part>,
-    /// For the network half to take.
+    /// The network half takes this when it starts.
     pub(crate) deputy: Option<Box<Deputy>>,
     /// The program of `kernel_quorum` and `fast_ack`.
     offload: Option<Arc<Program>>,
@@ -49,20 +51,20 @@ struct Part {
     name: &'static str,
     totals: Totals,
     program: Option<Arc<Program>>,
-    /// Of AF_XDP: the card's name, and the number that it had.
+    /// For AF_XDP: the NIC's name, and its interface index at the start.
     rings: Option<(String, Option<u32>)>,
     in_use: AtomicBool,
 }
 
 impl Part {
-    /// The interface that it runs on; `None` if it never did.
+    /// Attaches the offload again if necessary, and returns its interface. `None` if it was never attached.
     fn renew(&self) -> Option<io::Result<String>> {
         let Some((card, number)) = &self.rings else {
             return self.program.as_deref().map(Program::renew);
         };
         let gone = || {
             io::Error::other(format!(
-                "{card} was removed, and its rings with it; start the node again for new ones"
+                "{card} was removed, together with its AF_XDP rings. Restart the node to create new ones"
             ))
         };
         Some((interface_number(card).ok() == *number).then(|| card.clone()).ok_or_else(gone))
@@ -70,9 +72,9 @@ impl Part {
 }
 
 impl Kernel {
-    /// Beside the network thread's queue, if that is on kernel UDP.
+    /// Attaches the configured offloads. `queue` is the network thread's queue if it uses kernel UDP.
     pub(crate) fn start(group: &Group, queue: Option<&mut Udp>) -> Self {
-        let past = || io::Error::other("with --xdp and --dpdk packets go past tc");
+        let past = || io::Error::other("with --xdp and --dpdk, packets bypass tc");
         let mut kernel = Self::default();
         let duties = Duties { quorum: group.node.kernel_quorum, fast_ack: group.node.fast_ack };
         if duties != Duties::default() {
@@ -113,7 +115,8 @@ impl Kernel {
     pub(crate) fn add_rings(&mut self, card: &str, own: IpAddr) {
         if let Some(other) = interface_of(own).filter(|other| other != card) {
             warn!(
-                "{own} is the address of {other}: unless that stands on {card}, nothing comes by the rings"
+                "{own} is the address of {other}. The AF_XDP rings receive nothing unless {other} is stacked on \
+                 {card}"
             );
         }
         let rings = Some((card.to_owned(), interface_number(card).ok()));
@@ -126,7 +129,7 @@ impl Kernel {
         });
     }
 
-    /// Follows an interface that was made anew, and says what changed.
+    /// Follows a recreated interface, and logs each offload that became active or inactive.
     pub(crate) fn look(&self) {
         for part @ Part { name, in_use, program, .. } in &self.parts {
             let Some(mut renewed) = part.renew() else { continue };
@@ -172,13 +175,13 @@ impl Kernel {
 
     /// For `/metrics`.
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let text = "For each part that is to run in the kernel: 1 while it does, 0 while the process does its work";
+        let text = "1 while a configured kernel offload is active, 0 while the process does its work instead";
         let mut family = describe(encoder, "in_kernel", text, MetricType::Gauge)?;
         for Part { name, in_use, .. } in &self.parts {
             let in_use = u64::from(in_use.load(Relaxed));
             family.encode_family(&[("part", *name)])?.encode_gauge(&in_use)?;
         }
-        let text = "What programs in the kernel did";
+        let text = "Events counted by the BPF programs";
         let mut family = describe(encoder, "kernel_events", text, MetricType::Counter)?;
         for (event, total) in self.totals() {
             count(&mut family.encode_family(&[("event", event)])?, total)?;

@@ -1,4 +1,4 @@
-//! Which services a program can run, and the program itself.
+//! The registry of services, and the `main` function of a node program.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -24,27 +24,27 @@ use crate::stepped::{AnyQueue, Attendant, StepError, Stepped};
 use crate::threads::Started;
 use crate::{allocator, features, logs, notify, starting, stepped, words};
 
-/// Exit code when a node could not start or go on.
+/// The exit code when a node cannot start or continue.
 const FAILED: u8 = 1;
-/// Exit code of a wrong command line or configuration.
+/// The exit code for an invalid command line or configuration.
 pub(crate) const WRONG: u8 = 2;
 
 /// Starts a node with one kind of service.
 type Starter = Box<dyn Fn(Plan) -> Result<Node, StartError>>;
 
-/// Makes one that is stepped.
+/// Creates a stepped node with one kind of service.
 type Stepper = Box<dyn Fn(Plan, [AnyQueue; 2]) -> Result<(Stepped, Attendant), StartError>>;
 
 /// Executes the log of a stopped node.
 type Recoverer = Box<dyn Fn(&Recovery, &Plan) -> Result<Taken, String>>;
 
-/// Services by the name that `service` has in cluster.ron.
+/// The services that a program can run, by the name that `service` has in cluster.ron.
 #[derive(Default)]
 pub struct Services {
     known: Vec<Known>,
 }
 
-/// One of them.
+/// A registered service.
 struct Known {
     name: &'static str,
     starter: Starter,
@@ -53,13 +53,13 @@ struct Known {
 }
 
 impl Services {
-    /// None yet.
+    /// An empty registry.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// And this one: `make` gives an empty state for a group.
+    /// Adds a service. `make` creates its empty state for a group.
     #[must_use]
     pub fn with<S: Service + Send + 'static>(
         mut self,
@@ -87,7 +87,7 @@ impl Services {
         self
     }
 
-    /// And those that come with HovercRaft: `kv`, `synthetic` and `redis`.
+    /// Adds the bundled services `kv`, `synthetic` and `redis`.
     #[cfg(feature = "services")]
     #[must_use]
     pub fn with_ours(self) -> Self {
@@ -96,12 +96,12 @@ impl Services {
             .with("redis", |_| redis_service::Redis::start_or_end())
     }
 
-    /// Makes a node of the plan's service, whose turns are the caller's to take. Packets are received and sent by its
-    /// network half over the first of the queues, answers sent by its application half over the second.
+    /// Creates a node whose event loops the caller drives. The network half receives and sends on the first queue. The
+    /// application half sends replies on the second.
     ///
     /// # Errors
     ///
-    /// [`StepError`]: no such service here, or the admin address cannot be had.
+    /// [`StepError`] if the plan's service is not registered, or if the admin address cannot be bound.
     pub fn step(
         &self,
         plan: Plan,
@@ -111,7 +111,7 @@ impl Services {
         Ok((known.stepper)(plan, queues)?)
     }
 
-    /// The group's service, if it is here.
+    /// Finds the group's service.
     fn find(&self, cluster: &Cluster, group: &Group) -> Result<&Known, PlanError> {
         let found = self.known.iter().find(|known| known.name == group.service);
         found.ok_or_else(|| {
@@ -126,9 +126,10 @@ impl Services {
     }
 }
 
-/// Runs a node of a service of your own: reads the command line, serves until a signal ends it.
+/// Runs a node with your own service. It parses the command line, and serves until a signal stops it.
 ///
-/// `name` is the program's and what `service` in cluster.ron must say.
+/// `name` is the program's name, and must match `service` in cluster.ron. See the crate documentation for the
+/// recommended allocator.
 pub fn run<S: Service + Send + 'static>(
     name: &'static str,
     make: impl Fn() -> S + Send + Sync + 'static,
@@ -142,7 +143,7 @@ pub fn main(program: &'static str, services: &Services) -> ExitCode {
     stdio::end(follow(program, services, std::env::args_os().skip(1)))
 }
 
-/// The same by other words than those with which this process was started.
+/// Like [`main`], with these arguments instead of the process's.
 #[must_use]
 pub fn follow(
     program: &'static str,
@@ -180,7 +181,7 @@ pub fn follow(
     outcome.unwrap_or_else(|error| refuse(&*error))
 }
 
-/// `recover`: writes a backup, and says what it lacks.
+/// `recover`: writes a backup, and reports what it may lack.
 fn recover(services: &Services, args: directories::Args) -> ExitCode {
     let run = || -> Result<String, (u8, String)> {
         logs::init("warn", false).map_err(|error| (WRONG, error.to_string()))?;
@@ -205,7 +206,7 @@ fn recover(services: &Services, args: directories::Args) -> ExitCode {
     }
 }
 
-/// Prints the effective configuration, after a look at everything that a node would look at.
+/// Runs all of a node's configuration checks, and prints the effective configuration.
 fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let mut warnings = plan::check(&cluster)?;
@@ -223,7 +224,7 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
     Ok(ExitCode::SUCCESS)
 }
 
-/// What to start a node with, and what starts it.
+/// Builds the node's plan, and finds the function that starts its service.
 fn plan<'a>(
     services: &'a Services,
     args: &NodeArgs,
@@ -247,7 +248,7 @@ fn plan<'a>(
 
 /// Runs a node until it ends.
 fn serve(starter: &Starter, plan: Plan) -> ExitCode {
-    // Before any thread is started, so that all of them have the signals blocked.
+    // Block signals before any thread starts, so that all threads inherit the mask.
     let signals = match Signals::block() {
         Ok(signals) => signals,
         Err(error) => return fail(&error),
@@ -257,7 +258,7 @@ fn serve(starter: &Starter, plan: Plan) -> ExitCode {
     }
     if plan.dpdk.is_some() && !plan.group.node.cores.is_empty() {
         warn!(
-            "`cores` of cluster.ron is for kernel UDP: with --dpdk the EAL's -l or --lcores names the threads' cores"
+            "`cores` in cluster.ron is ignored with --dpdk. Choose the cores with the EAL option -l or --lcores"
         );
     }
     logs::log_start(&plan);
@@ -295,13 +296,13 @@ fn log_buffers(BufferSizes { receive, send }: BufferSizes, wanted: &Resources) {
         warn!(
             wanted_receive = wanted.receive_buffer,
             wanted_send = wanted.send_buffer,
-            "the kernel grants smaller socket buffers than configured: bursts may be dropped; raise net.core.rmem_max \
-             and net.core.wmem_max, or run with CAP_NET_ADMIN"
+            "the kernel granted smaller socket buffers than configured, so bursts may be dropped. To avoid that, \
+             raise net.core.rmem_max and net.core.wmem_max, or run with CAP_NET_ADMIN"
         );
     }
 }
 
-/// A command line that says nothing to do: it is wrong, or asks for help or the version.
+/// Handles a command line that starts nothing: it is invalid, or asks for help or the version.
 pub(crate) fn not_followed(error: &CliError) -> ExitCode {
     match error {
         CliError::Node(error) => stdio::shown(error, WRONG),
@@ -309,7 +310,7 @@ pub(crate) fn not_followed(error: &CliError) -> ExitCode {
     }
 }
 
-/// A wrong command line or configuration.
+/// Reports an invalid command line or configuration.
 pub(crate) fn refuse(error: &dyn Error) -> ExitCode {
     eprintln!("{error}");
     ExitCode::from(WRONG)

@@ -16,7 +16,7 @@ use socket2::SockRef;
 
 use super::http::{self, Answer, Content, HEAD_MAX, PATIENCE, Respond, Status};
 
-/// Requests that are answered at a time, probes apart. One more is told to come later.
+/// The limit on concurrent requests, not counting probes. Further requests get status 503.
 pub(super) const WORKERS_MAX: usize = 16;
 
 /// Connections that have not sent a whole request yet. A new one displaces the oldest.
@@ -56,7 +56,7 @@ impl Waiting {
             if len > HEAD_MAX {
                 return Progress::Refused(Answer::text(
                     Status::HeadTooLarge,
-                    "the head is longer than 16 KiB",
+                    "the request headers exceed 16 KiB",
                 ));
             }
             if end.is_some() {
@@ -67,7 +67,7 @@ impl Waiting {
         if Instant::now() < self.deadline {
             return Progress::Incomplete;
         }
-        Progress::Refused(Answer::text(Status::RequestTimeout, "the request did not come in time"))
+        Progress::Refused(Answer::text(Status::RequestTimeout, "timed out waiting for the request"))
     }
 }
 
@@ -119,7 +119,7 @@ impl<R: Respond> Acceptor<R> {
             .waiting
             .front()
             .map(|first| first.deadline.saturating_duration_since(Instant::now()));
-        // An interrupted wait is an early one.
+        // An interrupted wait just ends early.
         let _ = poll(&mut files, left.and_then(|left| Timespec::try_from(left).ok()).as_ref());
         let now = Instant::now();
         let due = self.waiting.iter().zip(&files);
@@ -170,7 +170,7 @@ impl<R: Respond> Acceptor<R> {
         }
         if Arc::strong_count(&self.workers) > WORKERS_MAX {
             let answer =
-                Answer::text(Status::ServiceUnavailable, "too many connections; try again");
+                Answer::text(Status::ServiceUnavailable, "too many concurrent requests, try again");
             let _ = http::write(&mut stream, &answer);
             return;
         }

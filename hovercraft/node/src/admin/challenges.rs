@@ -1,22 +1,22 @@
-//! Challenges for commands: each is good for one command, for a short time (design HC13).
+//! Challenges for authenticated requests. Each is valid for one request and a short time (design HC13).
 
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// How long a challenge is good.
+/// How long a challenge is valid.
 pub const CHALLENGE_LIFE: Duration = Duration::from_secs(10);
 
-/// Challenges that are good at a time; one more ends the oldest.
+/// The limit on outstanding challenges. A new one evicts the oldest.
 const CHALLENGES_MAX: usize = 1_024;
 
-/// Those that were given and not used.
+/// The challenges that were issued and not yet used.
 #[derive(Debug, Default)]
 pub(super) struct Challenges(Mutex<VecDeque<([u8; 16], Instant)>>);
 
 impl Challenges {
-    /// A new one.
+    /// Issues a new challenge.
     pub(super) fn give(&self, now: Instant) -> [u8; 16] {
         let challenge: [u8; 16] = rand::random();
         let mut given = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -27,7 +27,7 @@ impl Challenges {
         challenge
     }
 
-    /// Uses one up: whether it was good.
+    /// Consumes a challenge. Returns whether it was valid.
     pub(super) fn take(&self, now: Instant, challenge: &[u8; 16]) -> bool {
         let mut given = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let found = given.iter().position(|(other, _)| other == challenge);

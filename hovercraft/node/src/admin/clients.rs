@@ -1,4 +1,4 @@
-//! `GET /clients`, `POST /clients/apply`: who may do what (design HC16).
+//! `GET /clients` and `POST /clients/apply`: the access list (design HC16).
 
 use hovercraft::access::{AccessList, Right};
 use hovercraft::replica::{AccessError, NotNewer};
@@ -9,17 +9,17 @@ use super::routes::{Routes, json, unavailable};
 use crate::hex;
 use crate::questions::NetworkQuestion;
 
-/// A key or a network that is let in; no secret.
+/// A key or a network that has access. It contains no secret.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) struct Grant {
     /// The key's name, or the network.
     pub(crate) who: String,
-    /// The key's id.
+    /// The key's ID.
     pub(crate) key: Option<String>,
     pub(crate) may: String,
 }
 
-/// All of a list, by name.
+/// All entries of a list, sorted by name.
 pub(crate) fn grants(list: &AccessList) -> Vec<Grant> {
     let keys =
         list.keys().iter().map(|one| (one.name.clone(), Some(one.key.id().to_string()), one.may));
@@ -40,7 +40,8 @@ impl Routes {
         json(&grants(&self.handle.boards().access.get().list))
     }
 
-    /// It waits a while, for the list may take away the very key under which it came.
+    /// Waits up to a second for the list to take effect. The caller may be unable to retry, because the list can revoke
+    /// its key.
     pub(super) fn apply(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         if self.handle.keys_in_force().is_none() {
             return Err(Answer::text(Status::Conflict, &AccessError::NoClusterKey.to_string()));
@@ -51,7 +52,7 @@ impl Routes {
             .and_then(hex::bytes)
             .and_then(|sealed| AccessList::unseal(&sealed, &key));
         let list = list.ok_or_else(|| {
-            Answer::text(Status::BadRequest, "list must be sealed under the key of the MAC")
+            Answer::text(Status::BadRequest, "list must be sealed with the key of the MAC")
         })?;
         for _ in 0..100 {
             match self
@@ -64,7 +65,7 @@ impl Routes {
                         .iter()
                         .map(|one| format!("{} may {}", one.who, one.may))
                         .collect();
-                    tracing::info!(clients = ?said, "the operator's list of clients is in force");
+                    tracing::info!(clients = ?said, "the operator's access list is in force");
                     return Ok(json(&grants(&list)));
                 }
                 Ok(false) | Err(AccessError::Cluster(NotNewer::Busy)) => {
@@ -74,6 +75,9 @@ impl Routes {
                 Err(why) => return Err(Answer::text(Status::Conflict, &why.to_string())),
             }
         }
-        Err(Answer::text(Status::ServiceUnavailable, "not in force yet; ask the leader again"))
+        Err(Answer::text(
+            Status::ServiceUnavailable,
+            "the access list is not in force yet. Retry at the leader",
+        ))
     }
 }

@@ -1,9 +1,11 @@
-//! `GET /hash?index=I`: a hash of the service's state after the entry at index I and before the next one, which is equal on all nodes
-//! of a cluster whose service is deterministic.
+//! `GET /hash?index=I`: a hash of the service's state right after the entry at index I. With a deterministic service it
+//! is equal on all nodes.
 //!
-//! The application half gives a detached reader when it passes that index; it is read here, on the connection's thread, and stepped back. One is
-//! read at a time. A leader that compares by itself asks with `&background`: taking the reader may stall the service (as the snapshots of a
-//! simple one, which copy all of it), and so often it must not: never more than one ten-thousandth of the time.
+//! The application thread provides a detached snapshot reader when it passes that index. The connection's thread reads
+//! it at low priority, one request at a time.
+//!
+//! Taking a snapshot can stall the service, because a simple service copies its whole state. The leader's periodic
+//! comparison therefore passes `&background`, which limits such stalls to one ten-thousandth of the time.
 
 use core::time::Duration;
 use std::sync::{Mutex, PoisonError, TryLockError};
@@ -19,16 +21,16 @@ use crate::admin_client::responses::StateHash;
 use crate::ffi;
 use crate::questions::{ApplicationQuestion, State, Wanted};
 
-/// How long a node may take to come to the index.
+/// The time allowed for the node to reach the index.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Time between two looks whether the log has come so far.
+/// The interval for polling the applied index.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// The service may stall for one part in so many of the time.
+/// Background comparisons may stall the service for one part in this many of the time.
 const STALL_SHARE: u32 = 10_000;
 
-/// Who hashes, and until when nobody may unasked.
+/// Serializes hashing, and rate-limits background requests.
 #[derive(Debug, Default)]
 pub(super) struct Hashing {
     one: Mutex<()>,
@@ -41,17 +43,24 @@ impl Routes {
         let index = request.field("index").and_then(|index| index.parse().ok());
         let Some(index) = index.map(LogIndex::from_wire).filter(|index| *index > LogIndex::ZERO)
         else {
-            return Err(Answer::text(Status::BadRequest, "index must be one of the log"));
+            return Err(Answer::text(
+                Status::BadRequest,
+                "index must be a log index of at least 1",
+            ));
         };
         let Hashing { one, quiet_until } = &self.hashing;
         let _one = match one.try_lock() {
-            Err(TryLockError::WouldBlock) => return later("another comparison is under way here"),
+            Err(TryLockError::WouldBlock) => {
+                return later("another comparison is in progress on this node");
+            }
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             Ok(one) => one,
         };
         let mut quiet_until = quiet_until.lock().unwrap_or_else(PoisonError::into_inner);
         if request.has("background") && quiet_until.is_some_and(|until| Instant::now() < until) {
-            return later("to look at the state stalls the service: not again so soon");
+            return later(
+                "background comparisons are rate-limited, because taking a snapshot stalls the service",
+            );
         }
         let view = self.handle.view().map_err(unavailable)?;
         if !self.handle.is_serving() {
@@ -89,12 +98,12 @@ impl Routes {
             match taken.recv_timeout(LOOK_EVERY) {
                 Ok(taken) => return Ok(taken),
                 Err(RecvTimeoutError::Disconnected) => {
-                    let text = "this node is past that index, or its service gives no snapshot";
+                    let text = "this node is past that index, or its service provides no snapshot";
                     return Err(Answer::text(Status::Conflict, text));
                 }
                 Err(RecvTimeoutError::Timeout) if Instant::now() > end => {
                     tell(Wanted::No)?;
-                    let text = format!("this node did not come to that index within {PATIENCE:?}");
+                    let text = format!("this node did not reach that index within {PATIENCE:?}");
                     return Err(Answer::text(Status::ServiceUnavailable, &text));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -108,14 +117,14 @@ impl Routes {
     }
 }
 
-/// Sums up what is read of a snapshot.
+/// Counts and sums the bytes that are read from a snapshot.
 struct Counted {
     snapshot: Box<dyn Snapshot>,
     letters: u64,
     bytes: u64,
 }
 
-/// A number for each byte, whose sum tells other bytes from the same ones in another order.
+/// A pseudo-random weight for each byte value. The sum of the weights does not depend on the order of the bytes.
 const LETTERS: [u64; 256] = {
     let (mut letters, mut place, mut state) = ([0; 256], 0, 0_u64);
     while place < letters.len() {

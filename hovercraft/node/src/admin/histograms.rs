@@ -1,4 +1,4 @@
-//! How long requests take, for `GET /metrics`: the halves' spans as histograms of Prometheus, in seconds.
+//! The latency histograms of `GET /metrics`, in seconds.
 
 use core::fmt;
 
@@ -10,7 +10,7 @@ use prometheus_client::registry::Unit;
 
 use crate::handle::Handle;
 
-/// The spans of a request by the step that ends them.
+/// The spans of a request, named by the phase that ends them.
 const PHASES: [(&str, Span); 4] = [
     ("complete", Span::Complete),
     ("ordered", Span::Ordered),
@@ -18,12 +18,12 @@ const PHASES: [(&str, Span); 4] = [
     ("answered", Span::Answered),
 ];
 
-const REQUEST: &str = "Time of a request until the phase: until complete (several packets) and ordered since its first packet, \
-                       until committed and answered since it was in this node's log";
-const APPLY: &str = "Time of one execution by the service, its answer included";
-const ROUND_TRIP: &str = "Time from this leader to a member and back, by the answers to its rounds";
+const REQUEST: &str = "Request latency by phase. complete (multi-packet requests) and ordered count from the first \
+    packet. committed and answered count from the append to this node's log";
+const APPLY: &str = "Time the service takes to execute one request and produce its reply";
+const ROUND_TRIP: &str = "Round-trip time from this leader to a member";
 
-/// All of them.
+/// Encodes all histograms.
 pub(super) fn encode(
     handle: &Handle,
     encoder: &mut DescriptorEncoder<'_>,
@@ -47,7 +47,7 @@ pub(super) fn encode(
     Ok(())
 }
 
-/// What the threads counted together: each span is measured on one of them.
+/// Merges the histograms of all threads. Each span is measured on one of them.
 fn read(handle: &Handle, span: Span) -> Histogram {
     let threads = handle.boards().spans.iter().map(|reader| reader.read(span));
     threads.fold(Histogram::default(), |all, one| all.and(&one))
@@ -62,7 +62,7 @@ fn describe<'a>(
 }
 
 fn histogram(metric: &mut MetricEncoder<'_>, counted: &Histogram) -> Result<(), fmt::Error> {
-    // The encoder adds the counts up.
+    // The encoder makes the counts cumulative.
     let bounds = (0..BOUNDS).map(|place| bound(place).as_secs_f64()).chain([f64::INFINITY]);
     let buckets: Vec<(f64, u64)> = bounds.zip(counted.counts).collect();
     let sum = counted.sum.as_secs_f64();

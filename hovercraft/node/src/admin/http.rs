@@ -1,39 +1,39 @@
-//! As much of HTTP/1.1 as the admin endpoint needs: a request without a body, an answer, the connection closed.
+//! The subset of HTTP/1.1 that the admin endpoint needs: one request without a body per connection.
 
 use core::time::Duration;
 use std::io::{self, BufWriter, Write};
 use std::net::TcpStream;
 
-/// What answers requests.
+/// A request handler.
 pub(crate) trait Respond: Send + Sync + 'static {
-    /// Answers one.
+    /// Writes the response to a request.
     ///
     /// # Errors
     ///
-    /// When the answer cannot be written.
+    /// The response cannot be written.
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()>;
 }
 
-/// The longest head of a request, in bytes.
+/// The size limit of a request line with its headers, in bytes.
 pub(super) const HEAD_MAX: usize = 16 << 10;
 
-/// How long a request may take to arrive, and each piece of an answer to be taken.
+/// The timeout for receiving a request, and for each write of the response.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A request.
 #[derive(Debug, Eq, PartialEq)]
 pub(crate) struct Request<'a> {
     pub(crate) method: &'a str,
-    /// As it stands in the request line.
+    /// The path with its query.
     pub(crate) target: &'a str,
-    /// Before the question mark.
+    /// The target before the question mark.
     pub(crate) path: &'a str,
-    /// Behind it.
+    /// The target after the question mark.
     query: &'a str,
     headers: Vec<httparse::Header<'a>>,
 }
 
-/// An answer whose body is known.
+/// A response whose body is in memory.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: Status,
@@ -56,7 +56,7 @@ pub(crate) enum Status {
     ServiceUnavailable,
 }
 
-/// Kinds of bodies.
+/// Content types in use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Content {
     Text,
@@ -98,7 +98,7 @@ impl Content {
 }
 
 impl Answer {
-    /// A sentence.
+    /// A plain-text response of one line.
     pub(crate) fn text(status: Status, text: &str) -> Self {
         Self { status, content: Content::Text, body: format!("{text}\n").into_bytes() }
     }
@@ -124,7 +124,7 @@ impl<'a> Request<'a> {
         let request = Self { method, target, path, query, headers: parsed.headers.to_vec() };
         let body = request.header("content-length").is_some_and(|length| length != "0");
         if body || request.header("transfer-encoding").is_some() {
-            return Err(Answer::text(Status::ContentTooLarge, "no request here has a body"));
+            return Err(Answer::text(Status::ContentTooLarge, "requests must not have a body"));
         }
         Ok(request)
     }
@@ -140,19 +140,19 @@ impl<'a> Request<'a> {
         self.query.split('&').any(|field| field.split('=').next() == Some(name))
     }
 
-    /// A header, by its name in lower case.
+    /// The value of a header. The name is case-insensitive.
     pub(crate) fn header(&self, name: &str) -> Option<&'a str> {
         let found = self.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?;
         str::from_utf8(found.value).ok()
     }
 }
 
-/// Answers the request with this head. A peer that went away is no concern of ours.
+/// Responds to the request with this head. Write errors are ignored, because the client has gone.
 pub(super) fn answer(mut stream: TcpStream, head: &[u8], routes: &impl Respond) {
     let _ = exchange(&mut stream, head, routes);
 }
 
-/// Whether the request is for `/livez` or `/readyz`, whose answers are short and wait for nothing.
+/// Whether the request is for `/livez` or `/readyz`, whose responses are short and never block.
 pub(super) fn is_probe(head: &[u8]) -> bool {
     let request = str::from_utf8(head).map(Request::parse);
     matches!(request, Ok(Ok(Request { path: "/livez" | "/readyz", .. })))
@@ -174,17 +174,17 @@ fn exchange(stream: &mut TcpStream, head: &[u8], routes: &impl Respond) -> io::R
             return out.flush();
         }
         Ok(Err(refused)) => refused,
-        Err(_) => Answer::text(Status::BadRequest, "the head is no text"),
+        Err(_) => Answer::text(Status::BadRequest, "the request is not valid UTF-8"),
     };
     write(stream, &refused)
 }
 
-/// Who writes a backup to a disk takes nothing for a while now and then.
+/// A client that writes a backup to disk can stall for a while.
 fn patience_of(path: &str) -> Duration {
     if path == "/snapshot" { Duration::from_secs(15) } else { PATIENCE }
 }
 
-/// Writes a whole answer.
+/// Writes a complete response.
 pub(crate) fn write(out: &mut impl Write, answer: &Answer) -> io::Result<()> {
     let length = answer.body.len().to_string();
     write_head(out, answer.status, answer.content, &[("Content-Length", &length)])?;
@@ -192,7 +192,7 @@ pub(crate) fn write(out: &mut impl Write, answer: &Answer) -> io::Result<()> {
     out.flush()
 }
 
-/// Writes the head of an answer; the body follows, and ends with the connection unless a header says its length.
+/// Writes the status line and headers. Without a `Content-Length`, the body ends when the connection closes.
 pub(super) fn write_head(
     out: &mut impl Write,
     status: Status,

@@ -1,4 +1,4 @@
-//! `POST /members/…`: what an operator wants of the members.
+//! `POST /members/…`: membership changes.
 
 use std::net::SocketAddr;
 
@@ -11,7 +11,7 @@ use super::routes::{Routes, json, unavailable};
 use crate::members::{change_report, may_pass, remedy};
 use crate::report::Members;
 
-/// What can be wanted, as it stands in the path.
+/// The operations, as they appear in the path.
 pub(super) const WHAT: [&str; 4] = ["add", "promote", "replace", "remove"];
 
 impl Routes {
@@ -24,7 +24,7 @@ impl Routes {
         }
         match self.handle.wish(wish).map_err(unavailable)? {
             Ok(()) => {
-                tracing::info!(?wish, "the operator asked for a change of the members");
+                tracing::info!(?wish, "the operator requested a membership change");
                 Ok(json(&change_report(&wish)))
             }
             Err(why) => {
@@ -36,7 +36,7 @@ impl Routes {
     }
 }
 
-/// What the path and its query say.
+/// Parses the change from the path and query.
 fn wish(request: &Request<'_>) -> Result<MemberChange, Answer> {
     let bad = |text: &str| Answer::text(Status::BadRequest, text);
     let id = request.field("id").and_then(|text| text.parse().ok()).filter(|&id: &u8| id > 0);
@@ -61,11 +61,12 @@ fn wish(request: &Request<'_>) -> Result<MemberChange, Answer> {
     }
 }
 
-/// Whether nobody else is there.
+/// Checks that no other member has one of these addresses.
 fn is_free(members: &Members, wanted: MemberAddress) -> Result<(), Answer> {
     let others = members.members.iter().filter(|one| one.id != wanted.id.number());
     let mut there = others.filter(|one| one.data == wanted.data || one.admin == wanted.admin);
     let Some(one) = there.next() else { return Ok(()) };
-    let text = format!("node {} is at {} and {}: give a free address", one.id, one.data, one.admin);
+    let text =
+        format!("node {} is at {} and {}. Choose unused addresses", one.id, one.data, one.admin);
     Err(Answer::text(Status::Conflict, &text))
 }

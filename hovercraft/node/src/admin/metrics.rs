@@ -1,7 +1,7 @@
-//! `GET /metrics`: what the threads publish, in the text form of Prometheus and OpenMetrics.
+//! `GET /metrics`: the values that the threads publish, in the text format of Prometheus and OpenMetrics.
 //!
-//! Every total that a thread publishes is here: the ones of [`COUNTERS`] under names of their own, any other as
-//! `hovercraft_events_total`, by its name.
+//! Every published counter is exported. Those in [`COUNTERS`] have their own metric names. The others are exported as
+//! `hovercraft_events_total`, with their name as a label.
 
 use core::fmt;
 use core::sync::atomic::Ordering::Relaxed;
@@ -20,12 +20,12 @@ use crate::handle::Handle;
 use crate::network::{PEER, UNKNOWN};
 use crate::words;
 
-/// The whole text.
+/// The response to `GET /metrics`.
 pub(super) fn answer(handle: &Handle) -> Answer {
     text_of("hovercraft", Snapshot::of(handle.clone()))
 }
 
-/// What a collector collects, under names with this prefix.
+/// Encodes a collector's metrics, with this prefix on their names.
 pub(crate) fn text_of(prefix: &str, collector: impl Collector) -> Answer {
     let mut registry = Registry::with_prefix(prefix);
     registry.register_collector(Box::new(collector));
@@ -38,7 +38,7 @@ pub(crate) fn text_of(prefix: &str, collector: impl Collector) -> Answer {
     }
 }
 
-/// One moment of a node, as its threads last published it.
+/// The values that a node's threads last published.
 #[derive(Debug)]
 struct Snapshot {
     handle: Handle,
@@ -53,7 +53,7 @@ impl Snapshot {
         Self { handle, network, application }
     }
 
-    /// Of the thread that a table names.
+    /// The values of the thread with this name.
     fn numbers(&self, thread: &str) -> &Numbers {
         if thread == "network" { &self.network } else { &self.application }
     }
@@ -100,11 +100,11 @@ impl Collector for Snapshot {
 }
 
 impl Snapshot {
-    /// What the node is, and whether its threads turn.
+    /// The node's identity and role, and the liveness of its threads.
     fn node(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let plan = self.handle.plan();
         let build = [("version", env!("CARGO_PKG_VERSION"))];
-        one(encoder, "build_info", "The program", &build)?;
+        one(encoder, "build_info", "The version of the program", &build)?;
         let mode = plan.group.mode_name().0;
         let info = [
             ("group", &*plan.group.name),
@@ -118,21 +118,24 @@ impl Snapshot {
         one(
             encoder,
             "node_info",
-            "How it was started; the mode is how requests are replicated, the card the one of --xdp",
+            "The node's settings. mode is the replication mode, and card is the NIC of --xdp",
             &info,
         )?;
         let uptime = self.handle.uptime().as_secs_f64();
-        seconds(encoder, "uptime", "Time since the start")?.encode_gauge(&uptime)?;
-        let mut ages =
-            seconds(encoder, "thread_turn_age", "Time since a thread's last turn began")?;
+        seconds(encoder, "uptime", "Time since the node started")?.encode_gauge(&uptime)?;
+        let mut ages = seconds(
+            encoder,
+            "thread_turn_age",
+            "Time since a thread began its last event loop iteration",
+        )?;
         for (name, age) in self.handle.threads() {
             let label = [("thread", name)];
             ages.encode_family(&label)?.encode_gauge(&age.as_secs_f64())?;
         }
         let serving = u64::from(self.handle.is_serving());
-        let text = "1 while the service executes, 0 after a panic that ended it";
+        let text = "1 while the service is running, 0 after a panic has stopped it";
         describe(encoder, "service_serving", text, MetricType::Gauge)?.encode_gauge(&serving)?;
-        let text = "1 for the role that the node has";
+        let text = "1 for the node's current role";
         let mut roles = describe(encoder, "role", text, MetricType::Gauge)?;
         let now = self.network.get("role");
         for role in Role::ALL {
@@ -165,17 +168,17 @@ impl Snapshot {
             }
             Ok(())
         };
-        let text = "Entries that a member has yet to execute, as its leader counts them";
+        let text = "Entries that a member has yet to execute, as the leader counts them";
         family("replier_queue_depth", text, &|depth, _, _| depth)?;
         let text = "Entries of the leader's log that a member is not known to have";
         family("peer_lag_entries", text, &|_, _, matched| last.saturating_sub(matched))?;
-        let text = "How far a member said that it has applied";
+        let text = "The applied index that a member last reported";
         family("peer_applied_index", text, &|_, applied, _| applied)
     }
 
-    /// Totals without a name of their own.
+    /// Counters without their own metric name.
     fn others(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let text = "Other things that happened; hovercraft-ctl status --json has the same names";
+        let text = "Other events, under the names that hovercraft-ctl status --json uses";
         let mut metric = describe(encoder, "events", text, MetricType::Counter)?;
         for (thread, numbers) in [("network", &self.network), ("application", &self.application)] {
             for (event, value) in numbers.iter().filter(|(name, _)| !is_named(thread, name)) {
@@ -187,7 +190,7 @@ impl Snapshot {
     }
 }
 
-/// Whether a number of this thread has a metric of its own.
+/// Whether this thread's value has its own metric.
 fn is_named(thread: &str, number: &str) -> bool {
     let own = ["role", "leader", "log_time_us"].contains(&number) || PEER.contains(&number);
     let counters = || COUNTERS.iter().flat_map(|family| family.counters);
@@ -214,7 +217,7 @@ pub(crate) fn seconds<'a>(
     encoder.encode_descriptor(name, help, Some(&Unit::Seconds), MetricType::Gauge)
 }
 
-/// A gauge that is 1, and says what it has to say by its labels.
+/// An info gauge: its value is 1, and its labels carry the data.
 pub(crate) fn one(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,

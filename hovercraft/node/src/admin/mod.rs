@@ -1,42 +1,59 @@
 //! The admin endpoint: HTTP/1.1 over kernel TCP on the member's `admin` address.
 //!
-//! | request | answer |
+//! # Queries
+//!
+//! | `GET` | response |
 //! |---|---|
-//! | `GET /` | a page for people: the members live, and the latest requests (`page.html`) |
-//! | `GET /cluster` | `hovercraft-ctl top --json` since the last look, and whose cluster it is; `/cluster/requests` is `trace --last 16 --json` |
-//! | `GET /status` | [`crate::report::NodeStatus`] |
-//! | `GET /audit?from=I` | `evidence::audit::AuditRecord`s from index I on, one per line, up to the applied index |
-//! | `GET /state[?query=HEX]` | `evidence::state::NodeState`; with the service's answer to the query |
-//! | `GET /trace?request=R[,R…]`, `?index=I`, `?last=N` | [`crate::report::NodeTrace`]: the last steps of these requests here |
-//! | `GET /config` | the effective cluster.ron |
-//! | `GET /livez[?verbose]` | 200 while the node starts or its network thread turns, else 503 |
-//! | `GET /readyz[?verbose]` | 200 when clients are served here, else 503 and why not |
-//! | `GET /watch` | 200, and then nothing until the process ends: see `leader_watch.rs` |
-//! | `GET /hash?index=I` | `StateHash` after the entry at index I; 409: past it; 503: not yet there, or not now |
-//! | `GET /noticed` | `Noticed`: a birth, and whether the members' states are equal |
-//! | `GET /metrics` | totals, gauges and histograms, for Prometheus |
-//! | `GET /challenge` | [`crate::report::Challenge`] |
-//! | `POST /transfer[?to=N]` | [`crate::report::TransferStarted`]; with a cluster key only under a MAC (see [`command_mac`]) |
-//! | `POST /upgrade` | the rules of this release decide from now on: [`crate::report::Upgraded`], from the leader, under a MAC as above; 409: a member runs an earlier one |
-//! | `POST /reload` | reads the key file again: [`crate::report::KeysReloaded`], or 409 with what is wrong; under a MAC as above |
-//! | `GET /limits` | the limits in force |
-//! | `POST /limits/apply?limits=HEX` | these limits from now on, under a MAC as above; 503: ask again, or the leader; 409: no |
-//! | `POST /compared?cluster=ID&result=HEX` | records a comparison of states, under a MAC as above |
-//! | `POST /snapshot[?after-panic&whole-log]` | the state as bytes (`hovercraft::snapshot`), under a MAC as above; 503: not now, or not here; `after-panic`: also what a panic of the service has left; `whole-log`: with the entries that are not known to be committed |
-//! | `GET /clients` | who is let in: `who`, `key` (its id), `may`; none: everybody |
-//! | `POST /clients/apply?list=HEX` | these from now on, sealed under the key of the MAC (`hovercraft::access`); 503: ask again, or the leader; 409: no |
-//! | `GET /members` | [`crate::report::Members`] |
-//! | `POST /members/W?id=N`, W one of `add`, `promote`, `replace`, `remove`; `add` and `replace` with `&data=A&admin=A` | [`crate::report::ChangeReport`], from the leader, under a MAC as above; 503: ask again later, or the leader; 409: no |
+//! | `/` | the admin page (`page.html`) |
+//! | `/cluster` | the names of the cluster, group and service, and `hovercraft-ctl top --json` since the last sample |
+//! | `/cluster/health` | the findings of `hovercraft-ctl health --json` |
+//! | `/cluster/requests` | `hovercraft-ctl trace --last 16 --json` |
+//! | `/status` | [`crate::report::NodeStatus`] |
+//! | `/audit?from=I` | one `evidence::audit::AuditRecord` per line, from index I to the applied index |
+//! | `/state[?query=HEX]` | `evidence::state::NodeState`, with the service's reply to the query |
+//! | `/trace?request=R[,R…]`, `?index=I`, `?last=N` | [`crate::report::NodeTrace`]: the latest steps on this node |
+//! | `/config` | the effective cluster.ron |
+//! | `/livez[?verbose]` | 200 while the node is starting or its network thread makes progress, else 503 |
+//! | `/readyz[?verbose]` | 200 while the node serves clients, else 503 with the reason |
+//! | `/watch` | 200, and the connection stays open until the process ends (`leader_watch.rs`) |
+//! | `/hash?index=I` | `StateHash` after the entry at index I. 409: already past it. 503: not there yet, or busy |
+//! | `/noticed` | `Noticed`: a recent bootstrap, the last state comparison, and other observations |
+//! | `/metrics` | counters, gauges and histograms for Prometheus |
+//! | `/challenge` | [`crate::report::Challenge`] |
+//! | `/limits` | the limits in force |
+//! | `/clients` | the access list: `who`, `key` (the key's ID) and `may`. An empty list allows all clients |
+//! | `/members` | [`crate::report::Members`] |
 //!
-//! One request per connection, then it is closed. The audit is sent as it is read: its end is the connection's end, and
-//! the header `Audit-Last` says up to which index it goes, so that a reader can tell half an answer from a whole one.
+//! # Commands
 //!
-//! Invariants:
-//! - A1. Nothing here runs on a node's own threads: they are asked through mailboxes and answer once per turn. Health and
-//!   metrics do not even ask: they read what the threads publish, and so speak of a stuck one, too.
-//! - A2. Connections, the bytes of a request and the time for it are bounded; no bytes make it panic.
-//! - A3. What changes something needs, when the cluster has a key, a MAC over a challenge that is used once (HC13): under that key, or
-//!   a client's that may operate. What only looks is open until clients have keys; then it needs any key, or its password (HC16e).
+//! With a cluster key, each command needs a MAC (see [`command_mac`]). Status 503 means that the command should be
+//! retried later, or sent to the leader. Status 409 means that it was refused.
+//!
+//! - `POST /transfer[?to=N]` starts a leadership transfer, and returns [`crate::report::TransferStarted`].
+//! - `POST /upgrade` activates the rules of this release. The leader returns [`crate::report::Upgraded`], or 409 if a
+//!   member runs an earlier release.
+//! - `POST /reload` reloads the key file. It returns [`crate::report::KeysReloaded`], or 409 with the problem.
+//! - `POST /limits/apply?limits=HEX` changes the limits.
+//! - `POST /compared?cluster=ID&result=HEX` records the result of a state comparison.
+//! - `POST /snapshot[?after-panic&whole-log]` streams the state (`hovercraft::snapshot`). `after-panic` also allows the
+//!   state that a service panic left behind. `whole-log` includes entries that are not known to be committed.
+//! - `POST /clients/apply?list=HEX` replaces the access list. The list is sealed with the key of the MAC
+//!   (`hovercraft::access`).
+//! - `POST /members/W?id=N` changes the membership. W is `add`, `promote`, `replace` or `remove`, and `add` and
+//!   `replace` also need `&data=A&admin=A`. The leader returns [`crate::report::ChangeReport`].
+//!
+//! Each connection carries one request. The audit is streamed, and ends when the connection closes. Its header
+//! `Audit-Last` gives the last index, so that a client can detect a truncated response.
+//!
+//! # Invariants
+//!
+//! - A1. No request is handled on the network or application thread. Those threads receive queries through mailboxes,
+//!   and reply once per event loop iteration. Probes and metrics only read published values, so they also work when a
+//!   thread hangs.
+//! - A2. The number of connections, and the size and duration of a request, are bounded. No input causes a panic.
+//! - A3. With a cluster key, a command needs a MAC over a single-use challenge (HC13). The key is the cluster key, or a
+//!   client key with the right to operate. Queries are open until clients have keys. From then on they need any key, or
+//!   its password (HC16e).
 
 mod accept;
 mod challenges;
@@ -76,7 +93,7 @@ use crate::handle::Handle;
 pub use self::challenges::CHALLENGE_LIFE;
 pub use crate::admin_client::auth::command_mac;
 
-/// The endpoint of one node. Dropping it ends it; requests in flight are answered.
+/// The endpoint of one node. Dropping it stops the listener. Requests in flight still get their responses.
 #[derive(Debug)]
 pub(crate) struct Admin {
     address: SocketAddr,
@@ -85,11 +102,11 @@ pub(crate) struct Admin {
 }
 
 impl Admin {
-    /// Serves `listener` on a thread of its own.
+    /// Serves `listener` on a new thread.
     ///
     /// # Errors
     ///
-    /// What the system says: no address, no thread.
+    /// The listener cannot be configured, or the thread cannot be started.
     pub(crate) fn start(listener: TcpListener, handle: Handle) -> io::Result<Self> {
         Self::serve(listener, routes::Routes::new(handle)?)
     }
@@ -98,7 +115,7 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// What the system says: no address, no thread.
+    /// As [`Self::start`].
     pub(crate) fn before_start(
         listener: TcpListener,
         execution: Arc<Execution>,
@@ -107,11 +124,11 @@ impl Admin {
         Ok((Self::serve_shared(listener, Arc::clone(&stage))?, stage))
     }
 
-    /// Serves `listener` with answers of any kind.
+    /// Serves `listener` with any set of routes.
     ///
     /// # Errors
     ///
-    /// What the system says: no address, no thread.
+    /// As [`Self::start`].
     pub(crate) fn serve(listener: TcpListener, routes: impl Respond) -> io::Result<Self> {
         Self::serve_shared(listener, Arc::new(routes))
     }
@@ -130,10 +147,10 @@ impl Admin {
 impl Drop for Admin {
     fn drop(&mut self) {
         self.ending.store(true, Ordering::Release);
-        // A connection of our own ends the wait for one.
+        // A connection wakes the thread that waits for one.
         let woken = TcpStream::connect_timeout(&self.address, Duration::from_secs(1)).is_ok();
         if let Some(thread) = self.thread.take().filter(|_| woken) {
-            // It has nothing to say.
+            // The thread has no result.
             let _ = thread.join();
         }
     }

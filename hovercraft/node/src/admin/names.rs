@@ -1,7 +1,8 @@
-//! Members that the file has by name are looked up again, so that one which comes back under another address is found.
+//! Resolves members' host names periodically, to find a member that returns with another address.
 //!
-//! A node without a cluster looks for the others itself. In a cluster the log says where everybody is: its leader changes that as an operator would by
-//! `members replace`, once a fresh life of the member asks from where its name leads. So nothing that an operator moved goes back to its old place.
+//! A node that has no cluster yet uses the new addresses for discovery. In a cluster, the log holds the addresses. The
+//! leader updates one as `members replace` would, but only after a new incarnation has asked to join from the resolved
+//! address. A member that an operator moved therefore never reverts to its old address.
 
 use core::time::Duration;
 use std::io;
@@ -16,7 +17,7 @@ use tracing::info;
 
 use crate::handle::Handle;
 
-/// Between two looks: resolvers remember a name about as long.
+/// The interval between lookups. Resolvers cache a name for about as long.
 const EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
@@ -25,12 +26,12 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// `role` is that on the network thread's board.
+    /// `role` is the value that the network thread publishes.
     pub(super) fn look(&mut self, handle: &Handle, role: u64) {
         let (plan, now) = (handle.plan(), Instant::now());
         let seeks = [Role::Joining, Role::Silent, Role::Leader].map(|role| role as u64);
         let due = self.looked.is_none_or(|looked| now >= looked + EVERY);
-        // Lives with disks may all have moved, and find each other to elect a leader.
+        // Nodes with disks may all have moved, and must find each other to elect a leader.
         let seeks = seeks.contains(&role)
             || (role == Role::Candidate as u64 && handle.boards().disk.is_some());
         if plan.cluster.names.is_empty() || !due || !seeks {
@@ -51,13 +52,14 @@ impl Names {
                 && matches!(handle.wish(MemberChange::Replace(at)), Ok(Ok(())))
             {
                 let (node, data) = (member.id.number(), at.data);
-                info!(node, %data, "its name has another address now: the cluster is told");
+                info!(node, %data, "a member's host name resolves to a new address, updating the cluster \
+                    configuration");
             }
         }
     }
 }
 
-/// Where a member's names lead now; `before`, while they still lead there.
+/// Resolves a member's data and admin addresses. An address in `before` is kept while the name still resolves to it.
 fn place(
     names: &[Named],
     member: &Member,

@@ -1,8 +1,10 @@
-//! `GET /noticed`: what a node has noticed by itself and an operator should hear of for a while: that its cluster was born, and, of a leader,
-//! whether the members' states are equal, and who has the number of another. What a node that waits for its cluster finds out is in its log.
+//! `GET /noticed`: events that a node has observed and an operator should see. These include the bootstrap of its
+//! cluster and, on a leader, state comparisons and duplicate node IDs. A node that is waiting to join logs its
+//! observations instead.
 //!
-//! A thread of its own looks once a second. A leader compares the states of all members after [`FIRST`], then every [`EVERY`], and so seldom that
-//! hashing takes no more than one [`SHARE`]th of the time. While states differ, [`FIRST`] takes the place of [`EVERY`].
+//! A background thread polls once per second. A leader compares all members' states after [`FIRST`], and then every
+//! [`EVERY`]. The interval grows so that hashing takes at most one part in [`SHARE`] of the time. While states differ,
+//! the interval is [`FIRST`].
 
 use core::time::Duration;
 use std::io;
@@ -25,23 +27,23 @@ use crate::questions::View;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// When a new leader compares for the first time.
+/// The delay before a new leader's first comparison.
 const FIRST: Duration = Duration::from_secs(10);
 const EVERY: Duration = Duration::from_secs(60);
 const SHARE: u32 = 200;
 
-/// How long a member may take to answer, and to hash its state.
+/// The timeout of a request to a member.
 const PATIENCE: Duration = Duration::from_secs(2);
 const HASHING_MAX: Duration = Duration::from_secs(120);
 
-/// What was noticed, and when.
+/// Observations, each with its time.
 #[derive(Debug, Default)]
 struct Notes {
     born: Option<(Instant, Born)>,
     states: Option<(Instant, Comparison)>,
 }
 
-/// Shared by the thread and the endpoint. The thread ends with it.
+/// The endpoint's handle to the background thread. Dropping it stops the thread.
 #[derive(Debug)]
 pub(super) struct Notices {
     notes: Arc<Mutex<Notes>>,
@@ -49,7 +51,7 @@ pub(super) struct Notices {
 }
 
 impl Notices {
-    /// Starts to look.
+    /// Starts the background thread.
     pub(super) fn start(handle: Handle) -> io::Result<Self> {
         let notes = Arc::default();
         let (end, ended) = channel::bounded(0);
@@ -97,7 +99,8 @@ impl Notices {
     }
 }
 
-/// The bootstrap that an earlier process on this directory took part in. The incarnation begins with the time at which the directory was made.
+/// The bootstrap that an earlier process on this directory took part in. The incarnation encodes the directory's
+/// creation time.
 fn born_on_disk(handle: &Handle, view: &View) -> Option<Born> {
     handle.boards().disk.as_ref().filter(|_| view.is_founder)?;
     let age = crate::settings::age_of(view.status.incarnation)?;
@@ -108,12 +111,12 @@ fn born_on_disk(handle: &Handle, view: &View) -> Option<Born> {
     })
 }
 
-/// What the thread has.
+/// The state of the background thread.
 struct Looks {
     handle: Handle,
     notes: Arc<Mutex<Notes>>,
     births: u64,
-    /// While this node leads: when it last compared, or was elected, and the least pause after that.
+    /// On a leader: the time of its last comparison or of its election, and the minimum pause after that.
     compared: Option<(Instant, Duration)>,
     waiting: Waiting,
     names: Names,
@@ -179,7 +182,8 @@ impl Looks {
         {
             warn!(
                 index,
-                "the members' states have the same bytes in another order: the service's snapshot has no fixed order, and states cannot be compared"
+                "the members' snapshots have the same bytes in a different order. The service's snapshot has no \
+                 fixed order, so states cannot be compared"
             );
         }
     }

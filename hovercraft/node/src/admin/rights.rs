@@ -1,4 +1,4 @@
-//! Who may look, and who may command (invariant A3).
+//! Authentication and authorization of admin requests (invariant A3).
 
 use std::time::Instant;
 
@@ -12,21 +12,21 @@ use super::http::{Answer, Request, Status};
 use super::routes::Routes;
 use crate::hex;
 
-/// Open to all: probes and scrapers have no key, and who has one needs a challenge.
+/// Routes without authentication. Probes and scrapers have no key, and a client with a key first needs a challenge.
 const OPEN: [&str; 4] = ["/livez", "/readyz", "/metrics", "/challenge"];
 
-/// What tells of the service's state: not for a password, which travels as it is.
+/// Routes that reveal the service's state. They need a MAC, because a password is sent in clear text.
 const OF_STATE: [&str; 3] = ["/state", "/audit", "/hash"];
 
 const PASSWORD_TEXT: &[u8] = b"hovercraft admin password";
 
-/// With which a browser looks. It tells nothing of its key.
+/// The password for read access from a browser. It reveals nothing about the key.
 pub(crate) fn password(key: &MacKey) -> String {
     hex::digits(&key.mac(PASSWORD_TEXT))
 }
 
 impl Routes {
-    /// For what changes nothing.
+    /// Authorizes a query.
     pub(super) fn may_look(&self, request: &Request<'_>) -> Result<(), Answer> {
         if OPEN.contains(&request.path) || !self.handle.boards().access.get().asks_for_keys {
             return Ok(());
@@ -39,11 +39,12 @@ impl Routes {
         if password_of(request).is_some_and(is_good) {
             return Ok(());
         }
-        let text = "this needs a key; a browser or curl gives any name, and what `hovercraft-ctl clients password` prints";
+        let text = "authentication is required. From a browser or curl, use any user name and the output of \
+            `hovercraft-ctl clients password`";
         Err(Answer::text(Status::Unauthorized, text))
     }
 
-    /// For commands.
+    /// Authorizes a command.
     pub(super) fn authorize(&self, request: &Request<'_>) -> Result<(), Answer> {
         if self.handle.keys_in_force().is_none() {
             return Ok(());
@@ -51,35 +52,40 @@ impl Routes {
         self.key_of(request, Right::Operate).map(drop)
     }
 
-    /// The key under which the request has its MAC.
+    /// Verifies the request's MAC, and returns the key that made it.
     pub(super) fn key_of(&self, request: &Request<'_>, needed: Right) -> Result<MacKey, Answer> {
         let refused = |text: &str| Err(Answer::text(Status::Unauthorized, text));
         let given = |name| request.header(name).and_then(sixteen);
         let (Some(challenge), Some(mac)) = (given("hovercraft-challenge"), given("hovercraft-mac"))
         else {
-            return refused("this needs the cluster key: hovercraft-ctl has it from cluster.ron");
+            return refused(
+                "this needs the cluster key. Use hovercraft-ctl, which reads the key file named in \
+                cluster.ron",
+            );
         };
         let is_good = |(key, _): &(MacKey, Right)| {
             let good = command_mac(key, &challenge, request.target);
-            // As long whatever differs.
+            // A constant-time comparison.
             let differs = good.iter().zip(mac).fold(0, |all, (a, b)| all | (a ^ b));
             core::hint::black_box(differs) == 0
         };
         let Some((key, may)) = self.keys().into_iter().find(is_good) else {
             let clients = self.handle.boards().access.get().asks_for_keys;
-            let or = if clients { " Or a client's that this node does not know" } else { "" };
-            return refused(&format!("the MAC is wrong: another cluster key?{or}"));
+            let or = if clients { ", or a client key that this node does not know" } else { "" };
+            return refused(&format!("the MAC is wrong: it was made with another cluster key{or}"));
         };
         if !self.challenges.take(Instant::now(), &challenge) {
-            return refused("the challenge was used, or is too old; ask for another");
+            return refused("the challenge was used or has expired. Request a new one");
         }
         if may < needed {
-            return refused(&format!("this key may {may}, and this takes one that may {needed}"));
+            return refused(&format!(
+                "this key may {may}, but the request needs a key that may {needed}"
+            ));
         }
         Ok(key)
     }
 
-    /// Either cluster key will do: tools may have the next one before the node sends under it.
+    /// Both cluster keys are accepted, because tools may have the next key before the node sends with it.
     fn keys(&self) -> Vec<(MacKey, Right)> {
         let cluster = self.handle.keys_in_force().into_iter();
         let cluster =
@@ -90,7 +96,7 @@ impl Routes {
     }
 }
 
-/// Of HTTP's basic scheme.
+/// The password from HTTP Basic authentication.
 fn password_of(request: &Request<'_>) -> Option<[u8; 16]> {
     let (scheme, both) = request.header("authorization")?.split_once(' ')?;
     let both = String::from_utf8(STANDARD.decode(both.trim()).ok()?).ok()?;

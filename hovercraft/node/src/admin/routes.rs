@@ -1,4 +1,4 @@
-//! What the admin endpoint answers.
+//! The routes of a node's admin endpoint.
 
 use std::io::{self, Write};
 use std::time::Instant;
@@ -22,7 +22,7 @@ use crate::keys::ReloadError;
 use crate::traces::{REQUESTS_MAX, Wanted};
 use crate::{hex, traces};
 
-/// Paths that change nothing.
+/// The paths of queries, which change nothing.
 const LOOKS: [&str; 18] = [
     "/",
     "/cluster",
@@ -55,7 +55,7 @@ const COMMANDS: [&str; 7] = [
     "/compared",
 ];
 
-/// What a node can be asked.
+/// The request handler of a running node.
 #[derive(Debug)]
 pub(super) struct Routes {
     pub(super) handle: Handle,
@@ -79,10 +79,10 @@ impl Respond for Routes {
             return write(out, &refused);
         }
         let answer = match request.path {
-            _ if !known => Answer::text(Status::NotFound, "no such path; see the manual"),
+            _ if !known => Answer::text(Status::NotFound, "no such path"),
             _ if request.method != method => Answer::text(
                 Status::MethodNotAllowed,
-                &format!("{} is asked with {method}", request.path),
+                &format!("{} requires the method {method}", request.path),
             ),
             "/" => overview::page(),
             "/cluster" => self.overview.members(&self.handle),
@@ -128,7 +128,7 @@ impl Routes {
         Ok(Self { handle, challenges, hashing, notices, overview: Overview::default() })
     }
 
-    /// What the rings hold of the requests asked for.
+    /// The requested events from the trace buffers.
     fn trace(&self, request: &Request<'_>) -> Result<Answer, Answer> {
         let bad = |text: &str| Answer::text(Status::BadRequest, text);
         let number = |name| {
@@ -139,18 +139,18 @@ impl Routes {
             (Some(names), None, None) => {
                 let ids: Option<Vec<RequestId>> = names.split(',').map(traces::parse).collect();
                 Wanted::Requests(
-                    ids.ok_or_else(|| bad("a request is session:number or ip:port:id"))?,
+                    ids.ok_or_else(|| bad("request must be session:number or ip:port:id"))?,
                 )
             }
             (None, Some(index), None) => Wanted::Index(index?),
             (None, None, Some(last)) => {
                 Wanted::Last(usize::try_from(last?).unwrap_or(REQUESTS_MAX).min(REQUESTS_MAX))
             }
-            _ => return Err(bad("ask with one of request=, index= and last=")),
+            _ => return Err(bad("give exactly one of request=, index= and last=")),
         };
         let rings = &self.handle.boards().traces;
         if rings.is_empty() {
-            let text = "this node keeps no trace: its file says trace: (events: 0)";
+            let text = "this node keeps no trace, because its file has trace: (events: 0)";
             return Err(Answer::text(Status::Conflict, text));
         }
         Ok(json(&traces::select(self.handle.plan().member.id.number(), rings, &wanted)))
@@ -194,10 +194,10 @@ impl Routes {
         });
         let started = self.handle.hand_leadership_over(to.transpose()?).map_err(unavailable)?;
         if !started {
-            let text = "this node does not lead, or that one cannot take over now";
+            let text = "this node is not the leader, or the target cannot take over now";
             return Err(Answer::text(Status::Conflict, text));
         }
-        tracing::info!("the operator asked for another leader");
+        tracing::info!("the operator requested a leadership transfer");
         Ok(json(&crate::report::TransferStarted { started }))
     }
 
@@ -220,10 +220,12 @@ impl Routes {
         }
         let from = request.field("from").map_or(Ok(1), str::parse);
         let from = from.ok().filter(|&from| from > 0).map(LogIndex::from_wire);
-        from.ok_or_else(|| Answer::text(Status::BadRequest, "from must be an index from 1 on"))
+        from.ok_or_else(|| {
+            Answer::text(Status::BadRequest, "from must be a log index of at least 1")
+        })
     }
 
-    /// The records from `from` up to what is applied now, page by page.
+    /// Streams the records from `from` to the current applied index, page by page.
     fn audit(&self, from: LogIndex, out: &mut impl Write) -> io::Result<()> {
         let first = match self.handle.audit(from) {
             Ok(page) => page,
@@ -243,19 +245,19 @@ impl Routes {
             let Some(end) = page.entries.last().filter(|end| end.index < last) else {
                 return Ok(());
             };
-            // When it fails the reader sees by `Audit-Last` that this is not all.
+            // After a failure here, `Audit-Last` shows the client that the response is truncated.
             page = self.handle.audit(end.index.next()).map_err(io::Error::other)?;
         }
     }
 }
 
-/// 200 when every check is good; `?verbose` lists them all.
+/// Status 200 if every check passes. `?verbose` lists all checks.
 pub(crate) fn health(name: &str, checks: &[Check], request: &Request<'_>) -> Answer {
     let (good, text) = report(name, checks, request.has("verbose"));
     Answer::text(if good { Status::Ok } else { Status::ServiceUnavailable }, &text)
 }
 
-/// As JSON, in a line.
+/// A JSON response on one line.
 pub(crate) fn json(value: &impl Serialize) -> Answer {
     match serde_json::to_vec(value) {
         Ok(mut body) => {

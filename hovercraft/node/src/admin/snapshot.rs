@@ -28,7 +28,7 @@ impl Routes {
         Ok(saved)
     }
 
-    /// Read on this connection's thread, as fast as the asker takes it.
+    /// Streams the snapshot from this connection's thread, at the client's pace.
     pub(super) fn snapshot(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
         if let Err(refused) = self.authorize(request) {
             return write(out, &refused);
@@ -38,7 +38,7 @@ impl Routes {
             Err(why) => return write(out, &Answer::text(Status::ServiceUnavailable, &why)),
         };
         tracing::info!("a snapshot is being saved for the operator");
-        // This connection's thread has nothing else to do.
+        // Lowering the priority is safe, because the thread ends with this request.
         ffi::step_back();
         write_head(out, Status::Ok, Content::Bytes, &[])?;
         let mut block = vec![0; BLOCK_LEN];

@@ -1,4 +1,4 @@
-//! What the admin endpoint answers while its node starts: reading a log can take long, and replaying it may never end.
+//! The admin endpoint of a node that is starting. Reading the log can take long, and its replay may never end.
 
 use core::time::Duration;
 use std::io::{self, Write};
@@ -12,10 +12,10 @@ use crate::execution::Execution;
 use crate::handle::Handle;
 use crate::health::Check;
 
-/// A request that is no probe waits this long for a start to finish.
+/// A request other than a probe waits this long for the start to finish.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// The routes of a node, once it has started.
+/// Holds the node's routes once it has started.
 #[derive(Debug)]
 pub(crate) struct Stage {
     execution: Arc<Execution>,
@@ -28,7 +28,7 @@ impl Stage {
         Self { execution, began: Instant::now(), routes: OnceLock::new() }
     }
 
-    /// The node has started.
+    /// Enables all routes after the node has started.
     pub(crate) fn open(&self, handle: Handle) -> io::Result<()> {
         let _ = self.routes.set(Routes::new(handle)?);
         Ok(())

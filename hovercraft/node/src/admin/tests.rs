@@ -13,13 +13,13 @@ use crate::testing::{Scratch, read, text};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A server without replication that is ready; its admin address.
+/// Starts an unreplicated node, waits until it is ready, and returns it with its admin address.
 pub(super) fn node(fields: &str) -> (Node, SocketAddr) {
     let text = text(1, &format!("mode: unreplicated, idle: sleep, {fields}"));
     let plan = Plan::new(read(&text), None, Some(1)).unwrap();
     let address = plan.member.admin;
     let (node, began) = (Node::start(plan, Kv::default).unwrap(), std::time::Instant::now());
-    // Its numbers stand on the boards from its first turn on.
+    // Its metrics are published from its first event loop iteration on.
     while !node.handle().is_ready() {
         assert!(began.elapsed() < PATIENCE, "the node is never ready");
         thread::sleep(Duration::from_millis(1));
@@ -32,11 +32,11 @@ pub(super) fn get(address: SocketAddr, path: &str) -> Result<String, String> {
     Ok(String::from_utf8(answer).unwrap())
 }
 
-/// What comes back for these bytes.
+/// Sends these bytes, and returns the raw response.
 fn raw(address: SocketAddr, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    // A server that has heard enough may have closed already.
+    // The server may have rejected the request and closed the connection already.
     let _ = stream.write_all(bytes);
     let _ = stream.shutdown(Shutdown::Write);
     let mut answer = Vec::new();
@@ -87,9 +87,9 @@ fn every_path_answers_and_others_are_refused() {
         (&*write, "400: the service does not answer this as a query"),
         ("/state?query=0", "400: query must be hexadecimal digits"),
         ("/audit", "409: this node keeps no audit"),
-        ("/transfer", "405: /transfer is asked with POST"),
-        ("/upgrade", "405: /upgrade is asked with POST"),
-        ("/members/add", "405: /members/add is asked with POST"),
+        ("/transfer", "405: /transfer requires the method POST"),
+        ("/upgrade", "405: /upgrade requires the method POST"),
+        ("/members/add", "405: /members/add requires the method POST"),
         ("/members/dance", "404: no such path"),
         ("/nowhere", "404: no such path"),
     ] {
@@ -98,7 +98,7 @@ fn every_path_answers_and_others_are_refused() {
     }
     let post = admin_client::post(address, "/status", &[], PATIENCE).unwrap_err();
     assert!(matches!(post, AdminError::Refused { status: 405, .. }), "{post}");
-    // Nobody to hand over to; without a key nobody is asked for a MAC.
+    // There is no transfer target. Without a key, no MAC is required.
     let post = admin_client::post(address, "/transfer", &[], PATIENCE).unwrap_err();
     assert!(matches!(post, AdminError::Refused { status: 409, .. }), "{post}");
     let post = admin_client::post(address, "/transfer?to=2", &[], PATIENCE).unwrap_err();
@@ -184,10 +184,10 @@ fn hc13_commands_need_a_fresh_mac_when_there_is_a_key() {
     let first = challenge();
     assert!(order(&first, &mac(&first, 8), "/transfer").starts_with("401: the MAC is wrong"));
     assert!(order(&first, &mac(&first, 7), "/transfer?to=1").starts_with("401: the MAC is wrong"));
-    // The command is let through: this node, which leads nobody, refuses it in its own words.
+    // Authentication succeeds. The node then refuses the command, because it is not a leader.
     assert!(order(&first, &mac(&first, 7), "/transfer").starts_with("409: "));
     assert!(order(&first, &mac(&first, 7), "/transfer").starts_with("401: the challenge was used"));
-    // The very bytes, once more.
+    // A replay of the same bytes.
     let second = challenge();
     let bytes = format!(
         "POST /transfer HTTP/1.1\r\nHovercraft-Challenge: {second}\r\nHovercraft-Mac: {}\r\n\r\n",

@@ -1,4 +1,4 @@
-//! `POST /upgrade`: from now on the rules of this release decide (design HC14).
+//! `POST /upgrade`: activates the rules of this release (design HC14).
 
 use hovercraft::replica::NotNewer;
 
@@ -13,7 +13,7 @@ impl Routes {
             Ok(changed) => {
                 if changed {
                     tracing::info!(
-                        "the cluster goes by the rules of this release from now on; no earlier one can take part"
+                        "the cluster now follows the rules of this release. Earlier releases can no longer take part"
                     );
                 }
                 Ok(json(&Upgraded { changed }))

@@ -13,11 +13,11 @@ use crate::handle::Handle;
 use crate::limits::difference;
 use crate::questions::{ApplicationQuestion, NetworkQuestion, View};
 
-/// Between two questions to other nodes.
+/// The interval between requests to other nodes.
 const ASK_EVERY: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// What was seen last.
+/// The last observed state.
 #[derive(Debug, Default)]
 pub(super) struct Upkeep {
     limits: Option<Limits>,
@@ -42,7 +42,7 @@ impl Upkeep {
             self.is_replaced = is_replaced(handle, &view);
             if self.is_replaced {
                 error!(
-                    "this node takes no part: {}. {}",
+                    "this node does not take part in the cluster: {}. {}",
                     remedies::REPLACED_TROUBLE,
                     remedies::FRESH_DIRECTORY
                 );
@@ -57,7 +57,7 @@ impl Upkeep {
         }
         self.limits = Some(limits);
         if let Some(difference) = difference(&limits, &handle.plan().group.limits) {
-            warn!("{difference}; this node read its file when it started");
+            warn!("{difference}. This node read its file when it started");
         }
     }
 
@@ -67,7 +67,8 @@ impl Upkeep {
             error!(
                 leader = conflict.leader.number(),
                 index = conflict.index.to_wire(),
-                "THIS NODE HAS STOPPED: the leader's log contradicts entries that it has committed, so a disk went back in time. {}",
+                "THIS NODE HAS STOPPED: the leader's log contradicts entries that this node has committed, so a disk \
+                 was rolled back to an older state. {}",
                 remedies::HISTORY
             );
         }
@@ -80,12 +81,12 @@ impl Upkeep {
             );
         }
         if let Some((id, from)) = now.wrong_address.filter(|_| before.wrong_address.is_none()) {
-            warn!(node = id.number(), %from, "ignoring a member at an unknown address: {}", remedies::ADDRESS);
+            warn!(node = id.number(), %from, "ignoring a member at an unknown address. {}", remedies::ADDRESS);
         }
     }
 }
 
-/// Whether a leader has given this node's number to another incarnation.
+/// Whether a leader has given this node's ID to another incarnation.
 fn is_replaced(handle: &Handle, view: &View) -> bool {
     let seen = survey(&handle.plan().group, PATIENCE);
     let own = format!("{:016x}", view.status.incarnation);
@@ -98,7 +99,7 @@ fn is_replaced(handle: &Handle, view: &View) -> bool {
     is_member && lives.peek().is_some() && lives.all(|one| one.incarnation != own)
 }
 
-/// A member that answers at the admin address in the leader's file gets that address in the log.
+/// If a member responds at the admin address in the leader's file, records that address in the log.
 fn follow_admin_addresses(handle: &Handle) {
     let Ok(known) = handle.members() else { return };
     for filed in &handle.plan().group.members {
@@ -108,7 +109,8 @@ fn follow_admin_addresses(handle: &Handle) {
         {
             let change = |answer| NetworkQuestion::AdminAddress(filed.id, filed.admin, answer);
             if handle.ask_network(change) == Ok(Ok(())) {
-                info!(node = logged.id, admin = %filed.admin, "its admin address has changed: the cluster is told");
+                info!(node = logged.id, admin = %filed.admin, "a member's admin address has changed, updating the \
+                    cluster configuration");
             }
         }
     }

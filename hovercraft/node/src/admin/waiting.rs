@@ -1,5 +1,5 @@
-//! Why a node waits for its cluster, as far as the others' admin endpoints tell: who does not answer, who has another key, and who has its
-//! number already. For the log: a node that waits cannot hear it from the others themselves.
+//! Logs why a node cannot join its cluster: unreachable members, a wrong key, or a duplicate ID. The data plane cannot
+//! reveal these causes, so the node queries the others' admin endpoints.
 
 use core::time::Duration;
 use std::time::Instant;
@@ -14,13 +14,13 @@ use crate::admin_client::{ask_status, names};
 use crate::handle::Handle;
 use crate::report::Namesake;
 
-/// How long it waits before it looks, and between two looks.
+/// The delay before the first check, and between checks.
 const EVERY: Duration = Duration::from_secs(5);
 
-/// How long another node may take to answer.
+/// The timeout of a request to another node.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What was said already, while it waits.
+/// The reasons that were already logged during this wait.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     next: Option<Instant>,
@@ -51,7 +51,7 @@ impl Waiting {
 
 struct Reason {
     words: String,
-    /// Until somebody does something.
+    /// It persists until an operator acts.
     stays: bool,
 }
 

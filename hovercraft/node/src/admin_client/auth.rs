@@ -1,4 +1,5 @@
-//! A command to a node: something that changes it, under a MAC when the cluster has a key (HC13); a look at one, where that asks for a key.
+//! Authenticated admin requests. With a cluster key, each command carries a MAC (HC13). A query carries one only if the
+//! node requires it.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -13,16 +14,16 @@ use super::{AdminError, post};
 use crate::hex;
 use crate::report::Challenge;
 
-/// Bytes of a MAC.
+/// The length of a MAC in bytes.
 const MAC_LEN: usize = 16;
 
-/// The answer's status when a MAC is wrong.
+/// The HTTP status for a missing or wrong MAC.
 const UNAUTHORIZED: u16 = 401;
 
 /// The keys of this process, the newest first.
 static KEYS: Mutex<Vec<ClusterKeys>> = Mutex::new(Vec::new());
 
-/// From now on [`get`] proves these keys to a node that asks for one. The keys themselves never leave.
+/// Registers keys with which [`get`] authenticates to nodes that require it. Only MACs are sent, never the keys.
 pub fn look_under(keys: &ClusterKeys) {
     let mut known = KEYS.lock().unwrap_or_else(PoisonError::into_inner);
     known.retain(|other| other != keys);
@@ -30,11 +31,11 @@ pub fn look_under(keys: &ClusterKeys) {
     known.truncate(8);
 }
 
-/// Asks for a path.
+/// Sends a GET request, and returns the response body.
 ///
 /// # Errors
 ///
-/// [`AdminError`]: no answer within `timeout`, a strange one, or another status than 200.
+/// [`AdminError`] if no response arrives within `timeout`, if it is malformed, or if its status is not 200.
 pub fn get(address: SocketAddr, path: &str, timeout: Duration) -> Result<Vec<u8>, AdminError> {
     let ask = |headers: &[(&str, &str)]| exchange(address, "GET", path, headers, timeout);
     let mut answer = ask(&[]);
@@ -47,13 +48,13 @@ pub fn get(address: SocketAddr, path: &str, timeout: Duration) -> Result<Vec<u8>
     answer
 }
 
-/// Whether another key might do.
+/// Whether the request might succeed with another key.
 pub(crate) fn is_unauthorized<T>(answer: &Result<T, AdminError>) -> bool {
     matches!(answer, Err(AdminError::Refused { status: UNAUTHORIZED, .. }))
 }
 
-/// Gives the command `path`; the answer's body. Under the first key, and when the node does not know that one under the second:
-/// while keys change, its file may be a step behind this one or before it.
+/// Sends the command `path`, and returns the response body. If the node rejects the first key, the second is tried,
+/// because the node's key file may be one step ahead or behind during a key rotation.
 pub(crate) fn command(
     address: SocketAddr,
     timeout: Duration,
@@ -63,7 +64,7 @@ pub(crate) fn command(
     authorized(address, timeout, keys, path, |headers| post(address, path, headers, timeout))
 }
 
-/// Gives the command `path`, whose answer goes to `out` as it comes, all of it before `end`; as [`command`] otherwise.
+/// Like [`command`], but streams the response to `out` until the deadline `end`.
 pub(crate) fn command_into(
     address: SocketAddr,
     timeout: Duration,
@@ -99,7 +100,7 @@ fn under<T>(
     tell: &mut impl FnMut(&[(&str, &str)]) -> Result<T, AdminError>,
 ) -> Result<T, AdminError> {
     let answer = exchange(address, "GET", "/challenge", &[], timeout)?;
-    let strange = || AdminError::Strange("a challenge of another version");
+    let strange = || AdminError::Strange("the challenge has an unknown format");
     let challenge: Challenge = serde_json::from_slice(&answer).map_err(|_| strange())?;
     let bytes = hex::bytes(&challenge.challenge).and_then(|bytes| bytes.try_into().ok());
     let bytes: [u8; 16] = bytes.ok_or_else(strange)?;
@@ -109,10 +110,10 @@ fn under<T>(
     tell(&headers)
 }
 
-/// The MAC under which a command of an operator is done: over a label, the challenge and the request line's path.
+/// The MAC that authenticates an admin request. It covers a fixed label, the challenge, and the path with its query.
 #[must_use]
 pub fn command_mac(key: &MacKey, challenge: &[u8; 16], path: &str) -> [u8; MAC_LEN] {
-    // No message between nodes begins like this: theirs begin with R2P2's magic byte.
+    // No message between nodes has this prefix, because those start with R2P2's magic byte.
     let mut bytes = b"hovercraft admin command\0".to_vec();
     bytes.extend_from_slice(challenge);
     bytes.extend_from_slice(path.as_bytes());

@@ -1,8 +1,8 @@
-//! `hovercraft-ctl compare`: whether all members have the same state at one index of the log. A leader asks the same by itself now and then
-//! (`admin/noticed.rs`), and `health` says what it found.
+//! Compares the states of all members at one log index. `hovercraft-ctl compare` does this on demand. The leader also
+//! does it periodically (`admin/noticed.rs`), and `health` reports the result.
 //!
-//! An index a little ahead is named to all of them, by how fast the log grows; whoever was past it already when it heard of it has the others
-//! asked again, for a later one.
+//! All members are asked for their state hash at an index slightly in the future, chosen by the log's growth rate. If a
+//! member has already passed that index, all are asked again for a later one.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -19,24 +19,24 @@ use super::{AdminError, ask_each, get, names};
 use crate::hex;
 use crate::report::NodeStatus;
 
-/// How often another index is named.
+/// The maximum number of attempts.
 const TRIES: u32 = 6;
 
-/// How long one looks at the log to see how fast it grows, and how many of that the first index is ahead.
+/// The log's growth is measured over this interval. The first index is [`AHEAD`] such intervals in the future.
 const LOOK: Duration = Duration::from_millis(20);
 const AHEAD: u64 = 10;
 
-/// What became of it.
+/// The outcome of a comparison.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
-    /// All who answered have the same.
+    /// All members that responded have the same state.
     Equal,
-    /// The same bytes, in another order: of the service's state, or of its snapshot alone.
+    /// The snapshots have the same bytes in a different order. The states themselves may or may not differ.
     Reordered,
-    /// They differ.
+    /// The states differ.
     Different,
-    /// Fewer than two answered.
+    /// Fewer than two members responded.
     Unknown,
 }
 
@@ -45,9 +45,9 @@ pub(crate) enum Verdict {
 pub(crate) struct Comparison {
     pub(crate) verdict: Verdict,
     pub(crate) index: u64,
-    /// Each state that somebody has, that of most nodes first.
+    /// The distinct states, the most common one first.
     pub(crate) states: Vec<SharedState>,
-    /// Who said nothing of it, and why.
+    /// The members that gave no hash.
     pub(crate) missing: Vec<Missing>,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Comparison {
 pub(crate) struct SharedState {
     /// 16 hex digits.
     pub(crate) state_hash: String,
-    /// The same whatever the order of the bytes.
+    /// A checksum that does not depend on the order of the bytes.
     pub(crate) letters: String,
     pub(crate) bytes: u64,
     pub(crate) nodes: Vec<u8>,
@@ -67,11 +67,12 @@ pub(crate) struct Missing {
     pub(crate) why: String,
 }
 
-/// Compares the members' states, and tells them the result if `keys` may operate. `more` are more words of the question.
+/// Compares the members' states, and sends them the result if `keys` have the right to operate. `more` is appended to
+/// the query string.
 ///
 /// # Errors
 ///
-/// The leader does not say how far the log is.
+/// The leader does not report its commit index.
 pub(crate) fn compare(
     leader: SocketAddr,
     members: &[(u8, SocketAddr)],
@@ -81,12 +82,12 @@ pub(crate) fn compare(
 ) -> Result<Comparison, AdminError> {
     let status = || -> Result<NodeStatus, AdminError> {
         serde_json::from_slice(&get(leader, "/status", timeout)?)
-            .map_err(|_| AdminError::Strange("a status of another version"))
+            .map_err(|_| AdminError::Strange("the status has an unknown format"))
     };
     let committed = || status().map(|status| status.commit);
-    // While a member is replaced two of its lives have one address.
+    // A member that is being replaced has two incarnations at one address.
     let members = &Vec::from_iter(BTreeSet::from_iter(members.iter().copied()));
-    // Who is not there is not waited for as long as hashing may take.
+    // Find unreachable members first, so that the long hashing timeout does not apply to them.
     let silent = ask_each(members, |&(_, admin)| match get(admin, "/livez", timeout) {
         Err(AdminError::Silent(error)) => Ok(Some(error.kind())),
         _ => Ok(None),
@@ -105,20 +106,20 @@ pub(crate) fn compare(
                 return Err(AdminError::Silent(kind.into()));
             }
             let hash: StateHash = serde_json::from_slice(&get(admin, &path, hashing)?)
-                .map_err(|_| AdminError::Strange("a hash of another version"))?;
+                .map_err(|_| AdminError::Strange("the state hash has an unknown format"))?;
             let is_ours = hash.cluster_id == cluster_id;
             is_ours.then_some(hash).ok_or(AdminError::Strange("it is in another cluster"))
         });
         let late = |answer: &Result<_, AdminError>| {
             matches!(answer, Err(AdminError::Refused { status: 409, .. }))
         };
-        // The log has stopped growing meanwhile.
+        // The log stopped growing before it reached the index.
         let is_beyond =
             answers.iter().all(Result::is_err) && committed().is_ok_and(|now| now < index);
         if tried == TRIES || !(is_beyond || answers.iter().any(late)) {
             let comparison = judge(index, members, answers);
             let path = comparison.path(&cluster_id);
-            // Earlier releases, and members that are away, miss it. The leader compares again.
+            // Earlier releases and unreachable members miss the result. The leader will compare again.
             ask_each(&asked, |&(&(_, admin), silent)| match silent {
                 Some(_) => Ok(Vec::new()),
                 None => command(admin, timeout, keys, &path),
@@ -148,7 +149,7 @@ fn judge(
                 }
             }
             Err(AdminError::Refused { status: 404, .. }) => {
-                let why = "its version is too old to say".to_owned();
+                let why = "its release does not support state comparison".to_owned();
                 missing.push(Missing { node, why });
             }
             Err(error) => missing.push(Missing { node, why: error.to_string() }),
@@ -168,13 +169,13 @@ fn judge(
 }
 
 impl Comparison {
-    /// Who has which state: `nodes 1, 3 differ from node 2`.
+    /// Names the groups of nodes with equal state: `nodes 1, 3 differ from node 2`.
     pub(crate) fn sides(&self) -> String {
         let sides = self.states.iter().map(|state| names(&state.nodes));
         sides.collect::<Vec<_>>().join(" differ from ")
     }
 
-    /// The command that tells a member of this cluster.
+    /// The path of the command that sends this result to a member.
     fn path(&self, cluster_id: &str) -> String {
         let mut short = self.clone();
         short.missing.iter_mut().for_each(|one| one.why.clear());
@@ -182,23 +183,26 @@ impl Comparison {
         format!("/compared?cluster={cluster_id}&result={result}")
     }
 
-    /// What to do about states that differ.
+    /// The remedy for states that differ.
     pub(crate) fn remedy(&self, on_disk: bool) -> String {
         match self.states.as_slice() {
-            // Most agree, and one does not: its memory, or its program.
+            // A single node differs, so its memory or its binary is suspect.
             [most, alone] if most.nodes.len() > 1 && alone.nodes.len() == 1 => {
                 let node = alone.nodes[0];
                 let restart = match on_disk {
-                    true => "Stop that node alone, move its data directory aside and keep it, and start it on an empty one",
+                    true => "Stop only that node, move its data directory aside and keep it, and start the node on \
+                        an empty one",
                     false => "Restart that node alone",
                 };
                 format!(
-                    "is the program of node {node} the others'? {restart}: it gets the state of the others. Then run `hovercraft-ctl compare`. \
-                     If they differ again, the service is not deterministic (a clock, randomness, an order that differs)"
+                    "Check that node {node} runs the same program as the others. {restart}. It then receives the \
+                     others' state. Run `hovercraft-ctl compare` afterwards. If the states differ again, the service \
+                     is not deterministic: look for clocks, randomness or a varying iteration order"
                 )
             }
-            _ => "the service is not deterministic (a clock, randomness, an order that differs), and answers depend on who gives them. Fix \
-                  it, save the state that you trust (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/operations/recovery.md)"
+            _ => "The service is not deterministic, so a reply depends on the node that sends it. Look for clocks, \
+                randomness or a varying iteration order. Fix the service, save the state that you trust \
+                (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/operations/recovery.md)"
                 .to_owned(),
         }
     }
@@ -213,7 +217,7 @@ impl Comparison {
         }
         text.push_str(&match self.verdict {
             Verdict::Equal => "equal\n".to_owned(),
-            Verdict::Unknown => "nothing to compare: fewer than two answered\n".to_owned(),
+            Verdict::Unknown => "nothing to compare: fewer than two members responded\n".to_owned(),
             Verdict::Reordered => format!("the same bytes in another order\n    {REORDERED}\n"),
             Verdict::Different => {
                 format!("DIFFERENT: {}\n    {}\n", self.sides(), self.remedy(on_disk))
@@ -223,7 +227,8 @@ impl Comparison {
     }
 }
 
-const REORDERED: &str = "the service's snapshot has no fixed order, by which nothing else can be compared: let it write equal states as equal bytes";
+const REORDERED: &str = "The service's snapshot has no fixed order, so states cannot be compared exactly. Make it \
+    write equal states as equal bytes";
 
 #[cfg(test)]
 mod tests {
@@ -257,7 +262,7 @@ mod tests {
         assert_eq!(one.verdict, Verdict::Different);
         assert_eq!(one.sides(), "nodes 2, 3 differ from node 1");
         assert!(one.remedy(false).contains("Restart that node alone"));
-        assert!(one.text(false).contains("node 4: not compared: its version is too old to say"));
+        assert!(one.text(false).contains("node 4: not compared: its release does not support"));
         let each = verdict(&[a, c]);
         assert!(!each.remedy(false).contains("estart"), "nobody is known to be right");
     }

@@ -1,4 +1,4 @@
-//! `hovercraft-ctl health`: what is wrong with each member and with the cluster, and what to do about it.
+//! Health checks of each member and of the cluster, with a remedy for each finding.
 
 mod data;
 mod disks;
@@ -18,13 +18,13 @@ use super::{AdminError, ask_each, get};
 use crate::nic::Problem;
 use crate::report::{Members, NodeStatus};
 
-/// Entries that a member may lack before it counts as a laggard.
+/// A member that is more entries behind than this is reported as lagging.
 pub(crate) const LAG_MAX: u64 = 10_000;
 
-/// Something that is wrong.
+/// A problem, with its remedy.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub(crate) struct Finding {
-    /// What was looked at.
+    /// The name of the check. Scripts depend on it.
     pub(crate) check: String,
     pub(crate) trouble: String,
     pub(crate) remedy: String,
@@ -41,7 +41,7 @@ impl Finding {
 pub(crate) struct Verdict {
     pub(crate) id: u8,
     admin: SocketAddr,
-    /// By the leader's configuration; none when that is not known.
+    /// According to the leader's configuration, if that is known.
     pub(crate) standing: Option<String>,
     pub(crate) answers: bool,
     pub(crate) well: bool,
@@ -58,7 +58,7 @@ impl Verdict {
         self.findings.iter().any(|finding| checks.contains(&finding.check.as_str()))
     }
 
-    /// Of a member that says this, and of which nothing is found yet.
+    /// A verdict without findings for a member with this status.
     #[cfg(test)]
     fn of(status: NodeStatus) -> Self {
         Self {
@@ -74,27 +74,27 @@ impl Verdict {
     }
 }
 
-/// The whole of it.
+/// The report on the cluster and its members.
 #[derive(Debug, Serialize)]
 pub(crate) struct Health {
     pub(crate) healthy: bool,
     pub(crate) leader: Option<u8>,
     pub(crate) cluster: Vec<Finding>,
-    /// What is not wrong, and good to know.
+    /// Information that is not a problem.
     pub(crate) notes: Vec<String>,
     pub(crate) members: Vec<Verdict>,
 }
 
-/// What one member said.
+/// The responses of one member.
 struct Said {
     live: Result<Vec<u8>, AdminError>,
     ready: Result<Vec<u8>, AdminError>,
     status: Result<NodeStatus, AdminError>,
-    /// Older versions notice nothing.
+    /// Earlier releases do not have `/noticed`.
     noticed: Option<Noticed>,
 }
 
-/// Asks everybody.
+/// Queries all members, and runs all checks.
 pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
     let everybody = seen.everybody(group);
     let said = ask_each(&everybody, |&(_, admin)| Ok(ask(admin, timeout)));
@@ -103,7 +103,7 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
     for (&(id, admin), said) in everybody.iter().zip(said) {
         let Ok(said) = said else { continue };
         let verdict = verdict(id, admin, said, best);
-        // Who stands in the file alone, and is not there, was removed.
+        // An unreachable node that is only in the file was removed from the cluster.
         if verdict.standing.is_some() || verdict.answers || best.is_none() {
             members.push(verdict);
         }
@@ -121,12 +121,12 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
     releases::too_early(&mut members);
     let mut cluster = judge(group, seen, &members, on_disk);
     if let Some(blocking) = blocking {
-        // Their advice is for members that are gone.
+        // The remedies of these findings are for members that are down.
         cluster.retain(|finding| finding.check != "quorum");
         cluster
             .iter_mut()
             .filter(|finding| finding.check == "leader")
-            .for_each(|finding| "see `entry`".clone_into(&mut finding.remedy));
+            .for_each(|finding| "See the finding `entry`".clone_into(&mut finding.remedy));
         cluster.push(blocking);
     }
     cluster.extend(disks::findings(&members).chain(data::wrong_address(&members)));
@@ -144,7 +144,7 @@ fn ask(admin: SocketAddr, timeout: Duration) -> Said {
         let strange = |_| AdminError::Strange("a status of another version");
         serde_json::from_slice(&answer).map_err(strange)
     });
-    // One that is not there is not waited for three times.
+    // An unreachable member should not cost a timeout for every route.
     if matches!(status, Err(AdminError::Silent(_))) {
         let live = get(admin, "/livez?verbose", timeout);
         let silent = || AdminError::Silent(std::io::ErrorKind::TimedOut.into());
@@ -164,13 +164,14 @@ fn verdict(id: u8, admin: SocketAddr, said: Said, best: Option<&Members>) -> Ver
     let life = lives.iter().find(|one| Some(one.incarnation.as_str()) == own).or(lives.first());
     let standing = life.map(|life| life.standing.clone());
     let answers = !matches!(said.live, Err(AdminError::Silent(_)));
-    // First, because the other findings follow from them.
+    // NIC problems come first, because they cause the other findings.
     let nic = said.noticed.iter().flat_map(|noticed| noticed.nic.iter().cloned());
     let mut findings: Vec<_> =
         nic.map(|Problem { check, trouble, remedy }| Finding { check, trouble, remedy }).collect();
     if let Err(error @ AdminError::Silent(_)) = &said.live {
         let remedy = format!(
-            "start it (`hovercraft-node … --id {id}`), or when its machine is lost `hovercraft-ctl members replace --id {id} …`"
+            "If the node is down, start it (`hovercraft-node … --id {id}`). If its machine is lost, run \
+             `hovercraft-ctl members replace --id {id} …`"
         );
         findings.push(Finding { check: "answers".to_owned(), trouble: error.to_string(), remedy });
     } else {
@@ -191,28 +192,32 @@ fn verdict(id: u8, admin: SocketAddr, said: Said, best: Option<&Members>) -> Ver
         && !is_busy
         && let Err(error) = &said.status
     {
-        let remedy = "its threads answer nothing: its log says why; restart it".to_owned();
+        let remedy =
+            "Its threads do not respond. Find the cause in its log, and restart it".to_owned();
         findings.push(Finding { check: "status".to_owned(), trouble: error.to_string(), remedy });
     }
     if lives.len() > 1 {
-        let trouble = "its memory was lost: a fresh life of it gets the log".to_owned();
-        let remedy = "it votes again by itself when it has caught up; `members list` shows its lag";
+        let trouble =
+            "it restarted without its state, and its new incarnation is catching up".to_owned();
+        let remedy =
+            "Wait. It becomes a voter again when it has caught up. `members list` shows its lag";
         findings.push(Finding { check: "life".to_owned(), trouble, remedy: remedy.to_owned() });
     }
     if let Some(lag) = life.and_then(|life| life.lag).filter(|&lag| lag > LAG_MAX && answers) {
         let trouble = format!("{lag} entries behind the leader");
         let remedy =
-            "look at its machine and network; `hovercraft-ctl top` shows whether it catches up";
+            "Check its machine and network. `hovercraft-ctl top` shows whether it is catching up";
         findings.push(Finding { check: "lag".to_owned(), trouble, remedy: remedy.to_owned() });
     }
     let overtaken = said.status.as_ref().map_or(0, overtaken);
     let lags = findings.iter().any(|found| found.check == "caught-up" || found.check == "lag");
     if lags && overtaken > 0 {
         let trouble = format!(
-            "the leader's log went round {overtaken} times while a snapshot was on its way here"
+            "the leader's log wrapped around {overtaken} times while a snapshot was being sent to this node"
         );
-        let remedy = "send less until it has caught up, and restart no other node before that. Then raise `resources.log_entries`, \
-                      one node at a time, above requests per second times the seconds that a snapshot takes";
+        let remedy = "Reduce the load until it has caught up, and restart no other node before that. Then raise \
+            `resources.log_entries`, one node at a time, above the request rate times the duration of a snapshot \
+            transfer";
         findings.push(Finding { check: "log".to_owned(), trouble, remedy: remedy.to_owned() });
     }
     let well = findings.is_empty();
@@ -220,12 +225,12 @@ fn verdict(id: u8, admin: SocketAddr, said: Said, best: Option<&Members>) -> Ver
     Verdict { id, admin, standing, answers, well, findings, status: status.ok(), noticed }
 }
 
-/// How often it got a snapshot in vain.
+/// How many snapshots were already outdated when the node had received them.
 fn overtaken(status: &NodeStatus) -> u64 {
     status.counters.replica.get("snapshots_overtaken").copied().unwrap_or(0)
 }
 
-/// Checks that failed, with what is wrong, of a verbose answer.
+/// Parses the failed checks and their descriptions from a verbose `/livez` or `/readyz` response.
 fn failed(answer: &Result<Vec<u8>, AdminError>) -> Vec<(String, String)> {
     let Err(AdminError::Refused { text, .. }) = answer else { return Vec::new() };
     let lines = text.lines().filter_map(|line| line.strip_prefix("[-]"));
@@ -233,57 +238,67 @@ fn failed(answer: &Result<Vec<u8>, AdminError>) -> Vec<(String, String)> {
     found.map(|(name, trouble)| (name.to_owned(), trouble.to_owned())).collect()
 }
 
-/// What to do about a check of `/readyz` that failed.
+/// The remedy for a failed check of `/readyz`.
 fn remedy(check: &str) -> &'static str {
     match check {
         "network-thread" | "application-thread" | "inline-thread" => {
-            "its log says what it was at; restart it, it comes back by itself"
+            "See its log for what the thread was doing, and restart it. The node rejoins automatically"
         }
         "born" => {
-            "start all members of the file, with the same mode, and all with the same --restore file or none: their logs name who differs"
+            "To bootstrap the cluster, start all members of the file. All need the same mode, and the same --restore \
+             file or none. Their logs name any node that differs"
         }
         "member" => {
-            "it comes back by itself when a leader hears it; if it was removed, stop it or `members add` it"
+            "It rejoins automatically when it reaches a leader. If it was removed, stop it or run `members add`"
         }
-        "leader" | "diverged" => "see what is said of the cluster",
+        "leader" | "diverged" => "See the cluster's findings",
         "replay" => {
-            "wait; if it stays at one entry while the others serve, stop it, move its data directory aside, and start it on an empty one"
+            "Wait. If it stays at one entry while the others serve, stop it, move its data directory aside, and \
+             start it on an empty one"
         }
         "history" => super::remedies::HISTORY,
-        "caught-up" => "wait; if it stays, look at its machine and network",
-        "service" => "the others serve: restart this node, and it gets the state from them",
+        "caught-up" => "Wait. If it does not catch up, check its machine and network",
+        "service" => {
+            "The other nodes are serving, so restart this node. It receives the state from them"
+        }
         "bodies" => {
-            "see what the other nodes say before any is restarted; if only this one says so, restart it"
+            "Check the other nodes' findings before you restart any node. If only this node has the finding, restart \
+             it"
         }
         "hash-key" => {
-            "add the key that `hovercraft-ctl status` names as the second line of its `key_file`, and run `hovercraft-ctl reload`"
+            "Add the key that `hovercraft-ctl status` names as the second line of its `key_file`, and run \
+             `hovercraft-ctl reload`"
         }
         "stays" => {
-            "wait: it ends when the others can do without it, or `stop_wait` is over; a second signal ends it at once"
+            "Wait. It exits when the other nodes no longer need it, or after `stop_wait`. A second signal stops it \
+             at once"
         }
-        "room" => "less load, or a faster service; more of `resources` helps against peaks only",
-        _ => "its log says more",
+        "room" => {
+            "Reduce the load, or make the service faster. Larger `resources` help only against bursts"
+        }
+        _ => "See its log",
     }
 }
 
-/// What is wrong with them together.
+/// The findings about the cluster as a whole.
 fn judge(group: &Group, seen: &Survey, members: &[Verdict], on_disk: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut find = |check: &str, trouble: String, remedy: &str| {
         findings.push(Finding { check: check.to_owned(), trouble, remedy: remedy.to_owned() });
     };
     let alone = |one: &Verdict| one.status.as_ref().is_some_and(|status| status.role == "alone");
-    // Of a group without replication nobody leads, whoever is silent.
+    // An unreplicated group has no leader, even if some of its nodes do not respond.
     if members.iter().any(alone) && members.iter().all(|one| alone(one) || !one.answers) {
         return findings;
     }
     let leader = seen.leader();
     if leader.is_none() && (seen.is_answered() || members.iter().any(|one| one.answers)) {
-        let remedy = "a majority of the voters must run and reach each other: see each member";
-        find("leader", "nobody leads".to_owned(), remedy);
+        let remedy = "A majority of the voters must be running and able to reach each other. See each member's \
+            findings";
+        find("leader", "there is no leader".to_owned(), remedy);
     } else if leader.is_none() {
-        let trouble = format!("nobody of group {} answers", group.name);
-        find("leader", trouble, "start its nodes; or is this the file of another cluster?");
+        let trouble = format!("no member of group {} responds", group.name);
+        find("leader", trouble, "Check that the file describes this cluster, and start its nodes");
     }
     if let Some(best) = seen.best() {
         if let Err(trouble) = majority(best, members, None) {
@@ -301,14 +316,19 @@ fn judge(group: &Group, seen: &Survey, members: &[Verdict], on_disk: bool) -> Ve
             find("number", trouble, remedy);
         }
         if let Some(wish) = &best.wish {
-            let trouble = format!("{} of node {} waits", wish.what, wish.id);
-            find("change", trouble, "start that node; else the wish is forgotten after a while");
-        } else if !best.is_settled() {
-            let trouble = "a configuration is under way".to_owned();
+            let trouble = format!("{} of node {} is pending", wish.what, wish.id);
             find(
                 "change",
                 trouble,
-                "wait; if it stays, voters of the old or the new ones are missing",
+                "If it is down, start that node. Otherwise the leader drops the request after a \
+                while",
+            );
+        } else if !best.is_settled() {
+            let trouble = "a membership change is in progress".to_owned();
+            find(
+                "change",
+                trouble,
+                "Wait. If it does not finish, voters of the old or the new configuration are missing",
             );
         }
     }
@@ -318,13 +338,18 @@ fn judge(group: &Group, seen: &Survey, members: &[Verdict], on_disk: bool) -> Ve
     ids.sort_unstable();
     ids.dedup();
     if ids.len() > 1 {
-        let trouble = format!("members are of different clusters: {}", ids.join(", "));
-        find("cluster", trouble, "stop those that were born beside the cluster that has your data");
+        let trouble = format!("the members belong to different clusters: {}", ids.join(", "));
+        find(
+            "cluster",
+            trouble,
+            "Stop the nodes that bootstrapped a second cluster, and keep the cluster that has \
+            your data",
+        );
     }
     findings
 }
 
-/// Whether majorities of the voters live, when `without` is stopped; what is missing otherwise.
+/// Checks that a majority of both the old and the new voters is available, not counting node `without`.
 pub(crate) fn majority(
     of: &Members,
     members: &[Verdict],
@@ -347,7 +372,10 @@ pub(crate) fn majority(
         let there = there.count();
         if 2 * there <= voters.len() {
             let rest = without.map(|id| format!(" without node {id}")).unwrap_or_default();
-            return Err(format!("{there} of {} {name} live{rest}: no majority", voters.len()));
+            return Err(format!(
+                "{there} of {} {name} are available{rest}: no majority",
+                voters.len()
+            ));
         }
     }
     Ok(())
@@ -358,7 +386,7 @@ mod tests {
     use super::*;
     use crate::admin_client::fixtures::status;
 
-    /// What is found of a follower that got so many snapshots in vain.
+    /// The findings for a follower that received this many outdated snapshots.
     fn findings(overtaken: u64, is_caught_up: bool) -> Vec<String> {
         let mut status = status(2, "follower", 10);
         status.counters.replica.insert("snapshots_overtaken".to_owned(), overtaken);

@@ -2,13 +2,13 @@
 
 use crate::report::KeysStatus;
 
-/// A node with the cluster keys that it says it has.
+/// A node and the cluster keys that it reports.
 pub(crate) struct KeyedNode {
     pub(crate) id: u8,
     pub(crate) keys: Option<KeysStatus>,
 }
 
-/// Who speaks under a cluster key that no other node takes, with what is wrong.
+/// The nodes whose sending key no other node accepts, each with a description.
 pub(crate) fn without_our_key(nodes: &[KeyedNode]) -> Vec<(u8, String)> {
     let takes = |hearer: &KeyedNode, speaker: &KeyedNode| match (&hearer.keys, &speaker.keys) {
         (Some(own), Some(its)) => {
@@ -22,9 +22,9 @@ pub(crate) fn without_our_key(nodes: &[KeyedNode]) -> Vec<(u8, String)> {
     };
     let trouble = |one: &KeyedNode| match &one.keys {
         Some(keys) => {
-            format!("wrong key: it speaks under {}, which no other node takes", keys.sends)
+            format!("wrong key: it sends with key {}, which no other node accepts", keys.sends)
         }
-        None => "wrong key: it has none, and the others have one".to_owned(),
+        None => "wrong key: it has no cluster key, but the other nodes have one".to_owned(),
     };
     nodes.iter().filter(is_lone).map(|one| (one.id, trouble(one))).collect()
 }

@@ -26,7 +26,7 @@ pub(crate) use self::auth::{get, look_under};
 pub(crate) use self::transport::{AdminError, post};
 use crate::report::NodeStatus;
 
-/// Asks all members of the group at once; in their order.
+/// Queries all members of the group in parallel. The results are in the members' order.
 pub(crate) fn ask_all<T: Send>(
     group: &Group,
     ask: impl Fn(&Member) -> Result<T, AdminError> + Sync,
@@ -34,7 +34,7 @@ pub(crate) fn ask_all<T: Send>(
     ask_each(&group.members, ask)
 }
 
-/// Asks each at once; in their order.
+/// Calls `ask` for each item in parallel. The results are in the items' order.
 pub(crate) fn ask_each<I: Sync, T: Send>(
     whom: &[I],
     ask: impl Fn(&I) -> Result<T, AdminError> + Sync,
@@ -47,10 +47,11 @@ pub(crate) fn ask_each<I: Sync, T: Send>(
     })
 }
 
-/// What a member says of itself.
+/// Fetches a member's `/status`.
 pub(crate) fn ask_status(member: &Member, timeout: Duration) -> Result<NodeStatus, AdminError> {
     let answer = get(member.admin, "/status", timeout)?;
-    serde_json::from_slice(&answer).map_err(|_| AdminError::Strange("a status of another version"))
+    serde_json::from_slice(&answer)
+        .map_err(|_| AdminError::Strange("the status has an unknown format"))
 }
 
 pub(crate) fn names(nodes: &[u8]) -> String {
@@ -58,7 +59,7 @@ pub(crate) fn names(nodes: &[u8]) -> String {
     format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, numbers.join(", "))
 }
 
-/// Bytes as people read them.
+/// Formats a size with a binary unit.
 pub(crate) fn size(bytes: u64) -> String {
     let unit =
         [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(bits, _)| bytes >> bits > 0);

@@ -11,34 +11,34 @@ use crate::limits::Values;
 use crate::nic::Problem;
 use crate::report::Namesake;
 
-/// The answer to `GET /noticed`.
+/// The response to `GET /noticed`.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Noticed {
-    /// The birth of its cluster, if this life of the node was there.
+    /// The bootstrap of the cluster, if this incarnation took part in it.
     pub(crate) born: Option<Born>,
-    /// The comparison in which states differed, or else the last one while this node leads.
+    /// The comparison that found a difference, or else the latest one while this node is the leader.
     pub(crate) states: Option<Compared>,
-    /// Two nodes with one number, while this node leads and hears both.
+    /// Two nodes with the same ID, while this node is the leader and receives messages from both.
     pub(crate) namesake: Option<Namesake>,
-    /// How its disk is; none in memory mode.
+    /// The state of its disk. `None` in memory mode.
     pub(crate) disk: Option<DiskReport>,
-    /// What is wrong with its NIC. Earlier releases do not send it.
+    /// Problems with its NIC. Earlier releases do not send this field.
     #[serde(default)]
     pub(crate) nic: Vec<Problem>,
     /// The alarm that states differ. Earlier releases send none of the fields from here on.
     pub(crate) divergence: Option<Divergence>,
     /// The limits in force.
     pub(crate) limits: Option<Values>,
-    /// Where its log ends.
+    /// The last entry of its log.
     pub(crate) log_end: Option<LogEnd>,
     /// Followers that lack entries which they acknowledged to this leader.
     #[serde(default)]
     pub(crate) rolled_back: Vec<u8>,
-    /// A member that has just spoken from an address at which this node does not know it.
+    /// A member that recently sent from an address that this node does not know for it.
     pub(crate) wrong_address: Option<(u8, SocketAddr)>,
 }
 
-/// The last entry of a log. The greater one of two is the more advanced.
+/// The last entry of a log. The greater value belongs to the more advanced log.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) struct LogEnd {
     pub(crate) term: u64,
@@ -49,7 +49,7 @@ pub(crate) struct LogEnd {
 pub(crate) struct Born {
     /// 16 hex digits.
     pub(crate) cluster_id: String,
-    /// Without a snapshot.
+    /// The cluster was bootstrapped without a snapshot.
     pub(crate) empty: bool,
     pub(crate) seconds_ago: u64,
 }
@@ -61,19 +61,19 @@ pub(crate) struct Compared {
     pub(crate) comparison: Comparison,
 }
 
-/// The answer to `GET /hash?index=I`.
+/// The response to `GET /hash?index=I`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct StateHash {
     pub(crate) node: u8,
-    /// The cluster, 16 hex digits.
+    /// The cluster ID, as 16 hex digits.
     pub(crate) cluster_id: String,
     pub(crate) index: u64,
     /// `r2p2::service::snapshot_hash` of the service, 16 hex digits.
     pub(crate) state_hash: String,
-    /// The same whatever the order of the bytes.
+    /// A checksum that does not depend on the order of the bytes.
     pub(crate) letters: String,
-    /// Of the service's snapshot.
+    /// The size of the service's snapshot.
     pub(crate) bytes: u64,
-    /// How long it took to hash them.
+    /// The time spent hashing.
     pub(crate) took_ms: u64,
 }

@@ -1,4 +1,4 @@
-//! What `top` shows: two looks at the members, and what happened between them.
+//! Samples of the members, and the rates and latencies between two samples. `top` and the admin page show them.
 
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use super::survey::survey;
 use super::{AdminError, ask_each, get};
 use crate::report::NodeStatus;
 
-/// Above the rows.
+/// The column headings of `top`.
 pub(crate) const HEADINGS: [&str; 12] = [
     "node",
     "role",
@@ -27,10 +27,10 @@ pub(crate) const HEADINGS: [&str; 12] = [
     "p99",
 ];
 
-/// What a histogram counted up to each bound, in seconds.
+/// A cumulative histogram: each upper bound in seconds, with its count.
 pub(crate) type Buckets = Vec<(f64, u64)>;
 
-/// One look.
+/// All members at one moment.
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) at: Instant,
@@ -42,34 +42,34 @@ pub(crate) struct Sample {
 pub(crate) struct NodeSample {
     pub(crate) id: u8,
     pub(crate) status: Option<NodeStatus>,
-    /// Time from a request's place in the log to its answer.
+    /// The latency from a request's log append to its reply.
     pub(crate) answered: Buckets,
 }
 
-/// One member as it is shown; what is not known is null.
+/// One member's row. Unknown values are null.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Row {
     pub(crate) node: u8,
     pub(crate) answers: bool,
-    /// Empty when it does not answer.
+    /// Empty if the member does not respond.
     pub(crate) role: String,
     pub(crate) term: Option<u64>,
     pub(crate) commit: Option<u64>,
     pub(crate) applied: Option<u64>,
-    /// Entries between the highest commit index that anybody names and what it has applied.
+    /// The highest commit index of any member minus this member's applied index.
     pub(crate) lag: Option<u64>,
     pub(crate) applied_per_s: Option<f64>,
     pub(crate) answers_per_s: Option<f64>,
-    /// What its leader counts against it.
+    /// The queue depth as the leader counts it.
     pub(crate) queue: Option<u64>,
     pub(crate) unordered: Option<u32>,
-    /// Of the answers since the last look: from the log to the answer, in microseconds, at most.
+    /// The latency from log append to reply since the previous sample, as a bucket's upper bound in microseconds.
     pub(crate) p50_us: Option<f64>,
     pub(crate) p99_us: Option<f64>,
 }
 
 impl Sample {
-    /// Asks the members that there are now.
+    /// Queries the current members.
     pub(crate) fn take(group: &Group, timeout: Duration) -> Self {
         let group = survey(group, timeout).group(group);
         let nodes = ask_each(&group.members, |one| Ok(ask(timeout, one.id.number(), one.admin)));
@@ -79,17 +79,17 @@ impl Sample {
 
 fn ask(timeout: Duration, id: u8, admin: SocketAddr) -> NodeSample {
     let status = get(admin, "/status", timeout).and_then(|answer| {
-        let strange = |_| AdminError::Strange("a status of another version");
+        let strange = |_| AdminError::Strange("the status has an unknown format");
         serde_json::from_slice(&answer).map_err(strange)
     });
     let status: Option<NodeStatus> = status.ok();
-    // Who did not answer is not waited for again.
+    // Skip the second timeout for a member that did not respond.
     let metrics = status.as_ref().and_then(|_| get(admin, "/metrics", timeout).ok());
     let answered = metrics.map(|text| buckets(&String::from_utf8_lossy(&text)));
     NodeSample { id, status, answered: answered.unwrap_or_default() }
 }
 
-/// The histogram of answered requests in the text of `/metrics`.
+/// Extracts the reply latency histogram from the text of `/metrics`.
 pub(crate) fn buckets(metrics: &str) -> Buckets {
     let own = "hovercraft_request_duration_seconds_bucket{";
     let lines = metrics.lines().filter_map(|line| line.strip_prefix(own)?.split_once('}'));
@@ -103,7 +103,7 @@ pub(crate) fn buckets(metrics: &str) -> Buckets {
     lines.filter_map(bucket).collect()
 }
 
-/// How many were counted since `before`, up to each bound; all of them when that was another life of the node.
+/// The counts since `before`. If the node restarted in between, these are its counts since the restart.
 fn since(before: &Buckets, after: &Buckets) -> Buckets {
     let earlier = |place: usize| before.get(place).map_or(0, |&(_, count)| count);
     let mut pairs = after.iter().enumerate();
@@ -114,7 +114,7 @@ fn since(before: &Buckets, after: &Buckets) -> Buckets {
     after.iter().enumerate().map(counted).collect()
 }
 
-/// The bound below which this share of the counted lies; of the last bucket, which has none, the bound before it.
+/// The upper bound of the bucket that holds this quantile. For the unbounded last bucket it is the previous bound.
 pub(crate) fn quantile(counted: &Buckets, share: f64) -> Option<f64> {
     let total = counted.last().map(|&(_, count)| count).filter(|&count| count > 0)?;
     #[expect(clippy::cast_precision_loss, reason = "shares of counts")]
@@ -138,7 +138,7 @@ pub(crate) fn cluster_quantile_us(before: &Sample, now: &Sample, share: f64) -> 
     quantile(&total, share).map(|seconds| seconds * 1e6)
 }
 
-/// A row for each member, the rates as of the time between two looks.
+/// A row for each member, with rates over the time between the two samples.
 pub(crate) fn rows(before: Option<&Sample>, now: &Sample) -> Vec<Row> {
     let answered = || now.nodes.iter().filter_map(|node| node.status.as_ref());
     let commit = answered().map(|status| status.commit).max().unwrap_or(0);
@@ -179,7 +179,7 @@ pub(crate) fn rows(before: Option<&Sample>, now: &Sample) -> Vec<Row> {
 }
 
 impl Row {
-    /// Under [`HEADINGS`].
+    /// The cells under [`HEADINGS`].
     pub(crate) fn cells(&self) -> [String; 12] {
         let number = |value: Option<u64>| value.map_or_else(none, |value| value.to_string());
         let rate = |value: Option<f64>| value.map_or_else(none, |value| format!("{value:.0}"));

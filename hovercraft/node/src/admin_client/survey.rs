@@ -1,6 +1,7 @@
-//! Who takes part, found from any member that answers: the file's list may be old.
+//! Discovers the current members through any node that responds, because the list in the cluster file may be outdated.
 //!
-//! The members of the file are asked first, then whoever these name and nobody has asked yet, until nobody new is named.
+//! The members in the file are queried first. Then every new address in their responses is queried, until no new one
+//! appears.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -12,16 +13,16 @@ use raft_core::ids::NodeId;
 use super::{AdminError, ask_each, get};
 use crate::report::{MemberReport, Members};
 
-/// Addresses that are asked, at most: answers are other people's.
+/// Discovery stops after this many addresses, because the responses are not trusted.
 const ASKED_MAX: usize = 64;
 
-/// What was answered, by the address asked.
+/// The responses to `GET /members`, by the address that was queried.
 #[derive(Debug)]
 pub(crate) struct Survey {
     pub(crate) answers: Vec<(SocketAddr, Result<Members, AdminError>)>,
 }
 
-/// Waits so long for each.
+/// `timeout` applies to each request.
 pub(crate) fn survey(group: &Group, timeout: Duration) -> Survey {
     let mut answers: Vec<(SocketAddr, Result<Members, AdminError>)> = Vec::new();
     let mut next: BTreeSet<SocketAddr> = group.members.iter().map(|member| member.admin).collect();
@@ -39,7 +40,7 @@ pub(crate) fn survey(group: &Group, timeout: Duration) -> Survey {
     Survey { answers }
 }
 
-/// A member's admin address is where it answered. The log may still have an older one.
+/// Replaces each member's admin address with the one at which it responded. The log may still have an older address.
 fn follow_answers(answers: &mut [(SocketAddr, Result<Members, AdminError>)]) {
     let answered = answers
         .iter()
@@ -60,7 +61,8 @@ fn follow_answers(answers: &mut [(SocketAddr, Result<Members, AdminError>)]) {
 
 fn ask(address: SocketAddr, timeout: Duration) -> Result<Members, AdminError> {
     let answer = get(address, "/members", timeout)?;
-    serde_json::from_slice(&answer).map_err(|_| AdminError::Strange("members of another version"))
+    serde_json::from_slice(&answer)
+        .map_err(|_| AdminError::Strange("the member list has an unknown format"))
 }
 
 impl Survey {
@@ -68,44 +70,44 @@ impl Survey {
         self.answers.iter().filter_map(|(at, said)| Some((*at, said.as_ref().ok()?)))
     }
 
-    /// The leader of the highest term, and where it was asked.
+    /// The leader with the highest term, and its admin address.
     pub(crate) fn leader(&self) -> Option<(SocketAddr, &Members)> {
         self.said().filter(|(_, said)| said.leads()).max_by_key(|(_, said)| said.term)
     }
 
-    /// Whose word counts: the leader's, else that of whoever heard of the highest term.
+    /// The most authoritative response: the leader's, or else the one with the highest term.
     pub(crate) fn best(&self) -> Option<&Members> {
         let leader = self.leader().map(|(_, said)| said);
         let in_cluster = || self.said().filter(|(_, said)| !said.members.is_empty());
         leader.or_else(|| in_cluster().map(|(_, said)| said).max_by_key(|said| said.term))
     }
 
-    /// Whether anybody answered.
+    /// Whether any node responded.
     pub(crate) fn is_answered(&self) -> bool {
         self.said().next().is_some()
     }
 
-    /// What this life of a member says itself; of two lives at one address the one that answers has the other's place no more.
+    /// The response of this incarnation of a member. `None` if another incarnation now responds at its address.
     pub(crate) fn own_word(&self, member: &MemberReport) -> Option<&Members> {
         let at = self.said().filter(|(at, _)| *at == member.admin).map(|(_, said)| said);
         let mut own = at.filter(|said| said.node == member.id);
         own.find(|said| said.incarnation == member.incarnation)
     }
 
-    /// Why nobody answers there.
+    /// The error of the request to this address.
     pub(crate) fn silence(&self, at: SocketAddr) -> Option<&AdminError> {
         self.answers.iter().find(|(asked, _)| *asked == at)?.1.as_ref().err()
     }
 
-    /// The group as it is now: the members that count, and those that stand in the file alone and answer. As the file has it when
-    /// nobody knows better.
+    /// The current group: the members of the best response, plus responding nodes that are only in the file. Without a
+    /// response it is the group in the file.
     pub(crate) fn group(&self, group: &Group) -> Group {
         let Some(best) = self.best() else { return group.clone() };
         let named = best.members.iter().filter_map(|one| {
             Some(Member { id: NodeId::new(one.id)?, data: one.data, admin: one.admin })
         });
         let mut members: Vec<Member> = named.collect();
-        // Two lives of one number.
+        // A member that is being replaced has two incarnations.
         members.dedup();
         let is_new = |one: &&Member| members.iter().all(|member| member.id != one.id);
         let answers = |one: &&Member| self.silence(one.admin).is_none();
@@ -118,13 +120,13 @@ impl Survey {
         now
     }
 
-    /// Where everybody is who was named by the file or by what counts: number, admin address.
+    /// The ID and admin address of every node in the file or in the best response.
     pub(crate) fn everybody(&self, group: &Group) -> Vec<(u8, SocketAddr)> {
         let named = self.best().map(|said| said.members.as_slice()).unwrap_or_default();
         let mut all: Vec<(u8, SocketAddr)> = named.iter().map(|one| (one.id, one.admin)).collect();
         for member in &group.members {
             let id = member.id.number();
-            // What the cluster says of a number is newer than the file.
+            // The cluster's address for an ID is newer than the file's.
             if all.iter().all(|&(known, _)| known != id) {
                 all.push((id, member.admin));
             }

@@ -1,9 +1,13 @@
-//! One request's way through the nodes, put together from what each of them keeps.
+//! The timeline of one request across the nodes, assembled from their traces.
 //!
-//! Clocks of machines are never compared. Each node's times count from its own first step; nodes are lined up by the
-//! messages between them: a follower has an entry after its leader ordered it, and knows of a commit after its leader did;
-//! a follower that passed a request on did so before the leader had it. Each node is put at the earliest place that keeps
-//! this order, so that messages look as if the fastest of them took no time.
+//! The machines' clocks are never compared. Each node's times count from its own first step, and the nodes are aligned
+//! by causality:
+//!
+//! - A follower has an entry after the leader ordered it.
+//! - A follower learns of a commit after the leader.
+//! - A follower forwards a request before the leader receives it.
+//!
+//! Each node is placed as early as this order allows, so the fastest message appears to take no time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +15,14 @@ use serde::Serialize;
 
 use crate::report::{NodeTrace, TraceStep};
 
-/// A request on all nodes that know of it.
+/// A request on all nodes that traced it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Way {
     /// `session:number` or `ip:port:id`.
     pub(crate) request: String,
-    /// Its places in the log: several when it was repeated.
+    /// Its log indexes. A retried request can have several.
     pub(crate) indexes: Vec<u64>,
-    /// The node whose clock the others are lined up with: the one that ordered it.
+    /// The node that ordered the request. The other nodes are aligned with its clock.
     pub(crate) reference: Option<u8>,
     pub(crate) nodes: Vec<NodeWay>,
 }
@@ -27,30 +31,30 @@ pub(crate) struct Way {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct NodeWay {
     pub(crate) node: u8,
-    /// Whether a message between it and the reference is known, or it is the reference.
+    /// Whether this node is the reference, or a message between the two was traced.
     pub(crate) lined_up: bool,
     pub(crate) steps: Vec<WayStep>,
 }
 
-/// One step. Times in nanoseconds.
+/// One step. Times are in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct WayStep {
     /// Since the node's own first step.
     pub(crate) own_ns: i64,
-    /// Since the reference's first step, lined up.
+    /// Since the reference's first step, after alignment.
     pub(crate) line_ns: i64,
-    /// By the reference's clock, lined up: to put several ways on one line.
+    /// On the reference's clock, so that several requests can share one time axis.
     #[serde(skip)]
     pub(crate) clock_ns: i64,
     #[serde(flatten)]
     pub(crate) step: TraceStep,
 }
 
-/// Causes on the reference and their effects elsewhere.
+/// Pairs of a cause on the reference and its effect on another node.
 const MESSAGES: [(&str, &str); 3] =
     [("ordered", "appended"), ("ordered", "missed"), ("committed", "committed")];
 
-/// The requests that the nodes name, with their highest log index (0 = none known).
+/// The requests in these traces, each with its highest log index, or 0 if it has none.
 pub(crate) fn requests(traces: &[NodeTrace]) -> BTreeMap<String, u64> {
     let mut found = BTreeMap::new();
     for step in traces.iter().flat_map(|trace| &trace.events) {
@@ -62,7 +66,7 @@ pub(crate) fn requests(traces: &[NodeTrace]) -> BTreeMap<String, u64> {
     found
 }
 
-/// The way of one request.
+/// The timeline of one request.
 pub(crate) fn way(request: &str, traces: &[NodeTrace]) -> Way {
     let is_named = |step: &&TraceStep| step.request.as_deref() == Some(request);
     let steps = traces.iter().flat_map(|trace| &trace.events);
@@ -86,7 +90,7 @@ pub(crate) fn way(request: &str, traces: &[NodeTrace]) -> Way {
         };
         let begin = own.map_or(clock(steps[0]), |(_, leader)| clock(leader[0]));
         let lined_up = offset.is_some();
-        // Without a message to go by its first step stands where the reference's does.
+        // Without a message to align by, the node's first step coincides with the reference's.
         let offset = offset.unwrap_or(begin - clock(steps[0]));
         let way_step = |step: &&TraceStep| WayStep {
             own_ns: clock(step) - clock(steps[0]),
@@ -101,7 +105,7 @@ pub(crate) fn way(request: &str, traces: &[NodeTrace]) -> Way {
     Way { request: request.to_owned(), indexes, reference, nodes: nodes.iter().map(line).collect() }
 }
 
-/// What belongs to the request on one node: the steps that name it, or its index, and the news of its commit.
+/// The steps of one node that have the request's ID or index, or that commit that index.
 fn steps_of<'a>(
     trace: &'a NodeTrace,
     request: &str,
@@ -119,7 +123,7 @@ fn steps_of<'a>(
     trace.events.iter().filter(|step| belongs(step)).collect()
 }
 
-/// What to add to a node's clock to get the reference's; `None` when no message between the two is known.
+/// The offset from a node's clock to the reference's. `None` if no message between the two was traced.
 fn offset(reference: &[&TraceStep], node: &[&TraceStep]) -> Option<i64> {
     let after = MESSAGES
         .iter()
@@ -133,7 +137,7 @@ fn first(steps: &[&TraceStep], phase: &str) -> Option<i64> {
     steps.iter().find(|step| step.phase == phase).map(|step| clock(step))
 }
 
-/// A clock that began with its node: 292 years fit.
+/// The clock starts with the node, and an `i64` holds 292 years.
 fn clock(step: &TraceStep) -> i64 {
     i64::try_from(step.at_ns).unwrap_or(i64::MAX)
 }
@@ -154,7 +158,7 @@ mod tests {
         }
     }
 
-    /// A leader whose clock says thousands, a follower whose clock says millions.
+    /// The leader's clock is in the thousands, and the follower's in the millions.
     fn traces() -> Vec<NodeTrace> {
         let leader = vec![
             step(1_000, "complete", 0, true),
@@ -190,7 +194,7 @@ mod tests {
             ("executed", 210, 210),
         ];
         assert_eq!(times(&way.nodes[0]), leader.map(named), "its commit and execution, no other's");
-        // By the append alone it might be 50 earlier than by the news of the commit.
+        // The append alone would place the follower 50 ns earlier than the commit does.
         let follower = [("complete", 0, 20), ("appended", 40, 60), ("committed", 80, 100)];
         assert_eq!(times(&way.nodes[1]), follower.map(named));
         traces[1].events.truncate(2);

@@ -21,19 +21,19 @@ pub(crate) enum Selection<'a> {
     Last(u64),
 }
 
-/// What was found.
+/// The result of a search.
 pub(crate) struct Found {
     pub(crate) ways: Vec<Way>,
-    /// Who did not answer, and why.
+    /// The nodes that did not respond, each with the error.
     pub(crate) silent: Vec<(u8, String)>,
 }
 
-/// The latest requests in the log, as `trace --last N --json` has them.
+/// The latest requests in the log, as `trace --last N --json` prints them.
 pub(crate) fn latest(group: &Group, timeout: Duration, last: u64) -> Value {
     json_of(&find(group, timeout, Selection::Last(last)))
 }
 
-/// Asks all nodes which requests are meant, then for what they keep of these.
+/// Resolves the selection to request IDs, and then fetches their traces from all nodes.
 pub(crate) fn find(group: &Group, timeout: Duration, selection: Selection<'_>) -> Found {
     let ids: Vec<String> = match selection {
         Selection::Request(request) => vec![request.to_owned()],
@@ -63,12 +63,12 @@ pub(crate) fn find(group: &Group, timeout: Duration, selection: Selection<'_>) -
     Found { ways, silent }
 }
 
-/// What the nodes answer, and who does not.
+/// Returns the nodes' traces, and the nodes that did not respond.
 fn ask(group: &Group, timeout: Duration, query: &str) -> (Vec<NodeTrace>, Vec<(u8, String)>) {
     let question = |member: &Member| {
         let answer = get(member.admin, &format!("/trace?{query}"), timeout)?;
         serde_json::from_slice(&answer)
-            .map_err(|_| AdminError::Strange("a trace of another version"))
+            .map_err(|_| AdminError::Strange("the trace has an unknown format"))
     };
     let (mut traces, mut silent) = (Vec::new(), Vec::new());
     for (member, answer) in group.members.iter().zip(ask_all(group, question)) {

@@ -1,4 +1,4 @@
-//! One question to an admin endpoint, with an end to every wait.
+//! Sends one request to an admin endpoint, with timeouts.
 
 use core::time::Duration;
 use std::io::{self, Write};
@@ -8,35 +8,35 @@ use std::time::Instant;
 use hovercraft_http::Request;
 use thiserror::Error;
 
-/// How long a node may be silent within a long answer: its application may have much to do before it begins.
+/// The read timeout of a streamed response. The application thread may have a backlog before it can begin.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// Why there is no answer.
+/// Why a request to an admin endpoint failed.
 #[derive(Debug, Error)]
 pub enum AdminError {
-    /// Nobody there, or not in time.
+    /// The connection failed or timed out.
     #[error("no answer: {0}")]
     Silent(#[from] io::Error),
-    /// An answer that cannot be written down.
-    #[error("cannot write it down: {0}")]
+    /// The response could not be written to its destination.
+    #[error("cannot write the response: {0}")]
     Output(io::Error),
-    /// Bytes that are no answer.
+    /// The response is malformed.
     #[error("not understood: {0}")]
     Strange(&'static str),
-    /// The node said no.
+    /// The node responded with a status other than 200.
     #[error("{status}: {text}")]
     Refused {
         /// The status code.
         status: u16,
-        /// Its words.
+        /// The response body.
         text: String,
     },
-    /// A bug here.
-    #[error("asking panicked")]
+    /// The thread that sent the request panicked.
+    #[error("the admin client panicked")]
     Panicked,
 }
 
-/// Tells the node to do something.
+/// Sends a POST request, and returns the response body.
 ///
 /// # Errors
 ///
@@ -50,7 +50,7 @@ pub fn post(
     exchange(address, "POST", path, headers, timeout)
 }
 
-/// Tells the node to do something whose answer goes to `out` as it comes, all of it before `end`. Whether it is whole, it must say itself.
+/// Sends a POST request, and streams the response to `out` until the deadline `end`. The caller must detect truncation.
 pub(super) fn post_into(
     address: SocketAddr,
     path: &str,

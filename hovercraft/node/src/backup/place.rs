@@ -1,11 +1,11 @@
-//! Where a snapshot is kept: it takes the place of an older one of the same cluster, and of nothing else.
+//! The destination of a backup. A new backup replaces only an older one of the same cluster.
 //!
 //! Invariants:
-//! - K1. Under the file's name stands what stood there, or all of the new snapshot, whatever happens on the way.
-//! - K2. What the new snapshot does not go on from is kept beside it, under a name that says whose it is and that nothing had: another
-//!   cluster's state, a newer one, one of before a panic, one that cannot be read here.
-//! - K3. What is no snapshot stays as it is.
-//! - K4. What a save that was killed has left is used again by the next one, so that a disk does not fill with halves.
+//! - K1. After any failure, the path holds either its previous content or the complete new snapshot.
+//! - K2. A snapshot that the new one does not supersede is kept under an unused name that identifies it. This applies
+//!   to another cluster's state, a newer state, a state from before a panic, and an unreadable snapshot.
+//! - K3. A file that is not a snapshot is never changed.
+//! - K4. The next save reuses the temporary file of a killed save, so that partial files do not fill the disk.
 
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Write as _};
@@ -18,34 +18,34 @@ use hovercraft::snapshot::{Front, SnapshotHead, front};
 use super::{Failure, REFUSED, WRONG};
 use crate::snapshots::FileBytes;
 
-/// Rights of what holds everybody's data: its owner's alone.
+/// A backup holds all clients' data, so only its owner may access it.
 const OWN: u32 = 0o600;
 
-/// Names that are tried for what is kept.
+/// The number of names to try for a kept file.
 const NAMES_MAX: u32 = 1_000;
 
-/// A place that is held for one save. What was written and not kept goes with the value.
+/// A destination that is locked for one save. Dropping it removes the temporary file, unless the save completed.
 #[derive(Debug)]
 pub(crate) struct Place {
-    /// Behind all links.
+    /// The path, with symbolic links resolved.
     file: PathBuf,
-    /// Beside it, so that it can take its place.
+    /// The temporary file. It is in the same directory, so that it can be renamed.
     part: PathBuf,
-    /// The part; locked as long as this lives.
+    /// The open temporary file, locked while this value exists.
     bytes: File,
     is_kept: bool,
 }
 
-/// What stood in the place, and where it is now.
+/// A previous snapshot that was kept, with its new name.
 #[derive(Debug)]
 pub(crate) struct Kept {
     pub(crate) file: PathBuf,
-    /// None: it begins as a snapshot and cannot be read here.
+    /// `None` if the file starts like a snapshot but cannot be read.
     pub(crate) head: Option<Box<SnapshotHead>>,
 }
 
 impl Place {
-    /// Holds the place of this name.
+    /// Locks the destination with this name.
     pub(crate) fn hold(name: &Path) -> Result<Self, Failure> {
         let file = behind_links(name)?;
         look(&file)?;
@@ -56,7 +56,7 @@ impl Place {
         Ok(Self { file, part, bytes, is_kept: false })
     }
 
-    /// A place without a name, for bytes that go on to standard output: nothing of them is left, however this ends.
+    /// An unlinked temporary file for a backup to standard output. It leaves nothing behind, however the process ends.
     pub(crate) fn nameless() -> Result<Self, Failure> {
         let part = std::env::temp_dir().join(format!("hovercraft-snapshot-{}", process::id()));
         let bytes = lock(&part)?;
@@ -65,7 +65,7 @@ impl Place {
         Ok(Self { file: PathBuf::from("-"), part, bytes, is_kept: true })
     }
 
-    /// The bytes are whole: gives them to standard output.
+    /// Copies the complete backup to standard output.
     pub(crate) fn pass_on(&self) -> Result<(), String> {
         let passed = self.whole().and_then(|mut bytes| io::copy(&mut bytes, &mut io::stdout()));
         passed
@@ -73,14 +73,14 @@ impl Place {
             .map_err(|error| format!("standard output: {error}"))
     }
 
-    /// What was written, from its first byte on.
+    /// The written data, positioned at its start.
     pub(crate) fn whole(&self) -> io::Result<File> {
         let mut bytes = self.bytes.try_clone()?;
         io::Seek::rewind(&mut bytes)?;
         Ok(bytes)
     }
 
-    /// Where the bytes go, from the first one on.
+    /// Truncates the temporary file, and returns it for writing.
     pub(crate) fn begin(&mut self) -> io::Result<&mut File> {
         self.bytes.set_len(0)?;
         io::Seek::rewind(&mut self.bytes)?;
@@ -91,7 +91,7 @@ impl Place {
         &self.part
     }
 
-    /// The bytes are the whole snapshot of `new`: gives them their name. What had to be kept (K2).
+    /// Renames the complete snapshot `new` to its final name. Returns the previous file if it had to be kept (K2).
     pub(crate) fn keep(mut self, new: &SnapshotHead) -> Result<Option<Kept>, String> {
         let here = |error: io::Error| format!("{}: {error}", self.file.display());
         self.bytes.sync_all().map_err(here)?;
@@ -118,27 +118,27 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         if !self.is_kept {
-            // What is not there needs no removal.
+            // The file may be gone already.
             let _ = fs::remove_file(&self.part);
         }
     }
 }
 
-/// Whether the new one has all that the old one had.
+/// Whether the new snapshot supersedes the old one.
 fn goes_on_from(new: &SnapshotHead, old: &SnapshotHead) -> bool {
     let same = new.cluster_id == old.cluster_id;
     same && new.point.index >= old.point.index && (new.panicked.is_none() || old.panicked.is_some())
 }
 
-/// The file itself, where the name is a link: a link stays one.
+/// Resolves a symbolic link, so that the save replaces its target and the link remains.
 fn behind_links(name: &Path) -> Result<PathBuf, Failure> {
     let wrong = |why: String| Err((WRONG, format!("{}: {why}", name.display())));
     if name.file_name().is_none() || name.is_dir() {
-        return wrong("no name of a file".to_owned());
+        return wrong("not a file name".to_owned());
     }
     match fs::symlink_metadata(name) {
         Ok(found) if found.is_symlink() => fs::canonicalize(name).or_else(|error| {
-            wrong(format!("this link leads nowhere ({error}): is a disk not mounted?"))
+            wrong(format!("broken symbolic link ({error}): is a disk not mounted?"))
         }),
         Ok(_) => Ok(name.to_owned()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(name.to_owned()),
@@ -146,7 +146,7 @@ fn behind_links(name: &Path) -> Result<PathBuf, Failure> {
     }
 }
 
-/// What stands there, if anything; K3.
+/// Identifies the existing file, if there is one (K3).
 fn look(file: &Path) -> Result<Option<Front>, Failure> {
     let wrong = |why: &str| Err((WRONG, format!("{}: {why}", file.display())));
     let found = match fs::metadata(file) {
@@ -155,35 +155,35 @@ fn look(file: &Path) -> Result<Option<Front>, Failure> {
         Err(error) => return wrong(&error.to_string()),
     };
     if !found.is_file() {
-        return wrong("no file: a snapshot is written whole or not at all, which needs one");
+        return wrong("not a regular file, which an atomic write requires");
     }
     if found.len() == 0 {
         return Ok(None);
     }
     let bytes = FileBytes::open(file);
-    let Ok(mut bytes) = bytes else { return wrong("what stands there cannot be read") };
+    let Ok(mut bytes) = bytes else { return wrong("the existing file cannot be read") };
     match front(&mut bytes) {
         Front::Other => wrong(
-            "this file is no snapshot, so it is not replaced: choose another name, or move it",
+            "this file is not a snapshot, so it is not replaced. Choose another name, or move the file",
         ),
         front => Ok(Some(front)),
     }
 }
 
-/// Opens the part, for one save at a time (K4). It holds everybody's data: nobody else reads it.
+/// Opens and locks the temporary file, so that only one save uses it at a time (K4).
 fn lock(part: &Path) -> Result<File, Failure> {
     let here = |error: io::Error| (REFUSED, format!("{}: {error}", part.display()));
     loop {
         let mut options = OpenOptions::new();
         let options = options.read(true).write(true).create(true).truncate(false);
         let file = options.mode(OWN).custom_flags(libc::O_NOFOLLOW).open(part).map_err(here)?;
-        // Whoever may write to the folder could have made it.
+        // Anyone with write access to the directory could have created it.
         file.set_permissions(Permissions::from_mode(OWN)).map_err(here)?;
         if let Err(TryLockError::WouldBlock) = file.try_lock() {
             let text = format!("{}: another save is writing it now", part.display());
             return Err((REFUSED, text));
         }
-        // Whoever had it may have given it its name, or removed it, since it was opened.
+        // The previous holder of the lock may have renamed or removed the file since it was opened.
         let (own, there) = (file.metadata().map_err(here)?, fs::metadata(part));
         if there.is_ok_and(|there| (there.dev(), there.ino()) == (own.dev(), own.ino())) {
             return Ok(file);
@@ -191,7 +191,7 @@ fn lock(part: &Path) -> Result<File, Failure> {
     }
 }
 
-/// Gives a file one more name, which nothing had; which.
+/// Links the file under an unused name, and returns that name.
 fn set_aside(file: &Path, head: Option<&SnapshotHead>) -> io::Result<PathBuf> {
     let whose = head.map_or_else(
         || ".unreadable".to_owned(),
@@ -213,7 +213,7 @@ fn set_aside(file: &Path, head: Option<&SnapshotHead>) -> io::Result<PathBuf> {
     Err(io::ErrorKind::AlreadyExists.into())
 }
 
-/// For a file system on which a file has one name only.
+/// The fallback for a file system without hard links.
 fn copy(file: &Path, beside: &Path, no_link: io::Error) -> io::Result<()> {
     if no_link.kind() == io::ErrorKind::AlreadyExists {
         return Err(no_link);
@@ -222,7 +222,7 @@ fn copy(file: &Path, beside: &Path, no_link: io::Error) -> io::Result<()> {
     let mut to = options.write(true).create_new(true).mode(OWN).open(beside)?;
     let copied = io::copy(&mut File::open(file)?, &mut to).and_then(|_| to.sync_all());
     copied.inspect_err(|_| {
-        // Half a copy is of no use; the file itself is where it was.
+        // A partial copy is useless, and the original is untouched.
         let _ = fs::remove_file(beside);
     })
 }

@@ -1,4 +1,4 @@
-//! Looks at a cluster, and tells it what an operator wants; see `hovercraft_node::ctl`.
+//! Inspects and operates a cluster. See `hovercraft_node::ctl`.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

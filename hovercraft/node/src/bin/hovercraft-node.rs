@@ -1,4 +1,4 @@
-//! A node of the services that come with HovercRaft.
+//! A node that runs the bundled services.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

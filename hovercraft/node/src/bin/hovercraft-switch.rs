@@ -1,4 +1,4 @@
-//! A switch for nodes on one machine; see `hovercraft_node::switch`.
+//! A software switch for nodes on one machine. See `hovercraft_node::switch`.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

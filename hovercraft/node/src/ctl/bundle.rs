@@ -1,7 +1,8 @@
-//! `hovercraft-ctl report`: what somebody who looks for a fault needs of a cluster, in one text file, so that its operator can read it before it is
-//! given away.
+//! `hovercraft-ctl report`: collects diagnostic data into one text file, which the operator can review before sharing
+//! it.
 //!
-//! Neither keys nor what clients stored stand in it: a cluster.ron names its key file, and no member is asked for its state.
+//! The report contains no keys and no client data. A cluster.ron only names its key file, and no member is asked for
+//! its state.
 
 use core::fmt::Write as _;
 use core::time::Duration;
@@ -18,7 +19,7 @@ use super::{Context, NO_LEADER, SOME_SILENT, WRONG, get, health, say};
 use crate::admin_client::ask_each;
 use crate::admin_client::survey::survey;
 
-/// What each member is asked, in this order.
+/// The routes that are fetched from each member, in order.
 const ASKED: [&str; 8] = [
     "/livez?verbose",
     "/readyz?verbose",
@@ -30,10 +31,10 @@ const ASKED: [&str; 8] = [
     "/metrics",
 ];
 
-/// Where it goes.
+/// Arguments of `report`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ReportArgs {
-    /// The file that is written
+    /// The output file
     #[arg(long, short, value_name = "FILE", default_value = "hovercraft-report.txt")]
     output: PathBuf,
 }
@@ -55,7 +56,7 @@ pub(super) fn run(cli: &Context<'_>, args: &ReportArgs) -> u8 {
             section(&mut text, &format!("node {id}, {admin}{path}"), &answer);
         }
     }
-    // Whoever has read enough is no error.
+    // A reader that closes the pipe early is not an error.
     if let Err(error) = fs::write(&args.output, &text)
         && error.kind() != ErrorKind::BrokenPipe
     {
@@ -63,7 +64,7 @@ pub(super) fn run(cli: &Context<'_>, args: &ReportArgs) -> u8 {
         return WRONG;
     }
     say(&format!(
-        "{}: {} KiB of {} members. It has addresses and session numbers; read it before you give it away.\n",
+        "{}: {} KiB from {} members. It contains addresses and session IDs, so review it before you share it.\n",
         args.output.display(),
         text.len().div_ceil(1024),
         everybody.len()
@@ -75,7 +76,7 @@ pub(super) fn run(cli: &Context<'_>, args: &ReportArgs) -> u8 {
     }
 }
 
-/// Whether it answers at all, and what.
+/// Returns whether the member responded at all, and its responses.
 fn ask(admin: SocketAddr, timeout: Duration) -> (bool, Vec<String>) {
     let (mut answers, mut said) = (false, Vec::new());
     for path in ASKED {
@@ -86,7 +87,7 @@ fn ask(admin: SocketAddr, timeout: Duration) -> (bool, Vec<String>) {
             }
             Err(error) => {
                 said.push(error.to_string());
-                // Who is not there is not waited for eight times.
+                // An unreachable member should not cost eight timeouts.
                 if said.len() > 1 && !answers {
                     break;
                 }
@@ -100,7 +101,7 @@ fn section(text: &mut String, title: &str, body: &str) {
     let _ = writeln!(text, "\n== {title}\n{}", body.trim_end());
 }
 
-/// Logs of nodes have their time in UTC, and this has to be found in them.
+/// The time of the report, for finding it in the nodes' logs, which use UTC.
 fn since_1970() -> String {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     format!("{} seconds since 1970", now.as_secs())

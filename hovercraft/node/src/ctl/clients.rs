@@ -1,4 +1,4 @@
-//! `hovercraft-ctl clients`: who may do what (design HC16).
+//! `hovercraft-ctl clients`: client authentication and permissions (design HC16).
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -21,17 +21,17 @@ use crate::hex;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum ClientsCommand {
-    /// The keys and addresses that are let in
+    /// List the client keys and addresses that have access
     List,
-    /// Those of cluster.ron from now on, and no others
+    /// Replace the cluster's access list with the one in cluster.ron
     Apply {
-        /// Go on though the file has no `clients`, and let everybody in
+        /// Allow all clients. This is required when the file has no `clients`
         #[arg(long)]
         open: bool,
         #[command(flatten)]
         patience: Patience,
     },
-    /// With which a browser, or curl, looks at a node's admin address
+    /// Print the password for read access to the admin endpoint from a browser or curl
     Password,
 }
 
@@ -41,9 +41,7 @@ type Failure = (u8, String);
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, what: &ClientsCommand) -> u8 {
     let keys = || {
-        cli.keys
-            .as_ref()
-            .ok_or_else(|| (WRONG, format!("{} names no key_file", cli.file.display())))
+        cli.keys.as_ref().ok_or_else(|| (WRONG, format!("{} has no key_file", cli.file.display())))
     };
     let done = match *what {
         ClientsCommand::List => list(cli),
@@ -67,10 +65,11 @@ pub(super) fn run(cli: &Context<'_>, what: &ClientsCommand) -> u8 {
     }
 }
 
-/// For `health`: where the file says otherwise than the cluster, as far as both can be read here.
+/// A note for `health` if the file's access list differs from the cluster's. `None` if either cannot be read.
 pub(super) fn difference(cli: &Context<'_>, seen: &Survey) -> Option<String> {
     let differs = in_force(cli, seen.leader()?.0).ok()? != grants(&of_file(cli).ok()?);
-    differs.then(|| format!("the cluster lets other clients in than {} names; a cluster that is born anew goes by the file", cli.file.display()))
+    differs.then(|| format!("the cluster's access list differs from the clients in {}. A newly bootstrapped cluster \
+        would use the file", cli.file.display()))
 }
 
 fn of_file(cli: &Context<'_>) -> Result<AccessList, Failure> {
@@ -80,7 +79,7 @@ fn of_file(cli: &Context<'_>) -> Result<AccessList, Failure> {
 
 fn in_force(cli: &Context<'_>, at: SocketAddr) -> Result<Vec<Grant>, AdminError> {
     serde_json::from_slice(&get(at, "/clients", cli.timeout)?)
-        .map_err(|_| AdminError::Strange("clients of another version"))
+        .map_err(|_| AdminError::Strange("the access list has an unknown format"))
 }
 
 fn leader(cli: &Context<'_>) -> Result<SocketAddr, Failure> {
@@ -88,12 +87,11 @@ fn leader(cli: &Context<'_>) -> Result<SocketAddr, Failure> {
     if let Some((at, _)) = seen.leader() {
         return Ok(at);
     }
-    let nobody =
-        || (NO_LEADER, "no member says that it leads; see `hovercraft-ctl status`".to_owned());
+    let nobody = || (NO_LEADER, "there is no leader. Run `hovercraft-ctl status`".to_owned());
     Err(refusal(seen).map_or_else(nobody, refused))
 }
 
-/// Why nobody answered, if that is for our key.
+/// The authentication error, if no node responded and one rejected this key.
 pub(super) fn refusal(seen: Survey) -> Option<AdminError> {
     let is_answered = seen.is_answered();
     seen.answers.into_iter().find(|(_, answer)| !is_answered && is_unauthorized(answer))?.1.err()
@@ -102,7 +100,7 @@ pub(super) fn refusal(seen: Survey) -> Option<AdminError> {
 fn refused(why: AdminError) -> Failure {
     match why {
         AdminError::Refused { status: 404, .. } => {
-            (REFUSED, "the leader runs an earlier release, which lets everybody in".to_owned())
+            (REFUSED, "the leader runs an earlier release, which allows all clients".to_owned())
         }
         why => (REFUSED, why.to_string()),
     }
@@ -121,9 +119,9 @@ fn apply(
     let list = of_file(cli)?;
     if list.is_open() != open {
         let why = if open {
-            "has `clients`; take that out first"
+            "has `clients`. Remove that section before you use --open"
         } else {
-            "has no `clients`; say --open to let everybody in"
+            "has no `clients`. Pass --open to allow all clients"
         };
         return Err((WRONG, format!("{} {why}", cli.file.display())));
     }
@@ -143,7 +141,7 @@ fn apply(
         if begin.elapsed() > patience {
             return Err((
                 LATE,
-                "not in force in time; see `hovercraft-ctl health`, and apply it again".to_owned(),
+                "timed out before the access list took effect. Run `hovercraft-ctl health`, and apply it again".to_owned(),
             ));
         }
         thread::sleep(Duration::from_millis(100));
@@ -156,7 +154,7 @@ fn table(cli: &Context<'_>, all: Vec<Grant>) -> String {
         return format!("{}\n", json!(all));
     }
     if all.is_empty() {
-        return "no list is in force\n".to_owned();
+        return "no access list is in force\n".to_owned();
     }
     let mut lines = vec![["who", "key", "may"].map(str::to_owned).to_vec()];
     lines.extend(

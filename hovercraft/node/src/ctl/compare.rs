@@ -10,15 +10,15 @@ use super::{Context, NO_LEADER, Patience, REFUSED, SOME_SILENT, say};
 use crate::admin_client::compare::{Verdict, compare};
 use crate::admin_client::survey::survey;
 
-/// How long the members may take to hash their states.
+/// The default timeout for hashing the states.
 const HASHING: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct CompareArgs {
-    /// The members have a minute to hash their states, if nothing else is said
+    /// The default timeout for hashing the states is one minute
     #[command(flatten)]
     patience: Patience,
-    /// One JSON object: verdict, index, states, missing
+    /// Print one JSON object: verdict, index, states, missing
     #[arg(long)]
     json: bool,
 }
@@ -33,7 +33,9 @@ impl CompareArgs {
 pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
     let seen = survey(cli.group, cli.timeout);
     let (Some((leader, _)), Some(best)) = (seen.leader(), seen.best()) else {
-        eprintln!("nobody leads, so nobody says how far the log is: see `hovercraft-ctl health`");
+        eprintln!(
+            "there is no leader, so the commit index is unknown. Run `hovercraft-ctl health`"
+        );
         return NO_LEADER;
     };
     let members: Vec<_> = best.members.iter().map(|member| (member.id, member.admin)).collect();
@@ -41,7 +43,7 @@ pub(super) fn run(cli: &Context<'_>, args: &CompareArgs) -> u8 {
         match compare(leader, &members, "", (cli.timeout, args.time()), cli.keys.as_ref()) {
             Ok(compared) => compared,
             Err(error) => {
-                eprintln!("the leader does not say how far the log is: {error}");
+                eprintln!("cannot get the commit index from the leader: {error}");
                 return NO_LEADER;
             }
         };

@@ -1,4 +1,4 @@
-//! `hovercraft-ctl drain`: before a node is stopped for maintenance.
+//! `hovercraft-ctl drain`: prepares a node to be stopped for maintenance.
 
 use clap::Args;
 use serde_json::json;
@@ -13,19 +13,19 @@ use crate::admin_client::survey::survey;
 /// Arguments of `drain`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct DrainArgs {
-    /// The member that is to be stopped
+    /// The member to be stopped
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
     node: u8,
-    /// One JSON object: drained, leader, said
+    /// Print one JSON object: drained, leader, said
     #[arg(long)]
     json: bool,
 }
 
-/// How it went.
+/// The result of a drain.
 enum Outcome {
-    /// It may be stopped.
+    /// The node may be stopped.
     May(String),
-    /// It may not, for the exit code's reason.
+    /// The node must keep running. The number is the exit code.
     MayNot(u8, String),
 }
 
@@ -49,18 +49,19 @@ pub(super) fn run(cli: &Context<'_>, args: &DrainArgs) -> u8 {
 fn drain(cli: &Context<'_>, node: u8, leader: &mut Option<u8>) -> Outcome {
     let seen = survey(cli.group, cli.timeout);
     let Some((at, said)) = seen.leader() else {
-        let text = "nobody leads, so nothing may be stopped: see `hovercraft-ctl health`";
+        let text = "there is no leader, so no node may be stopped. Run `hovercraft-ctl health`";
         return Outcome::MayNot(NO_LEADER, text.to_owned());
     };
     *leader = Some(said.node);
     if said.lives(node).next().is_none() {
-        let text = format!("--node {node}: no member; see `hovercraft-ctl members list`");
+        let text = format!("--node {node}: no such member. Run `hovercraft-ctl members list`");
         return Outcome::MayNot(WRONG, text);
     }
-    let remedy = "node {node} must run on: bring others back first (`hovercraft-ctl health`), or add and promote one";
+    let remedy = "Keep node {node} running. First bring other members back (`hovercraft-ctl health`), or add and \
+        promote one";
     let not_now = |trouble: String| {
         let remedy = remedy.replace("{node}", &node.to_string());
-        Outcome::MayNot(REFUSED, format!("{trouble}; {remedy}"))
+        Outcome::MayNot(REFUSED, format!("{trouble}. {remedy}"))
     };
     if let Err(trouble) = majority(said, &look(cli, &seen).members, Some(node)) {
         return not_now(trouble);
@@ -70,15 +71,17 @@ fn drain(cli: &Context<'_>, node: u8, leader: &mut Option<u8>) -> Outcome {
         match hand_over(cli, node, at, None) {
             Ok(now) => {
                 *leader = Some(now);
-                moved = format!("node {now} leads now; ");
+                moved = format!("node {now} leads now, ");
             }
             Err(why) => return Outcome::MayNot(REFUSED, why),
         }
     }
-    // As things stand after that: others may have gone meanwhile.
+    // Check again, because other members may have failed meanwhile.
     let seen = survey(cli.group, cli.timeout);
     let Some((_, said)) = seen.leader().filter(|(_, said)| said.node != node) else {
-        let text = format!("node {node} leads again, or nobody does: see `hovercraft-ctl health`");
+        let text = format!(
+            "node {node} is the leader again, or there is no leader. Run `hovercraft-ctl health`"
+        );
         return Outcome::MayNot(NO_LEADER, text);
     };
     *leader = Some(said.node);
@@ -86,6 +89,7 @@ fn drain(cli: &Context<'_>, node: u8, leader: &mut Option<u8>) -> Outcome {
         return not_now(trouble);
     }
     Outcome::May(format!(
-        "{moved}node {node} does not lead, and a majority of the voters lives without it: it may be stopped now"
+        "{moved}node {node} is not the leader, and a majority of the voters is available without it: it may be \
+         stopped now"
     ))
 }

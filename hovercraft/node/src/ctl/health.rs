@@ -23,7 +23,7 @@ pub(super) fn run(cli: &Context<'_>, json: bool) -> u8 {
     exit_code(&health)
 }
 
-/// As `health` prints it.
+/// The report as `health` prints it.
 pub(super) fn in_words(cli: &Context<'_>, seen: &Survey) -> String {
     text_of(&look(cli, seen))
 }

@@ -1,4 +1,4 @@
-//! `hovercraft-ctl reload`, and what `status` says of cluster keys: who is at which step of a change, and which is safe next.
+//! `hovercraft-ctl reload`, and the lines of `status` that show the progress of a key rotation and its next safe step.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use super::{AdminError, Context, REFUSED, SOME_SILENT, WRONG, say};
 use crate::admin_client::auth::command;
 use crate::report::{KeysReloaded, KeysStatus};
 
-/// Has every member, or one, read its key file again; returns the exit code.
+/// Makes every member, or one, reload its key file. Returns the exit code.
 pub(super) fn reload(cli: &Context<'_>, group: &Group, node: Option<u8>) -> u8 {
     let wanted = |id: u8| node.is_none_or(|node| node == id);
     let members: Vec<_> = group.members.iter().filter(|m| wanted(m.id.number())).collect();
@@ -25,7 +25,7 @@ pub(super) fn reload(cli: &Context<'_>, group: &Group, node: Option<u8>) -> u8 {
         let id = member.id.number();
         let answer = command(member.admin, cli.timeout, cli.keys.as_ref(), "/reload");
         let read = answer.and_then(|body| {
-            let strange = |_| AdminError::Strange("an answer of another version");
+            let strange = |_| AdminError::Strange("the response has an unknown format");
             serde_json::from_slice::<KeysReloaded>(&body).map_err(strange)
         });
         match read {
@@ -59,7 +59,8 @@ fn in_words(sends: &str, accepts: Option<&str>) -> String {
     }
 }
 
-/// One line when all is as it should be; else one for each member and what may be done next. None without keys.
+/// One line if all members use the same single key. During a rotation, one line per member and the next safe step.
+/// Empty if the cluster has no key.
 pub(super) fn lines(rows: &[Row<'_>]) -> Vec<String> {
     let known = rows.iter().filter_map(|(member, row)| {
         let keys = row.as_ref().ok()?.keys.as_ref()?;
@@ -80,10 +81,12 @@ pub(super) fn lines(rows: &[Row<'_>]) -> Vec<String> {
     for (id, keys) in &known {
         let mut line = format!("node {id}: {}", in_words(&keys.sends, keys.accepts.as_deref()));
         if let Some(wraps) = &keys.wraps {
-            line.push_str(&format!("; hash key under {wraps}"));
+            line.push_str(&format!(", hash key encrypted with {wraps}"));
         }
         if let Some(lacks) = &keys.lacks {
-            line.push_str(&format!("; LACKS key {lacks}: put it in its file as the second"));
+            line.push_str(&format!(
+                ". It LACKS key {lacks}: add that key as the second line of its key file"
+            ));
         }
         lines.push(line);
     }
@@ -91,7 +94,7 @@ pub(super) fn lines(rows: &[Row<'_>]) -> Vec<String> {
     lines
 }
 
-/// Which step of a change is safe now.
+/// The next safe step of a key rotation.
 fn next(known: &[(u8, &KeysStatus)], all: bool) -> String {
     let each = || known.iter().map(|(_, keys)| *keys);
     let sends: BTreeSet<&String> = each().map(|keys| &keys.sends).collect();
@@ -105,7 +108,7 @@ fn next(known: &[(u8, &KeysStatus)], all: bool) -> String {
     };
     match (one(&sends), one(&accepts)) {
         _ if !all || lacks => {
-            "some members do not answer or lack a key: begin no step before they are whole"
+            "some members do not respond or lack a key. Fix that before the next rotation step"
                 .to_owned()
         }
         (Some(sends), Some(other)) if wraps.iter().all(|wraps| **wraps == sends) => {
@@ -115,14 +118,19 @@ fn next(known: &[(u8, &KeysStatus)], all: bool) -> String {
                 format!("not every member accepts {other} yet")
             };
             format!(
-                "{step}; and if it is the old one it may be dropped: all send under {sends}, the hash key too is under it"
+                "{step}. If it is the old key, it may be dropped: all members send with {sends}, which also encrypts \
+                 the hash key"
             )
         }
         (Some(sends), _) => {
             format!(
-                "all send under {sends}; drop no other before the leader has put the hash key under it, about a second"
+                "all members send with {sends}. Keep the other key until the leader has re-encrypted the hash key, \
+                 which takes about a second"
             )
         }
-        (None, _) => "a step is under way: end it on every member before the next".to_owned(),
+        (None, _) => {
+            "a rotation step is in progress. Finish it on every member before the next step"
+                .to_owned()
+        }
     }
 }

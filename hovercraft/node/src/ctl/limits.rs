@@ -1,4 +1,4 @@
-//! `hovercraft-ctl limits`: the limits in force, and how they are changed through the log (design HC7a).
+//! `hovercraft-ctl limits`: shows the cluster's limits, and changes them through the log (design HC7a).
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -17,15 +17,15 @@ use crate::admin_client::survey::survey;
 use crate::hex;
 use crate::limits::{Values, changes, named};
 
-/// How long a change may take, and the pause between two attempts.
+/// The default timeout of a change.
 const USUAL: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum LimitsCommand {
-    /// The limits in force, beside those of cluster.ron
+    /// Show the limits in force next to those in cluster.ron
     Show,
-    /// Puts the limits of cluster.ron in force on all members, without a restart
+    /// Apply the limits in cluster.ron to all members, without a restart
     Apply {
         #[command(flatten)]
         patience: Patience,
@@ -55,7 +55,7 @@ pub(super) fn run(cli: &Context<'_>, what: &LimitsCommand) -> u8 {
 
 fn in_force_at(at: SocketAddr, timeout: Duration) -> Result<Limits, AdminError> {
     let values: Result<Values, _> = serde_json::from_slice(&get(at, "/limits", timeout)?);
-    values.map(Limits::from).map_err(|_| AdminError::Strange("limits of another version"))
+    values.map(Limits::from).map_err(|_| AdminError::Strange("the limits have an unknown format"))
 }
 
 fn explain(node: u8, error: &AdminError) -> Failure {
@@ -68,7 +68,7 @@ fn explain(node: u8, error: &AdminError) -> Failure {
 }
 
 fn nobody_leads() -> Failure {
-    (NO_LEADER, "no member says that it leads; see `hovercraft-ctl health`".to_owned())
+    (NO_LEADER, "there is no leader. Run `hovercraft-ctl health`".to_owned())
 }
 
 fn show(cli: &Context<'_>) -> Result<String, Failure> {
@@ -97,7 +97,7 @@ fn apply(cli: &Context<'_>, end: Instant) -> Result<String, Failure> {
     }
     let (at, leader) = seen.leader().ok_or_else(nobody_leads)?;
     let before = in_force_at(at, cli.timeout).map_err(|error| explain(leader.node, &error))?;
-    // An earlier release cannot catch up by a snapshot that has higher limits than its log.
+    // An earlier release cannot catch up from a snapshot that has higher limits than its log.
     let answers = ask_each(&leader.members, |member| in_force_at(member.admin, cli.timeout));
     for (member, answer) in leader.members.iter().zip(answers) {
         match answer {
@@ -107,10 +107,7 @@ fn apply(cli: &Context<'_>, end: Instant) -> Result<String, Failure> {
             // Under lower limits, an earlier release writes snapshots that no node can read.
             Err(error) if !cli.group.limits.cover(&before) => {
                 let (code, why) = explain(member.id, &error);
-                return Err((
-                    code,
-                    format!("{why}; every member must answer before a limit is lowered"),
-                ));
+                return Err((code, format!("{why}. To lower a limit, every member must answer")));
             }
             _ => {}
         }
@@ -125,7 +122,7 @@ fn apply(cli: &Context<'_>, end: Instant) -> Result<String, Failure> {
         if Instant::now() >= end {
             return Err((
                 LATE,
-                format!("{error}; `hovercraft-ctl limits show` says what is in force"),
+                format!("{error}. `hovercraft-ctl limits show` shows the limits in force"),
             ));
         }
         thread::sleep(PAUSE);

@@ -1,4 +1,4 @@
-//! `hovercraft-ctl members`: who takes part, and changes of that.
+//! `hovercraft-ctl members`: lists and changes the membership.
 
 mod change;
 
@@ -14,56 +14,56 @@ use super::{Context, NO_LEADER, Patience, SOME_SILENT, aligned, say};
 use crate::admin_client::survey::{Survey, survey};
 use crate::report::{ChangeReport, MemberReport};
 
-/// What to do.
+/// Subcommands of `members`.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum MembersCommand {
-    /// Everybody: standing, addresses, whether it answers, lag, and the change under way
+    /// List each member's standing, addresses, reachability and lag, and any change in progress
     List {
-        /// One JSON object
+        /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
-    /// A node gets the log, without a vote. Start it first, with a file that lists it and the others
+    /// Add a node as a learner, which does not vote. Start it first, with a file that lists it and the others
     Add(AddressArgs),
-    /// A learner votes from now on; waits until it has caught up
+    /// Promote a learner to a voter, after waiting for it to catch up
     Promote(NodeArgs),
-    /// A member's number goes to a node elsewhere; the one that has it must be stopped
+    /// Give a member's ID to a node at another address. The old node must be stopped
     Replace(AddressArgs),
-    /// A member takes part no more
+    /// Remove a member from the cluster
     Remove(NodeArgs),
 }
 
-/// Whom, and where it is to be found.
+/// A member and its addresses.
 #[derive(Args, Clone, Debug)]
 pub(super) struct AddressArgs {
-    /// Address, or name, and UDP port of its data plane
+    /// The IP address or host name, and the UDP port, of its data plane
     #[arg(long, value_name = "ADDRESS", value_parser = place)]
     data: SocketAddr,
-    /// Address, or name, and TCP port for administration
+    /// The IP address or host name, and the TCP port, of its admin endpoint
     #[arg(long, value_name = "ADDRESS", value_parser = place)]
     admin: SocketAddr,
     #[command(flatten)]
     node: NodeArgs,
 }
 
-/// Arguments of what is about one member.
+/// Arguments of a change to one member.
 #[derive(Args, Clone, Debug)]
 pub(super) struct NodeArgs {
-    /// The member's number, 1 to 15
+    /// The member's ID, 1 to 15
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
     id: u8,
-    /// A change has 30 s, if nothing else is said
+    /// The default timeout is 30 s
     #[command(flatten)]
     patience: Patience,
-    /// Only ask the leader for it: it goes on by itself
+    /// Return once the leader has accepted the change, which then continues in the cluster
     #[arg(long)]
     no_wait: bool,
-    /// One JSON object: done, exit, leader, steps
+    /// Print one JSON object: done, exit, leader, steps
     #[arg(long)]
     json: bool,
 }
 
-/// As in cluster.ron.
+/// Parses or resolves an address, as cluster.ron does.
 fn place(text: &str) -> Result<SocketAddr, String> {
     match text.parse() {
         Ok(address) => Ok(address),
@@ -94,7 +94,7 @@ struct List<'a> {
     joint: bool,
     wish: Option<&'a ChangeReport>,
     members: Vec<Row<'a>>,
-    /// Of the file, and no member.
+    /// The IDs that are in the file but are not members.
     strangers: Vec<u8>,
 }
 
@@ -102,7 +102,7 @@ struct List<'a> {
 struct Row<'a> {
     #[serde(flatten)]
     member: &'a MemberReport,
-    /// This life answers at its admin address.
+    /// Whether this incarnation responds at its admin address.
     answers: bool,
 }
 
@@ -111,7 +111,7 @@ fn list(cli: &Context<'_>, json: bool) -> u8 {
     let Some(best) = seen.best() else {
         if seen.is_answered() {
             eprintln!(
-                "who answers is in no cluster with members yet: `hovercraft-ctl status` says what each waits for"
+                "the responding nodes have not joined a cluster yet. Run `hovercraft-ctl status`"
             );
         } else {
             eprintln!("{}", nobody(cli));
@@ -164,35 +164,35 @@ fn table(list: &List<'_>, seen: &Survey) -> String {
     }
     let mut text = aligned(&lines);
     if list.leader.is_none() {
-        text.push_str("nobody leads: this is what the last leader said\n");
+        text.push_str("there is no leader, so this is the last known membership\n");
     }
     if let Some(wish) = list.wish {
-        text.push_str(&format!("under way: {} node {}\n", wish.what, wish.id));
+        text.push_str(&format!("in progress: {} node {}\n", wish.what, wish.id));
     }
     if list.joint || !list.committed {
         text.push_str(
-            "a configuration is under way: majorities of the old and of the new voters decide\n",
+            "a membership change is in progress: it needs a majority of both the old and the new voters\n",
         );
     }
     for Row { member, .. } in list.members.iter().filter(|row| !row.answers) {
         let trouble = match seen.silence(member.admin) {
             Some(error) => error.to_string(),
-            None => "another life answers at its address".to_owned(),
+            None => "another incarnation responds at its address".to_owned(),
         };
         text.push_str(&format!("node {}: {trouble}\n", member.id));
     }
     for id in &list.strangers {
         text.push_str(&format!(
-            "node {id} stands in the file and is no member: `members add` makes it one\n"
+            "node {id} is in the file but is not a member. Add it with `members add`\n"
         ));
     }
     text
 }
 
-/// What to do when nobody answers.
+/// The error when no member responds.
 fn nobody(cli: &Context<'_>) -> String {
     format!(
-        "nobody of group {} of {} answers: are its nodes running, and is the file of this cluster?",
+        "no member of group {} in {} responds: are its nodes running, and does the file describe this cluster?",
         cli.group.name,
         cli.file.display()
     )

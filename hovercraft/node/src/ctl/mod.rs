@@ -1,16 +1,16 @@
-//! `hovercraft-ctl`: looks at a cluster through its members' admin endpoints, and tells it what an operator wants.
+//! `hovercraft-ctl`: inspects and operates a cluster through the admin endpoints of its members.
 //!
-//! | exit code | means |
+//! | exit code | meaning |
 //! |---|---|
-//! | 0 | done; looks: every member answered, and one leads, or the group has no replication; `health`: all is well |
-//! | 1 | refused, or not possible now, and said why; `health`: something is wrong; `compare`: states differ; `trace`: the request is not known |
-//! | 2 | wrong command line or configuration |
-//! | 3 | some members did not answer |
-//! | 4 | nobody who answers leads, or nobody answers |
-//! | 5 | accepted and not done within the time given: it goes on by itself |
+//! | 0 | Success. For queries: all members responded, and there is a leader unless the group is unreplicated. |
+//! | 1 | Refused or failed. Also: `health` has findings, `compare` found a difference, `trace` found nothing. |
+//! | 2 | Invalid command line or configuration. |
+//! | 3 | Some members did not respond. |
+//! | 4 | There is no leader, or no member responded. |
+//! | 5 | The operation was accepted and timed out. It continues in the cluster. |
 //!
-//! Every wait ends: each question to a member after `--timeout`, each command that waits for the cluster after a `--timeout` of its own
-//! behind it. The JSON of a version keeps its fields in the next ones; new ones may come.
+//! Every wait is bounded. `--timeout` before the command limits each request to a member. After a command that waits
+//! for the cluster, `--timeout` limits the whole command. Later releases keep all JSON fields, and may add new ones.
 
 mod bundle;
 mod clients;
@@ -46,7 +46,7 @@ pub use crate::admin_client::auth::{get, look_under};
 use crate::admin_client::survey::survey;
 pub use crate::admin_client::transport::{AdminError, post};
 
-/// Exit codes, as the module says.
+/// The exit codes of the table above.
 const REFUSED: u8 = 1;
 const WRONG: u8 = 2;
 const SOME_SILENT: u8 = 3;
@@ -54,27 +54,32 @@ const NO_LEADER: u8 = 4;
 const LATE: u8 = 5;
 
 const BEHIND: &str = "\
-Exit codes: 0 done, or all well; 1 refused or not possible (health: something is wrong, compare: states differ, trace: the request is not known), \
-with the reason; 2 wrong command line or configuration; 3 some members did not answer; 4 nobody leads, or nobody answers; \
-5 accepted and not done in time: it goes on by itself.
+Exit codes:
+  0  success
+  1  refused or failed (health: there are findings, compare: states differ, trace: not found)
+  2  invalid command line or configuration
+  3  some members did not respond
+  4  there is no leader, or no member responded
+  5  accepted, but timed out: the operation continues in the cluster
 
-Options may stand before the command and behind it. With --json failures are JSON as well: one object on standard output, with `error`, \
-and `message`, which standard error has too.";
+Options may come before or after the command. With --json, a failure prints one JSON object with `error` and \
+`message` on standard output. The message also goes to standard error.";
 
-/// Looks at a cluster, and tells it what an operator wants
+/// Inspect and operate a HovercRaft cluster
 #[derive(Clone, Debug, Parser)]
 #[command(name = "hovercraft-ctl", version, after_help = BEHIND, max_term_width = 100)]
 struct Args {
-    /// The cluster.ron; without it the one that HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron. `snapshot show` and `storage` need none
+    /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `snapshot show` and `storage`
+    /// do not need one
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The group, where the file has several
+    /// The Raft group, if the file defines several
     #[arg(long, global = true, value_name = "NAME")]
     group: Option<String>,
-    /// How long to wait for each member, as in 2, 500ms or 1m
+    /// The timeout of each request to a member, such as 2, 500ms or 1m
     #[arg(long, global = true, value_name = "TIME", default_value = "2s", value_parser = span)]
     timeout: Duration,
-    /// JSON instead of words
+    /// Print JSON instead of text
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -83,94 +88,94 @@ struct Args {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Command {
-    /// Role, term, commit, applied, lag, unordered requests and queue of each member
+    /// Show each member's role, term, commit index, applied index, lag, unordered requests and queue depth
     Status {
-        /// A JSON array of what each member says, null for one that does not answer
+        /// Print a JSON array with each member's status, or null for a member that does not respond
         #[arg(long)]
         json: bool,
-        /// Again every second, until interrupted
+        /// Refresh every second until interrupted
         #[arg(long)]
         watch: bool,
     },
-    /// A verdict on each member and on the cluster, with a remedy for each trouble
+    /// Check each member and the cluster, and print a remedy for each problem
     Health {
-        /// One JSON object: healthy, leader, cluster, notes, members
+        /// Print one JSON object: healthy, leader, cluster, notes, members
         #[arg(long)]
         json: bool,
     },
-    /// Whether all members have the same state: of a service that follows the log alone they have
+    /// Check that all members have the same state, as they do with a deterministic service
     Compare(compare::CompareArgs),
-    /// Who takes part, and changes of that
+    /// List, add, promote, replace or remove members
     #[command(subcommand)]
     Members(members::MembersCommand),
-    /// Who may read, write and operate
+    /// Manage client authentication and permissions
     #[command(subcommand)]
     Clients(clients::ClientsCommand),
-    /// The limits in force, and changes of them
+    /// Show or change the cluster's limits
     #[command(subcommand)]
     Limits(limits::LimitsCommand),
-    /// Backups of the state
+    /// Save or inspect a backup
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// The folder of a stopped node: what it holds, what is damaged, and what to do
+    /// Inspect the data directory of a stopped node, and check it for corruption
     #[command(subcommand)]
     Storage(storage::StorageCommand),
-    /// Makes ready for a stop: moves leadership away, and says whether the others go on without this member
+    /// Prepare a member for shutdown: transfer its leadership, and check that a majority remains without it
     Drain(drain::DrainArgs),
-    /// The members live: rates, queues, lag, latency, who leads; q ends
+    /// Monitor throughput, latency, queues and lag. Press q to quit
     Top(top::TopArgs),
-    /// Moves leadership to another member
+    /// Transfer leadership to another member
     Transfer {
-        /// To this one; without it, to whoever has most of the log
+        /// The new leader. Default: the member with the most complete log
         #[arg(long, value_name = "N")]
         to: Option<u8>,
     },
-    /// All members run this release: from now on its rules decide, and no earlier release can take part
+    /// Finish a rolling upgrade: activate this release's rules. Earlier releases can no longer take part
     Upgrade {
-        /// One JSON object: leader, changed
+        /// Print one JSON object: leader, changed
         #[arg(long)]
         json: bool,
     },
-    /// Has each member read its key file again, and says which keys it has then, by their check values
+    /// Make each member reload its key file, and print the check values of its keys
     Reload {
-        /// This one alone
+        /// Reload only this member
         #[arg(long, value_name = "N")]
         node: Option<u8>,
     },
-    /// Tables of a programmable switch
+    /// Configure the tables of a programmable switch
     #[command(subcommand)]
     Switch(switch::SwitchCommand),
-    /// The effective configuration of each member, equal ones together
+    /// Print the effective configuration of the members, grouping identical ones
     Config,
-    /// A request's way through the nodes, with times
+    /// Trace a request through the nodes, with timestamps
     Trace(trace::TraceArgs),
-    /// One text file with what somebody needs who looks for a fault: neither keys nor what clients stored
+    /// Write a diagnostic report to a text file. It contains no keys and no client data
     Report(bundle::ReportArgs),
 }
 
-/// For commands that wait for the cluster: `--timeout` behind them is how long all of it may take.
+/// Timeouts of a command that waits for the cluster. `--timeout` after the command limits the whole command.
 #[derive(clap::Args, Clone, Copy, Debug)]
 struct Patience {
-    /// How long all of it may take: usually 30s for a change of the members, 1min to compare states, 1h to save one
+    /// The timeout of the whole command. Default: 30s for a change, 1min for `compare`, 1h for `snapshot save`
     #[arg(id = "patience", long = "timeout", value_name = "TIME", value_parser = span)]
     all: Option<Duration>,
-    /// How long to wait for each member: what --timeout before the command says
+    /// The timeout of each request to a member. The same as --timeout before the command
     #[arg(id = "timeout", long = "member-timeout", value_name = "TIME", value_parser = span)]
     each: Option<Duration>,
 }
 
 impl Patience {
-    /// How long all may take: `usual`, if nothing else is said, or as long as one member may.
+    /// The timeout of the whole command. Unless it is set, it is the longer of `usual` and the member timeout.
     fn or(self, usual: Duration) -> Duration {
         self.all.unwrap_or_else(|| usual.max(self.each.unwrap_or_default()))
     }
 }
 
-/// What every command goes by.
+/// The settings that all commands share.
 struct Context<'a> {
     group: &'a Group,
     file: &'a Path,
-    /// For each question to a member.
+    /// The timeout of each request to a member.
     timeout: Duration,
     keys: Option<ClusterKeys>,
     json: bool,
@@ -179,17 +184,17 @@ struct Context<'a> {
 fn span(text: &str) -> Result<Duration, String> {
     let span = Span::typed(text).map_err(|error| format!("{error}; write it as 500ms or 2s"))?;
     if span.0.is_zero() {
-        return Err("must be more than nothing".to_owned());
+        return Err("must be greater than zero".to_owned());
     }
     Ok(span.0)
 }
 
-/// Its command line.
+/// The command-line definition.
 pub(crate) fn command() -> clap::Command {
     Args::command()
 }
 
-/// The program.
+/// Runs `hovercraft-ctl`.
 #[must_use]
 pub fn main() -> ExitCode {
     stdio::fail_in_json(stdio::is_json_typed());
@@ -209,7 +214,7 @@ fn program(args: Args) -> ExitCode {
         Err(error) => return wrong(&error.to_string()),
     };
     if let Command::Switch(command) = &args.command {
-        // It serves all groups.
+        // A switch serves all groups.
         return ExitCode::from(switch::run(&cluster, command));
     }
     let group = match (&args.group, cluster.groups.as_slice()) {
@@ -219,7 +224,10 @@ fn program(args: Args) -> ExitCode {
     };
     let Some(group) = group else {
         let known: Vec<&str> = cluster.groups.iter().map(|group| group.name.as_str()).collect();
-        return wrong(&format!("say which group with --group: there are {}", known.join(", ")));
+        return wrong(&format!(
+            "the file defines several groups. Choose one with --group: {}",
+            known.join(", ")
+        ));
     };
     let keys = match keys_of(&cluster) {
         Ok(keys) => keys,
@@ -227,7 +235,7 @@ fn program(args: Args) -> ExitCode {
     };
     keys.iter().for_each(look_under);
     let Args { timeout, json, .. } = args;
-    // A key that was taken away is not to look like a cluster that is down.
+    // A revoked key must not look like a cluster that is down.
     let of_client = keys != cluster.load_keys().ok().flatten().map(|(file, _)| file.keys());
     if of_client && let Some(why) = clients::refusal(survey(group, timeout)) {
         eprintln!("{why}");
@@ -249,7 +257,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Snapshot(command) => snapshot::run(cli, command),
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
-        // They were served before a group was chosen.
+        // These commands ran before a group was chosen.
         Command::Switch(_) | Command::Storage(_) => WRONG,
         Command::Config => config(cli, &now()),
         Command::Trace(which) => trace::run(&now(), cli.timeout, which),
@@ -260,7 +268,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
     }
 }
 
-/// What commands are authenticated under: a client's key where one is named, or where the cluster key cannot be read.
+/// The keys that authenticate commands. A client key is used if one is named, or if the cluster key is unreadable.
 fn keys_of(cluster: &Cluster) -> Result<Option<ClusterKeys>, String> {
     let named = std::env::var_os(KEY_VARIABLE).is_some_and(|name| !name.is_empty());
     let file = match cluster.load_keys() {
@@ -276,17 +284,17 @@ fn wrong(text: &str) -> ExitCode {
     ExitCode::from(WRONG)
 }
 
-/// Prints to whoever still reads; whether somebody does.
+/// Prints to standard output. Returns false once the reader has closed it.
 fn say(text: &str) -> bool {
     stdio::print!("{text}");
     stdio::is_read()
 }
 
-/// Columns that hold words; numbers stand to the right.
+/// The left-aligned text columns. All other columns are numbers, and are right-aligned.
 const WORDS: [&str; 10] =
     ["limit", "who", "may", "role", "address", "standing", "leads", "answers", "data", "admin"];
 
-/// Lines with columns in line; the first one has the headings.
+/// Formats a table. The first line holds the headings.
 fn aligned(lines: &[Vec<String>]) -> String {
     let Some(headings) = lines.first() else { return String::new() };
     let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or(0);
@@ -306,7 +314,7 @@ fn aligned(lines: &[Vec<String>]) -> String {
     text
 }
 
-/// Each different configuration, headed by who has it.
+/// Prints each distinct configuration under a list of the nodes that have it.
 fn config(cli: &Context<'_>, group: &Group) -> u8 {
     let answers = ask_all(group, |member| get(member.admin, "/config", cli.timeout));
     let mut different: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();

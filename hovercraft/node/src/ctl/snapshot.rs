@@ -1,5 +1,5 @@
-//! `hovercraft-ctl snapshot`: an operator's backup. `save` brings one node's state into a file, whole or not at all; `show` says what a file
-//! holds.
+//! `hovercraft-ctl snapshot`: backups. `save` writes one node's state to a file atomically, and `show` describes a
+//! file.
 
 mod sources;
 
@@ -21,47 +21,51 @@ use crate::admin_client::auth::command_into;
 use crate::backup::place::{Kept, Place};
 use crate::backup::{Failure, kept_report, kept_text, read, report, text, unreadable};
 
-/// What to do.
+/// Subcommands of `snapshot`.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum SnapshotCommand {
-    /// Saves the state to a file, from a follower if one answers; without a leader, the whole of the most advanced log. An older one of the same cluster is replaced once the new one is whole;
-    /// any other snapshot that stood there is kept beside it, which is said
+    /// Save a backup to a file
+    ///
+    /// The state comes from a follower if one responds. Without a leader, it includes the whole of the most advanced
+    /// log. An older backup of the same cluster is replaced once the new one is complete. Any other snapshot at that
+    /// path is kept under a new name, which is printed
     Save {
-        /// Where to; `-` is standard output, where the bytes go once they are whole: they wait in a file without a name below $TMPDIR, and
-        /// what else there is to say is on standard error
+        /// The output file, or `-` for standard output. With `-`, the backup is staged in an unnamed file in $TMPDIR
+        /// until it is complete, and messages go to standard error
         file: PathBuf,
-        /// From this member
+        /// Save from this member
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
         node: Option<u8>,
-        /// Also from a node whose service has panicked, if no other gives one: half of what that request does may be in it
+        /// If no other node can provide a backup, use one whose service has panicked. The request that panicked may be
+        /// partly applied in it
         #[arg(long)]
         after_panic: bool,
-        /// It has an hour, if nothing else is said
+        /// The default timeout is one hour
         #[command(flatten)]
         patience: Patience,
-        /// One JSON object: node, what `show` says, and as `kept` what was kept beside the file
+        /// Print one JSON object: node, the fields of `show`, and `kept` if an existing file was renamed
         #[arg(long)]
         json: bool,
     },
-    /// Says what a file holds, and whether it is whole; needs no cluster.ron
+    /// Describe a backup and verify its checksum. This needs no cluster.ron
     Show {
-        /// What `save` wrote; `-` is standard input
+        /// A file written by `save`, or `-` for standard input
         file: PathBuf,
-        /// One JSON object
+        /// Print one JSON object
         #[arg(long)]
         json: bool,
     },
 }
 
-/// How long a save may take.
+/// The default timeout of `save`.
 const USUAL: Duration = Duration::from_secs(3_600);
 
-/// What was saved or looked at.
+/// The result of `save` or `show`.
 struct Done {
     node: Option<u8>,
     summary: Summary,
     kept: Option<Kept>,
-    /// What it may lack.
+    /// A warning about writes that may be missing.
     caveat: Option<String>,
 }
 
@@ -70,7 +74,7 @@ pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
     match command {
         SnapshotCommand::Save { file, node, after_panic, patience, json } => {
             let is_passed_on = file == Path::new("-");
-            // Standard output is for the bytes alone.
+            // Standard output carries only the backup.
             stdio::fail_in_json(*json && !is_passed_on);
             let saved = save(cli, file, *node, *after_panic, Instant::now() + patience.or(USUAL));
             tell(saved, *json, |text| if is_passed_on { eprint!("{text}") } else { _ = say(text) })
@@ -130,7 +134,7 @@ fn save(
 ) -> Result<Done, Failure> {
     let is_passed_on = file == Path::new("-");
     if is_passed_on && io::stdout().is_terminal() {
-        let text = "-: standard output is a terminal: send it to a file or a program";
+        let text = "-: standard output is a terminal. Redirect it to a file or a pipe";
         return Err((WRONG, text.to_owned()));
     }
     let hold = || if is_passed_on { Place::nameless() } else { Place::hold(file) };
@@ -144,7 +148,7 @@ fn save(
     if !sources.has_unapplied(source, &done.summary.head) {
         return Ok(Done { kept: deliver(place, &done.summary.head)?, ..done });
     }
-    // An entry that ended the other nodes can end this one, so what it has applied is saved first.
+    // An entry that crashed the other nodes can crash this one too, so the applied state is saved first.
     let mut fallback = None;
     if is_passed_on {
         fallback = Some(place);
@@ -153,7 +157,7 @@ fn save(
     }
     let (id, applied) = (source.id, done.summary.head.point.index.to_wire());
     eprintln!(
-        "fetched the state up to index {applied}; node {id} now executes the rest of its log"
+        "fetched the state up to index {applied}. Node {id} now executes the rest of its log"
     );
     let mut place = hold()?;
     match fetch(cli, source.admin, "/snapshot?whole-log", &mut place, end) {
@@ -172,7 +176,7 @@ fn save(
     Ok(done)
 }
 
-/// Fetches the applied state of the first source that gives it.
+/// Fetches the applied state from the first source that provides it.
 fn fetch_applied<'a>(
     cli: &Context<'_>,
     sources: &'a Sources,
@@ -181,7 +185,7 @@ fn fetch_applied<'a>(
     end: Instant,
 ) -> Result<(&'a Source, Done), Failure> {
     let mut refusals = Vec::new();
-    // What a panic has left is taken where no service stands any more.
+    // The state after a panic is used only if no node has a running service.
     for path in ["/snapshot"].into_iter().chain(after_panic.then_some("/snapshot?after-panic")) {
         refusals.clear();
         for source in &sources.ordered {
@@ -192,7 +196,7 @@ fn fetch_applied<'a>(
                 Ok((caveat, summary)) => {
                     return Ok((source, Done { node: Some(id), summary, kept: None, caveat }));
                 }
-                // Another node's bytes have no more room here.
+                // A local error would recur with every other node.
                 Err(Trouble::Here(why)) => {
                     return Err((REFUSED, format!("nothing was saved: {why}")));
                 }
@@ -203,13 +207,13 @@ fn fetch_applied<'a>(
     Err((REFUSED, format!("nothing was saved: {}", refusals.join("; "))))
 }
 
-/// Whose fault it is that nothing came.
+/// Whether a fetch failed locally or at the node.
 enum Trouble {
     Here(String),
     There(String),
 }
 
-/// Reads what has come from the file itself: it is whole there.
+/// Downloads a snapshot, and verifies it by reading the file back.
 fn fetch(
     cli: &Context<'_>,
     at: SocketAddr,
@@ -228,7 +232,9 @@ fn fetch(
     let bytes = place.whole().map_err(here)?;
     let summary = read(bytes, &part).map_err(|(_, why)| Trouble::There(why))?;
     if !summary.whole {
-        return Err(Trouble::There("what came is damaged: its hash is wrong".to_owned()));
+        return Err(Trouble::There(
+            "the received snapshot is corrupt: its hash is wrong".to_owned(),
+        ));
     }
     Ok(summary)
 }

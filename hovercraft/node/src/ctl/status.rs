@@ -1,4 +1,4 @@
-//! `hovercraft-ctl status`: the members side by side.
+//! `hovercraft-ctl status`: a table of the members.
 
 use core::time::Duration;
 use std::io::IsTerminal as _;
@@ -10,16 +10,16 @@ use super::{AdminError, NO_LEADER, SOME_SILENT, aligned, keys, say};
 use crate::admin_client::{ask_all, ask_status};
 use crate::report::NodeStatus;
 
-/// Time between two looks.
+/// The refresh interval of `--watch`.
 const EVERY: Duration = Duration::from_secs(1);
 
 const HEADINGS: [&str; 10] =
     ["node", "role", "term", "leader", "commit", "applied", "lag", "unordered", "queue", "address"];
 
-/// A member and its answer.
+/// A member and its response.
 pub(super) type Row<'a> = (&'a Member, Result<NodeStatus, AdminError>);
 
-/// Prints once, or again and again while somebody reads, the group as it is then; returns the exit code.
+/// Prints the status once, or with `watch` until the output is closed. Returns the exit code.
 pub(super) fn run(now: impl Fn() -> Group, timeout: Duration, json: bool, watch: bool) -> u8 {
     loop {
         let group = now();
@@ -37,7 +37,7 @@ pub(super) fn run(now: impl Fn() -> Group, timeout: Duration, json: bool, watch:
     }
 }
 
-/// One line: what each member says, null for one that does not answer.
+/// A JSON array on one line, with null for a member that does not respond.
 pub(super) fn json_of(rows: &[Row<'_>]) -> String {
     let said: Vec<Option<&NodeStatus>> = rows.iter().map(|(_, row)| row.as_ref().ok()).collect();
     let mut text = serde_json::to_string(&said).unwrap_or_else(|error| error.to_string());
@@ -45,8 +45,8 @@ pub(super) fn json_of(rows: &[Row<'_>]) -> String {
     text
 }
 
-/// Columns in line. `lag`: entries between the highest commit index that anybody names and what this node has applied.
-/// `queue`: what its leader counts against it.
+/// Formats the table. `lag` is the highest commit index of any member minus this node's applied index. `queue` is the
+/// node's queue depth as its leader counts it.
 pub(super) fn table(rows: &[Row<'_>]) -> String {
     let answered = || rows.iter().filter_map(|(_, row)| row.as_ref().ok());
     let commit = answered().map(|status| status.commit).max().unwrap_or(0);
@@ -74,12 +74,15 @@ pub(super) fn table(rows: &[Row<'_>]) -> String {
                 if status.leaving {
                     let after = status.leaves_after;
                     let after =
-                        after.map(|id| format!(", which waits for node {id} to vote again"));
+                        after.map(|id| format!(", and waits until node {id} is a voter again"));
                     let after = after.unwrap_or_default();
-                    trouble.push(format!("node {id}: it was asked to end{after}"));
+                    trouble.push(format!("node {id}: it is shutting down{after}"));
                 }
                 if !status.serving {
-                    trouble.push(format!("node {id}: it has stopped (a panic of its service, or a lost body): its log says why"));
+                    trouble.push(format!(
+                        "node {id}: it has stopped after a service panic or a lost request body. \
+                        See its log"
+                    ));
                 }
             }
             Err(error) => {
@@ -99,7 +102,7 @@ pub(super) fn table(rows: &[Row<'_>]) -> String {
     text
 }
 
-/// What a node was to leave to the kernel, and whether it does.
+/// Lists the configured kernel offloads of a node, and whether each is active.
 fn in_kernel(status: &NodeStatus) -> impl Iterator<Item = String> {
     [(1, "in the kernel"), (0, "not in the kernel, its log says why")].into_iter().filter_map(
         |(value, words)| {

@@ -1,4 +1,5 @@
-//! `hovercraft-ctl storage`: what the folder of a stopped node holds, and whether a node can go on from it. Nothing is written.
+//! `hovercraft-ctl storage`: describes the data directory of a stopped node, and checks it for corruption. It writes
+//! nothing.
 
 use std::path::{Path, PathBuf};
 
@@ -13,12 +14,12 @@ use crate::execution;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum StorageCommand {
-    /// Whose it is, term, vote, first and last index, snapshot, files; reads the log
+    /// Read the log, and show the owner, term, vote, first and last index, snapshot and files
     Show {
         /// A node's data_dir
         dir: PathBuf,
     },
-    /// The same, and reads the snapshot too: status 0 when nothing is damaged
+    /// Like `show`, and also verify the snapshot. Exits with 0 if nothing is corrupt
     Verify {
         /// A node's data_dir
         dir: PathBuf,
@@ -41,7 +42,7 @@ pub(super) fn run(command: &StorageCommand, json: bool) -> u8 {
         }
         Err(StorageError::Taken) => {
             eprintln!(
-                "{}: a node runs on this folder: stop it first, or ask it by `hovercraft-ctl health`",
+                "{}: a running node is using this directory. Stop it first, or query it with `hovercraft-ctl health`",
                 dir.display()
             );
         }
@@ -142,7 +143,7 @@ fn in_words(survey: &Survey, verified: bool, interrupted: Option<u64>) -> String
         let at = format!("the last write, in {} at offset {}", end.file, end.offset);
         lines.push((
             "torn",
-            format!("{at}, as by a power cut; nothing to do, the node cuts it off"),
+            format!("{at}, typical of a power failure. No action is needed, because the node truncates it"),
         ));
     }
     if let Some(index) = interrupted {
@@ -157,13 +158,13 @@ fn in_words(survey: &Survey, verified: bool, interrupted: Option<u64>) -> String
     }
     match &survey.damage {
         Some(damage) => lines.extend([
-            ("DAMAGED", format!("{damage}. The lines above are of what could be read")),
+            ("DAMAGED", format!("{damage}. The lines above describe the readable part")),
             ("what to do", Damage::REMEDY.to_owned()),
         ]),
         None if verified || survey.snapshot.is_none() => lines.push(("damage", "none".to_owned())),
         None => lines.push((
             "damage",
-            "none in the log; `storage verify` reads the snapshot too".to_owned(),
+            "none in the log. `storage verify` also checks the snapshot".to_owned(),
         )),
     }
     lines.iter().map(|(name, value)| format!("{name:<12} {value}\n")).collect()

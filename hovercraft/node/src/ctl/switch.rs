@@ -1,4 +1,5 @@
-//! `hovercraft-ctl switch`: tables and multicast groups of a programmable switch (`p4/`), from the cluster.ron that nodes read.
+//! `hovercraft-ctl switch`: configures the tables and multicast groups of a programmable switch (`p4/`) from
+//! cluster.ron.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,40 +15,41 @@ use stdio::eprintln;
 
 use super::{REFUSED, say};
 
-/// Which switch.
+/// Subcommands of `switch`.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum SwitchCommand {
-    /// Makes the tables of a running `simple_switch` what the file says, and reads them back; does nothing where they are so already
+    /// Update the tables of a running `simple_switch` to match the file, and verify them. Correct entries are left
+    /// alone
     Bmv2 {
         #[command(flatten)]
         which: Which,
-        /// Where its Thrift server listens on this machine
+        /// The port of its Thrift server on this machine
         #[arg(long, value_name = "PORT", default_value_t = 9_090)]
         thrift_port: u16,
-        /// Only say what would change
+        /// Only print the changes
         #[arg(long)]
         dry_run: bool,
-        /// One JSON object: changes, written
+        /// Print one JSON object: changes, written
         #[arg(long)]
         json: bool,
     },
-    /// Prints a script for a Tofino's `bfshell -b`, which does the same there
+    /// Print a script for `bfshell -b` that does the same on a Tofino
     Tofino {
         #[command(flatten)]
         which: Which,
-        /// The bfrt.json that the compiler wrote for the program: the script writes its tables, and nothing that does not fit them
+        /// The bfrt.json that the compiler wrote for the program. The script writes only entries that fit its tables
         #[arg(long, value_name = "FILE")]
         bfrt: PathBuf,
-        /// Name of the program on the switch
+        /// The name of the program on the switch
         #[arg(long, default_value = "hovercraft_tna")]
         program: String,
     },
 }
 
-/// Which of several.
+/// Selects one of several switches.
 #[derive(Args, Clone, Debug)]
 pub(super) struct Which {
-    /// Its place in each group's `switches`, from 1
+    /// The position of the switch in each group's `switches`, starting at 1
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
     number: u8,
 }
@@ -91,7 +93,10 @@ fn tell(cluster: &Cluster, command: &SwitchCommand) -> Result<()> {
             let (plan, others) = fitted;
             if !others.is_empty() {
                 let names: Vec<String> = others.iter().map(ToString::to_string).collect();
-                eprintln!("this program has no tables {}: another one has", names.join(", "));
+                eprintln!(
+                    "this program lacks the tables {}, which belong to another program",
+                    names.join(", ")
+                );
             }
             say(&tofino::script(&plan, program));
         }

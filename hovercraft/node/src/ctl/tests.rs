@@ -71,7 +71,7 @@ fn options_stand_before_a_command_and_behind_it() {
         assert_eq!((args.timeout, args.json), (seconds(5), true), "{line}");
         assert!(matches!(args.command, Command::Health { json: true }) && args.config.is_some());
     }
-    // Behind a command that waits for the cluster it is the time for all of it.
+    // After a command that waits for the cluster, it is the timeout of the whole command.
     for (line, each, all) in [
         ("ctl compare", 2, 60),
         ("ctl --timeout 5 compare", 5, 60),

@@ -1,6 +1,6 @@
-//! `hovercraft-ctl top`: the members live: rates, queues, lag, latency, who leads.
+//! `hovercraft-ctl top`: a live view of the members' throughput, latency, queues and lag.
 //!
-//! A thread of its own asks the members, so that keys are heard whatever a member takes to answer.
+//! A separate thread queries the members, so that a slow member does not delay the handling of key presses.
 
 mod screen;
 
@@ -15,16 +15,16 @@ use super::{Context, NO_LEADER, SOME_SILENT, aligned, say, span};
 use crate::admin_client::sample::{HEADINGS, Row, Sample, rows};
 use crate::ffi::terminal_size;
 
-/// How to show it.
+/// Arguments of `top`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct TopArgs {
-    /// Time between two looks
+    /// The sampling interval
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = span)]
     every: Duration,
-    /// One frame, after two looks; also what happens when the output is no terminal
+    /// Take two samples, print one frame and exit. This is the default when the output is not a terminal
     #[arg(long)]
     once: bool,
-    /// One frame as a JSON array: a row for each member
+    /// Print one frame as a JSON array with a row for each member
     #[arg(long)]
     json: bool,
 }
@@ -37,7 +37,7 @@ pub(super) fn run(cli: &Context<'_>, args: &TopArgs) -> u8 {
     match screen::run(cli, args.every) {
         Ok(()) => 0,
         Err(error) => {
-            eprintln!("no terminal to draw on: {error}; `top --once` prints one frame");
+            eprintln!("cannot use the terminal: {error}. Use `top --once` to print one frame");
             super::REFUSED
         }
     }
@@ -57,11 +57,11 @@ fn once(cli: &Context<'_>, args: &TopArgs) -> u8 {
     exit_code(&rows)
 }
 
-/// What is left out first where columns are few.
+/// The order in which columns are dropped on a narrow terminal.
 const SPARED: [&str; 9] =
     ["unordered", "term", "applied/s", "commit", "queue", "applied", "p50", "lag", "p99"];
 
-/// Headings, and a line for each member: as many columns as fit into `width`.
+/// The headings and one line per member, with as many columns as fit into `width`.
 fn table(rows: &[Row], width: usize) -> String {
     let headings = HEADINGS.map(str::to_owned).to_vec();
     let lines = rows.iter().map(|row| row.cells().to_vec());

@@ -1,4 +1,4 @@
-//! `hovercraft-ctl trace`: what the nodes keep of a request, as its way through them.
+//! `hovercraft-ctl trace`: prints the timeline of a request across the nodes.
 
 use core::time::Duration;
 use std::fmt::Write as _;
@@ -15,15 +15,15 @@ use crate::admin_client::timeline::{NodeWay, Way, WayStep};
 use crate::admin_client::trace::{Selection, find, json_of};
 use crate::traces::{self, REQUESTS_MAX};
 
-/// What to show.
+/// Arguments of `trace`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct TraceArgs {
     #[command(flatten)]
     which: Which,
-    /// One JSON object: ways with their nodes and steps, and who did not answer
+    /// Print one JSON object: the timelines (`ways`), and the nodes that did not respond (`silent`)
     #[arg(long)]
     json: bool,
-    /// Writes the ways in Chrome's trace format, for Perfetto, to this file
+    /// Write the timelines to this file in Chrome's trace format, for Perfetto
     #[arg(long, value_name = "FILE")]
     chrome: Option<PathBuf>,
 }
@@ -31,13 +31,13 @@ pub(super) struct TraceArgs {
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 struct Which {
-    /// The request: session:number, or ip:port:id of a client without a session
+    /// The request ID: session:number, or ip:port:id for a client without a session
     #[arg(long, value_name = "ID")]
     request: Option<String>,
     /// The request at this log index
     #[arg(long, value_name = "I")]
     index: Option<u64>,
-    /// The latest requests in the log, so many, at most 64
+    /// The latest N requests in the log, at most 64
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=REQUESTS_MAX as u64))]
     last: Option<u64>,
 }
@@ -45,7 +45,7 @@ struct Which {
 /// Returns the exit code.
 pub(super) fn run(group: &Group, timeout: Duration, args: &TraceArgs) -> u8 {
     if let Some(request) = args.which.request.as_ref().filter(|id| traces::parse(id).is_none()) {
-        eprintln!("--request {request}: write it as session:number or as ip:port:id");
+        eprintln!("--request {request}: expected session:number or ip:port:id");
         return WRONG;
     }
     let selection = match &args.which {
@@ -71,7 +71,9 @@ pub(super) fn run(group: &Group, timeout: Duration, args: &TraceArgs) -> u8 {
     if found.silent.len() == group.members.len() {
         NO_LEADER
     } else if found.ways.is_empty() {
-        eprintln!("no node that answered has a trace of it: it may be too long ago, or unknown");
+        eprintln!(
+            "no responding node has a trace of this request. It is unknown, or was too long ago"
+        );
         REFUSED
     } else if found.silent.is_empty() {
         0
@@ -80,7 +82,7 @@ pub(super) fn run(group: &Group, timeout: Duration, args: &TraceArgs) -> u8 {
     }
 }
 
-/// All steps of a way by their lined-up times, with each node's own beside.
+/// All steps of a request in aligned time order. Each step also shows the time on its own node.
 fn table(way: &Way) -> String {
     let mut text = format!("request {}", way.request);
     let indexes: Vec<String> = way.indexes.iter().map(u64::to_string).collect();
@@ -89,9 +91,11 @@ fn table(way: &Way) -> String {
     }
     match way.reference {
         Some(node) => {
-            let _ = writeln!(text, "; others lined up with node {node} by the order of messages");
+            let _ = writeln!(text, "; clocks aligned with node {node} by the order of messages");
         }
-        None => text.push_str("; the node that ordered it has no trace of it: not lined up\n"),
+        None => text.push_str(
+            "; clocks not aligned, because the node that ordered the request has no trace of it\n",
+        ),
     }
     let mut steps: Vec<(&NodeWay, &WayStep)> =
         way.nodes.iter().flat_map(|node| node.steps.iter().map(move |step| (node, step))).collect();
@@ -111,7 +115,7 @@ fn table(way: &Way) -> String {
                 let _ = write!(text, " to node {to}");
             }
             (replier, _) => {
-                let _ = write!(text, ", node {replier} answers");
+                let _ = write!(text, ", node {replier} replies");
             }
         }
         text.push('\n');
@@ -119,13 +123,13 @@ fn table(way: &Way) -> String {
     text
 }
 
-/// Microseconds with three places.
+/// Formats microseconds with three decimals.
 fn micros(ns: i64) -> String {
     let sign = if ns < 0 { "-" } else { "" };
     format!("{sign}{}.{:03}", ns.unsigned_abs() / 1_000, ns.unsigned_abs() % 1_000)
 }
 
-/// Nodes as processes, their threads as threads; a span for each request on each node, its steps as instants.
+/// Each node is a process with its threads. Each request is a span on each node, and its steps are instant events.
 fn write_chrome(file: &Path, ways: &[Way]) -> std::io::Result<()> {
     let mut events = Vec::new();
     for way in ways {

@@ -1,4 +1,4 @@
-//! `hovercraft-ctl transfer`: asks the leader to hand over, and waits until another one leads.
+//! `hovercraft-ctl transfer`: starts a leadership transfer, and waits for the new leader.
 
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -12,18 +12,18 @@ use super::{Context, NO_LEADER, REFUSED, WRONG, say};
 use crate::admin_client::auth::command;
 use crate::admin_client::survey::survey;
 
-/// How long the others have to elect the new leader.
+/// The time allowed for electing the new leader.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(3);
 
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
     let seen = survey(cli.group, cli.timeout);
     if let Some(to) = to.filter(|to| seen.everybody(cli.group).iter().all(|(id, _)| id != to)) {
-        eprintln!("--to {to}: no such member; see `hovercraft-ctl members list`");
+        eprintln!("--to {to}: no such member. Run `hovercraft-ctl members list`");
         return WRONG;
     }
     let Some((at, leader)) = seen.leader() else {
-        eprintln!("no member says that it leads; see `hovercraft-ctl status`");
+        eprintln!("there is no leader. Run `hovercraft-ctl status`");
         return NO_LEADER;
     };
     let leader = leader.node;
@@ -31,7 +31,7 @@ pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
         say(&if cli.json { format!("{}\n", json!({"leader": now, "was": leader})) } else { words });
     };
     if to == Some(leader) {
-        tell(leader, format!("node {leader} leads already\n"));
+        tell(leader, format!("node {leader} is already the leader\n"));
         return 0;
     }
     match hand_over(cli, leader, at, to) {
@@ -46,7 +46,7 @@ pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
     }
 }
 
-/// Asks node `leader` to hand over; who leads then.
+/// Asks node `leader` to transfer its leadership. Returns the new leader.
 pub(super) fn hand_over(
     cli: &Context<'_>,
     leader: u8,
@@ -55,7 +55,7 @@ pub(super) fn hand_over(
 ) -> Result<u8, String> {
     let path = to.map_or_else(|| "/transfer".to_owned(), |to| format!("/transfer?to={to}"));
     command(at, cli.timeout, cli.keys.as_ref(), &path)
-        .map_err(|error| format!("node {leader}: {error}; see `hovercraft-ctl members list`"))?;
+        .map_err(|error| format!("node {leader}: {error}. Run `hovercraft-ctl members list`"))?;
     let end = Instant::now() + TAKE_OVER_MAX;
     while Instant::now() < end {
         let seen = survey(cli.group, cli.timeout);
@@ -64,5 +64,7 @@ pub(super) fn hand_over(
             _ => thread::sleep(Duration::from_millis(50)),
         }
     }
-    Err(format!("nobody took over from node {leader}: see `hovercraft-ctl health`, and ask again"))
+    Err(format!(
+        "the leadership transfer from node {leader} timed out. Run `hovercraft-ctl health`, and try again"
+    ))
 }

@@ -1,4 +1,4 @@
-//! `hovercraft-ctl upgrade`: all members run a newer release, and its rules are to decide from now on (design HC14).
+//! `hovercraft-ctl upgrade`: activates the rules of a newer release once all members run it (design HC14).
 
 use serde::Serialize;
 use stdio::eprintln;
@@ -19,7 +19,7 @@ struct Done {
 pub(super) fn run(cli: &Context<'_>, json: bool) -> u8 {
     let seen = survey(cli.group, cli.timeout);
     let Some((at, leader)) = seen.leader() else {
-        eprintln!("no member says that it leads; see `hovercraft-ctl status`");
+        eprintln!("there is no leader. Run `hovercraft-ctl status`");
         return NO_LEADER;
     };
     let leader = leader.node;
@@ -35,7 +35,8 @@ pub(super) fn run(cli: &Context<'_>, json: bool) -> u8 {
         Ok(Upgraded { changed }) => changed,
         Err(why) => {
             eprintln!(
-                "node {leader}: {why}; start this release on every member first, one after the other (`hovercraft-ctl health` names those that run another)"
+                "node {leader}: {why}. First install this release on every member, one at a time. `hovercraft-ctl \
+                 health` names the members that run another release"
             );
             return REFUSED;
         }
@@ -45,11 +46,11 @@ pub(super) fn run(cli: &Context<'_>, json: bool) -> u8 {
         say(&format!("{}\n", text.unwrap_or_else(|error| error.to_string())));
     } else if changed {
         say(
-            "the cluster goes by the rules of this release from now on; no earlier one can take part\n",
+            "the cluster now follows the rules of this release. Earlier releases can no longer take part\n",
         );
     } else {
         say(
-            "nothing is left to do: the cluster goes by the rules that its leader's file asks for\n",
+            "nothing to do: the cluster already follows the rules that its leader's file asks for\n",
         );
     }
     0

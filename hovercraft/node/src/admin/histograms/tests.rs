@@ -43,24 +43,24 @@ impl Service for SlowKv {
     }
 }
 
-/// One histogram as a reader of the text has it.
+/// A histogram parsed from the text format.
 #[derive(Debug, PartialEq)]
 struct Read {
-    /// Count at most each bound, by the bound in nanoseconds.
+    /// Cumulative counts by upper bound in nanoseconds.
     below: BTreeMap<u64, u64>,
     count: u64,
     sum: f64,
 }
 
 impl Read {
-    /// How many were at most so long.
+    /// The number of samples up to this duration.
     fn at_most(&self, time: Duration) -> u64 {
         let ns = u64::try_from(time.as_nanos()).unwrap();
         self.below.range(..=ns).next_back().map_or(0, |(_, &count)| count)
     }
 }
 
-/// The histogram of this name and label; asks that it is one.
+/// Parses and validates the histogram with this name and label.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -107,12 +107,12 @@ fn a_slow_service_is_seen_in_the_histograms() {
     let apply = || read("apply_duration", "");
     let phase = |phase: &str| read("request_duration", &format!("phase=\"{phase}\""));
     assert_eq!((apply().count, apply().sum, phase("answered").count), (0, 0.0, 0));
-    // A request that is repeated during a stall would be counted twice.
+    // A request that is retried during a stall would be counted twice.
     let seldom = Duration::from_secs(10);
     let options =
         Options { retry_after: seldom, request_timeout: 3 * seldom, ..Options::default() };
     let mut client = Client::connect(&cluster, &options).unwrap();
-    // An execution is counted after its answer has left.
+    // An execution is counted after its reply was sent.
     let counted = |count| {
         let begin = Instant::now();
         while phase("answered").count < count || apply().count < count {

@@ -5,7 +5,7 @@ use super::super::tests::{get, node};
 use super::*;
 use crate::board::Board;
 
-/// Each sample's value by its name and labels; asks that every line is what the format wants.
+/// Each sample's value by its name and labels. Asserts that every line has the right format.
 pub(in super::super) fn samples(text: &str) -> BTreeMap<String, f64> {
     let (mut described, mut helped) = (BTreeMap::new(), BTreeSet::new());
     let mut samples = BTreeMap::new();
@@ -56,7 +56,7 @@ fn every_published_number_is_shown_once() {
     }
 }
 
-/// A name that is spelt wrong would be shown as zero for ever.
+/// A misspelt name would always be exported as zero.
 #[test]
 fn every_metric_is_of_a_number_that_there_is() {
     let (node, _) = node("");
@@ -75,7 +75,7 @@ fn every_metric_is_of_a_number_that_there_is() {
     }
 }
 
-/// What only some back ends tell is a gauge where it is told, and nothing elsewhere.
+/// A back end's own gauges are exported only on that back end.
 #[test]
 fn a_back_end_s_own_gauges_are_shown_where_it_has_them() {
     let (node, _) = node("");
@@ -88,7 +88,7 @@ fn a_back_end_s_own_gauges_are_shown_where_it_has_them() {
     assert_eq!(shown(snapshot)[name], 0.0);
 }
 
-/// docs/operations/monitoring.md lists what a node shows; `REWRITE=1` writes the list.
+/// docs/operations/monitoring.md lists every metric. `REWRITE=1` regenerates the list.
 #[test]
 fn the_page_lists_every_metric() {
     const HEAD: &str = "| metric | kind | |\n|---|---|---|\n";

@@ -1,4 +1,4 @@
-//! Findings about the members' data: directories that are outdated or copied, entries that do not finish, limits that are not in force.
+//! Findings about the members' data: outdated or copied directories, entries that never finish, and unapplied limits.
 
 use hovercraft_config::Group;
 
@@ -8,19 +8,19 @@ use crate::limits::difference;
 use crate::recovery::skip_advice;
 use crate::report::Members;
 
-/// Checks after which a member counts for no majority.
+/// A member that fails one of these checks does not count towards a majority.
 pub(super) const UNCOUNTED: [&str; 3] = ["history", "rolled-back", "replaced"];
 
-/// Checks that only follow from those, and whose advice is to wait.
+/// Checks that fail as a consequence of those. Their advice to wait would be wrong.
 const CONSEQUENCES: [&str; 4] = ["caught-up", "lag", "leader", "member"];
 
-/// Names the members whose directory went back in time, or was replaced.
+/// Finds members whose data directory was rolled back, or belongs to a replaced incarnation.
 pub(super) fn outdated_directories(seen: &Survey, members: &mut [Verdict]) {
     let noticed = members.iter().filter_map(|member| member.noticed.as_ref());
     let rolled_back: Vec<u8> = noticed.flat_map(|noticed| noticed.rolled_back.clone()).collect();
     let newest = newest_configuration(seen, members);
     let remedy =
-        if seen.leader().is_some() { FRESH_DIRECTORY } else { "see what is said of the cluster" };
+        if seen.leader().is_some() { FRESH_DIRECTORY } else { "See the cluster's findings" };
     for member in members {
         let finding = |check: &str, trouble: &str| Finding::new(check, trouble, remedy);
         if newest.as_ref().is_some_and(|(said, cluster)| is_replaced(member, said, cluster)) {
@@ -39,7 +39,7 @@ fn is_voting_life(member: &Verdict) -> bool {
     member.status.as_ref().is_some_and(|status| status.standing == "voter")
 }
 
-/// The members as the leader knows them, or else the node with the most advanced log; and the id of that cluster.
+/// The membership and cluster ID according to the leader, or else to the node with the most advanced log.
 fn newest_configuration<'a>(
     seen: &'a Survey,
     members: &[Verdict],
@@ -63,7 +63,7 @@ fn is_replaced(member: &Verdict, newest: &Members, cluster: &str) -> bool {
         && lives.all(|life| life.incarnation != status.incarnation)
 }
 
-/// The entry that a member has been executing for long.
+/// The entry that a member has been executing for a long time.
 fn slow_entry(member: &Verdict) -> Option<u64> {
     member
         .findings
@@ -71,7 +71,7 @@ fn slow_entry(member: &Verdict) -> Option<u64> {
         .find_map(|finding| finding.trouble.rsplit_once("executing entry ")?.1.parse().ok())
 }
 
-/// Where no majority serves because of one entry: advice for the members, and the finding of the cluster.
+/// If one entry blocks the majority, corrects the members' remedies and returns the cluster's finding.
 pub(super) fn blocking_entry(members: &mut [Verdict], on_disk: bool) -> Option<Finding> {
     let index = members.iter().filter_map(slow_entry).max()?;
     for member in members.iter_mut().filter(|member| slow_entry(member).is_some()) {
@@ -80,34 +80,37 @@ pub(super) fn blocking_entry(members: &mut [Verdict], on_disk: bool) -> Option<F
             .iter_mut()
             .filter(|finding| finding.trouble.contains("executing entry "));
         slow.for_each(|finding| {
-            "do not restart it: see what is said of the cluster".clone_into(&mut finding.remedy)
+            "A majority is blocked, so do not restart it. See the cluster's findings"
+                .clone_into(&mut finding.remedy)
         });
     }
     let otherwise = match on_disk {
         true => format!("a restart executes it again: {}", skip_advice(index)),
-        false => "the state cannot be saved: stop all nodes, and start each with `--restore` and the last backup".to_owned(),
+        false => "the state cannot be saved. Stop all nodes, and start each with `--restore` and the \
+                  last backup".to_owned(),
     };
     let remedy = format!(
-        "wait if the index rises, or the request is only slow. If it never finishes, {otherwise}"
+        "Wait if the index rises, or if the request is only slow. If it never finishes, {otherwise}"
     );
     Some(Finding::new(
         "entry",
-        &format!("no majority serves, and the service is executing entry {index}"),
+        &format!("no majority is serving, and the service is executing entry {index}"),
         &remedy,
     ))
 }
 
-/// A member speaks from an address that another one does not know.
+/// Finds a member that sends from an address that another member does not know.
 pub(super) fn wrong_address(members: &[Verdict]) -> Option<Finding> {
     let heard = |member: &Verdict| Some((member.id, member.noticed.as_ref()?.wrong_address?));
     let (hearer, (id, from)) = members.iter().find_map(heard)?;
     let trouble = format!(
-        "node {hearer} ignores packets of node {id} from {from}, an address that neither its log nor its file has"
+        "node {hearer} ignores packets of node {id} from {from}, because that address is in neither its log nor its \
+         cluster file"
     );
     Some(Finding::new("address", &trouble, remedies::ADDRESS))
 }
 
-/// The limits of the leader, if its release tells them.
+/// The leader's limits, if its release reports them.
 pub(super) fn limits_in_force(members: &[Verdict]) -> Option<hovercraft::limits::Limits> {
     let leads =
         |member: &&Verdict| member.status.as_ref().is_some_and(|status| status.role == "leader");
@@ -119,7 +122,7 @@ pub(super) fn notes(group: &Group, members: &[Verdict]) -> Vec<String> {
     let volatile = members.iter().filter_map(|member| {
         let folder = &disks::report(member).filter(|disk| disk.volatile)?.folder;
         Some(format!(
-            "the directory of node {} ({folder}) is in memory: a power cut loses its log",
+            "the data directory of node {} ({folder}) is in memory, so a power failure loses its log",
             member.id
         ))
     });

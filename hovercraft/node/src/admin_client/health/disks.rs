@@ -1,4 +1,4 @@
-//! Disks that are slow, filling or full; and what a folder changes about the remedies for a node without one.
+//! Findings about disks that are slow, filling or full.
 
 use hovercraft::disk::Room;
 
@@ -6,19 +6,19 @@ use super::{Finding, Verdict};
 use crate::admin_client::size;
 use crate::disk::DiskReport;
 
-/// A disk is filling when it has less left than so many times what the next snapshot and its log take.
+/// A disk is filling when its free space is below this multiple of what the next snapshot and its log need.
 const FILLING: u64 = 3;
 
 pub(super) fn report(member: &Verdict) -> Option<&DiskReport> {
     member.noticed.as_ref()?.disk.as_ref()
 }
 
-/// Whether the members remember through a restart.
+/// Whether the members keep their state across a restart.
 pub(super) fn are_used(members: &[Verdict]) -> bool {
     members.iter().any(|member| report(member).is_some())
 }
 
-/// They are the cluster's findings: such a member still serves, and counts for a majority.
+/// These are findings of the cluster, because such a member still serves and counts towards a majority.
 pub(super) fn findings(members: &[Verdict]) -> impl Iterator<Item = Finding> {
     members.iter().filter_map(|member| Some(of(member.id, report(member)?))).flatten()
 }
@@ -27,10 +27,22 @@ fn of(id: u8, disk: &DiskReport) -> impl Iterator<Item = Finding> {
     let free = disk.free_bytes.filter(|free| free / FILLING < disk.wanted_bytes);
     let room = match Room::from_wire(disk.full) {
         Room::Writes => free.map(|free| {
-            format!("is filling: {} are free, and the next snapshot with its log takes {}", size(free), size(disk.wanted_bytes))
+            format!(
+                "is filling: {} are free, and the next snapshot with its log needs {}",
+                size(free),
+                size(disk.wanted_bytes)
+            )
         }),
-        Room::Reads => Some("is full: writes are refused unless a majority has room; reads go on in the room set aside".to_owned()),
-        Room::Elections => Some("is full, and the room set aside is used up: reads, too, are refused unless a majority has room".to_owned()),
+        Room::Reads => Some(
+            "is full: writes are refused unless a majority has free space, and reads go on in the \
+            reserved space"
+                .to_owned(),
+        ),
+        Room::Elections => Some(
+            "is full, and the reserved space is used up: reads are refused too, unless a \
+            majority has free space"
+                .to_owned(),
+        ),
     };
     let slow =
         disk.slow_ms.map(|ms| format!("is slow: syncs took up to {ms} ms in the last minute"));
@@ -38,13 +50,14 @@ fn of(id: u8, disk: &DiskReport) -> impl Iterator<Item = Finding> {
         (
             "disk-room",
             room,
-            "enlarge that file system or remove other files, but nothing from the folder; the node goes on by itself. If neither is \
-             possible, restore a backup into empty directories and then delete data (docs/operations/recovery.md)",
+            "Remove other files or enlarge that file system. Delete nothing from the data directory. The node \
+             resumes automatically. If neither is possible, restore a backup into empty directories and then delete \
+             data (docs/operations/recovery.md)",
         ),
         (
             "disk-speed",
             slow,
-            "see who else writes there (`iostat -x`), and `dmesg`; give the folder a disk of its own",
+            "Check `iostat -x` for other writers, and `dmesg` for errors. Give the data directory a disk of its own",
         ),
     ];
     all.into_iter().filter_map(move |(check, trouble, remedy)| {
@@ -70,7 +83,7 @@ mod tests {
         assert_eq!(
             said(&DiskReport { free_bytes: Some(2 << 30), slow_ms: Some(80), ..well }),
             [
-                "the disk of node 2 (/d) is filling: 2.0 GiB are free, and the next snapshot with its log takes 1.0 GiB",
+                "the disk of node 2 (/d) is filling: 2.0 GiB are free, and the next snapshot with its log needs 1.0 GiB",
                 "the disk of node 2 (/d) is slow: syncs took up to 80 ms in the last minute"
             ]
         );

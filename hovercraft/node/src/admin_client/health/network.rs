@@ -1,4 +1,4 @@
-//! Members that do not hear what others hear.
+//! Findings about the network: multicast and MTU.
 
 use std::net::SocketAddr;
 
@@ -6,20 +6,20 @@ use hovercraft_config::advice;
 
 use super::{Finding, Verdict};
 
-/// Says of each member whether clients' multicast misses it: by its own word, or because it listens elsewhere than most.
+/// Finds members that miss client multicast, either by their own report or because they use another address than most.
 pub(super) fn find_deaf(members: &mut [Verdict]) {
     let listens = |member: &Verdict| member.status.as_ref()?.multicast;
     let all: Vec<SocketAddr> = members.iter().filter_map(listens).collect();
     let count = |address: SocketAddr| all.iter().filter(|&&other| other == address).count();
-    // Of as many the first one, so that the verdict does not change from one call to the next.
+    // A tie goes to the first address, so that the result is stable.
     let usual = all.iter().copied().rev().max_by_key(|&address| count(address));
     for member in members {
         let (Some(own), Some(usual)) = (listens(member), usual) else { continue };
         let trouble = if own != usual {
-            format!("it listens for clients at {own}, the others at {usual}")
+            format!("it listens for clients on {own}, but the other nodes listen on {usual}")
         } else if member.status.as_ref().is_some_and(|status| status.deaf) {
             format!(
-                "what clients send to {own} does not reach it: it gets their requests from other nodes, or not at all"
+                "client multicast to {own} does not reach it, so it gets requests from other nodes or not at all"
             )
         } else {
             continue;
@@ -27,26 +27,27 @@ pub(super) fn find_deaf(members: &mut [Verdict]) {
         let remedy = if own == usual {
             advice::MULTICAST.to_owned()
         } else {
-            format!("write `multicast: \"{usual}\"` into its cluster.ron, and start it again")
+            format!("Write `multicast: \"{usual}\"` into its cluster.ron, and start it again")
         };
         member.findings.push(Finding { check: "multicast".to_owned(), trouble, remedy });
         member.well = false;
     }
 }
 
-/// Names members that hear others, and none of their long packets.
+/// Finds members that receive only the small packets of their peers.
 pub(super) fn find_narrow(members: &mut [Verdict], on_disk: bool) {
     let how = if on_disk {
         "Then restart the other nodes one at a time, and this one last"
     } else {
-        "Do not restart another node while this one is behind: the majority can be lost. Raise the link's MTU instead, or apply the \
-         setting through a backup (docs/operations/recovery.md, \"A change that needs a new cluster\")"
+        "Do not restart another node while this one is behind: the majority can be lost. Raise the link's MTU \
+         instead, or apply the setting through a backup (docs/operations/recovery.md, \
+         \"A change that needs a new cluster\")"
     };
     for member in members {
         if member.status.as_ref().is_some_and(|status| status.narrow) {
             member.findings.push(Finding {
                 check: "mtu".to_owned(),
-                trouble: "it hears the others, and none of their long packets: it does not get what it lacks".to_owned(),
+                trouble: "it receives small packets from the other nodes but no large ones, so it cannot catch up".to_owned(),
                 remedy: format!("{}. {how}", advice::MTU),
             });
             member.well = false;
@@ -54,14 +55,14 @@ pub(super) fn find_narrow(members: &mut [Verdict], on_disk: bool) {
     }
 }
 
-/// Copies cost clients a packet for each node: worth a word where the file has a group's address that could do.
+/// Unicast fan-out costs a client one packet per node. That deserves a note if a multicast address is configured.
 pub(super) fn note_copies(members: &[Verdict]) -> Option<String> {
     let status = members.iter().filter_map(|member| member.status.as_ref());
     let copied = status.filter(|status| status.fan_out.as_deref() == Some("unicast"));
     let group = copied.filter_map(|status| status.multicast).next()?;
     Some(format!(
-        "clients send each node a copy of their requests, not one to {group}: they have fan_out: unicast, or the group is not heard from where they \
-         are"
+        "clients send each request to every node instead of to {group}. Either they have fan_out: unicast, or their \
+         multicast does not reach the nodes"
     ))
 }
 

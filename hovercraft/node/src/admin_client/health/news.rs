@@ -1,5 +1,5 @@
-//! What an operator must hear before nodes are restarted or backups replaced: that nobody could give them their state back, that a cluster was
-//! born empty, that states differ, that another cluster is at the same address.
+//! Findings that an operator needs before restarting a node or overwriting a backup: a lost majority, an empty
+//! bootstrap, diverged states, or another cluster on the same address.
 
 use super::{Finding, Verdict, data, network, releases};
 use crate::admin_client::compare::Verdict as States;
@@ -8,26 +8,26 @@ use crate::admin_client::names;
 use crate::admin_client::remedies::LOST_MAJORITY;
 use crate::report::Namesake;
 
-/// How long it is said that a cluster was born empty, in seconds.
+/// How long an empty bootstrap is reported, in seconds.
 const BIRTH_IS_NEWS: u64 = 24 * 3_600;
 
-/// Checks after which a node may be restarted, as long as others have its state.
+/// Checks whose remedy is a restart. That is safe only while other nodes have the state.
 const ENDED: [&str; 5] =
     ["network-thread", "application-thread", "inline-thread", "service", "status"];
 
-const REMEMBERS: &str = "do not restart it now: its memory has your data, and no majority serves that could give it back; see what is said of the \
-                         cluster";
+const REMEMBERS: &str = "Its memory holds your data, and no majority is serving that could restore it, so do not \
+    restart it now. See the cluster's findings";
 
-const ALONE: &str = "a restart begins empty, for nobody else has its state (mode unreplicated): read first what you need of it, by queries to \
-                     `GET /state?query=HEX` of its admin address";
+const ALONE: &str = "In mode unreplicated no other node has its state, so a restart begins empty. First read the \
+    data that you need with `GET /state?query=HEX` on its admin address";
 
-/// Without a majority that serves nobody gives a restarted node its state back: whoever remembers must go on.
+/// Without a serving majority, a restarted node cannot get its state back. This withdraws any advice to restart.
 pub(super) fn keep_memories(members: &mut [Verdict]) {
     for member in members {
         let alone = member.status.as_ref().is_some_and(|status| status.role == "alone");
         let ended = |finding: &&mut Finding| ENDED.contains(&finding.check.as_str());
         for finding in member.findings.iter_mut().filter(ended) {
-            // As nodes of version 0.1.0 say it.
+            // Nodes of version 0.1.0 append this advice.
             if let Some(trouble) = finding.trouble.strip_suffix(": restart this node") {
                 finding.trouble = trouble.to_owned();
             }
@@ -37,7 +37,7 @@ pub(super) fn keep_memories(members: &mut [Verdict]) {
     }
 }
 
-/// Whoever speaks under another key than all others is heard by nobody.
+/// Finds members whose cluster key no other member accepts.
 pub(super) fn other_keys(members: &mut [Verdict]) {
     let keyed = |member: &Verdict| {
         let status = member.status.as_ref()?;
@@ -45,7 +45,8 @@ pub(super) fn other_keys(members: &mut [Verdict]) {
     };
     let nodes: Vec<KeyedNode> = members.iter().filter_map(keyed).collect();
     for (id, trouble) in without_our_key(&nodes) {
-        let remedy = "copy the key file of the others to it, and start it again".to_owned();
+        let remedy =
+            "Stop the node, copy the key file of the others to it, and start it again".to_owned();
         let member = members.iter_mut().find(|member| member.id == id);
         let Some(member) = member else { continue };
         member.findings.insert(0, Finding { check: "key".to_owned(), trouble, remedy });
@@ -53,7 +54,7 @@ pub(super) fn other_keys(members: &mut [Verdict]) {
     }
 }
 
-/// Trouble and remedy when no client gets a session any more.
+/// The problem and remedy when the session table is full.
 pub(super) fn full_sessions(
     members: &[Verdict],
     sessions_max: u32,
@@ -62,53 +63,55 @@ pub(super) fn full_sessions(
     let open = statuses.find(|status| status.role == "leader")?.sessions;
     (open >= u64::from(sessions_max)).then(|| {
         (
-            format!("{open} sessions are open, as many as may be: new clients are refused"),
-            "close clients that are not needed; those of killed ones are forgotten after `limits.session_expiry`. Or raise \
-             `limits.sessions_max` in cluster.ron, and run `hovercraft-ctl limits apply`",
+            format!("{open} sessions are open, which is the limit, so new clients are refused"),
+            "Close clients that are not needed. Sessions of killed clients expire after `limits.session_expiry`. Or \
+             raise `limits.sessions_max` in cluster.ron, and run `hovercraft-ctl limits apply`",
         )
     })
 }
 
-/// Trouble and remedy when two nodes have one number.
+/// The problem and remedy when two nodes have the same ID.
 pub(super) fn namesake(members: &[Verdict]) -> Option<(String, &'static str)> {
     let found = members.iter().find_map(|member| member.noticed.as_ref()?.namesake.as_ref())?;
     Some((found.to_string(), Namesake::REMEDY))
 }
 
-/// Trouble and remedy when no majority serves.
+/// The problem and remedy when no majority is serving.
 pub(super) fn no_majority(trouble: String, members: &[Verdict], on_disk: bool) -> (String, String) {
     let ended = |member: &&Verdict| member.findings.iter().any(|found| found.check == "service");
     let panicked: Vec<u8> = members.iter().filter(ended).map(|member| member.id).collect();
     if on_disk && !panicked.is_empty() {
-        let remedy = "fix the service and restart the nodes: their directories have your data. Or skip the entry that their logs name \
-                      (docs/operations/recovery.md)";
+        let remedy = "The data directories still have your data, so fix the service and restart the nodes. Or skip \
+            the entry that their logs name (docs/operations/recovery.md)";
         return (
-            format!("{trouble}, for the service has panicked on {}", names(&panicked)),
+            format!("{trouble}, because the service panicked on {}", names(&panicked)),
             remedy.to_owned(),
         );
     }
     if panicked.is_empty() {
         let first = match on_disk {
             _ if members.iter().any(|member| member.has(&data::UNCOUNTED)) => {
-                "follow the advice for each member. If no majority is left,"
+                "Follow the remedy for each member. If no majority is left,"
             }
             true => {
-                "start the voters again: their directories have your data. If most directories are lost,"
+                "The data directories still have your data, so start the voters again. If most directories are lost,"
             }
             false => {
-                "bring voters back before anything else: see each member. If most were started again without their memory, none comes back:"
+                "Bring the voters back first: see each member's findings. If most of them restarted and lost their \
+                 state, the majority cannot recover. In that case"
             }
         };
         return (trouble, format!("{first} {LOST_MAJORITY}"));
     }
     (
-        format!("{trouble}, for the service has panicked on {}", names(&panicked)),
-        "restart none of them: their memory has your data. First `hovercraft-ctl snapshot save FILE --after-panic`; then mend the service (the \
-         nodes' logs have the panic); then stop all nodes, and start each with a copy of that file and --restore FILE".to_owned(),
+        format!("{trouble}, because the service panicked on {}", names(&panicked)),
+        "Do not restart any of them, because their memory holds your data. First run `hovercraft-ctl snapshot save \
+         FILE --after-panic`. Then fix the service, using the panic message in the nodes' logs. Then stop all nodes, \
+         and start each with a copy of that file and --restore FILE".to_owned(),
     )
 }
 
-/// Trouble and remedy while any member reports that states differ.
+/// The problem and remedy while any member reports that states differ.
 pub(super) fn states(members: &[Verdict], on_disk: bool) -> Option<(String, String)> {
     let compared = members.iter().filter_map(|member| member.noticed.as_ref()?.states.as_ref());
     let differed = compared.filter(|found| found.comparison.verdict == States::Different);
@@ -120,15 +123,16 @@ pub(super) fn states(members: &[Verdict], on_disk: bool) -> Option<(String, Stri
     ))
 }
 
-/// A birth is news for a while: the last good backup is of before it.
+/// A recent empty bootstrap is noted, because the last good backup would be older than it.
 pub(super) fn notes(members: &[Verdict]) -> Vec<String> {
     let born = members.iter().filter_map(|member| member.noticed.as_ref()?.born.as_ref());
     let empty = born.filter(|born| born.empty && born.seconds_ago < BIRTH_IS_NEWS);
     let newest = empty.min_by_key(|born| born.seconds_ago);
     let note = newest.map(|born| {
         format!(
-            "cluster {} was born EMPTY {} ago. If it lived before, all its members have lost their data: mount their volumes and restart them, or \
-             restore the last backup of before with --restore (docs/operations/recovery.md)",
+            "cluster {} was bootstrapped EMPTY {} ago. If it existed before, all its members have lost their data. \
+             Mount their volumes and restart them, or restore an earlier backup with --restore \
+             (docs/operations/recovery.md)",
             born.cluster_id,
             span(born.seconds_ago)
         )
@@ -137,7 +141,7 @@ pub(super) fn notes(members: &[Verdict]) -> Vec<String> {
     ours.chain(network::note_copies(members)).collect()
 }
 
-/// Another cluster at the same multicast address: nobody is harmed, but every packet of it costs time here.
+/// Another cluster on the same multicast address is harmless, but each of its packets costs CPU time here.
 fn strangers(members: &[Verdict]) -> Option<String> {
     let heard = |member: &Verdict| {
         let counters = &member.status.as_ref()?.counters.replica;
@@ -145,8 +149,8 @@ fn strangers(members: &[Verdict]) -> Option<String> {
     };
     let (id, count) = members.iter().find_map(|member| Some((member.id, heard(member)?)))?;
     Some(format!(
-        "another cluster has the same multicast address: node {id} has left {count} requests of its clients alone. Give each cluster an address \
-         of its own (`multicast`); the nodes' logs name such a client"
+        "another cluster has the same multicast address: node {id} has ignored {count} requests from its clients. \
+         Give each cluster its own `multicast` address. The nodes' logs name one such client"
     ))
 }
 

@@ -1,26 +1,26 @@
-//! Members of different releases: how far an upgrade is (design HC14).
+//! Findings about members on different releases, and the progress of an upgrade (design HC14).
 
 use super::{Finding, Verdict};
 use crate::admin_client::names;
 use crate::report::NodeStatus;
 
-/// Who cannot go on from this cluster's log. Its own word is none: it only waits.
+/// Finds members whose release is too old for the cluster's log. Such a node only waits, and reports no problem itself.
 pub(super) fn too_early(members: &mut [Verdict]) {
     let in_force = rules(members).map_or(1, |(in_force, _)| in_force);
     for member in members {
         if member.status.as_ref().is_some_and(|status| status.protocol < in_force) {
-            // All else follows from it.
+            // All its other findings are consequences.
             member.findings = vec![Finding {
                 check: "release".to_owned(),
-                trouble: "it runs an earlier release than the cluster's rules need".to_owned(),
-                remedy: "start the release of the others there".to_owned(),
+                trouble: "its release is older than the cluster's rules require".to_owned(),
+                remedy: "Install the release of the other nodes, and restart it".to_owned(),
             }];
             member.well = false;
         }
     }
 }
 
-/// What is left to do.
+/// The remaining steps of an upgrade.
 pub(super) fn note(members: &[Verdict]) -> Option<String> {
     let (in_force, wanted) = rules(members)?;
     let statuses = || members.iter().filter_map(|member| member.status.as_ref());
@@ -29,18 +29,19 @@ pub(super) fn note(members: &[Verdict]) -> Option<String> {
     let earlier: Vec<u8> = earlier.map(|status| status.id).collect();
     if !earlier.is_empty() {
         return Some(format!(
-            "an upgrade is under way: {} to go, one after the other, each once this command says that all is well",
+            "an upgrade is in progress: {} to go. Upgrade one node at a time, each after this command reports no \
+             findings",
             names(&earlier)
         ));
     }
     (in_force < wanted && members.iter().all(|member| member.answers)).then(|| {
-        "all members run a newer release, and the cluster goes by the rules of an earlier one. When you will not go back to that: \
-         `hovercraft-ctl upgrade`"
+        "all members run a newer release, but the cluster still follows the rules of an earlier one. When you no \
+         longer need to roll back, run `hovercraft-ctl upgrade`"
             .to_owned()
     })
 }
 
-/// Of the cluster: those in force, and those that files ask for.
+/// The highest rules level in force, and the highest that a member's file asks for.
 fn rules(members: &[Verdict]) -> Option<(u16, u16)> {
     let of = |status: &NodeStatus| status.rules.map(|rules| (rules.in_force, rules.wanted));
     let said = members.iter().filter_map(|member| of(member.status.as_ref()?));

@@ -6,7 +6,7 @@ use hovercraft::wire;
 use super::*;
 use crate::testing::{Scratch, snapshot_head as head};
 
-/// The front of a file, by the specification in `hovercraft::snapshot`.
+/// The start of a file, as specified in `hovercraft::snapshot`.
 fn bytes(head: &SnapshotHead) -> Vec<u8> {
     let SnapshotHead { cluster_id, point, panicked, .. } = head;
     let index = point.index.to_wire();
@@ -20,7 +20,7 @@ fn bytes(head: &SnapshotHead) -> Vec<u8> {
     bytes
 }
 
-/// Saves this one; the name of what was kept.
+/// Saves this snapshot. Returns the name of the kept file.
 fn save(file: &Path, head: &SnapshotHead) -> Option<String> {
     let mut place = Place::hold(file).unwrap();
     place.begin().unwrap().write_all(&bytes(head)).unwrap();
@@ -46,16 +46,16 @@ fn k2_what_the_new_one_does_not_go_on_from_is_kept_under_a_name_of_its_own() {
     assert_eq!(save(&file, &head(2, 70, false)).as_deref(), Some(of_one));
     assert_eq!(read(of_one), bytes(&head(1, 9, false)));
     assert_eq!(read("hourly"), bytes(&head(2, 70, false)));
-    // An older state, and one that nobody trusts.
+    // An older state, and a state after a panic.
     let newer = "hourly.cluster-0000000000000002-index-70";
     assert_eq!(save(&file, &head(2, 60, false)).as_deref(), Some(newer));
     let before = "hourly.cluster-0000000000000002-index-60";
     assert_eq!(save(&file, &head(2, 61, true)).as_deref(), Some(before));
     assert_eq!(save(&file, &head(2, 61, true)), None);
-    // What was kept is never replaced.
+    // A kept file is never replaced.
     fs::copy(scratch.0.join(of_one), &file).unwrap();
     assert_eq!(save(&file, &head(2, 80, false)), Some(format!("{of_one}-2")));
-    // Damaged, or of a later version.
+    // Corrupt, or written by a later release.
     for front in [&b"HCSNAP01"[..], b"HCSNAP77 and more"] {
         fs::write(&file, front).unwrap();
         let kept = save(&file, &head(2, 90, false)).unwrap();
@@ -68,10 +68,10 @@ fn k2_what_the_new_one_does_not_go_on_from_is_kept_under_a_name_of_its_own() {
 fn k3_somebody_elses_file_stays() {
     let scratch = Scratch::new("place-other");
     let notes = scratch.file("notes", "buy milk");
-    assert!(refused(&notes).contains("no snapshot"));
+    assert!(refused(&notes).contains("not a snapshot"));
     assert_eq!(fs::read(&notes).unwrap(), b"buy milk");
-    assert!(refused(&scratch.0).contains("no name of a file"));
-    assert!(refused(Path::new("/dev/null")).contains("no file"));
+    assert!(refused(&scratch.0).contains("not a file name"));
+    assert!(refused(Path::new("/dev/null")).contains("not a regular file"));
     let empty = scratch.file("from-mktemp", "");
     assert_eq!(save(&empty, &head(1, 1, false)), None);
 }

@@ -1,5 +1,5 @@
-//! One change of the members: the leader is found and asked, and asked again while that may help, until its configuration shows
-//! the change, and is committed.
+//! Carries out one membership change. It finds the leader, sends the request, and retries while that can help. The
+//! change is done when the leader's committed configuration has it.
 
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -15,16 +15,16 @@ use crate::admin_client::survey::{Survey, survey};
 use crate::ctl::{AdminError, Context, LATE, NO_LEADER, REFUSED, say};
 use crate::report::{ChangeReport, MemberReport, Members};
 
-/// Time between two looks.
+/// The polling interval.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// How long a change may take.
+/// The default timeout of a change.
 const USUAL: Duration = Duration::from_secs(30);
 
-/// Codes with which a node says that asking again may help.
+/// The HTTP status with which a node asks for a retry.
 const LATER: u16 = 503;
 
-/// A change under way.
+/// A change in progress.
 pub(super) struct Change<'a> {
     cli: &'a Context<'a>,
     what: &'static str,
@@ -35,7 +35,7 @@ pub(super) struct Change<'a> {
     json: bool,
     steps: Vec<String>,
     leader: Option<u8>,
-    /// Somebody may have taken the order.
+    /// A node may have accepted the request.
     asked: bool,
     accepted: bool,
 }
@@ -83,7 +83,7 @@ impl<'a> Change<'a> {
         code
     }
 
-    /// The next step; the exit code when it was the last one.
+    /// Takes the next step. Returns the exit code if it was the last one.
     fn look(&mut self, seen: &Survey) -> Option<u8> {
         let Some((at, leader)) = seen.leader() else {
             let text = if seen.is_answered() { NOBODY_LEADS.to_owned() } else { nobody(self.cli) };
@@ -96,7 +96,7 @@ impl<'a> Change<'a> {
         let waits = leader.wish.as_ref().is_some_and(|wish| self.is_same(wish));
         if !self.accepted && (waits || self.was_asked(leader)) {
             (self.asked, self.accepted) = (true, true);
-            self.step(format!("node {} knows of it already", leader.node));
+            self.step(format!("node {} already has this change", leader.node));
         }
         if self.asked && self.is_reached(leader, seen) {
             if !leader.is_settled() {
@@ -117,7 +117,8 @@ impl<'a> Change<'a> {
                     leader.node, self.what, self.id
                 ));
                 if self.no_wait {
-                    self.step("not waited for: `members list` shows how far it is; when it shows nothing of it, ask again".to_owned());
+                    self.step("not waiting for the change. `members list` shows its progress. If the change is not \
+                        listed there, repeat the command".to_owned());
                 }
                 self.no_wait.then_some(0)
             }
@@ -139,12 +140,12 @@ impl<'a> Change<'a> {
             path.push_str(&format!("&data={data}&admin={admin}"));
         }
         let answer = command(at, self.cli.timeout, self.cli.keys.as_ref(), &path);
-        // Who did not answer may have heard.
+        // A node that did not respond may still have received the request.
         self.asked |= !matches!(answer, Err(AdminError::Refused { .. }));
         answer.map(drop)
     }
 
-    /// Whether the leader's configuration has it from an order before this one.
+    /// Whether the leader's configuration has this change from an earlier request.
     fn was_asked(&self, leader: &Members) -> bool {
         match self.what {
             "add" => self.is_moved(leader) && !leader.lives(self.id).any(MemberReport::votes),
@@ -153,7 +154,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Whether the leader's configuration shows it.
+    /// Whether the leader's configuration has the result of the change.
     fn is_reached(&mut self, leader: &Members, seen: &Survey) -> bool {
         match self.what {
             "add" => leader.lives(self.id).next().is_some(),
@@ -163,12 +164,13 @@ impl<'a> Change<'a> {
                 let moved = self.is_moved(leader);
                 if moved {
                     let place = self.address.map(|(data, _)| data.to_string()).unwrap_or_default();
-                    self.step(format!("node {} is now to be found at {place}", self.id));
+                    self.step(format!("node {} now has the address {place}", self.id));
                 }
                 if moved && leader.lives(self.id).any(|one| one.standing == "fresh") {
-                    self.step(format!("node {} has come, and gets the log", self.id));
+                    self.step(format!("node {} has joined and is catching up", self.id));
                 }
-                // The old life is gone only when the new one has its place, and says so there: then the next node may be stopped.
+                // The next node may be stopped only when the new incarnation has replaced the old one, and reports so
+                // itself.
                 let mut lives = leader.lives(self.id);
                 let own_word = lives.next().and_then(|one| seen.own_word(one));
                 let knows = own_word.is_some_and(|said| {
@@ -190,12 +192,13 @@ impl<'a> Change<'a> {
         (wish.what.as_str(), wish.id, address) == (self.what, self.id, self.address)
     }
 
-    /// Whether the accepted order is still at work: a leader forgets one that waits too long, and so does a new leader.
+    /// Whether the accepted request is still active. A leader drops a request that waits too long, and a new leader
+    /// does not know it.
     fn goes_on(&self, leader: &Members) -> bool {
         leader.wish.is_some() || self.is_begun(leader)
     }
 
-    /// Whether a configuration has it: then it goes on, whoever leads.
+    /// Whether the change is in a configuration entry. From then on it survives a change of leader.
     fn is_begun(&self, leader: &Members) -> bool {
         !leader.committed || leader.is_joint() || self.what == "replace" && self.is_moved(leader)
     }
@@ -204,48 +207,50 @@ impl<'a> Change<'a> {
         let id = self.id;
         match self.what {
             "add" => format!(
-                "node {id} is a learner: it gets the log; `members promote --id {id}` gives it a vote"
+                "node {id} is a learner and receives the log. `members promote --id {id}` makes it a voter"
             ),
             "promote" => format!("node {id} votes"),
             "remove" => format!(
-                "node {id} is no member any more: stop its process, and take it out of the file"
+                "node {id} is no longer a member. Stop its process, and remove it from the file"
             ),
             _ => format!("node {id} has caught up and takes its old place"),
         }
     }
 
-    /// The time is over.
+    /// Reports the timeout, and returns the exit code.
     fn late(&mut self, seen: &Survey) -> u8 {
         let Some((_, leader)) = seen.leader() else { return NO_LEADER };
         if !self.accepted {
-            self.trouble("not done: the time is over, and nothing was changed".to_owned());
+            self.trouble("not done: the command timed out, and nothing was changed".to_owned());
             return REFUSED;
         }
         let (id, what) = (self.id, self.what);
         let place = self.address.map(|(data, _)| data.to_string()).unwrap_or_default();
         let begun = self.is_begun(leader);
         let then = if begun {
-            "`members list` shows how far it is"
+            "`members list` shows the progress"
         } else {
-            "then give this command again: what waits is soon forgotten"
+            "Then run this command again, because the leader soon drops a pending change"
         };
         self.trouble(match what {
             "add" | "replace" => format!(
-                "not done yet: node {id} has not come; start it at {place} with a file that lists it and the others; {then}"
+                "not done yet: node {id} has not joined. If it is not running, start it at {place} with a file that \
+                 lists it and the others. {then}"
             ),
             _ => format!(
-                "not done yet: {what} needs a majority of the voters: `hovercraft-ctl health` shows who is missing; {then}"
+                "not done yet: {what} needs a majority of the voters. Bring back the members that `hovercraft-ctl \
+                 health` reports as missing. {then}"
             ),
         });
         if begun { LATE } else { REFUSED }
     }
 
-    /// Says it, once.
+    /// Prints a step, unless it was printed before.
     fn step(&mut self, text: String) {
         self.tell(text, |text| _ = say(&format!("{text}\n")));
     }
 
-    /// The same of what stands in the way.
+    /// Like [`Self::step`], for a problem on standard error.
     fn trouble(&mut self, text: String) {
         self.tell(text, |text| eprintln!("{text}"));
     }
@@ -262,4 +267,4 @@ impl<'a> Change<'a> {
 }
 
 const NOBODY_LEADS: &str =
-    "nobody leads: waits for an election; `hovercraft-ctl health` says what is missing";
+    "there is no leader, waiting for an election. `hovercraft-ctl health` shows the cause";

@@ -1,4 +1,4 @@
-//! Which members a backup may come from, and what it has to hold.
+//! Chooses the members that a backup may come from, and checks that the backup is complete.
 
 use core::cmp::Reverse;
 use core::net::SocketAddr;
@@ -16,7 +16,7 @@ use crate::ctl::{Context, NO_LEADER, REFUSED};
 use crate::recovery::completeness;
 use crate::report::{Members, NodeStatus};
 
-/// A node that answers and belongs to a cluster.
+/// A node that responds and belongs to a cluster.
 pub(super) struct Source {
     pub(super) id: u8,
     pub(super) admin: SocketAddr,
@@ -25,20 +25,20 @@ pub(super) struct Source {
     noticed: Noticed,
 }
 
-/// Whom to ask, in this order, and what for.
+/// The nodes to try, in order, and the required content of the backup.
 pub(super) struct Sources {
     pub(super) ordered: Vec<Source>,
     wanted: Wanted,
-    /// The operator has named the node, so what it lacks is reported and not refused.
+    /// The operator named the node, so missing writes cause a warning instead of an error.
     is_named: bool,
 }
 
 enum Wanted {
     /// A leader had committed this index when the command began.
     Committed(u64),
-    /// No node leads: everything that these survivors hold, whose most advanced log ends here.
+    /// There is no leader. The backup needs all that these survivors hold, up to the end of the most advanced log.
     WholeLog(Vec<Member>, LogEnd),
-    /// No node leads, and the logs cannot be ranked, because a node does not tell the term of its last entry.
+    /// There is no leader, and the logs cannot be ranked, because a node does not report the term of its last entry.
     LongestLog,
 }
 
@@ -57,7 +57,7 @@ impl Source {
         }
     }
 
-    /// Earlier releases do not tell the term of their last entry.
+    /// Earlier releases do not report the term of their last entry.
     fn end(&self, by_term: bool) -> LogEnd {
         let end = self.noticed.log_end.filter(|_| by_term);
         end.unwrap_or(LogEnd {
@@ -88,9 +88,9 @@ impl Sources {
         if ordered.is_empty() {
             let why = match node {
                 Some(node) => {
-                    format!("node {node} does not answer; leave --node out to ask any other")
+                    format!("node {node} does not respond. Omit --node to use any other member")
                 }
-                None => "no member of a cluster answers: see `hovercraft-ctl health`".to_owned(),
+                None => "no member of a cluster responds. Run `hovercraft-ctl health`".to_owned(),
             };
             return Err((NO_LEADER, why));
         }
@@ -108,7 +108,7 @@ impl Sources {
                 return Err((
                     REFUSED,
                     format!(
-                        "the state of {outvoted} differs from the majority's; ask another node"
+                        "the state of {outvoted} differs from the majority's. Choose another node"
                     ),
                 ));
             }
@@ -123,7 +123,7 @@ impl Sources {
             && source.noticed.log_end.is_some_and(|end| end.index > head.point.index.to_wire())
     }
 
-    /// What the operator must know about this snapshot. An error if another member should be asked instead.
+    /// Returns a warning about this snapshot, or an error if another member should be tried instead.
     pub(super) fn judge(&self, head: &SnapshotHead) -> Result<Option<String>, String> {
         let index = head.point.index.to_wire();
         let end = LogEnd { term: head.point.term.to_wire(), index };
@@ -141,23 +141,25 @@ impl Sources {
                 }
             }
             Wanted::LongestLog => Ok(Some(format!(
-                "WRITES MAY BE MISSING: no node leads, this backup ends at index {index}, and a survivor does not tell how advanced \
-                 its log is. For data directories, `hovercraft-node recover` keeps everything"
+                "WRITES MAY BE MISSING: there is no leader, this backup ends at index {index}, and a survivor does \
+                 not report how advanced its log is. With data directories, `hovercraft-node recover` saves \
+                 everything"
             ))),
             Wanted::WholeLog(_, last) if end < *last => Ok(Some(format!(
-                "WRITES MAY BE MISSING: no node leads, this backup ends at index {index} of term {}, and a survivor's log at index {} \
-                 of term {}. For data directories, `hovercraft-node recover` keeps the rest",
+                "WRITES MAY BE MISSING: there is no leader, and this backup ends at index {index} of term {}, but a \
+                 survivor's log ends at index {} of term {}. With data directories, `hovercraft-node recover` saves \
+                 the rest",
                 end.term, last.index, last.term
             ))),
             Wanted::WholeLog(survivors, _) => Ok(Some(format!(
-                "no node leads, so this backup has the whole of the most advanced log; {}",
+                "there is no leader, so this backup includes the whole of the most advanced log; {}",
                 completeness(head, survivors)
             ))),
         }
     }
 }
 
-/// Followers with the least lag come first, then the leader, which has enough to do, and last those that lag or are silent.
+/// Followers with the least lag come first. The leader is busy, so it comes next. Lagging members come last.
 fn order_behind_leader(
     sources: &mut Vec<Source>,
     seen: &Survey,

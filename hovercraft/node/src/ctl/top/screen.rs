@@ -1,4 +1,4 @@
-//! The terminal of `top`: drawn anew with each look, given back as it was, however it ends: by a key, a signal or a panic.
+//! The full-screen mode of `top`. The terminal is restored on every exit: after a key press, a signal or a panic.
 
 use core::fmt::Write as _;
 use core::time::Duration;
@@ -14,33 +14,33 @@ use crate::admin_client::sample::{Row, Sample, rows};
 use crate::ctl::{Context, say};
 use crate::ffi::{RawTerminal, Signals, terminal_size};
 
-/// Another page for us, no cursor; and back.
+/// Switches to the alternate screen and hides the cursor. `LEAVE` undoes both.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 const BOLD: &str = "\x1b[1m";
 const RED: &str = "\x1b[31m";
 const PLAIN: &str = "\x1b[0m";
 
-/// Of a terminal that does not say.
+/// The size of a terminal that does not report one.
 const USUAL: (usize, usize) = (80, 24);
 
-/// Keys that end it: q, Q, control-c, control-d.
+/// The keys that quit: q, Q, Ctrl-C and Ctrl-D.
 const ENDS: [u8; 4] = [b'q', b'Q', 3, 4];
 
-/// What the screen hears of.
+/// An event for the drawing loop.
 enum News {
     Rows(Vec<Row>),
     End,
 }
 
-/// The terminal while it is ours.
+/// The terminal in raw mode, on the alternate screen.
 struct Screen(RawTerminal);
 
 impl Screen {
     fn enter() -> io::Result<Arc<Self>> {
         let screen = Arc::new(Self(RawTerminal::enter()?));
         say(ENTER);
-        // What a panic says belongs on the page where everything else stands.
+        // A panic message must appear on the main screen.
         let (hook, ours) = (panic::take_hook(), Arc::downgrade(&screen));
         panic::set_hook(Box::new(move |info| {
             if let Some(screen) = ours.upgrade() {
@@ -63,18 +63,18 @@ impl Drop for Screen {
     }
 }
 
-/// Until a key of [`ENDS`], or a signal.
+/// Runs until a key in [`ENDS`] or a signal arrives.
 pub(super) fn run(cli: &Context<'_>, every: Duration) -> io::Result<()> {
-    // Before any thread is started, so that all of them have the signals blocked.
+    // Block signals before any thread starts, so that all threads inherit the mask.
     let signals = Signals::block()?;
     let screen = Screen::enter()?;
     let (news_in, news) = channel::bounded(1);
-    // Nobody waits for what these two wait for last: they end with the program.
+    // These two threads are never joined. They end with the process.
     let (keys, asked) = (news_in.clone(), news_in.clone());
     thread::Builder::new().name("hc-keys".into()).spawn(move || listen(&keys))?;
     thread::Builder::new().name("hc-signals".into()).spawn(move || {
         while signals.wait(Duration::from_secs(3600)).is_none() {}
-        // Whoever hears nothing of it has ended.
+        // The send fails only if the drawing loop has ended.
         let _ = asked.send(News::End);
     })?;
     let (ending, ended) = channel::bounded::<()>(0);
@@ -90,7 +90,7 @@ pub(super) fn run(cli: &Context<'_>, every: Duration) -> io::Result<()> {
             }
         }
         drop(screen);
-        // With the channels the other threads' work ends.
+        // Closing the channels stops the sampling thread.
         drop((news, ending));
         Ok(())
     })
@@ -103,11 +103,11 @@ fn listen(news: &Sender<News>) {
             break;
         }
     }
-    // Also when the terminal is gone.
+    // End of input also quits, because the terminal is gone.
     let _ = news.send(News::End);
 }
 
-/// Asks again and again, until nobody looks.
+/// Samples the members until the drawing loop ends.
 fn look(cli: &Context<'_>, every: Duration, news: &Sender<News>, ended: &Receiver<()>) {
     let mut before: Option<Sample> = None;
     loop {
@@ -125,18 +125,18 @@ fn look(cli: &Context<'_>, every: Duration, news: &Sender<News>, ended: &Receive
     }
 }
 
-/// All of the screen, in lines that end before its edge: what is wider is cut.
+/// Renders the whole screen. Lines are cut at the terminal's width.
 pub(super) fn frame(group: &str, rows: &[Row], (width, height): (usize, usize)) -> String {
     let leader = rows.iter().find(|row| row.role == "leader").map(|row| row.node);
     let leads = match (leader, rows.is_empty()) {
         (Some(id), _) => format!("node {id} leads"),
-        (None, true) => "asking".to_owned(),
-        (None, false) => "nobody leads".to_owned(),
+        (None, true) => "connecting".to_owned(),
+        (None, false) => "no leader".to_owned(),
     };
-    // The sum of nothing is less than zero, by its sign.
+    // An empty `sum` of floats would print as -0.
     let rate = rows.iter().filter_map(|row| row.answers_per_s).fold(0.0, |sum, rate| sum + rate);
     let mut text = String::from("\x1b[H");
-    // Writing to a string cannot fail. Raw terminals need the carriage return; the rest of each line is cleared.
+    // Writing to a string cannot fail. A raw terminal needs the carriage return. `\x1b[K` clears the rest of the line.
     let head = format!("group {group}: {leads}, {rate:.0} answers/s");
     let cut = |line: &str| line.chars().take(width).collect::<String>();
     let _ = write!(text, "{BOLD}{}{PLAIN}\x1b[K\r\n", cut(&head));
@@ -146,10 +146,10 @@ pub(super) fn frame(group: &str, rows: &[Row], (width, height): (usize, usize)) 
         "leader" => BOLD,
         _ => "",
     }));
-    // Beside these lines there are the first and the last.
+    // The title and the footer take two lines.
     for (line, mark) in shown.lines().zip(marks).take(height.saturating_sub(2)) {
         let _ = write!(text, "{mark}{}{PLAIN}\x1b[K\r\n", cut(line));
     }
-    text.push_str("q ends\x1b[J");
+    text.push_str("q quits\x1b[J");
     text
 }

@@ -81,7 +81,7 @@ fn a_frame_has_everybody_and_says_who_leads() {
     assert!(lines[2].starts_with("\x1b[1m"), "it is marked");
     assert_eq!(words(lines[3])[..6], ["2", "follower", "3", "1000", "990", "10"]);
     assert!(lines[4].starts_with("\x1b[31m") && lines[4].contains("no answer"));
-    assert!(lines[5].starts_with("q ends"));
+    assert!(lines[5].starts_with("q quits"));
 }
 
 #[test]
@@ -106,5 +106,5 @@ fn lines_end_before_the_edge_of_any_terminal() {
 
 #[test]
 fn nothing_is_no_less_than_zero() {
-    assert!(frame("g0", &[], (80, 24)).contains("asking, 0 answers/s"));
+    assert!(frame("g0", &[], (80, 24)).contains("connecting, 0 answers/s"));
 }
