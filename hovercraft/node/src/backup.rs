@@ -1,6 +1,6 @@
 //! Writes, verifies and describes backup files, for `hovercraft-ctl snapshot` and the node's `recover`.
 
-pub(crate) mod place;
+pub(crate) mod destination;
 
 use core::time::Duration;
 use std::fs::File;
@@ -13,7 +13,7 @@ use raft_core::entry::Configuration;
 use serde_json::{Value, json};
 use stdio::eprintln;
 
-use self::place::{Kept, Place};
+use self::destination::{Destination, Kept};
 use crate::snapshots::FileBytes;
 
 /// The exit code when the backup cannot be written, or is corrupt.
@@ -25,7 +25,7 @@ const WRONG: u8 = 2;
 pub(crate) type Failure = (u8, String);
 
 /// The output file of a backup that this process produces itself.
-pub(crate) struct Output(Place);
+pub(crate) struct Output(Destination);
 
 impl Output {
     pub(crate) fn hold(file: &Path) -> Result<Self, Failure> {
@@ -35,7 +35,7 @@ impl Output {
                 "-: standard output is not supported here. Give a file name".to_owned(),
             ));
         }
-        Place::hold(file).map(Self)
+        Destination::hold(file).map(Self)
     }
 
     /// Writes the backup atomically. Returns the text that `snapshot show` prints for it.

@@ -14,7 +14,7 @@ use std::time::Instant;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use socket2::SockRef;
 
-use super::http::{self, Answer, Content, HEAD_MAX, PATIENCE, Respond, Status};
+use super::http::{self, Answer, Content, HEAD_MAX, Respond, Status, TIMEOUT};
 
 /// The limit on concurrent requests, not counting probes. Further requests get status 503.
 pub(super) const WORKERS_MAX: usize = 16;
@@ -42,15 +42,15 @@ enum Progress {
 
 impl Waiting {
     fn read(&mut self) -> Progress {
-        let mut piece = [0; 4_096];
+        let mut chunk = [0; 4_096];
         loop {
-            let len = match self.stream.read(&mut piece) {
+            let len = match self.stream.read(&mut chunk) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Ok(0) | Err(_) => return Progress::Closed,
                 Ok(len) => len,
             };
             let searched = self.head.len().saturating_sub(3);
-            self.head.extend_from_slice(&piece[..len]);
+            self.head.extend_from_slice(&chunk[..len]);
             let end = self.head[searched..].windows(4).position(|bytes| bytes == b"\r\n\r\n");
             let len = end.map_or(self.head.len(), |end| searched + end);
             if len > HEAD_MAX {
@@ -128,7 +128,7 @@ impl<R: Respond> Acceptor<R> {
 
     fn admit(&mut self, stream: TcpStream) {
         if stream.set_nonblocking(true).is_ok() {
-            self.advance(Waiting { stream, head: Vec::new(), deadline: Instant::now() + PATIENCE });
+            self.advance(Waiting { stream, head: Vec::new(), deadline: Instant::now() + TIMEOUT });
         }
         if self.waiting.len() > WAITING_MAX {
             self.waiting.pop_front();

@@ -17,7 +17,7 @@ pub(super) struct Challenges(Mutex<VecDeque<([u8; 16], Instant)>>);
 
 impl Challenges {
     /// Issues a new challenge.
-    pub(super) fn give(&self, now: Instant) -> [u8; 16] {
+    pub(super) fn issue(&self, now: Instant) -> [u8; 16] {
         let challenge: [u8; 16] = rand::random();
         let mut given = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if given.len() == CHALLENGES_MAX {
@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn a_challenge_is_good_once_and_for_a_time() {
         let (challenges, now) = (Challenges::default(), Instant::now());
-        let [first, second] = [(); 2].map(|()| challenges.give(now));
+        let [first, second] = [(); 2].map(|()| challenges.issue(now));
         assert_ne!(first, second);
         assert!(challenges.take(now, &first));
         assert!(!challenges.take(now, &first), "used");
@@ -54,9 +54,9 @@ mod tests {
     #[test]
     fn there_are_never_more_than_the_bound() {
         let (challenges, now) = (Challenges::default(), Instant::now());
-        let first = challenges.give(now);
+        let first = challenges.issue(now);
         for _ in 0..CHALLENGES_MAX {
-            challenges.give(now);
+            challenges.issue(now);
         }
         assert!(!challenges.take(now, &first));
         assert_eq!(challenges.0.lock().unwrap().len(), CHALLENGES_MAX);

@@ -22,10 +22,10 @@ use crate::ffi;
 use crate::questions::{ApplicationQuestion, State, Wanted};
 
 /// The time allowed for the node to reach the index.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The interval for polling the applied index.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Background comparisons may stall the service for one part in this many of the time.
 const STALL_SHARE: u32 = 10_000;
@@ -92,10 +92,10 @@ impl Routes {
         };
         let (to, taken) = channel::bounded(1);
         tell(Wanted::At(index, to))?;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let mut is_reached = false;
         loop {
-            match taken.recv_timeout(LOOK_EVERY) {
+            match taken.recv_timeout(POLL_INTERVAL) {
                 Ok(taken) => return Ok(taken),
                 Err(RecvTimeoutError::Disconnected) => {
                     let text = "this node is past that index, or its service provides no snapshot";
@@ -103,7 +103,7 @@ impl Routes {
                 }
                 Err(RecvTimeoutError::Timeout) if Instant::now() > end => {
                     tell(Wanted::No)?;
-                    let text = format!("this node did not reach that index within {PATIENCE:?}");
+                    let text = format!("this node did not reach that index within {TIMEOUT:?}");
                     return Err(Answer::text(Status::ServiceUnavailable, &text));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -125,7 +125,7 @@ struct Counted {
 }
 
 /// A pseudo-random weight for each byte value. The sum of the weights does not depend on the order of the bytes.
-const LETTERS: [u64; 256] = {
+const BYTE_WEIGHTS: [u64; 256] = {
     let (mut letters, mut place, mut state) = ([0; 256], 0, 0_u64);
     while place < letters.len() {
         // SplitMix64.
@@ -141,7 +141,7 @@ const LETTERS: [u64; 256] = {
 impl Snapshot for Counted {
     fn read(&mut self, buffer: &mut [u8]) -> usize {
         let len = self.snapshot.read(buffer);
-        let letters = buffer[..len].iter().map(|&byte| LETTERS[usize::from(byte)]);
+        let letters = buffer[..len].iter().map(|&byte| BYTE_WEIGHTS[usize::from(byte)]);
         self.letters = letters.fold(self.letters, u64::wrapping_add);
         self.bytes += len as u64;
         len
@@ -158,15 +158,15 @@ mod tests {
 
     use super::*;
 
-    fn letters(bytes: &[u8]) -> (u64, u64) {
+    fn hashes(bytes: &[u8]) -> (u64, u64) {
         let snapshot = Box::new(SnapshotBytes::new(bytes.to_vec()));
         let mut counted = Counted { snapshot, letters: 0, bytes: 0 };
         (snapshot_hash(&mut counted), counted.letters)
     }
 
     #[test]
-    fn the_same_bytes_in_another_order_have_equal_letters() {
-        let (one, other, third) = (letters(b"a=1,b=2"), letters(b"b=2,a=1"), letters(b"a=1,b=3"));
+    fn the_same_bytes_in_another_order_have_equal_checksums() {
+        let (one, other, third) = (hashes(b"a=1,b=2"), hashes(b"b=2,a=1"), hashes(b"a=1,b=3"));
         assert!(one.0 != other.0 && one.1 == other.1 && one.1 != third.1);
     }
 }

@@ -18,7 +18,7 @@ pub(crate) trait Respond: Send + Sync + 'static {
 pub(super) const HEAD_MAX: usize = 16 << 10;
 
 /// The timeout for receiving a request, and for each write of the response.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A request.
 #[derive(Debug, Eq, PartialEq)]
@@ -165,10 +165,10 @@ pub(super) fn is_watch(head: &[u8]) -> bool {
 }
 
 fn exchange(stream: &mut TcpStream, head: &[u8], routes: &impl Respond) -> io::Result<()> {
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let refused = match str::from_utf8(head).map(Request::parse) {
         Ok(Ok(request)) => {
-            stream.set_write_timeout(Some(patience_of(request.path)))?;
+            stream.set_write_timeout(Some(write_timeout_of(request.path)))?;
             let mut out = BufWriter::with_capacity(64 << 10, &mut *stream);
             routes.answer(&request, &mut out)?;
             return out.flush();
@@ -180,8 +180,8 @@ fn exchange(stream: &mut TcpStream, head: &[u8], routes: &impl Respond) -> io::R
 }
 
 /// A client that writes a backup to disk can stall for a while.
-fn patience_of(path: &str) -> Duration {
-    if path == "/snapshot" { Duration::from_secs(15) } else { PATIENCE }
+fn write_timeout_of(path: &str) -> Duration {
+    if path == "/snapshot" { Duration::from_secs(15) } else { TIMEOUT }
 }
 
 /// Writes a complete response.

@@ -56,27 +56,27 @@
 //!   its password (HC16e).
 
 mod accept;
+pub(crate) mod auth;
 mod challenges;
 pub(crate) mod clients;
+mod dns;
 mod hashes;
 mod histograms;
 pub(crate) mod http;
+mod joining;
 mod members;
 mod metric_names;
 pub(crate) mod metrics;
-mod names;
 mod noticed;
 mod overview;
 mod reconfigure;
-pub(crate) mod rights;
 pub(crate) mod routes;
 mod snapshot;
-mod stage;
+mod startup;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 mod upkeep;
-mod waiting;
 
 use core::time::Duration;
 use std::io;
@@ -86,7 +86,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
 use self::http::Respond;
-use self::stage::Stage;
+use self::startup::Stage;
 use crate::execution::Execution;
 use crate::handle::Handle;
 

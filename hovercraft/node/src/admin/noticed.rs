@@ -17,15 +17,15 @@ use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
 use tracing::warn;
 
-use super::names::Names;
+use super::dns::Resolver;
+use super::joining::JoinDiagnosis;
 use super::upkeep::Upkeep;
-use super::waiting::Waiting;
 use crate::admin_client::compare::{Comparison, Verdict, compare};
-use crate::admin_client::responses::{Born, Compared, LogEnd, Noticed};
+use crate::admin_client::responses::{Bootstrap, Compared, LogEnd, Noticed};
 use crate::handle::Handle;
 use crate::questions::View;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay before a new leader's first comparison.
 const FIRST: Duration = Duration::from_secs(10);
@@ -33,13 +33,13 @@ const EVERY: Duration = Duration::from_secs(60);
 const SHARE: u32 = 200;
 
 /// The timeout of a request to a member.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 const HASHING_MAX: Duration = Duration::from_secs(120);
 
 /// Observations, each with its time.
 #[derive(Debug, Default)]
 struct Notes {
-    born: Option<(Instant, Born)>,
+    born: Option<(Instant, Bootstrap)>,
     states: Option<(Instant, Comparison)>,
 }
 
@@ -55,17 +55,17 @@ impl Notices {
     pub(super) fn start(handle: Handle) -> io::Result<Self> {
         let notes = Arc::default();
         let (end, ended) = channel::bounded(0);
-        let looks = Looks {
+        let monitor = Monitor {
             handle,
             notes: Arc::clone(&notes),
             births: 0,
             compared: None,
-            names: Names::default(),
+            names: Resolver::default(),
             upkeep: Upkeep::default(),
-            waiting: Waiting::default(),
+            waiting: JoinDiagnosis::default(),
         };
         let thread = thread::Builder::new().name("hc-notices".to_owned());
-        thread.spawn(move || looks.run(&ended))?;
+        thread.spawn(move || monitor.run(&ended))?;
         Ok(Self { notes, _thread: end })
     }
 
@@ -74,15 +74,15 @@ impl Notices {
         let suspicions = view.as_ref().map(|view| view.suspicions).unwrap_or_default();
         let notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
         let born = notes.born.as_ref();
-        let born =
-            born.map(|(at, born)| Born { seconds_ago: at.elapsed().as_secs(), ..born.clone() });
+        let born = born
+            .map(|(at, born)| Bootstrap { seconds_ago: at.elapsed().as_secs(), ..born.clone() });
         let differed = open.as_ref().map(|(at, open)| (*at, open.comparison.clone()));
         let last = notes.states.clone().filter(|(_, last)| last.verdict != Verdict::Different);
         let states = differed.or(last);
         let states = states
             .map(|(at, comparison)| Compared { seconds_ago: at.elapsed().as_secs(), comparison });
         Noticed {
-            born: born.or_else(|| born_on_disk(handle, view.as_ref()?)),
+            born: born.or_else(|| bootstrap_on_disk(handle, view.as_ref()?)),
             states,
             divergence: open.map(|(_, open)| open),
             limits: view.as_ref().map(|view| view.limits.into()),
@@ -101,10 +101,10 @@ impl Notices {
 
 /// The bootstrap that an earlier process on this directory took part in. The incarnation encodes the directory's
 /// creation time.
-fn born_on_disk(handle: &Handle, view: &View) -> Option<Born> {
+fn bootstrap_on_disk(handle: &Handle, view: &View) -> Option<Bootstrap> {
     handle.boards().disk.as_ref().filter(|_| view.is_founder)?;
     let age = crate::settings::age_of(view.status.incarnation)?;
-    Some(Born {
+    Some(Bootstrap {
         cluster_id: format!("{:016x}", view.status.cluster_id),
         empty: view.origin == 0,
         seconds_ago: age.as_secs(),
@@ -112,32 +112,32 @@ fn born_on_disk(handle: &Handle, view: &View) -> Option<Born> {
 }
 
 /// The state of the background thread.
-struct Looks {
+struct Monitor {
     handle: Handle,
     notes: Arc<Mutex<Notes>>,
     births: u64,
     /// On a leader: the time of its last comparison or of its election, and the minimum pause after that.
     compared: Option<(Instant, Duration)>,
-    waiting: Waiting,
-    names: Names,
+    waiting: JoinDiagnosis,
+    names: Resolver,
     upkeep: Upkeep,
 }
 
-impl Looks {
+impl Monitor {
     fn run(mut self, ended: &Receiver<()>) {
-        while ended.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
+        while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let board = self.handle.boards().network.read();
             let births = board.get("births");
             if births > self.births {
-                self.birth(births);
+                self.record_bootstrap(births);
             }
             if board.get("role") == Role::Joining as u64 {
-                self.waiting.look(&self.handle);
+                self.waiting.poll(&self.handle);
             } else {
-                self.waiting = Waiting::default();
+                self.waiting = JoinDiagnosis::default();
             }
-            self.upkeep.look(&self.handle);
-            self.names.look(&self.handle, board.get("role"));
+            self.upkeep.poll(&self.handle);
+            self.names.poll(&self.handle, board.get("role"));
             if board.get("role") != Role::Leader as u64 {
                 self.compared = None;
                 self.note().states = None;
@@ -158,11 +158,11 @@ impl Looks {
         self.notes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn birth(&mut self, births: u64) {
+    fn record_bootstrap(&mut self, births: u64) {
         let Ok(view) = self.handle.view() else { return };
         self.births = births;
         let cluster_id = format!("{:016x}", view.status.cluster_id);
-        let born = Born { cluster_id, empty: view.origin == 0, seconds_ago: 0 };
+        let born = Bootstrap { cluster_id, empty: view.origin == 0, seconds_ago: 0 };
         self.note().born = Some((Instant::now(), born));
     }
 
@@ -172,8 +172,7 @@ impl Looks {
             known.members.iter().map(|member| (member.id, member.admin)).collect();
         let own = self.handle.plan().member.admin;
         let keys = self.handle.keys_in_force();
-        let compared =
-            compare(own, &members, "&background", (PATIENCE, HASHING_MAX), keys.as_ref());
+        let compared = compare(own, &members, "&background", (TIMEOUT, HASHING_MAX), keys.as_ref());
         let Ok(comparison) = compared else { return };
         let (verdict, index) = (comparison.verdict, comparison.index);
         let before = self.note().states.replace((Instant::now(), comparison));

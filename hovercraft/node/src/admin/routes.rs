@@ -23,7 +23,7 @@ use crate::traces::{REQUESTS_MAX, Wanted};
 use crate::{hex, traces};
 
 /// The paths of queries, which change nothing.
-const LOOKS: [&str; 18] = [
+const QUERIES: [&str; 18] = [
     "/",
     "/cluster",
     "/cluster/health",
@@ -70,11 +70,11 @@ impl Respond for Routes {
         let change = request.path.strip_prefix("/members/");
         let commands = COMMANDS.contains(&request.path)
             || change.is_some_and(|what| members::WHAT.contains(&what));
-        let known = commands || LOOKS.contains(&request.path);
+        let known = commands || QUERIES.contains(&request.path);
         let method = if commands { "POST" } else { "GET" };
         if known
             && !commands
-            && let Err(refused) = self.may_look(request)
+            && let Err(refused) = self.authorize_query(request)
         {
             return write(out, &refused);
         }
@@ -104,7 +104,7 @@ impl Respond for Routes {
             "/metrics" => metrics::answer(&self.handle),
             "/trace" => self.trace(request).unwrap_or_else(|refused| refused),
             "/challenge" => {
-                let challenge = hex::digits(&self.challenges.give(Instant::now()));
+                let challenge = hex::digits(&self.challenges.issue(Instant::now()));
                 json(&crate::report::Challenge { challenge })
             }
             "/hash" => self.hash(request).unwrap_or_else(|refused| refused),

@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::plan::Plan;
 use crate::testing::{Scratch, read, text};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts an unreplicated node, waits until it is ready, and returns it with its admin address.
 pub(super) fn node(fields: &str) -> (Node, SocketAddr) {
@@ -21,21 +21,21 @@ pub(super) fn node(fields: &str) -> (Node, SocketAddr) {
     let (node, began) = (Node::start(plan, Kv::default).unwrap(), std::time::Instant::now());
     // Its metrics are published from its first event loop iteration on.
     while !node.handle().is_ready() {
-        assert!(began.elapsed() < PATIENCE, "the node is never ready");
+        assert!(began.elapsed() < TIMEOUT, "the node is never ready");
         thread::sleep(Duration::from_millis(1));
     }
     (node, address)
 }
 
 pub(super) fn get(address: SocketAddr, path: &str) -> Result<String, String> {
-    let answer = admin_client::get(address, path, PATIENCE).map_err(|error| error.to_string())?;
+    let answer = admin_client::get(address, path, TIMEOUT).map_err(|error| error.to_string())?;
     Ok(String::from_utf8(answer).unwrap())
 }
 
 /// Sends these bytes, and returns the raw response.
 fn raw(address: SocketAddr, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     // The server may have rejected the request and closed the connection already.
     let _ = stream.write_all(bytes);
     let _ = stream.shutdown(Shutdown::Write);
@@ -96,12 +96,12 @@ fn every_path_answers_and_others_are_refused() {
         let answer = get(address, path).unwrap_err();
         assert!(answer.starts_with(refused), "{path}: {answer}");
     }
-    let post = admin_client::post(address, "/status", &[], PATIENCE).unwrap_err();
+    let post = admin_client::post(address, "/status", &[], TIMEOUT).unwrap_err();
     assert!(matches!(post, AdminError::Refused { status: 405, .. }), "{post}");
     // There is no transfer target. Without a key, no MAC is required.
-    let post = admin_client::post(address, "/transfer", &[], PATIENCE).unwrap_err();
+    let post = admin_client::post(address, "/transfer", &[], TIMEOUT).unwrap_err();
     assert!(matches!(post, AdminError::Refused { status: 409, .. }), "{post}");
-    let post = admin_client::post(address, "/transfer?to=2", &[], PATIENCE).unwrap_err();
+    let post = admin_client::post(address, "/transfer?to=2", &[], TIMEOUT).unwrap_err();
     assert!(matches!(post, AdminError::Refused { status: 400, .. }), "{post}");
     let members: crate::report::Members =
         serde_json::from_str(&get(address, "/members").unwrap()).unwrap();
@@ -112,7 +112,7 @@ fn every_path_answers_and_others_are_refused() {
         ("/members/replace?id=4&data=239.1.1.1:1&admin=10.0.0.4:1", "400: data must be"),
         ("/members/remove?id=4", "503: this node does not lead: ask the one"),
     ] {
-        let answer = admin_client::post(address, path, &[], PATIENCE).unwrap_err().to_string();
+        let answer = admin_client::post(address, path, &[], TIMEOUT).unwrap_err().to_string();
         assert!(answer.starts_with(refused), "{path}: {answer}");
     }
 }
@@ -166,7 +166,7 @@ fn hc13_commands_need_a_fresh_mac_when_there_is_a_key() {
     let _node = Node::start(plan, Kv::default).unwrap();
     let order = |challenge: &str, mac: &str, path: &str| {
         let headers = [("Hovercraft-Challenge", challenge), ("Hovercraft-Mac", mac)];
-        match admin_client::post(address, path, &headers, PATIENCE) {
+        match admin_client::post(address, path, &headers, TIMEOUT) {
             Err(AdminError::Refused { status, text }) => format!("{status}: {text}"),
             other => panic!("{other:?}"),
         }
@@ -225,7 +225,7 @@ fn hc13_keys_are_read_again_under_a_mac_of_either_and_in_order_only() {
             ("Hovercraft-Challenge", given.challenge.as_str()),
             ("Hovercraft-Mac", &crate::hex::digits(&mac)),
         ];
-        match admin_client::post(address, "/reload", &headers, PATIENCE) {
+        match admin_client::post(address, "/reload", &headers, TIMEOUT) {
             Ok(answer) => String::from_utf8(answer).unwrap(),
             Err(error) => error.to_string(),
         }

@@ -15,7 +15,7 @@ use crate::questions::{ApplicationQuestion, NetworkQuestion, View};
 
 /// The interval between requests to other nodes.
 const ASK_EVERY: Duration = Duration::from_secs(3);
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The last observed state.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
-    pub(super) fn look(&mut self, handle: &Handle) {
+    pub(super) fn poll(&mut self, handle: &Handle) {
         let Ok(view) = handle.view() else { return };
         self.follow_limits(handle, view.limits);
         self.log(view.suspicions);
@@ -88,7 +88,7 @@ impl Upkeep {
 
 /// Whether a leader has given this node's ID to another incarnation.
 fn is_replaced(handle: &Handle, view: &View) -> bool {
-    let seen = survey(&handle.plan().group, PATIENCE);
+    let seen = survey(&handle.plan().group, TIMEOUT);
     let own = format!("{:016x}", view.status.incarnation);
     let mut lives = seen
         .leader()
@@ -105,8 +105,7 @@ fn follow_admin_addresses(handle: &Handle) {
     for filed in &handle.plan().group.members {
         let mut logged = known.lives(filed.id.number()).filter(|one| one.admin != filed.admin);
         let Some(logged) = logged.next() else { continue };
-        if ask_status(filed, PATIENCE).is_ok_and(|status| status.incarnation == logged.incarnation)
-        {
+        if ask_status(filed, TIMEOUT).is_ok_and(|status| status.incarnation == logged.incarnation) {
             let change = |answer| NetworkQuestion::AdminAddress(filed.id, filed.admin, answer);
             if handle.ask_network(change) == Ok(Ok(())) {
                 info!(node = logged.id, admin = %filed.admin, "a member's admin address has changed, updating the \

@@ -100,10 +100,10 @@ fn under<T>(
     tell: &mut impl FnMut(&[(&str, &str)]) -> Result<T, AdminError>,
 ) -> Result<T, AdminError> {
     let answer = exchange(address, "GET", "/challenge", &[], timeout)?;
-    let strange = || AdminError::Strange("the challenge has an unknown format");
-    let challenge: Challenge = serde_json::from_slice(&answer).map_err(|_| strange())?;
+    let unknown_format = || AdminError::Strange("the challenge has an unknown format");
+    let challenge: Challenge = serde_json::from_slice(&answer).map_err(|_| unknown_format())?;
     let bytes = hex::bytes(&challenge.challenge).and_then(|bytes| bytes.try_into().ok());
-    let bytes: [u8; 16] = bytes.ok_or_else(strange)?;
+    let bytes: [u8; 16] = bytes.ok_or_else(unknown_format)?;
     let mac = hex::digits(&command_mac(key, &bytes, path));
     let headers =
         [("Hovercraft-Challenge", challenge.challenge.as_str()), ("Hovercraft-Mac", mac.as_str())];

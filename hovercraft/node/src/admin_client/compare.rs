@@ -23,7 +23,7 @@ use crate::report::NodeStatus;
 const TRIES: u32 = 6;
 
 /// The log's growth is measured over this interval. The first index is [`AHEAD`] such intervals in the future.
-const LOOK: Duration = Duration::from_millis(20);
+const GROWTH_INTERVAL: Duration = Duration::from_millis(20);
 const AHEAD: u64 = 10;
 
 /// The outcome of a comparison.
@@ -97,7 +97,7 @@ pub(crate) fn compare(
     let NodeStatus { commit: mut before, cluster_id, .. } = status()?;
     let mut ahead = AHEAD;
     for tried in 1.. {
-        thread::sleep(LOOK);
+        thread::sleep(GROWTH_INTERVAL);
         let now = committed()?;
         let index = now + now.saturating_sub(before) * ahead;
         let path = format!("/hash?index={index}{more}");
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn who_differs_is_named_and_who_cannot_say_too() {
+    fn differing_and_missing_nodes_are_named() {
         let (a, b, c) = (Some(("a", "1")), Some(("b", "1")), Some(("c", "2")));
         assert_eq!(verdict(&[a, a, a]).verdict, Verdict::Equal);
         assert_eq!(verdict(&[a, b, a]).verdict, Verdict::Reordered);

@@ -3,8 +3,8 @@
 mod data;
 mod disks;
 mod network;
-mod news;
 mod releases;
+mod safety;
 
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -86,7 +86,7 @@ pub(crate) struct Health {
 }
 
 /// The responses of one member.
-struct Said {
+struct Responses {
     live: Result<Vec<u8>, AdminError>,
     ready: Result<Vec<u8>, AdminError>,
     status: Result<NodeStatus, AdminError>,
@@ -96,11 +96,11 @@ struct Said {
 
 /// Queries all members, and runs all checks.
 pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
-    let everybody = seen.everybody(group);
-    let said = ask_each(&everybody, |&(_, admin)| Ok(ask(admin, timeout)));
+    let all_nodes = seen.all_nodes(group);
+    let said = ask_each(&all_nodes, |&(_, admin)| Ok(ask(admin, timeout)));
     let best = seen.best();
     let mut members = Vec::new();
-    for (&(id, admin), said) in everybody.iter().zip(said) {
+    for (&(id, admin), said) in all_nodes.iter().zip(said) {
         let Ok(said) = said else { continue };
         let verdict = verdict(id, admin, said, best);
         // An unreachable node that is only in the file was removed from the cluster.
@@ -108,14 +108,14 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
             members.push(verdict);
         }
     }
-    news::other_keys(&mut members);
-    network::find_deaf(&mut members);
+    safety::other_keys(&mut members);
+    network::find_missing_multicast(&mut members);
     let on_disk = disks::are_used(&members) || group.durability == Durability::Disk;
-    network::find_narrow(&mut members, on_disk);
+    network::find_small_mtu(&mut members, on_disk);
     data::outdated_directories(seen, &mut members);
     let serves = best.is_some_and(|best| majority(best, &members, None).is_ok());
     if !serves && !on_disk {
-        news::keep_memories(&mut members);
+        safety::forbid_restarts(&mut members);
     }
     let blocking = if serves { None } else { data::blocking_entry(&mut members, on_disk) };
     releases::too_early(&mut members);
@@ -134,15 +134,15 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
         healthy: cluster.is_empty() && members.iter().all(|member| member.well),
         leader: seen.leader().map(|(_, said)| said.node),
         cluster,
-        notes: news::notes(&members).into_iter().chain(data::notes(group, &members)).collect(),
+        notes: safety::notes(&members).into_iter().chain(data::notes(group, &members)).collect(),
         members,
     }
 }
 
-fn ask(admin: SocketAddr, timeout: Duration) -> Said {
+fn ask(admin: SocketAddr, timeout: Duration) -> Responses {
     let status = get(admin, "/status", timeout).and_then(|answer| {
-        let strange = |_| AdminError::Strange("a status of another version");
-        serde_json::from_slice(&answer).map_err(strange)
+        let unknown_format = |_| AdminError::Strange("a status of another version");
+        serde_json::from_slice(&answer).map_err(unknown_format)
     });
     // An unreachable member should not cost a timeout for every route.
     if matches!(status, Err(AdminError::Silent(_))) {
@@ -150,19 +150,19 @@ fn ask(admin: SocketAddr, timeout: Duration) -> Said {
         let silent = || AdminError::Silent(std::io::ErrorKind::TimedOut.into());
         let ready =
             if live.is_ok() { get(admin, "/readyz?verbose", timeout) } else { Err(silent()) };
-        return Said { live, ready, status, noticed: None };
+        return Responses { live, ready, status, noticed: None };
     }
     let live = get(admin, "/livez?verbose", timeout);
     let noticed = get(admin, "/noticed", timeout).ok();
     let noticed = noticed.and_then(|answer| serde_json::from_slice(&answer).ok());
-    Said { live, ready: get(admin, "/readyz?verbose", timeout), status, noticed }
+    Responses { live, ready: get(admin, "/readyz?verbose", timeout), status, noticed }
 }
 
-fn verdict(id: u8, admin: SocketAddr, said: Said, best: Option<&Members>) -> Verdict {
+fn verdict(id: u8, admin: SocketAddr, said: Responses, best: Option<&Members>) -> Verdict {
     let lives: Vec<_> = best.into_iter().flat_map(|best| best.lives(id)).collect();
     let own = said.status.as_ref().ok().map(|status| status.incarnation.as_str());
-    let life = lives.iter().find(|one| Some(one.incarnation.as_str()) == own).or(lives.first());
-    let standing = life.map(|life| life.standing.clone());
+    let entry = lives.iter().find(|one| Some(one.incarnation.as_str()) == own).or(lives.first());
+    let standing = entry.map(|entry| entry.standing.clone());
     let answers = !matches!(said.live, Err(AdminError::Silent(_)));
     // NIC problems come first, because they cause the other findings.
     let nic = said.noticed.iter().flat_map(|noticed| noticed.nic.iter().cloned());
@@ -203,7 +203,7 @@ fn verdict(id: u8, admin: SocketAddr, said: Said, best: Option<&Members>) -> Ver
             "Wait. It becomes a voter again when it has caught up. `members list` shows its lag";
         findings.push(Finding { check: "life".to_owned(), trouble, remedy: remedy.to_owned() });
     }
-    if let Some(lag) = life.and_then(|life| life.lag).filter(|&lag| lag > LAG_MAX && answers) {
+    if let Some(lag) = entry.and_then(|entry| entry.lag).filter(|&lag| lag > LAG_MAX && answers) {
         let trouble = format!("{lag} entries behind the leader");
         let remedy =
             "Check its machine and network. `hovercraft-ctl top` shows whether it is catching up";
@@ -221,7 +221,7 @@ fn verdict(id: u8, admin: SocketAddr, said: Said, best: Option<&Members>) -> Ver
         findings.push(Finding { check: "log".to_owned(), trouble, remedy: remedy.to_owned() });
     }
     let well = findings.is_empty();
-    let Said { status, noticed, .. } = said;
+    let Responses { status, noticed, .. } = said;
     Verdict { id, admin, standing, answers, well, findings, status: status.ok(), noticed }
 }
 
@@ -302,17 +302,17 @@ fn judge(group: &Group, seen: &Survey, members: &[Verdict], on_disk: bool) -> Ve
     }
     if let Some(best) = seen.best() {
         if let Err(trouble) = majority(best, members, None) {
-            let (trouble, remedy) = news::no_majority(trouble, members, on_disk);
+            let (trouble, remedy) = safety::no_majority(trouble, members, on_disk);
             find("quorum", trouble, &remedy);
         }
-        if let Some((trouble, remedy)) = news::states(members, on_disk) {
+        if let Some((trouble, remedy)) = safety::states(members, on_disk) {
             find("states", trouble, &remedy);
         }
         let sessions_max = data::limits_in_force(members).unwrap_or(group.limits).sessions_max;
-        if let Some((trouble, remedy)) = news::full_sessions(members, sessions_max) {
+        if let Some((trouble, remedy)) = safety::full_sessions(members, sessions_max) {
             find("sessions", trouble, remedy);
         }
-        if let Some((trouble, remedy)) = news::namesake(members) {
+        if let Some((trouble, remedy)) = safety::namesake(members) {
             find("number", trouble, remedy);
         }
         if let Some(wish) = &best.wish {
@@ -396,7 +396,7 @@ mod tests {
         } else {
             Err(AdminError::Refused { status: 503, text })
         };
-        let said = Said { live: Ok(Vec::new()), ready, status: Ok(status), noticed: None };
+        let said = Responses { live: Ok(Vec::new()), ready, status: Ok(status), noticed: None };
         let verdict = verdict(2, "10.0.0.2:9000".parse().unwrap(), said, None);
         verdict.findings.into_iter().map(|finding| finding.check).collect()
     }
@@ -404,16 +404,20 @@ mod tests {
     #[test]
     fn a_full_table_of_sessions_is_told_with_its_setting() {
         let status = NodeStatus { sessions: 8, ..status(1, "leader", 10) };
-        let said =
-            Said { live: Ok(Vec::new()), ready: Ok(Vec::new()), status: Ok(status), noticed: None };
+        let said = Responses {
+            live: Ok(Vec::new()),
+            ready: Ok(Vec::new()),
+            status: Ok(status),
+            noticed: None,
+        };
         let members = [verdict(1, "10.0.0.1:9000".parse().unwrap(), said, None)];
-        assert_eq!(news::full_sessions(&members, 9), None);
-        let (trouble, remedy) = news::full_sessions(&members, 8).unwrap();
+        assert_eq!(safety::full_sessions(&members, 9), None);
+        let (trouble, remedy) = safety::full_sessions(&members, 8).unwrap();
         assert!(trouble.starts_with("8 sessions") && remedy.contains("limits.sessions_max"));
     }
 
     #[test]
-    fn who_gets_snapshots_in_vain_is_told_of_the_log() {
+    fn outdated_snapshots_are_a_finding_about_the_log() {
         assert_eq!(findings(2, false), ["caught-up", "log"]);
         assert_eq!(findings(0, false), ["caught-up"]);
         assert!(findings(2, true).is_empty(), "it has caught up after all");

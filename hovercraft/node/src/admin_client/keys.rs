@@ -9,8 +9,8 @@ pub(crate) struct KeyedNode {
 }
 
 /// The nodes whose sending key no other node accepts, each with a description.
-pub(crate) fn without_our_key(nodes: &[KeyedNode]) -> Vec<(u8, String)> {
-    let takes = |hearer: &KeyedNode, speaker: &KeyedNode| match (&hearer.keys, &speaker.keys) {
+pub(crate) fn with_wrong_key(nodes: &[KeyedNode]) -> Vec<(u8, String)> {
+    let takes = |receiver: &KeyedNode, sender: &KeyedNode| match (&receiver.keys, &sender.keys) {
         (Some(own), Some(its)) => {
             own.sends == its.sends || own.accepts.as_ref() == Some(&its.sends)
         }
@@ -44,10 +44,10 @@ mod tests {
     }
 
     #[test]
-    fn who_speaks_under_a_key_that_nobody_takes_has_the_wrong_one() {
+    fn a_key_that_no_other_node_accepts_is_wrong() {
         let (old, new, both) = (Some(("a", None)), Some(("b", Some("a"))), Some(("a", Some("b"))));
         let found = |nodes: &[KeyedNode]| -> Vec<u8> {
-            without_our_key(nodes).into_iter().map(|(id, _)| id).collect()
+            with_wrong_key(nodes).into_iter().map(|(id, _)| id).collect()
         };
         assert_eq!(found(&[node(1, old), node(2, old), node(3, Some(("c", None)))]), [3]);
         assert_eq!(found(&[node(1, old), node(2, old), node(3, None)]), [3]);

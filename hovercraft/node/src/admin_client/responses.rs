@@ -15,7 +15,7 @@ use crate::report::Namesake;
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Noticed {
     /// The bootstrap of the cluster, if this incarnation took part in it.
-    pub(crate) born: Option<Born>,
+    pub(crate) born: Option<Bootstrap>,
     /// The comparison that found a difference, or else the latest one while this node is the leader.
     pub(crate) states: Option<Compared>,
     /// Two nodes with the same ID, while this node is the leader and receives messages from both.
@@ -46,7 +46,7 @@ pub(crate) struct LogEnd {
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Born {
+pub(crate) struct Bootstrap {
     /// 16 hex digits.
     pub(crate) cluster_id: String,
     /// The cluster was bootstrapped without a snapshot.

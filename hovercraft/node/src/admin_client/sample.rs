@@ -79,8 +79,8 @@ impl Sample {
 
 fn ask(timeout: Duration, id: u8, admin: SocketAddr) -> NodeSample {
     let status = get(admin, "/status", timeout).and_then(|answer| {
-        let strange = |_| AdminError::Strange("the status has an unknown format");
-        serde_json::from_slice(&answer).map_err(strange)
+        let unknown_format = |_| AdminError::Strange("the status has an unknown format");
+        serde_json::from_slice(&answer).map_err(unknown_format)
     });
     let status: Option<NodeStatus> = status.ok();
     // Skip the second timeout for a member that did not respond.
@@ -107,9 +107,9 @@ pub(crate) fn buckets(metrics: &str) -> Buckets {
 fn since(before: &Buckets, after: &Buckets) -> Buckets {
     let earlier = |place: usize| before.get(place).map_or(0, |&(_, count)| count);
     let mut pairs = after.iter().enumerate();
-    let other_life = pairs.any(|(place, &(_, count))| count < earlier(place));
+    let has_restarted = pairs.any(|(place, &(_, count))| count < earlier(place));
     let counted = |(place, &(bound, count)): (usize, &(f64, u64))| {
-        (bound, if other_life { count } else { count - earlier(place) })
+        (bound, if has_restarted { count } else { count - earlier(place) })
     };
     after.iter().enumerate().map(counted).collect()
 }
@@ -151,10 +151,11 @@ pub(crate) fn rows(before: Option<&Sample>, now: &Sample) -> Vec<Row> {
             let seconds = seconds.filter(|&seconds| seconds > 0.0);
             let status = node.status.as_ref();
             let was = old.and_then(|old| old.status.as_ref());
-            let same_life = was.zip(status).filter(|(was, is)| was.incarnation == is.incarnation);
+            let same_incarnation =
+                was.zip(status).filter(|(was, is)| was.incarnation == is.incarnation);
             #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
             let rate = |count: u64| seconds.map(|seconds| count as f64 / seconds);
-            let applied = same_life.map(|(was, is)| is.applied.saturating_sub(was.applied));
+            let applied = same_incarnation.map(|(was, is)| is.applied.saturating_sub(was.applied));
             let counted = old.map(|old| since(&old.answered, &node.answered)).unwrap_or_default();
             let answers = counted.last().map(|&(_, count)| count);
             let queues = leader.map(|leader| leader.queue.as_slice()).unwrap_or_default();

@@ -88,14 +88,14 @@ impl Survey {
     }
 
     /// The response of this incarnation of a member. `None` if another incarnation now responds at its address.
-    pub(crate) fn own_word(&self, member: &MemberReport) -> Option<&Members> {
+    pub(crate) fn own_report(&self, member: &MemberReport) -> Option<&Members> {
         let at = self.said().filter(|(at, _)| *at == member.admin).map(|(_, said)| said);
         let mut own = at.filter(|said| said.node == member.id);
         own.find(|said| said.incarnation == member.incarnation)
     }
 
     /// The error of the request to this address.
-    pub(crate) fn silence(&self, at: SocketAddr) -> Option<&AdminError> {
+    pub(crate) fn error_at(&self, at: SocketAddr) -> Option<&AdminError> {
         self.answers.iter().find(|(asked, _)| *asked == at)?.1.as_ref().err()
     }
 
@@ -110,7 +110,7 @@ impl Survey {
         // A member that is being replaced has two incarnations.
         members.dedup();
         let is_new = |one: &&Member| members.iter().all(|member| member.id != one.id);
-        let answers = |one: &&Member| self.silence(one.admin).is_none();
+        let answers = |one: &&Member| self.error_at(one.admin).is_none();
         let others = group.members.iter().filter(is_new).filter(answers).copied();
         let others: Vec<Member> = others.collect();
         members.extend(others);
@@ -121,7 +121,7 @@ impl Survey {
     }
 
     /// The ID and admin address of every node in the file or in the best response.
-    pub(crate) fn everybody(&self, group: &Group) -> Vec<(u8, SocketAddr)> {
+    pub(crate) fn all_nodes(&self, group: &Group) -> Vec<(u8, SocketAddr)> {
         let named = self.best().map(|said| said.members.as_slice()).unwrap_or_default();
         let mut all: Vec<(u8, SocketAddr)> = named.iter().map(|one| (one.id, one.admin)).collect();
         for member in &group.members {

@@ -17,28 +17,28 @@ use crate::report::{NodeTrace, TraceStep};
 
 /// A request on all nodes that traced it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Way {
+pub(crate) struct Timeline {
     /// `session:number` or `ip:port:id`.
     pub(crate) request: String,
     /// Its log indexes. A retried request can have several.
     pub(crate) indexes: Vec<u64>,
     /// The node that ordered the request. The other nodes are aligned with its clock.
     pub(crate) reference: Option<u8>,
-    pub(crate) nodes: Vec<NodeWay>,
+    pub(crate) nodes: Vec<NodeTimeline>,
 }
 
 /// A request on one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct NodeWay {
+pub(crate) struct NodeTimeline {
     pub(crate) node: u8,
     /// Whether this node is the reference, or a message between the two was traced.
     pub(crate) lined_up: bool,
-    pub(crate) steps: Vec<WayStep>,
+    pub(crate) steps: Vec<TimelineStep>,
 }
 
 /// One step. Times are in nanoseconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct WayStep {
+pub(crate) struct TimelineStep {
     /// Since the node's own first step.
     pub(crate) own_ns: i64,
     /// Since the reference's first step, after alignment.
@@ -67,7 +67,7 @@ pub(crate) fn requests(traces: &[NodeTrace]) -> BTreeMap<String, u64> {
 }
 
 /// The timeline of one request.
-pub(crate) fn way(request: &str, traces: &[NodeTrace]) -> Way {
+pub(crate) fn timeline(request: &str, traces: &[NodeTrace]) -> Timeline {
     let is_named = |step: &&TraceStep| step.request.as_deref() == Some(request);
     let steps = traces.iter().flat_map(|trace| &trace.events);
     let indexes: BTreeSet<u64> =
@@ -92,17 +92,22 @@ pub(crate) fn way(request: &str, traces: &[NodeTrace]) -> Way {
         let lined_up = offset.is_some();
         // Without a message to align by, the node's first step coincides with the reference's.
         let offset = offset.unwrap_or(begin - clock(steps[0]));
-        let way_step = |step: &&TraceStep| WayStep {
+        let timeline_step = |step: &&TraceStep| TimelineStep {
             own_ns: clock(step) - clock(steps[0]),
             line_ns: clock(step) + offset - begin,
             clock_ns: clock(step) + offset,
             step: (*step).clone(),
         };
-        NodeWay { node: *node, lined_up, steps: steps.iter().map(way_step).collect() }
+        NodeTimeline { node: *node, lined_up, steps: steps.iter().map(timeline_step).collect() }
     };
     let reference = reference.map(|at| nodes[at].0);
     let indexes = indexes.into_iter().collect();
-    Way { request: request.to_owned(), indexes, reference, nodes: nodes.iter().map(line).collect() }
+    Timeline {
+        request: request.to_owned(),
+        indexes,
+        reference,
+        nodes: nodes.iter().map(line).collect(),
+    }
 }
 
 /// The steps of one node that have the request's ID or index, or that commit that index.
@@ -180,9 +185,9 @@ mod tests {
     #[test]
     fn nodes_are_lined_up_by_the_order_of_messages() {
         let mut traces = traces();
-        let way = way("7:1", &traces);
-        assert_eq!((way.reference, &way.indexes[..]), (Some(1), &[5][..]));
-        let times = |node: &NodeWay| -> Vec<(String, i64, i64)> {
+        let timeline = timeline("7:1", &traces);
+        assert_eq!((timeline.reference, &timeline.indexes[..]), (Some(1), &[5][..]));
+        let times = |node: &NodeTimeline| -> Vec<(String, i64, i64)> {
             let steps = node.steps.iter();
             steps.map(|step| (step.step.phase.clone(), step.own_ns, step.line_ns)).collect()
         };
@@ -193,28 +198,32 @@ mod tests {
             ("committed", 100, 100),
             ("executed", 210, 210),
         ];
-        assert_eq!(times(&way.nodes[0]), leader.map(named), "its commit and execution, no other's");
+        assert_eq!(
+            times(&timeline.nodes[0]),
+            leader.map(named),
+            "its commit and execution, no other's"
+        );
         // The append alone would place the follower 50 ns earlier than the commit does.
         let follower = [("complete", 0, 20), ("appended", 40, 60), ("committed", 80, 100)];
-        assert_eq!(times(&way.nodes[1]), follower.map(named));
+        assert_eq!(times(&timeline.nodes[1]), follower.map(named));
         traces[1].events.truncate(2);
-        let earlier = super::way("7:1", &traces);
+        let earlier = super::timeline("7:1", &traces);
         let follower = [("complete", 0, -30), ("appended", 40, 10)];
         assert_eq!(times(&earlier.nodes[1]), follower.map(named));
-        assert!(way.nodes.iter().all(|node| node.lined_up));
+        assert!(timeline.nodes.iter().all(|node| node.lined_up));
     }
 
     #[test]
     fn a_node_without_a_message_to_go_by_is_said_to_be_alone() {
         let mut traces = traces();
         traces[1].events.truncate(1);
-        let way = way("7:1", &traces);
-        assert!(way.nodes[0].lined_up && !way.nodes[1].lined_up);
-        assert_eq!(way.nodes[1].steps[0].line_ns, 0);
+        let timeline = timeline("7:1", &traces);
+        assert!(timeline.nodes[0].lined_up && !timeline.nodes[1].lined_up);
+        assert_eq!(timeline.nodes[1].steps[0].line_ns, 0);
         traces[1].events.push(step(1_000_100, "forwarded", 0, true));
-        let way = super::way("7:1", &traces);
-        assert!(way.nodes[1].lined_up);
-        assert_eq!(way.nodes[1].steps[1].line_ns, 0, "passed on no later than it came");
+        let timeline = super::timeline("7:1", &traces);
+        assert!(timeline.nodes[1].lined_up);
+        assert_eq!(timeline.nodes[1].steps[1].line_ns, 0, "passed on no later than it came");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use core::time::Duration;
 use hovercraft_config::{Group, Member};
 use serde_json::{Value, json};
 
-use super::timeline::{Way, requests, way};
+use super::timeline::{Timeline, requests, timeline};
 use super::{AdminError, ask_all, get};
 use crate::report::NodeTrace;
 use crate::traces::REQUESTS_MAX;
@@ -23,7 +23,7 @@ pub(crate) enum Selection<'a> {
 
 /// The result of a search.
 pub(crate) struct Found {
-    pub(crate) ways: Vec<Way>,
+    pub(crate) ways: Vec<Timeline>,
     /// The nodes that did not respond, each with the error.
     pub(crate) silent: Vec<(u8, String)>,
 }
@@ -57,9 +57,9 @@ pub(crate) fn find(group: &Group, timeout: Duration, selection: Selection<'_>) -
         }
     };
     let (answers, silent) = ask(group, timeout, &format!("request={}", ids.join(",")));
-    let ways = ids.iter().map(|id| way(id, &answers));
-    let mut ways: Vec<Way> = ways.filter(|way| !way.nodes.is_empty()).collect();
-    ways.sort_by_key(|way| way.indexes.first().copied());
+    let ways = ids.iter().map(|id| timeline(id, &answers));
+    let mut ways: Vec<Timeline> = ways.filter(|timeline| !timeline.nodes.is_empty()).collect();
+    ways.sort_by_key(|timeline| timeline.indexes.first().copied());
     Found { ways, silent }
 }
 

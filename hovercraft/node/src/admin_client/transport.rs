@@ -9,7 +9,7 @@ use hovercraft_http::Request;
 use thiserror::Error;
 
 /// The read timeout of a streamed response. The application thread may have a backlog before it can begin.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+const STREAM_READ_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why a request to an admin endpoint failed.
 #[derive(Debug, Error)]
@@ -58,7 +58,8 @@ pub(super) fn post_into(
     end: Instant,
     out: &mut impl Write,
 ) -> Result<(), AdminError> {
-    let request = Request::new(address, "POST", path, SILENCE_MAX).headers(headers).deadline(end);
+    let request =
+        Request::new(address, "POST", path, STREAM_READ_TIMEOUT).headers(headers).deadline(end);
     request.send_into(out).map(drop).map_err(convert)
 }
 
@@ -113,13 +114,16 @@ mod tests {
         let cut = body("HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nhi");
         assert_eq!(cut, Err("not understood: the response is truncated".to_owned()));
         assert_eq!(body("HTTP/1.1 409 Conflict\r\n\r\nno\n"), Err("409: no".to_owned()));
-        for strange in ["", "nonsense\r\n\r\n", "HTTP/1.1 x\r\n\r\n"] {
-            assert!(body(strange).unwrap_err().starts_with("not understood"), "{strange:?}");
+        for unknown_format in ["", "nonsense\r\n\r\n", "HTTP/1.1 x\r\n\r\n"] {
+            assert!(
+                body(unknown_format).unwrap_err().starts_with("not understood"),
+                "{unknown_format:?}"
+            );
         }
     }
 
     #[test]
-    fn who_says_nothing_costs_no_more_than_the_time_given() {
+    fn a_silent_server_times_out() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let begin = Instant::now();

@@ -12,9 +12,9 @@ use hovercraft_config::Cluster;
 use serde_json::json;
 use stdio::eprintln;
 
-use super::{AdminError, Context, LATE, NO_LEADER, Patience, REFUSED, WRONG, aligned, get, say};
+use super::{AdminError, Context, LATE, NO_LEADER, REFUSED, Timeouts, WRONG, aligned, get, say};
+use crate::admin::auth::password;
 use crate::admin::clients::{Grant, grants};
-use crate::admin::rights::password;
 use crate::admin_client::auth::{command, is_unauthorized};
 use crate::admin_client::survey::{Survey, survey};
 use crate::hex;
@@ -29,7 +29,7 @@ pub(super) enum ClientsCommand {
         #[arg(long)]
         open: bool,
         #[command(flatten)]
-        patience: Patience,
+        patience: Timeouts,
     },
     /// Print the password for read access to the admin endpoint from a browser or curl
     Password,
@@ -87,8 +87,8 @@ fn leader(cli: &Context<'_>) -> Result<SocketAddr, Failure> {
     if let Some((at, _)) = seen.leader() {
         return Ok(at);
     }
-    let nobody = || (NO_LEADER, "there is no leader. Run `hovercraft-ctl status`".to_owned());
-    Err(refusal(seen).map_or_else(nobody, refused))
+    let no_response = || (NO_LEADER, "there is no leader. Run `hovercraft-ctl status`".to_owned());
+    Err(refusal(seen).map_or_else(no_response, refused))
 }
 
 /// The authentication error, if no node responded and one rejected this key.

@@ -6,7 +6,7 @@ use clap::Args;
 use hovercraft_config::Durability;
 use stdio::eprintln;
 
-use super::{Context, NO_LEADER, Patience, REFUSED, SOME_SILENT, say};
+use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, Timeouts, say};
 use crate::admin_client::compare::{Verdict, compare};
 use crate::admin_client::survey::survey;
 
@@ -17,7 +17,7 @@ const HASHING: Duration = Duration::from_secs(60);
 pub(super) struct CompareArgs {
     /// The default timeout for hashing the states is one minute
     #[command(flatten)]
-    patience: Patience,
+    patience: Timeouts,
     /// Print one JSON object: verdict, index, states, missing
     #[arg(long)]
     json: bool,

@@ -4,8 +4,8 @@ use clap::Args;
 use serde_json::json;
 use stdio::eprintln;
 
-use super::health::look;
-use super::transfer::hand_over;
+use super::health::check;
+use super::transfer::transfer_leadership;
 use super::{Context, NO_LEADER, REFUSED, WRONG, say};
 use crate::admin_client::health::majority;
 use crate::admin_client::survey::survey;
@@ -63,12 +63,12 @@ fn drain(cli: &Context<'_>, node: u8, leader: &mut Option<u8>) -> Outcome {
         let remedy = remedy.replace("{node}", &node.to_string());
         Outcome::MayNot(REFUSED, format!("{trouble}. {remedy}"))
     };
-    if let Err(trouble) = majority(said, &look(cli, &seen).members, Some(node)) {
+    if let Err(trouble) = majority(said, &check(cli, &seen).members, Some(node)) {
         return not_now(trouble);
     }
     let mut moved = String::new();
     if said.node == node {
-        match hand_over(cli, node, at, None) {
+        match transfer_leadership(cli, node, at, None) {
             Ok(now) => {
                 *leader = Some(now);
                 moved = format!("node {now} leads now, ");
@@ -85,7 +85,7 @@ fn drain(cli: &Context<'_>, node: u8, leader: &mut Option<u8>) -> Outcome {
         return Outcome::MayNot(NO_LEADER, text);
     };
     *leader = Some(said.node);
-    if let Err(trouble) = majority(said, &look(cli, &seen).members, Some(node)) {
+    if let Err(trouble) = majority(said, &check(cli, &seen).members, Some(node)) {
         return not_now(trouble);
     }
     Outcome::May(format!(

@@ -5,7 +5,7 @@ use crate::admin_client::health::{self, Finding, Health};
 use crate::admin_client::survey::{Survey, survey};
 
 /// Checks the cluster, and compares its list of clients with that of the file.
-pub(super) fn look(cli: &Context<'_>, seen: &Survey) -> Health {
+pub(super) fn check(cli: &Context<'_>, seen: &Survey) -> Health {
     let mut health = health::check(cli.group, cli.timeout, seen);
     health.notes.extend(clients::difference(cli, seen));
     health
@@ -13,7 +13,7 @@ pub(super) fn look(cli: &Context<'_>, seen: &Survey) -> Health {
 
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, json: bool) -> u8 {
-    let health = look(cli, &survey(cli.group, cli.timeout));
+    let health = check(cli, &survey(cli.group, cli.timeout));
     if json {
         let text = serde_json::to_string(&health).unwrap_or_else(|error| error.to_string());
         say(&format!("{text}\n"));
@@ -24,8 +24,8 @@ pub(super) fn run(cli: &Context<'_>, json: bool) -> u8 {
 }
 
 /// The report as `health` prints it.
-pub(super) fn in_words(cli: &Context<'_>, seen: &Survey) -> String {
-    text_of(&look(cli, seen))
+pub(super) fn as_text(cli: &Context<'_>, seen: &Survey) -> String {
+    text_of(&check(cli, seen))
 }
 
 pub(super) fn exit_code(health: &Health) -> u8 {

@@ -25,15 +25,15 @@ pub(super) fn reload(cli: &Context<'_>, group: &Group, node: Option<u8>) -> u8 {
         let id = member.id.number();
         let answer = command(member.admin, cli.timeout, cli.keys.as_ref(), "/reload");
         let read = answer.and_then(|body| {
-            let strange = |_| AdminError::Strange("the response has an unknown format");
-            serde_json::from_slice::<KeysReloaded>(&body).map_err(strange)
+            let unknown_format = |_| AdminError::Strange("the response has an unknown format");
+            serde_json::from_slice::<KeysReloaded>(&body).map_err(unknown_format)
         });
         match read {
             Ok(KeysReloaded { sends, accepts }) if cli.json => {
                 rows.push(json!({"node": id, "sends": sends, "accepts": accepts}));
             }
             Ok(KeysReloaded { sends, accepts }) => {
-                say(&format!("node {id}: {}\n", in_words(&sends, accepts.as_deref())));
+                say(&format!("node {id}: {}\n", as_text(&sends, accepts.as_deref())));
             }
             Err(error) => {
                 refused |= matches!(error, AdminError::Refused { .. });
@@ -52,7 +52,7 @@ pub(super) fn reload(cli: &Context<'_>, group: &Group, node: Option<u8>) -> u8 {
     }
 }
 
-fn in_words(sends: &str, accepts: Option<&str>) -> String {
+fn as_text(sends: &str, accepts: Option<&str>) -> String {
     match accepts {
         Some(second) => format!("sends under key {sends}, accepts {second} as well"),
         None => format!("sends under key {sends}, accepts no other"),
@@ -79,7 +79,7 @@ pub(super) fn lines(rows: &[Row<'_>]) -> Vec<String> {
     }
     let mut lines = Vec::new();
     for (id, keys) in &known {
-        let mut line = format!("node {id}: {}", in_words(&keys.sends, keys.accepts.as_deref()));
+        let mut line = format!("node {id}: {}", as_text(&keys.sends, keys.accepts.as_deref()));
         if let Some(wraps) = &keys.wraps {
             line.push_str(&format!(", hash key encrypted with {wraps}"));
         }

@@ -10,7 +10,7 @@ use hovercraft::limits::Limits;
 use serde_json::json;
 use stdio::eprintln;
 
-use super::{AdminError, Context, LATE, NO_LEADER, Patience, REFUSED, aligned, get, say};
+use super::{AdminError, Context, LATE, NO_LEADER, REFUSED, Timeouts, aligned, get, say};
 use crate::admin_client::ask_each;
 use crate::admin_client::auth::command;
 use crate::admin_client::survey::survey;
@@ -18,7 +18,7 @@ use crate::hex;
 use crate::limits::{Values, changes, named};
 
 /// The default timeout of a change.
-const USUAL: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, Subcommand)]
@@ -28,7 +28,7 @@ pub(super) enum LimitsCommand {
     /// Apply the limits in cluster.ron to all members, without a restart
     Apply {
         #[command(flatten)]
-        patience: Patience,
+        patience: Timeouts,
     },
 }
 
@@ -39,7 +39,9 @@ type Failure = (u8, String);
 pub(super) fn run(cli: &Context<'_>, what: &LimitsCommand) -> u8 {
     let done = match what {
         LimitsCommand::Show => show(cli),
-        LimitsCommand::Apply { patience } => apply(cli, Instant::now() + patience.or(USUAL)),
+        LimitsCommand::Apply { patience } => {
+            apply(cli, Instant::now() + patience.or(DEFAULT_TIMEOUT))
+        }
     };
     match done {
         Ok(text) => {
@@ -67,13 +69,13 @@ fn explain(node: u8, error: &AdminError) -> Failure {
     }
 }
 
-fn nobody_leads() -> Failure {
+fn no_leader() -> Failure {
     (NO_LEADER, "there is no leader. Run `hovercraft-ctl health`".to_owned())
 }
 
 fn show(cli: &Context<'_>) -> Result<String, Failure> {
     let seen = survey(cli.group, cli.timeout);
-    let (at, leader) = seen.leader().ok_or_else(nobody_leads)?;
+    let (at, leader) = seen.leader().ok_or_else(no_leader)?;
     let in_force = in_force_at(at, cli.timeout).map_err(|error| explain(leader.node, &error))?;
     let of_file = cli.group.limits.under_rules_of(&in_force);
     if cli.json {
@@ -95,7 +97,7 @@ fn apply(cli: &Context<'_>, end: Instant) -> Result<String, Failure> {
         thread::sleep(PAUSE);
         seen = survey(cli.group, cli.timeout);
     }
-    let (at, leader) = seen.leader().ok_or_else(nobody_leads)?;
+    let (at, leader) = seen.leader().ok_or_else(no_leader)?;
     let before = in_force_at(at, cli.timeout).map_err(|error| explain(leader.node, &error))?;
     // An earlier release cannot catch up from a snapshot that has higher limits than its log.
     let answers = ask_each(&leader.members, |member| in_force_at(member.admin, cli.timeout));

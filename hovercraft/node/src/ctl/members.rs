@@ -10,7 +10,7 @@ use serde::Serialize;
 use stdio::eprintln;
 
 use self::change::Change;
-use super::{Context, NO_LEADER, Patience, SOME_SILENT, aligned, say};
+use super::{Context, NO_LEADER, SOME_SILENT, Timeouts, aligned, say};
 use crate::admin_client::survey::{Survey, survey};
 use crate::report::{ChangeReport, MemberReport};
 
@@ -54,7 +54,7 @@ pub(super) struct NodeArgs {
     id: u8,
     /// The default timeout is 30 s
     #[command(flatten)]
-    patience: Patience,
+    patience: Timeouts,
     /// Return once the leader has accepted the change, which then continues in the cluster
     #[arg(long)]
     no_wait: bool,
@@ -114,13 +114,13 @@ fn list(cli: &Context<'_>, json: bool) -> u8 {
                 "the responding nodes have not joined a cluster yet. Run `hovercraft-ctl status`"
             );
         } else {
-            eprintln!("{}", nobody(cli));
+            eprintln!("{}", no_response(cli));
         }
         return NO_LEADER;
     };
     let rows = best.members.iter();
     let rows: Vec<Row<'_>> =
-        rows.map(|member| Row { member, answers: seen.own_word(member).is_some() }).collect();
+        rows.map(|member| Row { member, answers: seen.own_report(member).is_some() }).collect();
     let of_file = cli.group.members.iter().map(|member| member.id.number());
     let leader = seen.leader().map(|(_, said)| said.node);
     let list = List {
@@ -175,7 +175,7 @@ fn table(list: &List<'_>, seen: &Survey) -> String {
         );
     }
     for Row { member, .. } in list.members.iter().filter(|row| !row.answers) {
-        let trouble = match seen.silence(member.admin) {
+        let trouble = match seen.error_at(member.admin) {
             Some(error) => error.to_string(),
             None => "another incarnation responds at its address".to_owned(),
         };
@@ -190,7 +190,7 @@ fn table(list: &List<'_>, seen: &Survey) -> String {
 }
 
 /// The error when no member responds.
-fn nobody(cli: &Context<'_>) -> String {
+fn no_response(cli: &Context<'_>) -> String {
     format!(
         "no member of group {} in {} responds: are its nodes running, and does the file describe this cluster?",
         cli.group.name,

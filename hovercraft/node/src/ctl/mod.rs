@@ -12,7 +12,6 @@
 //! Every wait is bounded. `--timeout` before the command limits each request to a member. After a command that waits
 //! for the cluster, `--timeout` limits the whole command. Later releases keep all JSON fields, and may add new ones.
 
-mod bundle;
 mod clients;
 mod compare;
 mod drain;
@@ -20,6 +19,7 @@ mod health;
 mod keys;
 mod limits;
 mod members;
+mod report;
 mod snapshot;
 mod status;
 mod storage;
@@ -53,7 +53,7 @@ const SOME_SILENT: u8 = 3;
 const NO_LEADER: u8 = 4;
 const LATE: u8 = 5;
 
-const BEHIND: &str = "\
+const AFTER_HELP: &str = "\
 Exit codes:
   0  success
   1  refused or failed (health: there are findings, compare: states differ, trace: not found)
@@ -67,7 +67,7 @@ Options may come before or after the command. With --json, a failure prints one 
 
 /// Inspect and operate a HovercRaft cluster
 #[derive(Clone, Debug, Parser)]
-#[command(name = "hovercraft-ctl", version, after_help = BEHIND, max_term_width = 100)]
+#[command(name = "hovercraft-ctl", version, after_help = AFTER_HELP, max_term_width = 100)]
 struct Args {
     /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `snapshot show` and `storage`
     /// do not need one
@@ -150,12 +150,12 @@ enum Command {
     /// Trace a request through the nodes, with timestamps
     Trace(trace::TraceArgs),
     /// Write a diagnostic report to a text file. It contains no keys and no client data
-    Report(bundle::ReportArgs),
+    Report(report::ReportArgs),
 }
 
 /// Timeouts of a command that waits for the cluster. `--timeout` after the command limits the whole command.
 #[derive(clap::Args, Clone, Copy, Debug)]
-struct Patience {
+struct Timeouts {
     /// The timeout of the whole command. Default: 30s for a change, 1min for `compare`, 1h for `snapshot save`
     #[arg(id = "patience", long = "timeout", value_name = "TIME", value_parser = span)]
     all: Option<Duration>,
@@ -164,7 +164,7 @@ struct Patience {
     each: Option<Duration>,
 }
 
-impl Patience {
+impl Timeouts {
     /// The timeout of the whole command. Unless it is set, it is the longer of `usual` and the member timeout.
     fn or(self, usual: Duration) -> Duration {
         self.all.unwrap_or_else(|| usual.max(self.each.unwrap_or_default()))
@@ -261,7 +261,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Switch(_) | Command::Storage(_) => WRONG,
         Command::Config => config(cli, &now()),
         Command::Trace(which) => trace::run(&now(), cli.timeout, which),
-        Command::Report(args) => bundle::run(cli, args),
+        Command::Report(args) => report::run(cli, args),
         Command::Upgrade { json } => upgrade::run(cli, *json),
         Command::Transfer { to } => transfer::run(cli, *to),
         Command::Reload { node } => keys::reload(cli, &now(), *node),
@@ -291,7 +291,7 @@ fn say(text: &str) -> bool {
 }
 
 /// The left-aligned text columns. All other columns are numbers, and are right-aligned.
-const WORDS: [&str; 10] =
+const TEXT_COLUMNS: [&str; 10] =
     ["limit", "who", "may", "role", "address", "standing", "leads", "answers", "data", "admin"];
 
 /// Formats a table. The first line holds the headings.
@@ -303,7 +303,7 @@ fn aligned(lines: &[Vec<String>]) -> String {
     for line in lines {
         let mut padded = String::new();
         for (column, (cell, &width)) in line.iter().zip(&widths).enumerate() {
-            let word = WORDS.contains(&headings[column].as_str());
+            let word = TEXT_COLUMNS.contains(&headings[column].as_str());
             let cell = if word { format!("{cell:<width$}") } else { format!("{cell:>width$}") };
             padded.push_str(&cell);
             padded.push_str("  ");

@@ -16,9 +16,9 @@ use hovercraft::snapshot::{SnapshotHead, Summary};
 use stdio::{eprint, eprintln};
 
 use self::sources::{Source, Sources};
-use super::{AdminError, Context, Patience, REFUSED, WRONG, say};
+use super::{AdminError, Context, REFUSED, Timeouts, WRONG, say};
 use crate::admin_client::auth::command_into;
-use crate::backup::place::{Kept, Place};
+use crate::backup::destination::{Destination, Kept};
 use crate::backup::{Failure, kept_report, kept_text, read, report, text, unreadable};
 
 /// Subcommands of `snapshot`.
@@ -42,7 +42,7 @@ pub(super) enum SnapshotCommand {
         after_panic: bool,
         /// The default timeout is one hour
         #[command(flatten)]
-        patience: Patience,
+        patience: Timeouts,
         /// Print one JSON object: node, the fields of `show`, and `kept` if an existing file was renamed
         #[arg(long)]
         json: bool,
@@ -58,7 +58,7 @@ pub(super) enum SnapshotCommand {
 }
 
 /// The default timeout of `save`.
-const USUAL: Duration = Duration::from_secs(3_600);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// The result of `save` or `show`.
 struct Done {
@@ -73,11 +73,12 @@ struct Done {
 pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
     match command {
         SnapshotCommand::Save { file, node, after_panic, patience, json } => {
-            let is_passed_on = file == Path::new("-");
+            let is_stdout = file == Path::new("-");
             // Standard output carries only the backup.
-            stdio::fail_in_json(*json && !is_passed_on);
-            let saved = save(cli, file, *node, *after_panic, Instant::now() + patience.or(USUAL));
-            tell(saved, *json, |text| if is_passed_on { eprint!("{text}") } else { _ = say(text) })
+            stdio::fail_in_json(*json && !is_stdout);
+            let saved =
+                save(cli, file, *node, *after_panic, Instant::now() + patience.or(DEFAULT_TIMEOUT));
+            tell(saved, *json, |text| if is_stdout { eprint!("{text}") } else { _ = say(text) })
         }
         SnapshotCommand::Show { file, json } => show(file, *json),
     }
@@ -132,14 +133,14 @@ fn save(
     after_panic: bool,
     end: Instant,
 ) -> Result<Done, Failure> {
-    let is_passed_on = file == Path::new("-");
-    if is_passed_on && io::stdout().is_terminal() {
+    let is_stdout = file == Path::new("-");
+    if is_stdout && io::stdout().is_terminal() {
         let text = "-: standard output is a terminal. Redirect it to a file or a pipe";
         return Err((WRONG, text.to_owned()));
     }
-    let hold = || if is_passed_on { Place::nameless() } else { Place::hold(file) };
-    let deliver = |place: Place, head: &SnapshotHead| {
-        let kept = if is_passed_on { place.pass_on().map(|()| None) } else { place.keep(head) };
+    let hold = || if is_stdout { Destination::unlinked() } else { Destination::hold(file) };
+    let deliver = |place: Destination, head: &SnapshotHead| {
+        let kept = if is_stdout { place.copy_to_stdout().map(|()| None) } else { place.keep(head) };
         kept.map_err(|why| (REFUSED, why))
     };
     let mut place = hold()?;
@@ -150,7 +151,7 @@ fn save(
     }
     // An entry that crashed the other nodes can crash this one too, so the applied state is saved first.
     let mut fallback = None;
-    if is_passed_on {
+    if is_stdout {
         fallback = Some(place);
     } else {
         done.kept = deliver(place, &done.summary.head)?;
@@ -181,7 +182,7 @@ fn fetch_applied<'a>(
     cli: &Context<'_>,
     sources: &'a Sources,
     after_panic: bool,
-    place: &mut Place,
+    place: &mut Destination,
     end: Instant,
 ) -> Result<(&'a Source, Done), Failure> {
     let mut refusals = Vec::new();
@@ -218,7 +219,7 @@ fn fetch(
     cli: &Context<'_>,
     at: SocketAddr,
     path: &str,
-    place: &mut Place,
+    place: &mut Destination,
     end: Instant,
 ) -> Result<Summary, Trouble> {
     let part = place.part().to_owned();

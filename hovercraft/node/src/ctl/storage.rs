@@ -36,7 +36,7 @@ pub(super) fn run(command: &StorageCommand, json: bool) -> u8 {
             say(&if json {
                 format!("{}\n", as_json(&survey, verifies, interrupted))
             } else {
-                in_words(&survey, verifies, interrupted)
+                as_text(&survey, verifies, interrupted)
             });
             return if survey.damage.is_some() { REFUSED } else { 0 };
         }
@@ -52,13 +52,13 @@ pub(super) fn run(command: &StorageCommand, json: bool) -> u8 {
 }
 
 fn read(dir: &Path, verifies: bool) -> Result<Survey, StorageError> {
-    let mut folder = Folder::look_at(dir)?;
+    let mut directory = Folder::look_at(dir)?;
     if verifies {
-        folder.drop_cached()?;
+        directory.drop_cached()?;
     }
-    let mut survey = hovercraft_storage::survey(&folder)?;
+    let mut survey = hovercraft_storage::survey(&directory)?;
     if verifies && survey.damage.is_none() {
-        match survey.verify_snapshot(&folder) {
+        match survey.verify_snapshot(&directory) {
             Err(StorageError::Damaged(damage)) => survey.damage = Some(damage),
             verified => verified?,
         }
@@ -102,7 +102,7 @@ fn as_json(survey: &Survey, verified: bool, interrupted: Option<u64>) -> Value {
     })
 }
 
-fn in_words(survey: &Survey, verified: bool, interrupted: Option<u64>) -> String {
+fn as_text(survey: &Survey, verified: bool, interrupted: Option<u64>) -> String {
     let (owner, standing, end) = (&survey.identity.owner, &survey.standing, survey.end());
     let id = survey
         .membership
@@ -112,7 +112,7 @@ fn in_words(survey: &Survey, verified: bool, interrupted: Option<u64>) -> String
         format!("{}, up to index {}, {}", Name::Snapshot(point), point.index.to_wire(), size(bytes))
     });
     let bytes = size(survey.files.iter().map(|file| file.1).sum());
-    let life = survey.identity.incarnation.to_wire();
+    let incarnation = survey.identity.incarnation.to_wire();
     let mut lines = vec![
         (
             "cluster",
@@ -121,7 +121,7 @@ fn in_words(survey: &Survey, verified: bool, interrupted: Option<u64>) -> String
                 owner.cluster, owner.group, owner.mode, owner.service
             ),
         ),
-        ("member", format!("{}, incarnation {life:016x}", owner.member.number())),
+        ("member", format!("{}, incarnation {incarnation:016x}", owner.member.number())),
         ("term", standing.term.to_wire().to_string()),
         (
             "vote",

@@ -58,7 +58,7 @@ fn once(cli: &Context<'_>, args: &TopArgs) -> u8 {
 }
 
 /// The order in which columns are dropped on a narrow terminal.
-const SPARED: [&str; 9] =
+const OPTIONAL_COLUMNS: [&str; 9] =
     ["unordered", "term", "applied/s", "commit", "queue", "applied", "p50", "lag", "p99"];
 
 /// The headings and one line per member, with as many columns as fit into `width`.
@@ -66,7 +66,7 @@ fn table(rows: &[Row], width: usize) -> String {
     let headings = HEADINGS.map(str::to_owned).to_vec();
     let lines = rows.iter().map(|row| row.cells().to_vec());
     let mut lines: Vec<Vec<String>> = core::iter::once(headings).chain(lines).collect();
-    let mut spared = SPARED.iter();
+    let mut spared = OPTIONAL_COLUMNS.iter();
     loop {
         let text = aligned(&lines);
         let fits = text.lines().all(|line| line.len() <= width);

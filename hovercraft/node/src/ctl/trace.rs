@@ -11,7 +11,7 @@ use serde_json::json;
 use stdio::eprintln;
 
 use super::{NO_LEADER, REFUSED, SOME_SILENT, WRONG, say};
-use crate::admin_client::timeline::{NodeWay, Way, WayStep};
+use crate::admin_client::timeline::{NodeTimeline, Timeline, TimelineStep};
 use crate::admin_client::trace::{Selection, find, json_of};
 use crate::traces::{self, REQUESTS_MAX};
 
@@ -83,13 +83,13 @@ pub(super) fn run(group: &Group, timeout: Duration, args: &TraceArgs) -> u8 {
 }
 
 /// All steps of a request in aligned time order. Each step also shows the time on its own node.
-fn table(way: &Way) -> String {
-    let mut text = format!("request {}", way.request);
-    let indexes: Vec<String> = way.indexes.iter().map(u64::to_string).collect();
+fn table(timeline: &Timeline) -> String {
+    let mut text = format!("request {}", timeline.request);
+    let indexes: Vec<String> = timeline.indexes.iter().map(u64::to_string).collect();
     if !indexes.is_empty() {
         let _ = write!(text, ", log index {}", indexes.join(", "));
     }
-    match way.reference {
+    match timeline.reference {
         Some(node) => {
             let _ = writeln!(text, "; clocks aligned with node {node} by the order of messages");
         }
@@ -97,11 +97,14 @@ fn table(way: &Way) -> String {
             "; clocks not aligned, because the node that ordered the request has no trace of it\n",
         ),
     }
-    let mut steps: Vec<(&NodeWay, &WayStep)> =
-        way.nodes.iter().flat_map(|node| node.steps.iter().map(move |step| (node, step))).collect();
+    let mut steps: Vec<(&NodeTimeline, &TimelineStep)> = timeline
+        .nodes
+        .iter()
+        .flat_map(|node| node.steps.iter().map(move |step| (node, step)))
+        .collect();
     steps.sort_by_key(|(_, step)| step.line_ns);
     let _ = writeln!(text, "{:>12} {:>12}  node  thread       step", "time/us", "own/us");
-    for (node, WayStep { own_ns, line_ns, step, .. }) in steps {
+    for (node, TimelineStep { own_ns, line_ns, step, .. }) in steps {
         let at = if node.lined_up { micros(*line_ns) } else { "?".to_owned() };
         let (own, thread) = (micros(*own_ns), &step.thread);
         let (node, phase) = (node.node, &step.phase);
@@ -130,16 +133,16 @@ fn micros(ns: i64) -> String {
 }
 
 /// Each node is a process with its threads. Each request is a span on each node, and its steps are instant events.
-fn write_chrome(file: &Path, ways: &[Way]) -> std::io::Result<()> {
+fn write_chrome(file: &Path, ways: &[Timeline]) -> std::io::Result<()> {
     let mut events = Vec::new();
-    for way in ways {
-        let same = ways.iter().filter(|other| other.reference == way.reference);
-        let steps = same.flat_map(|way| &way.nodes).flat_map(|node| &node.steps);
+    for timeline in ways {
+        let same = ways.iter().filter(|other| other.reference == timeline.reference);
+        let steps = same.flat_map(|timeline| &timeline.nodes).flat_map(|node| &node.steps);
         let begin = steps.map(|step| step.clock_ns).min().unwrap_or(0);
         #[expect(clippy::cast_precision_loss, reason = "a trace is short")]
         let us = |ns: i64| (ns - begin) as f64 / 1e3;
-        for node in &way.nodes {
-            let (pid, name) = (node.node, &way.request);
+        for node in &timeline.nodes {
+            let (pid, name) = (node.node, &timeline.request);
             let title = json!({"name": format!("node {pid}")});
             events.push(json!({"ph": "M", "name": "process_name", "pid": pid, "args": title}));
             for (tid, thread) in ["requests", "network", "application"].iter().enumerate() {
@@ -152,7 +155,7 @@ fn write_chrome(file: &Path, ways: &[Way]) -> std::io::Result<()> {
                 events.push(json!({"ph": "X", "name": name, "pid": pid, "tid": 0,
                     "ts": ts, "dur": dur, "args": {"lined_up": node.lined_up}}));
             }
-            for WayStep { clock_ns, step, .. } in &node.steps {
+            for TimelineStep { clock_ns, step, .. } in &node.steps {
                 let args = json!({"request": name, "index": step.index, "replier": step.replier,
                     "detail": step.detail});
                 events.push(json!({"ph": "i", "s": "t", "name": step.phase, "pid": pid,

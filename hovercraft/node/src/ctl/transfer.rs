@@ -13,12 +13,12 @@ use crate::admin_client::auth::command;
 use crate::admin_client::survey::survey;
 
 /// The time allowed for electing the new leader.
-const TAKE_OVER_MAX: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
     let seen = survey(cli.group, cli.timeout);
-    if let Some(to) = to.filter(|to| seen.everybody(cli.group).iter().all(|(id, _)| id != to)) {
+    if let Some(to) = to.filter(|to| seen.all_nodes(cli.group).iter().all(|(id, _)| id != to)) {
         eprintln!("--to {to}: no such member. Run `hovercraft-ctl members list`");
         return WRONG;
     }
@@ -34,7 +34,7 @@ pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
         tell(leader, format!("node {leader} is already the leader\n"));
         return 0;
     }
-    match hand_over(cli, leader, at, to) {
+    match transfer_leadership(cli, leader, at, to) {
         Ok(now) => {
             tell(now, format!("node {now} leads now; it was node {leader}\n"));
             if to.is_none_or(|to| to == now) { 0 } else { REFUSED }
@@ -47,7 +47,7 @@ pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
 }
 
 /// Asks node `leader` to transfer its leadership. Returns the new leader.
-pub(super) fn hand_over(
+pub(super) fn transfer_leadership(
     cli: &Context<'_>,
     leader: u8,
     at: SocketAddr,
@@ -56,7 +56,7 @@ pub(super) fn hand_over(
     let path = to.map_or_else(|| "/transfer".to_owned(), |to| format!("/transfer?to={to}"));
     command(at, cli.timeout, cli.keys.as_ref(), &path)
         .map_err(|error| format!("node {leader}: {error}. Run `hovercraft-ctl members list`"))?;
-    let end = Instant::now() + TAKE_OVER_MAX;
+    let end = Instant::now() + TRANSFER_TIMEOUT;
     while Instant::now() < end {
         let seen = survey(cli.group, cli.timeout);
         match seen.leader() {

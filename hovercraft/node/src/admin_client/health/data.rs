@@ -25,7 +25,7 @@ pub(super) fn outdated_directories(seen: &Survey, members: &mut [Verdict]) {
         let finding = |check: &str, trouble: &str| Finding::new(check, trouble, remedy);
         if newest.as_ref().is_some_and(|(said, cluster)| is_replaced(member, said, cluster)) {
             member.findings.push(finding("replaced", remedies::REPLACED_TROUBLE));
-        } else if rolled_back.contains(&member.id) && is_voting_life(member) {
+        } else if rolled_back.contains(&member.id) && is_voter(member) {
             member.findings.push(finding("rolled-back", remedies::ROLLED_BACK_TROUBLE));
         }
         if member.has(&UNCOUNTED) {
@@ -35,7 +35,7 @@ pub(super) fn outdated_directories(seen: &Survey, members: &mut [Verdict]) {
     }
 }
 
-fn is_voting_life(member: &Verdict) -> bool {
+fn is_voter(member: &Verdict) -> bool {
     member.status.as_ref().is_some_and(|status| status.standing == "voter")
 }
 
@@ -58,9 +58,9 @@ fn is_replaced(member: &Verdict, newest: &Members, cluster: &str) -> bool {
     };
     let mut lives = newest.lives(member.id).peekable();
     disks::report(member).is_some()
-        && is_voting_life(member)
+        && is_voter(member)
         && lives.peek().is_some()
-        && lives.all(|life| life.incarnation != status.incarnation)
+        && lives.all(|entry| entry.incarnation != status.incarnation)
 }
 
 /// The entry that a member has been executing for a long time.
@@ -102,9 +102,9 @@ pub(super) fn blocking_entry(members: &mut [Verdict], on_disk: bool) -> Option<F
 /// Finds a member that sends from an address that another member does not know.
 pub(super) fn wrong_address(members: &[Verdict]) -> Option<Finding> {
     let heard = |member: &Verdict| Some((member.id, member.noticed.as_ref()?.wrong_address?));
-    let (hearer, (id, from)) = members.iter().find_map(heard)?;
+    let (receiver, (id, from)) = members.iter().find_map(heard)?;
     let trouble = format!(
-        "node {hearer} ignores packets of node {id} from {from}, because that address is in neither its log nor its \
+        "node {receiver} ignores packets of node {id} from {from}, because that address is in neither its log nor its \
          cluster file"
     );
     Some(Finding::new("address", &trouble, remedies::ADDRESS))

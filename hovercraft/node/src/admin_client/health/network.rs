@@ -7,7 +7,7 @@ use hovercraft_config::advice;
 use super::{Finding, Verdict};
 
 /// Finds members that miss client multicast, either by their own report or because they use another address than most.
-pub(super) fn find_deaf(members: &mut [Verdict]) {
+pub(super) fn find_missing_multicast(members: &mut [Verdict]) {
     let listens = |member: &Verdict| member.status.as_ref()?.multicast;
     let all: Vec<SocketAddr> = members.iter().filter_map(listens).collect();
     let count = |address: SocketAddr| all.iter().filter(|&&other| other == address).count();
@@ -35,7 +35,7 @@ pub(super) fn find_deaf(members: &mut [Verdict]) {
 }
 
 /// Finds members that receive only the small packets of their peers.
-pub(super) fn find_narrow(members: &mut [Verdict], on_disk: bool) {
+pub(super) fn find_small_mtu(members: &mut [Verdict], on_disk: bool) {
     let how = if on_disk {
         "Then restart the other nodes one at a time, and this one last"
     } else {
@@ -56,7 +56,7 @@ pub(super) fn find_narrow(members: &mut [Verdict], on_disk: bool) {
 }
 
 /// Unicast fan-out costs a client one packet per node. That deserves a note if a multicast address is configured.
-pub(super) fn note_copies(members: &[Verdict]) -> Option<String> {
+pub(super) fn note_unicast(members: &[Verdict]) -> Option<String> {
     let status = members.iter().filter_map(|member| member.status.as_ref());
     let copied = status.filter(|status| status.fan_out.as_deref() == Some("unicast"));
     let group = copied.filter_map(|status| status.multicast).next()?;
@@ -78,27 +78,27 @@ mod tests {
     }
 
     fn found(mut members: Vec<Verdict>) -> Vec<(u8, String)> {
-        find_deaf(&mut members);
+        find_missing_multicast(&mut members);
         let of = |one: Verdict| one.findings.into_iter().map(move |found| (one.id, found.remedy));
         members.into_iter().flat_map(of).collect()
     }
 
     #[test]
-    fn a_narrow_way_is_named_with_its_setting() {
+    fn a_small_mtu_is_reported_with_its_setting() {
         let narrow = NodeStatus { narrow: true, ..status(2, "follower", 10) };
         let mut members = [member(1, None, false), Verdict::of(narrow)];
-        find_narrow(&mut members, true);
+        find_small_mtu(&mut members, true);
         assert!(members[0].well && !members[1].well);
         assert!(members[1].findings[0].remedy.contains("`mtu`"));
     }
 
     #[test]
-    fn copies_are_worth_a_word_where_a_group_could_do() {
+    fn unicast_is_noted_when_multicast_is_configured() {
         let member = |multicast, fan_out: &str| {
             let mut member = member(1, multicast, false);
             let status = member.status.as_mut().unwrap();
             status.fan_out = Some(fan_out.to_owned());
-            note_copies(&[member])
+            note_unicast(&[member])
         };
         let group = Some("239.1.1.1:8000");
         assert!(member(group, "unicast").unwrap().contains("239.1.1.1:8000"));
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn who_listens_elsewhere_or_hears_nothing_is_named() {
+    fn a_wrong_or_silent_multicast_address_is_reported() {
         let (here, there) = (Some("239.1.1.1:8000"), Some("239.1.1.11:8000"));
         let all = |last| vec![member(1, here, false), member(2, here, false), last];
         assert!(found(all(member(3, here, false))).is_empty());

@@ -9,7 +9,7 @@ use std::time::Instant;
 use serde_json::json;
 use stdio::eprintln;
 
-use super::{AddressArgs, NodeArgs, nobody};
+use super::{AddressArgs, NodeArgs, no_response};
 use crate::admin_client::auth::command;
 use crate::admin_client::survey::{Survey, survey};
 use crate::ctl::{AdminError, Context, LATE, NO_LEADER, REFUSED, say};
@@ -19,7 +19,7 @@ use crate::report::{ChangeReport, MemberReport, Members};
 const EVERY: Duration = Duration::from_millis(100);
 
 /// The default timeout of a change.
-const USUAL: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The HTTP status with which a node asks for a retry.
 const LATER: u16 = 503;
@@ -52,7 +52,7 @@ impl<'a> Change<'a> {
             what,
             id: node.id,
             address: address.map(|args| (args.data, args.admin)),
-            patience: node.patience.or(USUAL),
+            patience: node.patience.or(DEFAULT_TIMEOUT),
             no_wait: node.no_wait,
             json: node.json,
             steps: Vec::new(),
@@ -68,7 +68,7 @@ impl<'a> Change<'a> {
         let code = loop {
             let left = end.saturating_duration_since(Instant::now());
             let seen = survey(self.cli.group, self.cli.timeout.min(left.max(EVERY)));
-            if let Some(code) = self.look(&seen) {
+            if let Some(code) = self.advance(&seen) {
                 break code;
             }
             if left.is_zero() {
@@ -84,9 +84,13 @@ impl<'a> Change<'a> {
     }
 
     /// Takes the next step. Returns the exit code if it was the last one.
-    fn look(&mut self, seen: &Survey) -> Option<u8> {
+    fn advance(&mut self, seen: &Survey) -> Option<u8> {
         let Some((at, leader)) = seen.leader() else {
-            let text = if seen.is_answered() { NOBODY_LEADS.to_owned() } else { nobody(self.cli) };
+            let text = if seen.is_answered() {
+                WAITING_FOR_LEADER.to_owned()
+            } else {
+                no_response(self.cli)
+            };
             self.trouble(text);
             return self.no_wait.then_some(NO_LEADER);
         };
@@ -106,7 +110,7 @@ impl<'a> Change<'a> {
             self.step(ending);
             return Some(0);
         }
-        if self.accepted && self.goes_on(leader) {
+        if self.accepted && self.is_active(leader) {
             return self.no_wait.then_some(0);
         }
         match self.ask(at) {
@@ -172,8 +176,8 @@ impl<'a> Change<'a> {
                 // The next node may be stopped only when the new incarnation has replaced the old one, and reports so
                 // itself.
                 let mut lives = leader.lives(self.id);
-                let own_word = lives.next().and_then(|one| seen.own_word(one));
-                let knows = own_word.is_some_and(|said| {
+                let own_report = lives.next().and_then(|one| seen.own_report(one));
+                let knows = own_report.is_some_and(|said| {
                     let mut lives = said.lives(self.id);
                     said.is_settled() && lives.all(|one| one.incarnation == said.incarnation)
                 });
@@ -194,7 +198,7 @@ impl<'a> Change<'a> {
 
     /// Whether the accepted request is still active. A leader drops a request that waits too long, and a new leader
     /// does not know it.
-    fn goes_on(&self, leader: &Members) -> bool {
+    fn is_active(&self, leader: &Members) -> bool {
         leader.wish.is_some() || self.is_begun(leader)
     }
 
@@ -266,5 +270,5 @@ impl<'a> Change<'a> {
     }
 }
 
-const NOBODY_LEADS: &str =
+const WAITING_FOR_LEADER: &str =
     "there is no leader, waiting for an election. `hovercraft-ctl health` shows the cause";

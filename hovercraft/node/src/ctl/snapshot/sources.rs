@@ -171,16 +171,16 @@ fn order_behind_leader(
     let listed = |one: &Source| {
         leader
             .lives(one.id)
-            .find(|life| life.incarnation == one.incarnation && seen.own_word(life).is_some())
+            .find(|entry| entry.incarnation == one.incarnation && seen.own_report(entry).is_some())
     };
     sources.retain(|one| keep_all || listed(one).is_some());
     sources.sort_by_key(|one| {
-        let (leads, life) = (one.id == leader.node, listed(one));
-        let lag = life.and_then(|life| life.lag);
+        let (leads, entry) = (one.id == leader.node, listed(one));
+        let lag = entry.and_then(|entry| entry.lag);
         (
             !leads && lag.is_none_or(|lag| lag > LAG_MAX),
             leads,
-            life.is_none_or(|life| !life.votes()),
+            entry.is_none_or(|entry| !entry.votes()),
             lag,
         )
     });

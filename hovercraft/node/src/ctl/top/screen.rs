@@ -22,13 +22,13 @@ const RED: &str = "\x1b[31m";
 const PLAIN: &str = "\x1b[0m";
 
 /// The size of a terminal that does not report one.
-const USUAL: (usize, usize) = (80, 24);
+const DEFAULT_SIZE: (usize, usize) = (80, 24);
 
 /// The keys that quit: q, Q, Ctrl-C and Ctrl-D.
 const ENDS: [u8; 4] = [b'q', b'Q', 3, 4];
 
 /// An event for the drawing loop.
-enum News {
+enum Event {
     Rows(Vec<Row>),
     End,
 }
@@ -68,35 +68,35 @@ pub(super) fn run(cli: &Context<'_>, every: Duration) -> io::Result<()> {
     // Block signals before any thread starts, so that all threads inherit the mask.
     let signals = Signals::block()?;
     let screen = Screen::enter()?;
-    let (news_in, news) = channel::bounded(1);
+    let (events_in, events) = channel::bounded(1);
     // These two threads are never joined. They end with the process.
-    let (keys, asked) = (news_in.clone(), news_in.clone());
+    let (keys, asked) = (events_in.clone(), events_in.clone());
     thread::Builder::new().name("hc-keys".into()).spawn(move || listen(&keys))?;
     thread::Builder::new().name("hc-signals".into()).spawn(move || {
         while signals.wait(Duration::from_secs(3600)).is_none() {}
         // The send fails only if the drawing loop has ended.
-        let _ = asked.send(News::End);
+        let _ = asked.send(Event::End);
     })?;
     let (ending, ended) = channel::bounded::<()>(0);
     thread::scope(|scope| {
-        scope.spawn(move || look(cli, every, &news_in, &ended));
+        scope.spawn(move || sample_loop(cli, every, &events_in, &ended));
         let mut shown = Vec::new();
         loop {
-            say(&frame(&cli.group.name, &shown, terminal_size().unwrap_or(USUAL)));
-            match news.recv_timeout(Duration::from_secs(3600)) {
-                Ok(News::Rows(newer)) => shown = newer,
+            say(&frame(&cli.group.name, &shown, terminal_size().unwrap_or(DEFAULT_SIZE)));
+            match events.recv_timeout(Duration::from_secs(3600)) {
+                Ok(Event::Rows(newer)) => shown = newer,
                 Err(RecvTimeoutError::Timeout) => {}
-                Ok(News::End) | Err(RecvTimeoutError::Disconnected) => break,
+                Ok(Event::End) | Err(RecvTimeoutError::Disconnected) => break,
             }
         }
         drop(screen);
         // Closing the channels stops the sampling thread.
-        drop((news, ending));
+        drop((events, ending));
         Ok(())
     })
 }
 
-fn listen(news: &Sender<News>) {
+fn listen(events: &Sender<Event>) {
     let mut byte = [0];
     while let Ok(1) = io::stdin().read(&mut byte) {
         if ENDS.contains(&byte[0]) {
@@ -104,18 +104,18 @@ fn listen(news: &Sender<News>) {
         }
     }
     // End of input also quits, because the terminal is gone.
-    let _ = news.send(News::End);
+    let _ = events.send(Event::End);
 }
 
 /// Samples the members until the drawing loop ends.
-fn look(cli: &Context<'_>, every: Duration, news: &Sender<News>, ended: &Receiver<()>) {
+fn sample_loop(cli: &Context<'_>, every: Duration, events: &Sender<Event>, ended: &Receiver<()>) {
     let mut before: Option<Sample> = None;
     loop {
         let now = Sample::take(cli.group, cli.timeout);
         let next = now.at + every;
         let shown = rows(before.as_ref(), &now);
         before = Some(now);
-        if news.send(News::Rows(shown)).is_err() {
+        if events.send(Event::Rows(shown)).is_err() {
             return;
         }
         let left = next.saturating_duration_since(Instant::now());

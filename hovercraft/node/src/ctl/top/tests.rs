@@ -43,7 +43,7 @@ fn quantiles_are_bounds_of_what_was_counted() {
 }
 
 #[test]
-fn rates_and_quantiles_are_of_the_time_between_two_looks() {
+fn rates_and_quantiles_are_of_the_time_between_two_samples() {
     let begin = Instant::now();
     let first = sample(begin, [400, 300], [0, 50, 50]);
     let second = sample(begin + Duration::from_secs(2), [1_000, 900], [10, 60, 150]);
@@ -54,8 +54,8 @@ fn rates_and_quantiles_are_of_the_time_between_two_looks() {
     let only = rows(None, &second);
     assert_eq!((only[0].applied_per_s, only[0].p99_us), (None, None), "one look has no rates");
     // A node that came back counts from nothing.
-    let reborn = sample(begin + Duration::from_secs(2), [1_000, 900], [4, 4, 4]);
-    assert_eq!(rows(Some(&first), &reborn)[0].answers_per_s, Some(2.0));
+    let restarted = sample(begin + Duration::from_secs(2), [1_000, 900], [4, 4, 4]);
+    assert_eq!(rows(Some(&first), &restarted)[0].answers_per_s, Some(2.0));
     assert_eq!(exit_code(&shown), SOME_SILENT);
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn password(key: &MacKey) -> String {
 
 impl Routes {
     /// Authorizes a query.
-    pub(super) fn may_look(&self, request: &Request<'_>) -> Result<(), Answer> {
+    pub(super) fn authorize_query(&self, request: &Request<'_>) -> Result<(), Answer> {
         if OPEN.contains(&request.path) || !self.handle.boards().access.get().asks_for_keys {
             return Ok(());
         }

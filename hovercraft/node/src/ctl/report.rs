@@ -42,15 +42,15 @@ pub(super) struct ReportArgs {
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, args: &ReportArgs) -> u8 {
     let seen = survey(cli.group, cli.timeout);
-    let everybody = seen.everybody(cli.group);
-    let said = ask_each(&everybody, |&(_, admin)| Ok(ask(admin, cli.timeout)));
+    let all_nodes = seen.all_nodes(cli.group);
+    let said = ask_each(&all_nodes, |&(_, admin)| Ok(ask(admin, cli.timeout)));
     let silent = said.iter().filter(|said| said.as_ref().is_ok_and(|(answers, _)| !answers));
     let silent = silent.count();
 
     let mut text = format!("hovercraft-ctl {}, {}", env!("CARGO_PKG_VERSION"), since_1970());
     let _ = writeln!(text, ", {}", kernel());
-    section(&mut text, "hovercraft-ctl health", &health::in_words(cli, &seen));
-    for ((id, admin), said) in everybody.iter().zip(said) {
+    section(&mut text, "hovercraft-ctl health", &health::as_text(cli, &seen));
+    for ((id, admin), said) in all_nodes.iter().zip(said) {
         let (_, said) = said.unwrap_or_else(|error| (false, vec![error.to_string()]));
         for (path, answer) in ASKED.iter().zip(said) {
             section(&mut text, &format!("node {id}, {admin}{path}"), &answer);
@@ -67,11 +67,11 @@ pub(super) fn run(cli: &Context<'_>, args: &ReportArgs) -> u8 {
         "{}: {} KiB from {} members. It contains addresses and session IDs, so review it before you share it.\n",
         args.output.display(),
         text.len().div_ceil(1024),
-        everybody.len()
+        all_nodes.len()
     ));
     match silent {
         0 => 0,
-        silent if silent == everybody.len() => NO_LEADER,
+        silent if silent == all_nodes.len() => NO_LEADER,
         _ => SOME_SILENT,
     }
 }

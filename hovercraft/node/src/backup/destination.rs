@@ -26,7 +26,7 @@ const NAMES_MAX: u32 = 1_000;
 
 /// A destination that is locked for one save. Dropping it removes the temporary file, unless the save completed.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Destination {
     /// The path, with symbolic links resolved.
     file: PathBuf,
     /// The temporary file. It is in the same directory, so that it can be renamed.
@@ -44,11 +44,11 @@ pub(crate) struct Kept {
     pub(crate) head: Option<Box<SnapshotHead>>,
 }
 
-impl Place {
+impl Destination {
     /// Locks the destination with this name.
     pub(crate) fn hold(name: &Path) -> Result<Self, Failure> {
-        let file = behind_links(name)?;
-        look(&file)?;
+        let file = resolve_links(name)?;
+        identify(&file)?;
         let mut part = file.file_name().unwrap_or_default().to_owned();
         part.push(".part-of-save");
         let part = file.with_file_name(part);
@@ -57,7 +57,7 @@ impl Place {
     }
 
     /// An unlinked temporary file for a backup to standard output. It leaves nothing behind, however the process ends.
-    pub(crate) fn nameless() -> Result<Self, Failure> {
+    pub(crate) fn unlinked() -> Result<Self, Failure> {
         let part = std::env::temp_dir().join(format!("hovercraft-snapshot-{}", process::id()));
         let bytes = lock(&part)?;
         let removed = fs::remove_file(&part);
@@ -66,7 +66,7 @@ impl Place {
     }
 
     /// Copies the complete backup to standard output.
-    pub(crate) fn pass_on(&self) -> Result<(), String> {
+    pub(crate) fn copy_to_stdout(&self) -> Result<(), String> {
         let passed = self.whole().and_then(|mut bytes| io::copy(&mut bytes, &mut io::stdout()));
         passed
             .and_then(|_| io::stdout().flush())
@@ -95,9 +95,9 @@ impl Place {
     pub(crate) fn keep(mut self, new: &SnapshotHead) -> Result<Option<Kept>, String> {
         let here = |error: io::Error| format!("{}: {error}", self.file.display());
         self.bytes.sync_all().map_err(here)?;
-        let kept = match look(&self.file).map_err(|(_, why)| why)? {
+        let kept = match identify(&self.file).map_err(|(_, why)| why)? {
             None => None,
-            Some(Front::Snapshot(old)) if goes_on_from(new, &old) => None,
+            Some(Front::Snapshot(old)) if supersedes(new, &old) => None,
             Some(Front::Snapshot(old)) => Some(Some(old)),
             Some(_) => Some(None),
         };
@@ -115,7 +115,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Destination {
     fn drop(&mut self) {
         if !self.is_kept {
             // The file may be gone already.
@@ -125,13 +125,13 @@ impl Drop for Place {
 }
 
 /// Whether the new snapshot supersedes the old one.
-fn goes_on_from(new: &SnapshotHead, old: &SnapshotHead) -> bool {
+fn supersedes(new: &SnapshotHead, old: &SnapshotHead) -> bool {
     let same = new.cluster_id == old.cluster_id;
     same && new.point.index >= old.point.index && (new.panicked.is_none() || old.panicked.is_some())
 }
 
 /// Resolves a symbolic link, so that the save replaces its target and the link remains.
-fn behind_links(name: &Path) -> Result<PathBuf, Failure> {
+fn resolve_links(name: &Path) -> Result<PathBuf, Failure> {
     let wrong = |why: String| Err((WRONG, format!("{}: {why}", name.display())));
     if name.file_name().is_none() || name.is_dir() {
         return wrong("not a file name".to_owned());
@@ -147,7 +147,7 @@ fn behind_links(name: &Path) -> Result<PathBuf, Failure> {
 }
 
 /// Identifies the existing file, if there is one (K3).
-fn look(file: &Path) -> Result<Option<Front>, Failure> {
+fn identify(file: &Path) -> Result<Option<Front>, Failure> {
     let wrong = |why: &str| Err((WRONG, format!("{}: {why}", file.display())));
     let found = match fs::metadata(file) {
         Ok(found) => found,

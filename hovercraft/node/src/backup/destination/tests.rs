@@ -22,14 +22,14 @@ fn bytes(head: &SnapshotHead) -> Vec<u8> {
 
 /// Saves this snapshot. Returns the name of the kept file.
 fn save(file: &Path, head: &SnapshotHead) -> Option<String> {
-    let mut place = Place::hold(file).unwrap();
+    let mut place = Destination::hold(file).unwrap();
     place.begin().unwrap().write_all(&bytes(head)).unwrap();
     let kept = place.keep(head).unwrap()?;
     Some(kept.file.file_name().unwrap().to_str().unwrap().to_owned())
 }
 
 fn refused(file: &Path) -> String {
-    let (code, why) = Place::hold(file).unwrap_err();
+    let (code, why) = Destination::hold(file).unwrap_err();
     assert_eq!(code, WRONG, "{why}");
     why
 }
@@ -99,8 +99,8 @@ fn k4_one_save_at_a_time_and_halves_are_used_again() {
         "hourly.part-of-save",
         "half a snapshot, longer than the whole one will be".repeat(99).as_str(),
     );
-    let first = Place::hold(&file).unwrap();
-    let (code, why) = Place::hold(&file).unwrap_err();
+    let first = Destination::hold(&file).unwrap();
+    let (code, why) = Destination::hold(&file).unwrap_err();
     assert!(code == REFUSED && why.contains("another save"), "{why}");
     drop(first);
     assert!(!part.exists() && !file.exists());

@@ -21,23 +21,23 @@ use crate::handle::Handle;
 const EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub(super) struct Names {
-    looked: Option<Instant>,
+pub(super) struct Resolver {
+    resolved_at: Option<Instant>,
 }
 
-impl Names {
+impl Resolver {
     /// `role` is the value that the network thread publishes.
-    pub(super) fn look(&mut self, handle: &Handle, role: u64) {
+    pub(super) fn poll(&mut self, handle: &Handle, role: u64) {
         let (plan, now) = (handle.plan(), Instant::now());
         let seeks = [Role::Joining, Role::Silent, Role::Leader].map(|role| role as u64);
-        let due = self.looked.is_none_or(|looked| now >= looked + EVERY);
+        let due = self.resolved_at.is_none_or(|resolved_at| now >= resolved_at + EVERY);
         // Nodes with disks may all have moved, and must find each other to elect a leader.
         let seeks = seeks.contains(&role)
             || (role == Role::Candidate as u64 && handle.boards().disk.is_some());
         if plan.cluster.names.is_empty() || !due || !seeks {
             return;
         }
-        self.looked = Some(now);
+        self.resolved_at = Some(now);
         let applicant = handle.view().ok().and_then(|view| view.applicant);
         let known = handle.members().map(|known| known.members).unwrap_or_default();
         for member in plan.group.members.iter().filter(|member| member.id != plan.member.id) {

@@ -3,26 +3,26 @@
 
 use super::{Finding, Verdict, data, network, releases};
 use crate::admin_client::compare::Verdict as States;
-use crate::admin_client::keys::{KeyedNode, without_our_key};
+use crate::admin_client::keys::{KeyedNode, with_wrong_key};
 use crate::admin_client::names;
 use crate::admin_client::remedies::LOST_MAJORITY;
 use crate::report::Namesake;
 
 /// How long an empty bootstrap is reported, in seconds.
-const BIRTH_IS_NEWS: u64 = 24 * 3_600;
+const BOOTSTRAP_NOTE_SECONDS: u64 = 24 * 3_600;
 
 /// Checks whose remedy is a restart. That is safe only while other nodes have the state.
 const ENDED: [&str; 5] =
     ["network-thread", "application-thread", "inline-thread", "service", "status"];
 
-const REMEMBERS: &str = "Its memory holds your data, and no majority is serving that could restore it, so do not \
+const HOLDS_DATA: &str = "Its memory holds your data, and no majority is serving that could restore it, so do not \
     restart it now. See the cluster's findings";
 
 const ALONE: &str = "In mode unreplicated no other node has its state, so a restart begins empty. First read the \
     data that you need with `GET /state?query=HEX` on its admin address";
 
 /// Without a serving majority, a restarted node cannot get its state back. This withdraws any advice to restart.
-pub(super) fn keep_memories(members: &mut [Verdict]) {
+pub(super) fn forbid_restarts(members: &mut [Verdict]) {
     for member in members {
         let alone = member.status.as_ref().is_some_and(|status| status.role == "alone");
         let ended = |finding: &&mut Finding| ENDED.contains(&finding.check.as_str());
@@ -31,7 +31,7 @@ pub(super) fn keep_memories(members: &mut [Verdict]) {
             if let Some(trouble) = finding.trouble.strip_suffix(": restart this node") {
                 finding.trouble = trouble.to_owned();
             }
-            let remedy = if alone { ALONE } else { REMEMBERS };
+            let remedy = if alone { ALONE } else { HOLDS_DATA };
             finding.remedy = remedy.to_owned();
         }
     }
@@ -44,7 +44,7 @@ pub(super) fn other_keys(members: &mut [Verdict]) {
         Some(KeyedNode { id: member.id, keys: status.keys.clone() })
     };
     let nodes: Vec<KeyedNode> = members.iter().filter_map(keyed).collect();
-    for (id, trouble) in without_our_key(&nodes) {
+    for (id, trouble) in with_wrong_key(&nodes) {
         let remedy =
             "Stop the node, copy the key file of the others to it, and start it again".to_owned();
         let member = members.iter_mut().find(|member| member.id == id);
@@ -126,7 +126,7 @@ pub(super) fn states(members: &[Verdict], on_disk: bool) -> Option<(String, Stri
 /// A recent empty bootstrap is noted, because the last good backup would be older than it.
 pub(super) fn notes(members: &[Verdict]) -> Vec<String> {
     let born = members.iter().filter_map(|member| member.noticed.as_ref()?.born.as_ref());
-    let empty = born.filter(|born| born.empty && born.seconds_ago < BIRTH_IS_NEWS);
+    let empty = born.filter(|born| born.empty && born.seconds_ago < BOOTSTRAP_NOTE_SECONDS);
     let newest = empty.min_by_key(|born| born.seconds_ago);
     let note = newest.map(|born| {
         format!(
@@ -137,12 +137,12 @@ pub(super) fn notes(members: &[Verdict]) -> Vec<String> {
             span(born.seconds_ago)
         )
     });
-    let ours = note.into_iter().chain(releases::note(members)).chain(strangers(members));
-    ours.chain(network::note_copies(members)).collect()
+    let ours = note.into_iter().chain(releases::note(members)).chain(other_cluster(members));
+    ours.chain(network::note_unicast(members)).collect()
 }
 
 /// Another cluster on the same multicast address is harmless, but each of its packets costs CPU time here.
-fn strangers(members: &[Verdict]) -> Option<String> {
+fn other_cluster(members: &[Verdict]) -> Option<String> {
     let heard = |member: &Verdict| {
         let counters = &member.status.as_ref()?.counters.replica;
         counters.get("strangers").copied().filter(|&count| count > 0)

@@ -13,7 +13,7 @@ use crate::handle::Handle;
 use crate::health::Check;
 
 /// A request other than a probe waits this long for the start to finish.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Holds the node's routes once it has started.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl Stage {
 
 impl Respond for Stage {
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let answer = loop {
             if let Some(routes) = self.routes.get() {
                 return routes.answer(request, out);
