@@ -86,8 +86,11 @@ pub(super) fn blocking_entry(members: &mut [Verdict], on_disk: bool) -> Option<F
     }
     let otherwise = match on_disk {
         true => format!("a restart executes it again: {}", skip_advice(index)),
-        false => "the state cannot be saved. Stop all nodes, and start each with `--restore` and the \
-                  last backup".to_owned(),
+        false => {
+            "the state cannot be saved. Stop all nodes, and start each with `--restore` and the \
+                  last backup"
+                .to_owned()
+        }
     };
     let remedy = format!(
         "Wait if the index rises, or if the request is only slow. If it never finishes, {otherwise}"
