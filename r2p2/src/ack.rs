@@ -1,7 +1,8 @@
-//! Payloads of ACK: the plain handshake's (wire.md 1.4), and packets wanted (wire.md 6).
+//! ACK payloads: the standard R2P2 handshake (wire.md 1.4), and the retransmission request "packets wanted" (wire.md
+//! 6).
 //!
-//! Packets wanted is a list of (first index u16, count u16), big endian: which packets of a long message its sender
-//! should repeat, to the asker alone.
+//! "Packets wanted" is a big-endian list of (first index u16, count u16). It names the packets of a long message that
+//! the sender should retransmit, to the requester only.
 
 use core::ops::Range;
 
@@ -48,8 +49,8 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// Writes a list of wanted packets to the front of `payload`; returns how many bytes that took. What does not fit is
-/// left out: it is asked for another time.
+/// Writes a list of wanted packets to the start of `payload` and returns its length in bytes. Ranges that do not fit
+/// are omitted and requested later.
 pub fn emit_wanted(holes: impl Iterator<Item = Range<u16>>, payload: &mut [u8]) -> usize {
     let mut len = 0;
     for (hole, pair) in holes.zip(payload.chunks_exact_mut(PAIR_LEN).take(PAIRS_MAX)) {

@@ -1,7 +1,7 @@
-//! What a server sends back for one request, without an allocation.
+//! A server's responses to one request, built without allocation.
 //!
-//! [`AnswerForm`] is all that a server keeps to answer: one-packet answers, refusals and the handshake's ACK are built
-//! here as [`Short`] values; a reply becomes packets by its [`Form`].
+//! [`AnswerForm`] is all the state that a server needs to respond. One-packet responses, refusals and the handshake's
+//! ACK are built here as [`Short`] values. A reply is split into packets by its [`Form`].
 
 use core::ops::Deref;
 
@@ -18,10 +18,10 @@ use crate::service::Outcome;
 /// Bytes of the longest [`Short`].
 const SHORT_MAX: usize = HEAD_MAX + OPENING_REPLY_LEN;
 
-/// How a request wants to be answered.
+/// The wire format in which a request must be answered.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum AnswerForm {
-    /// As plain R2P2.
+    /// Standard R2P2.
     Plain {
         /// Id of the request.
         request_id: u16,
@@ -54,14 +54,14 @@ impl AnswerForm {
         }
     }
 
-    /// How a reply travels, the request having been executed at log index `executed` (0 = outside the log; plain R2P2
-    /// does not say it).
+    /// The form of the reply to a request that was executed at log index `executed` (0 = outside the log). Standard
+    /// R2P2 does not carry the index.
     #[must_use]
     pub fn response(self, executed: u64) -> Form {
         self.response_of(executed, Outcome::Done)
     }
 
-    /// The same, with what the service says of the request; plain R2P2 does not say that either.
+    /// Like `response`, with the service's outcome. Standard R2P2 does not carry the outcome either.
     #[inline]
     #[must_use]
     pub fn response_of(self, executed: u64, outcome: Outcome) -> Form {
@@ -74,7 +74,7 @@ impl AnswerForm {
         }
     }
 
-    /// A refusal; a plain client does not learn the reason.
+    /// A refusal. Standard R2P2 does not carry the reason.
     #[must_use]
     pub fn refusal(self, refusal: Refusal) -> Short {
         match self {
@@ -91,8 +91,8 @@ impl AnswerForm {
     }
 }
 
-/// The form in which a request is refused whose extension is of another version, or has flags that are not known here: session and number
-/// stand in the same places in every version, so that its sender learns that it is to speak an earlier one.
+/// The form in which to refuse a request with an unknown extension version or unknown flags. Session and number have
+/// the same offsets in every version, so the sender can learn that it must use an earlier version.
 #[must_use]
 #[cold]
 pub fn not_understood(datagram: &[u8], error: ParseError) -> Option<AnswerForm> {

@@ -1,14 +1,14 @@
-//! Bodies: the application bytes of a message, in buffers that are recycled.
+//! Message bodies: the application's bytes, in recycled buffers.
 //!
-//! A [`Body`] is immutable and cheap to clone; clones may cross threads. The buffers belong to the [`Pool`] of one
-//! thread: whoever took a buffer gives its last-but-one clone back with [`Pool::give_back`], and the pool uses it again
-//! once every other clone is gone. So a warm path allocates nothing, and memory is freed on the owner's thread only.
-//! A body of up to [`SHORT_MAX`] bytes has them in itself, and takes no buffer.
+//! A [`Body`] is immutable and cheap to clone, and clones may cross threads. The buffers belong to one thread's
+//! [`Pool`]. The code that took a buffer returns its clone with [`Pool::give_back`], and the pool reuses the buffer
+//! once every other clone is dropped. So nothing is allocated after warm-up, and memory is freed only on the owner's
+//! thread. A body of up to [`SHORT_MAX`] bytes is stored inline and needs no buffer.
 //!
 //! Invariants:
 //! - B1. The bytes lent never exceed the budget given to [`Pool::new`].
-//! - B2. A buffer is written only while nobody else can read it (`Arc::get_mut`).
-//! - B3. What was made for a burst is not kept for good: buffers that nobody needed for a while are freed ([`Pool::trim`]).
+//! - B2. A buffer is written only while it has no other reader (`Arc::get_mut`).
+//! - B3. Buffers allocated for a burst are freed after they have been idle for a while ([`Pool::trim`]).
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -29,17 +29,17 @@ const CLASSES: [usize; 14] = [
     2_097_152, 4_194_304,
 ];
 
-/// How often idle buffers are looked at.
+/// Interval between checks for idle buffers.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// What is not needed is freed a few at a time, that nobody waits: so many buffers of a size, then a pause.
+/// Idle buffers are freed in small steps to avoid latency spikes: this many of one size, then a pause.
 const FREED_AT_ONCE: usize = 32;
 const FREE_EVERY: Duration = Duration::from_millis(1);
 
-/// Lent buffers looked at in one order, each time that none is free.
+/// Number of lent buffers that one scan checks when no buffer is free.
 const LOOKED_AT: usize = 32;
 
-/// Of those that are late.
+/// The same for late buffers.
 const LATE_LOOKED_AT: usize = 2;
 
 /// The same before a buffer is refused.
@@ -61,12 +61,12 @@ pub struct Pool {
     unneeded: [usize; CLASSES.len()],
     looked_at: Instant,
     trim_at: Instant,
-    /// Given back while another clone lived, oldest first, with gaps where one came home before its turn. Most come home
-    /// in this order.
+    /// Buffers that were returned while another clone existed, oldest first. Most become free in this order. A gap
+    /// marks one that became free early.
     lent: VecDeque<Option<Arc<Vec<u8>>>>,
-    /// Place among them at which to look next for such a one.
+    /// Position at which the next scan for out-of-order buffers starts.
     looked_to: usize,
-    /// Older than one that has come home.
+    /// Buffers that are still shared although a newer one has become free.
     late: VecDeque<Arc<Vec<u8>>>,
     used: usize,
     budget: usize,
@@ -136,7 +136,7 @@ impl Pool {
         self.copy_long(bytes)
     }
 
-    /// [`Self::copy`] in place of a body without a buffer; false when there is no room.
+    /// Like [`Self::copy`], but writes into a body that has no buffer. Returns `false` if there is no capacity.
     #[inline(always)]
     pub fn copy_into(&mut self, empty: &mut Body, bytes: &[u8]) -> bool {
         if let Held::Here { len, bytes: room } = &mut empty.0
@@ -149,7 +149,7 @@ impl Pool {
         self.copy_long(bytes).map(|body| *empty = body).is_some()
     }
 
-    /// [`Self::copy_into`] a body that nobody gives back: its buffer is used again once it is gone.
+    /// Like [`Self::copy_into`], for a body that is never returned. Its buffer is reused once the body is dropped.
     #[inline(always)]
     pub(crate) fn lend_into(&mut self, empty: &mut Body, bytes: &[u8]) -> bool {
         let is_copied = self.copy_into(empty, bytes);
@@ -159,7 +159,7 @@ impl Pool {
         is_copied
     }
 
-    /// [`Self::give_back`] of a body where it stands; one that had a buffer is empty then.
+    /// Like [`Self::give_back`], but in place. A body that had a buffer is empty afterwards.
     #[inline(always)]
     pub fn take_buffer(&mut self, body: &mut Body) {
         if matches!(body.0, Held::Block { .. }) {
@@ -174,7 +174,7 @@ impl Pool {
         Some(body.freeze())
     }
 
-    /// Takes a body back. Clones may live on; the buffer is used again when they are gone.
+    /// Returns a body to the pool. Its buffer is reused once all clones are dropped.
     #[inline]
     pub fn give_back(&mut self, body: Body) {
         if let Held::Block { block, .. } = body.0 {
@@ -209,7 +209,7 @@ impl Pool {
         self.budget
     }
 
-    /// Frees, step by step, half of the buffers that nobody needed between two looks. Cheap when there is nothing to do yet.
+    /// Gradually frees half of the buffers that stayed idle between two checks. Cheap when nothing is due.
     #[inline]
     pub fn trim(&mut self, now: Instant) {
         if now >= self.trim_at {
@@ -228,7 +228,7 @@ impl Pool {
                 *fewest = list.len();
             }
         }
-        // An idle node asks for no buffer: what came home is found here only.
+        // An idle node requests no buffers, so only this scan finds those that became free.
         let lent = self.lent.len();
         self.in_order(FREED_AT_ONCE);
         let mut more = self.late_ones(FREED_AT_ONCE) || self.lent.len() < lent;
@@ -245,7 +245,7 @@ impl Pool {
         self.trim_at = if more { now + FREE_EVERY } else { self.looked_at + LOOK_EVERY };
     }
 
-    /// What a body of `len` bytes takes of the budget: a whole buffer.
+    /// How much of the budget a body of `len` bytes uses. It is rounded up to a whole buffer.
     #[must_use]
     pub fn charge(len: usize) -> usize {
         if len <= SHORT_MAX {
@@ -258,8 +258,8 @@ impl Pool {
         self.free.iter().zip(CLASSES).map(|(list, size)| list.len() * size).sum()
     }
 
-    /// Takes home what nobody else holds any more: the oldest in their order; when the very oldest is still held, others
-    /// in turn; and in any case some late ones.
+    /// Reclaims buffers that have no other owner. It scans the oldest in order, then others in turn if the very oldest
+    /// is still shared, and always some late ones.
     fn reclaim(&mut self, looked_at: usize, late_looked_at: usize) {
         let last = looked_at == LOOKED_AT_LAST;
         if !self.in_order(looked_at) || last {
@@ -268,7 +268,7 @@ impl Pool {
         self.late_ones(late_looked_at);
     }
 
-    /// Whether some late one had come home.
+    /// Returns whether a late buffer was reclaimed.
     fn late_ones(&mut self, looked_at: usize) -> bool {
         let mut found = false;
         for _ in 0..looked_at.min(self.late.len()) {
@@ -283,7 +283,7 @@ impl Pool {
         found
     }
 
-    /// Whether the oldest had come home.
+    /// Returns whether the oldest buffer was reclaimed.
     fn in_order(&mut self, looked_at: usize) -> bool {
         let mut found = false;
         for _ in 0..looked_at {
@@ -300,8 +300,8 @@ impl Pool {
         found
     }
 
-    /// For each that has come home before its turn, the oldest is late: it shall not stand before those that come home in
-    /// order again.
+    /// For each buffer that became free out of order, marks the oldest as late, so that it does not block those that
+    /// become free in order.
     fn out_of_order(&mut self, looked_at: usize) {
         let mut found = 0;
         for _ in 0..looked_at {
@@ -324,7 +324,7 @@ impl Pool {
         }
     }
 
-    /// Frees idle buffers, the longest first, until others have room for `wanted` bytes.
+    /// Frees idle buffers, largest first, until `wanted` bytes fit.
     fn shed(&mut self, wanted: usize) {
         let mut excess = (self.used + self.idle() + wanted).saturating_sub(self.budget);
         let lists = self.free.iter_mut().zip(&mut self.fewest).zip(CLASSES);

@@ -1,20 +1,23 @@
-//! The client endpoint: requests in, packets out, packets in, outcomes out. No socket, no clock, no thread.
+//! The client endpoint: a state machine that turns requests into packets, and received packets into events. It owns no
+//! socket, clock or thread.
 //!
-//! Feed it ([`Client::submit`], [`Client::receive`], [`Client::tick`]), then drain it: [`Client::poll_transmit`] until
-//! there is nothing to send, [`Client::poll_event`] until nothing has happened; [`Client::deadline`] says when `tick`
-//! next has something to do. In mode [`Mode::Session`] the session is opened by itself, and what is submitted meanwhile
-//! waits. Such a client also learns who the members are, if it is to ([`ClientConfig::members_every`]).
+//! Pass input to [`Client::submit`], [`Client::receive`] and [`Client::tick`]. Then call [`Client::poll_transmit`] and
+//! [`Client::poll_event`] until they return `None`. [`Client::deadline`] returns the time at which `tick` is next due.
+//!
+//! In [`Mode::Session`] the client opens a session automatically and queues requests until it is open. Such a client
+//! can also discover the cluster's members ([`ClientConfig::members_every`]).
 //!
 //! Invariants:
-//! - C1. Every request taken ends in exactly one event of its own; a second answer is dropped and counted (HC3d).
-//! - C2. A request keeps its number over all its tries; one whose outcome was reported is never sent again, and only
-//!   then does the session's floor pass it (HC7b).
-//! - C3. A refusal for overload is no answer: the request backs off and is repeated (HC10), or cancelled (HC20c); but for C5.
-//! - C4. A request is never sent under another session than the one it was numbered for.
-//! - C5. A plain request is sent once, unless `tries_max` says otherwise: published servers know no repetitions, and ours take what
-//!   comes again for a new one. Without a session none is repeated later than plain window - packet life after its first try (HC7c),
-//!   and no plain id is used again while it is alive.
-//! - C6. Requests and events together never exceed `open_max`; nothing is allocated when warm.
+//! - C1. Every accepted request ends in exactly one event. A duplicate reply is dropped and counted (HC3d).
+//! - C2. A request keeps its number across retries. It is never sent again after its outcome was reported, and only
+//!   then does the session's floor move past it (HC7b).
+//! - C3. A refusal for overload is not a reply. The request backs off and is retried (HC10) or cancelled (HC20c),
+//!   except as C5 says.
+//! - C4. A request is only ever sent in the session in which it was numbered.
+//! - C5. A standard R2P2 request is sent once, unless `tries_max` allows more. The reference server does not detect
+//!   duplicates, and ours also treats a duplicate as a new request. Without a session, no request is retried later than
+//!   `plain_window - packet_life` after its first attempt (HC7c), and no 16-bit ID is reused while it is live.
+//! - C6. Requests and events together never exceed `open_max`. Nothing is allocated after warm-up.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -65,13 +68,13 @@ use numbers::Numbers;
 use requests::{Open, Requests};
 use strangers::Strangers;
 
-/// A request up to this length takes one packet in every form.
+/// A request up to this length fits into one packet in every form.
 const SHORT_MAX: usize = EXTENDED_PAYLOAD - MAC_LEN;
 
-/// Events about sessions that may wait beside those about requests.
+/// Number of session events that can be queued in addition to request events.
 const SESSION_EVENTS: usize = 16;
 
-/// A client.
+/// The state of one R2P2 client.
 #[derive(Clone, Debug)]
 pub struct Client {
     config: ClientConfig,
@@ -84,7 +87,7 @@ pub struct Client {
     events: VecDeque<Event>,
     random: Random,
     now: Instant,
-    /// Place of the server that is asked, and since when.
+    /// Index of the preferred server, and the time at which it was chosen.
     preferred: usize,
     preferred_since: Instant,
     contacts: Contacts,
@@ -93,28 +96,28 @@ pub struct Client {
     way: Way,
     loss: Loss,
     congestion: Option<Congestion>,
-    /// When a server last answered what was sent to one.
+    /// When a server last replied to a unicast request.
     heard_at: Instant,
     closing: bool,
-    /// Whether what is usual takes it (`usual.rs`).
+    /// Whether the fast path is enabled.
     short_way: bool,
-    /// Why a session was refused last, until one is opened.
+    /// Why the last attempt to open a session was refused. Cleared when a session opens.
     opening_refusal: Option<Reason>,
     /// Head of the packet being sent.
     head: Head,
-    /// Tail of an ACK that asks for packets.
+    /// Payload of an ACK that requests missing packets.
     asked: Vec<u8>,
     drops: DropCounters,
     counters: ClientCounters,
-    /// Under which it speaks.
+    /// The key with which this client signs.
     key: Option<KeyId>,
     signing: Option<Box<signing::Signing>>,
-    /// The body of an opening under a key: what the cluster said last.
+    /// The cluster's latest challenge, which is the body of a signed opening request.
     challenge: [u8; 8],
 }
 
 impl Client {
-    /// A client that begins at once. `seed` decides nonces, first numbers and jitter.
+    /// Creates a client that starts immediately. `seed` determines nonces, initial request numbers and jitter.
     ///
     /// # Errors
     ///
@@ -159,11 +162,11 @@ impl Client {
         })
     }
 
-    /// Takes a request; `tag` comes back with its outcome. Gives its number.
+    /// Submits a request and returns its number. The event with its outcome carries `tag`.
     ///
     /// # Errors
     ///
-    /// [`SubmitError`]: it was not taken.
+    /// [`SubmitError`] if the request was not accepted.
     pub fn submit(
         &mut self,
         now: Instant,
@@ -204,7 +207,7 @@ impl Client {
         Ok(number)
     }
 
-    /// Time has passed. Harmless when early.
+    /// Runs the timers that are due. Calling it early is harmless.
     pub fn tick(&mut self, now: Instant) {
         self.set_now(now);
         let now = self.now;
@@ -225,7 +228,7 @@ impl Client {
         }
     }
 
-    /// When [`Self::tick`] next has something to do, at the latest; `None` when nothing is under way, and nothing to be asked.
+    /// The latest time at which to call [`Self::tick`]. `None` if nothing is in flight and no query is scheduled.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let opening = match &self.link {
@@ -246,27 +249,27 @@ impl Client {
             .fold(own, first)
     }
 
-    /// What happened next, oldest first.
+    /// Returns the oldest pending event.
     #[inline]
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// Takes no more requests; when the open ones have ended, closes the session and tells [`Event::Closed`].
+    /// Stops accepting requests. When those in flight have ended, closes the session and reports [`Event::Closed`].
     pub fn close(&mut self, now: Instant) {
         self.set_now(now);
         self.closing = true;
         self.close_if_done();
     }
 
-    /// The session, once it is open; `Some(0)` for a client without sessions.
+    /// The session ID, once the session is open. `Some(0)` for a client without sessions.
     #[must_use]
     pub fn session(&self) -> Option<u64> {
         self.link.session()
     }
 
-    /// Requests without an outcome.
+    /// Number of requests that have no outcome yet.
     #[must_use]
     pub fn open(&self) -> usize {
         self.requests.len()
@@ -282,19 +285,20 @@ impl Client {
         }
     }
 
-    /// Why a session was refused last, until one is opened: [`Reason::AboveWindow`] when there are as many as may be.
+    /// Why the last attempt to open a session was refused. Cleared when a session opens. [`Reason::AboveWindow`] means
+    /// that the cluster has reached its session limit.
     #[must_use]
     pub fn opening_refusal(&self) -> Option<Reason> {
         self.opening_refusal
     }
 
-    /// Totals.
+    /// Counters since the client was created.
     #[must_use]
     pub fn counters(&self) -> &ClientCounters {
         &self.counters
     }
 
-    /// Packets that had no effect, by reason.
+    /// Dropped packets by reason.
     #[must_use]
     pub fn drops(&self) -> DropCounters {
         let mut drops = self.drops;
@@ -306,7 +310,7 @@ impl Client {
         self.now = self.now.max(now);
     }
 
-    /// The next request's number. Plain ids that are alive are passed over (C5).
+    /// The next request number. Skips 16-bit IDs that are still live (C5).
     #[inline(always)]
     fn next_number(&mut self) -> Option<u64> {
         loop {
@@ -329,7 +333,7 @@ impl Client {
         self.link = Link::Opening(Opening::new(self.random.next_nonzero(), self.now));
     }
 
-    /// Ends a request with this event; the closing one, silently, with the session.
+    /// Ends a request with this event. The closing request produces no such event and ends the session instead.
     fn end(&mut self, place: Place, event: impl FnOnce(u64, u64) -> Event) {
         let closes = self.requests.get(place).closes;
         self.end_only(place, event);
@@ -377,7 +381,7 @@ impl Client {
         }
     }
 
-    /// Tells of the session. Whoever takes no events misses some of these, none about requests.
+    /// Queues a session event. A caller that does not poll may miss session events, but never request events.
     fn tell(&mut self, event: Event) {
         if self.events.len() + self.requests.len() < self.config.open_max + SESSION_EVENTS {
             self.events.push_back(event);

@@ -2,7 +2,7 @@
 
 use crate::packet::ParseError;
 
-/// Why a packet had no effect.
+/// Why a packet was dropped.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 #[repr(u8)]
 pub enum DropReason {
@@ -10,11 +10,11 @@ pub enum DropReason {
     Truncated,
     /// Not R2P2.
     Magic,
-    /// A header size that nobody knows.
+    /// Unknown header size.
     HeaderSize,
-    /// A kind of message that nobody knows.
+    /// Unknown message type.
     Kind,
-    /// A policy that nobody knows.
+    /// Unknown policy.
     Policy,
     /// An impossible packet count or index.
     Order,
@@ -36,21 +36,21 @@ pub enum DropReason {
     OtherMessage,
     /// A message longer than allowed here.
     TooLong,
-    /// No room in the table of partial messages.
+    /// The table of partial messages is full.
     TableFull,
     /// No buffer left.
     PoolFull,
-    /// A partial message that died of age (HC6d).
+    /// A partial message expired (HC6d).
     Expired,
     /// A partial message replaced by another first packet (HC6d).
     Restarted,
-    /// An answer to nothing that is open here.
+    /// A reply that matches no request in flight.
     NotOpen,
-    /// A second answer (HC3d).
+    /// A duplicate reply (HC3d).
     SecondAnswer,
-    /// Asks for packets of a message that is not held (any more).
+    /// A retransmission request for a message that is not stored.
     NotHeld,
-    /// From another cluster, which hears the same group's address.
+    /// From another cluster on the same multicast group.
     Stranger,
 }
 
@@ -137,7 +137,7 @@ impl From<ParseError> for DropReason {
 }
 
 impl DropCounters {
-    /// One packet more was dropped.
+    /// Counts one dropped packet.
     pub fn count(&mut self, reason: impl Into<DropReason>) {
         self.counts[reason.into() as usize] += 1;
     }

@@ -12,7 +12,7 @@
 //!  32  executed        8   only in a RESPONSE: log index of the execution; 0 = outside the log
 //! ```
 //!
-//! Unknown flags and reserved bytes that are not zero are refused: what they change in the meaning is not known here.
+//! Packets with unknown flags or nonzero reserved bytes are rejected, because their meaning is unknown.
 
 use zerocopy::byteorder::network_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -58,7 +58,7 @@ pub(crate) const FLAGS_AT: usize = HEADER_LEN + core::mem::offset_of!(RawExtensi
 
 const _: () = assert!(EXTENDED_LEN == 32 && EXTENDED_RESPONSE_LEN == 40);
 
-/// What a packet says beyond plain R2P2.
+/// The fields that the session extension adds to standard R2P2.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Extension {
     /// The session; 0 in an opening request and in requests without a session.
@@ -82,13 +82,13 @@ pub struct Flags {
     pub opens: bool,
     /// Closes the session.
     pub closes: bool,
-    /// An ACK that names packets to repeat.
+    /// An ACK that lists packets to retransmit.
     pub wanted: bool,
-    /// The client repeats this request; for counters only.
+    /// The request is a retry. Used only for counters.
     pub repeats: bool,
-    /// Asks who the members are: a question of its own, no request ([`crate::members`]).
+    /// The packet is a membership query, not a request ([`crate::members`]).
     pub members: bool,
-    /// Every server gets a copy of this packet at its own address, as if it came by the group's.
+    /// Every server gets a unicast copy of this packet, and treats it like multicast.
     pub copies: bool,
 }
 

@@ -1,18 +1,20 @@
-//! FEEDBACK: a node tells the router or middlebox that a request left the system (wire.md 1.6 and 6; HC10).
+//! FEEDBACK: a node reports to the router or middlebox that a request has completed (wire.md 1.6 and 6, HC10).
 //!
 //! ```text
 //!   0  0xCC
-//!   1  8             garbage from the originals
+//!   1  8             uninitialized in the reference implementation
 //!   2  0x20, or 0x22 when the request was an ordered one
-//!   3  0xC0          garbage from the originals
-//!   4  count     4   requests that this node finished, wrapping; garbage from the originals
+//!   3  0xC0          uninitialized in the reference implementation
+//!   4  count     4   requests that this node finished, wrapping (uninitialized in the reference implementation)
 //!   8  id        2   of the finished request
 //!  10  port      2   of the client
 //!  12  address   4   of the client, IPv4
 //! ```
 //!
-//! An ordered request left the group's system, any other one a slot of the router's for this server: two accounts, two counts.
-//! All big endian. A client with an IPv6 address is reported as 0.0.0.0: only the count matters then.
+//! An ordered request frees a slot of the group. Any other request frees one of the router's slots for this server. The
+//! two have separate counts.
+//!
+//! All fields are big endian. A client with an IPv6 address is reported as 0.0.0.0, and only the count matters then.
 
 use core::net::Ipv4Addr;
 
@@ -44,11 +46,11 @@ struct RawFeedback {
 
 const _: () = assert!(FEEDBACK_LEN == 16 && OWN_SIZE as usize == HEADER_LEN);
 
-/// One request left the system.
+/// A report that one request has completed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Feedback {
-    /// Requests that the sender finished so far, wrapping; `None` from one that does not count (the originals; garbage
-    /// of theirs may look like a count: an error that lasts until the next resync).
+    /// Requests that the sender has finished so far, wrapping. `None` if the sender does not count, like the reference
+    /// implementation. Its uninitialized bytes may look like a count, which causes an error until the next resync.
     pub count: Option<u32>,
     /// Id of the request.
     pub request_id: u16,

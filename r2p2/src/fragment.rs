@@ -1,7 +1,7 @@
-//! One message into packets (wire.md 1.2 and 6).
+//! Fragmentation of a message into packets (wire.md 1.2 and 6).
 //!
-//! A [`Form`] says how a message travels; with the length of its body it gives every packet by index, so that a packet
-//! can be repeated as easily as sent:
+//! A [`Form`] describes a message's wire format. Together with the body length it yields any packet by index, so
+//! retransmission needs no extra state. "Plain" means standard R2P2, without the extension.
 //!
 //! | form | payload per packet | first packet of several |
 //! |---|---|---|
@@ -36,17 +36,17 @@ const _: () = assert!(
     PLAIN_PAYLOAD == 1_464 && EXTENDED_PAYLOAD == 1_440 && EXTENDED_RESPONSE_PAYLOAD == 1_432
 );
 
-/// How a message travels: all of its packets' headers but the place.
+/// A message's wire format: all header fields of its packets except the packet's position.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Form {
-    /// A plain client's request.
+    /// A standard R2P2 request.
     PlainRequest {
         /// Its 16-bit id.
         request_id: u16,
         /// Who may serve it.
         policy: Policy,
     },
-    /// The answer to a plain client.
+    /// A standard R2P2 reply.
     PlainResponse {
         /// Id of the request.
         request_id: u16,
@@ -73,7 +73,7 @@ pub enum Form {
         /// Log index of the execution; 0 = outside the log.
         executed: u64,
     },
-    /// The same, where the service says that it failed.
+    /// A reply with the extension, for a request that the service reported as failed.
     Failure {
         /// The request's session.
         session: u64,

@@ -8,9 +8,9 @@
 //! +--------+--------+--------+--------+--------+--------+--------+--------+
 //! ```
 //!
-//! `RawHeader` is the bytes: any eight are a valid one. [`Header`] is the meaning; the rest of the workspace sees only
-//! it. Packet order is the number of packets in the first packet of a message, the packet's index in the others:
-//! [`Place`] says which.
+//! `RawHeader` holds any eight bytes. [`Header`] is the validated form, and the only one that other crates see. In the
+//! first packet of a message, packet order is the number of packets. In the others it is the packet's index. [`Place`]
+//! distinguishes the two.
 //!
 //! Invariants:
 //! - W1. Parsing what was emitted gives the same value (tested in `tests/round_trips.rs`).
@@ -27,7 +27,7 @@ pub const MAGIC: u8 = 0xCC;
 /// Bytes of the header alone.
 pub const HEADER_LEN: usize = size_of::<RawHeader>();
 
-/// Packets of one message, at most. The field has 16 bits; longer messages serve nobody.
+/// Maximum number of packets in a message. The field has 16 bits, but longer messages are of no practical use.
 pub const PACKETS_MAX: u16 = 1_024;
 
 /// Longest UDP payload, in bytes: an MTU of 1,500 without the IPv4 and UDP headers.
@@ -38,7 +38,7 @@ const FLAG_FIRST: u8 = 0x80;
 /// Last packet of the message.
 const FLAG_LAST: u8 = 0x40;
 
-/// The eight bytes, named. No judgement about their values.
+/// The eight header bytes as named fields, not validated.
 #[derive(Clone, Copy, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct RawHeader {
@@ -53,7 +53,7 @@ pub(crate) struct RawHeader {
 // The C peers and the switch's parser assume this size.
 const _: () = assert!(HEADER_LEN == 8);
 
-/// A header that makes sense.
+/// A validated header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Header {
     /// What the packet carries.
@@ -121,7 +121,7 @@ pub enum Policy {
 }
 
 impl Header {
-    /// The header of a datagram, for who looks at nothing else: a switch, a router.
+    /// Parses only the header of a datagram, as a switch or router does.
     ///
     /// # Errors
     ///
@@ -152,7 +152,7 @@ impl Header {
     pub(crate) fn from_raw(raw: &RawHeader) -> Result<Self, ParseError> {
         let kind = MessageKind::from_nibble(raw.type_policy >> 4)?;
         if kind == MessageKind::Feedback {
-            // The originals leave every other field uninitialised (wire.md 1.6).
+            // The reference implementation leaves every other field uninitialized (wire.md 1.6).
             return Ok(Self::single(kind, Policy::Unrestricted, 0));
         }
         let policy = Policy::from_nibble(raw.type_policy & 0x0F)?;

@@ -1,8 +1,8 @@
-//! Finds numbered slots by hash, in as many buckets as the entries at hand need (linear hashing, Litwin 1980).
+//! A hash index of numbered slots whose bucket count follows the number of entries (linear hashing, Litwin 1980).
 //!
-//! Tables here are made for the worst day and mostly hold little. With buckets for the worst day each look would miss the cache; these
-//! are split and joined one at a time as entries come and go, so that a busy table stays in a few kilobytes. Nothing is ever hashed
-//! anew at once, and all operations but [`Index::new`] take constant time and no memory.
+//! Tables are sized for peak load but usually hold few entries. With buckets for the peak, every lookup would miss the
+//! cache. Here buckets are split and merged one at a time, so a busy table stays within a few kilobytes. The table is
+//! never rehashed at once. All operations except [`Index::new`] take constant time and do not allocate.
 //!
 //! Invariants:
 //! - X1. `low <= used < 2 * low`, `low` a power of two: a hash belongs to the bucket that its bits below `2 * low` name, or, where that
@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 /// Buckets of an empty table: a line of the cache.
 const FEWEST: u32 = 16;
 
-/// Slots by hash. Slots are numbers below the capacity; whoever has them knows their keys.
+/// Maps hashes to slots. Slots are numbers below the capacity, and the caller stores their keys.
 #[derive(Clone, Debug)]
 pub struct Index {
     /// First link of each bucket's chain: a slot and one, zero for none, so that memory is touched when it is first needed.
@@ -48,7 +48,7 @@ impl Index {
         Self { heads: vec![0; buckets], links, low: FEWEST, used: FEWEST, len: 0 }
     }
 
-    /// The slot of this hash that `is_it`.
+    /// The slot with this hash for which `is_it` returns true.
     #[inline(always)]
     pub fn find(&self, hash: u32, is_it: impl Fn(u32) -> bool) -> Option<u32> {
         let mut link = self.heads[self.bucket(hash)];
@@ -63,7 +63,7 @@ impl Index {
         None
     }
 
-    /// `slot`, which is not in, can be found by `hash` from now on.
+    /// Adds `slot` under `hash`. The slot must not be in the index.
     #[inline(always)]
     pub fn insert(&mut self, hash: u32, slot: u32) {
         self.len += 1;
@@ -73,7 +73,7 @@ impl Index {
         self.put(hash, slot);
     }
 
-    /// `slot`, which is in, cannot be found any more.
+    /// Removes `slot`, which must be in the index.
     #[inline(always)]
     pub fn remove(&mut self, slot: u32) {
         let Link { hash, next } = self.links[slot as usize];

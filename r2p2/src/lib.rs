@@ -1,6 +1,7 @@
 //! R2P2: request/response pairs over datagrams (Kogias et al., USENIX ATC 2019), with the session extension.
 //!
-//! No I/O, no clock, no threads: bytes and times go in, packets and outcomes come out, and one seed decides the rest.
+//! The crate does no I/O, reads no clock and starts no threads. The caller passes in bytes and the time, and gets back
+//! packets and events. All random choices derive from one seed.
 //!
 //! | layer | modules |
 //! |---|---|
@@ -9,7 +10,7 @@
 //! | endpoints | [`client`], [`server`] |
 //! | application | [`service`], [`request_id`], [`buffer`] |
 //!
-//! A plain client of a server, with the network left out:
+//! A standard R2P2 client and a server, connected without a network:
 //!
 //! ```
 //! use core::time::Duration;
@@ -69,5 +70,5 @@ pub mod signed;
 mod table;
 pub mod usual;
 
-/// A moment: time since the epoch of the node or process (monotonic, never a wall clock).
+/// A point in time, measured from the epoch of the node or process on a monotonic clock (never a wall clock).
 pub type Instant = core::time::Duration;

@@ -1,4 +1,4 @@
-//! Who the members are: a client's question and a node's answer (wire.md 6).
+//! Member discovery: a client's query and a node's reply (wire.md 6).
 //!
 //! ```text
 //! question  REQUEST, flag 16, number = nonce, QUESTION_PAYLOAD zeros
@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Invariants:
-//! - Q1. No answer is longer than a question that [`question`] accepts (HC13: nobody is flooded by forged ones).
+//! - Q1. No reply is longer than a query that [`question`] accepts, so forged queries cannot amplify traffic (HC13).
 //! - Q2. A parsed [`MemberList`] has 1 to [`MEMBERS_MAX`] members, ascending by id from 1, at addresses that one host may have,
 //!   and [`MemberList::emit`] writes the same bytes.
 
@@ -60,7 +60,7 @@ struct RawMember {
     port: U16,
 }
 
-/// Where a member takes requests.
+/// The address at which a member accepts requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Contact {
     /// Its number, from 1.
@@ -69,12 +69,12 @@ pub struct Contact {
     pub data: SocketAddr,
 }
 
-/// The members, as one of them knows them.
+/// The member list, as one member knows it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MemberList {
-    /// Tells one life of a cluster from another.
+    /// The cluster ID, which changes at each bootstrap.
     pub cluster: u64,
-    /// Log index of the configuration that says so: of two lists the higher one is newer.
+    /// Log index of this membership configuration. The list with the higher epoch is newer.
     pub epoch: u64,
     /// Number of the leader; 0 = not known.
     pub leader: u8,
@@ -98,7 +98,7 @@ pub fn ask(nonce: u64) -> Head {
     Head::new(&header, Some(&extension))
 }
 
-/// The nonce of a question; `None` for a packet with its flag that is none, or one that is too short (Q1).
+/// The nonce of a membership query. `None` if the packet has the flag but is malformed or too short (Q1).
 #[must_use]
 pub fn question(packet: &Packet<'_>) -> Option<u64> {
     let extension = packet.extension?;
@@ -132,7 +132,7 @@ impl MemberList {
         (list.len > 0).then_some(list)
     }
 
-    /// Who takes part, ascending by number.
+    /// The members, in ascending order of ID.
     #[must_use]
     pub fn members(&self) -> &[Contact] {
         &self.members[..usize::from(self.len)]

@@ -1,15 +1,18 @@
-//! Long messages, sent in bursts with gaps, and kept a while so that packets of them can be repeated (wire.md 6).
+//! Pacing of multi-packet messages. They are sent in bursts and retained for a while for retransmission (wire.md 6).
 //!
-//! A client sends its long requests through it, a server its long answers. [`LongSends::push`] takes a message,
-//! [`LongSends::poll`] gives the packets that may leave now; [`LongSends::wanted`] repeats packets to whoever asked.
+//! Clients use this for long requests, and servers for long replies. [`LongSends::push`] queues a message,
+//! [`LongSends::poll`] returns the packets that may be sent now, and [`LongSends::wanted`] handles a retransmission
+//! request.
 //!
-//! Bodies are only borrowed here, as clones: whoever took one from a pool gives its own back there, as always.
+//! This module holds only clones of bodies. The caller still returns its own clone to the pool.
 //!
 //! Invariants:
-//! - L1. At most `burst` packets leave within `gap`, of all messages together; messages take turns by bursts.
-//!   After [`LongSends::enable_feedback`], the burst follows the receivers' reports of loss, and short messages are not paced.
-//! - L2. Messages and bytes held are bounded. When full, the one kept longest makes room; else a new one is refused.
-//! - L3. Packets of an answer go to the client that it was made for and to nobody else.
+//! - L1. At most `burst` packets are sent within `gap`, across all messages. Messages take turns by bursts. After
+//!   [`LongSends::enable_feedback`], the burst size follows the receivers' loss reports, and short messages are not
+//!   paced.
+//! - L2. The numbers of stored messages and bytes are bounded. At the limit, the oldest retained message is evicted. If
+//!   there is none, the new message is rejected.
+//! - L3. The packets of a reply go only to the client that it was made for.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -65,9 +68,9 @@ pub struct Paced<'a> {
     pub payload: &'a [u8],
 }
 
-/// No room for another long message (L2).
+/// There is no capacity for another long message (L2).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("no room for another long message")]
+#[error("no capacity for another multi-packet message")]
 pub struct Full;
 
 /// Long messages being sent or kept.
@@ -78,7 +81,7 @@ pub struct LongSends {
     bytes: usize,
     burst_left: u16,
     burst_at: Instant,
-    /// Room for a MAC in every packet, whoever gets it.
+    /// Space reserved for a MAC in every packet, for any destination.
     trailer: usize,
     feedback: Option<Feedback>,
 }
@@ -146,7 +149,7 @@ impl Key for SendKey {
 }
 
 impl LongSends {
-    /// None yet. `seed` keeps others from choosing ids that collide.
+    /// Creates an empty queue. `seed` prevents peers from choosing IDs whose hashes collide.
     ///
     /// # Panics
     ///
@@ -170,12 +173,12 @@ impl LongSends {
         self.feedback.get_or_insert(Feedback::new(self.settings.burst));
     }
 
-    /// Sends the packets of a message from index `first` on, in place of an earlier message under its id. A plain answer that is under way
-    /// goes on instead: of two under one id the client would put parts together.
+    /// Sends the packets of a message from index `first` on, replacing an earlier message with the same ID. A standard
+    /// R2P2 reply that is still in flight is not replaced, because the client would mix the packets of the two.
     ///
     /// # Errors
     ///
-    /// [`Full`] when there is no room, or the body takes more packets than a message may have.
+    /// [`Full`] if there is no capacity, or the body needs more packets than a message may have.
     pub fn push(
         &mut self,
         now: Instant,
@@ -253,8 +256,9 @@ impl LongSends {
         Some(place)
     }
 
-    /// `from` wants packets of the message with this id. They go to it alone: for an answer it is the client itself;
-    /// for a request whoever asks, once no packet is on its way to somebody else. False when nothing is held for it.
+    /// Handles a retransmission request from `from`, and sends the packets only to that address. For a reply, `from`
+    /// must be its client. For a request, any sender is served once no packets are pending for another one. Returns
+    /// `false` if no message is stored for `from`.
     pub fn wanted(
         &mut self,
         now: Instant,
@@ -303,7 +307,7 @@ impl LongSends {
         }
     }
 
-    /// Lets go of messages that were kept long enough.
+    /// Drops messages whose retention time has passed.
     pub fn expire(&mut self, now: Instant) {
         self.clear(DONE, now);
         self.clear(KEPT, now);

@@ -1,4 +1,4 @@
-//! One datagram: header, extension, payload; parsed once, at the edge, into values that hold together.
+//! Parsing of one datagram into a validated header, extension and payload. Each datagram is parsed once, on arrival.
 //!
 //! Invariants of a parsed [`Packet`] (FEEDBACK apart, of which only the kind is read here, see [`crate::feedback`]):
 //! - P1. The place is possible: 1 to 1,024 packets, an index below that, the last flag where it belongs.
@@ -13,7 +13,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::extension::{EXTENDED_LEN, EXTENDED_RESPONSE_LEN, Extension, HEAD_MAX, RawExtension};
 use crate::header::{HEADER_LEN, Header, MessageKind, PACKETS_MAX, Place};
 
-/// A packet that makes sense, borrowed from a receive buffer.
+/// A validated packet, borrowed from a receive buffer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Packet<'a> {
     /// The first eight bytes.
@@ -24,7 +24,7 @@ pub struct Packet<'a> {
     pub payload: &'a [u8],
 }
 
-/// Why bytes are no R2P2 packet; the first thing found wrong.
+/// The first defect found in bytes that are not a valid R2P2 packet.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ParseError {
     /// Shorter than its header.
@@ -36,10 +36,10 @@ pub enum ParseError {
     /// Not 8, 32 or 40, or not on this kind of message.
     #[error("bad header size {0}")]
     HeaderSize(u8),
-    /// A kind of message that nobody knows.
+    /// Unknown message type.
     #[error("unknown kind of message {0}")]
     Kind(u8),
-    /// A policy that nobody knows.
+    /// Unknown policy.
     #[error("unknown policy {0}")]
     Policy(u8),
     /// A count or index of packets that cannot be, or that contradicts the flags or the extension.
@@ -85,7 +85,8 @@ impl<'a> Packet<'a> {
         Ok(Self { header, extension: Some(extension), payload })
     }
 
-    /// Whether it asks who the members are, rightly or not ([`crate::members::question`]): it is no request then.
+    /// Whether the packet is flagged as a membership query, valid or not ([`crate::members::question`]). Such a packet
+    /// is not a request.
     #[inline]
     #[must_use]
     pub fn asks_members(&self) -> bool {

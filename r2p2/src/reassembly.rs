@@ -1,23 +1,26 @@
-//! Packets into messages (HC6d; wire.md 1.4 and 6).
+//! Reassembly of packets into messages (HC6d, wire.md 1.4 and 6).
 //!
-//! A server gives every REQUEST to [`Reassembly::request`], a client every RESPONSE to [`Reassembly::response`]. A
-//! message of one packet comes out at once and stands in no table. Of longer ones the packets may come in any order and
-//! more than once. [`Reassembly::expire`] is called when [`Reassembly::deadline`] has come; whoever may ask the sender
-//! for missing packets (a client; a leader) calls [`Reassembly::poll_wanted`] when [`Reassembly::ask_deadline`] has.
+//! A server passes every REQUEST to [`Reassembly::request`], and a client every RESPONSE to [`Reassembly::response`]. A
+//! one-packet message is returned immediately and never stored. The packets of longer messages may be reordered and
+//! duplicated.
+//!
+//! Call [`Reassembly::expire`] at [`Reassembly::deadline`]. A client or leader, which may request missing packets, also
+//! calls [`Reassembly::poll_wanted`] at [`Reassembly::ask_deadline`].
 //!
 //! Invariants:
-//! - M1. Two messages are never mixed: packets are put together only with equal id, source and kind; of a session also
-//!   with equal count in each, of an answer also with equal execution index (HC3d). A first packet that differs from
-//!   the one held restarts the message.
-//! - M2. A plain message begins with its first packet, one with the extension with any; they die `plain_ttl` or
-//!   `extended_ttl` after the last packet that was new, or after the last ask.
-//! - M3. Messages and bytes held are bounded. When full, what stands still makes room; else the new packet is dropped. A
-//!   plain request of which only the first packet is here holds no more than that one's bytes.
-//! - M4. The sender is asked for packets at most every `ask_after`, at most `ask_tries` times between two new packets,
-//!   and, of a request, only when its first packet is held (HC10).
-//! - M5. Packets of a plain message are told apart by their index only, and a program may die in the middle of one and the next
-//!   use its port and id. So a first packet that comes again begins the message anew, unless nothing else came and it can be the
-//!   network's copy; and a later one that differs from the one held ends it.
+//! - M1. Two messages are never mixed. Packets are combined only if ID, source and type match. In a session the packet
+//!   count must also match, and in a reply the execution index (HC3d). A first packet that differs from the stored one
+//!   restarts the message.
+//! - M2. A standard R2P2 message starts with its first packet, and a message with the extension with any packet. They
+//!   expire `plain_ttl` or `extended_ttl` after the last new packet or the last retransmission request.
+//! - M3. The numbers of stored messages and bytes are bounded. At the limit, a stalled message is evicted. If there is
+//!   none, the new packet is dropped. A standard R2P2 request of which only the first packet has arrived holds only
+//!   that packet's bytes.
+//! - M4. Retransmission is requested at most once per `ask_after`, and at most `ask_tries` times between two new
+//!   packets. For a request, the first packet must have arrived (HC10).
+//! - M5. The packets of a standard R2P2 message differ only by index. A program may die in mid-message, and the next
+//!   one may reuse its port and ID. So a second first packet restarts the message, unless nothing else has arrived and
+//!   it may be a network duplicate. A later packet that differs from the stored one discards the message.
 
 use core::hash::{Hash, Hasher};
 use core::ops::Range;
@@ -51,13 +54,13 @@ const WAITING: usize = 1;
 /// Messages whose sender may be asked; least active first.
 const ASKING: usize = 2;
 
-/// Whole messages with the extension that are remembered, and for how long: copies of their packets that come late start
-/// nothing new, and a client that repeats one is heard.
+/// How many completed messages with the extension are remembered, and for how long. Late duplicates of their packets
+/// start no new message, but a client's retry is still processed.
 const FINISHED: usize = 256;
 const FINISHED_FOR: Duration = Duration::from_millis(5);
 
-/// How long a message had neither a new packet nor an ask when it stands still (M3): its sender sends without a pause; that of
-/// a plain request waits for the ACK first, and may be slow to go on.
+/// A message counts as stalled (M3) after this long without a new packet or a retransmission request. Senders normally
+/// do not pause, but the sender of a standard R2P2 request waits for the ACK and may be slow to continue.
 const STILL: Duration = Duration::from_millis(5);
 const STILL_PLAIN: Duration = Duration::from_millis(50);
 
@@ -69,7 +72,7 @@ pub struct Reassembly {
     bytes: usize,
     finished: Vec<Option<(MessageKey, Instant)>>,
     drops: DropCounters,
-    /// Every packet was signed, whoever sent it.
+    /// Every packet is signed, regardless of its sender.
     pub(crate) signed: bool,
 }
 
@@ -90,7 +93,7 @@ impl Reassembly {
         }
     }
 
-    /// An empty one. `seed` keeps others from choosing ids that collide.
+    /// Creates an empty table. `seed` prevents peers from choosing IDs whose hashes collide.
     #[must_use]
     pub fn new(settings: Settings, seed: u64) -> Self {
         Self {
@@ -103,7 +106,7 @@ impl Reassembly {
         }
     }
 
-    /// Takes a packet of a request.
+    /// Processes a packet of a request.
     #[inline]
     pub fn request(
         &mut self,
@@ -125,7 +128,7 @@ impl Reassembly {
         })
     }
 
-    /// Takes a packet of an answer.
+    /// Processes a packet of a reply.
     pub fn response(
         &mut self,
         arrived: Arrived,
@@ -143,7 +146,7 @@ impl Reassembly {
         })
     }
 
-    /// Lets messages die of age (M2).
+    /// Drops expired partial messages (M2).
     pub fn expire(&mut self, now: Instant, pool: &mut Pool) {
         for list in [PLAIN, WAITING, ASKING] {
             while let Some(place) = self.table.first(list).filter(|&at| self.dies_at(at) <= now) {
@@ -160,9 +163,11 @@ impl Reassembly {
         fronts.map(|place| self.dies_at(place)).min()
     }
 
-    /// The next message that stands still and whose sender may be asked (M4): writes the list of packets wanted into
-    /// `payload`, that of an ACK to [`Ask::to`] (its head is [`crate::answer::wanted`]). Called until it gives `None`.
-    /// A caller that does not want the message (any more) calls [`Self::forget`].
+    /// Returns the next stalled message for which retransmission may be requested (M4). Call it until it returns
+    /// `None`.
+    ///
+    /// It writes the list of missing packets into `payload`. Send that in an ACK to [`Ask::to`], with the header from
+    /// [`crate::answer::wanted`]. If the message is no longer needed, call [`Self::forget`].
     pub fn poll_wanted(&mut self, now: Instant, payload: &mut [u8]) -> Option<Ask> {
         let place = self.table.first(ASKING)?;
         if self.table.value(place).active_at + self.settings.ask_after > now {
@@ -222,12 +227,12 @@ impl Reassembly {
         &self.drops
     }
 
-    /// Changes the length of the longest message: of those that begin from now on.
+    /// Changes the maximum length for messages that start from now on.
     pub fn set_body_max(&mut self, body_max: usize) {
         self.settings.body_max = body_max;
     }
 
-    /// Changes the life of partial messages with the extension.
+    /// Changes the lifetime of partial messages with the extension.
     pub fn set_extended_ttl(&mut self, extended_ttl: Duration) {
         self.settings.extended_ttl = extended_ttl;
     }
@@ -301,7 +306,8 @@ impl Reassembly {
         pool: &mut Pool,
     ) -> Result<Taken, DropReason> {
         let (place, len) = (packet.header.place, packet.payload.len());
-        // The published sender ends a message that fills its packets with an empty one, if the application's last piece is empty.
+        // The reference implementation ends a message that fills its packets with an empty packet, if the application's
+        // last fragment is empty.
         let may_be_less = place.is_last() || (key.plain && place.index() == 0);
         if len > self.payload_max(key) || (len < self.payload_max(key) && !may_be_less) {
             return Err(DropReason::Payload);
@@ -336,7 +342,7 @@ impl Reassembly {
         self.add(arrived.now, packet, at, pool)
     }
 
-    /// Makes room for a message that begins with `packet`, which is not yet added.
+    /// Allocates a message that starts with `packet`, without adding the packet.
     fn begin(
         &mut self,
         arrived: Arrived,
@@ -367,7 +373,7 @@ impl Reassembly {
         self.table.insert(*key, partial, list).ok_or(DropReason::TableFull)
     }
 
-    /// A buffer, and a place in the table, if need be of a message that stands still (M3).
+    /// Obtains a buffer and a table slot, evicting a stalled message if necessary (M3).
     fn room(&mut self, now: Instant, len: usize, pool: &mut Pool) -> Result<BodyMut, DropReason> {
         while self.table.is_full() || self.bytes + len > self.settings.bytes_max {
             let still = self.stands_still(now).ok_or(DropReason::TableFull)?;
@@ -377,7 +383,7 @@ impl Reassembly {
         pool.take(len).ok_or(DropReason::PoolFull)
     }
 
-    /// The second packet of a plain request is here: room for all of it, or for none.
+    /// On the second packet of a standard R2P2 request, allocates space for the whole message or drops it.
     fn widen(&mut self, now: Instant, at: Place, pool: &mut Pool) -> Result<Place, DropReason> {
         let (key, mut partial) = self.table.remove(at);
         self.bytes -= partial.charge();
@@ -452,7 +458,7 @@ impl Reassembly {
         self.table.value(place).active_at + ttl
     }
 
-    /// The message that has stood still longest, if one does (M3).
+    /// The message that has been stalled longest, if any (M3).
     fn stands_still(&self, now: Instant) -> Option<Place> {
         let fronts = [(PLAIN, STILL_PLAIN), (WAITING, STILL), (ASKING, STILL)];
         let active = |place| self.table.value(place).active_at;

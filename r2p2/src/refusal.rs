@@ -1,7 +1,7 @@
-//! DROP: one packet of a request was refused (wire.md 1.5 and 6; HC10).
+//! DROP: the refusal (NACK) of one packet of a request (wire.md 1.5 and 6, HC10).
 //!
-//! A plain DROP carries the four bytes `DROP`. With the extension: reason, then microseconds (u32, big endian) after
-//! which to try again, 0 = no hint. No DROP says that no other copy of the request is on its way.
+//! A standard R2P2 DROP carries the four bytes `DROP`. With the extension, it carries a reason and a retry delay in
+//! microseconds (u32, big endian, 0 = no hint). A DROP never guarantees that no other copy of the request is in flight.
 
 use core::time::Duration;
 
@@ -13,10 +13,10 @@ pub const PLAIN_DROP: [u8; 4] = *b"DROP";
 /// Payload bytes of a DROP with the extension.
 pub const REFUSAL_LEN: usize = 5;
 
-/// What a DROP with the extension says.
+/// The payload of a DROP with the extension.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Refusal {
-    /// Also says whether the request may have been executed.
+    /// The reason, which also indicates whether the request may have been executed.
     pub reason: Reason,
     /// Microseconds after which to try again; 0 = no hint.
     pub retry_after_us: u32,
@@ -26,31 +26,33 @@ pub struct Refusal {
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 #[repr(u8)]
 pub enum Reason {
-    /// Too much to do; the request may be repeated.
+    /// The server is overloaded. The request may be retried.
     Overload = 1,
-    /// The session is unknown: expired, closed, or of another life of the cluster.
+    /// The session is unknown. It expired, was closed, or belongs to an earlier bootstrap of the cluster.
     UnknownSession = 2,
     /// The number lies above the session's window.
     AboveWindow = 3,
-    /// A read that is none.
+    /// The request was sent as a read but would change the state.
     ChangesState = 4,
-    /// Longer than the service takes.
+    /// The request exceeds the size limit.
     TooLarge = 5,
     /// Mode `raft` only: this node knows no leader to pass the request to.
     NoLeader = 6,
-    /// It was done, and its reply is not kept.
+    /// The request was executed, but its reply is not stored.
     NotKept = 7,
-    /// The service failed or stopped, or does not understand such requests: of a later version of the extension, say.
+    /// The service failed or stopped, or the request is not supported, for example because it uses a later version of
+    /// the extension.
     Failed = 8,
-    /// The reply is longer than the cluster sends; a write was done. On the wire 8, and 1 in the place of the time.
+    /// The reply exceeds the cluster's size limit. If the request was a write, it was executed. Encoded as reason 8
+    /// with 1 in the retry delay.
     ReplyTooLong = 9,
-    /// The disks of the cluster have no room for it. On the wire 8, and 2 in the place of the time.
+    /// The cluster's disks have no space for the request. Encoded as reason 8 with 2 in the retry delay.
     DiskFull = 10,
 }
 
 impl Refusal {
-    /// The session's own cluster has ordered the request and refused it. Only this proves that the request was not executed: a
-    /// cluster that never had the session says [`Reason::UnknownSession`] too, but without the 1.
+    /// The session's own cluster ordered the request and refused it. Only this proves that the request was not
+    /// executed. A cluster that never had the session also sends [`Reason::UnknownSession`], but without the 1.
     pub const UNKNOWN_SESSION_IN_LOG: Self =
         Self { reason: Reason::UnknownSession, retry_after_us: 1 };
 
@@ -101,7 +103,7 @@ impl Refusal {
     pub fn emit(&self) -> [u8; REFUSAL_LEN] {
         let [a, b, c, d] = self.retry_after_us.to_be_bytes();
         match self.reason {
-            // Clients that do not know these take them for a failure.
+            // Clients that do not know these reasons treat them as a failure.
             Reason::ReplyTooLong => [Reason::Failed as u8, 0, 0, 0, 1],
             Reason::DiskFull => [Reason::Failed as u8, 0, 0, 0, 2],
             reason => [reason as u8, a, b, c, d],

@@ -1,4 +1,4 @@
-//! Who asked, and which of its requests it is.
+//! Client addresses and request IDs.
 
 use core::net::{IpAddr, SocketAddr};
 use planted::Plant;
@@ -12,17 +12,17 @@ pub struct ClientAddress {
     pub port: u16,
 }
 
-/// Tells requests apart (HovercRaft, "request ids"; ours: sessions).
+/// Identifies a request. It extends the request IDs of the HovercRaft paper with sessions.
 ///
-/// With a session, session and number alone; without one (`session` 0), address, port and number, be the number a plain
-/// client's 16-bit id or the extension's 64-bit one.
+/// With a session, the ID consists of session and number. Without one (`session` is 0), it consists of address, port
+/// and number. That number is the 16-bit ID of standard R2P2 or the extension's 64-bit number.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct RequestId {
     /// The session; 0 = none.
     pub session: u64,
     /// Number within the session, or within the client's address.
     pub number: u64,
-    /// The client, where it tells requests apart: all zero when there is a session.
+    /// The client's address. All zero if there is a session.
     pub client: ClientAddress,
 }
 

@@ -1,12 +1,14 @@
-//! The server endpoint for a single server: whole requests out of packets, packets out of answers.
+//! The endpoint of an unreplicated server. It reassembles requests and fragments replies.
 //!
-//! Feed it ([`Server::receive`], [`Server::answer`], [`Server::refuse`], [`Server::tick`]), then drain
-//! [`Server::poll_transmit`]. It ACKs long plain requests, asks clients for missing packets of their long requests, paces
-//! long answers and keeps them for whoever wants packets again. It knows no repetitions: what a request does twice, it
-//! does twice. The replica of HovercRaft uses the same parts one by one.
+//! Pass input to [`Server::receive`], [`Server::answer`], [`Server::refuse`] and [`Server::tick`]. Then call
+//! [`Server::poll_transmit`] until it returns `None`.
 //!
-//! Invariant S1: answers that wait to be sent are bounded; one above that is dropped and counted, and the client repeats
-//! its request.
+//! The server acknowledges long standard R2P2 requests, requests missing packets from clients, paces long replies and
+//! retains them for retransmission. It does not detect duplicates: a request that arrives twice is executed twice.
+//! HovercRaft's replica uses the same components separately.
+//!
+//! Invariant S1: the queue of replies to send is bounded. A reply that does not fit is dropped and counted, and the
+//! client retries its request.
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -75,7 +77,7 @@ impl Default for ServerConfig {
 }
 
 impl Server {
-    /// A server without work.
+    /// Creates an idle server.
     #[must_use]
     pub fn new(config: ServerConfig, seed: u64) -> Self {
         let mut random = Random::new(seed);
@@ -93,8 +95,8 @@ impl Server {
         }
     }
 
-    /// Takes a datagram that came from `from` and was surely not waiting before `not_before`; gives a request that is
-    /// whole with it. Its body goes back with [`Self::give_back`].
+    /// Processes a datagram from `from` that arrived no earlier than `not_before`. Returns the request if the datagram
+    /// completes one. Return the request's body with [`Self::give_back`].
     pub fn receive(
         &mut self,
         now: Instant,
@@ -148,7 +150,7 @@ impl Server {
         self.send(now, to, form.response(executed), reply);
     }
 
-    /// The same in a form that says more ([`AnswerForm::response_of`]).
+    /// Like `answer`, with a form that can carry the outcome ([`AnswerForm::response_of`]).
     pub fn send(&mut self, now: Instant, to: SocketAddr, form: Form, reply: &[u8]) {
         self.now = self.now.max(now);
         let Some(body) = self.pool.copy(reply) else {
@@ -170,7 +172,7 @@ impl Server {
         }
     }
 
-    /// Tells a client its new session.
+    /// Sends a client the ID of its new session.
     pub fn opened(
         &mut self,
         to: SocketAddr,
@@ -192,7 +194,7 @@ impl Server {
         self.pool.give_back(body);
     }
 
-    /// Time has passed. Harmless when early.
+    /// Runs the timers that are due. Calling it early is harmless.
     pub fn tick(&mut self, now: Instant) {
         self.now = self.now.max(now);
         self.reassembly.expire(now, &mut self.pool);

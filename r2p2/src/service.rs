@@ -1,21 +1,25 @@
-//! What an application implements, to run alone or replicated without a change.
+//! The interface that an application implements. The same implementation runs unreplicated or replicated.
 //!
-//! Everything that [`Service::execute`] does must follow from the state, the request and the [`Context`] alone: no clock
-//! but the log time, no randomness, no iteration in an order that differs between machines.
+//! [`Service::execute`] must be deterministic: its result may depend only on the state, the request and the
+//! [`Context`]. It must not read any clock except the log time, use randomness, or iterate in an order that differs
+//! between machines.
 //!
 //! # Log time
 //!
-//! [`Context::log_time_us`] is the time that has passed for the log: the leader stamps each entry by its own monotonic clock. It is for leases and
-//! expiry, and it is this:
+//! [`Context::log_time_us`] is a replicated clock for leases and expiry. The leader stamps each log entry using its own
+//! monotonic clock. Log time has these properties:
 //!
-//! - Equal on every node at the same entry, and never going back: not at a change of leader, not after a restore, which goes on from the
-//!   snapshot's.
-//! - Counted from the cluster's birth, not from 1970, and no calendar time: a client that means a date writes it into its request.
-//! - As exact as the leader's clock while one leader leads. At a change of leader it may fall behind: of the time between the last entry and the
-//!   election it counts two `limits.plain_window`s at most (2 s by default), so that not everything expires at once. While all nodes are
-//!   down it stands still. So a lease lasts at least as long as it says, and sometimes longer: never take it for over by another clock.
-//! - Seen only when a request comes: there are no timers. A service is asked for nothing but what the trait [`Service`] has; what is to happen at
-//!   a time happens in the first request after it, or a client sends one then.
+//! - It is equal on every node at the same entry.
+//! - It never decreases, even across a leader change. After a restore, it continues from the snapshot's log time.
+//! - It counts from the cluster's bootstrap, not from 1970. A client that needs a calendar date must put the date into
+//!   its request.
+//! - It is as accurate as the leader's clock while the leader stays the same.
+//! - It may fall behind at a leader change. The time between the last entry and the election counts for at most twice
+//!   `limits.plain_window` (2 s in total by default), so that leases do not all expire at once.
+//! - It stops while all nodes are down. A lease therefore lasts at least its nominal duration, and sometimes longer.
+//!   Never use another clock to decide that a lease has expired.
+//! - A service sees it only when a request arrives. There are no timers, and no callbacks beyond the methods of
+//!   [`Service`]. Do timed work in the first request after it is due, or have a client send a request at that time.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -24,59 +28,62 @@ use core::hash::Hasher;
 use siphasher::sip::SipHasher13;
 use thiserror::Error;
 
-/// Where in the log a request stands; the only clock that a service may read.
+/// A request's position in the log, and the only clock that a service may read.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Context {
-    /// Log index of the request; for a query outside the log, of the last one applied.
+    /// Log index of the request. For a query outside the log, this is the index of the last applied entry.
     pub index: u64,
-    /// Log time in microseconds since the cluster's birth: never goes back, equal on every node; see the [module](self#log-time).
+    /// Log time in microseconds since the cluster's bootstrap. It never decreases and is equal on every node. See the
+    /// [module](self#log-time).
     pub log_time_us: u64,
 }
 
-/// How a request ended. Both are results, kept and replicated alike.
+/// The result of executing a request. Both outcomes are stored and replicated in the same way.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub enum Outcome {
-    /// It did what was asked.
+    /// The request succeeded.
     #[default]
     Done,
-    /// The service refused or failed in its own terms; the reply says how. Clients are told, but for plain ones.
+    /// The service rejected the request or failed at the application level. The reply has the details. Standard R2P2
+    /// clients receive the reply but not this flag.
     Failed,
 }
 
-/// `query` does not accept this request: it would change state.
+/// `query` rejects this request because it would change the state.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("the request would change state")]
 pub struct ChangesState;
 
-/// Bytes that are no snapshot of this service.
+/// The bytes are not a valid snapshot of this service.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("snapshot unreadable at byte {offset}")]
 pub struct RestoreError {
-    /// Where reading stopped.
+    /// Byte offset at which reading stopped.
     pub offset: u64,
 }
 
-/// A committed request that a service is about to be asked for; see [`Service::begin_batch`].
+/// A committed request that the service is about to execute. See [`Service::begin_batch`].
 #[derive(Clone, Copy, Debug)]
 pub struct Upcoming<'a> {
-    /// Its own place and log time.
+    /// The request's log index and log time.
     pub context: Context,
-    /// Its bytes.
+    /// The request body.
     pub request: &'a [u8],
-    /// It comes to [`Service::query`], not to [`Service::execute`].
+    /// Whether the request goes to [`Service::query`] instead of [`Service::execute`].
     pub is_read: bool,
 }
 
-/// A deterministic application behind request/response.
+/// A deterministic state machine with a request/reply interface.
 pub trait Service {
     /// Executes a request that may change state, and writes its reply.
     fn execute(&mut self, context: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome;
 
-    /// Answers a read. A service without reads of their own leaves it out: then clients send every request as a write.
+    /// Executes a read-only request and writes its reply. If a service does not implement this method, clients must
+    /// send every request as a write.
     ///
     /// # Errors
     ///
-    /// [`ChangesState`] when the request is not a read, whatever its tag says.
+    /// [`ChangesState`] if the request is not read-only, even though the client marked it as a read.
     fn query(
         &self,
         _context: &Context,
@@ -86,76 +93,87 @@ pub trait Service {
         Err(ChangesState)
     }
 
-    /// The state as it is now, detached: it can be read on another thread while the service goes on. Equal states give equal bytes, in an
-    /// order that does not differ between machines: by them nodes are compared.
+    /// Captures the current state. The snapshot can be read on another thread while the service keeps running.
+    ///
+    /// Equal states must produce the same bytes in the same order on every machine, because nodes are compared by these
+    /// bytes.
     fn snapshot(&self) -> Box<dyn Snapshot>;
 
-    /// Replaces the state by a snapshot's.
+    /// Replaces the state with the contents of a snapshot.
     ///
     /// # Errors
     ///
-    /// [`RestoreError`] when the bytes are not such a snapshot; the state is then not to be used.
+    /// [`RestoreError`] if the bytes are not a snapshot of this service. The state must not be used afterwards.
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError>;
 
-    /// Whether the state still stands after a panic in `execute`. It does where a request changes the state in one step, when nothing can
-    /// panic any more. Then the request is answered "failed", on every node alike, and the service goes on; else all of them stop, and an
-    /// operator has to save the state and begin anew.
+    /// Whether the state is still consistent after a panic in `execute`.
+    ///
+    /// Return `true` if each request changes the state in one step, after the last point at which it can panic. Every
+    /// node then treats the request as failed, and the service keeps running. Otherwise the service stops on all nodes,
+    /// and an operator has to save the state and start a new cluster.
     fn survives_panic(&self) -> bool {
         false
     }
 
-    /// After a panic in `execute`, before anything else is asked: takes back what that request has half done, where the service can; whether
-    /// the state stands now. Must come to the same on every node.
+    /// Rolls back the partial effects of a request that panicked in `execute`, if the service can. It is called before
+    /// any other method after the panic.
+    ///
+    /// Returns whether the state is now consistent. The result must be the same on every node.
     fn undo_panicked(&mut self) -> bool {
         self.survives_panic()
     }
 
-    /// Whether [`Self::begin_batch`] is to be called. A constant: a service that says no pays nothing for batches.
+    /// Whether the node should call [`Self::begin_batch`]. The value must be constant. Batching costs nothing for a
+    /// service that returns `false`.
     #[inline(always)]
     fn takes_batches(&self) -> bool {
         false
     }
 
-    /// For a service behind a socket, which wants one round trip for many requests: it may begin all of these now. [`Self::execute`] and
-    /// [`Self::query`] are then called for exactly these, in this order, to complete them, and nothing else is asked in between.
+    /// Announces the next requests, which the service may start now. A service behind a socket can use this to send
+    /// many requests in one round trip.
     ///
-    /// Nodes cut batches differently, and requests also come outside of any: no result may depend on that. A panic in here ends the node.
+    /// The node then calls [`Self::execute`] and [`Self::query`] for exactly these requests, in this order, to complete
+    /// them. It calls no other method in between.
+    ///
+    /// Batch boundaries differ between nodes, and some requests arrive outside any batch. No result may depend on
+    /// either. A panic in this method terminates the node.
     fn begin_batch(&mut self, _batch: &mut dyn Iterator<Item = Upcoming<'_>>) {}
 }
 
-/// A detached reader of a service's state.
+/// A reader of a service's state that is independent of the running service.
 pub trait Snapshot: Send {
-    /// Fills `buffer` from the front; returns how many bytes, 0 only at the end.
+    /// Reads into the start of `buffer` and returns the number of bytes read. Returns 0 only at the end.
     fn read(&mut self, buffer: &mut [u8]) -> usize;
 
-    /// Said before the first read when the bytes are only compared with other nodes', and never restored. A service whose equal states
-    /// do not give equal snapshots gives a digest of its state then.
+    /// Called before the first read if the bytes will only be compared with those of other nodes, and never restored. A
+    /// service whose equal states can have different snapshots must then produce a digest of its state instead.
     fn only_compared(&mut self) {}
 }
 
-/// A state that is written piece by piece; read by way of [`Pieces`].
+/// A state that is serialized in chunks. [`Pieces`] turns it into a snapshot.
 pub trait NextPiece: Send {
-    /// Writes the next piece into `piece`, which is empty; false when there is none.
+    /// Writes the next chunk into the empty `piece`. Returns `false` if no chunk is left.
     fn next_piece(&mut self, piece: &mut Vec<u8>) -> bool;
 }
 
-/// The [`Snapshot`] of a large state, which is never in memory a second time.
+/// A streaming [`Snapshot`] for a large state. It never holds a second copy of the state in memory.
 #[derive(Clone, Debug)]
 pub struct Pieces<S> {
     source: S,
     piece: Vec<u8>,
-    /// Of the piece, so many bytes are read.
+    /// Number of bytes already read from the current chunk.
     at: usize,
 }
 
 impl<S: NextPiece> Pieces<S> {
-    /// Reads `source` from its first piece on.
+    /// Creates a snapshot that reads `source` from its first chunk.
     #[must_use]
     pub fn new(source: S) -> Self {
         Self { source, piece: Vec::new(), at: 0 }
     }
 
-    /// What is read.
+    /// The source of the chunks.
     pub fn source(&self) -> &S {
         &self.source
     }
@@ -214,12 +232,12 @@ pub struct SnapshotReader<'a> {
 }
 
 impl<'a> SnapshotReader<'a> {
-    /// Reads from where `snapshot` stands.
+    /// Starts reading at the current position of `snapshot`.
     pub fn new(snapshot: &'a mut dyn Snapshot) -> Self {
         Self { snapshot, offset: 0 }
     }
 
-    /// Fills `buffer` whole.
+    /// Fills all of `buffer`.
     ///
     /// # Errors
     ///
@@ -247,34 +265,36 @@ impl<'a> SnapshotReader<'a> {
         Ok(array)
     }
 
-    /// Goes on only if what was read makes sense.
+    /// Validates a value that was just read.
     ///
     /// # Errors
     ///
-    /// [`RestoreError`] at this place when `sound` is false.
+    /// [`RestoreError`] with the current offset if `sound` is false.
     pub fn check(&self, sound: bool) -> Result<(), RestoreError> {
         if sound { Ok(()) } else { Err(RestoreError { offset: self.offset }) }
     }
 
-    /// Nothing follows.
+    /// Checks that the snapshot has been read to its end.
     ///
     /// # Errors
     ///
-    /// [`RestoreError`] when something does.
+    /// [`RestoreError`] if bytes remain.
     pub fn end(&mut self) -> Result<(), RestoreError> {
         let len = self.snapshot.read(&mut [0]);
         self.check(len == 0)
     }
 }
 
-/// A hash of the service's state: SipHash-1-3 with key zero over the bytes of its snapshot. Equal on nodes whose state
-/// is equal; it guards against accidents, not against somebody who chooses the state.
+/// A hash of the service's state: SipHash-1-3 with a zero key over the bytes of its snapshot.
+///
+/// Nodes with equal states have equal hashes. The hash detects accidental divergence, but does not protect against an
+/// attacker who controls the state.
 #[must_use]
 pub fn state_hash(service: &dyn Service) -> u64 {
     snapshot_hash(&mut *service.snapshot())
 }
 
-/// [`state_hash`] of the state that a snapshot holds: for a thread that is not the service's.
+/// The [`state_hash`] of the state in a snapshot. It can be computed outside the service's thread.
 #[must_use]
 pub fn snapshot_hash(snapshot: &mut dyn Snapshot) -> u64 {
     snapshot.only_compared();
@@ -289,13 +309,13 @@ pub fn snapshot_hash(snapshot: &mut dyn Snapshot) -> u64 {
     }
 }
 
-/// Where a service writes its reply: bounded, in a buffer that is used again.
+/// The bounded, reusable buffer into which a service writes its reply.
 #[derive(Debug)]
 pub struct Reply<'a> {
     bytes: &'a mut Vec<u8>,
     limit: usize,
     overflowed: bool,
-    /// Bytes that were to be written and are not kept.
+    /// Number of bytes discarded because they exceeded the limit.
     lost: usize,
 }
 
@@ -306,7 +326,7 @@ impl<'a> Reply<'a> {
         Self { bytes, limit, overflowed: false, lost: 0 }
     }
 
-    /// Appends `bytes`. Above the limit nothing more is kept and the reply counts as [`Self::overflowed`].
+    /// Appends `bytes`. Once the limit is exceeded, further bytes are discarded and [`Self::overflowed`] is true.
     #[inline]
     pub fn write(&mut self, bytes: &[u8]) {
         if self.overflowed || bytes.len() > self.room() {
@@ -317,7 +337,7 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Appends `count` times `byte`, with the limit of [`Self::write`].
+    /// Appends `count` copies of `byte`, with the same limit as [`Self::write`].
     pub fn fill(&mut self, byte: u8, count: usize) {
         if self.overflowed || count > self.room() {
             self.overflowed = true;
@@ -327,13 +347,13 @@ impl<'a> Reply<'a> {
         }
     }
 
-    /// Starts over.
+    /// Discards everything written so far.
     pub fn clear(&mut self) {
         self.bytes.clear();
         (self.overflowed, self.lost) = (false, 0);
     }
 
-    /// Bytes that still fit.
+    /// Remaining capacity in bytes.
     #[must_use]
     pub fn room(&self) -> usize {
         self.limit.saturating_sub(self.bytes.len())
@@ -351,13 +371,13 @@ impl<'a> Reply<'a> {
         self.bytes.is_empty()
     }
 
-    /// Bytes that the service has written, though they did not fit.
+    /// Number of bytes that the service tried to write, including those that did not fit.
     #[must_use]
     pub fn wanted(&self) -> usize {
         self.bytes.len().saturating_add(self.lost)
     }
 
-    /// Whether more was written than fits: the client is told that the reply is too long.
+    /// Whether the reply exceeded the limit. If so, the client gets a "reply too long" error.
     #[must_use]
     pub fn overflowed(&self) -> bool {
         self.overflowed

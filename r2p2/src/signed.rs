@@ -1,12 +1,14 @@
-//! Packets under a client's key (wire.md 9): the key's id in the extension, and a MAC of the whole packet behind it.
+//! Packet authentication with a client key (wire.md 9). The extension carries the key ID, and a MAC of the whole packet
+//! follows the payload.
 //!
-//! A packet is signed as it leaves and checked as it comes. In between a client is known by its address *and* its key: the id stands in
-//! the part of a [`ClientAddress`] that IPv4 leaves free, and so goes wherever the address goes, into the log and on to the replier.
+//! A packet is signed when it is sent and verified when it arrives. In between, a client is identified by its address
+//! *and* its key. The key ID is stored in the part of a [`ClientAddress`] that IPv4 leaves unused, so it travels with
+//! the address into the log and to the replier.
 //!
 //! Invariants:
-//! - S1. The MAC covers the UDP payload and no address, for switches and NATs rewrite those.
-//! - S2. Each direction has a key of its own: no packet is good when it is sent back.
-//! - S3. No packet comes from an address with a key: it is of IPv6's multicast addresses.
+//! - S1. The MAC covers the UDP payload but no address, because switches and NATs rewrite addresses.
+//! - S2. Each direction has its own key, so a reflected packet is invalid.
+//! - S3. No packet can come from an address that carries a key, because such addresses are in the IPv6 multicast range.
 
 use core::fmt;
 use core::net::SocketAddr;
@@ -19,13 +21,13 @@ use crate::fragment::{EXTENDED_RESPONSE_PAYLOAD, Head, low_16};
 use crate::header::{DATAGRAM_MAX, Header, MessageKind, PACKETS_MAX, Policy};
 use crate::request_id::ClientAddress;
 
-/// Bytes that a signed packet has more, and so has less room for its payload.
+/// Length of the MAC in bytes. It reduces the payload of a signed packet.
 pub const MAC_LEN: usize = 16;
 
 /// Bytes of the longest reply in signed packets.
 pub const REPLY_MAX: usize = PACKETS_MAX as usize * (EXTENDED_RESPONSE_PAYLOAD - MAC_LEN);
 
-/// Room for a packet that is signed or checked.
+/// A buffer for signing or verifying a packet.
 pub type Buffer = [u8; DATAGRAM_MAX];
 
 /// The last two bytes of the extension.
@@ -34,7 +36,7 @@ const ID: core::ops::Range<usize> = EXTENDED_LEN - 2..EXTENDED_LEN;
 /// First byte of an address with a key (S3).
 const KEYED: u8 = 0xFF;
 
-/// Names a key among those of a cluster; made from it by a hash.
+/// Identifies a key within a cluster. It is a hash of the key.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct KeyId(NonZeroU16);
 
@@ -43,7 +45,7 @@ pub struct KeyId(NonZeroU16);
 pub enum Sender {
     /// A holder of the key.
     Client,
-    /// A node, to one.
+    /// A node that sends to a holder of the key.
     Server,
 }
 
@@ -57,7 +59,7 @@ pub struct ClientKey {
 }
 
 impl KeyId {
-    /// The key under which a packet claims to be.
+    /// The key ID that a packet claims, not yet verified.
     #[must_use]
     pub fn of_packet(datagram: &[u8]) -> Option<Self> {
         let head = datagram.first_chunk::<EXTENDED_LEN>()?;
@@ -65,7 +67,8 @@ impl KeyId {
         Self::from_wire([head[ID.start], head[ID.start + 1]]).filter(|_| extended)
     }
 
-    /// What the numbers of its sessions are XORed with: those of another key are as foreign as those of another cluster.
+    /// The mask that is XORed into this key's session IDs. It isolates them from other keys' sessions in the same way
+    /// as from other clusters'.
     #[must_use]
     pub fn session_mask(self) -> u64 {
         u64::from(self.0.get()) << 48
@@ -85,19 +88,19 @@ impl ClientKey {
         Self { secret, id, keys: [mac(&secret, b"client"), mac(&secret, b"server")] }
     }
 
-    /// What it was made of.
+    /// The secret from which the key was derived.
     #[must_use]
     pub fn secret(&self) -> &[u8; 16] {
         &self.secret
     }
 
-    /// Its name in packets.
+    /// The key's ID in packets.
     #[must_use]
     pub fn id(&self) -> KeyId {
         self.id
     }
 
-    /// The packet of these two parts, signed; `None` if it has no extension, or leaves no room.
+    /// Joins the two parts and signs the packet. `None` if it has no extension or no space for the MAC.
     pub fn sign<'a>(
         &self,
         by: Sender,
@@ -115,14 +118,14 @@ impl ClientKey {
         Some(out)
     }
 
-    /// The packet as it was before it was signed; `None` if it was not, under this key and by this side.
+    /// Verifies a packet and returns its unsigned form. `None` unless the given side signed it with this key.
     pub fn check<'a>(&self, by: Sender, datagram: &[u8], out: &'a mut Buffer) -> Option<&'a [u8]> {
         let (packet, trailer) = datagram.split_last_chunk::<MAC_LEN>()?;
         let named = KeyId::of_packet(packet) == Some(self.id) && datagram.len() <= DATAGRAM_MAX;
         if !named {
             return None;
         }
-        // As long wherever they differ.
+        // Compare in constant time.
         let good = mac(&self.keys[by as usize], packet);
         if core::hint::black_box(u128::from_le_bytes(good) ^ u128::from_le_bytes(*trailer)) != 0 {
             return None;
@@ -135,7 +138,7 @@ impl ClientKey {
 }
 
 impl ClientAddress {
-    /// This client on IPv4, having shown `key`.
+    /// This IPv4 address, marked as authenticated with `key`.
     #[must_use]
     pub fn with_key(mut self, key: KeyId) -> Self {
         let [high, low] = key.0.get().to_be_bytes();
@@ -143,7 +146,7 @@ impl ClientAddress {
         self
     }
 
-    /// The key that it has shown.
+    /// The key with which the client authenticated.
     #[inline]
     #[must_use]
     pub fn key(&self) -> Option<KeyId> {
@@ -153,7 +156,7 @@ impl ClientAddress {
         }
     }
 
-    /// Where it is on the network.
+    /// The network address without the key.
     #[must_use]
     pub fn without_key(mut self) -> Self {
         if self.key().is_some() {
@@ -177,7 +180,8 @@ pub fn trailer_to(client: SocketAddr) -> usize {
     if client.is_ipv6() && ClientAddress::from(client).key().is_some() { MAC_LEN } else { 0 }
 }
 
-/// Head of a *challenge*: the opening with this nonce is to come again, with the eight bytes behind this head as its body.
+/// The header of a *challenge*. The client must resend the opening request with this nonce, using the eight bytes after
+/// this header as its body.
 #[must_use]
 pub fn challenge(nonce: u64) -> Head {
     let header = Header::single(MessageKind::Ack, Policy::Fixed, low_16(nonce));

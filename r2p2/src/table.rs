@@ -1,7 +1,9 @@
-//! A table of fixed size whose entries also stand in lists: what partial messages, long sends and open requests need.
+//! A fixed-size hash table whose entries are also linked into lists. It stores partial messages, long sends and
+//! requests in flight.
 //!
-//! Keys are hashed under a seed, so that nobody who does not know the seed can choose keys that collide. Every entry stands in one of the lists, which keep the order in which entries were put at their end: a
-//! queue by age, or a bucket of a timer wheel. All operations but [`Table::new`] take constant time and no memory.
+//! Keys are hashed with a seed, so a peer that does not know the seed cannot choose colliding keys. Every entry is in
+//! one list, and lists keep insertion order. A list serves as a queue by age or as a bucket of a timer wheel. All
+//! operations except [`Table::new`] take constant time and do not allocate.
 //!
 //! Invariants:
 //! - T1. At most `capacity` entries; each in exactly one list and found by exactly one key.

@@ -1,7 +1,8 @@
-//! The usual request, recognised at a look: one packet in a session, to be ordered.
+//! The fast-path parser for the common request: one packet, in a session, to be ordered.
 //!
-//! Nearly all packets of a busy server are such. [`UsualRequest::parse`] says of them what [`crate::packet::Packet::parse`] says, from
-//! three words, and nothing of any other packet (invariant U1, tested in `tests/round_trips.rs`).
+//! Nearly all packets of a busy server are of this kind. For them, [`UsualRequest::parse`] reads three machine words
+//! and gives the same result as [`crate::packet::Packet::parse`]. It declines every other packet (invariant U1, tested
+//! in `tests/round_trips.rs`).
 
 use crate::extension::EXTENDED_LEN;
 use crate::fragment::{EXTENDED_PAYLOAD, EXTENDED_RESPONSE_PAYLOAD};
@@ -19,7 +20,7 @@ pub struct UsualRequest<'a> {
     pub above_floor: u16,
     /// Reads only; else it may change state.
     pub reads: bool,
-    /// The client sends it again.
+    /// The request is a retry.
     pub repeats: bool,
     /// Every server gets a copy at its own address.
     pub copies: bool,
@@ -27,8 +28,8 @@ pub struct UsualRequest<'a> {
     pub body: &'a [u8],
 }
 
-/// Words 0 and 3 of the packet: what stands there in every usual request, and the bits that say so. Left are policy (2 or 3), request
-/// id, distance from the floor, and the flags `repeats` and `copies`.
+/// The expected values of machine words 0 and 3 in every fast-path request, and their masks. The masks leave out the
+/// policy (2 or 3), the request ID, the distance from the floor, and the flags `repeats` and `copies`.
 const FIRST: [u64; 2] = [
     u64::from_be_bytes([MAGIC, 32, 0x02, 0xC0, 0, 0, 0, 1]),
     u64::from_be_bytes([0xFF, 0xFF, 0xFE, 0xC0, 0, 0, 0xFF, 0xFF]),
@@ -43,7 +44,7 @@ const COPIES: u8 = 32;
 const _: () = assert!(EXTENDED_LEN == 32);
 
 impl<'a> UsualRequest<'a> {
-    /// What a datagram is, if it is one.
+    /// Parses a datagram if it qualifies for the fast path.
     #[inline]
     #[must_use]
     pub fn parse(datagram: &'a [u8]) -> Option<Self> {
@@ -78,7 +79,7 @@ pub(crate) struct UsualAnswer<'a> {
 }
 
 impl<'a> UsualAnswer<'a> {
-    /// `None` for anything else, right or wrong.
+    /// `None` for any other packet, valid or not.
     #[inline]
     pub(crate) fn parse(datagram: &'a [u8]) -> Option<Self> {
         const FAILED: u64 = 1 << 32;

@@ -1,4 +1,4 @@
-//! The bytes of a message: a few where they are needed, more in a block of a pool.
+//! The bytes of a message: inline if they are few, otherwise in a pooled buffer.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,7 +13,7 @@ pub struct Body(pub(super) Held);
 #[derive(Debug)]
 pub struct BodyMut(pub(super) Held);
 
-/// Where the bytes are. Half a line of the cache: bodies are moved.
+/// The storage of the bytes. It takes half a cache line, because bodies are often moved.
 #[derive(Clone, Debug)]
 pub(super) enum Held {
     Here { len: u8, bytes: [u8; SHORT_MAX] },
@@ -46,7 +46,7 @@ impl Body {
     /// No bytes.
     pub const EMPTY: Self = Self(Held::Here { len: 0, bytes: [0; SHORT_MAX] });
 
-    /// Becomes a clone of `other`, where it stands.
+    /// Replaces this body in place with a clone of `other`.
     #[inline(always)]
     pub fn share(&mut self, other: &Self) {
         match (&mut self.0, &other.0) {
@@ -58,7 +58,7 @@ impl Body {
         }
     }
 
-    /// Bytes of it, without a look at them.
+    /// The length in bytes, without touching the buffer.
     #[inline]
     #[must_use]
     pub fn size(&self) -> u32 {
@@ -86,7 +86,7 @@ impl PartialEq for Body {
 impl Eq for Body {}
 
 impl BodyMut {
-    /// The bytes; what they hold at first is not defined.
+    /// The bytes. Their initial contents are unspecified.
     #[must_use]
     pub fn as_mut_slice(&mut self) -> &mut [u8] {
         match &mut self.0 {
@@ -116,7 +116,7 @@ impl BodyMut {
         }
     }
 
-    /// No more will be written.
+    /// Makes the body immutable.
     #[must_use]
     pub fn freeze(self) -> Body {
         Body(self.0)

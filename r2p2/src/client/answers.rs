@@ -1,4 +1,4 @@
-//! What comes back: answers, refusals, and ACKs.
+//! Handling of received packets: replies, refusals and ACKs.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -23,7 +23,7 @@ use super::link::{Link, Session};
 use super::numbers::Numbers;
 
 impl Client {
-    /// Takes a datagram that came from `from`. Whatever it holds is harmless (HC13).
+    /// Processes a datagram from `from`. Arbitrary contents are safe (HC13).
     #[inline]
     pub fn receive(&mut self, now: Instant, from: SocketAddr, datagram: &[u8]) {
         self.set_now(now);
@@ -34,7 +34,7 @@ impl Client {
         }
     }
 
-    /// A packet that is believed.
+    /// Processes a packet that needs no further authentication.
     pub(super) fn take(&mut self, from: SocketAddr, datagram: &[u8]) {
         if self.receive_usual(from, datagram).is_none() {
             self.take_any(from, datagram);
@@ -125,7 +125,7 @@ impl Client {
 
     fn on_answer(&mut self, from: SocketAddr, place: Place, response: Response) {
         let now = self.now;
-        // What was answered outside the log keeps no session alive.
+        // A request that was answered outside the log does not keep the session alive.
         if let Link::Open(session) = &mut self.link
             && response.executed != 0
         {
@@ -189,7 +189,7 @@ impl Client {
     fn on_refusal(&mut self, from: SocketAddr, packet: &Packet<'_>) -> Result<(), DropReason> {
         let refusal = match packet.extension {
             Some(_) if !self.is_member(from) => {
-                // Or a member of whom the cluster has not told yet.
+                // The sender may be a member that the cluster has not announced yet.
                 self.contacts.hurry(self.now, self.config.retry_max);
                 return Err(DropReason::Stranger);
             }
@@ -226,14 +226,14 @@ impl Client {
         if open.tries == 0 {
             return Err(DropReason::NotOpen);
         }
-        // C5: a plain request that is not to be sent again has its outcome.
+        // C5: the refusal is final for a standard R2P2 request that will not be retried.
         let ends = self.config.mode == Mode::Plain && open.tries >= self.config.tries_max;
         match refusal.reason {
             Reason::Overload if refusal == Refusal::NOT_EXECUTED && open.cancellation.is_some() => {
                 self.end(place, |tag, number| Event::NotSent { tag, number });
             }
             Reason::Overload | Reason::NoLeader if !ends => self.back_off(place, refusal),
-            // A repetition met the answer under way: that one is whole, or will be asked for.
+            // A retry crossed the reply in flight. That reply is complete, or its missing packets will be requested.
             Reason::NotKept if self.is_heard(place) => return Err(DropReason::SecondAnswer),
             Reason::UnknownSession if self.config.mode == Mode::Session && !open.closes => {
                 self.lose_session(place, refusal == Refusal::UNKNOWN_SESSION_IN_LOG);
@@ -242,13 +242,13 @@ impl Client {
             Reason::TooLarge if open.tries > 1 => {
                 self.end(place, |tag, number| Event::Unknown { tag, number });
             }
-            // Also of a closing: a session that nobody knows is closed.
+            // This also covers the closing request: an unknown session counts as closed.
             reason => self.end(place, |tag, number| Event::Refused { tag, number, reason }),
         }
         Ok(())
     }
 
-    /// Nothing is known of the request (HC10): it keeps its id and is repeated later.
+    /// The refusal does not decide the request's outcome (HC10). The request keeps its ID and is retried later.
     fn back_off(&mut self, place: Place, refusal: Refusal) {
         self.counters.backed_off += 1;
         let open = self.requests.get_mut(place);
@@ -285,7 +285,8 @@ impl Client {
         }
     }
 
-    /// Time to the next try after this many refusals: what the refusal says and more each time, or as after silence.
+    /// The delay before the next attempt. It grows from the refusal's hint, or follows the timeout backoff if there is
+    /// no hint.
     fn pause_after(&mut self, refusal: Refusal, refusals: u32) -> Duration {
         let Some(hint) = refusal.retry_after() else { return self.pause(refusals) };
         let doubled = 1u32.checked_shl(refusals.saturating_sub(1)).unwrap_or(u32::MAX);
@@ -293,8 +294,9 @@ impl Client {
         self.random.at_least(longer.max(hint))
     }
 
-    /// The cluster does not know the session. What was refused after a repetition has an unknown outcome: the session may have ended
-    /// between the copies. So has what was refused without proof: the refusal may be another cluster's.
+    /// Handles a session that the cluster does not know. A request that was refused after a retry has an unknown
+    /// outcome, because the session may have ended between the attempts. So does one that was refused without proof,
+    /// because the refusal may come from another cluster.
     fn lose_session(&mut self, refused: Place, is_proven: bool) {
         let reason = Reason::UnknownSession;
         let once = is_proven && self.requests.get(refused).tries == 1;
@@ -305,7 +307,7 @@ impl Client {
         self.session_is_gone();
     }
 
-    /// What was sent and has no answer has an unknown outcome: it is never sent under another session.
+    /// Ends sent but unanswered requests with an unknown outcome. They are never sent in another session.
     pub(super) fn session_is_gone(&mut self) {
         let session = self.link.session().unwrap_or(0);
         let mut list = 0;
@@ -324,8 +326,9 @@ impl Client {
         }
     }
 
-    /// This endpoint is a copy of one that lives on, as after `fork`. It leaves the session and the open requests to the original, and
-    /// opens a session of its own. `seed` must not be derived from anything that was copied.
+    /// Detaches this endpoint from the one that it was copied from, for example after `fork`. The original keeps the
+    /// session and the requests in flight, and this copy opens its own session. `seed` must not be derived from any
+    /// copied state.
     pub fn separate(&mut self, now: Instant, seed: u64) {
         self.set_now(now);
         self.random = Random::new(seed);
@@ -345,7 +348,7 @@ impl Client {
         matches!(&self.link, Link::Opening(opening) if opening.nonce == nonce)
     }
 
-    /// The open request that a packet speaks of.
+    /// The request in flight that a packet refers to.
     fn addressed(&self, packet: &Packet<'_>) -> Result<Place, DropReason> {
         let (session, number) = match packet.extension {
             None => (None, u64::from(packet.header.request_id)),

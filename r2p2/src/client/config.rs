@@ -1,4 +1,4 @@
-//! What a client is told, and what it tells.
+//! The client's configuration, errors, events and counters.
 
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -11,95 +11,99 @@ use crate::refusal::Reason;
 use crate::service::Outcome;
 use crate::{fragment, pacing, reassembly};
 
-/// Most requests that a client may have open: their low 16 bits tell them apart, with as many again between them.
+/// Maximum number of requests in flight per client. It is half of the 16-bit ID space, so the low 16 bits identify a
+/// request.
 pub const OPEN_MAX: usize = 32_768;
 
-/// Stands for all servers at once, where a group's address would: each gets a copy at its own.
+/// A placeholder for the multicast group address. It means that each server gets a unicast copy.
 pub const EVERY_SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// How a client numbers its requests.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Mode {
-    /// Published R2P2: 16-bit ids, and no repetitions by default.
+    /// Standard R2P2: 16-bit IDs, and no retries by default.
     Plain,
-    /// 64-bit numbers without a session: for mode `unreplicated`, which offers none.
+    /// 64-bit request numbers without a session. Use it for mode `unreplicated`, which has no sessions.
     Sessionless,
-    /// A session, opened by itself: a write is executed at most once (HC7b).
+    /// The client opens a session automatically. A write is executed at most once (HC7b).
     Session,
 }
 
-/// What a client may be told. [`ClientConfig::new`] gives defaults.
+/// Client settings. [`ClientConfig::new`] provides defaults.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     /// How requests are numbered.
     pub mode: Mode,
-    /// Addresses of the servers; requests that do not go to the group go to one of them, by preference the last that
-    /// answered, and to the next one after a time-out or when it knows no leader.
+    /// Server addresses. A request that does not go to the group goes to one of them. The client prefers the server
+    /// that last replied, and moves to the next one after a timeout or if the server knows no leader.
     pub servers: Vec<SocketAddr>,
-    /// Where requests with a replicated policy go in the modes `hovercraft`, [`EVERY_SERVER`] for a copy to each of them; `None` in the
-    /// other modes.
+    /// The destination of replicated requests in the `hovercraft` modes: a multicast group, or [`EVERY_SERVER`] for a
+    /// copy to each server. `None` in the other modes.
     pub group: Option<SocketAddr>,
-    /// Whether each server gets a copy once the group is silent: routers and clouds may carry no multicast.
+    /// Whether to fall back to a copy per server if the group does not reply. Routers and clouds may not carry
+    /// multicast.
     pub or_copies: bool,
-    /// Middleboxes in front of group or servers, the first one preferred: all requests go through one but those with policy
-    /// [`Fixed`](crate::header::Policy::Fixed).
+    /// Middleboxes in front of the group or the servers, in order of preference. All requests go through one, except
+    /// those with policy [`Fixed`](crate::header::Policy::Fixed).
     pub middleboxes: Vec<SocketAddr>,
-    /// Time between two questions who the members are, which take the place of [`Self::servers`]; `None` = never asks. Only a
-    /// client with sessions asks: published R2P2 has no such question, and mode `unreplicated` no members.
+    /// Interval between membership queries, whose result replaces [`Self::servers`]. `None` disables them. Only clients
+    /// with sessions send them: standard R2P2 has no such query, and mode `unreplicated` has no members.
     pub members_every: Option<Duration>,
-    /// Requests open at a time, at most [`OPEN_MAX`].
+    /// Maximum number of requests in flight, up to [`OPEN_MAX`].
     pub open_max: usize,
-    /// Silence after which a request is repeated for the first time; doubles each time. After so long a plain client, which repeats
-    /// nothing, sends what is new to another server.
+    /// Timeout before the first retry. It doubles with each retry. A standard R2P2 client, which does not retry, sends
+    /// new requests to another server after this time.
     pub retry_after: Duration,
-    /// Longest time between two tries.
+    /// Maximum interval between two attempts.
     pub retry_max: Duration,
-    /// Tries of one request, at most; 1 = never repeated, as a server that knows no repetitions needs it. So it is by default with
-    /// [`Mode::Plain`]; more is for clusters that keep a plain window for older programs.
+    /// Maximum number of attempts per request. 1 disables retries, as a server without duplicate detection requires,
+    /// and is the default for [`Mode::Plain`]. In that mode, higher values are for clusters that keep a `plain_window`
+    /// for older programs.
     pub tries_max: u32,
-    /// Time after which a request's outcome counts as unknown.
+    /// Timeout after which a request's outcome is reported as unknown.
     pub give_up_after: Duration,
-    /// The cluster's plain window (HC7c): no request without a session is repeated later than this, less `packet_life`,
-    /// after its first try, and few plain ids are used within it.
+    /// The cluster's duplicate detection window for requests without a session (HC7c). Such a request is not retried
+    /// later than this time minus `packet_life` after its first attempt. The window also limits the rate at which
+    /// 16-bit IDs are used.
     pub plain_window: Duration,
-    /// How long a packet may live in the network.
+    /// Maximum lifetime of a packet in the network.
     pub packet_life: Duration,
-    /// Bytes of buffers for requests and answers.
+    /// Buffer capacity for requests and replies, in bytes.
     pub pool_bytes: usize,
-    /// Bounds for long answers.
+    /// Limits for reassembling multi-packet replies.
     pub reassembly: reassembly::Settings,
-    /// Bounds for long requests.
+    /// Limits for sending multi-packet requests.
     pub pacing: pacing::Settings,
 }
 
-/// Why a configuration makes no client.
+/// Why a client configuration is invalid.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ConfigError {
-    /// Nobody to send to.
+    /// There is no address to send to.
     #[error("servers is empty and there is no group: at least one address is needed")]
     Nobody,
-    /// No or too many requests.
+    /// `open_max` is zero or too large.
     #[error("open_max = {0}: must be 1 to {OPEN_MAX}")]
     OpenMax(usize),
     /// A request could never be sent.
     #[error("tries_max = 0: must be at least 1")]
     TriesMax,
-    /// Requests would be repeated without a pause.
+    /// Requests would be retried without a pause.
     #[error("retry_after = {0:?}: must be at least 1 ms and at most retry_max = {1:?}")]
     RetryAfter(Duration, Duration),
-    /// Questions would be as frequent as requests.
+    /// Membership queries would be more frequent than retries.
     #[error("members_every = {0:?}: must be at least retry_max = {1:?}")]
     MembersEvery(Duration, Duration),
 }
 
-/// Why a request was not taken.
+/// Why a request was not accepted.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum SubmitError {
-    /// As many are open as may be, or the buffers are in use: take events, then try again.
-    #[error("too many requests are open")]
+    /// The limit on requests in flight is reached, or the buffers are full. Poll for events, then try again.
+    #[error("too many requests are in flight")]
     Full,
-    /// Longer than a message can be.
-    #[error("request of {len} bytes: at most {max}")]
+    /// The request exceeds the maximum message size.
+    #[error("the request has {len} bytes, but the limit is {max}")]
     TooLong {
         /// Bytes given.
         len: usize,
@@ -111,97 +115,98 @@ pub enum SubmitError {
     Closed,
 }
 
-/// What happened to the session and to requests. Every request that was taken ends in exactly one of `Answered`,
-/// `Refused`, `Unknown` and `NotSent`.
+/// An event about the session or a request. Every accepted request ends in exactly one of `Answered`, `Refused`,
+/// `Unknown` and `NotSent`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Event {
-    /// A session is open; what was submitted before goes out now.
+    /// A session is open. Requests that were submitted earlier are sent now.
     SessionOpened {
-        /// Its number.
+        /// The session ID.
         session: u64,
-        /// Numbers that may be in use at a time.
+        /// How many request numbers may be in use at a time.
         window: u32,
-        /// Idle time after which the cluster forgets it.
+        /// Idle time after which the session expires.
         expiry: Duration,
     },
-    /// The cluster does not know the session (any more); another one is being opened.
+    /// The cluster does not know the session, or no longer does. The client is opening another one.
     SessionLost {
-        /// Its number.
+        /// The ID of the lost session.
         session: u64,
     },
     /// A request was executed.
     Answered {
-        /// What `submit` was given.
+        /// The tag that was passed to `submit`.
         tag: u64,
         /// The request's number.
         number: u64,
-        /// Log index of the execution; 0 = outside the log, or not said.
+        /// Log index of the execution. 0 if it was outside the log or the server did not report it.
         executed: u64,
-        /// What the service says of it; plain R2P2 does not tell.
+        /// The outcome that the service reported. Standard R2P2 does not carry it.
         outcome: Outcome,
         /// The reply.
         body: Body,
-        /// Who answered.
+        /// The server that replied.
         from: SocketAddr,
     },
-    /// A request was refused for good. It may yet have been executed: the refusal is of one packet (HC10);
-    /// [`Reason::NotKept`] says that it was.
+    /// A request was refused and will not be retried. It may still have been executed, because a refusal applies to one
+    /// packet (HC10). [`Reason::NotKept`] means that it was executed.
     Refused {
-        /// What `submit` was given.
+        /// The tag that was passed to `submit`.
         tag: u64,
         /// The request's number.
         number: u64,
-        /// As the server gave it.
+        /// The reason that the server gave.
         reason: Reason,
     },
-    /// No answer: it may have been executed, or may be yet.
+    /// No reply arrived. The request may have been executed, or may still be.
     Unknown {
-        /// What `submit` was given.
+        /// The tag that was passed to `submit`.
         tag: u64,
         /// The request's number.
         number: u64,
     },
-    /// It was not and will not be executed: it never left, or it was refused and the cluster confirmed its [cancellation](crate::cancel).
+    /// The request was not executed and never will be. It was never sent, or it was refused and the cluster confirmed
+    /// its [cancellation](crate::cancel).
     NotSent {
-        /// What `submit` was given.
+        /// The tag that was passed to `submit`.
         tag: u64,
         /// The request's number.
         number: u64,
     },
-    /// The session is closed, or given up; nothing is sent any more.
+    /// The session is closed or abandoned. The client sends nothing more.
     Closed,
 }
 
 /// Totals since the start.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ClientCounters {
-    /// Requests taken.
+    /// Requests accepted.
     pub submitted: u64,
     /// Requests sent for the first time.
     pub sent: u64,
-    /// Requests sent again.
+    /// Retries sent.
     pub repeated: u64,
-    /// Refusals after which a request is repeated (NACKs).
+    /// Refusals (NACKs) that lead to a retry.
     pub backed_off: u64,
     /// Requests answered.
     pub answered: u64,
-    /// Requests refused for good.
+    /// Requests that ended with a refusal.
     pub refused: u64,
     /// Requests whose outcome is unknown.
     pub unknown: u64,
-    /// Requests that never left, or were cancelled.
+    /// Requests that were never sent, or were cancelled.
     pub not_sent: u64,
-    /// Times that somebody asked for packets of a long request.
+    /// Retransmission requests received for packets of long requests.
     pub asked_for_packets: u64,
-    /// Times that packets of a long answer were asked for.
+    /// Retransmission requests sent for packets of long replies.
     pub asks: u64,
     /// Sessions opened.
     pub sessions: u64,
-    /// Times that the cluster was asked who its members are.
+    /// Membership queries sent.
     pub members_asked: u64,
-    /// Times that a newer list of them was taken over.
+    /// Newer member lists adopted.
     pub members_learned: u64,
-    /// Times that a silent middlebox was passed by.
+    /// Times that an unresponsive middlebox was bypassed.
     pub ways_changed: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What a client does when the cluster is overloaded (design HC20b, HC20c).
+//! Client-side congestion control for an overloaded cluster (design HC20b, HC20c).
 //!
 //! A refusal that names a retry time starts a congestion window. It bounds how far above the floor a request may be sent, shrinks by a
 //! quarter per round trip with refusals, and grows by one per window of answers. So the excess waits at the client, where it costs the
@@ -6,11 +6,11 @@
 //!
 //! Invariants:
 //! - G1. While there is a window, a request is not sent if too little of its timeout is left. It ends as not sent.
-//! - G2. The load is more than the cluster can serve in time when a request has ended so, or when requests keep coming while the
-//!   backlog already takes longer than their timeout. Until that is over, unsent requests wait only briefly, so that those which are
-//!   sent have a low latency.
-//! - G3. A refused request that runs out of time is [cancelled](crate::cancel). Only the oldest open request is, because the
-//!   cancellation's floor also gives up all below it.
+//! - G2. The cluster counts as unable to serve the load in time when a request has ended as in G1, or when requests
+//!   keep arriving while the backlog already takes longer than their timeout. During that time, unsent requests wait
+//!   only briefly, so that those which are sent have a low latency.
+//! - G3. A refused request that runs out of time is [cancelled](crate::cancel). Only the oldest request in flight is
+//!   cancelled, because the cancellation's floor also abandons all requests below it.
 
 use core::time::Duration;
 
@@ -114,7 +114,8 @@ impl Client {
         }
     }
 
-    /// Before anything is sent: lets the window grow, drops what is too late, and releases what the window has room for.
+    /// Runs before anything is sent. Grows the window, drops requests that are too late, and releases those that fit
+    /// into the window.
     #[inline(never)]
     pub(super) fn follow_congestion(&mut self) {
         let (now, answered, reserve) = (self.now, self.counters.answered, self.reserve());
@@ -189,7 +190,7 @@ impl Client {
         (!open.closes).then(|| brief.map_or(late, |brief| brief.min(late)))
     }
 
-    /// Writes the head of the cancellation that is due; where it goes.
+    /// Writes the header of the cancellation that is due, and returns its destination.
     pub(super) fn send_cancellation(&mut self) -> Option<core::net::SocketAddr> {
         let cancelled = self.congestion.as_mut()?.cancels.take()?;
         let (place, session) = (self.requests.find(cancelled)?, self.link.session()?);

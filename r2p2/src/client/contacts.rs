@@ -1,14 +1,17 @@
-//! Whom the client can ask: the servers that it was given, until the cluster names its members (wire.md 6).
+//! Member discovery. The client uses the configured servers until the cluster reports its members (wire.md 6).
 //!
-//! It asks at the start, then every [`ClientConfig::members_every`], and soon when a server is silent; until somebody answers,
-//! one address after the other: the group's, the servers', and those that it was given.
+//! It sends a query at startup, then every [`ClientConfig::members_every`], and early if a server is unresponsive.
+//! Until it gets a reply, it tries one address after another: the group, the current servers, and the configured
+//! servers.
 //!
 //! Invariants:
-//! - D1. A list counts only under the nonce of the newest question, and of one cluster only with a newer epoch.
-//! - D2. Another cluster's list counts only when everybody was asked since somebody of the known one answered, and it comes from, or
-//!   names, who was a member: the known one is gone, its successor counts epochs from the start, and knows no session of before.
-//! - D3. Questions never come faster than requests are repeated, however many of those are under way.
-//! - D4. Servers that it was given count again when only they answer: the members' own addresses may lead nowhere from here.
+//! - D1. A list is accepted only with the nonce of the newest query. Within one cluster, it also needs a newer epoch.
+//! - D2. Another cluster's list is accepted only if every address was queried since the known cluster last replied, and
+//!   the list comes from or names a former member. The known cluster is then gone. Its successor counts epochs from the
+//!   start and knows no earlier session.
+//! - D3. Queries are never more frequent than the retries of a request, however many requests are in flight.
+//! - D4. The configured servers are used again if only they reply. The members' own addresses may be unreachable from
+//!   this client.
 //!
 //! [`ClientConfig::members_every`]: super::ClientConfig::members_every
 
@@ -25,7 +28,7 @@ use super::Client;
 use super::config::{ClientConfig, Mode};
 use super::link::Link;
 
-/// What is known of the members, and the question about them.
+/// The known members, and the state of the membership query.
 #[derive(Clone, Debug)]
 pub(super) struct Contacts {
     /// Time between two questions that are answered; `None` = never asks.
@@ -47,7 +50,7 @@ pub(super) struct Contacts {
 }
 
 impl Contacts {
-    /// `config` gets room for the longest list.
+    /// Reserves capacity in `config` for the longest list.
     pub(super) fn new(config: &mut ClientConfig, now: Instant) -> Self {
         let every = config.members_every.filter(|_| config.mode == Mode::Session);
         let given = if every.is_some() { config.servers.clone() } else { Vec::new() };
@@ -68,14 +71,14 @@ impl Contacts {
 }
 
 impl Client {
-    /// The servers that requests go to, as far as they do not go to the group: those of the configuration, until the cluster
-    /// named its members.
+    /// The servers to which unicast requests go. These are the configured servers until the cluster reports its
+    /// members.
     #[must_use]
     pub fn servers(&self) -> &[SocketAddr] {
         &self.config.servers
     }
 
-    /// Where to send a question that is due; its head stands in [`Client::head`].
+    /// The destination of a query that is due. Its header is in [`Client::head`].
     pub(super) fn send_question(&mut self) -> Option<SocketAddr> {
         let every = self.contacts.every?;
         if self.contacts.due > self.now || matches!(self.link, Link::Closed) {
@@ -85,7 +88,7 @@ impl Client {
             self.contacts.nonce = self.random.next_nonzero();
         }
         let everybody = self.everybody().count();
-        // A round at the pace of requests, then slowly on; or at the group, while only strangers answer there.
+        // One round at the retry rate, then slowly. Or query the group, while only other clusters reply there.
         let seeks = self.contacts.known.is_none() && self.strangers.are_alone();
         let again = seeks && self.contacts.tries >= everybody;
         let place = if again { 0 } else { self.contacts.tries % everybody.max(1) };
@@ -103,7 +106,7 @@ impl Client {
         Some(to)
     }
 
-    /// Whether a response is about the members: of requests that a client with sessions sends, none is answered without one.
+    /// Whether a response is a member list. A client with sessions gets no other response without a session.
     pub(super) fn is_about_members(&self, packet: &Packet<'_>) -> bool {
         let outside = packet.extension.is_some_and(|extension| extension.session == 0);
         outside && self.contacts.every.is_some()
@@ -144,7 +147,7 @@ impl Client {
         Ok(())
     }
 
-    /// The one that is asked stays the same if it is still there; else it is the leader.
+    /// Keeps the preferred server if it is still a member. Otherwise prefers the leader.
     fn take_members(&mut self, list: &MemberList) {
         let before = self.config.servers.get(self.preferred).copied();
         let members = list.members();
@@ -166,7 +169,7 @@ impl Client {
         }
     }
 
-    /// D4: who answers is asked again only when no member did.
+    /// D4: a configured server is queried again only if no member replied.
     fn keep_given(&mut self, from: SocketAddr) {
         let (servers, given) = (&mut self.config.servers, &self.contacts.given);
         if given.contains(&from) && !servers.contains(&from) {
@@ -178,7 +181,7 @@ impl Client {
         }
     }
 
-    /// Whom to ask about the members, in this order.
+    /// The addresses to query for the members, in order.
     fn everybody(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         let servers = &self.config.servers;
         let turn = self.contacts.turn % servers.len().max(1);

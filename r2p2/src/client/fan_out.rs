@@ -1,7 +1,8 @@
-//! How a request comes to all servers: by the group's address, or as a copy for each.
+//! Fan-out of a request to all servers, by multicast or by one unicast copy per server.
 //!
-//! Many networks carry no multicast, or forget a member now and then. Copies are marked, since a server must know that the others have the
-//! request, too. Whoever may send either begins with the group, and goes over to copies for good when only these are answered.
+//! Many networks carry no multicast, or occasionally drop a group member. Copies carry a flag, because a server must
+//! know that the others have the request too. A client that may use both starts with multicast. It switches to copies
+//! permanently if only those get replies.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -11,13 +12,13 @@ use crate::Instant;
 use super::Client;
 use super::config::EVERY_SERVER;
 
-/// Tries by the group's address before a copy is sent to each server, where both may be.
+/// Number of multicast attempts before falling back to copies, if both are allowed.
 const GROUP_TRIES: u32 = 2;
 
-/// So long no answer came to anything sent by the group: late answers are no sign of its silence.
+/// Multicast counts as failed only after this long without any reply, so that late replies do not trigger the fallback.
 const SILENCE: Duration = Duration::from_millis(50);
 
-/// What is known of the ways.
+/// Which fan-out method works.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FanOut {
     /// Only copies are answered.
@@ -27,13 +28,13 @@ pub(super) struct FanOut {
 }
 
 impl Client {
-    /// Where a request goes that all servers are to have, `tries` having been in vain.
+    /// The destination of a request for all servers, after `tries` unanswered attempts.
     pub(super) fn everybody_at(&self, group: SocketAddr, tries: u32) -> SocketAddr {
         let may = self.config.or_copies && !self.config.servers.is_empty();
         if may && (self.fan_out.copies || tries >= GROUP_TRIES) { EVERY_SERVER } else { group }
     }
 
-    /// What was sent to everybody so often, the last time at `sent_at`, was answered.
+    /// Records a reply to a request that was sent to all servers `tries` times, most recently at `sent_at`.
     #[inline]
     pub(super) fn everybody_answered(&mut self, tries: u32, sent_at: Instant) {
         if !self.config.or_copies || self.fan_out.copies {

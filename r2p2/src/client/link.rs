@@ -8,7 +8,7 @@ use crate::fragment::Form;
 use crate::header::Policy;
 use crate::opening::OpeningReply;
 
-/// The way to the cluster.
+/// The state of the client's session.
 #[derive(Clone, Debug)]
 pub(super) enum Link {
     /// Requests need no session.
@@ -21,10 +21,10 @@ pub(super) enum Link {
     Closed,
 }
 
-/// An opening request, repeated until it is answered.
+/// An opening request, which is retried until it is answered.
 #[derive(Clone, Debug)]
 pub(super) struct Opening {
-    /// Tells it apart; kept for all tries within a plain window.
+    /// Identifies the opening request. All attempts within one `plain_window` share it.
     pub(super) nonce: u64,
     pub(super) first_sent: Option<Instant>,
     pub(super) tries: u32,
@@ -32,7 +32,7 @@ pub(super) struct Opening {
     pub(super) sent_at: Instant,
     /// When it is to be sent (again).
     pub(super) due: Instant,
-    /// Who answered was not known to be a member.
+    /// A reply came from a sender that was not known to be a member.
     pub(super) passed_over: bool,
     /// A node has asked for it again, with a challenge.
     pub(super) challenged: bool,
@@ -78,14 +78,15 @@ impl Session {
         Self { session, cluster, window, expiry, used_at: now }
     }
 
-    /// Whether the cluster may be about to forget it. Log time and ours may differ: half of the expiry is kept in hand.
+    /// Whether the session may be about to expire. Log time can differ from local time, so half of the expiry is a
+    /// safety margin.
     pub(super) fn is_stale(&self, now: Instant) -> bool {
         now > self.used_at + self.expiry / 2
     }
 }
 
 impl Link {
-    /// What stands in the packets' session field: `None` while there is nothing to send requests under.
+    /// The value of the packets' session field. `None` while requests cannot be sent.
     pub(super) fn session(&self) -> Option<u64> {
         match self {
             Self::Free => Some(0),

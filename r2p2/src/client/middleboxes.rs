@@ -1,8 +1,9 @@
-//! The middlebox that requests go through, and when they go around it (HC10).
+//! Middlebox selection and failover (HC10).
 //!
-//! A middlebox refuses what is too much, so that one which says nothing, while answers fail to come, may be gone. Then requests go to the
-//! next one, and behind the last one to the group or the servers themselves; after a second the first one is tried again, and later each
-//! time that it is still silent: each try costs requests their first time-outs.
+//! An overloaded middlebox sends refusals, so one that yields neither refusals nor replies may have failed. Requests
+//! then go to the next middlebox, and after the last one directly to the group or the servers. The first middlebox is
+//! tried again after a second. The interval grows while it stays unresponsive, because each attempt costs requests
+//! their first timeout.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -16,18 +17,18 @@ use super::Client;
 const AROUND: Duration = Duration::from_secs(1);
 const AROUND_MAX: Duration = Duration::from_secs(8);
 
-/// Silence, in times of the first repetition, after which a middlebox counts as gone.
+/// A middlebox counts as failed after this many initial retry timeouts without a response.
 const PATIENCE: u32 = 4;
 
 /// Which middlebox is used.
 #[derive(Clone, Debug)]
 pub(super) struct Way {
-    /// As many as there are middleboxes: around them all.
+    /// Index of the middlebox. The number of middleboxes means that all are bypassed.
     which: usize,
     /// Since when, and when an answer or a refusal last came.
     since: Instant,
     heard_at: Instant,
-    /// How long it was, or is, gone around the first one; zero before.
+    /// How long the first middlebox is or was bypassed. Zero before the first bypass.
     around: Duration,
 }
 
@@ -38,7 +39,7 @@ impl Way {
 }
 
 impl Client {
-    /// Where a request goes first; none: to the group, or to a server.
+    /// The middlebox for a request. `None` sends it directly to the group or a server.
     pub(super) fn middlebox(&self, policy: Policy) -> Option<SocketAddr> {
         let may = policy != Policy::Fixed;
         self.config.middleboxes.get(self.way.which).copied().filter(|_| may)
@@ -50,7 +51,8 @@ impl Client {
         self.way.heard_at = self.now;
     }
 
-    /// Nothing came of what was sent at `sent_at`, nor of anything else for a while: the next way, or the first one again.
+    /// Handles a timeout of a request sent at `sent_at`. If nothing else got a response for a while either, switches to
+    /// the next route, or back to the first.
     pub(super) fn check_way(&mut self, sent_at: Instant) {
         let ways = self.config.middleboxes.len() + 1;
         let now = self.now;
@@ -58,12 +60,12 @@ impl Client {
         let silent = sent_at > heard && now >= heard + self.config.retry_after * PATIENCE;
         if silent && ways > 1 {
             let Way { which, since, around, .. } = self.way;
-            // Soon after the return answers may come to what went around.
+            // Soon after switching back, replies may still arrive for requests that bypassed the middlebox.
             let in_vain = !around.is_zero() && heard <= since + self.config.retry_after;
             let around = match which {
                 0 if in_vain => (around * 2).min(AROUND_MAX),
                 0 => AROUND,
-                // Nobody answers on any way: that says nothing of the first one.
+                // No route works, which is no evidence against the first one.
                 _ if which + 1 == ways => Duration::ZERO,
                 _ => around,
             };
@@ -72,7 +74,7 @@ impl Client {
         }
     }
 
-    /// After a while around the first one it is used again.
+    /// Returns to the first middlebox when its bypass time is over.
     #[inline]
     pub(super) fn return_to_first_way(&mut self) {
         let Way { which, since, around, .. } = self.way;

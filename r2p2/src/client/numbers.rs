@@ -1,8 +1,9 @@
-//! Numbers for requests: which is next, and which is the lowest that is neither answered nor given up.
+//! Allocation of request numbers, and the floor: the lowest number that is neither answered nor abandoned.
 //!
 //! Invariants:
-//! - N1. In a session a number is given out only within the window above the floor.
-//! - N2. A plain id is given out again only after 65,536 others, and fewer than 32,768 within a plain window (HC7c).
+//! - N1. In a session, a number is allocated only within the window above the floor.
+//! - N2. A 16-bit ID is reused only after 65,536 others, and fewer than 32,768 are allocated within one `plain_window`
+//!   (HC7c).
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -21,7 +22,7 @@ const BLOCK: u64 = 256;
 /// Blocks that may begin within a plain window: with what is left of one before, fewer than 32,768 ids.
 const BLOCKS: u64 = 126;
 
-/// Requests that a plain client sends within a plain window, at most (HC7c).
+/// Maximum number of requests that a standard R2P2 client sends within one `plain_window` (HC7c).
 pub const PLAIN_IDS: u32 = 32_256;
 
 const _: () = assert!(PLAIN_IDS as u64 == BLOCK * BLOCKS);
@@ -39,8 +40,8 @@ pub(super) struct Numbers {
 }
 
 impl Numbers {
-    /// Numbers of a session begin at 1; others anywhere (`start`), so that a client that was started again does not
-    /// use those of its earlier life.
+    /// Session numbers start at 1. Other modes start at `start`, so that a restarted client does not reuse the numbers
+    /// of its previous run.
     pub(super) fn new(mode: Mode, start: u64) -> Self {
         let first = match mode {
             Mode::Session => 1,

@@ -1,7 +1,8 @@
-//! The open requests: found by number, and each in one list: to be sent for the first time, to be repeated, or in the
-//! bucket (of a millisecond) of a timer wheel whose time is that of its next try or its end.
+//! The requests in flight, indexed by number.
 //!
-//! Every operation takes constant time; a tick looks at the buckets that have come due.
+//! Each request is in one list: unsent, due for a retry, or a one-millisecond bucket of a timer wheel. The bucket is
+//! that of its next attempt or its final timeout. Every operation takes constant time. A tick visits the buckets that
+//! are due.
 
 use core::time::Duration;
 
@@ -57,7 +58,7 @@ pub(super) struct Open {
     pub(super) cancellation: Option<u64>,
     /// How often it was refused.
     pub(super) refusals: u32,
-    /// Its last try was: it waits to be sent again, and nobody is silent.
+    /// The last attempt was refused. The request waits for a retry, and no server counts as unresponsive.
     pub(super) refused: bool,
     /// When it was last sent.
     pub(super) sent_at: Instant,
@@ -205,7 +206,7 @@ impl Requests {
         self.table.first(FRESH)
     }
 
-    /// It is to be sent again as soon as may be.
+    /// Queues the request for an immediate retry.
     pub(super) fn repeat(&mut self, place: Place) {
         let open = self.table.value_mut(place);
         (open.is_queued, open.is_held) = (true, false);

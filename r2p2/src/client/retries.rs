@@ -51,7 +51,7 @@ impl Client {
         heard_at.is_some_and(|at| at + self.patience() > self.now)
     }
 
-    /// How long packets of an answer are waited and asked for before the request is repeated.
+    /// How long to wait for and request the missing packets of a reply before retrying the request.
     fn patience(&self) -> Duration {
         self.config.reassembly.ask_after * u32::from(self.config.reassembly.ask_tries)
     }

@@ -1,4 +1,5 @@
-//! A client with a key: it signs what it sends, and believes only what was signed for it (wire.md 9).
+//! Client authentication. A client with a key signs its packets and accepts only packets that were signed for it
+//! (wire.md 9).
 
 use alloc::boxed::Box;
 use core::net::SocketAddr;
@@ -10,7 +11,7 @@ use crate::header::{DATAGRAM_MAX, MessageKind};
 use crate::packet::Packet;
 use crate::signed::{Buffer, ClientKey, MAC_LEN, Sender};
 
-/// The key, and room for the packet at hand.
+/// The key, and a buffer for the current packet.
 #[derive(Clone, Debug)]
 pub(super) struct Signing {
     key: ClientKey,
@@ -18,7 +19,7 @@ pub(super) struct Signing {
 }
 
 impl Signing {
-    /// What leaves in place of `unsigned`.
+    /// The signed packet that replaces `unsigned`.
     #[inline(never)]
     pub(super) fn sign<'a>(&'a mut self, unsigned: &Transmit<'a>) -> Option<Transmit<'a>> {
         let head =
@@ -28,11 +29,11 @@ impl Signing {
 }
 
 impl Client {
-    /// Speaks under `key`; to be said before anything is sent.
+    /// Authenticates this client with `key`. Call it before anything is sent.
     ///
     /// # Panics
     ///
-    /// Without sessions: nothing else tells a recorded request from a new one.
+    /// If the client does not use sessions. Only a session protects against replayed requests.
     pub fn set_key(&mut self, key: ClientKey) {
         assert_eq!(self.config.mode, Mode::Session, "only sessions are signed");
         self.long.set_signed();
@@ -48,7 +49,7 @@ impl Client {
         if self.key.is_some() { MAC_LEN } else { 0 }
     }
 
-    /// A switch has no key: its plain refusal is taken too, and only ever makes a request wait.
+    /// A switch has no key, so its unsigned refusal is accepted too. Such a refusal can only delay a request.
     #[inline(never)]
     pub(super) fn receive_signed(&mut self, from: SocketAddr, datagram: &[u8]) {
         let Some(mut signing) = self.signing.take() else { return };
@@ -63,7 +64,8 @@ impl Client {
         self.signing = Some(signing);
     }
 
-    /// The opening goes again with what the cluster said, once at once: that counts as the same try.
+    /// Resends the opening request with the cluster's challenge. The first resend is immediate and does not count as a
+    /// retry.
     pub(super) fn on_challenge(
         &mut self,
         from: SocketAddr,

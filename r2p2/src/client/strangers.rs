@@ -1,14 +1,17 @@
-//! Which cluster is ours, where several hear one group's address: all of them hear what a client sends there, and answer it.
+//! Identifies the client's own cluster when several clusters share a multicast group. All of them receive and answer
+//! the client's packets.
 //!
 //! Invariants:
-//! - E1. A session is opened by the known cluster alone: an opening's answer tells the cluster's id, for the session is that XOR the
-//!   index of its opening (HC7b). While none is known, by who is a member, as far as that can be told.
-//! - E2. Refusals, and questions for packets, count from members only: those of the file, those that the cluster named, and who
-//!   answered in this session, from whatever address. An answer counts from anybody: who executed a request knows its session.
-//! - E3. A cluster is known by a list of members that comes from a server that was given, or names one. If none of those lives, they may
-//!   all have been replaced: then one that answers at the group counts after [`LAST_RESORT`], if it is the only one, and if its members
-//!   have changed so often.
-//! - E4. Who sends to no group is heard by nobody else: whatever comes is an answer to it.
+//! - E1. Only the known cluster can open a session. The reply to an opening request reveals the cluster ID, because the
+//!   session ID is the cluster ID XOR the log index of the opening (HC7b). While no cluster is known, the sender must
+//!   be a member, as far as the client can determine.
+//! - E2. Refusals and retransmission requests are accepted only from members: the configured servers, the servers that
+//!   the cluster reported, and any address that has replied in this session. A reply is accepted from any address,
+//!   because only a node that executed the request knows its session.
+//! - E3. A cluster becomes known through a member list that comes from or names a configured server. If none of those
+//!   servers responds, they may all have been replaced. A cluster that replies on the group is then accepted after
+//!   [`LAST_RESORT`], if it is the only one and its membership has changed often enough.
+//! - E4. A client that uses no group reaches no other cluster, so it accepts every packet as its own cluster's.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -20,23 +23,24 @@ use crate::members::{MEMBERS_MAX, MemberList};
 
 use super::Client;
 
-/// Silence of all servers that were given, after which another cluster may be ours: longer than an election takes.
+/// How long all configured servers must be silent before another cluster may be accepted. Longer than an election.
 const LAST_RESORT: Duration = Duration::from_secs(1);
 
-/// A cluster's first configuration is one of its first entries; whoever replaces a member adds, promotes and removes.
+/// A cluster's first configuration is one of its first entries. Replacing a member takes three changes: add, promote
+/// and remove.
 const FIRST_EPOCH: u64 = 2;
 const CHANGES: u64 = 3;
 
-/// What is known of others that answer.
+/// State about other clusters that reply.
 #[derive(Clone, Debug)]
 pub(super) struct Strangers {
     /// Since when no cluster is known.
     since: Instant,
-    /// The only other cluster that told its members, while none is known.
+    /// The only other cluster that reported its members, while no cluster is known.
     only: Option<u64>,
     /// There are several.
     several: bool,
-    /// Who answered in the session, wherever the file and the cluster say that members are.
+    /// Addresses that replied in this session, whether or not they are listed as members.
     proven: Vec<SocketAddr>,
 }
 
@@ -45,7 +49,7 @@ impl Strangers {
         Self { since: now, only: None, several: false, proven: Vec::with_capacity(MEMBERS_MAX) }
     }
 
-    /// Whether somebody answers, and nobody that is known to be ours.
+    /// Whether only unknown clusters reply.
     pub(super) fn are_alone(&self) -> bool {
         self.only.is_some()
     }
@@ -57,7 +61,7 @@ impl Strangers {
 }
 
 impl Client {
-    /// E2 and E4. A client that knows only a group's address believes who is first.
+    /// E2 and E4. A client that knows only a group address trusts the first sender.
     pub(super) fn is_member(&self, from: SocketAddr) -> bool {
         let Some(group) = self.config.group else { return true };
         let named = self.config.servers.iter().chain(&self.config.middleboxes);
@@ -77,7 +81,7 @@ impl Client {
         }
     }
 
-    /// Somebody answered in the session.
+    /// Records an address that replied in this session.
     pub(super) fn prove(&mut self, from: SocketAddr) {
         let proven = &mut self.strangers.proven;
         if self.config.group.is_some() && !proven.contains(&from) {
@@ -95,7 +99,7 @@ impl Client {
         self.is_member(from) || members.any(|at| servers.contains(&at) || given.contains(&at))
     }
 
-    /// E3: whether a list that names nobody is to be taken all the same.
+    /// E3: whether to accept a list although it names no configured server.
     pub(super) fn is_last_resort(&mut self, list: &MemberList, all_silent: bool) -> bool {
         let Strangers { since, only, several, .. } = &mut self.strangers;
         *several |= only.is_some_and(|only| only != list.cluster);

@@ -1,4 +1,5 @@
-//! What goes out, one packet at a time: openings, questions about the members, packets wanted, requests, and the packets of long ones.
+//! Transmission, one packet at a time: opening requests, membership queries, retransmission requests, requests, and the
+//! packets of long requests.
 
 use core::net::SocketAddr;
 
@@ -16,18 +17,18 @@ use super::link::{Link, Opening};
 /// A packet to send, in two parts to be gathered.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Transmit<'a> {
-    /// Where to; [`EVERY_SERVER`](super::EVERY_SERVER) when it goes to each of [`Self::copies`].
+    /// The destination. [`EVERY_SERVER`](super::EVERY_SERVER) means each address in [`Self::copies`].
     pub to: SocketAddr,
-    /// All servers, if each of them gets one; else nobody.
+    /// All servers if each gets a copy, otherwise empty.
     pub copies: &'a [SocketAddr],
     /// Header bytes.
     pub head: &'a [u8],
-    /// What follows them.
+    /// The bytes after the header.
     pub tail: &'a [u8],
 }
 
 impl Transmit<'_> {
-    /// Whether it was sent before, and not answered.
+    /// Whether the packet is a retry.
     #[must_use]
     pub fn repeats(&self) -> bool {
         self.head.get(FLAGS_AT).is_some_and(|bits| bits & FLAG_REPEATS != 0)
@@ -44,7 +45,7 @@ enum Tail {
 }
 
 impl Client {
-    /// The next packet to send; called until there is none, after every other call.
+    /// The next packet to send. After every other call, call this until it returns `None`.
     pub fn poll_transmit(&mut self) -> Option<Transmit<'_>> {
         let (to, tail) = if let Some((to, tail)) = self.next_short() {
             let tail = match tail {
@@ -197,7 +198,7 @@ impl Client {
         }
         if long && !plain {
             let body = self.requests.get(place).body.clone();
-            // No room: the time-out tries again.
+            // If the queue is full, the retry timer sends the request again.
             let _full = self.long.push(now, to, form, body, 0);
             return None;
         }
@@ -210,7 +211,7 @@ impl Client {
         Some((to, fragment.range.len()))
     }
 
-    /// Where a request goes that was sent so often, and which of the servers that is.
+    /// The destination of a request after `tries` attempts, and the index of that server.
     #[inline(always)]
     pub(super) fn destination(&self, policy: Policy, tries: u32) -> (SocketAddr, Option<usize>) {
         if let Some(middlebox) = self.middlebox(policy) {
@@ -226,7 +227,7 @@ impl Client {
     }
 }
 
-/// Who gets a copy of what goes there.
+/// The servers that get a copy of a packet addressed to `to`.
 fn copies(servers: &[SocketAddr], to: SocketAddr) -> &[SocketAddr] {
     if to == EVERY_SERVER { servers } else { &[] }
 }

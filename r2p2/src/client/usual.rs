@@ -1,8 +1,10 @@
-//! The usual request and its answer: one packet each, in an open session, and nothing else to be sent or put together.
+//! The client's fast path: a one-packet request and a one-packet reply in an open session, with nothing else to send or
+//! reassemble.
 //!
 //! Invariants:
-//! - U1. What is not usual has changed nothing, and goes by `transmit.rs` or `answers.rs`.
-//! - U2. A client that takes no short way sends the same packets, and has the same events.
+//! - U1. If the fast path declines a packet, it has changed nothing. The general path in `transmit.rs` or `answers.rs`
+//!   handles the packet.
+//! - U2. A client with the fast path disabled sends the same packets and reports the same events.
 
 use core::net::SocketAddr;
 
@@ -15,7 +17,7 @@ use crate::service::Outcome;
 use crate::table::Place;
 use crate::usual::UsualAnswer;
 
-/// Filled in where it stands: a copy of what was just written makes the processor wait.
+/// Filled in place, because copying freshly written data stalls the processor.
 const ANSWERED: Event = Event::Answered {
     tag: 0,
     number: 0,
@@ -26,15 +28,15 @@ const ANSWERED: Event = Event::Answered {
 };
 
 impl Client {
-    /// The first try of a short request: where it goes. Its head is written.
+    /// Writes the header for the first attempt of a short request, and returns its destination.
     #[inline(always)]
     pub(super) fn send_usual(&mut self, place: Place) -> Option<(SocketAddr, usize)> {
         let (to, server) = self.destination(self.requests.get(place).policy, 0);
         Some((to, self.send_first(place, to == EVERY_SERVER, server)?))
     }
 
-    /// After a packet of [`Self::poll_transmit`]: those that it would give next, as long as they are short, new and for the same
-    /// addresses. `send` gets addresses, head and tail.
+    /// Continues after a packet from [`Self::poll_transmit`] with the following packets, as long as they are short, new
+    /// and for the same addresses. `send` receives the addresses, the header and the payload.
     #[inline]
     pub fn transmit_run(&mut self, mut send: impl FnMut(&[SocketAddr], &[u8], &[u8])) {
         let window = self.send_window();
@@ -77,7 +79,7 @@ impl Client {
         Some(len)
     }
 
-    /// `None` for what is not usual.
+    /// Returns `None` if the packet needs the general path.
     #[inline(always)]
     pub(super) fn receive_usual(&mut self, from: SocketAddr, datagram: &[u8]) -> Option<()> {
         let UsualAnswer { session, number, executed, outcome, body } =

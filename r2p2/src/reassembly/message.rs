@@ -1,4 +1,4 @@
-//! What goes into and comes out of a reassembly.
+//! The input and output types of reassembly.
 
 use core::time::Duration;
 
@@ -23,28 +23,28 @@ pub struct Settings {
     pub bytes_max: usize,
     /// Longest message, in bytes.
     pub body_max: usize,
-    /// Life of a partial plain message without a new packet (`reassembly_ttl`).
+    /// Lifetime of a partial standard R2P2 message without a new packet (`reassembly_ttl`).
     pub plain_ttl: Duration,
-    /// Life of a partial message with the extension, without a new packet (unordered expiry).
+    /// Lifetime of a partial message with the extension without a new packet (unordered expiry).
     pub extended_ttl: Duration,
-    /// Standstill after which the sender may be asked for packets.
+    /// Time without progress after which retransmission may be requested.
     pub ask_after: Duration,
-    /// How often, until a packet comes.
+    /// Maximum number of retransmission requests until a new packet arrives.
     pub ask_tries: u8,
 }
 
-/// Whence and when a packet came.
+/// The source and arrival time of a packet.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrived {
     /// The time.
     pub now: Instant,
-    /// When the packet was surely not yet waiting here (HC8).
+    /// A lower bound on the time at which the packet reached this host (HC8).
     pub not_before: Instant,
     /// Its source.
     pub from: ClientAddress,
 }
 
-/// What became of a packet.
+/// The result of processing a packet.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Progress<T> {
     /// The message is whole.
@@ -53,14 +53,15 @@ pub enum Progress<T> {
     Partial,
     /// It was held already, more are needed.
     Duplicate,
-    /// It had no effect, and was counted: the network's copy of a plain request's first packet, too, which wants no second ACK.
+    /// The packet was dropped and counted. This includes a network duplicate of a standard R2P2 request's first packet,
+    /// which must not get a second ACK.
     Dropped(DropReason),
 }
 
 /// A whole request.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Request {
-    /// What tells it apart; of an opening request (0, nonce) at its address.
+    /// The request ID. For an opening request it is (0, nonce) at the client's address.
     pub id: RequestId,
     /// Who sent it.
     pub client: ClientAddress,
@@ -89,7 +90,7 @@ pub struct Response {
     pub number: u64,
     /// Log index of the execution; 0 = outside the log, or plain.
     pub executed: u64,
-    /// What the service says of the request; plain R2P2 does not tell.
+    /// The outcome that the service reported. Standard R2P2 does not carry it.
     pub outcome: Outcome,
     /// Who answered.
     pub from: ClientAddress,
@@ -97,7 +98,7 @@ pub struct Response {
     pub body: Body,
 }
 
-/// Tells partial messages apart (M1).
+/// Identifies a partial message (M1).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct MessageKey {
     pub(super) kind: MessageKind,
@@ -110,7 +111,7 @@ pub struct MessageKey {
     pub(super) executed: u64,
 }
 
-/// Packets wanted of a message's sender.
+/// A retransmission request to the sender of a message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Ask {
     /// The message.

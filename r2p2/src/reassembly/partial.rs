@@ -1,4 +1,4 @@
-//! One message of which packets are missing: where each goes, and which are there.
+//! One partial message: the offset of each packet, and the set of packets received.
 
 use core::ops::Range;
 use core::time::Duration;
@@ -12,8 +12,8 @@ use crate::packet::Packet;
 
 const WORDS: usize = PACKETS_MAX as usize / 64;
 
-/// What the network makes of one packet comes within this time. No program ends and another begins so soon, and who was
-/// ACKed twice for one request aborts (wire.md 1.4).
+/// Network duplicates of a packet arrive within this time. A program cannot exit and restart that fast, and a client
+/// that gets two ACKs for one request aborts (wire.md 1.4).
 const COPY_WITHIN: Duration = Duration::from_millis(5);
 
 /// A set of packet indexes.
@@ -31,7 +31,7 @@ pub(super) enum Fit {
     Other,
     /// The first packet of another message.
     Restarts,
-    /// One of the two is of another message, and nobody can say which.
+    /// This packet or the stored one belongs to another message, and there is no telling which.
     Ends,
 }
 
@@ -206,7 +206,7 @@ impl Partial {
         self.set.contains(index) && self.buffer.as_slice().get(start..end) != Some(packet.payload)
     }
 
-    /// Whether there is room for the first packet only.
+    /// Whether the buffer holds only the first packet.
     pub(super) fn is_narrow(&self) -> bool {
         self.charge() < self.most
     }
