@@ -1,4 +1,4 @@
-//! What this node knows of the term's leader's log, and what is committed (design HC2).
+//! The commit index, and what this node knows about the current leader's log (design HC2).
 //!
 //! Invariants:
 //! - C1. `index` never falls and never passes `verified` (HC2b).
@@ -8,7 +8,7 @@
 use crate::ids::{LogIndex, Round};
 use planted::Plant;
 
-/// Commit index and what bounds it.
+/// The commit index and its bounds.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct Commit {
     index: LogIndex,
@@ -49,7 +49,7 @@ impl Commit {
         self.verified = self.verified.max(index);
     }
 
-    /// Somebody who may say so says that entries up to `leader_commit` are committed.
+    /// Records a report from the leader or an aggregator that entries up to `leader_commit` are committed.
     pub(crate) fn hear(&mut self, leader_commit: LogIndex) {
         self.leader_commit = if planted::is(Plant::R5) {
             leader_commit
@@ -58,12 +58,12 @@ impl Commit {
         };
     }
 
-    /// Moves the commit index as far as it may go; the new one when it rose.
+    /// Advances the commit index as far as allowed. Returns the new index if it rose.
     pub(crate) fn advance(&mut self) -> Option<LogIndex> {
         self.advance_within(self.verified)
     }
 
-    /// The same, where the log is good for entries up to `known`.
+    /// The same, given that the log is verified up to `known`.
     pub(crate) fn advance_within(&mut self, known: LogIndex) -> Option<LogIndex> {
         let index = self.leader_commit.min(known);
         if index <= self.index && !(planted::is(Plant::R5) && index < self.index) {
@@ -73,7 +73,7 @@ impl Commit {
         Some(index)
     }
 
-    /// Whether `round` is news: that the leader of this term was alive after all that was heard before.
+    /// Whether `round` is new, which shows that this term's leader was alive after all earlier messages.
     pub(crate) fn hear_round(&mut self, round: Round) -> bool {
         let news = round > self.round;
         self.round = self.round.max(round);
@@ -100,7 +100,8 @@ impl Commit {
         self.first_of_term
     }
 
-    /// The leader_commit, once it covers the term's first index: before, the term's leader may not know of all that is committed.
+    /// The leader's commit index, once it covers the term's first index. Before that, the leader may not know of all
+    /// committed entries.
     pub(crate) fn leader_commit(&self) -> Option<LogIndex> {
         self.first_of_term.filter(|&first| first <= self.leader_commit).map(|_| self.leader_commit)
     }

@@ -1,30 +1,31 @@
-//! What an operator may set, and the checked form that the rest of the crate uses.
+//! Raft's settings, and their validated form.
 //!
-//! [`Settings`] is what a file says. [`Config`] is proof that it holds together: it can be built only by
-//! [`Config::try_from`], so nothing downstream checks again.
+//! [`Settings`] holds unvalidated values. A [`Config`] can be built only by [`Config::try_from`], so the rest of the
+//! crate does not validate again.
 
 use core::time::Duration;
 
 use thiserror::Error;
 
-/// As read from a file; may be nonsense.
+/// Unvalidated settings, as read from a file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Settings {
-    /// How often a leader opens a round (HC9b).
+    /// Interval between the leader's heartbeat rounds (HC9b).
     pub heartbeat_interval: Duration,
-    /// Shortest silence after which a follower stands for election.
+    /// Minimum election timeout.
     pub election_timeout_min: Duration,
-    /// Longest such silence; each is drawn between the two.
+    /// Maximum election timeout. Each timeout is drawn at random between the two.
     pub election_timeout_max: Duration,
-    /// Entries that the log's ring holds; a power of two.
+    /// Capacity of the log's ring buffer in entries. It must be a power of two.
     pub log_capacity: u32,
-    /// Places of the ring that commands leave free for no-ops and configurations (HC12).
+    /// Log slots that are reserved for no-ops and configurations (HC12).
     pub log_reserve: u32,
-    /// Bytes of entries in one append, by [`crate::entry::Command::wire_len`]; one entry always goes.
+    /// Maximum bytes of entries per append, measured by [`crate::entry::Command::wire_len`]. A single entry is always
+    /// sent.
     pub append_bytes: usize,
-    /// Entries in one append.
+    /// Maximum number of entries per append.
     pub append_entries_max: u16,
-    /// Appends with entries that may be unanswered, per follower.
+    /// Maximum number of unacknowledged appends with entries, per follower.
     pub inflight_max: u16,
 }
 
@@ -43,14 +44,14 @@ impl Default for Settings {
     }
 }
 
-/// Checked settings.
+/// Validated settings.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Config(Settings);
 
-/// Why settings do not hold together.
+/// Why settings are invalid.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum ConfigError {
-    /// A leader that speaks all the time, or never.
+    /// The heartbeat interval is out of range.
     #[error("heartbeat_interval = {0:?}: must be 10us to 1h")]
     HeartbeatInterval(Duration),
     /// One lost heartbeat would start an election.
@@ -60,10 +61,10 @@ pub enum ConfigError {
     ElectionTimeoutTooShort {
         /// The offending timeout.
         min: Duration,
-        /// What it was compared with.
+        /// The heartbeat interval.
         heartbeat: Duration,
     },
-    /// Too narrow a range for timeouts to fall apart, or one too wide.
+    /// The timeout range is too narrow to avoid split votes, or too wide.
     #[error(
         "election_timeout_max = {max:?}: must be 1.25 to 100 times election_timeout_min = {min:?}"
     )]
@@ -73,10 +74,10 @@ pub enum ConfigError {
         /// The offending upper end.
         max: Duration,
     },
-    /// Not a ring.
+    /// The log capacity is out of range or not a power of two.
     #[error("log_capacity = {0}: must be a power of two, {min} to {max}", min = CAPACITY_MIN, max = CAPACITY_MAX)]
     LogCapacity(u32),
-    /// No place for a no-op, or none for commands.
+    /// The reserve leaves too few slots for no-ops, or too few for commands.
     #[error("log_reserve = {reserve}: must be {min} to half of log_capacity = {capacity}", min = RESERVE_MIN)]
     LogReserve {
         /// The offending reserve.
@@ -90,7 +91,7 @@ pub enum ConfigError {
     /// An append without bytes.
     #[error("append_bytes = {0}: must be at least 1")]
     AppendBytes(usize),
-    /// No window, or one that fills the network.
+    /// The window is empty, or large enough to flood the network.
     #[error("inflight_max = {0}: must be 1 to {max}", max = INFLIGHT_MAX)]
     InflightMax(u16),
 }
@@ -101,18 +102,18 @@ const RESERVE_MIN: u32 = 4;
 const INFLIGHT_MAX: u16 = 1_024;
 
 impl Config {
-    /// The shortest time without a leader after which a node may stand.
+    /// The minimum election timeout.
     #[must_use]
     pub const fn election_timeout_min(&self) -> Duration {
         self.0.election_timeout_min
     }
 
-    /// The same with as short a log as there may be.
+    /// The same configuration with the smallest allowed log.
     pub(crate) fn with_least_log(self) -> Self {
         Self(Settings { log_capacity: CAPACITY_MIN, log_reserve: RESERVE_MIN, ..self.0 })
     }
 
-    /// Appends with entries that may be unanswered, per follower.
+    /// Maximum number of unacknowledged appends with entries, per follower.
     #[must_use]
     pub const fn inflight_max(&self) -> u16 {
         self.0.inflight_max

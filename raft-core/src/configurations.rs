@@ -1,16 +1,18 @@
-//! The configurations of the log, beside it (design HC7a, HC11).
+//! The log's membership configurations, which are stored beside it (design HC7a, HC11).
 //!
 //! Invariants:
-//! - G1. There is always one, and epochs rise along the list.
-//! - G2. The newest in the log is in force, committed or not (Raft, section 6); truncation brings the one before it back.
-//! - G3. All that decide for an entry still held are kept: the newest at or below the log's base, and every later one.
+//! - G1. The list is never empty, and its epochs increase.
+//! - G2. The newest configuration in the log is in force, committed or not (Raft, section 6). Truncation restores the
+//!   previous one.
+//! - G3. Every configuration that governs a retained entry is kept: the newest at or below the log's base, and all
+//!   later ones.
 
 use alloc::vec::Vec;
 
 use crate::entry::Configuration;
 use crate::ids::LogIndex;
 
-/// All configurations that an entry held may ask for, oldest first.
+/// The configurations that govern retained entries, oldest first.
 #[derive(Clone, Debug)]
 pub(crate) struct Configurations<C> {
     list: Vec<Configuration<C>>,
@@ -38,7 +40,7 @@ impl<C> Configurations<C> {
         self.list.push(only);
     }
 
-    /// Takes back those from `from` on; whether there were any.
+    /// Removes the configurations from `from` on. Returns whether there were any.
     pub(crate) fn truncate(&mut self, from: LogIndex) -> bool {
         let before = self.list.len();
         self.list.retain(|configuration| configuration.epoch < from);
@@ -46,7 +48,7 @@ impl<C> Configurations<C> {
         self.list.len() < before
     }
 
-    /// Forgets what decides for entries at or below `base` only.
+    /// Drops configurations that govern only entries at or below `base`.
     pub(crate) fn prune(&mut self, base: LogIndex) {
         while self.list.get(1).is_some_and(|next| next.epoch <= base) {
             self.list.remove(0);
@@ -58,7 +60,7 @@ impl<C> Configurations<C> {
         &self.list[self.list.len() - 1]
     }
 
-    /// The one that decides for the entry at `index`; the oldest known for anything older.
+    /// The configuration that governs the entry at `index`, or the oldest known one for an older entry.
     pub(crate) fn at(&self, index: LogIndex) -> &Configuration<C> {
         self.list.iter().rev().find(|known| known.epoch <= index).unwrap_or(&self.list[0])
     }

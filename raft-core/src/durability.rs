@@ -1,17 +1,18 @@
-//! What was handed over to be made durable, and what is (design HC1c, HC11d).
+//! Tracks which writes were submitted to storage and which are durable (design HC1c, HC11d).
 //!
 //! Invariants:
-//! - D1. Sequence numbers are given out in order, and `persisted(seq)` speaks for all up to `seq`.
-//! - D2. `index` is never above what is durable, nor above `written`: an entry cut off and replaced counts again only by its own number.
+//! - D1. Sequence numbers are issued in order, and `persisted(seq)` covers all up to `seq`.
+//! - D2. `index` never exceeds the durable index or `written`. An entry that was truncated and replaced counts again
+//!   only under its new sequence number.
 
 use alloc::collections::VecDeque;
 
 use crate::ids::{LogIndex, Seq};
 
-/// Writes of entries that may be on their way one by one; beyond it they count together, with the last of them.
+/// Maximum number of pending entry writes that are tracked separately. Further ones are merged with the last.
 const PENDING_MAX: usize = 64;
 
-/// The books of what is on stable storage.
+/// The state of writes to stable storage.
 #[derive(Clone, Debug)]
 pub(crate) struct Durability {
     issued: Seq,
@@ -20,11 +21,11 @@ pub(crate) struct Durability {
     vote: Seq,
     /// Number of the newest entries.
     entries: Seq,
-    /// Entries up to here were handed over.
+    /// Entries up to here were submitted to storage.
     written: LogIndex,
     /// Entries up to here are durable.
     index: LogIndex,
-    /// Entries on their way: with this number, up to this index are durable.
+    /// Pending writes: once the sequence number is persisted, entries up to the index are durable.
     pending: VecDeque<(Seq, LogIndex)>,
 }
 
@@ -47,14 +48,14 @@ impl Durability {
         (self.written, self.index) = (index, index);
     }
 
-    /// The number under which a term and vote are handed over.
+    /// Issues the sequence number for a write of term and vote.
     pub(crate) fn hand_over_vote(&mut self) -> Seq {
         self.issued = self.issued.next();
         self.vote = self.issued;
         self.vote
     }
 
-    /// The number under which entries up to `to` are handed over.
+    /// Issues the sequence number for a write of the entries up to `to`.
     pub(crate) fn hand_over_entries(&mut self, to: LogIndex) -> Seq {
         self.issued = self.issued.next();
         self.entries = self.issued;
@@ -66,7 +67,7 @@ impl Durability {
         self.entries
     }
 
-    /// Entries up to `to` are handed over and durable, while nothing else is on its way; under which number.
+    /// Marks entries up to `to` as submitted and durable while no other write is pending. Returns the sequence number.
     #[inline]
     pub(crate) fn write_at_once(&mut self, to: LogIndex) -> Seq {
         self.issued = self.issued.next();
@@ -75,13 +76,13 @@ impl Durability {
         self.issued
     }
 
-    /// Whether all that was handed over is durable.
+    /// Whether every submitted write is durable.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
         self.durable == self.issued
     }
 
-    /// The number under which a snapshot up to `index` is handed over: the log goes on behind it.
+    /// Issues the sequence number for a snapshot up to `index`. The log continues after it.
     pub(crate) fn hand_over_snapshot(&mut self, index: LogIndex) -> Seq {
         self.pending.clear();
         self.index = self.index.min(index);
@@ -93,7 +94,7 @@ impl Durability {
         assert!(seq <= self.issued, "D1: {seq:?} was never handed over");
         self.durable = self.durable.max(seq);
         if seq == self.issued {
-            // As in memory mode, always: nothing is on its way any more.
+            // No write is pending. This is always so in memory mode.
             self.index = self.written;
             self.pending.clear();
             return;
@@ -121,12 +122,13 @@ impl Durability {
         self.index
     }
 
-    /// What a message waits for that rests on term and vote.
+    /// The sequence number that must be durable before a message that depends on term and vote is sent.
     pub(crate) fn needs_vote(&self) -> Seq {
         if self.vote > self.durable { self.vote } else { Seq::ZERO }
     }
 
-    /// What an acknowledgement of `index` waits for: the entries, and the term in which they were accepted.
+    /// The sequence number that must be durable before `index` is acknowledged. It covers the entries and the term in
+    /// which they were accepted.
     pub(crate) fn needs_entries(&self, index: LogIndex) -> Seq {
         if index > self.index { self.needs_vote().max(self.entries) } else { self.needs_vote() }
     }

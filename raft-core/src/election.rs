@@ -1,14 +1,16 @@
-//! Who leads: terms, votes and timeouts (Raft, section 5.2; pre-vote and check-quorum: Ongaro's thesis, 9.6 and 6.2).
+//! Leader election: terms, votes and timeouts (Raft, section 5.2). Pre-vote and check-quorum follow Ongaro's thesis,
+//! 9.6 and 6.2.
 //!
 //! Invariants:
-//! - I1. The term never falls.
-//! - I2. In one term a node votes for one member at most, across restarts: its vote is durable before the answer leaves.
-//! - I3. A node leads a term only with the votes of a majority (of both majorities while a change is under way), of the
-//!   incarnations that the configuration in force names (HC11a).
-//! - I4. Asking whether an election would be won (pre-vote) moves nobody's term, vote or timer.
-//! - I5. The timer restarts when a leader of the term opens a round (HC9b), and with an own vote (Raft, 5.2). Who heard a
-//!   leader within the shortest election timeout votes for nobody, unless that leader hands over or is
-//!   reported dead (`succession.rs`).
+//! - I1. The term never decreases.
+//! - I2. A node votes for at most one member per term, even across restarts. Its vote is durable before the reply is
+//!   sent.
+//! - I3. A node leads a term only with the votes of a majority, or of both majorities during a membership change. Only
+//!   the incarnations in the current configuration count (HC11a).
+//! - I4. A pre-vote changes no node's term, vote or timer.
+//! - I5. The timer restarts when the term's leader opens a round (HC9b), and when this node votes (Raft, 5.2). A node
+//!   that has heard from a leader within the minimum election timeout grants no vote, unless that leader is
+//!   transferring leadership or is reported dead (`succession.rs`).
 //!
 //! I2 and I3 give *Election Safety* (Raft, figure 3).
 
@@ -27,17 +29,17 @@ use crate::raft::Raft;
 use crate::succession::Rank;
 use planted::{Bug, Plant};
 
-/// What a node does in its term.
+/// A node's role in its current term.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub enum Role {
-    /// Takes entries from a leader, or waits for one.
+    /// Accepts entries from a leader, or waits for one.
     #[default]
     Follower,
-    /// Asks whether it would be elected.
+    /// Runs a pre-vote to find out whether it would be elected.
     PreCandidate,
-    /// Stands for election.
+    /// Requests votes.
     Candidate,
-    /// Leads.
+    /// Appends and replicates entries.
     Leader,
 }
 
@@ -48,14 +50,14 @@ pub(crate) struct Election {
     pub(crate) vote: Option<Member>,
     pub(crate) role: Role,
     pub(crate) leader: Option<Member>,
-    /// Who said yes to the present question.
+    /// The members that granted the current vote or pre-vote.
     pub(crate) votes: Vec<Member>,
     pub(crate) standing: Standing,
     /// Set by the layer above: never take part.
     pub(crate) silent: bool,
     /// Set by the layer above: wait twice as long (HC12).
     pub(crate) delayed: bool,
-    /// Term or vote changed and was not handed over yet.
+    /// Term or vote changed and has not been submitted to storage yet.
     pub(crate) unsaved: bool,
     /// The best candidate known, after a hint that the leader is dead.
     pub(crate) successor: Option<Rank>,
@@ -66,15 +68,15 @@ pub(crate) struct Election {
     random: u64,
 }
 
-/// What the configurations say of this node.
+/// This node's membership status.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Standing {
-    /// Votes, by the one in force.
+    /// It is a voter in the current configuration.
     pub(crate) voter: bool,
-    /// May stand: votes by the one in force, or did by the one before, which is not known to be replaced. Whoever is
-    /// about to leave may be the only one who holds the entry that says so (Ongaro's thesis, 4.2.2).
+    /// It may campaign: it is a voter in the current configuration, or in the previous one if that is not known to be
+    /// replaced. A departing node may be the only one that holds the entry that removes it (Ongaro's thesis, 4.2.2).
     pub(crate) stands: bool,
-    /// Takes part in some way, by one of these, the newest committed one, or one adopted.
+    /// It is a member of one of these configurations, of the newest committed one, or of an adopted one.
     pub(crate) named: bool,
 }
 
@@ -115,8 +117,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         let Message::RequestVote { term, pre, transfer, last_index, last_term } = question else {
             return;
         };
-        // HC11b. A learner answers: the candidate's configuration, which may be newer, says whether it counts (HC11a), and a
-        // voter that has not heard of its vote yet may be the one that is missing.
+        // HC11b. A learner replies too. The candidate's configuration, which may be newer, decides whether the vote
+        // counts (HC11a). A voter that does not know of its promotion yet may hold the deciding vote.
         if !self.election.standing.named {
             self.counters.stale += 1;
             return;
@@ -180,7 +182,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// The leader hands over.
+    /// The leader transfers leadership to this node.
     pub(crate) fn on_timeout_now(&mut self, now: Instant, from: Member, term: Term) {
         let ordered = term == self.election.term
             && self.election.role == Role::Follower
@@ -217,7 +219,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.count_vote(now, self.me);
     }
 
-    /// One more yes to the present question.
+    /// Counts a granted vote or pre-vote.
     pub(crate) fn count_vote(&mut self, now: Instant, from: Member) {
         let configuration = self.configurations.newest();
         let from = if planted::is(Plant::Hc11aVote) {
@@ -241,7 +243,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// Opens a term and asks for votes. The own one counts once it is durable, by `persisted`.
+    /// Starts a term and requests votes. This node's own vote counts once `persisted` reports it durable.
     pub(crate) fn campaign(&mut self, now: Instant, transfer: bool) {
         let Some(term) = self.election.term.next() else {
             return;
@@ -304,7 +306,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// What the configurations, which changed, or of which another is committed, say of this node.
+    /// Recomputes this node's membership status after a configuration was changed or committed.
     pub(crate) fn reconsider_standing(&mut self) {
         let (me, commit) = (self.me, self.commit.index());
         let newest = self.configurations.newest();

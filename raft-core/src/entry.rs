@@ -1,16 +1,16 @@
-//! What the log holds: entries of a fixed size, and configurations beside them.
+//! The log's contents: fixed-size entries, and the configurations stored beside them.
 
 use alloc::vec::Vec;
 
 use crate::ids::{LogIndex, Member, NodeId, NodeSet, Term};
 
-/// What the layer above replicates: small, copied freely.
+/// The value that the caller replicates. It should be small, because it is copied freely.
 pub trait Command: Copy + Eq + core::fmt::Debug {
     /// Bytes that this entry takes in an append, for [`crate::ids`]-independent packet budgets.
     fn wire_len(&self) -> usize;
 }
 
-/// One place in the log.
+/// One log entry.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Entry<E> {
     /// Term of the leader that appended it.
@@ -24,47 +24,47 @@ pub struct Entry<E> {
 pub enum Payload<E> {
     /// Opens a term (Raft, section 8).
     NoOp,
-    /// A configuration; its value stands beside the log, see [`Configuration`].
+    /// A membership change. Its value is stored beside the log, see [`Configuration`].
     Configuration,
-    /// The layer above's.
+    /// A command of the caller.
     Command(E),
 }
 
-/// Who takes part, from the entry at `epoch` on. A value in the log; in force from the moment it is appended.
+/// The membership from the entry at `epoch` on. It takes effect as soon as it is appended to the log.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Configuration<C> {
-    /// Log index of its entry; zero = the birth list (design HC7a: voters and nothing else).
+    /// Log index of its entry. Zero is the bootstrap configuration, which has only voters (design HC7a).
     pub epoch: LogIndex,
-    /// Who votes.
+    /// The voting members.
     pub voters: Vec<Member>,
-    /// While a change is under way (joint consensus), who voted before; empty otherwise.
+    /// The previous voters during a membership change (joint consensus). Empty otherwise.
     pub outgoing: Vec<Member>,
-    /// Who gets the log without a vote.
+    /// Members that receive the log but do not vote.
     pub learners: Vec<Member>,
-    /// The layer above's part: limits, addresses, hash key.
+    /// The caller's data: limits, addresses, hash key.
     pub data: C,
 }
 
 impl<C> Configuration<C> {
-    /// Whether a change is under way.
+    /// Whether this is a joint configuration, so that a membership change is in progress.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether `member`, id and incarnation, votes.
+    /// Whether `member` is a voter. Both ID and incarnation must match.
     #[must_use]
     pub fn is_voter(&self, member: Member) -> bool {
         self.voters.contains(&member) || self.outgoing.contains(&member)
     }
 
-    /// Whether `member`, id and incarnation, takes part in any way.
+    /// Whether `member` has any role in this configuration. Both ID and incarnation must match.
     #[must_use]
     pub fn names(&self, member: Member) -> bool {
         self.is_voter(member) || self.learners.contains(&member)
     }
 
-    /// The one incarnation that this configuration gives to `id`; `None` when it gives none, or two (HC3a).
+    /// The incarnation of `id` in this configuration. `None` if there is none, or if there are two (HC3a).
     #[must_use]
     pub fn incarnation_of(&self, id: NodeId) -> Option<Member> {
         let mut found = None;
@@ -78,7 +78,7 @@ impl<C> Configuration<C> {
         found
     }
 
-    /// Everybody named, by id.
+    /// The IDs of all members.
     #[must_use]
     pub fn everybody(&self) -> NodeSet {
         let mut set = NodeSet::EMPTY;
@@ -88,7 +88,7 @@ impl<C> Configuration<C> {
         set
     }
 
-    /// Everybody with a vote, by id.
+    /// The IDs of all voters.
     #[must_use]
     pub fn electorate(&self) -> NodeSet {
         let mut set = NodeSet::EMPTY;
@@ -98,7 +98,8 @@ impl<C> Configuration<C> {
         set
     }
 
-    /// Whether there are voters, no half gives one id two lives, and no learner votes.
+    /// Whether the configuration is valid: it has voters, neither half has two incarnations of one ID, and no learner
+    /// votes.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let distinct = |members: &[Member]| {

@@ -1,10 +1,10 @@
-//! Taking entries from the leader (Raft, section 5.3), and the aggregator's word (design HC9a).
+//! The follower's handling of appends (Raft, section 5.3) and of an aggregator's quorum acknowledgements (design HC9a).
 //!
 //! Invariants:
-//! - F1. Entries that match are never erased, whatever order appends come in (faults.md R8): only an entry of another
-//!   term at its index cuts the log, and never at or below the commit index.
-//! - F2. What is acknowledged equals the leader's log, and the append that is answered reached so far (HC1b).
-//! - F3. Only a round above the last one seen in this term shows that the leader lives (HC9b).
+//! - F1. Matching entries are never erased, in whatever order appends arrive (faults.md R8). Only a conflicting term at
+//!   the same index truncates the log, and never at or below the commit index.
+//! - F2. An acknowledged prefix equals the leader's log, and does not extend beyond the append that is answered (HC1b).
+//! - F3. Only a round above the last one seen in this term shows that the leader is alive (HC9b).
 
 use core::fmt::Debug;
 
@@ -19,12 +19,12 @@ use crate::output::Output;
 use crate::raft::Raft;
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// An append has arrived with `entries`, of which the caller may have cut the end, lowering `append.count`. Its last
-    /// entry's `configuration` comes with it when it is one.
+    /// Processes an append with its `entries`. The caller may drop trailing entries if it lowers `append.count` to
+    /// match. If the last entry is a configuration, pass its value in `configuration`.
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left, or `append.count` is not the number of `entries`.
+    /// If outputs of the previous input have not been drained, or `append.count` is not the number of `entries`.
     pub fn append(
         &mut self,
         now: Instant,
@@ -51,12 +51,13 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.save_vote();
     }
 
-    /// The head of an append has arrived whose entries, and some before them, wait outside for a missing body (HC1a):
-    /// all of it counts but the entries. It is acknowledged as far as the log goes, and never refused for the gap.
+    /// Processes only the header of an append. Its entries, and some before them, are parked by the caller until a
+    /// missing body arrives (HC1a). The append is acknowledged up to the end of the log, and is never rejected because
+    /// of the gap.
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn append_parked(&mut self, now: Instant, from: Member, append: Append) {
         self.assert_drained();
         if self.follow(now, from, &append) {
@@ -67,7 +68,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.save_vote();
     }
 
-    /// What an append is answered: F2.
+    /// The index to acknowledge for an append (F2).
     fn to_acknowledge(&self, append: &Append) -> LogIndex {
         if planted::is(Plant::H2) {
             return append.last_index();
@@ -78,7 +79,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.commit.verified().min(append.last_index())
     }
 
-    /// Whether this append is of the leader of the present term, which it may be the first to name.
+    /// Whether this append comes from the current term's leader. It may be the first message that identifies that
+    /// leader.
     fn follow(&mut self, now: Instant, from: Member, append: &Append) -> bool {
         if append.term < self.election.term {
             self.counters.stale += 1;
@@ -109,8 +111,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             || (previous <= self.log.last() && self.log.term_at(previous) == Some(term))
     }
 
-    /// Takes what is new in an append that fits; up to which index the log is now known to agree. `None` for entries
-    /// that no leader sends.
+    /// Adds the new entries of a matching append. Returns the index up to which the log is now known to match, or
+    /// `None` for entries that no correct leader sends.
     fn take(
         &mut self,
         append: &Append,
@@ -123,7 +125,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             self.save_entries();
             return Some(append.last_index());
         }
-        // What is committed agrees without a look.
+        // Committed entries match without a check.
         let known = self.commit.index().since(previous);
         let mut at = usize::try_from(known).map_or(entries.len(), |known| known.min(entries.len()));
         let mut index = previous.plus(at as u64 + 1);
@@ -158,7 +160,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         assert!(from > self.commit.index(), "F1: {from} is committed");
         self.log.truncate(from);
         self.disk.truncate(from);
-        // Who led until this input has just handed over what it had appended since the burst before.
+        // If this node was leader until this input, it has just submitted its appends since the previous burst to
+        // storage.
         self.outputs.forget_entries(from);
         if self.configurations.truncate(from) {
             self.reconsider_standing();
@@ -167,7 +170,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.outputs.push(Output::Truncated { from });
     }
 
-    /// Adds as many of `entries` as there is room for; how many. A configuration is an append's last entry or not taken.
+    /// Adds as many of `entries` as fit, and returns their number. A configuration is accepted only as an append's last
+    /// entry.
     fn extend(&mut self, entries: &[Entry<E>], configuration: Option<&Configuration<C>>) -> usize {
         let fitting = &entries[..entries.len().min(self.log.room())];
         let is_configuration = |entry: &Entry<E>| matches!(entry.payload, Payload::Configuration);
@@ -191,8 +195,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         plain + 1
     }
 
-    /// HC11b. Who learns from the log that it was left out has been taken in again since: a leader that has committed as much sends to
-    /// those alone whom its configuration names.
+    /// HC11b. A node that learns of its removal from the log has been added again since then. A leader that has
+    /// committed that far sends only to members of its configuration.
     fn answers(&self, append: &Append) -> bool {
         let left_out = self.committed_configuration().epoch;
         let named_since = left_out > LogIndex::ZERO && append.commit >= left_out;
@@ -211,8 +215,9 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.send(to.id, Message::Ack { epoch, term, index, round }, needs);
     }
 
-    /// Says where the logs may agree: at the newest entry not above the append's previous one in index or term. Of the two
-    /// at that index itself, the leader's is the later one then, and the leader skips its term.
+    /// Rejects an append with a hint at where the logs may match: the newest entry whose index and term do not exceed
+    /// those of the append's previous entry. If the hint is that very index, the leader's entry there has the later
+    /// term, and the leader skips that term.
     fn refuse(&mut self, to: Member, append: &Append) {
         if !self.answers(append) {
             return;
@@ -225,7 +230,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.send(to.id, Message::Reject { term, previous_index, hint, round }, Seq::ZERO);
     }
 
-    /// An aggregator says that `set` holds the log up to `index`: an upper bound, no proof that this log is right (HC2b).
+    /// An aggregator reports that `set` holds the log up to `index`. This is an upper bound on the commit index, and
+    /// does not prove that this node's log matches (HC2b).
     pub(crate) fn on_quorum_ack(
         &mut self,
         epoch: LogIndex,
@@ -238,7 +244,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// Whether it is believed.
+    /// Returns whether the report is accepted.
     #[inline(always)]
     pub(crate) fn hear_quorum(
         &mut self,
@@ -257,7 +263,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             && !newest.is_joint()
             && newest.is_quorum(set)
             && self.election.leader.is_some_and(|leader| set.contains(leader.id));
-        // The aggregator counts the leader silently, who sends it only what is durable here (HC1c).
+        // The aggregator counts the leader implicitly, so the leader sends it only entries that are durable locally
+        // (HC1c).
         let held = self.election.role != Role::Leader || index <= self.disk.index();
         if !(of_this_term && by_majority && held) {
             self.counters.quorum_acks_refused += 1;

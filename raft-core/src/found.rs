@@ -1,11 +1,14 @@
-//! What an earlier run of this node left on stable storage, told before anything else (design HC11d).
+//! Recovery of the state that an earlier run left on stable storage (design HC11d). It precedes all other input.
 //!
-//! [`Raft::new`] gets term and vote, [`Raft::install`] the snapshot if there is one; then come the entries behind it, in the order in which
-//! they were written, and now and then how far they were known to be committed: what is applied makes room for the rest.
+//! Pass term and vote to [`Raft::new`], and the snapshot, if any, to [`Raft::install`]. Then replay the later entries
+//! in the order in which they were written. Report the known commit index from time to time, so that applied entries
+//! free log slots for the rest.
 //!
 //! Invariants:
-//! - E1. An entry written again at its index cuts off what stood there and behind, as when it was written first.
-//! - E2. Nothing is cut off that was known to be committed, and no entry is of a term above the node's: such a folder is damaged.
+//! - E1. An entry that is replayed at an occupied index truncates the log from there, as it did when it was first
+//!   written.
+//! - E2. No entry known to be committed is truncated, and no entry has a term above the node's. A data directory that
+//!   violates this is corrupt.
 
 use core::fmt::Debug;
 
@@ -13,33 +16,33 @@ use crate::entry::{Command, Configuration, Entry, Payload};
 use crate::ids::LogIndex;
 use crate::raft::Raft;
 
-/// Why an entry found is not taken.
+/// Why a recovered entry is rejected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum FoundError {
-    /// The one before it is missing.
-    #[error("the entry before it is missing")]
+    /// The previous entry is missing.
+    #[error("the previous entry is missing")]
     Gap,
-    /// E2.
-    #[error("it stands where a committed entry was")]
+    /// It would overwrite a committed entry (E2).
+    #[error("it would overwrite a committed entry")]
     Committed,
-    /// E2, or a configuration that no cluster has.
-    #[error("its term, or its configuration, is one that no log has")]
+    /// Its term violates E2, or its configuration is invalid.
+    #[error("its term or its configuration is invalid")]
     Unsound,
     /// Entries before it have to be applied and released first.
-    #[error("the log in memory has no free place: was it larger before?")]
+    #[error("the in-memory log is full (was its capacity larger before?)")]
     Full,
 }
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// An entry was found at `index`; with its value when it is a configuration.
+    /// Replays the recovered entry at `index`. If it is a configuration, pass its value too.
     ///
     /// # Errors
     ///
-    /// [`FoundError`]; nothing has changed then.
+    /// [`FoundError`]. The state is unchanged in that case.
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn found(
         &mut self,
         index: LogIndex,
@@ -80,11 +83,11 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         Ok(())
     }
 
-    /// Entries found up to `index` were known to be committed.
+    /// Reports that the recovered entries up to `index` were known to be committed.
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn found_committed(&mut self, index: LogIndex) {
         self.assert_drained();
         let index = index.min(self.log.last());

@@ -1,8 +1,8 @@
-//! One type per kind of number. None has arithmetic but what makes sense for it.
+//! Newtypes for Raft's numbers. Each has only the arithmetic that makes sense for it.
 
 use core::fmt;
 
-/// A leader's reign. Never goes back on a node; zero before any election.
+/// A Raft term. It never decreases on a node, and is zero before the first election.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Term(u64);
 
@@ -10,28 +10,29 @@ pub struct Term(u64);
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct LogIndex(u64);
 
-/// Number of a leader's round: only a round above the last one seen shows that the leader lives (design HC9b).
+/// The number of a leader's heartbeat round. Only a round above the last one seen shows that the leader is alive
+/// (design HC9b).
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Round(u64);
 
-/// What must be durable before a message may leave; 0 = nothing.
+/// The sequence number of a write that must be durable before a message is sent. 0 means none.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Seq(u64);
 
-/// A member's name for good: 0 to 15.
+/// A member's permanent ID, from 0 to 15.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct NodeId(u8);
 
-/// One life of a node's memory (design HC11).
+/// The identity of a node's stored state. A node that loses its state gets a new incarnation (design HC11).
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Incarnation(u64);
 
-/// A member as votes and acknowledgements name it (HC11a).
+/// A member, as identified in votes and acknowledgements (HC11a).
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Member {
-    /// Its name.
+    /// The node's ID.
     pub id: NodeId,
-    /// Its present life.
+    /// The node's current incarnation.
     pub incarnation: Incarnation,
 }
 
@@ -135,7 +136,7 @@ impl NodeId {
         self.0
     }
 
-    /// Its place in arrays of [`Self::MAX_NODES`].
+    /// Its index in arrays of length [`Self::MAX_NODES`].
     #[must_use]
     pub const fn place(self) -> usize {
         self.0 as usize
@@ -159,7 +160,7 @@ impl NodeId {
 }
 
 impl NodeSet {
-    /// Nobody.
+    /// The empty set.
     pub const EMPTY: Self = Self(0);
 
     /// The set holding `node` alone.
@@ -184,31 +185,31 @@ impl NodeSet {
         self.0 & (1 << node.0) != 0
     }
 
-    /// How many.
+    /// The number of nodes.
     #[must_use]
     pub const fn len(self) -> u32 {
         self.0.count_ones()
     }
 
-    /// Whether nobody is in it.
+    /// Whether the set is empty.
     #[must_use]
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Those in both.
+    /// The intersection.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self(self.0 & other.0)
     }
 
-    /// Those who are not in `other`.
+    /// The nodes that are not in `other`.
     #[must_use]
     pub const fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
 
-    /// Those in either.
+    /// The union.
     #[must_use]
     pub const fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)

@@ -1,12 +1,12 @@
-//! Taking over what a snapshot covers (Raft, section 7).
+//! Snapshot installation (Raft, section 7). The caller restores the service's state, and this module updates the log.
 //!
-//! The layer above brings the state; this is about the log before it. Invariants:
-//! - N1. A snapshot is taken only above the commit index, and the term never falls for it (faults.md R10).
-//! - N2. A log that holds the snapshot's last entry needs no snapshot: what it covers is known to be committed, and no more. Of any
-//!   other log nothing above the commit index stays (R13).
-//! - N3. The snapshot's configuration comes with it (R14): the newest at or below its index.
-//! - N4. It is taken in a term not before the one in which it was known to be committed. Else the leader of an earlier term, which may
-//!   lack all of it, would be told that this log equals its own so far.
+//! Invariants:
+//! - N1. A snapshot is installed only above the commit index, and never lowers the term (faults.md R10).
+//! - N2. A log that holds the snapshot's last entry needs no snapshot. The covered entries become committed, and no
+//!   others. Any other log keeps nothing above the commit index (R13).
+//! - N3. A snapshot carries its configuration: the newest at or below its index (R14).
+//! - N4. A snapshot is installed in a term no earlier than the one in which it was known to be committed. Otherwise the
+//!   leader of an earlier term, which may lack all of it, would be told that this log matches its own up to there.
 
 use core::fmt::Debug;
 
@@ -19,10 +19,11 @@ use crate::ids::{LogIndex, Term};
 use crate::output::{Output, Persist};
 use crate::raft::Raft;
 
-/// Where a snapshot stands in the log.
+/// A snapshot's position in the log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct SnapshotPoint<C> {
-    /// Term of the node that took it, at that moment: it knew everything up to `index` to be committed.
+    /// The term of the node that took the snapshot, at a time when it knew that all entries up to `index` were
+    /// committed.
     pub known_in: Term,
     /// The last entry covered.
     pub index: LogIndex,
@@ -32,40 +33,40 @@ pub struct SnapshotPoint<C> {
     pub configuration: Configuration<C>,
 }
 
-/// What became of a snapshot.
+/// The result of installing a snapshot.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Installed {
-    /// The log begins behind it: the layer above takes over its state.
+    /// The log now starts after the snapshot. The caller must restore the snapshot's state.
     Replaced,
-    /// The log holds all that it covers, and that is committed now: the layer above goes on by itself (N2).
+    /// The log already holds all covered entries, which are now committed. The caller applies them from the log (N2).
     Covered,
 }
 
-/// Why a snapshot is not taken.
+/// Why a snapshot is rejected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum InstallError {
-    /// N1.
+    /// The snapshot is not ahead of the commit index (N1).
     #[error("everything that the snapshot covers is committed here")]
     Behind,
-    /// A leader's log holds all that is committed.
-    #[error("this node leads")]
+    /// A leader already holds all committed entries.
+    #[error("this node is the leader")]
     Leading,
-    /// Its parts do not hold together.
-    #[error("an epoch, a term or a list of members that no cluster has")]
+    /// The snapshot's metadata is inconsistent.
+    #[error("the snapshot's epoch, term or member list is invalid")]
     Unsound,
 }
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// A snapshot has come from a member of this cluster. After [`Installed::Replaced`] everything up to its index counts as
-    /// committed and released.
+    /// Installs a snapshot from a member of this cluster. After [`Installed::Replaced`], all entries up to its index
+    /// count as committed and released.
     ///
     /// # Errors
     ///
-    /// [`InstallError`]; nothing has changed then, but the term, which may have risen.
+    /// [`InstallError`]. The state is unchanged in that case, except that the term may have risen.
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn install(
         &mut self,
         now: Instant,

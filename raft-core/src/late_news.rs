@@ -1,7 +1,9 @@
-//! News of a commit that no follower waits for: it goes with the next entries, and so costs no packet.
+//! Deferred commit notifications. If no follower waits for a commit, it is piggybacked on the next entries and costs no
+//! packet.
 //!
 //! Invariant:
-//! - N1. It is only late, as the network could make it: without further entries it leaves at the time that was named.
+//! - N1. A notification is only delayed, as the network could delay it. Without further entries, it is sent at the
+//!   given deadline.
 
 use core::fmt::Debug;
 
@@ -20,14 +22,15 @@ pub(crate) struct LateNews {
 }
 
 impl LateNews {
-    /// Whether a follower that was `told` of a commit may hear of `commit` later.
+    /// Whether the notification of `commit` can be deferred for a follower that knows the commit index `told`.
     pub(crate) fn covers(&self, told: LogIndex, commit: LogIndex) -> bool {
         told >= self.after && commit <= self.last
     }
 }
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// No follower waits for the entries that the log has behind `after`: until `by`, news of their commit gets no message of its own.
+    /// Declares that no follower waits for the log's entries after `after`. Until `by`, their commit gets no separate
+    /// message.
     pub fn tell_commit_late(&mut self, after: LogIndex, by: Instant) {
         if self.election.role == Role::Leader {
             let continued = self.leading.late.filter(|late| late.last == after);

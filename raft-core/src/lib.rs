@@ -1,7 +1,8 @@
-//! Raft over small copyable entries, pure: fed with messages and time, drained of outputs.
+//! A Raft implementation for small, copyable entries. It does no I/O: the caller passes in messages and the time, and
+//! drains the outputs.
 //!
-//! [`raft::Raft`] is one node. Its inputs take the time; its [`output::Output`]s are values, in order. Where the figure 2
-//! of the Raft paper (Ongaro and Ousterhout, 2014) is:
+//! [`raft::Raft`] is one node. Its [`output::Output`]s are values that the caller acts on in order. This table maps
+//! figure 2 of the Raft paper (Ongaro and Ousterhout, 2014) to the source files:
 //!
 //! | figure 2 | file |
 //! |---|---|
@@ -12,12 +13,16 @@
 //! | cluster membership (section 6) | `membership`, `configurations`, `quorum` |
 //! | log compaction (section 7) | `log` (a ring), `install` |
 //!
-//! `steady` is a shorter way through the same rules while nothing happens but commands.
+//! `steady` is the fast path. It applies the same rules while the only activity is replicating commands.
 //!
-//! Beyond the paper: pre-vote, check-quorum and leader stickiness; pipelined appends; an aggregator's word as an upper
-//! bound of the commit index (`HovercRaft`'s; design HC2, HC9); members that are an id and an incarnation (HC11).
+//! The crate adds these features to the paper:
+//! - pre-vote, check-quorum and leader stickiness
+//! - pipelined appends
+//! - an aggregator's quorum acknowledgement as an upper bound on the commit index (from `HovercRaft`, design HC2 and
+//!   HC9)
+//! - members that are identified by an ID and an incarnation (HC11)
 //!
-//! A cluster of one in memory mode, from its election to its first commit:
+//! This example runs a one-node cluster in memory mode, from its election to its first commit:
 //!
 //! ```
 //! use raft_core::entry::{Command, Configuration};
@@ -108,5 +113,5 @@ pub use protocol_state::ProtocolState;
 pub use raft::{ProposeError, Raft, Start, TransferError};
 pub use steady::{Acknowledged, Appended};
 
-/// A moment: time since the epoch of the node (monotonic, never a wall clock).
+/// A point in time, measured from the node's epoch on a monotonic clock (never a wall clock).
 pub type Instant = core::time::Duration;

@@ -1,7 +1,8 @@
 //! The log: entries in a ring of fixed size (design HC12).
 //!
-//! Index `i` lives in place `i & mask`; the memory is taken in [`Log::new`] and never again. When the ring is full, the oldest entry that the layer above released gives its place to the newest; until then released entries stay,
-//! for followers that lag.
+//! Index `i` is stored in slot `i & mask`. All memory is allocated in [`Log::new`]. When the ring is full, a new entry
+//! overwrites the oldest entry that the caller has released. Until then, released entries are retained for lagging
+//! followers.
 //!
 //! Invariants:
 //! - L1. Indexes `base + 1 ..= last` are held, without a gap, and `last - base` is at most the capacity.
@@ -45,7 +46,7 @@ impl<E: Copy> Log<E> {
         }
     }
 
-    /// Adds `entry`; there must be room.
+    /// Adds `entry`. The log must not be full.
     #[inline(always)]
     pub(crate) fn push(&mut self, entry: Entry<E>) -> LogIndex {
         let (index, payload) = self.push_in_place(entry.term);
@@ -53,7 +54,7 @@ impl<E: Copy> Log<E> {
         index
     }
 
-    /// [`Self::push`] of what the caller writes over the payload that stands there.
+    /// Like [`Self::push`], but the caller overwrites the slot's payload in place.
     #[inline(always)]
     pub(crate) fn push_in_place(&mut self, term: Term) -> (LogIndex, &mut Payload<E>) {
         assert!(term >= self.last_term, "L3: a term before the last one");
@@ -61,7 +62,7 @@ impl<E: Copy> Log<E> {
         let (place, is_full) = (self.place(index), self.held() == self.ring.len());
         let entry = &mut self.ring[place];
         if is_full {
-            // The oldest entry stands where this one goes.
+            // This entry overwrites the oldest one.
             assert!(self.base < self.released, "L2: no room after {}", self.last);
             self.base = self.base.next();
             self.base_term = entry.term;
@@ -70,7 +71,7 @@ impl<E: Copy> Log<E> {
         (index, &mut entry.payload)
     }
 
-    /// Adds `entries`; there must be room for all.
+    /// Adds `entries`. All of them must fit.
     pub(crate) fn extend(&mut self, entries: &[Entry<E>]) {
         let newest = match entries {
             [] => return,
@@ -100,7 +101,7 @@ impl<E: Copy> Log<E> {
         self.last_term = newest.term;
     }
 
-    /// Holds nothing any more, and goes on behind `base`, which is released.
+    /// Empties the log and continues after `base`, which counts as released.
     pub(crate) fn restart(&mut self, base: LogIndex, base_term: Term) {
         assert!(base > self.released, "L2: {base} is behind what is released");
         (self.base, self.last, self.released) = (base, base, base);
@@ -116,7 +117,7 @@ impl<E: Copy> Log<E> {
         self.last = last;
     }
 
-    /// Places up to `index` may be used again once the ring is full.
+    /// Allows the slots up to `index` to be reused once the ring is full.
     pub(crate) fn release(&mut self, index: LogIndex) {
         assert!(index <= self.last, "L2: {index} released beyond {}", self.last);
         self.released = self.released.max(index);
@@ -164,8 +165,8 @@ impl<E: Copy> Log<E> {
         }
     }
 
-    /// The highest index at or below `limit` whose term is early enough, by a test that no later term passes after one that
-    /// fails it; the base when none held is.
+    /// The highest index at or below `limit` whose term passes `early`, or the base if there is none. If a term fails
+    /// the test, all later terms must fail it too.
     pub(crate) fn newest(&self, limit: LogIndex, early: impl Fn(Term) -> bool) -> LogIndex {
         let (mut fits, mut above) = (self.base, limit.min(self.last).next());
         // L3: everything up to `fits` is early enough (or the base), nothing from `above` on.

@@ -1,10 +1,11 @@
-//! Who takes part, and the change of it by way of a joint configuration (Raft, section 6; design HC11).
+//! Membership changes by joint consensus (Raft, section 6, and design HC11).
 //!
 //! Invariants:
-//! - M1. One configuration at a time is uncommitted, and the leader changes it only once an entry of its own term is
-//!   committed (faults.md R15). The first one of a cluster, which changes no voter, may come before (HC7a).
-//! - M2. Voters change only from the old ones to both and from both to the new ones.
-//! - M3. A leader that the committed configuration leaves out changes no more, and leads no more once everybody was told (R17).
+//! - M1. At most one configuration is uncommitted. The leader proposes one only after an entry of its own term is
+//!   committed (faults.md R15). A cluster's first configuration, which changes no voter, may come earlier (HC7a).
+//! - M2. Voters change only from the old set to the joint set, and from the joint set to the new set.
+//! - M3. A leader that the committed configuration removes makes no further changes. It steps down once all members
+//!   were notified of the commit (R17).
 
 use core::fmt::Debug;
 
@@ -19,7 +20,7 @@ use crate::progress::Progress;
 use crate::raft::{ProposeError, Raft};
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// Appends `configuration`, whose epoch is filled in; it is in force at once and leaves with [`Raft::end_burst`].
+    /// Appends `configuration` and fills in its epoch. It takes effect immediately and is sent by [`Raft::end_burst`].
     ///
     /// # Errors
     ///
@@ -28,7 +29,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn propose_configuration(
         &mut self,
         _now: Instant,
@@ -90,8 +91,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             progress.votes = newest.voters.contains(&progress.member);
             progress.outgoing = newest.outgoing.contains(&progress.member);
         }
-        // Of two lives of one id the one that comes is there: who learns, or votes and did not before. Not the later number: a wall
-        // clock may have gone back between them.
+        // Of two incarnations of one ID, the incoming one is the one that runs. It is a learner, or a voter that did
+        // not vote before. The higher number is no criterion, because a wall clock may have gone back between them.
         let comes = |one: &Progress| !one.outgoing && (newest.is_joint() || !one.votes);
         for at in 0..followers.len() {
             let member = followers[at].member;
@@ -104,7 +105,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.leading.outgoing = newest.outgoing.contains(&me);
     }
 
-    /// M3: after everybody was told of the commit. Whoever holds most is told to stand.
+    /// M3: steps down after all members were notified of the commit, and asks the most advanced one to campaign.
     #[inline]
     pub(crate) fn leave_when_removed(&mut self, now: Instant) {
         if self.election.role == Role::Leader && self.is_left_out() {

@@ -1,33 +1,34 @@
-//! What nodes tell each other. Entries and a configuration travel beside an [`Append`]; see [`crate::output`].
+//! Messages between nodes. Entries and a configuration are passed separately from an [`Append`], see [`crate::output`].
 
 use crate::ids::{LogIndex, NodeSet, Round, Term};
 
-/// Everything but the entries themselves.
+/// A Raft message without its entries.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Message {
     /// A candidate asks for a vote (Raft, section 5.2), or, `pre`, whether it would get one (pre-vote).
     RequestVote {
         /// The candidate's term; for a pre-vote the term it would open.
         term: Term,
-        /// Asks only.
+        /// Whether this is a pre-vote.
         pre: bool,
-        /// Ordered by the leader to stand (leadership transfer): stickiness does not apply.
+        /// The leader requested this election for a leadership transfer, so leader stickiness does not apply.
         transfer: bool,
         /// End of the candidate's log.
         last_index: LogIndex,
         /// Term of that entry.
         last_term: Term,
     },
-    /// The answer.
+    /// The reply to a vote request.
     Vote {
         /// The voter's term; when a pre-vote is granted, the term asked about.
         term: Term,
         /// Answers a pre-vote.
         pre: bool,
-        /// Yes or no.
+        /// Whether the vote is granted.
         granted: bool,
     },
-    /// Entries `previous_index + 1 ..= previous_index + count` follow; with `count` 0 a heartbeat or news of a commit.
+    /// Carries the entries `previous_index + 1 ..= previous_index + count`. With `count` 0 it is a heartbeat or a
+    /// commit notification.
     Append(Append),
     /// The answer to an append: `index` is the lower of verified(term) and the append's last index (HC1b).
     Ack {
@@ -44,7 +45,7 @@ pub enum Message {
     Reject {
         /// The refusing node's term.
         term: Term,
-        /// The append's previous index, so that a late refusal is told apart.
+        /// The append's previous index, which identifies stale rejections.
         previous_index: LogIndex,
         /// The leader may try after this index: the refusing log ends here, or disagrees above it. When it is
         /// `previous_index` itself, the entry there is of an older term than the append's.
@@ -52,7 +53,7 @@ pub enum Message {
         /// Round of the append: a refusal, too, shows that the node follows.
         round: Round,
     },
-    /// The leader hands over: stand for election at once.
+    /// Leadership transfer: the receiver must start an election immediately.
     TimeoutNow {
         /// The leader's term.
         term: Term,
@@ -65,12 +66,12 @@ pub enum Message {
         term: Term,
         /// The index that every member of `set` acknowledged.
         index: LogIndex,
-        /// Who acknowledged it.
+        /// The members that acknowledged it.
         set: NodeSet,
     },
 }
 
-/// The head of an append.
+/// The header of an append.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Append {
     /// Epoch of the configuration in force at the append's last index.
@@ -89,7 +90,7 @@ pub struct Append {
     pub round: Round,
     /// Entries carried.
     pub count: u16,
-    /// Whether an answer is wanted: not for news of a commit.
+    /// Whether a reply is required. It is false for a commit notification.
     pub answer: bool,
 }
 

@@ -1,27 +1,27 @@
-//! What the core wants done, in order.
+//! The actions that the core asks its caller to perform.
 
 use alloc::vec::Vec;
 
 use crate::ids::{LogIndex, Member, NodeId, NodeSet, Seq, Term};
 use crate::message::{Append, Message};
 
-/// Effects, as values. Order is the contract; durability is in `needs`.
+/// An action for the caller. Outputs must be handled in order. `needs` names the write that must be durable first.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Output {
-    /// Make this durable, then report `persisted(seq)`. In memory mode: at once.
+    /// Make this durable, then call `persisted(seq)`. In memory mode, call it immediately.
     Persist {
         /// To be reported.
         seq: Seq,
         /// What changed.
         what: Persist,
     },
-    /// Send, once; loss is fine. Not before `needs` is durable.
+    /// Send this message once, after `needs` is durable. Loss is tolerated.
     Send {
         /// Destination.
         to: NodeId,
-        /// Names neither entries nor addresses: the caller encodes it.
+        /// The message, without entries or addresses. The caller encodes it.
         message: Message,
-        /// Zero = nothing.
+        /// The write that must be durable first, or zero.
         needs: Seq,
     },
     /// Send the same append to each of `to`: its entries are in the log, its configuration beside it.
@@ -34,7 +34,7 @@ pub enum Output {
         /// Zero: direct appends need nothing.
         needs: Seq,
     },
-    /// Entries from `from` on were cut off: the layer above takes back what they held.
+    /// Entries from `from` on were truncated. The caller must release what they referred to.
     Truncated {
         /// First entry that is gone.
         from: LogIndex,
@@ -83,7 +83,7 @@ pub enum Persist {
     },
 }
 
-/// Outputs in order. Each input's are all taken before the next one comes, so nothing ever wraps around.
+/// The output queue. It is drained before each input, so it never wraps around.
 #[derive(Clone, Debug)]
 pub(crate) struct Outputs {
     list: Vec<Output>,
@@ -100,7 +100,7 @@ impl Outputs {
         self.list.push(output);
     }
 
-    /// Entries from `from` on are gone: what was to be made durable of them in this very input is not any more.
+    /// Cancels this input's pending writes of the entries from `from` on, which were truncated.
     pub(crate) fn forget_entries(&mut self, from: LogIndex) {
         let (taken, mut place) = (self.taken, 0);
         self.list.retain_mut(|output| {

@@ -1,9 +1,9 @@
-//! What the leader knows of each follower, and what it may send to it.
+//! The leader's replication state for each follower.
 //!
-//! A follower is probed until it has answered: one append with entries per round is under way, from `next` on. Then
-//! entries go out without waiting, up to a window of appends in flight. Nothing is sent again by a clock of its own: each
-//! round's heartbeat names the entry before `next` as its previous one, so that its answer either confirms everything
-//! sent, or refuses it and says where to go back to.
+//! A follower is probed until it replies: one append with entries per round is in flight, starting at `next`. After
+//! that, appends are pipelined up to a window. This module has no retransmission timer. Each round's heartbeat names
+//! the entry before `next` as its previous entry. The reply therefore either confirms everything sent, or rejects it
+//! and says where to resume.
 //!
 //! Invariants:
 //! - P1. `matched` never falls while the leader leads (faults.md R6).
@@ -18,40 +18,41 @@ use planted::Plant;
 /// One follower.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Progress {
-    /// The follower, in the life that the configuration names.
+    /// The follower, with the incarnation that the configuration names.
     pub member: Member,
     /// Known to equal the leader's log up to here.
     pub matched: LogIndex,
     /// The next entry to be sent.
     pub next: LogIndex,
-    /// Whether entries flow, or one append at a time feels its way.
+    /// Whether the follower is being probed or appends are pipelined.
     pub flow: Flow,
     /// The newest round that it answered.
     pub answered: Round,
-    /// It needs entries that the ring has let go: only a snapshot helps.
+    /// It needs entries that the log no longer holds, so it needs a snapshot.
     pub needs_snapshot: bool,
     /// The highest commit index that was sent to it.
     pub(crate) commit_sent: LogIndex,
     /// Whether it is a voter of the configuration in force.
     pub(crate) votes: bool,
-    /// Whether it is one of the voters that a change under way leaves behind.
+    /// Whether it is an outgoing voter in a joint configuration.
     pub(crate) outgoing: bool,
-    /// Whether messages to its id reach it: not so for an earlier life, nor for one of the leader's own.
+    /// Whether messages to its ID reach it. They do not reach a previous incarnation, or another incarnation of the
+    /// leader.
     pub(crate) reachable: bool,
     inflight: Inflight,
 }
 
-/// How entries go to a follower.
+/// The replication mode of a follower.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Flow {
-    /// Where its log agrees is not known yet, or it takes nothing.
+    /// The point at which its log matches is not known yet, or it accepts no entries.
     Probe {
-        /// The append with entries that is under way: up to which index, and in which round it left.
+        /// The last index and the round of the append in flight.
         sent: Option<(LogIndex, Round)>,
     },
-    /// It keeps up.
+    /// It keeps up, and appends are pipelined.
     Replicate {
-        /// Round in which this began: refusals of earlier ones are old news.
+        /// The round in which pipelining began. Rejections from earlier rounds are stale.
         since: Round,
     },
 }
@@ -74,7 +75,7 @@ impl Progress {
         }
     }
 
-    /// Whether messages to its id reach it, and not another life of its id or the leader's.
+    /// Whether messages to its ID reach it, rather than another incarnation with that ID or the leader.
     #[must_use]
     pub fn reachable(&self) -> bool {
         self.reachable
@@ -95,8 +96,8 @@ impl Progress {
         open && self.reachable && !self.needs_snapshot
     }
 
-    /// Whether `commit`, of entries that it was sent, is news to be told at once: it takes entries without being asked
-    /// for each.
+    /// Whether to notify it of `commit` immediately. That is so if its appends are pipelined and it was sent the
+    /// entries but not their commit.
     pub(crate) fn lacks_news_of(&self, commit: LogIndex) -> bool {
         let keeps_up = matches!(self.flow, Flow::Replicate { .. });
         self.commit_sent < commit && self.next > commit && keeps_up && self.reachable
@@ -115,7 +116,8 @@ impl Progress {
         self.commit_sent = self.commit_sent.max(commit);
     }
 
-    /// Everything before `next` has left to a follower that keeps up; appends up to each of `ends` are under way.
+    /// Records that all entries before `next` were sent to a pipelined follower. Appends that end at each of `ends` are
+    /// in flight.
     pub(crate) fn sent_all(&mut self, ends: &[LogIndex], next: LogIndex, commit: LogIndex) {
         self.inflight.extend(ends);
         self.next = next;
@@ -127,7 +129,7 @@ impl Progress {
         matches!(self.flow, Flow::Replicate { .. }) && self.reachable && !self.needs_snapshot
     }
 
-    /// Appends that its window has room for.
+    /// Free slots in its window.
     pub(crate) fn room(&self) -> usize {
         self.inflight.max - self.inflight.ends.len()
     }
@@ -137,7 +139,8 @@ impl Progress {
         self.answered = self.answered.max(round);
     }
 
-    /// It holds the leader's log up to `index`; whether that is news. `now_at` is the leader's round.
+    /// Records that it holds the leader's log up to `index`, and returns whether that is new. `now_at` is the leader's
+    /// round.
     #[inline(always)]
     pub(crate) fn acknowledged(&mut self, index: LogIndex, round: Round, now_at: Round) -> bool {
         let news = index > self.matched;
@@ -150,7 +153,7 @@ impl Progress {
         news
     }
 
-    /// What an acknowledgement says to one that feels its way.
+    /// Handles an acknowledgement from a follower that is being probed.
     #[cold]
     fn probed(
         &mut self,
@@ -168,7 +171,7 @@ impl Progress {
                 self.inflight.push(carried);
             }
         } else if index.next() == self.next && sent.is_some_and(|(_, left)| round > left) {
-            // It agrees and lives, but took none of what was sent: once more, in this round.
+            // It matches and is alive, but accepted none of the entries. Send them again in this round.
             self.flow = Flow::Probe { sent: None };
         }
     }

@@ -1,4 +1,5 @@
-//! A node as a model checker sees it: what decides its answers, free of absolute times, counters and sequence numbers.
+//! A node's state for a model checker: everything that determines its behaviour, without absolute times, counters or
+//! sequence numbers.
 
 use alloc::borrow::Cow;
 use core::fmt::Debug;
@@ -29,15 +30,15 @@ pub struct ProtocolState<'a, E: Copy, C> {
     configurations: &'a [Configuration<C>],
     adopted: Option<&'a Configuration<C>>,
     commit: &'a Commit,
-    /// How far entries are handed over, and durable.
+    /// The last submitted index and the last durable index.
     stable: (LogIndex, LogIndex),
     vote_is_stable: bool,
     followers: Cow<'a, [Progress]>,
     /// The newest round, and the one from which on answers count.
     rounds: (Round, Round),
-    /// Entries whose commit is told late.
+    /// Entries whose commit notification is deferred.
     late: Option<(LogIndex, LogIndex)>,
-    /// To whom leadership goes, and whether the order has left.
+    /// The target of a leadership transfer, and whether it was told to campaign.
     transfer: Option<(Member, Option<Round>)>,
 }
 
@@ -61,7 +62,7 @@ impl<E: Copy + Hash> Hash for LogState<'_, E> {
 }
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// What decides this node's answers.
+    /// The state that determines this node's behaviour.
     #[must_use]
     pub fn protocol_state(&self) -> ProtocolState<'_, E, C> {
         self.protocol_state_after(LogIndex::ZERO)

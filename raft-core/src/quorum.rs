@@ -1,4 +1,4 @@
-//! Majorities of members, by id and incarnation (design HC11a); of both halves while a change is under way.
+//! Majorities of members, by ID and incarnation (design HC11a). A joint configuration needs a majority of both halves.
 
 use crate::entry::Configuration;
 use crate::ids::{LogIndex, Member, NodeId};
@@ -47,7 +47,7 @@ impl Matches {
         self.len = len;
     }
 
-    /// The highest index that more than half of them reach; `None` of nobody.
+    /// The highest index that more than half of the voters have reached. `None` if there are no voters.
     pub(crate) fn majority(&self) -> Option<LogIndex> {
         if planted::is(Plant::Hc2Half) {
             return self.len.checked_sub(1).map(|last| self.sorted[last / 2]);

@@ -1,10 +1,12 @@
-//! One node's Raft: fed with messages and time, drained of outputs. This file dispatches; the work is done in
-//! `election`, `follow`, `replicate`, `rounds` and `membership`.
+//! One node's Raft state machine. This file dispatches inputs to `election`, `follow`, `replicate`, `rounds` and
+//! `membership`.
 //!
-//! Use: call an input, then [`Raft::poll_output`] until it is empty, and act on each output in order. After all that
-//! arrived together, [`Raft::end_burst`]. When [`Raft::deadline`] has come, [`Raft::tick`]. When what a
-//! [`Output::Persist`] named is durable, [`Raft::persisted`]; it alone may be called while outputs are drained, so that
-//! memory mode reports each at once.
+//! To drive it:
+//! - After each input, call [`Raft::poll_output`] until it returns `None`, and act on the outputs in order.
+//! - After a burst of inputs, call [`Raft::end_burst`].
+//! - At [`Raft::deadline`], call [`Raft::tick`].
+//! - When the data of an [`Output::Persist`] is durable, call [`Raft::persisted`]. This is the only input that is
+//!   allowed while outputs are being drained, so that memory mode can report each write immediately.
 
 use alloc::vec::Vec;
 use core::fmt::Debug;
@@ -25,7 +27,7 @@ use crate::message::Message;
 use crate::output::{Output, Outputs, Persist};
 use crate::rounds::Leading;
 
-/// What an earlier run of this node left on stable storage; the default in memory mode.
+/// The state that an earlier run of this node left on stable storage. Use the default in memory mode.
 #[derive(Clone, Debug)]
 pub struct Start<E, C> {
     /// Its term.
@@ -38,7 +40,7 @@ pub struct Start<E, C> {
     pub base_term: Term,
     /// Entries `base + 1 ..`, at most the ring's capacity.
     pub entries: Vec<Entry<E>>,
-    /// Configurations after the birth list, by epoch: the newest at or below `base` and all later ones.
+    /// Configurations after the bootstrap configuration, by epoch: the newest at or below `base` and all later ones.
     pub configurations: Vec<Configuration<C>>,
 }
 
@@ -59,40 +61,40 @@ impl<E, C> Default for Start<E, C> {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ProposeError {
     /// Ask [`Raft::leader`].
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader,
     /// The layer above has to apply and release entries first (HC12).
-    #[error("the log has no free place for a command")]
+    #[error("the log is full")]
     Full,
-    /// Leadership is being handed over.
-    #[error("leadership is being handed over")]
+    /// A leadership transfer is in progress.
+    #[error("a leadership transfer is in progress")]
     Transferring,
     /// One change at a time: the newest configuration is not committed yet.
     #[error("the newest configuration is not committed yet")]
     Pending,
     /// Nothing of this term is committed yet (faults.md R15).
-    #[error("nothing of this term is committed yet")]
+    #[error("no entry of this term is committed yet")]
     TooEarly,
-    /// Not a step that joint consensus allows from the configuration in force, or malformed.
-    #[error("not a step from the configuration in force: voters change by way of a joint one")]
+    /// The configuration is malformed, or joint consensus does not allow it after the current one.
+    #[error("invalid membership change: voters can change only through a joint configuration")]
     NotAStep,
 }
 
-/// Why leadership is not handed over.
+/// Why a leadership transfer was not started.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum TransferError {
-    /// Only the leader can.
-    #[error("this node does not lead")]
+    /// Only the leader can transfer leadership.
+    #[error("this node is not the leader")]
     NotLeader,
     /// The other node has no vote, or is this one.
     #[error("no other voter has this id")]
     NotAVoter,
-    /// One hand-over at a time.
-    #[error("leadership is being handed over already")]
+    /// Only one transfer can run at a time.
+    #[error("a leadership transfer is already in progress")]
     Transferring,
 }
 
-/// One node's Raft. `E` is what the entries hold, `C` the layer above's part of a configuration.
+/// One node's Raft state machine. `E` is the command type, and `C` is the caller's data in a configuration.
 #[derive(Clone, Debug)]
 pub struct Raft<E, C> {
     pub(crate) me: Member,
@@ -100,7 +102,7 @@ pub struct Raft<E, C> {
     pub(crate) election: Election,
     pub(crate) log: Log<E>,
     pub(crate) configurations: Configurations<C>,
-    /// A later configuration of which a member told this node, and which names it (HC11c).
+    /// A newer configuration that includes this node, as reported by a member (HC11c).
     pub(crate) adopted: Option<Configuration<C>>,
     pub(crate) commit: Commit,
     pub(crate) disk: Durability,
@@ -110,11 +112,13 @@ pub struct Raft<E, C> {
 }
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// A follower named `me`. `birth` is in force until the log has a configuration.
+    /// Creates a follower with the identity `me`. The bootstrap configuration `birth` is in force until the log has a
+    /// configuration.
     ///
     /// # Panics
     ///
-    /// When `birth` or `start` is not sound: no voters, more entries than places, terms that fall or pass the node's.
+    /// If `birth` or `start` is invalid: there are no voters, the entries exceed the log's capacity, or their terms
+    /// decrease or exceed the node's term.
     #[must_use]
     pub fn new(
         me: Member,
@@ -124,11 +128,12 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         seed: u64,
         now: Instant,
     ) -> Self {
-        assert!(birth.is_sound(), "birth list without voters, or with two lives of one voter");
+        assert!(birth.is_sound(), "bootstrap list has no voters, or two incarnations of one");
         Self::start(me, config, birth, start, seed, now)
     }
 
-    /// A node that is in no cluster: nobody votes, so it neither stands nor commits, and its log stays empty.
+    /// Creates a node that belongs to no cluster. There are no voters, so it neither campaigns nor commits, and its log
+    /// stays empty.
     #[must_use]
     pub fn outside(me: Member, config: Config, data: C, now: Instant) -> Self {
         let nobody = Configuration {
@@ -174,11 +179,12 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         raft
     }
 
-    /// A message has arrived; `from` is what its header names, id and incarnation.
+    /// Processes a message. `from` is the ID and incarnation in its header.
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left, or for [`Message::Append`], which goes to [`Self::append`].
+    /// If outputs of the previous input have not been drained, or for [`Message::Append`], which goes to
+    /// [`Self::append`].
     pub fn receive(&mut self, now: Instant, from: Member, message: Message) {
         self.assert_drained();
         if from.id == self.me.id && !matches!(message, Message::QuorumAck { .. }) {
@@ -201,7 +207,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.save_vote();
     }
 
-    /// Appends `command` when this node leads; it leaves with [`Self::end_burst`].
+    /// Appends `command` if this node is the leader. It is sent by [`Self::end_burst`].
     ///
     /// # Errors
     ///
@@ -209,27 +215,27 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn propose(&mut self, _now: Instant, command: E) -> Result<LogIndex, ProposeError> {
         self.propose_with(|| command)
     }
 
-    /// [`Self::propose`] of a command that is made where the log holds it.
+    /// Like [`Self::propose`], but builds the command in place in the log.
     ///
     /// # Errors
     ///
-    /// As `propose`; it is not made then.
+    /// As for `propose`. The closure is not called in that case.
     #[inline(always)]
     pub fn propose_with(&mut self, command: impl FnOnce() -> E) -> Result<LogIndex, ProposeError> {
         self.assert_drained();
         self.append_command(command)
     }
 
-    /// Time has passed. Harmless when nothing is due.
+    /// Runs the timers that are due. Calling it early is harmless.
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn tick(&mut self, now: Instant) {
         self.assert_drained();
         if self.election.role == Role::Leader {
@@ -242,18 +248,19 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.leave_when_removed(now);
     }
 
-    /// Nothing more has arrived: appends for the whole burst leave now.
+    /// Ends a burst of inputs, and sends the appends for the whole burst.
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn end_burst(&mut self, now: Instant) {
         self.assert_drained();
         self.send_due();
         self.leave_when_removed(now);
     }
 
-    /// Everything up to `seq` is durable. The one input that may come while outputs are drained.
+    /// Reports that all writes up to `seq` are durable. This is the only input that is allowed while outputs are being
+    /// drained.
     ///
     /// # Panics
     ///
@@ -269,7 +276,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// Entries up to `index` are applied here: their places may be used again once the ring is full.
+    /// Reports that the entries up to `index` are applied. Their slots may be reused once the ring is full.
     ///
     /// # Panics
     ///
@@ -279,21 +286,21 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.log.release(index);
     }
 
-    /// The next thing to do, oldest first.
+    /// The oldest pending output.
     #[must_use]
     #[inline]
     pub fn poll_output(&mut self) -> Option<&Output> {
         self.outputs.take()
     }
 
-    /// Whether there is one.
+    /// Whether an output is pending.
     #[must_use]
     #[inline]
     pub const fn has_output(&self) -> bool {
         !self.outputs.is_empty()
     }
 
-    /// When [`Self::tick`] next has something to do; zero when something waits to be sent.
+    /// When [`Self::tick`] is next due. Zero if a message is waiting to be sent.
     #[must_use]
     pub fn deadline(&self) -> Instant {
         if self.election.role != Role::Leader {
@@ -305,7 +312,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// A node whose application lags stands for election only after twice its timeout (HC12).
+    /// Doubles the election timeout, for a node whose application lags (HC12).
     pub fn set_campaign_delay(&mut self, delayed: bool) {
         self.election.delayed = delayed;
     }
@@ -316,8 +323,9 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.reconsider_standing();
     }
 
-    /// A member told, in answer to a fresh question, of `configuration`, which names this node (HC11c): it may
-    /// acknowledge before its own log says so. In a durable mode it is kept, and told again after a restart (HC11d).
+    /// Adopts `configuration`, which includes this node and which a member reported in reply to a fresh query (HC11c).
+    /// The node may then acknowledge before its own log includes it. In a durable mode, the caller stores the
+    /// configuration and passes it again after a restart (HC11d).
     pub fn adopt(&mut self, configuration: Configuration<C>) {
         if configuration.names(self.me) {
             self.adopted = Some(configuration);
@@ -329,7 +337,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         assert!(self.outputs.is_empty(), "drain poll_output before the next input");
     }
 
-    /// Hands term and vote over to be made durable, once per input.
+    /// Submits term and vote to storage, once per input.
     pub(crate) fn save_vote(&mut self) {
         if self.election.unsaved {
             self.election.unsaved = false;
@@ -339,7 +347,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// Hands entries over that were appended and not handed over yet, after the term in which that happened.
+    /// Submits newly appended entries to storage, after the term in which they were appended.
     pub(crate) fn save_entries(&mut self) {
         self.save_vote();
         let (from, to) = (self.disk.written().next(), self.log.last());
@@ -353,7 +361,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.outputs.push(Output::Send { to, message, needs });
     }
 
-    /// Moves the commit index as far as word and knowledge allow.
+    /// Advances the commit index as far as the reported commit index and the verified prefix allow.
     pub(crate) fn advance_commit(&mut self) {
         let before = self.commit.index();
         let advanced = if planted::is(Plant::R4) {

@@ -1,4 +1,4 @@
-//! Leading: appending, sending, counting (Raft, sections 5.3 and 5.4; design HC2a).
+//! The leader's log replication and commit rule (Raft, sections 5.3 and 5.4, and design HC2a).
 //!
 //! Invariants:
 //! - L4. The leader commits by counting only from the first index of its term on (HC2a).
@@ -67,7 +67,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             return;
         }
         self.counters.acks_received += 1;
-        // An answer to another term of this leader tells of rounds to come.
+        // A reply from another term of this leader can name a round that is not open yet.
         let of_round = round <= self.leading.round || planted::is(Plant::R29);
         if index > self.log.last() || !of_round {
             self.counters.impossible += 1;
@@ -117,8 +117,9 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.counters.rounds_answered += u64::from(first);
     }
 
-    /// Where a follower may agree that refused what follows `previous` and names `hint`. If it has an entry at `previous`,
-    /// that is older than this leader's: then none of this leader's of that term, before it, is in its log either.
+    /// Where a follower's log may match, after it rejected the entries after `previous` with `hint`. If it has an entry
+    /// at `previous`, that entry is older than the leader's. Its log then has none of the leader's earlier entries of
+    /// that term either.
     fn newest_agreement(&self, previous: LogIndex, hint: LogIndex) -> LogIndex {
         match self.log.term_at(previous) {
             Some(refused) if hint >= previous => {
@@ -128,8 +129,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// A follower that needed a snapshot has applied up to `index`, it says: what comes next is tried. Its answer tells whether that
-    /// is so; nothing counts as held before.
+    /// Resumes replication to a follower that needed a snapshot and reports having applied up to `index`. The leader
+    /// probes the next entry, and counts nothing as replicated until the follower replies.
     pub fn resume(&mut self, member: Member, index: LogIndex) {
         let (base, last) = (self.log.base(), self.log.last());
         let Some(progress) = self.leading.follower(member) else { return };
@@ -144,7 +145,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn retransmit(&mut self, index: LogIndex) -> u64 {
         self.assert_drained();
         self.leading.settle();
@@ -162,7 +163,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         appends
     }
 
-    /// An aggregator heard how far these lives of followers hold this leader's log. No answers to a round (HC9b).
+    /// Records the match indexes that an aggregator reports for these follower incarnations. They do not count as
+    /// replies to a round (HC9b).
     pub fn held(&mut self, heard: &[(Member, LogIndex)]) {
         let (last, now_at) = (self.log.last(), self.leading.round);
         let all = heard.len() >= self.leading.followers.len();
@@ -185,7 +187,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// Whether an answer of `term` is one to this leader; a later term ends its own.
+    /// Whether a reply of `term` is meant for this leader. A later term makes it step down.
     fn is_answer(&mut self, now: Instant, from: Member, term: Term) -> bool {
         if term > self.election.term && self.configurations.newest().names(from) {
             self.become_follower(now, term, None);
@@ -197,7 +199,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         answers
     }
 
-    /// More of this leader's own log is durable: that can be the last voice missing.
+    /// More of the leader's own log is durable, which may complete a majority.
     #[inline]
     pub(crate) fn count_own(&mut self) {
         let commit = self.commit.index();
@@ -222,7 +224,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// The highest index that a majority of one half of the configuration holds; zero when nobody is in it.
+    /// The highest index that a majority of one half of the configuration holds. Zero if that half is empty.
     #[inline]
     pub(crate) fn majority_of(&self, counts: impl Fn(&Progress) -> bool, own: bool) -> LogIndex {
         let mut matches = Matches::new();
@@ -241,7 +243,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         matches.majority().unwrap_or(LogIndex::ZERO)
     }
 
-    /// Sends what waits: entries to all who can take some, and news of a commit to the others.
+    /// Sends pending entries to the followers that can accept them, and a commit notification to the others.
     #[inline]
     pub(crate) fn send_due(&mut self) {
         if self.leading.due && self.election.role == Role::Leader {
@@ -262,7 +264,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.continue_transfer();
     }
 
-    /// Whether everybody was sent all there is, while they go in unison.
+    /// Sends to all followers in lockstep. Returns whether everything was sent.
     fn send_in_unison(&mut self) -> bool {
         let last = self.log.last();
         while let Some(next) = self.leading.unison.next().filter(|&next| next <= last) {
@@ -273,7 +275,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.leading.unison.knows(last.next(), self.commit.index())
     }
 
-    /// Whether one append went to everybody, and the commit index with it.
+    /// Returns whether one append, with the commit index, went to all followers.
     fn send_entries(&mut self) -> bool {
         let mut to_all = false;
         let last = self.log.last();
@@ -313,7 +315,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.counters.entries_sent += copies * u64::from(append.count);
     }
 
-    /// The next entry of the first who can take it; marks those whom the log no longer serves.
+    /// The next entry of the first follower that can accept one. Marks followers that need a snapshot.
     fn first_to_serve(&mut self) -> Option<LogIndex> {
         let (base, last) = (self.log.base(), self.log.last());
         let mut wanted = None;
@@ -377,7 +379,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// Nobody waits for a heartbeat to learn of a commit: who got no entries now hears of it without them.
+    /// Sends a commit notification to the followers that got no entries, so that they need not wait for a heartbeat.
     fn send_commit(&mut self) {
         let commit = self.commit.index();
         let mut to = NodeSet::EMPTY;
@@ -396,7 +398,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// Opens a round: an empty append to everybody, whose answer confirms all that was sent, or says where to go back to.
+    /// Opens a round with an empty append to every follower. The reply confirms all that was sent, or says where to
+    /// resume.
     pub(crate) fn send_heartbeats(&mut self) {
         self.leading.settle();
         let base = self.log.base();

@@ -1,8 +1,10 @@
-//! A leader's time: rounds, check-quorum, handing over (design HC9b).
+//! The leader's timers: heartbeat rounds, check-quorum and leadership transfer (design HC9b).
 //!
 //! Invariants:
-//! - T1. A leader that no majority answered, in the longest election timeout, in rounds opened within it, leads no more.
-//! - T2. While it hands over, and until that has failed for an election timeout, it takes no commands (faults.md R27).
+//! - T1. A leader steps down if, within the maximum election timeout, no majority replied to rounds opened in that
+//!   period.
+//! - T2. A leader accepts no commands during a transfer, until the transfer has failed for an election timeout
+//!   (faults.md R27).
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -22,19 +24,19 @@ use crate::quorum;
 use crate::raft::{Raft, TransferError};
 use crate::unison::Unison;
 
-/// What only a leader has.
+/// State that only a leader has.
 #[derive(Clone, Debug)]
 pub(crate) struct Leading {
-    /// Everybody else whom the configuration in force names.
+    /// The other members of the current configuration.
     pub(crate) followers: Vec<Progress>,
     /// What was sent to all of them at once.
     pub(crate) unison: Unison,
-    /// What all who can be reached hold; none: somebody may have acknowledged more since.
+    /// The cached lowest match index of the reachable followers. `None` if an acknowledgement may have changed it.
     least: Option<Option<LogIndex>>,
-    /// Whether this leader votes, and whether it is one of those that a change leaves behind.
+    /// Whether this leader is a voter, and whether it is an outgoing voter.
     pub(crate) votes: bool,
     pub(crate) outgoing: bool,
-    /// Nobody else votes.
+    /// There is no other voter.
     pub(crate) alone: bool,
     /// The newest round opened.
     pub(crate) round: Round,
@@ -48,11 +50,11 @@ pub(crate) struct Leading {
     pub(crate) check_from: Round,
 }
 
-/// Leadership on its way to another node.
+/// A leadership transfer in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Transfer {
     pub(crate) to: Member,
-    /// The order has left, in this round.
+    /// The round in which the target was told to campaign.
     pub(crate) ordered: Option<Round>,
     until: Instant,
 }
@@ -98,13 +100,13 @@ impl Leading {
         self.due = false;
     }
 
-    /// Each follower is looked at alone from now on (U2).
+    /// Ends lockstep, so that each follower is tracked separately (U2).
     pub(crate) fn settle(&mut self) {
         self.unison.settle(&mut self.followers);
         self.least = None;
     }
 
-    /// The lowest match index of those who can be reached; none when there is nobody.
+    /// The lowest match index of the reachable followers. `None` if there are none.
     pub(crate) fn least_matched(&mut self) -> Option<LogIndex> {
         let reachable = self.followers.iter().filter(|progress| progress.reachable);
         *self.least.get_or_insert_with(|| reachable.map(|progress| progress.matched).min())
@@ -116,7 +118,7 @@ impl Leading {
         self.least = None;
     }
 
-    /// The followers as they were if each had been looked at alone.
+    /// The followers' progress as if each had been tracked separately.
     pub(crate) fn settled(&self) -> Cow<'_, [Progress]> {
         if self.unison.is_over() {
             return Cow::Borrowed(&self.followers);
@@ -162,7 +164,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// An aggregator told these of this commit index: the leader need not, until the next append.
+    /// Records that an aggregator notified `nodes` of this commit index. The leader need not repeat it until the next
+    /// append.
     pub fn heard_by(&mut self, nodes: NodeSet, commit: LogIndex) {
         let Leading { unison, followers, .. } = &mut self.leading;
         if unison.heard_by(nodes, commit) {
@@ -182,12 +185,14 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// What went through an aggregator may be lost: the next [`Self::tick`] opens a round, whose answers say where each log ends.
+    /// Makes the next [`Self::tick`] open a round, whose replies show where each log ends. Call it if appends sent
+    /// through an aggregator may have been lost.
     pub fn ask_anew(&mut self, now: Instant) {
         self.leading.heartbeat_at = self.leading.heartbeat_at.min(now);
     }
 
-    /// The newest round that this node opened as leader, and when: the first answer to it tells a follower's round trip.
+    /// The newest round that this node opened as leader, and its time. A follower's first reply to it gives a
+    /// round-trip sample.
     #[must_use]
     pub fn newest_round(&self) -> (Round, Instant) {
         let opened = self.leading.heartbeat_at.saturating_sub(self.config.heartbeat_interval);
@@ -209,8 +214,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         kept
     }
 
-    /// Hands leadership over to `to`: once it holds the whole log it is told to stand. Commands are refused meanwhile, for
-    /// an election timeout at most.
+    /// Transfers leadership to `to`, which is told to campaign once it holds the whole log. Commands are refused
+    /// meanwhile, for at most one election timeout.
     ///
     /// # Errors
     ///
@@ -218,7 +223,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn transfer(&mut self, now: Instant, to: NodeId) -> Result<(), TransferError> {
         self.assert_drained();
         if self.election.role != Role::Leader {
@@ -236,7 +241,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         Ok(())
     }
 
-    /// Tells the successor to stand, once it holds everything; again in each round, since the order may be lost.
+    /// Tells the target to campaign once it holds the whole log. Repeats that in each round, because the message may be
+    /// lost.
     pub(crate) fn continue_transfer(&mut self) {
         let (last, round) = (self.log.last(), self.leading.round);
         let Some(Transfer { to, ordered, .. }) = &mut self.leading.transfer else {

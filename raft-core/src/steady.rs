@@ -1,10 +1,12 @@
-//! The steady state in memory mode: one term, one configuration, everybody keeps up.
+//! The fast path for the steady state in memory mode: one term, one configuration, and all followers keeping up.
 //!
-//! Four inputs do what the general ones do there, and return what these would put out. Entries are durable as they are appended.
+//! Four inputs have the same effect as their general counterparts in that state, but return their results instead of
+//! queuing outputs. Entries are durable as soon as they are appended.
 //!
 //! Invariants:
-//! - S1. An input that returns `None` has changed nothing: the general one takes it.
-//! - S2. Otherwise state and counters are what the general input leaves, with each [`Output::Persist`](crate::output::Output) reported at once.
+//! - S1. An input that returns `None` has changed nothing. The caller then uses the general input.
+//! - S2. Otherwise, state and counters equal those after the general input, with each
+//!   [`Output::Persist`](crate::output::Output) reported immediately.
 
 use core::fmt::Debug;
 
@@ -28,14 +30,15 @@ pub struct Acknowledged {
 /// What an append has changed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Appended {
-    /// If it asks for an answer, it is acknowledged to its end, and this is what that message needs.
+    /// Set if the append requires a reply. The reply acknowledges the whole append, and this write must be durable
+    /// first.
     pub needs: Option<Seq>,
     /// The commit index, if it rose.
     pub committed: Option<LogIndex>,
 }
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// [`Self::receive`] of a voter's acknowledgement that answers no new round.
+    /// The fast path of [`Self::receive`] for a voter's acknowledgement that answers no new round.
     #[inline(always)]
     pub fn steady_ack(
         &mut self,
@@ -68,7 +71,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         Some(Acknowledged { is_news, committed })
     }
 
-    /// [`Self::receive`] of an aggregator's [`Message::QuorumAck`](crate::message::Message): the commit index, if it rose.
+    /// The fast path of [`Self::receive`] for an aggregator's [`Message::QuorumAck`](crate::message::Message). Returns
+    /// the commit index if it rose.
     #[inline(always)]
     pub fn steady_quorum_ack(
         &mut self,
@@ -85,7 +89,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         })
     }
 
-    /// [`Self::end_burst`], where all that was proposed in it goes to everybody in one append. Outputs may follow it.
+    /// The fast path of [`Self::end_burst`], if all proposals of the burst go to all followers in one append. Outputs
+    /// may follow.
     #[inline(always)]
     pub fn steady_send(&mut self) -> Option<(NodeSet, Append)> {
         let (next, last) = (self.disk.written().next(), self.log.last());
@@ -125,7 +130,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         (!to.is_empty()).then_some(to)
     }
 
-    /// [`Self::append`] of the known leader's commands behind the end of the log, in a round that was heard before.
+    /// The fast path of [`Self::append`] for commands from the known leader that extend the log, in a round that was
+    /// seen before.
     #[inline(always)]
     pub fn steady_append(
         &mut self,

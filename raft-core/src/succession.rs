@@ -1,4 +1,4 @@
-//! Fail-over on evidence (design HC19): a hint that the leader is dead starts a pre-vote before the election timer does.
+//! Failover on evidence (design HC19): a hint that the leader is dead starts a pre-vote before the election timer does.
 //!
 //! All followers get the hint at about the same time. To avoid a split vote they rank each other, and only the best
 //! one continues.
@@ -34,7 +34,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     ///
     /// # Panics
     ///
-    /// When outputs of the input before are left.
+    /// If outputs of the previous input have not been drained.
     pub fn suspect_leader(&mut self, now: Instant, term: Term) {
         self.assert_drained();
         let follows = matches!(self.election.role, Role::Follower | Role::PreCandidate);

@@ -1,11 +1,12 @@
-//! Followers that keep up, as one.
+//! Lockstep replication: followers that keep up are tracked as one.
 //!
-//! Where an aggregator serves everybody, each append goes to all followers at once and changes the same for each. So it is noted here, once,
-//! and each [`Progress`] learns of it when somebody is looked at alone: what an append costs the leader does not grow with their number.
+//! If an aggregator serves all followers, each append goes to all of them and has the same effect on each. It is
+//! recorded here once, and each [`Progress`] is updated only when a follower must be handled separately. The leader's
+//! cost per append therefore does not grow with the number of followers.
 //!
 //! Invariants:
-//! - U1. While they go in unison all of them take entries from the same one on, and nobody's window is full (P3).
-//! - U2. [`Unison::settle`] comes before anything that reads or changes what a follower is to be sent.
+//! - U1. In lockstep, all followers have the same next entry, and no follower's window is full (P3).
+//! - U2. [`Unison::settle`] runs before anything reads or changes what a follower is to be sent.
 
 use alloc::vec::Vec;
 
@@ -13,30 +14,30 @@ use crate::ids::{LogIndex, NodeSet};
 use crate::message::Append;
 use crate::progress::Progress;
 
-/// See the module.
+/// The shared progress of followers in lockstep.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unison {
-    /// Everybody; nobody while they do not go in unison.
+    /// All followers, or none if they are not in lockstep.
     to: NodeSet,
     /// The next entry to be sent.
     next: LogIndex,
     /// The highest commit index that all were sent, or heard of.
     commit: LogIndex,
-    /// How many more appends everybody may be sent.
+    /// How many more appends every follower's window allows.
     room: usize,
-    /// Last indexes of the appends that nobody's progress tells of yet.
+    /// Last indexes of the appends that are not yet recorded in the followers' progress.
     ends: Vec<LogIndex>,
 }
 
 impl Unison {
-    /// A new term, in which as many appends may be under way to a follower.
+    /// Starts a term in which `window` appends may be in flight to a follower.
     pub(crate) fn reset(&mut self, window: u16) {
         self.to = NodeSet::EMPTY;
         self.ends.clear();
         self.ends.reserve(window.into());
     }
 
-    /// They go in unison from now on, if they can; all have heard of `commit`.
+    /// Enters lockstep if possible. All followers know of `commit`.
     pub(crate) fn begin(&mut self, followers: &[Progress], commit: LogIndex) {
         let Some(first) = followers.first() else { return };
         let (mut to, mut room) = (NodeSet::EMPTY, usize::MAX);
@@ -50,17 +51,17 @@ impl Unison {
         (self.to, self.next, self.commit, self.room) = (to, first.next, commit, room);
     }
 
-    /// The entry from which on everybody can be sent an append; none: each is looked at alone.
+    /// The next entry to send to all followers. `None` if they are not in lockstep.
     pub(crate) fn next(&self) -> Option<LogIndex> {
         (self.room > 0 && !self.is_over()).then_some(self.next)
     }
 
-    /// Whether everybody was sent what comes before `next`, and has heard of `commit`.
+    /// Whether all followers were sent the entries before `next` and know of `commit`.
     pub(crate) fn knows(&self, next: LogIndex, commit: LogIndex) -> bool {
         !self.is_over() && self.next == next && self.commit >= commit
     }
 
-    /// This append goes to everybody; who that is.
+    /// Records an append to all followers, and returns that set.
     pub(crate) fn sent(&mut self, append: &Append) -> NodeSet {
         let last = append.last_index();
         self.ends.push(last);
@@ -70,7 +71,7 @@ impl Unison {
         self.to
     }
 
-    /// These heard of this commit index; false when that is not everybody, or they do not go in unison.
+    /// Records that `nodes` know this commit index. Returns `false` unless they are all followers and in lockstep.
     pub(crate) fn heard_by(&mut self, nodes: NodeSet, commit: LogIndex) -> bool {
         let all = !self.is_over() && self.to.without(nodes).is_empty();
         if all {
@@ -79,18 +80,18 @@ impl Unison {
         all
     }
 
-    /// Whether each progress tells the whole truth.
+    /// Whether each follower's progress is up to date.
     pub(crate) fn is_over(&self) -> bool {
         self.to == NodeSet::EMPTY
     }
 
-    /// Each progress learns what was noted here: they do not go in unison any more (U2).
+    /// Ends lockstep and updates each follower's progress (U2).
     #[inline]
     pub(crate) fn settle(&mut self, followers: &mut [Progress]) {
         self.settle_above(LogIndex::ZERO, followers);
     }
 
-    /// The same before each of them acknowledges `held`, or more: what does not go beyond that is under way no more.
+    /// The same, before each follower acknowledges at least `held`. Appends up to `held` are no longer in flight.
     #[inline]
     pub(crate) fn settle_above(&mut self, held: LogIndex, followers: &mut [Progress]) {
         if self.is_over() {

@@ -1,4 +1,4 @@
-//! What there is to know of a node, for the layer above and for those who watch.
+//! Read-only access to a node's state, for the caller and for monitoring.
 
 use core::fmt::Debug;
 
@@ -11,13 +11,13 @@ use crate::progress::Progress;
 use crate::raft::Raft;
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// This node, this life.
+    /// This node's ID and incarnation.
     #[must_use]
     pub const fn me(&self) -> Member {
         self.me
     }
 
-    /// What it does in its term.
+    /// Its role in the current term.
     #[must_use]
     pub const fn role(&self) -> Role {
         self.election.role
@@ -29,19 +29,19 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.election.term
     }
 
-    /// Whom it votes for in its term.
+    /// The member that it voted for in the current term.
     #[must_use]
     pub const fn vote(&self) -> Option<Member> {
         self.election.vote
     }
 
-    /// Who leads its term, when known.
+    /// The leader of the current term, if known.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.election.leader.map(|leader| leader.id)
     }
 
-    /// Who leads its term, id and incarnation, when known.
+    /// The ID and incarnation of the current term's leader, if known.
     #[must_use]
     pub const fn leader_member(&self) -> Option<Member> {
         self.election.leader
@@ -53,16 +53,18 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.commit.index()
     }
 
-    /// What a message waits for that rests on this node's own copy of the log up to `index`; zero = nothing.
+    /// The write that must be durable before sending a message that depends on this node's log up to `index`. Zero if
+    /// there is none.
     #[must_use]
     pub fn needs(&self, index: LogIndex) -> Seq {
         self.disk.needs_entries(index)
     }
 
-    /// How far entries are committed by the highest word of this term, the leader's or an aggregator's: an upper bound of
-    /// [`Self::commit`], which is held back while this log is not known to reach so far (HC2b). `None` until it covers the
-    /// term's first index: before, a new leader may not know of all that was committed. A node that has applied up to it
-    /// has seen all that was committed when the leader said so.
+    /// The highest commit index that the leader or an aggregator has reported in this term.
+    ///
+    /// It is an upper bound on [`Self::commit`], which lags while this log is not verified that far (HC2b). It is
+    /// `None` until it covers the term's first index, because until then a new leader may not know of all committed
+    /// entries. A node that has applied up to it has seen every entry that was committed at the time of the report.
     #[must_use]
     pub fn leader_commit(&self) -> Option<LogIndex> {
         self.commit.leader_commit()
@@ -129,8 +131,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.log.get(index)
     }
 
-    /// The entries held from `from` to `to`, in order, in two runs of which the second is empty but where the ring begins
-    /// again. Cheaper than one [`Self::entry`] after the other.
+    /// The retained entries from `from` to `to`, as two slices. The second is empty unless the ring wraps around. This
+    /// is cheaper than calling [`Self::entry`] for each.
     #[must_use]
     pub fn entries(&self, from: LogIndex, to: LogIndex) -> (&[Entry<E>], &[Entry<E>]) {
         self.log.runs(from, to)
@@ -142,7 +144,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.log.term_at(index)
     }
 
-    /// How many entries the log can take, and how many of these are not for commands.
+    /// The number of free log slots, and how many of them are reserved and not available to commands.
     #[must_use]
     pub fn room(&self) -> (usize, usize) {
         (self.log.room(), self.config.log_reserve as usize)
@@ -154,19 +156,19 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.configurations.newest()
     }
 
-    /// The configuration that decides for the entry at `index`.
+    /// The configuration that governs the entry at `index`.
     #[must_use]
     pub fn configuration_at(&self, index: LogIndex) -> &Configuration<C> {
         self.configurations.at(index)
     }
 
-    /// The configuration by which this node was told that it takes part, before its own log said so (HC11c).
+    /// The configuration from which this node learned of its membership before its own log had it (HC11c).
     #[must_use]
     pub fn adopted(&self) -> Option<&Configuration<C>> {
         self.adopted.as_ref()
     }
 
-    /// All that an entry held may ask for: oldest first, the last one in force.
+    /// The configurations that govern retained entries, oldest first. The last one is in force.
     #[must_use]
     pub fn configurations(&self) -> &[Configuration<C>] {
         self.configurations.as_slice()
@@ -178,8 +180,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.configurations.at(self.commit.index())
     }
 
-    /// How far the follower `id` is known to hold this leader's log; the leader's own is what is durable. `None` when
-    /// this node does not lead or nobody has that id.
+    /// The match index of the follower `id`, or the durable index for the leader itself. `None` if this node is not the
+    /// leader or no member has that ID.
     #[must_use]
     pub fn match_index(&self, id: NodeId) -> Option<LogIndex> {
         if self.election.role != Role::Leader {
@@ -208,7 +210,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         &self.leading.followers
     }
 
-    /// Whether leadership is being handed over.
+    /// Whether a leadership transfer is in progress.
     #[must_use]
     pub const fn is_transferring(&self) -> bool {
         self.leading.transfer.is_some()
@@ -227,7 +229,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.election.standing.named
     }
 
-    /// What happened how often.
+    /// The event counters.
     #[must_use]
     pub const fn counters(&self) -> &Counters {
         &self.counters

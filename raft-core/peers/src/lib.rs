@@ -1,10 +1,12 @@
-//! The work by which consensus cores are compared, and, with feature `peers`, other people's cores doing it.
+//! The workload for comparing consensus cores. The feature `peers` adds adapters for other Raft and Paxos libraries.
 //!
-//! Three nodes in one thread commit commands of 24 bytes in lock step: the leader takes the answers to the batch before,
-//! applies what they commit, appends a batch and says so to both followers; each of them appends it, applies what the
-//! leader says is committed, and answers. Nobody waits and nothing is lost, messages are values that change hands, storage
-//! is memory. So a batch costs two messages to followers and two answers, unless a core wants more. Every node applies
-//! every command in order, and what all have applied is compared with what was appended: a wrong sum is a panic.
+//! Three nodes in one thread commit 24-byte commands in lockstep. The leader processes the replies to the previous
+//! batch, applies the newly committed commands, appends a batch and sends it to both followers. Each follower appends
+//! it, applies up to the leader's commit index, and replies.
+//!
+//! There is no waiting and no loss. Messages are moved as values, and storage is in memory. A batch therefore costs two
+//! messages and two replies, unless a core needs more. Every node applies every command in order. A checksum compares
+//! the applied commands with the appended ones, and a mismatch panics.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "peers")]
@@ -99,7 +101,7 @@ impl<C: Core> Run<C> {
         }
     }
 
-    /// Lets what is under way arrive and compares what the nodes have applied.
+    /// Delivers the messages in flight and compares what the nodes have applied.
     ///
     /// # Panics
     ///
