@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{DYING, Lab, View};
+use crate::cluster::{KILL_TIMEOUT, Lab, View};
 use crate::faults::{self, Cut, Link, Way};
 use crate::process::{Identity, wait_for_end};
 
@@ -252,7 +252,7 @@ impl Lab {
             if let Ok(switch) = self.view.switch()
                 && switch.signal(libc::SIGKILL)?
             {
-                let _ended = wait_for_end(&[switch], DYING);
+                let _ended = wait_for_end(&[switch], KILL_TIMEOUT);
             }
             let program = self.view.state.switch_program.clone();
             self.start_switch(&program)?;
@@ -315,10 +315,10 @@ impl View {
     pub(crate) fn power_cut(
         &self,
         target: Target,
-        last_look: impl FnOnce(),
+        before_kill: impl FnOnce(),
     ) -> anyhow::Result<Done> {
         let nodes = target.nodes(self)?;
-        self.cut_power(&nodes, last_look)?;
+        self.cut_power(&nodes, before_kill)?;
         let lost = if self.has_simulated_disks() {
             "were discarded"
         } else {
@@ -368,7 +368,7 @@ impl View {
             libc::SIGSTOP => process.is_stopped(),
             _ => !process.is_stopped(),
         };
-        let deadline = Instant::now() + DYING;
+        let deadline = Instant::now() + KILL_TIMEOUT;
         while !processes.iter().all(is_done) {
             ensure!(Instant::now() < deadline, "{} did not react to signal {signal}", names(nodes));
             thread::sleep(Duration::from_millis(1));

@@ -17,10 +17,10 @@ use crate::ffi;
 use crate::slowdown::stretched;
 
 /// Longest wait for a connection, and for each piece of an answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Longest wait for `/state`, which hashes and scans the whole state before it answers.
-const STATE_PATIENCE: Duration = Duration::from_secs(30);
+const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Longest answer taken: an audit of ten million entries.
 const ANSWER_MAX: u64 = 4 << 30;
@@ -89,11 +89,11 @@ pub fn request(
 }
 
 fn exchange(address: SocketAddr, method: &str, path: &str) -> anyhow::Result<Answer> {
-    let mut stream = TcpStream::connect_timeout(&address, stretched(PATIENCE))
+    let mut stream = TcpStream::connect_timeout(&address, stretched(TIMEOUT))
         .with_context(|| format!("nobody listens at {address}"))?;
-    let patience = if path.starts_with("/state") { STATE_PATIENCE } else { PATIENCE };
-    stream.set_read_timeout(Some(stretched(patience)))?;
-    stream.set_write_timeout(Some(stretched(PATIENCE)))?;
+    let timeout = if path.starts_with("/state") { STATE_TIMEOUT } else { TIMEOUT };
+    stream.set_read_timeout(Some(stretched(timeout)))?;
+    stream.set_write_timeout(Some(stretched(TIMEOUT)))?;
     let head = format!(
         "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
     );

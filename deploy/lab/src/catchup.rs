@@ -12,7 +12,7 @@ use crate::admin::Status;
 use crate::cluster::View;
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A thread that polls a restarted node.
 #[derive(Debug)]
@@ -21,20 +21,15 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Starts polling a node that was restarted at `began`, for at most `patience`.
+    /// Starts polling a node that was restarted at `began`, for at most `timeout`.
     ///
     /// # Errors
     ///
     /// If the thread cannot be started.
-    pub fn start(
-        view: &View,
-        node: u8,
-        began: Instant,
-        patience: Duration,
-    ) -> anyhow::Result<Self> {
+    pub fn start(view: &View, node: u8, began: Instant, timeout: Duration) -> anyhow::Result<Self> {
         let goal = committed(view).ok();
         let view = view.clone();
-        let watch = move || watch(&view, node, goal, began, patience);
+        let watch = move || watch(&view, node, goal, began, timeout);
         let thread = thread::Builder::new().name("catch-up".to_owned()).spawn(watch)?;
         Ok(Self { thread })
     }
@@ -55,7 +50,7 @@ fn watch(
     node: u8,
     mut goal: Option<u64>,
     began: Instant,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Duration, String> {
     loop {
         let known = goal.map_or_else(|| committed(view), Ok);
@@ -63,10 +58,10 @@ fn watch(
         let elapsed = began.elapsed();
         match found {
             Ok(()) => return Ok(elapsed),
-            Err(why) if elapsed >= patience => {
-                return Err(format!("not within {patience:?}: {why:#}"));
+            Err(why) if elapsed >= timeout => {
+                return Err(format!("not within {timeout:?}: {why:#}"));
             }
-            Err(_) => thread::sleep(LOOK),
+            Err(_) => thread::sleep(POLL_INTERVAL),
         }
     }
 }

@@ -5,10 +5,10 @@
 
 mod aggregator;
 mod bmv2;
-mod folders;
+mod data_directories;
 mod inproc;
-mod life;
 mod place;
+mod processes;
 mod releases;
 mod settings;
 mod switch;
@@ -38,10 +38,10 @@ use crate::wire::{self, Wire};
 pub use place::Place;
 
 /// How long processes may take to shut down before they are killed.
-const PARTING: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a killed process may take to exit.
-pub(crate) const DYING: Duration = Duration::from_secs(5);
+pub(crate) const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Node IDs and host numbers range from 1 to 15.
 const HOSTS_MAX: u8 = 15;
@@ -264,13 +264,13 @@ impl Lab {
     ///
     /// # Errors
     ///
-    /// If `patience` expires, a node exits, or `interrupted` returns true.
+    /// If `timeout` expires, a node exits, or `interrupted` returns true.
     pub fn wait_for_leader(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         interrupted: &dyn Fn() -> bool,
     ) -> anyhow::Result<Option<u8>> {
-        let deadline = Instant::now() + stretched(patience);
+        let deadline = Instant::now() + stretched(timeout);
         loop {
             ensure!(!interrupted(), "interrupted");
             for (node, process) in &self.view.state.nodes {
@@ -283,7 +283,7 @@ impl Lab {
             if Instant::now() >= deadline {
                 let logs: String =
                     self.view.nodes().map(|node| self.view.tail_of_log(node)).collect();
-                bail!("the nodes did not agree on a leader within {patience:?}\n{logs}");
+                bail!("the nodes did not agree on a leader within {timeout:?}\n{logs}");
             }
             thread::sleep(Duration::from_millis(50));
         }
@@ -308,7 +308,7 @@ impl Lab {
     /// If a process cannot be stopped.
     pub fn down(mut self) -> anyhow::Result<()> {
         self.keep = true;
-        let cleared = self.directory.clear(PARTING, false);
+        let cleared = self.directory.clear(SHUTDOWN_TIMEOUT, false);
         self.reap();
         cleared.and_then(|_| self.directory.remove())
     }
@@ -326,7 +326,7 @@ impl Drop for Lab {
         if self.keep {
             return;
         }
-        if let Err(error) = self.directory.clear(PARTING, true) {
+        if let Err(error) = self.directory.clear(SHUTDOWN_TIMEOUT, true) {
             eprintln!("{error:#}");
         }
         self.reap();
@@ -340,7 +340,7 @@ impl Drop for Lab {
 /// If another command holds the lab's lock, or a process cannot be stopped.
 pub fn down(name: &str) -> anyhow::Result<usize> {
     let directory = Directory::lock(name)?;
-    let ended = directory.clear(PARTING, false)?;
+    let ended = directory.clear(SHUTDOWN_TIMEOUT, false)?;
     directory.remove()?;
     Ok(ended)
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use hovercraft_config::Durability;
 
-use crate::cluster::{DYING, View};
+use crate::cluster::{KILL_TIMEOUT, View};
 use crate::process::wait_for_end;
 
 mod fuse;
@@ -54,18 +54,18 @@ pub(crate) fn real_folder() -> io::Result<PathBuf> {
 }
 
 /// Creates a directory that only this user can access.
-pub(crate) fn make(folder: &Path) -> anyhow::Result<()> {
+pub(crate) fn make(directory: &Path) -> anyhow::Result<()> {
     DirBuilder::new()
         .mode(0o700)
-        .create(folder)
-        .with_context(|| format!("cannot create {}", folder.display()))
+        .create(directory)
+        .with_context(|| format!("cannot create {}", directory.display()))
 }
 
 /// Removes a lab's real data directories, if it has any.
 pub(crate) fn remove(lab: &Path) -> io::Result<()> {
-    let is_ours = |folder: &PathBuf| {
-        let name = folder.file_name().unwrap_or_default().to_string_lossy();
-        !folder.starts_with("/proc") && name.starts_with("hovercraft-lab-") && folder.exists()
+    let is_ours = |directory: &PathBuf| {
+        let name = directory.file_name().unwrap_or_default().to_string_lossy();
+        !directory.starts_with("/proc") && name.starts_with("hovercraft-lab-") && directory.exists()
     };
     fs::read_link(lab.join(DATA)).ok().filter(is_ours).map_or(Ok(()), fs::remove_dir_all)
 }
@@ -97,12 +97,12 @@ impl View {
 
     /// Cuts the power of these nodes at the same time.
     ///
-    /// `last_look` is called when the nodes can no longer make writes durable but still answer requests.
+    /// `before_kill` is called when the nodes can no longer make writes durable but still answer requests.
     ///
     /// # Errors
     ///
     /// If the nodes have no disks, or do not exit.
-    pub fn cut_power(&self, nodes: &[u8], last_look: impl FnOnce()) -> anyhow::Result<()> {
+    pub fn cut_power(&self, nodes: &[u8], before_kill: impl FnOnce()) -> anyhow::Result<()> {
         ensure!(
             self.group().durability == Durability::Disk,
             "a power cut needs a lab with --durability disk. Use `kill` for nodes without disks"
@@ -111,11 +111,11 @@ impl View {
             nodes.iter().map(|&node| self.process(node)).collect::<anyhow::Result<_>>()?;
         self.tell_disks("hold", nodes)?;
         thread::sleep(UNSYNCED);
-        last_look();
+        before_kill();
         processes.iter().try_for_each(|process| process.signal(libc::SIGKILL).map(drop))?;
         self.tell_disks("off", nodes)?;
         ensure!(
-            wait_for_end(&processes, DYING).is_empty(),
+            wait_for_end(&processes, KILL_TIMEOUT).is_empty(),
             "nodes {nodes:?} did not exit after SIGKILL"
         );
         self.tell_disks("on", nodes)
@@ -123,9 +123,9 @@ impl View {
 
     /// Erases the disk of a node that is not running.
     pub(crate) fn wipe(&self, node: u8) -> anyhow::Result<()> {
-        let folder = self.path.join(DATA).join(node.to_string());
-        if !self.has_simulated_disks() && folder.exists() {
-            fs::remove_dir_all(folder)?;
+        let directory = self.path.join(DATA).join(node.to_string());
+        if !self.has_simulated_disks() && directory.exists() {
+            fs::remove_dir_all(directory)?;
         }
         self.tell_disks("wipe", &[node])
     }

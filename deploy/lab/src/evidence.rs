@@ -141,11 +141,11 @@ impl Auditor {
         if self.service.is_none() {
             return Ok(());
         }
-        let life = (node, view.process(node)?);
-        let from = self.read.get(&life).copied().unwrap_or(0).max(self.checked) + 1;
+        let incarnation = (node, view.process(node)?);
+        let from = self.read.get(&incarnation).copied().unwrap_or(0).max(self.checked) + 1;
         let last = add_audit(&mut self.audits, view, node, from)?;
         self.read.retain(|&(other, _), _| other != node);
-        self.read.insert(life, last);
+        self.read.insert(incarnation, last);
         Ok(())
     }
 }

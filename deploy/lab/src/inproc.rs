@@ -46,7 +46,7 @@ pub(crate) const SOCKET: &str = "inproc.sock";
 pub(crate) const LOG: &str = "inproc.log";
 
 /// The timeout of a command.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A command for the process. Command and reply are one line of JSON each. An `ended` event follows a load's output.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -74,8 +74,8 @@ pub(crate) fn tell(directory: &Path, order: &Order) -> anyhow::Result<Vec<u8>> {
 
 fn exchange(directory: &Path, order: &Order) -> anyhow::Result<Answer> {
     let mut stream = UnixStream::connect(directory.join(SOCKET))?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let mut line = serde_json::to_vec(order)?;
     line.push(b'\n');
     stream.write_all(&line)?;

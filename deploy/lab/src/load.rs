@@ -143,7 +143,7 @@ impl Plan {
     }
 
     /// The arguments of `lancet`. `files` are the configuration, the history and the report.
-    fn words(&self, files: [&Path; 3]) -> anyhow::Result<Vec<String>> {
+    fn arguments(&self, files: [&Path; 3]) -> anyhow::Result<Vec<String>> {
         let text = |file: &Path| file.to_str().map(str::to_owned);
         let texts: Option<Vec<String>> = files.into_iter().map(text).collect();
         let texts = texts.context("the path of the lab's directory is not valid UTF-8")?;
@@ -177,7 +177,7 @@ impl Load {
     pub fn start(lab: &mut Lab, plan: &Plan) -> anyhow::Result<Self> {
         let file = |name: &str| lab.view.path.join(name);
         let (report, history) = (file("lancet.json"), file("history.jsonl"));
-        let mut words = plan.words([&file("cluster.ron"), &history, &report])?;
+        let mut arguments = plan.arguments([&file("cluster.ron"), &history, &report])?;
         let network = lab.view.state.network;
         let mut program = plan.program.clone();
         if lab.view.group().service == redis::SERVICE {
@@ -186,14 +186,14 @@ impl Load {
                 "--service redis: the Redis proxy cannot reach nodes on --wire inproc"
             );
             program.set_file_name("hovercraft-lab");
-            words.insert(0, redis::load::LOAD.to_owned());
+            arguments.insert(0, redis::load::LOAD.to_owned());
         }
         let (child, out, log) = if network.is_one_process() {
             let log = file(LOG);
-            (None, lab.start_load_inside(inside(words, network.client()))?, log)
+            (None, lab.start_load_inside(inproc_arguments(arguments, network.client()))?, log)
         } else {
             let log = file("lancet.log");
-            let (child, out) = beside(lab, &program, &words, &log)?;
+            let (child, out) = spawn_generator(lab, &program, &arguments, &log)?;
             (Some(child), out, log)
         };
         Ok(Self { child, events: read_events(out), began: None, log, report, history })
@@ -208,10 +208,16 @@ impl Load {
     ) -> anyhow::Result<Self> {
         let file = |extension: &str| lab.view.path.join(name).with_extension(extension);
         let (log, report) = (file("log"), file("json"));
-        let mut words: Vec<OsString> = arguments.split_whitespace().map(OsString::from).collect();
-        words.extend(["--config".into(), lab.view.path.join("cluster.ron").into()]);
-        words.extend(["--json".into(), report.clone().into(), "--progress".into(), "json".into()]);
-        let (child, out) = beside(lab, program, &words, &log)?;
+        let mut arguments: Vec<OsString> =
+            arguments.split_whitespace().map(OsString::from).collect();
+        arguments.extend(["--config".into(), lab.view.path.join("cluster.ron").into()]);
+        arguments.extend([
+            "--json".into(),
+            report.clone().into(),
+            "--progress".into(),
+            "json".into(),
+        ]);
+        let (child, out) = spawn_generator(lab, program, &arguments, &log)?;
         let (events, history) = (read_events(out), PathBuf::new());
         Ok(Self { child: Some(child), events, began: None, log, report, history })
     }
@@ -329,24 +335,24 @@ impl Load {
 }
 
 /// Adds the arguments for `--wire inproc`, where the load is the only client.
-fn inside(mut words: Vec<String>, from: IpAddr) -> Vec<String> {
+fn inproc_arguments(mut arguments: Vec<String>, from: IpAddr) -> Vec<String> {
     let more = ["--sessions", "1", "--from", &from.to_string()];
-    words.extend(more.map(str::to_owned));
-    words.insert(0, "lancet".to_owned());
-    words
+    arguments.extend(more.map(str::to_owned));
+    arguments.insert(0, "lancet".to_owned());
+    arguments
 }
 
 /// Starts the load generator as a process in the clients' network.
-fn beside(
+fn spawn_generator(
     lab: &Lab,
     program: &Path,
-    words: &[impl AsRef<OsStr>],
+    arguments: &[impl AsRef<OsStr>],
     log: &Path,
 ) -> anyhow::Result<(Child, ChildStdout)> {
     let name = program.display();
     ensure!(program.is_file(), "program {name} not found. Build it with `cargo build --release`");
     let mut command = lab.client_command(program.as_os_str())?;
-    command.args(words).stdout(Stdio::piped()).stderr(File::create(log)?);
+    command.args(arguments).stdout(Stdio::piped()).stderr(File::create(log)?);
     let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
     let out = child.stdout.take().context("the load generator has no output")?;
     Ok((child, out))

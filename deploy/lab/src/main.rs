@@ -26,7 +26,7 @@ use hovercraft_lab::{
 use hovercraft_node::Services;
 use stdio::{eprintln, print, println};
 
-use crate::plan::{SWITCH, beside_us, load_program, plan};
+use crate::plan::{SWITCH, load_program, plan, sibling_program};
 
 const EXIT_STATUS: &str = "\
 Exit status:
@@ -89,7 +89,7 @@ fn dispatch(
         }
         Command::Kill { node, signal } => kill(&View::of(&name)?, node, signal)?,
         Command::StartSwitch => {
-            Lab::of(&name)?.start_switch(&beside_us(SWITCH)?)?;
+            Lab::of(&name)?.start_switch(&sibling_program(SWITCH)?)?;
             println!("restarted the switch");
         }
         Command::Restart { node, node_program } => {
@@ -128,7 +128,7 @@ fn dispatch(
         },
         Command::Exec { command } => return exec(&View::of(&name)?, &command),
         Command::Run(options) => return run(&name, &options, &nics),
-        Command::Torment(options) => return torment(&name, &options),
+        Command::Torment(options) => return chaos(&name, &options),
         Command::Bench(options) if extra.failures => return bench_failures(&name, &options, extra),
         Command::Bench(options) => bench(&name, &options, extra)?,
         Command::BenchRedis(options) => bench_redis(&name, &options)?,
@@ -248,7 +248,7 @@ fn headline(name: &str, options: &cli::Run) -> anyhow::Result<String> {
     Ok(bench::headline(&rows, nodes) + synced)
 }
 
-fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
+fn chaos(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     ffi::catch_signals()?;
     let mut cluster = options.cluster.clone();
     cluster.faults = cluster.faults.or(Some(options.seed));
@@ -266,7 +266,7 @@ fn torment(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     let cuts = OF_DISKS.repeat(if cluster.durability == DurabilityName::Disk { 3 } else { 0 });
     let plan = torment::Plan {
         cluster: Plan { spare, small_log, ..plan(name, &cluster, true, true)? },
-        ctl_program: beside_us("hovercraft-ctl")?,
+        ctl_program: sibling_program("hovercraft-ctl")?,
         load_program: load_program(options.load_program.as_deref())?,
         length: Duration::from_secs(u64::from(options.minutes) * 60),
         seed: options.seed,
@@ -430,7 +430,8 @@ fn kill(view: &View, target: Target, signal: i32) -> anyhow::Result<()> {
 fn exec(view: &View, command: &[OsString]) -> anyhow::Result<ExitCode> {
     let (program, arguments) = command.split_first().context("no command")?;
     // HovercRaft's own programs are found without a path.
-    let ours = program.to_str().map(beside_us).transpose()?.filter(|program| program.is_file());
+    let ours =
+        program.to_str().map(sibling_program).transpose()?.filter(|program| program.is_file());
     let program = ours.map_or_else(|| program.clone(), PathBuf::into_os_string);
     let mut command = view.client_command(&program, false)?;
     // This makes `cluster.ron` refer to the lab's file.

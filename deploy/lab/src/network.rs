@@ -40,8 +40,8 @@ use crate::ffi;
 use crate::process::Identity;
 
 mod impair;
+mod names;
 mod pci;
-mod words;
 
 pub(crate) use impair::{LinkEnd, LossPoint};
 pub use pci::Nics;
@@ -62,7 +62,7 @@ const DATA_PORT: u16 = 8_000;
 const AGGREGATOR_PORT: u16 = 8_400;
 
 /// UDP port of the benchmark's echo server.
-const BESIDE_PORT: u16 = 7_007;
+const ECHO_PORT: u16 = 7_007;
 
 /// TCP port for administration.
 const ADMIN_PORT: u16 = 9_000;
@@ -129,13 +129,13 @@ impl Network {
     fn admin_host(self, host: u8) -> IpAddr {
         match self {
             Self::Inproc { number } => Self::Loopback { number }.host(host),
-            _ if self.is_apart() => IpAddr::V4(Ipv4Addr::new(10, 72, 0, host)),
+            _ if self.has_admin_bridge() => IpAddr::V4(Ipv4Addr::new(10, 72, 0, host)),
             _ => self.host(host),
         }
     }
 
     /// Whether admin traffic uses a separate bridge.
-    fn is_apart(self) -> bool {
+    fn has_admin_bridge(self) -> bool {
         self.has_namespaces() && !matches!(self, Self::Namespaces | Self::Xdp)
     }
 
@@ -191,7 +191,7 @@ impl Network {
     /// The address of the benchmark's echo server on a node's host.
     #[must_use]
     pub fn beside(self, node: u8) -> SocketAddr {
-        SocketAddr::new(self.host(node), BESIDE_PORT)
+        SocketAddr::new(self.host(node), ECHO_PORT)
     }
 
     /// The admin address of the node on this host.
@@ -338,7 +338,7 @@ impl Namespaces {
     fn connect(&self, count: u8, network: Network) -> anyhow::Result<()> {
         let hosts =
             || std::iter::once((0, CLIENT_HOST)).chain((1..=count).map(|host| (host, host)));
-        let (apart, has_switch) = (network.is_apart(), network.has_switch());
+        let (apart, has_switch) = (network.has_admin_bridge(), network.has_switch());
         // On vhost, nodes have no kernel interface.
         let is_vhost = network == Network::Vhost;
         let bridges = [("hc0", UPLINK, "eth0"), ("hc1", "a", "adm0")];

@@ -14,12 +14,12 @@ use hovercraft_lab::wire::{self, Wire};
 pub(crate) const SWITCH: &str = "hovercraft-switch";
 
 /// The path of a program in this program's directory.
-pub(crate) fn beside_us(name: &str) -> anyhow::Result<PathBuf> {
+pub(crate) fn sibling_program(name: &str) -> anyhow::Result<PathBuf> {
     Ok(std::env::current_exe()?.with_file_name(name))
 }
 
 pub(crate) fn load_program(given: Option<&Path>) -> anyhow::Result<PathBuf> {
-    given.map_or_else(|| beside_us("lancet"), |program| Ok(program.to_owned()))
+    given.map_or_else(|| sibling_program("lancet"), |program| Ok(program.to_owned()))
 }
 
 pub(crate) fn plan(
@@ -32,7 +32,7 @@ pub(crate) fn plan(
     let node_program = match &options.node_program {
         // Another command may restart the node from a different working directory.
         Some(program) => std::path::absolute(program)?,
-        None => beside_us(NODE_PROGRAM)?,
+        None => sibling_program(NODE_PROGRAM)?,
     };
     let mut plan = Plan {
         name: name.to_owned(),
@@ -60,7 +60,7 @@ pub(crate) fn plan(
         bmv2: options.switch == cli::SwitchName::Bmv2,
         node_program,
         other_program: options.other_node_program.as_ref().map(std::path::absolute).transpose()?,
-        switch_program: beside_us(SWITCH)?,
+        switch_program: sibling_program(SWITCH)?,
         lab_program: std::env::current_exe()?,
         ends_with_us,
     };

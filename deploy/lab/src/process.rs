@@ -90,10 +90,10 @@ impl Identity {
     }
 }
 
-/// Waits until all processes have exited. Returns those that are still running after `patience`.
+/// Waits until all processes have exited. Returns those that are still running after `timeout`.
 #[must_use]
-pub fn wait_for_end(processes: &[Identity], patience: Duration) -> Vec<Identity> {
-    let deadline = Instant::now() + patience;
+pub fn wait_for_end(processes: &[Identity], timeout: Duration) -> Vec<Identity> {
+    let deadline = Instant::now() + timeout;
     loop {
         let alive: Vec<Identity> = processes.iter().copied().filter(Identity::is_alive).collect();
         if alive.is_empty() || Instant::now() >= deadline {
@@ -103,23 +103,23 @@ pub fn wait_for_end(processes: &[Identity], patience: Duration) -> Vec<Identity>
     }
 }
 
-/// Terminates the processes, and kills those that remain after `patience`. Returns any that survive.
+/// Terminates the processes, and kills those that remain after `timeout`. Returns any that survive.
 ///
 /// After one signal a node exits only when the cluster can do without it. Each process therefore gets two. They are
 /// different signals, because the kernel merges identical pending ones.
 #[must_use]
-pub fn end_all(processes: &[Identity], patience: Duration) -> Vec<Identity> {
+pub fn end_all(processes: &[Identity], timeout: Duration) -> Vec<Identity> {
     let each = |processes: &[Identity], signal| {
         for process in processes {
             // A process that cannot be signalled is returned as a survivor.
             let _ = process.signal(signal);
         }
     };
-    if !patience.is_zero() {
+    if !timeout.is_zero() {
         each(processes, libc::SIGTERM);
         each(processes, libc::SIGINT);
     }
-    let alive = wait_for_end(processes, patience);
+    let alive = wait_for_end(processes, timeout);
     each(&alive, libc::SIGKILL);
     wait_for_end(&alive, Duration::from_secs(5))
 }

@@ -22,7 +22,7 @@ pub const SERVICE: &str = "redis";
 pub const DOOR: &str = "hovercraft-redis";
 
 /// The clients' timeout. It is longer than any injected fault.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A Redis proxy on a free loopback port. Dropping it kills the process.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl Door {
                 "--listen",
                 "127.0.0.1:0",
                 "--timeout",
-                &PATIENCE.as_secs().to_string(),
+                &TIMEOUT.as_secs().to_string(),
                 "--config",
             ])
             .arg(config);
@@ -53,14 +53,14 @@ impl Door {
         let child = command.spawn().with_context(|| {
             format!("cannot start {}. Build it with `cargo build --release`", program.display())
         })?;
-        let (mut door, mut line) = (Self { child, address: ([0; 4], 0).into() }, String::new());
-        BufReader::new(door.child.stderr.as_mut().context("no output")?).read_line(&mut line)?;
-        door.address = line
+        let (mut proxy, mut line) = (Self { child, address: ([0; 4], 0).into() }, String::new());
+        BufReader::new(proxy.child.stderr.as_mut().context("no output")?).read_line(&mut line)?;
+        proxy.address = line
             .trim()
             .split_once("listening at ")
             .and_then(|(_, address)| address.parse().ok())
             .context(line)?;
-        Ok(door)
+        Ok(proxy)
     }
 
     pub(crate) fn pid(&self) -> u32 {
@@ -70,7 +70,7 @@ impl Door {
 
 impl Drop for Door {
     fn drop(&mut self) {
-        let _ = Identity::of(self.pid()).and_then(|door| door.signal(libc::SIGTERM));
+        let _ = Identity::of(self.pid()).and_then(|proxy| proxy.signal(libc::SIGTERM));
         let _ = self.child.wait();
     }
 }
@@ -109,7 +109,7 @@ impl Client {
         let socket =
             TcpStream::connect(address).with_context(|| format!("cannot connect to {address}"))?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         Ok(Self { socket, came: Vec::new() })
     }
 

@@ -49,7 +49,7 @@ pub struct Taken {
 }
 
 /// The usual value of `catchup_none_because`.
-const NOT_AGAIN: &str = "no node was started again";
+const NO_RESTART: &str = "no node was started again";
 
 const HEADINGS: [&str; 8] =
     ["phase", "offered/s", "achieved/s", "p50", "p99", "p99.9", "NACKs", "retries"];
@@ -63,7 +63,7 @@ impl Outcome {
             phases: load.phases,
             failover_ms: load.longest_write_gap_ms.filter(|_| disturbed),
             catchup_ms: None,
-            catchup_none_because: Some(NOT_AGAIN.to_owned()),
+            catchup_none_because: Some(NO_RESTART.to_owned()),
             steps: Vec::new(),
             ways: Vec::new(),
             operations: load.operations,
@@ -112,7 +112,7 @@ impl Outcome {
             (Some(ms), _) => {
                 format!("catch-up: {ms:.0} ms from the restart of the killed node\n")
             }
-            (None, Some(why)) if why != NOT_AGAIN => format!("catch-up: none, {why}\n"),
+            (None, Some(why)) if why != NO_RESTART => format!("catch-up: none, {why}\n"),
             _ => String::new(),
         };
         format!("{failover}{catchup}{verdict}")

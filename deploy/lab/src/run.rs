@@ -41,7 +41,7 @@ pub const SECONDS: u32 = 20;
 const CATCH_UP: Duration = Duration::from_secs(120);
 
 /// How long a step that refers to the leader waits for an election.
-const LEADERLESS: Duration = Duration::from_secs(5);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What to run.
 #[derive(Clone, Debug)]
@@ -75,7 +75,7 @@ struct Screen {
 
 /// The steps taken so far.
 #[derive(Default)]
-struct Course {
+struct Progress {
     taken: Vec<Taken>,
     /// Nodes that were killed and not restarted.
     killed: BTreeSet<u8>,
@@ -224,20 +224,20 @@ fn drive(
     let mut auditor = Auditor::new(&group.service)?;
     let mut running = Load::start(lab, load)?;
     let total = load.duration().as_secs_f64();
-    let (steps, mut course) = (plan.steps(), Course::default());
+    let (steps, mut progress) = (plan.steps(), Progress::default());
     for step in &steps {
         let mut show = |tick: &Tick| screen.show(&live(tick, total));
         running.wait(Some(step.at), &mut show, interrupted)?;
-        let said = course.take(lab, &mut auditor, step, interrupted)?;
+        let said = progress.take(lab, &mut auditor, step, interrupted)?;
         screen.clear();
         println!("{said}");
     }
     running.wait(None, &mut |tick| screen.show(&live(tick, total)), interrupted)?;
     screen.clear();
-    course.end(lab)?;
+    progress.end(lab)?;
     let report = running.report()?;
     let warnings = report.warnings.clone();
-    let catchups = course.catchups();
+    let catchups = progress.catchups();
     let verdict = auditor.check(&lab.view, read_history(&running.history)?, interrupted)?;
     let wire = lab.view.state.wire().0;
     let mut outcome = Outcome::new(wire, report, &verdict, !steps.is_empty());
@@ -245,7 +245,7 @@ fn drive(
         outcome.ways = lab.view.ways()?;
         outcome.ways.retain(|way| way.dropped() + way.delayed_frames > 0);
     }
-    outcome.steps = course.taken;
+    outcome.steps = progress.taken;
     if let Some(longest) = catchups {
         (outcome.catchup_ms, outcome.catchup_none_because) = match longest {
             Ok(time) => (Some(time.as_secs_f64() * 1e3), None),
@@ -266,7 +266,7 @@ fn drive(
     Ok(outcome)
 }
 
-impl Course {
+impl Progress {
     /// Performs a step and returns a description.
     fn take(
         &mut self,
@@ -276,7 +276,7 @@ impl Course {
         interrupted: &dyn Fn() -> bool,
     ) -> anyhow::Result<String> {
         // An election may be in progress.
-        let deadline = Instant::now() + stretched(LEADERLESS);
+        let deadline = Instant::now() + stretched(LEADER_TIMEOUT);
         while step.action.names_a_role()
             && lab.view.latest_leader().is_none()
             && Instant::now() < deadline

@@ -258,9 +258,9 @@ mod tests {
 
     #[test]
     fn those_that_are_shipped_are_scenarios() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
         let mut seen = 0;
-        for entry in std::fs::read_dir(folder).unwrap() {
+        for entry in std::fs::read_dir(directory).unwrap() {
             let scenario = Scenario::load(&entry.unwrap().path()).unwrap();
             assert!(!scenario.about.is_empty() && !scenario.steps.is_empty());
             let length = Duration::from_secs(scenario.seconds.unwrap().into());

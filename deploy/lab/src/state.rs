@@ -39,7 +39,7 @@ pub const MARK: &str = "HOVERCRAFT_LAB";
 pub const NODE_PROGRAM: &str = "hovercraft-node";
 
 /// How long a command waits for the lab's lock.
-const LOCK_PATIENCE: Duration = Duration::from_millis(500);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The contents of state.json.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -173,7 +173,7 @@ impl Directory {
     /// If another command keeps holding the lock, or the directory is not private to this user.
     pub fn lock(name: &str) -> anyhow::Result<Self> {
         let path = directory_of(name)?;
-        let deadline = Instant::now() + LOCK_PATIENCE;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
             if let Some(lock) = try_lock(&path)? {
                 return Ok(Self { path, _lock: lock });
@@ -224,7 +224,7 @@ impl Directory {
     /// # Errors
     ///
     /// If a process cannot be stopped. The state file is then kept.
-    pub fn clear(&self, patience: Duration, keep_logs: bool) -> anyhow::Result<usize> {
+    pub fn clear(&self, timeout: Duration, keep_logs: bool) -> anyhow::Result<usize> {
         // If the state file is unreadable, the processes are still found by their mark.
         let state = self.state().ok().flatten().filter(|state| state.boot == process::boot());
         let mut processes = state.as_ref().map(State::processes).unwrap_or_default();
@@ -234,7 +234,7 @@ impl Directory {
             }
         }
         processes.retain(Identity::is_alive);
-        let left = process::end_all(&processes, patience);
+        let left = process::end_all(&processes, timeout);
         ensure!(left.is_empty(), "cannot stop the processes {left:?}");
         crate::disks::remove(&self.path)?;
         for entry in fs::read_dir(&self.path)? {

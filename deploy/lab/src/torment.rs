@@ -80,10 +80,10 @@ const PERIOD: Duration = Duration::from_secs(20);
 const QUIET: Duration = Duration::from_secs(3);
 
 /// All nodes must participate again within this time after the last fault.
-const WHOLE_AGAIN: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The interval at which nodes are polled.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The value sizes in bytes that periods cycle through: several packets, just over one packet, and two that fit in one.
 const VALUES: [u32; 4] = [9_000, 1_440, 1_000, 32];
@@ -98,7 +98,7 @@ const REST: Duration = Duration::from_secs(20);
 /// The number of nodes that are never killed while memory is judged.
 const SPARED: usize = 2;
 
-struct Torment<'a> {
+struct Chaos<'a> {
     plan: &'a Plan,
     lab: Lab,
     auditor: Auditor,
@@ -131,7 +131,7 @@ pub fn run(
     let auditor = Auditor::new(&lab.view.group().service)?;
     let mut kinds = plan.kinds.clone();
     kinds.retain(|&kind| kind != Kind::Aggregator || plan.cluster.has_aggregator());
-    let mut torment = Torment {
+    let mut chaos = Chaos {
         plan,
         auditor,
         draw: Draw::new(plan.seed, &kinds),
@@ -144,26 +144,25 @@ pub fn run(
         lab,
     };
     let mut number = 0;
-    while torment.summary.holds() && torment.began.elapsed() < plan.length {
+    while chaos.summary.holds() && chaos.began.elapsed() < plan.length {
         let value = VALUES[number % VALUES.len()];
         // After a shortened period, pools would still be releasing the memory of larger values.
-        let whole = torment.began.elapsed() + PERIOD <= plan.length;
-        let verdict = torment.period(number, value);
+        let whole = chaos.began.elapsed() + PERIOD <= plan.length;
+        let verdict = chaos.period(number, value);
         // An earlier finding may explain why there is no verdict.
         let found = |error, text: &String| anyhow::Error::context(error, text.clone());
-        let verdict =
-            verdict.map_err(|error| torment.summary.findings.iter().fold(error, found))?;
+        let verdict = verdict.map_err(|error| chaos.summary.findings.iter().fold(error, found))?;
         number += 1;
-        say(&torment.line(value, &verdict));
+        say(&chaos.line(value, &verdict));
         let rounds = !cuts_power && plan.length >= JUDGED && number % VALUES.len() == 0;
-        if rounds && whole && torment.summary.holds() {
-            say(&torment.calm(number)?);
+        if rounds && whole && chaos.summary.holds() {
+            say(&chaos.calm(number)?);
         }
     }
-    if torment.summary.holds() {
-        torment.end_whole()?;
+    if chaos.summary.holds() {
+        chaos.wait_for_recovery()?;
     }
-    let Torment { mut summary, lab, began, residents, .. } = torment;
+    let Chaos { mut summary, lab, began, residents, .. } = chaos;
     summary.end(began.elapsed(), &residents);
     if summary.holds() {
         lab.down()?;
@@ -173,7 +172,7 @@ pub fn run(
     Ok(summary)
 }
 
-impl Torment<'_> {
+impl Chaos<'_> {
     /// Runs one period: load, faults, and the history check.
     fn period(&mut self, number: usize, value: u32) -> anyhow::Result<Verdict> {
         let left = self.plan.length.saturating_sub(self.began.elapsed());
@@ -208,14 +207,18 @@ impl Torment<'_> {
         self.check(running)?;
         let end = Instant::now() + REST;
         while Instant::now() < end && !(self.interrupted)() {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let now = self.began.elapsed();
         let mut text = format!("{:6.0} s  memory at rest:", now.as_secs_f64());
-        for &(node, life) in &self.lab.view.state.nodes {
-            if let Some(look) = Resident::of(life, now) {
-                let _ =
-                    write!(text, " node {node} (process {}) {:.2} MB", life.pid, look.megabytes());
+        for &(node, process) in &self.lab.view.state.nodes {
+            if let Some(look) = Resident::of(process, now) {
+                let _ = write!(
+                    text,
+                    " node {node} (process {}) {:.2} MB",
+                    process.pid,
+                    look.megabytes()
+                );
                 self.residents.push(look);
             }
         }
@@ -265,8 +268,8 @@ impl Torment<'_> {
     }
 
     /// After the last fault, waits until all nodes participate and follow one leader.
-    fn end_whole(&mut self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + WHOLE_AGAIN;
+    fn wait_for_recovery(&mut self) -> anyhow::Result<()> {
+        let deadline = Instant::now() + RECOVERY_TIMEOUT;
         while !(self.interrupted)() {
             let view = &self.lab.view;
             let out =
@@ -278,13 +281,13 @@ impl Torment<'_> {
             }
             if Instant::now() > deadline {
                 let finding = format!(
-                    "{WHOLE_AGAIN:?} after the last fault the cluster has not recovered: nodes {out:?} do not participate, leader {:?}",
+                    "{RECOVERY_TIMEOUT:?} after the last fault the cluster has not recovered: nodes {out:?} do not participate, leader {:?}",
                     view.latest_leader()
                 );
                 self.summary.find(finding);
                 return Ok(());
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         bail!("interrupted")
     }
@@ -295,9 +298,9 @@ impl Torment<'_> {
         loop {
             if Instant::now() >= next {
                 self.look();
-                next = Instant::now() + LOOK;
+                next = Instant::now() + POLL_INTERVAL;
             }
-            let soon = running.now().map_or(Duration::ZERO, |now| now + LOOK);
+            let soon = running.now().map_or(Duration::ZERO, |now| now + POLL_INTERVAL);
             running.wait(Some(soon.min(until)), &mut |_| {}, self.interrupted)?;
             if running.now().is_some_and(|now| now >= until) {
                 return Ok(());
@@ -370,10 +373,10 @@ impl Torment<'_> {
     /// The node to kill for a drawn target. Another node is chosen if the target is spared (invariant 5).
     fn victim(&self, drawn: Target) -> Option<u8> {
         let view = &self.lab.view;
-        let mut elders = view.state.nodes.clone();
-        elders.sort_by_key(|(_, life)| life.start);
-        elders.truncate(if spares(self.began.elapsed(), self.plan.length) { SPARED } else { 0 });
-        let dies = |node: &u8| elders.iter().all(|(elder, _)| elder != node);
+        let mut oldest = view.state.nodes.clone();
+        oldest.sort_by_key(|(_, process)| process.start);
+        oldest.truncate(if spares(self.began.elapsed(), self.plan.length) { SPARED } else { 0 });
+        let dies = |node: &u8| oldest.iter().all(|(spared, _)| spared != node);
         let drawn = drawn.nodes(view).ok()?.first().copied();
         drawn.filter(dies).or_else(|| view.awake().into_iter().rfind(dies))
     }

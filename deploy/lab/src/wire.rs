@@ -135,10 +135,10 @@ fn at_switch(plan: &Plan) -> anyhow::Result<Network> {
 }
 
 /// The timeout for probing a program.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The polling interval for a process that is starting or exiting.
-pub(crate) const LOOK: Duration = Duration::from_millis(1);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Checks that this build of the lab can run nodes on DPDK.
 fn inproc_possible(program: &Path) -> anyhow::Result<()> {
@@ -153,24 +153,24 @@ fn dpdk_possible(program: &Path) -> anyhow::Result<()> {
 }
 
 /// Runs a program as a probe. If it fails, the error is the first line of its standard error.
-fn ask(program: &Path, words: &[&str]) -> anyhow::Result<()> {
+fn ask(program: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     let mut asked = Command::new(program);
-    asked.args(words).stdin(Stdio::null());
+    asked.args(arguments).stdin(Stdio::null());
     let asked = asked.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut asked = asked.with_context(|| format!("cannot run {}", program.display()))?;
-    let deadline = Instant::now() + stretched(PATIENCE);
+    let deadline = Instant::now() + stretched(TIMEOUT);
     while asked.try_wait()?.is_none() {
         if Instant::now() > deadline {
             let _ = asked.kill();
             let _ = asked.wait();
-            bail!("{} {} did not exit in time", program.display(), words.join(" "));
+            bail!("{} {} did not exit in time", program.display(), arguments.join(" "));
         }
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
     let asked = asked.wait_with_output()?;
     if !asked.status.success() {
-        let said = String::from_utf8_lossy(&asked.stderr);
-        let first = said.lines().next();
+        let stderr = String::from_utf8_lossy(&asked.stderr);
+        let first = stderr.lines().next();
         bail!("{}", first.unwrap_or("the DPDK probe failed without a message"));
     }
     Ok(())
@@ -184,11 +184,11 @@ impl Network {
             return vec![if self.is_xdp() { "--xdp" } else { "--udp" }.to_owned()];
         }
         let lcores = if threads == Threads::Inline { 1 } else { 2 };
-        let mut words = dpdk(lcores, MEMORY);
+        let mut arguments = dpdk(lcores, MEMORY);
         if matches!(self, Self::AfPacket | Self::AfPacketAtSwitch) {
-            words.extend(["--vdev", "net_af_packet0,iface=eth0"].map(str::to_owned));
+            arguments.extend(["--vdev", "net_af_packet0,iface=eth0"].map(str::to_owned));
         }
-        words
+        arguments
     }
 
     /// The arguments after `--` on a node's command line, apart from configuration and ID. Sockets are in `directory`.
@@ -244,8 +244,8 @@ impl Network {
         let admin = self.switch_admin().to_string();
         let own = ["--", "--admin", &admin, "--idle", idle].map(str::to_owned);
         let faults = faults.map(|seed| ["--faults".to_owned(), seed.to_string()]);
-        let words = dpdk(1, SWITCH_MEMORY).into_iter().chain(devices).chain(own);
-        Ok(words.chain(faults.into_iter().flatten()).chain(ports).collect())
+        let arguments = dpdk(1, SWITCH_MEMORY).into_iter().chain(devices).chain(own);
+        Ok(arguments.chain(faults.into_iter().flatten()).chain(ports).collect())
     }
 }
 
@@ -271,8 +271,8 @@ pub(crate) fn lcores(count: u8) -> String {
 /// The EAL arguments for virtual devices.
 fn eal(threads: u8, memory: &str) -> Vec<String> {
     let lcores = lcores(threads);
-    let words = ["--lcores", &lcores, "--no-huge", "-m", memory, "--no-pci"];
-    words.into_iter().chain(["--no-shconf", "--no-telemetry"]).map(str::to_owned).collect()
+    let arguments = ["--lcores", &lcores, "--no-huge", "-m", memory, "--no-pci"];
+    arguments.into_iter().chain(["--no-shconf", "--no-telemetry"]).map(str::to_owned).collect()
 }
 
 /// The vhost socket between a node and the switch.

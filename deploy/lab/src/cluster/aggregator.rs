@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use super::{DYING, Lab, View};
+use super::{KILL_TIMEOUT, Lab, View};
 use crate::network::Namespaces;
 use crate::process::{Identity, wait_for_end};
 
@@ -73,7 +73,7 @@ impl Lab {
         }
         for &(number, process) in gone.iter().filter(|(_, process)| process.is_alive()) {
             process.signal(libc::SIGKILL)?;
-            let left = wait_for_end(&[process], DYING);
+            let left = wait_for_end(&[process], KILL_TIMEOUT);
             ensure!(left.is_empty(), "aggregator {number} did not exit after SIGKILL");
         }
         self.start_aggregators()?;

@@ -21,7 +21,7 @@ use crate::network::UPLINK;
 const THRIFT: u16 = 9_090;
 
 /// How long the switch may take to start listening.
-const STARTING: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longer timeouts for BMv2. It forwards a packet in about 0.1 ms, but can take 100 ms on a busy machine.
 pub(super) fn timing() -> TimingSettings {
@@ -55,7 +55,7 @@ impl Lab {
         // The runtime CLI must run in the switch's namespace.
         let told = thread::spawn(move || -> Result<()> {
             ffi::enter_network(namespace.as_fd())?;
-            let deadline = Instant::now() + STARTING;
+            let deadline = Instant::now() + START_TIMEOUT;
             while std::net::TcpStream::connect(("127.0.0.1", THRIFT)).is_err() {
                 ensure!(Instant::now() < deadline, "simple_switch did not start listening");
                 thread::sleep(Duration::from_millis(20));

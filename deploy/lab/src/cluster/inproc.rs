@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 
-use super::{DYING, Lab, Plan, View};
+use super::{KILL_TIMEOUT, Lab, Plan, View};
 use crate::inproc::{self, LOG, Order, SOCKET, STEP_NODES};
 use crate::process::{Identity, wait_for_end};
 use crate::wire;
 
 /// How long the nodes' process may take to start.
-const STARTING: Duration = Duration::from_secs(20);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl View {
     /// The IDs of the running nodes.
@@ -42,7 +42,7 @@ impl View {
             let lived = process.signal(signal)?;
             if lived && signal == libc::SIGKILL {
                 // Callers that need the node to be dead check that themselves.
-                let _left = wait_for_end(&[process], DYING);
+                let _left = wait_for_end(&[process], KILL_TIMEOUT);
             }
             return Ok(lived);
         }
@@ -50,11 +50,11 @@ impl View {
             signal == libc::SIGKILL,
             "all nodes are one process: a single one can be killed (--signal KILL), but cannot receive other signals"
         );
-        let lives = self.living().contains(&node);
-        if lives {
+        let is_running = self.living().contains(&node);
+        if is_running {
             inproc::tell(&self.path, &Order::Kill(node))?;
         }
-        Ok(lives)
+        Ok(is_running)
     }
 }
 
@@ -67,7 +67,7 @@ impl Lab {
         let mut command = Command::new(&plan.lab_program);
         command.arg(STEP_NODES).arg(&directory).stdout(Stdio::piped());
         let log = File::create(directory.join(LOG))?;
-        let started = self.spawn_speaking(&mut command, None, log)?;
+        let started = self.spawn_with_stdout(&mut command, None, log)?;
         self.view.state.nodes = (1..=plan.node_count()).map(|node| (node, started)).collect();
         self.directory.record(&self.view.state)?;
         self.wait_for_socket(started)
@@ -77,11 +77,11 @@ impl Lab {
     fn wait_for_socket(&self, process: Identity) -> anyhow::Result<()> {
         let begin = Instant::now();
         while inproc::tell(&self.view.path, &Order::Living).is_err() {
-            let late = begin.elapsed() > STARTING;
+            let late = begin.elapsed() > START_TIMEOUT;
             let log = || self.view.tail_of_log(1);
             ensure!(process.is_alive(), "the nodes' process exited:\n{}", log());
             ensure!(!late, "the nodes' process did not start in time:\n{}", log());
-            thread::sleep(wire::LOOK);
+            thread::sleep(wire::POLL_INTERVAL);
         }
         Ok(())
     }

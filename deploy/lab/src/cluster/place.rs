@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use anyhow::{Context as _, ensure};
 use hovercraft_config::{Cluster, MemberSettings, Settings};
 
-use super::{DYING, HOSTS_MAX, Lab};
+use super::{HOSTS_MAX, KILL_TIMEOUT, Lab};
 use crate::process::wait_for_end;
 
 /// A node's ID and addresses. They are displayed as arguments for `hovercraft-ctl members`.
@@ -84,7 +84,7 @@ impl Lab {
             "node {node} is the only node. Use `down` to stop the lab"
         );
         self.view.kill(node, libc::SIGKILL)?;
-        let left = wait_for_end(&[process], DYING);
+        let left = wait_for_end(&[process], KILL_TIMEOUT);
         ensure!(left.is_empty(), "node {node} did not exit after SIGKILL");
         self.list(node, None)?;
         self.view.state.nodes.retain(|&(other, _)| other != node);

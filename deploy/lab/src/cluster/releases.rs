@@ -10,7 +10,8 @@ use crate::state::State;
 
 /// The fields that are left out of cluster.ron. A lab uses their defaults.
 ///
-/// The first release does not know them or has other defaults for them. One would pin the cluster to its protocol.
+/// The first release does not know them or has other defaults for them. One of them would keep that release's rules
+/// in force permanently.
 const LATER: &[&str] = &[
     "data_dir: None",
     "snapshot_after: \"64MiB\"",

@@ -44,7 +44,7 @@ struct State {
 enum Inode {
     Root,
     Control,
-    Folder(u8),
+    Directory(u8),
     File(u8, Name),
 }
 
@@ -82,8 +82,8 @@ impl State {
     fn child(&self, parent: INodeNo, name: &OsStr) -> Result<Inode, Errno> {
         let child = match (self.inode(parent)?, name.to_str()) {
             (Inode::Root, Some(CONTROL)) => Some(Inode::Control),
-            (Inode::Root, Some(number)) => number.parse().ok().map(Inode::Folder),
-            (Inode::Folder(node), Some(name)) => {
+            (Inode::Root, Some(number)) => number.parse().ok().map(Inode::Directory),
+            (Inode::Directory(node), Some(name)) => {
                 Name::parse(name).map(|name| Inode::File(node, name))
             }
             _ => None,
@@ -102,7 +102,7 @@ impl State {
 
     fn attributes(&mut self, inode: Inode) -> Result<FileAttr, Errno> {
         let (kind, size) = match inode {
-            Inode::Root | Inode::Folder(_) => (FileType::Directory, 0),
+            Inode::Root | Inode::Directory(_) => (FileType::Directory, 0),
             Inode::Control => (FileType::RegularFile, 0),
             Inode::File(..) => {
                 let found = self.with_file(inode, |files, name| {
@@ -139,7 +139,7 @@ impl State {
     fn sync(&mut self, number: INodeNo, reply: ReplyEmpty) {
         let (disk, name) = match self.inode(number) {
             Ok(Inode::File(node, name)) => (self.disk(node), Some(name)),
-            Ok(Inode::Folder(node)) => (self.disk(node), None),
+            Ok(Inode::Directory(node)) => (self.disk(node), None),
             other => return end(reply, other.map(drop)),
         };
         match (&mut disk.held, name) {
@@ -319,7 +319,7 @@ impl Filesystem for Mounted {
         mut reply: ReplyDirectory,
     ) {
         let mut state = self.state();
-        if let Ok(Inode::Folder(node)) = state.inode(number) {
+        if let Ok(Inode::Directory(node)) = state.inode(number) {
             let files = (1..).zip(state.disk(node).files.list().unwrap_or_default());
             // Add entries until the reply is full.
             let _ = files.filter(|(next, _)| *next > offset).any(|(next, (name, _))| {

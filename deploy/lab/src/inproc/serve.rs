@@ -30,7 +30,7 @@ use stdio::eprintln;
 
 use super::client::connect;
 use super::world::{Kill, Made, Shelf, World};
-use super::{Answer, Order, PATIENCE, SOCKET};
+use super::{Answer, Order, SOCKET, TIMEOUT};
 use crate::wire;
 
 /// The state that commands operate on.
@@ -82,8 +82,8 @@ fn follow(process: &Arc<Process>, listener: &UnixListener) {
 }
 
 fn answer(process: &Arc<Process>, mut stream: &UnixStream) -> anyhow::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_write_timeout(Some(TIMEOUT))?;
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line)?;
     let followed = match serde_json::from_str(&line)? {
@@ -115,9 +115,7 @@ impl Process {
         let (done, killed) = channel();
         let order = Kill { node, done };
         self.kills.lock().unwrap_or_else(PoisonError::into_inner).send(order)?;
-        killed
-            .recv_timeout(PATIENCE)
-            .context("the thread that steps the nodes does not respond")?;
+        killed.recv_timeout(TIMEOUT).context("the thread that steps the nodes does not respond")?;
         // Pending admin requests get no reply.
         drop(attendant);
         Ok(())

@@ -26,7 +26,7 @@ use hovercraft_node::{Plan, Services};
 const INBOX: u32 = 2_047;
 
 /// The data size of a wire buffer in bytes.
-const ROOM: u16 = 2_112;
+const BUFFER_SIZE: u16 = 2_112;
 
 /// The sleep after an idle round, if the idle policy is to sleep.
 const SLEEP: Duration = Duration::from_micros(50);
@@ -61,7 +61,7 @@ impl World {
     pub(super) fn make(eal: &Eal, services: &Services, cluster: &Cluster) -> anyhow::Result<Made> {
         let group = &cluster.groups[0];
         let ports = u32::try_from(group.members.len() + 1)?;
-        let mut wire = Wire::new(Pool::new(eal, ports * (INBOX + 1), ROOM, None)?);
+        let mut wire = Wire::new(Pool::new(eal, ports * (INBOX + 1), BUFFER_SIZE, None)?);
         let (mut nodes, mut attendants) = (Vec::new(), Vec::new());
         // All nodes share one clock.
         let clock = Clock::start();

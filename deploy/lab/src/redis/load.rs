@@ -89,14 +89,14 @@ fn micros(time: Duration) -> u64 {
 }
 
 /// One connection and its history.
-struct Witness {
+struct Connection {
     client: Client,
     id: u64,
     draw: StdRng,
     seen: Vec<Operation>,
 }
 
-impl Witness {
+impl Connection {
     fn pipeline(&mut self, shapes: &[&[&str]], key: u32, value: usize) -> anyhow::Result<()> {
         let (first, mut bytes) = (self.seen.len(), Vec::new());
         for shape in shapes {
@@ -162,22 +162,27 @@ impl Witness {
 /// If a proxy does not start, a client receives an error, or a file cannot be written.
 pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let program = std::env::current_exe()?.with_file_name(DOOR);
-    let doors =
+    let proxies =
         [Door::start(&program, &arguments.config)?, Door::start(&program, &arguments.config)?];
-    let mut witnesses = Vec::new();
-    for (id, door) in (0..CLIENTS.into()).zip(doors.iter().cycle()) {
+    let mut connections = Vec::new();
+    for (id, proxy) in (0..CLIENTS.into()).zip(proxies.iter().cycle()) {
         let draw = StdRng::seed_from_u64(arguments.seed.rotate_left(8) ^ id);
-        witnesses.push(Witness { client: Client::to(door.address)?, id, draw, seen: Vec::new() });
+        connections.push(Connection {
+            client: Client::to(proxy.address)?,
+            id,
+            draw,
+            seen: Vec::new(),
+        });
     }
     // The check assumes that the keys do not exist at the start.
     for key in (0..KEYS).flat_map(|key| READS.map(|read| read[1].replace('@', &key.to_string()))) {
-        witnesses[0].client.ask(&["del", &key])?;
+        connections[0].client.ask(&["del", &key])?;
     }
     let began = ffi::monotonic();
     let end = began + arguments.phases.iter().map(|(_, length)| *length).sum();
     println!("{}", json!({"event": "begin", "monotonic_us": micros(began)}));
     thread::scope(|scope| {
-        let threads: Vec<_> = witnesses
+        let threads: Vec<_> = connections
             .iter_mut()
             .map(|one| scope.spawn(move || one.work(arguments, began, end)))
             .collect();
@@ -185,8 +190,8 @@ pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
             .into_iter()
             .try_for_each(|thread| thread.join().map_err(|_| anyhow!("a client panicked"))?)
     })?;
-    (0..KEYS).try_for_each(|key| witnesses[0].pipeline(&READS, key, 0))?;
-    let history: Vec<Operation> = witnesses.into_iter().flat_map(|one| one.seen).collect();
+    (0..KEYS).try_for_each(|key| connections[0].pipeline(&READS, key, 0))?;
+    let history: Vec<Operation> = connections.into_iter().flat_map(|one| one.seen).collect();
     let mut file = Writer::create(&arguments.history)?;
     history.iter().try_for_each(|operation| file.write(operation))?;
     file.flush()?;

@@ -3,7 +3,7 @@
 //! Nodes are started and stopped as an operator would do it ([`Lab::add_node`]). `hovercraft-ctl` makes the change from
 //! the clients' network.
 //!
-//! No fault is active meanwhile, so a change that does not finish within [`PATIENCE`] is a finding. Only a leadership
+//! No fault is active meanwhile, so a change that does not finish within [`TIMEOUT`] is a finding. Only a leadership
 //! transfer may fail, because no other node may have the whole log.
 //!
 //! [`Lab::add_node`]: crate::cluster::Lab::add_node
@@ -16,13 +16,13 @@ use anyhow::{Context as _, ensure};
 use hovercraft_config::VOTERS_MAX;
 
 use super::draw::Change;
-use super::{LOOK, Torment};
+use super::{Chaos, POLL_INTERVAL};
 use crate::action::{Action, Target};
 
 /// The `--timeout` of a change. A node has to start and receive a snapshot, possibly on a busy machine.
-const PATIENCE: &str = "90s";
+const TIMEOUT: &str = "90s";
 
-impl Torment<'_> {
+impl Chaos<'_> {
     /// Makes a change. Returns false if it is currently impossible.
     pub(super) fn change(&mut self, change: Change) -> anyhow::Result<bool> {
         match change {
@@ -36,8 +36,8 @@ impl Torment<'_> {
     fn transfer(&mut self, named: bool) -> anyhow::Result<bool> {
         let Ok(others) = Target::Follower.nodes(&self.lab.view) else { return Ok(false) };
         let to = others[0].to_string();
-        let words = ["transfer", "--to", &to];
-        Ok(self.operate(if named { &words } else { &words[..1] })?.is_ok())
+        let arguments = ["transfer", "--to", &to];
+        Ok(self.operate(if named { &arguments } else { &arguments[..1] })?.is_ok())
     }
 
     fn replace(&mut self, node: Target) -> anyhow::Result<bool> {
@@ -79,16 +79,16 @@ impl Torment<'_> {
         if !self.summary.holds() {
             return Ok(true);
         }
-        let words = ["members", what].into_iter().chain(whom.split(' '));
-        let words: Vec<&str> = words.chain(["--timeout", PATIENCE]).collect();
-        if let Err(said) = self.operate(&words)? {
-            self.summary.find(format!("`hovercraft-ctl {}` {said}", words.join(" ")));
+        let arguments = ["members", what].into_iter().chain(whom.split(' '));
+        let arguments: Vec<&str> = arguments.chain(["--timeout", TIMEOUT]).collect();
+        if let Err(output) = self.operate(&arguments)? {
+            self.summary.find(format!("`hovercraft-ctl {}` {output}", arguments.join(" ")));
         }
         Ok(true)
     }
 
     /// Runs `hovercraft-ctl` and polls the nodes meanwhile. The inner error is its output if it failed.
-    fn operate(&mut self, words: &[&str]) -> anyhow::Result<Result<(), String>> {
+    fn operate(&mut self, arguments: &[&str]) -> anyhow::Result<Result<(), String>> {
         let program = &self.plan.ctl_program;
         ensure!(
             program.is_file(),
@@ -98,11 +98,11 @@ impl Torment<'_> {
         let log = self.lab.view.path.join("ctl.log");
         let out = File::create(&log)?;
         let mut command = self.lab.client_command(program.as_os_str())?;
-        command.current_dir(&self.lab.view.path).args(["--config", "cluster.ron"]).args(words);
+        command.current_dir(&self.lab.view.path).args(["--config", "cluster.ron"]).args(arguments);
         command.stdout(out.try_clone()?).stderr(out);
         let mut child =
             command.spawn().with_context(|| format!("cannot start {}", program.display()))?;
-        let mut next = Instant::now() + LOOK;
+        let mut next = Instant::now() + POLL_INTERVAL;
         let status = loop {
             if let Some(status) = child.try_wait()? {
                 break status;
@@ -110,12 +110,12 @@ impl Torment<'_> {
             ensure!(!(self.interrupted)(), "interrupted");
             if Instant::now() >= next {
                 self.look();
-                next = Instant::now() + LOOK;
+                next = Instant::now() + POLL_INTERVAL;
             }
             thread::sleep(Duration::from_millis(10));
         };
-        let said =
+        let output =
             || format!("ended with {status}:\n{}", fs::read_to_string(&log).unwrap_or_default());
-        Ok(if status.success() { Ok(()) } else { Err(said()) })
+        Ok(if status.success() { Ok(()) } else { Err(output()) })
     }
 }

@@ -29,7 +29,7 @@ const WARM: Duration = Duration::from_secs(15 * 60);
 /// A sample of a node's resident memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Resident {
-    life: Identity,
+    incarnation: Identity,
     /// The time since the test began.
     second: f64,
     bytes: f64,
@@ -38,10 +38,10 @@ pub struct Resident {
 impl Resident {
     /// Takes a sample. Returns `None` if the node has just exited.
     #[must_use]
-    pub fn of(life: Identity, at: Duration) -> Option<Self> {
+    pub fn of(incarnation: Identity, at: Duration) -> Option<Self> {
         #[expect(clippy::cast_precision_loss, reason = "a resident set is far below 2^53 bytes")]
-        let bytes = life.resident_bytes()? as f64;
-        Some(Self { life, second: at.as_secs_f64(), bytes })
+        let bytes = incarnation.resident_bytes()? as f64;
+        Some(Self { incarnation, second: at.as_secs_f64(), bytes })
     }
 
     /// The resident memory in 10⁶ bytes.
@@ -82,31 +82,34 @@ pub fn spares(now: Duration, length: Duration) -> bool {
 
 /// The growth over the second half of a test, or `None` without enough samples of warmed-up nodes.
 #[must_use]
-pub fn growth(looks: &[Resident], length: Duration) -> Option<Growth> {
+pub fn growth(samples: &[Resident], length: Duration) -> Option<Growth> {
     let mut begins: BTreeMap<Identity, f64> = BTreeMap::new();
-    for look in looks {
-        begins.entry(look.life).or_insert(look.second);
+    for sample in samples {
+        begins.entry(sample.incarnation).or_insert(sample.second);
     }
     let (half, warm) = (length.as_secs_f64() / 2.0, WARM.as_secs_f64());
-    let is_old = |look: &&Resident| look.second >= half && look.second >= begins[&look.life] + warm;
-    let looks: Vec<&Resident> = looks.iter().filter(is_old).collect();
-    let line = line(&looks)?;
-    let mean = mean(&looks, |look| look.bytes);
+    let is_old = |sample: &&Resident| {
+        sample.second >= half && sample.second >= begins[&sample.incarnation] + warm
+    };
+    let samples: Vec<&Resident> = samples.iter().filter(is_old).collect();
+    let line = line(&samples)?;
+    let mean = mean(&samples, |sample| sample.bytes);
     let percent = |per_second: f64| per_second * 3_600.0 / mean * 100.0;
     Some(Growth { slope: percent(line.slope), error: line.error.map(percent) })
 }
 
 /// The least-squares fit in bytes per second, with a common slope and one intercept per incarnation.
-fn line(looks: &[&Resident]) -> Option<Growth> {
-    let mut lives: BTreeMap<Identity, Vec<&Resident>> = BTreeMap::new();
-    for look in looks {
-        lives.entry(look.life).or_default().push(look);
+fn line(samples: &[&Resident]) -> Option<Growth> {
+    let mut incarnations: BTreeMap<Identity, Vec<&Resident>> = BTreeMap::new();
+    for sample in samples {
+        incarnations.entry(sample.incarnation).or_default().push(sample);
     }
     // Centre each sample on the mean of its incarnation.
-    let mut centred = Vec::with_capacity(looks.len());
-    for looks in lives.values() {
-        let (second, bytes) = (mean(looks, |look| look.second), mean(looks, |look| look.bytes));
-        centred.extend(looks.iter().map(|look| (look.second - second, look.bytes - bytes)));
+    let mut centred = Vec::with_capacity(samples.len());
+    for samples in incarnations.values() {
+        let (second, bytes) =
+            (mean(samples, |sample| sample.second), mean(samples, |sample| sample.bytes));
+        centred.extend(samples.iter().map(|sample| (sample.second - second, sample.bytes - bytes)));
     }
     let variance: f64 = centred.iter().map(|(second, _)| second * second).sum();
     let covariance: f64 = centred.iter().map(|(second, bytes)| second * bytes).sum();
@@ -115,16 +118,16 @@ fn line(looks: &[&Resident]) -> Option<Growth> {
     }
     let slope = covariance / variance;
     let rest: f64 = centred.iter().map(|(second, bytes)| (bytes - slope * second).powi(2)).sum();
-    let free = looks.len().saturating_sub(lives.len() + 1);
+    let free = samples.len().saturating_sub(incarnations.len() + 1);
     #[expect(clippy::cast_precision_loss, reason = "a count of looks")]
     let error = (free >= FREE_MIN).then(|| (rest / free as f64 / variance).sqrt());
     Some(Growth { slope, error })
 }
 
-fn mean(looks: &[&Resident], of: impl Fn(&Resident) -> f64) -> f64 {
+fn mean(samples: &[&Resident], of: impl Fn(&Resident) -> f64) -> f64 {
     #[expect(clippy::cast_precision_loss, reason = "a count of looks")]
-    let count = looks.len() as f64;
-    looks.iter().map(|look| of(look)).sum::<f64>() / count
+    let count = samples.len() as f64;
+    samples.iter().map(|sample| of(sample)).sum::<f64>() / count
 }
 
 #[cfg(test)]
@@ -134,21 +137,21 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     /// One sample every 100 seconds. `bytes` maps the node's age to its memory.
-    fn looks(start: u64, seconds: core::ops::Range<u32>, bytes: fn(f64) -> f64) -> Vec<Resident> {
-        let life = Identity { pid: 1, start };
+    fn samples(start: u64, seconds: core::ops::Range<u32>, bytes: fn(f64) -> f64) -> Vec<Resident> {
+        let incarnation = Identity { pid: 1, start };
         let from = f64::from(seconds.start);
-        let look = |second: u32| {
+        let sample = |second: u32| {
             let second = f64::from(second);
-            Resident { life, second, bytes: bytes(second - from) }
+            Resident { incarnation, second, bytes: bytes(second - from) }
         };
-        seconds.step_by(100).map(look).collect()
+        seconds.step_by(100).map(sample).collect()
     }
 
     #[test]
     fn memory_that_grows_is_seen_whatever_lives_began_with() {
         // 2 MB an hour, of 100 and 130 MB.
-        let mut all = looks(1, 0..3_600, |age| 1e8 + age * 2e6 / 3_600.0);
-        all.extend(looks(2, 0..3_600, |age| 1.3e8 + age * 2e6 / 3_600.0));
+        let mut all = samples(1, 0..3_600, |age| 1e8 + age * 2e6 / 3_600.0);
+        all.extend(samples(2, 0..3_600, |age| 1.3e8 + age * 2e6 / 3_600.0));
         let found = growth(&all, HOUR).unwrap();
         assert!((found.slope - 100.0 * 2.0 / 116.5).abs() < 0.01, "{found:?}");
         assert!(found.is_clear() && found.error.unwrap() < 1e-6, "{found:?}");
@@ -158,7 +161,7 @@ mod tests {
     fn noise_is_told_from_growth() {
         // With 5 % of noise per sample, half an hour cannot show a growth of 1 % per hour.
         let noisy = |age: f64| 1e8 * (1.0 + 0.05 * (age / 100.0 * 2.4).floor().sin());
-        let found = growth(&looks(1, 0..3_600, noisy), HOUR).unwrap();
+        let found = growth(&samples(1, 0..3_600, noisy), HOUR).unwrap();
         assert!(!found.is_clear() && found.error.unwrap() > 1.0, "{found:?}");
         assert!(found.slope.abs() < 3.0 * found.error.unwrap(), "{found:?}");
     }
@@ -166,11 +169,11 @@ mod tests {
     #[test]
     fn lives_that_begin_low_and_tables_that_fill_are_no_growth() {
         let fills = |age: f64| 1e8 + age.min(350.0) * 1e5;
-        let mut all = looks(1, 0..2_400, fills);
-        all.extend(looks(2, 2_400..3_600, fills));
+        let mut all = samples(1, 0..2_400, fills);
+        all.extend(samples(2, 2_400..3_600, fills));
         let found = growth(&all, HOUR).unwrap();
         assert!(found.slope.abs() < 1e-6, "{found:?}");
-        assert_eq!(growth(&looks(1, 3_400..3_600, fills), HOUR), None);
+        assert_eq!(growth(&samples(1, 3_400..3_600, fills), HOUR), None);
     }
 
     #[test]

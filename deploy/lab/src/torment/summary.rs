@@ -155,9 +155,9 @@ impl Summary {
     }
 
     /// Records the duration and judges memory growth.
-    pub fn end(&mut self, length: Duration, looks: &[Resident]) {
+    pub fn end(&mut self, length: Duration, samples: &[Resident]) {
         self.seconds = length.as_secs_f64();
-        self.judge(length, growth(looks, length));
+        self.judge(length, growth(samples, length));
     }
 
     fn judge(&mut self, length: Duration, growth: Option<Growth>) {

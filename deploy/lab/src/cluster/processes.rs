@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use super::{DYING, Lab, View};
+use super::{KILL_TIMEOUT, Lab, View};
 use crate::ffi;
 use crate::process::{Identity, wait_for_end};
 use crate::state::{self, MARK};
@@ -15,7 +15,7 @@ use crate::state::{self, MARK};
 const ALLOCATOR: &str = "_RJEM_MALLOC_CONF";
 
 /// Limits thread caches to allocations of 1 KiB. Cached large values would add a megabyte of noise to leak checks.
-const NO_LONG_CACHES: &str = "lg_tcache_max:10";
+const SMALL_THREAD_CACHES: &str = "lg_tcache_max:10";
 
 impl View {
     /// The IDs of the paused nodes (`SIGSTOP`).
@@ -53,7 +53,7 @@ impl Lab {
     pub(super) fn start_node(&mut self, node: u8) -> anyhow::Result<()> {
         let mut command = Command::new(self.view.state.next_program());
         if self.view.state.small_tables && std::env::var_os(ALLOCATOR).is_none() {
-            command.env(ALLOCATOR, NO_LONG_CACHES);
+            command.env(ALLOCATOR, SMALL_THREAD_CACHES);
         }
         let (network, host) = (self.view.state.network, self.view.state.host(node));
         let threads = self.view.group().node.threads;
@@ -84,7 +84,7 @@ impl Lab {
             "--wire inproc cannot restart a node. Use another wire"
         );
         self.view.kill(node, libc::SIGKILL)?;
-        let left = wait_for_end(&[process], DYING);
+        let left = wait_for_end(&[process], KILL_TIMEOUT);
         ensure!(left.is_empty(), "node {node} did not exit after SIGKILL");
         // Reap exited children, so that a long run does not accumulate zombies.
         self.children.retain_mut(|child| !matches!(child.try_wait(), Ok(Some(_))));
@@ -101,11 +101,11 @@ impl Lab {
         // Append to the log of earlier incarnations.
         let log = OpenOptions::new().create(true).append(true).open(self.directory.file(log))?;
         command.stdout(log.try_clone()?);
-        self.spawn_speaking(command, network, log)
+        self.spawn_with_stdout(command, network, log)
     }
 
     /// Like [`Self::spawn`], but only standard error goes to the log. The caller sets standard output.
-    pub(super) fn spawn_speaking(
+    pub(super) fn spawn_with_stdout(
         &mut self,
         command: &mut Command,
         network: Option<File>,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use super::{DYING, Lab, Plan};
+use super::{KILL_TIMEOUT, Lab, Plan};
 use crate::disks::{self, CONTROL, DATA, Disks};
 
 const LOG: &str = "disks.log";
@@ -40,10 +40,10 @@ impl Lab {
                 )),
             }
         }
-        let folder = disks::real_folder()?;
+        let directory = disks::real_folder()?;
         // Create the link first. Cleanup after a crash finds the directory through it.
-        symlink(&folder, self.directory.file(DATA))?;
-        disks::make(&folder)
+        symlink(&directory, self.directory.file(DATA))?;
+        disks::make(&directory)
     }
 
     fn simulate_disks(&mut self, plan: &Plan) -> anyhow::Result<PathBuf> {
@@ -55,7 +55,7 @@ impl Lab {
         let began = Instant::now();
         while !place.join(CONTROL).exists() {
             let said = || fs::read_to_string(self.directory.file(LOG)).unwrap_or_default();
-            ensure!(server.is_alive() && began.elapsed() < DYING, "{}", said().trim());
+            ensure!(server.is_alive() && began.elapsed() < KILL_TIMEOUT, "{}", said().trim());
             thread::sleep(Duration::from_millis(2));
         }
         Ok(place)
