@@ -1,40 +1,39 @@
-//! Asking a node: HTTP/1.1 over kernel TCP on its admin address, one request per connection.
+//! HTTP requests to the admin address of a node or switch, from inside the lab's network.
 //!
-//! Every step has a time limit, so that a stopped node costs a moment and not the command.
+//! Every step has a timeout, so that a paused node delays a command only briefly.
 
 use core::net::SocketAddr;
 use std::fs::File;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::os::fd::AsFd as _;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow};
+use hovercraft_http::{Request, Response};
 use serde::{Deserialize, Serialize};
 
 use crate::ffi;
 use crate::slowdown::stretched;
 
-/// Longest wait for a connection, and for each piece of an answer.
+/// The timeout for connecting, and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Longest wait for `/state`, which hashes and scans the whole state before it answers.
+/// The read timeout for `/state`, which hashes and scans the whole state before it answers.
 const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Longest answer taken: an audit of ten million entries.
+/// The size limit of a reply. It is enough for an audit of ten million entries.
 const ANSWER_MAX: u64 = 4 << 30;
 
-/// What a node says of itself at `/status`.
+/// A node's reply to `/status`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Status {
-    /// Its number.
+    /// The node's ID.
     pub id: u8,
     /// `leader`, `follower`, `candidate` or `silent`.
     pub role: String,
     /// Its term.
     pub term: u64,
-    /// Whom it takes for the leader.
+    /// The leader that it knows of.
     pub leader: Option<u8>,
     /// Highest committed index that it knows.
     pub commit: u64,
@@ -44,34 +43,33 @@ pub struct Status {
     pub last: u64,
     /// Requests received and not yet in its log.
     pub unordered: u64,
-    /// Everything else that it said.
+    /// All other fields of the reply.
     #[serde(flatten)]
     pub more: serde_json::Map<String, serde_json::Value>,
 }
 
-/// A whole answer with status 200.
+/// A complete HTTP response with status 200.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Answer {
-    head: String,
-    /// What was asked for.
+    /// The response without its body.
+    head: Response,
+    /// The response body.
     pub body: Vec<u8>,
 }
 
 impl Answer {
-    /// A header, by its name in any case.
+    /// The value of a header. The name is case-insensitive.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
-        let mut headers = self.head.lines().skip(1).filter_map(|line| line.split_once(':'));
-        let found = headers.find(|(key, _)| key.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| value.trim())
+        self.head.header(name)
     }
 }
 
-/// Sends one request and returns the answer. With `network`, from within that namespace.
+/// Sends one request and returns the response. With `network`, it is sent from that namespace.
 ///
 /// # Errors
 ///
-/// When nobody answers in time, or with another status than 200.
+/// If no complete response arrives in time, or its status is not 200.
 pub fn request(
     network: Option<File>,
     address: SocketAddr,
@@ -89,44 +87,18 @@ pub fn request(
 }
 
 fn exchange(address: SocketAddr, method: &str, path: &str) -> anyhow::Result<Answer> {
-    let mut stream = TcpStream::connect_timeout(&address, stretched(TIMEOUT))
-        .with_context(|| format!("nobody listens at {address}"))?;
-    let timeout = if path.starts_with("/state") { STATE_TIMEOUT } else { TIMEOUT };
-    stream.set_read_timeout(Some(stretched(timeout)))?;
-    stream.set_write_timeout(Some(stretched(TIMEOUT)))?;
-    let head = format!(
-        "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
-    );
-    stream.write_all(head.as_bytes())?;
-    let mut answer = Vec::new();
-    let read = stream.take(ANSWER_MAX).read_to_end(&mut answer);
-    read.with_context(|| format!("{address} does not answer {method} {path}"))?;
-    parse(answer).with_context(|| format!("{address} on {method} {path}"))
-}
-
-/// Head and body of a whole answer.
-fn parse(mut bytes: Vec<u8>) -> anyhow::Result<Answer> {
-    let end = bytes.windows(4).position(|bytes| bytes == b"\r\n\r\n");
-    let end = end.context("the answer has no head")?;
-    let body = bytes.split_off(end + 4);
-    let head = String::from_utf8(bytes).context("the answer's head is no text")?;
-    let answer = Answer { head, body };
-    if let Some(length) = answer.header("content-length") {
-        let length: usize = length.parse().context("the answer's length is no number")?;
-        ensure!(answer.body.len() == length, "{} of {length} bytes came", answer.body.len());
-    }
-    let is_chunked = answer.header("transfer-encoding").is_some();
-    ensure!(!is_chunked, "the answer is chunked, which no node does");
-    let status = answer.head.split(' ').nth(1).unwrap_or("");
-    if status != "200" {
-        bail!("answered {status}: {}", String::from_utf8_lossy(&answer.body).trim());
-    }
-    Ok(answer)
+    let read_timeout = if path.starts_with("/state") { STATE_TIMEOUT } else { TIMEOUT };
+    let response = Request::new(address, method, path, stretched(TIMEOUT))
+        .read_timeout(stretched(read_timeout))
+        .body_max(ANSWER_MAX)
+        .send();
+    let mut response = response.with_context(|| format!("{method} {path} at {address}"))?;
+    Ok(Answer { body: std::mem::take(&mut response.body), head: response })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read as _;
+    use std::io::{Read as _, Write as _};
     use std::net::TcpListener;
 
     use super::*;
@@ -158,9 +130,9 @@ mod tests {
     #[test]
     fn half_an_answer_is_none() {
         let cut = served(b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nhi").unwrap_err();
-        assert!(format!("{cut:#}").ends_with("2 of 3 bytes came"), "{cut:#}");
+        assert!(format!("{cut:#}").ends_with("received 2 of 3 bytes"), "{cut:#}");
         let refused = served(b"HTTP/1.1 404 Not Found\r\n\r\nno such path\n").unwrap_err();
-        assert!(format!("{refused:#}").ends_with("answered 404: no such path"), "{refused:#}");
+        assert!(format!("{refused:#}").ends_with("status 404: no such path"), "{refused:#}");
         assert!(served(b"nonsense").is_err());
     }
 

@@ -225,6 +225,6 @@ fn a_node_is_asked_from_within_the_network() {
         lab.view.status(2)
     });
     assert_eq!(status.unwrap().role, "follower");
-    assert!(lab.view.status(1).unwrap_err().to_string().contains("nobody listens"));
+    assert!(format!("{:#}", lab.view.status(1).unwrap_err()).contains("cannot connect"));
     lab.down().unwrap();
 }
