@@ -1,7 +1,6 @@
-//! The command line, and the checked plan that it makes.
+//! Command-line arguments, and the plan that is built from them.
 //!
-//! [`Arguments`] is what was typed and may be nonsense; [`Plan`] is proof that it holds together and is made by
-//! [`Plan::new`] alone. Nothing behind it checks again.
+//! [`Arguments`] is the unchecked input. [`Plan::new`] validates it and builds a [`Plan`], which is not checked again.
 
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
@@ -22,268 +21,270 @@ use crate::progress::Progress;
 use crate::workload::quantity::probability;
 use crate::workload::{KvShape, Workload, WorkloadError};
 
-/// Threads, at most.
+/// Maximum number of threads.
 pub const THREADS_MAX: u32 = 256;
 
-/// Sessions or plain ports, all threads together, at most.
+/// Maximum number of sessions (or ports with `--plain`) over all threads.
 pub const SESSIONS_MAX: u32 = 65_536;
 
-/// Requests per second, at most.
+/// Maximum rate in requests per second.
 pub const RATE_MAX: f64 = 1e9;
 
-/// Load on a cluster, with latency counted from the scheduled moment.
+/// Generates load on a cluster and measures throughput and latency.
 ///
-/// Requests are sent when a seeded schedule says so, whatever was answered (--rate), or a fixed number is kept open
-/// (--open). Prints a line per second on standard error and a table at the end.
+/// With --rate, requests follow a seeded schedule regardless of replies, and latency counts from the scheduled time.
+/// With --open, a fixed number of requests is kept in flight. Prints a line per second on standard error and a table at
+/// the end. On a signal it stops sending, waits for requests in flight and reports. A second signal exits at once.
 ///
-/// Interrupted, it sends no more, waits for the answers under way, and reports what was done; a second signal ends it at
-/// once.
-///
-/// Exit status: 0 the run went through; 1 it did not, nothing was answered, or replies were not what was asked for; 2 the command
-/// line or the configuration is wrong; 130, 143 or 129 it was interrupted by SIGINT, SIGTERM or SIGHUP, and has reported.
+/// Exit status: 0 success; 1 the run failed, no request was answered, or replies were invalid; 2 invalid command line
+/// or configuration; 130, 143 or 129 interrupted by SIGINT, SIGTERM or SIGHUP (the report was printed).
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "lancet",
     version,
-    override_usage = "lancet [--xdp CARD -- | --dpdk EAL… --] [--config <FILE>] [OPTIONS]"
+    override_usage = "lancet [--xdp NIC -- | --dpdk EAL… --] [--config <FILE>] [OPTIONS]"
 )]
 pub struct Arguments {
-    /// The cluster's file; without it the one that HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron.
+    /// Cluster configuration file. Default: the file named by HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron.
     #[arg(long, value_name = "FILE", default_value_os_t = usual_cluster_file(), hide_default_value = true)]
     pub config: PathBuf,
-    /// Name of the group in it; the first one if not given.
+    /// Name of the group. Default: the first group in the file.
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,
-    /// Requests per second, all threads together: an open loop.
+    /// Open loop: requests per second over all threads.
     #[arg(long, value_name = "PER_SECOND", required_unless_present = "open")]
     pub rate: Option<f64>,
-    /// Requests kept open, all threads together, each new one sent as one ends: a closed loop, which knows nothing of
-    /// coordinated omission.
+    /// Closed loop: requests in flight over all threads. Each completed request starts the next one. Latency is not
+    /// corrected for coordinated omission.
     #[arg(long, value_name = "N", conflicts_with_all = ["rate", "arrivals"])]
     pub open: Option<u32>,
-    /// How long to send, as in 10s, 500ms, 2m.
+    /// Duration of the run, such as 10s, 500ms or 2m.
     #[arg(long, value_parser = parse_duration, conflicts_with_all = ["phases", "phase_file"])]
     pub duration: Option<Duration>,
-    /// Phases instead of one duration, as in "before:10s,leader killed:5s,after:5s".
+    /// Named phases instead of one duration, such as "before:10s,leader killed:5s,after:5s".
     #[arg(long, value_name = "NAME:DURATION,...", conflicts_with = "phase_file")]
     pub phases: Option<String>,
-    /// A file with one phase per line, as in "before:10s".
+    /// Read the phases from a file, one per line, such as "before:10s".
     #[arg(long, value_name = "FILE")]
     pub phase_file: Option<PathBuf>,
-    /// What to send: kv, `stss_<time us>_<request>_<reply>` or `stssr_<time us>_<request>_<reply>_<read ratio>`, where a
-    /// number may be N, exp:MEAN, uni:LOW:HIGH or bimodal:LOW:HIGH:SHARE.
+    /// Workload: kv, `stss_<time us>_<request>_<reply>` or `stssr_<time us>_<request>_<reply>_<read ratio>`. A number
+    /// may be N, exp:MEAN, uni:LOW:HIGH or bimodal:LOW:HIGH:SHARE.
     #[arg(long, default_value = "kv")]
     pub workload: String,
-    /// Distribution of the gaps between requests.
+    /// Distribution of inter-arrival times.
     #[arg(long, value_enum, default_value_t = Gaps::Exponential)]
     pub arrivals: Gaps,
-    /// Sending threads, each with a socket of its own.
+    /// Number of sending threads. Each has its own socket.
     #[arg(long, default_value_t = 1)]
     pub threads: u32,
-    /// Sessions, all threads together (with --plain: ports); 4 for each thread if not given.
+    /// Number of sessions over all threads (ports with --plain). Default: 4 per thread.
     #[arg(long, value_name = "N")]
     pub sessions: Option<u32>,
-    /// Seed of schedule and requests; a new one for each run if not given.
+    /// Seed for the schedule and the requests. Default: a new seed for each run.
     #[arg(long)]
     pub seed: Option<u64>,
     /// Write the report as JSON to this file.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// Write every operation to this file, for the check of histories.
+    /// Record every operation in this file, for history-check.
     #[arg(long, value_name = "FILE")]
     pub history: Option<PathBuf>,
-    /// Speak the published R2P2 only: no sessions, no repetitions. With mode `unreplicated` in the file this loads any R2P2 server.
+    /// Use standard R2P2, without sessions or retries. In mode `unreplicated` this works with any R2P2 server.
     #[arg(long)]
     pub plain: bool,
-    /// Give a request up after this time; its outcome is then unknown.
+    /// Request timeout. The outcome of a request that times out is unknown.
     #[arg(long, value_parser = parse_duration, default_value = "2s")]
     pub timeout: Duration,
-    /// Retry a request after this silence, and double the time with each try; `auto` follows the measured round trip. With --plain
-    /// nothing is retried: new requests then go to another server.
+    /// Retry a request after this time, doubled on each attempt. `auto` follows the measured round-trip time. With
+    /// --plain there are no retries, and new requests go to another server instead.
     #[arg(long, value_parser = parse_retry_after, default_value = "auto")]
     pub retry_after: Duration,
-    /// What a thread does while nothing is due.
+    /// How a thread waits when no request is due.
     #[arg(long, value_enum, default_value_t = Idle::Wait)]
     pub idle: Idle,
     /// kv: number of keys.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
     pub keys: u32,
-    /// kv: bytes of a value.
+    /// kv: value size in bytes.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     pub value: u32,
-    /// kv: share of reads, 0 to 1.
+    /// kv: fraction of requests that are reads, 0 to 1.
     #[arg(long, default_value_t = 0.5, value_parser = probability)]
     pub reads: f64,
-    /// kv: share of scans among the reads, 0 to 1; 0.05 if not given, but 0 in mode `unreplicated`, where histories are
-    /// decided key by key.
+    /// kv: fraction of reads that are scans, 0 to 1. Default: 0.05, or 0 in mode `unreplicated`, whose histories are
+    /// checked per key.
     #[arg(long, value_parser = probability)]
     pub scans: Option<f64>,
-    /// Address of this machine to send from; the one that leads to the cluster if not given.
+    /// Source address. Default: the local address that routes to the cluster.
     #[arg(long, value_name = "ADDRESS")]
     pub from: Option<IpAddr>,
-    /// On DPDK: the Ethernet port, by its number or its device's name.
+    /// DPDK: the Ethernet port, as a number or a device name.
     #[arg(long, value_name = "PORT", default_value = "0")]
     pub port: String,
-    /// The EAL's arguments, from before `--`; see [`Arguments::of`].
+    /// The EAL arguments before `--`. See [`Arguments::of`].
     #[arg(skip)]
     pub dpdk: Option<Vec<String>>,
-    /// The card of `--xdp`, from before `--`; empty: the one that leads to the cluster.
+    /// The NIC given to `--xdp` before `--`. Empty selects the NIC that routes to the cluster.
     #[arg(skip)]
     pub xdp: Option<String>,
-    /// How to show that the run goes on.
+    /// Format of the progress output.
     #[arg(long, value_enum, default_value_t = Progress::Text)]
     pub progress: Progress,
-    /// No line per second, no table.
+    /// Print no progress lines and no table.
     #[arg(long)]
     pub quiet: bool,
 }
 
-/// What a thread does while nothing is due.
+/// How a thread waits when no request is due.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum Idle {
-    /// Poll on: the most exact, for a core of its own.
+    /// Busy-poll. Most accurate, and needs a dedicated core.
     Spin,
-    /// Wait in the kernel for a packet or the next moment when that is 100 us away or more, else poll on.
+    /// Sleep until a packet arrives or a request is due, if that is at least 100 us away. Otherwise busy-poll.
     Wait,
-    /// Always wait in the kernel: later by some 50 us, and easy on cores that others need.
+    /// Always sleep in the kernel. Adds about 50 us, and leaves the CPU to other processes.
     Sleep,
 }
 
-/// A run that holds together.
+/// A validated description of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Where to send.
+    /// The target cluster.
     pub cluster: Cluster,
-    /// Place of the group in it.
+    /// Index of the target group in the cluster.
     pub group: usize,
     /// When to send.
     pub pace: Pace,
-    /// Seed of all that is drawn.
+    /// Seed for all random choices.
     pub seed: u64,
-    /// Sending threads; at least 1.
+    /// Number of sending threads, at least 1.
     pub threads: u32,
-    /// How the report divides it.
+    /// The phases into which the report is divided.
     pub phases: Phases,
     /// What to send.
     pub workload: Workload,
-    /// Sessions of each thread, or plain ports; at least 1.
+    /// Sessions per thread (ports with `--plain`), at least 1.
     pub sessions_per_thread: u32,
-    /// Whether to use sessions.
+    /// Whether to use standard R2P2 instead of sessions.
     pub plain: bool,
-    /// After which a request is given up.
+    /// Request timeout.
     pub timeout: Duration,
-    /// After which a request is repeated for the first time.
+    /// Time until the first retry.
     pub retry_after: Duration,
-    /// What a thread does while nothing is due.
+    /// How a thread waits when no request is due.
     pub idle: Idle,
-    /// Address to send from.
+    /// Source address.
     pub from: Option<IpAddr>,
-    /// DPDK instead of the kernel's sockets.
+    /// Use DPDK instead of kernel sockets.
     pub dpdk: Option<DpdkPlan>,
-    /// A card's rings beside them; an empty name: the one that leads to the cluster.
+    /// The NIC for `AF_XDP`. An empty name selects the NIC that routes to the cluster.
     pub xdp: Option<String>,
 }
 
-/// Where the load goes out on DPDK.
+/// DPDK settings of a run.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DpdkPlan {
-    /// The EAL's arguments.
+    /// The EAL arguments.
     pub eal: Vec<String>,
     /// The Ethernet port.
     pub port: String,
-    /// The address to send from, which no kernel has.
+    /// The source address. No kernel interface may have it.
     pub from: SocketAddr,
 }
 
-/// Why the arguments make no run.
+/// An error in the arguments or the configuration.
 #[derive(Debug, Error)]
 pub enum PlanError {
-    /// The cluster's file.
+    /// The configuration file cannot be read or is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// No such group.
     #[error("--group {name}: {file} has no such group; it has {known}")]
     Group {
-        /// What was asked for.
+        /// The requested group.
         name: String,
-        /// Where it was looked for.
+        /// The configuration file.
         file: String,
-        /// What is there.
+        /// The groups in the file.
         known: String,
     },
-    /// Too little, too much, or no number.
+    /// The rate is out of range or not a number.
     #[error("--rate {0}: must be above 0 and at most {RATE_MAX:e}")]
     Rate(f64),
-    /// Too few for the threads, or more than the sessions allow.
+    /// `--open` is below the number of threads or above the capacity of the sessions.
     #[error(
         "--open {open}: must be at least --threads {threads}, and at most {most} with {sessions} sessions (--sessions)"
     )]
     Open {
-        /// What was asked for.
+        /// The requested number of requests in flight.
         open: u32,
-        /// Each thread needs one.
+        /// The number of threads, which is the minimum.
         threads: u32,
-        /// What all windows together have room for.
+        /// The capacity of all session windows together.
         most: u64,
-        /// Sessions of all threads.
+        /// The number of sessions over all threads.
         sessions: u32,
     },
-    /// Neither a duration nor phases.
+    /// Neither a duration nor phases were given.
     #[error("no duration: give --duration 10s, or --phases \"before:10s,after:5s\"")]
     NoDuration,
-    /// The text of the phases.
+    /// The phases cannot be parsed.
     #[error("--phases: {0}")]
     Phases(#[from] PhaseError),
-    /// The file of the phases.
+    /// The phase file cannot be read.
     #[error("--phase-file {file}: {source}")]
     PhaseFile {
-        /// Name of the file as it was given.
+        /// The file name as given.
         file: String,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// Too few or too many.
+    /// The number of threads is out of range.
     #[error("--threads {0}: must be 1 to {THREADS_MAX}")]
     Threads(u32),
-    /// Too few or too many.
+    /// The number of sessions is out of range.
     #[error(
         "--sessions {sessions}: must be at least --threads {threads} and at most {SESSIONS_MAX}"
     )]
     Sessions {
-        /// What was asked for.
+        /// The requested number of sessions.
         sessions: u32,
-        /// Each thread needs one.
+        /// The number of threads, which is the minimum.
         threads: u32,
     },
-    /// The workload.
+    /// The workload is invalid.
     #[error("--workload {text}: {source}")]
     Workload {
-        /// What was asked for.
+        /// The workload as given.
         text: String,
-        /// What is wrong with it.
+        /// The cause.
         source: WorkloadError,
     },
-    /// DPDK has one queue, which one connection of one thread has.
-    #[error("--dpdk: one thread with one session sends there; leave --threads and --sessions out")]
+    /// DPDK uses a single queue, which belongs to one connection of one thread.
+    #[error("--dpdk supports one thread with one session only: omit --threads and --sessions")]
     DpdkIsOne,
-    /// A card gives its packets to one program, whose rings one connection of one thread has.
-    #[error("--xdp: one thread with one session sends there; leave --threads and --sessions out")]
+    /// A NIC has a single XDP program, whose rings belong to one connection of one thread.
+    #[error("--xdp supports one thread with one session only: omit --threads and --sessions")]
     XdpIsOne,
-    /// The kernel does not choose.
-    #[error("--dpdk: give the address to send from with --from, one that no other host has")]
+    /// With DPDK the kernel cannot choose a source address.
+    #[error("--dpdk needs a source address: give --from with an address that no other host uses")]
     DpdkFrom,
-    /// Requests that the cluster would refuse.
-    #[error("requests of up to {longest} bytes: the cluster takes {limit} (limits.request_max)")]
+    /// The workload's requests exceed the cluster's limit.
+    #[error(
+        "requests of up to {longest} bytes exceed the cluster's limit of {limit} (limits.request_max)"
+    )]
     RequestTooLong {
-        /// The longest that the workload can draw, in bytes.
+        /// The workload's largest request, in bytes.
         longest: u64,
         /// The cluster's limit, in bytes.
         limit: u64,
     },
-    /// Replies that the cluster would not send.
-    #[error("replies of up to {longest} bytes: the cluster sends {limit} (limits.reply_max)")]
+    /// The workload's replies exceed the cluster's limit.
+    #[error(
+        "replies of up to {longest} bytes exceed the cluster's limit of {limit} (limits.reply_max)"
+    )]
     ReplyTooLong {
-        /// The longest that the workload asks for, in bytes.
+        /// The workload's largest reply, in bytes.
         longest: u64,
         /// The cluster's limit, in bytes.
         limit: u64,
@@ -291,11 +292,11 @@ pub enum PlanError {
 }
 
 impl Plan {
-    /// Checks the arguments against each other and against the cluster's file, which it reads.
+    /// Reads the configuration file and validates the arguments against it and against each other.
     ///
     /// # Errors
     ///
-    /// [`PlanError`] for the first thing wrong.
+    /// The first [`PlanError`] found.
     pub fn new(arguments: &Arguments) -> Result<Self, PlanError> {
         let cluster = Cluster::load(&cluster_file(Some(&arguments.config))?)?;
         let group = place_of_group(&cluster, arguments)?;
@@ -316,7 +317,7 @@ impl Plan {
             return Err(PlanError::Sessions { sessions, threads });
         }
         let Arguments { keys, value, reads, scans, .. } = *arguments;
-        // Without a log a history is decided by searching for an order, key by key, and a scan is of many keys.
+        // Without a log, the checker searches for an order key by key. A scan spans many keys.
         let has_log = cluster.groups[group].mode != Mode::Unreplicated;
         let scans = scans.unwrap_or(if has_log { 0.05 } else { 0.0 });
         let shape = KvShape { keys, value, reads, scans };
@@ -346,13 +347,13 @@ impl Plan {
         })
     }
 
-    /// Requests open at a time in one session, at most.
+    /// Maximum number of requests in flight per session.
     #[must_use]
     pub fn open_per_session(&self) -> u32 {
         open_per_session(&self.cluster.groups[self.group].limits, self.sessions_per_thread)
     }
 
-    /// Requests per second that the ids of plain clients leave room for; none for others.
+    /// The highest rate that the request IDs of standard R2P2 clients allow. `None` with sessions.
     #[must_use]
     pub fn plain_rps_max(&self) -> Option<f64> {
         let window = self.cluster.groups[self.group].limits.plain_window.as_secs_f64();
@@ -360,14 +361,14 @@ impl Plan {
         self.plain.then_some(ids / window)
     }
 
-    /// How the group replicates.
+    /// The group's replication mode.
     #[must_use]
     pub fn mode(&self) -> Mode {
         self.cluster.groups[self.group].mode
     }
 }
 
-/// A UDP port that nobody else has on an address of our own: any.
+/// Any of these UDP ports will do, because the source address is not shared.
 const DPDK_PORTS: core::ops::Range<u16> = 32_768..60_999;
 
 fn dpdk(arguments: &Arguments) -> Result<Option<DpdkPlan>, PlanError> {
@@ -381,17 +382,17 @@ fn dpdk(arguments: &Arguments) -> Result<Option<DpdkPlan>, PlanError> {
 }
 
 impl Arguments {
-    /// Reads a command line, the program's name first: `lancet [--xdp CARD -- | --dpdk EAL… --] …`, as a node's.
+    /// Parses a command line, including the program name: `lancet [--xdp NIC -- | --dpdk EAL… --] …`, as for a node.
     ///
     /// # Errors
     ///
-    /// As clap's: what was wrong, or the text of `--help`.
+    /// The error from clap, which may be the text of `--help`.
     pub fn of(words: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let mut words: Vec<OsString> = words.into_iter().collect();
         let (mut eal, mut xdp) = (None, None);
         if words.get(1).is_some_and(|word| word == "--xdp") {
             let wrong = || {
-                let text = "--xdp: the name of a card, or none, and `--` follow: lancet --xdp eth0 -- --config FILE …";
+                let text = "--xdp: expected an optional NIC name and then `--`: lancet --xdp eth0 -- --config FILE …";
                 Self::command().error(clap::error::ErrorKind::MissingRequiredArgument, text)
             };
             let end = words.iter().position(|word| word == "--").filter(|&end| end <= 3);
@@ -401,7 +402,7 @@ impl Arguments {
         }
         if words.get(1).is_some_and(|word| word == "--dpdk") {
             let wrong = || {
-                let text = "--dpdk: the EAL's arguments end with `--`: lancet --dpdk EAL… -- --config FILE …";
+                let text = "--dpdk: the EAL arguments must end with `--`: lancet --dpdk EAL… -- --config FILE …";
                 Self::command().error(clap::error::ErrorKind::MissingRequiredArgument, text)
             };
             let end = words.iter().position(|word| word == "--").ok_or_else(wrong)?;
@@ -413,19 +414,19 @@ impl Arguments {
     }
 }
 
-/// Requests that a thread has memory for.
+/// Request slots allocated per thread.
 const OPEN_PER_THREAD: u32 = 65_536;
 
-/// Requests that every session has memory for.
+/// Minimum number of request slots per session.
 const OPEN_MIN: u32 = 64;
 
-/// What a session's window allows, unless the sessions are many.
+/// The session window, reduced if a thread has many sessions.
 fn open_per_session(limits: &Limits, sessions_per_thread: u32) -> u32 {
     let share = OPEN_PER_THREAD / sessions_per_thread;
     share.clamp(OPEN_MIN, limits.session_window.max(OPEN_MIN))
 }
 
-/// `most`: requests that may be open in all sessions together.
+/// `most` is the limit on requests in flight over all sessions.
 fn pace(
     arguments: &Arguments,
     duration: Duration,
@@ -442,7 +443,7 @@ fn pace(
             Err(PlanError::Open { open, threads, most, sessions })
         };
     }
-    // The command line asks for one of the two.
+    // clap requires either `--rate` or `--open`.
     let rate = arguments.rate.unwrap_or_default();
     if !(rate > 0.0 && rate <= RATE_MAX) {
         return Err(PlanError::Rate(rate));

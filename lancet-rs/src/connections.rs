@@ -47,7 +47,7 @@ pub enum ConnectionsError {
     #[error("--xdp: {0}")]
     Xdp(String),
     /// The system cannot watch the sockets.
-    #[error("cannot wait for the sockets: {0}; raise the limit of open files (`ulimit -n`)")]
+    #[error("cannot poll the sockets: {0}. Raise the open file limit (`ulimit -n`)")]
     Watch(#[from] Errno),
 }
 
@@ -100,7 +100,10 @@ fn connect(
     if !socket.copies_by_tc() && cluster.group(options.group).is_some_and(wants_tc) {
         static SAID: Once = Once::new();
         SAID.call_once(|| {
-            stdio::eprintln!("lancet: fan_out: tc takes Linux 6.6, CAP_NET_ADMIN, CAP_BPF, CAP_PERFMON, and at most 63 sessions: copies are sent one by one");
+            stdio::eprintln!(
+                "lancet: fan_out: tc needs Linux 6.6, CAP_NET_ADMIN, CAP_BPF, CAP_PERFMON, and at \
+                     most 63 sessions. Sending each copy separately instead"
+            );
         });
     }
     epoll::add(watch, &socket, EventData::new_u64(place.into()), EventFlags::IN)?;

@@ -1,8 +1,8 @@
-//! Load with honest latency, for any service behind R2P2 (after Lancet, USENIX ATC 2019).
+//! A load generator for any R2P2 service that accounts for coordinated omission (after Lancet, USENIX ATC 2019).
 //!
 //! ```text
-//! cli ─> Plan ─┬─> pace       when to send: arrivals, a seeded schedule that no answer can move, or as answers come
-//!              ├─> workload   what to send, and what the reply must look like
+//! cli ─> Plan ─┬─> pace       when to send: a seeded schedule (arrivals) or a closed loop
+//!              ├─> workload   what to send, and which reply to expect
 //!              └─> run ──> load (a thread) ──> connections ──> hovercraft-client, a socket and a session each
 //!                   │        ├─> measure: histogram, timeline   counts and latencies by phase
 //!                   │        ├─> live ──> progress              a line per second
@@ -10,16 +10,19 @@
 //!                   └─> report                                  table and JSON
 //! ```
 //!
-//! Three kinds of time are kept apart. Latency runs from the *scheduled* moment to the answer: what a user would have
-//! waited, whatever the generator or a full window did in between. Time from the first *send* is the service's and the
-//! network's share. *Lateness*, from the scheduled moment to when the generator came to the request, is its own error; a
-//! generator that does not keep up says so in the report.
+//! The report separates three times:
+//! - Latency runs from the *scheduled* time to the reply. It is what a user would have waited, including any delay in
+//!   the generator or behind a full window.
+//! - The time from the first *send* to the reply is spent in the network and the service.
+//! - *Lateness* runs from the scheduled time until the generator handles the request. It is the generator's own error,
+//!   and the report warns if the generator does not keep up.
 //!
-//! That is open-loop load. In a *closed* loop (`--open N`) a fixed number of requests is kept under way, and latency runs
-//! from the send: it shows what a service can take, but while that stalls nothing is sent, so nothing is known of what users
-//! who do not wait for each other would have seen (coordinated omission). The report says which it was.
+//! That describes an open loop. A *closed* loop (`--open N`) keeps a fixed number of requests in flight and measures
+//! latency from the send. It shows the maximum throughput. However, it sends nothing while the service stalls, so it
+//! hides the latency that independent users would see (coordinated omission). The report notes a closed loop.
 //!
-//! Modules number their invariants; tests quote the numbers. `tests/loopback.rs` runs all of it against a server.
+//! Modules number their invariants, and tests refer to the numbers. `tests/loopback.rs` tests the whole generator
+//! against a server.
 #![forbid(unsafe_code)]
 
 pub mod arrivals;

@@ -1,4 +1,4 @@
-//! The program. See the crate's documentation and `lancet --help`.
+//! The `lancet` binary. See the crate documentation and `lancet --help`.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
@@ -25,7 +25,7 @@ fn program(arguments: Arguments) -> ExitCode {
     match load(&arguments, &plan, words, &Stop::on_signals(), &connect) {
         Ok(End::Good) => ExitCode::SUCCESS,
         Ok(End::BadReplies) => ExitCode::FAILURE,
-        // As shells count it: 128 and the signal.
+        // The shell convention: 128 plus the signal number.
         Ok(End::Interrupted(signal)) => ExitCode::from(signal.saturating_add(128)),
         Err(error) => {
             eprintln!("lancet: {error:#}");

@@ -39,7 +39,7 @@ pub enum PhaseError {
     #[error("no phases: give at least one as name:duration, as in before:10s")]
     None,
     /// Too many to report.
-    #[error("{0} phases: at most {PHASES_MAX}")]
+    #[error("{0} phases: at most {PHASES_MAX} are allowed")]
     TooMany(usize),
     /// No colon.
     #[error("phase {place}: no duration; write name:duration, as in before:10s")]

@@ -1,4 +1,4 @@
-//! From a command line to a report: what `lancet` does, for whoever makes the connections.
+//! Runs a plan and prints its report. The caller supplies the connections.
 
 use std::fs;
 
@@ -12,22 +12,23 @@ use crate::report::{Line, Origin, Report};
 use crate::run::{Connect, print_json, run};
 use crate::stop::Stop;
 
-/// How a run ended that has a report.
+/// The outcome of a run that produced a report.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum End {
-    /// As it should.
+    /// The run succeeded.
     Good,
-    /// Replies were not what was asked for.
+    /// Some replies did not match their requests.
     BadReplies,
-    /// By this signal.
+    /// The run was interrupted by this signal.
     Interrupted(u8),
 }
 
-/// Runs the plan over connections that `connect` makes, and shows its result; `words` are the command line, for the report.
+/// Runs the plan over the connections that `connect` creates, and prints the result. `words` is the command line, which
+/// the report records.
 ///
 /// # Errors
 ///
-/// When there is no result, it cannot be written, or it is that nothing was answered.
+/// The run produced no result, the result cannot be written, or no request was answered.
 pub fn load(
     arguments: &Arguments,
     plan: &Plan,
@@ -43,7 +44,7 @@ pub fn load(
     let is_unreplicated = plan.cluster.groups[plan.group].mode == Mode::Unreplicated;
     if is_unreplicated && !plan.plain && progress == Progress::Text {
         eprint!(
-            "lancet: note: without --plain, requests carry an extension at which the original R2P2 server aborts\n"
+            "lancet: note: without --plain, requests carry an extension that makes the reference R2P2 server abort\n"
         );
     }
     let measures = match run(plan, arguments.history.as_deref(), progress, stop, connect) {
@@ -63,7 +64,7 @@ pub fn load(
         command: quoted(words),
     };
     let report = Report::new(&plan.phases, &measures, origin);
-    let json = report.json().context("the report as JSON")?;
+    let json = report.json().context("cannot serialize the report as JSON")?;
     let written = arguments.json.as_ref().map_or(Ok(()), |file| {
         fs::write(file, json + "\n").with_context(|| file.display().to_string())
     });
@@ -86,32 +87,35 @@ pub fn load(
     })
 }
 
-/// Nothing was answered: what became of the requests, and what to look at.
+/// The error message for a run without replies: what happened to the requests, and what to check.
 fn why_silent(plan: &Plan, total: &Line) -> String {
     let Line { unknown, refused, unsent, .. } = total;
     let group = &plan.cluster.groups[plan.group];
     let servers: Vec<String> = group.members.iter().map(|one| one.data.to_string()).collect();
     let servers = servers.join(", ");
     let fate = format!(
-        "nothing was answered: {unknown} requests without an answer within {:?}, {refused} refused, {unsent} never sent",
+        "nothing was answered: {unknown} requests timed out after {:?}, {refused} refused, {unsent} never sent",
         plan.timeout
     );
     if refused > unknown {
         return format!(
-            "{fate}; the servers ({servers}) are there and refuse: is it too much for them? Lower --rate or --open"
+            "{fate}. The servers ({servers}) are reachable but refuse requests, and may be overloaded. Lower \
+             --rate or --open"
         );
     }
     let mode = match (plan.plain, group.mode) {
-        (true, Mode::Unreplicated) => "do they speak R2P2 at that port?",
+        (true, Mode::Unreplicated) => "they serve R2P2 on that port",
         (true, _) => {
-            "is the file's mode theirs? An R2P2 server that is no node of ours needs `mode: unreplicated`"
+            "they use the configured mode. An R2P2 server that is not a HovercRaft node needs `mode: unreplicated`"
         }
         (false, Mode::Unreplicated) => {
-            "are they nodes of ours? Any other R2P2 server needs --plain"
+            "they are HovercRaft nodes. Any other R2P2 server needs --plain"
         }
-        (false, _) => "does a majority of the cluster live?",
+        (false, _) => "a majority of the nodes is running",
     };
-    format!("{fate}; do servers run at {servers}, do packets reach them and come back, and {mode}")
+    format!(
+        "{fate}. Check that servers run at {servers}, that packets pass in both directions, and that {mode}"
+    )
 }
 
 /// A command line, quoted where a shell needs it.

@@ -1,4 +1,4 @@
-//! One line per second while a run goes on.
+//! Progress output: one line per second during a run.
 
 use core::time::Duration;
 
@@ -8,50 +8,50 @@ use serde::Serialize;
 use crate::live::{Count, Snapshot};
 use crate::report::span;
 
-/// In which form, and where, a run shows how it goes on.
+/// The format of the progress output.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum Progress {
-    /// A line for people, on standard error.
+    /// Text lines on standard error.
     Text,
-    /// A JSON object per line, on standard output; the line for people on standard error too.
+    /// One JSON object per line on standard output, and text lines on standard error.
     Json,
-    /// Nothing.
+    /// No progress output.
     None,
 }
 
-/// The last second. Counts are of that second, `open` of its end.
+/// Statistics of the last second. `open` is sampled at the end of that second.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Tick {
-    /// What this line is: `progress`.
+    /// The event type: `progress`.
     pub event: &'static str,
-    /// Since the start of the run.
+    /// Time since the start of the run.
     pub seconds: f64,
-    /// The phase that the schedule is in.
+    /// The current phase.
     pub phase: String,
-    /// First sends per second.
+    /// Requests sent per second, excluding retries.
     pub sent_rps: f64,
-    /// Answers per second.
+    /// Replies per second.
     pub answered_rps: f64,
-    /// Median time from the scheduled moment, in microseconds (to a 32nd of it).
+    /// p50 latency from the scheduled time, in microseconds, with a precision of 1/32.
     pub p50_us: f64,
-    /// 99 % of the answers came within this time of their scheduled moment.
+    /// p99 latency from the scheduled time, in microseconds.
     pub p99_us: f64,
-    /// Requests sent and not ended.
+    /// Requests in flight.
     pub open: u64,
-    /// Packets refused.
+    /// Packets rejected with a NACK.
     pub nacks: u64,
-    /// Requests sent again.
+    /// Retries sent.
     pub retries: u64,
-    /// Requests given up, outcome unknown.
+    /// Requests that timed out with an unknown outcome.
     pub unknown: u64,
-    /// Requests refused for good.
+    /// Requests refused permanently.
     pub refused: u64,
     /// Requests that were never sent, or were cancelled after a refusal.
     pub unsent: u64,
 }
 
 impl Tick {
-    /// What happened between two snapshots, `length` apart.
+    /// Computes the difference between two snapshots taken `length` apart.
     #[must_use]
     #[allow(clippy::cast_precision_loss, reason = "rates of one second")]
     pub fn new(
@@ -81,11 +81,11 @@ impl Tick {
         }
     }
 
-    /// The line for people.
+    /// The tick as a line of text.
     #[must_use]
     pub fn text(&self) -> String {
         format!(
-            "{:6.1} s  {}  {:.0}/s sent, {:.0}/s answered, p50 {}, p99 {}, {} open, {} NACKs, {} retries, {} unknown{}",
+            "{:6.1} s  {}  {:.0}/s sent, {:.0}/s answered, p50 {}, p99 {}, {} in flight, {} NACKs, {} retries, {} unknown{}",
             self.seconds,
             self.phase,
             self.sent_rps,
@@ -103,11 +103,11 @@ impl Tick {
         )
     }
 
-    /// The line for programs.
+    /// The tick as a line of JSON.
     ///
     /// # Errors
     ///
-    /// None that this type can cause.
+    /// Serializing this type does not fail.
     pub fn json(&self) -> serde_json::Result<String> {
         serde_json::to_string(self)
     }

@@ -1,16 +1,17 @@
-//! The result of a run: a table for people, JSON for programs.
+//! The result of a run, as a table and as JSON.
 //!
-//! Rates are of what was *scheduled* in a phase: `offered_rps` is the schedule, `achieved_rps` the part of it that was
-//! answered, then or later. Percentiles are of the time from the scheduled moment to the answer, over answered requests
-//! of all threads, merged (histogram.rs); times from the first send and the generator's own lateness stand beside them.
+//! Rates count the requests *scheduled* in a phase. `offered_rps` is the scheduled rate. `achieved_rps` is the
+//! throughput of those that were answered, in the phase or later. Percentiles measure from the scheduled time to the
+//! reply, over the answered requests of all threads (histogram.rs). Times from the first send and the generator's
+//! lateness are reported too.
 //!
 //! Invariants:
-//! - R1. What the generator itself did badly is said, never hidden: [`Report::warnings`] names each phase in which it did
-//!   not send on time, replies that were not what was asked for, and packets lost on this machine.
-//! - R2. `longest_write_gap_ms` of a phase is the longest time within it without an acknowledged write; the run's own is
-//!   taken over all phases at once, so that a gap across a boundary is whole there.
-//! - R3. A closed loop and an early end are named in [`Report::notes`]: in the first, rates and latencies mean something else
-//!   than under a schedule; after the second, phases end where the run did.
+//! - R1. The generator reports its own problems. [`Report::warnings`] lists each phase in which it sent late, invalid
+//!   replies, and packets dropped on this machine.
+//! - R2. A phase's `longest_write_gap_ms` is the longest time in that phase without an acknowledged write. The run's
+//!   value is computed over all phases together, so it includes a whole gap that crosses a phase boundary.
+//! - R3. [`Report::notes`] mentions a closed loop and an interrupted run. In a closed loop, rates and latencies have a
+//!   different meaning. After an interruption, the phases end where the run ended.
 
 use core::fmt::Write as _;
 use core::time::Duration;
@@ -20,80 +21,81 @@ use serde::Serialize;
 use crate::measure::{Measures, PacketCounts, PhaseMeasures};
 use crate::phases::{Phase, Phases};
 
-/// A generator that reaches 1 % of its requests later than this after their moment does not keep up.
+/// The generator does not keep up if its p99 lateness exceeds this.
 pub const LATE: Duration = Duration::from_millis(1);
 
-/// Everything that a run found out.
+/// All results of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// In order of time.
+    /// The phases in chronological order.
     pub phases: Vec<Line>,
     /// All phases together.
     pub total: Line,
-    /// The longest time without an acknowledged write, in milliseconds; `None` when no write was scheduled.
+    /// The longest time without an acknowledged write, in milliseconds. `None` if no write was scheduled.
     pub longest_write_gap_ms: Option<f64>,
     /// Requests scheduled.
     pub operations: u64,
-    /// Packets that did not serve.
+    /// Counts of lost and unusable packets.
     pub packets: PacketCounts,
-    /// Requests kept open, when this was a closed loop; `None` when a schedule said when to send.
+    /// Requests in flight in a closed loop. `None` for an open loop.
     pub open: Option<u32>,
-    /// When the run was interrupted, in seconds since its start; `None` when it went through.
+    /// Time of the interruption in seconds since the start. `None` if the run completed.
     pub interrupted_at_seconds: Option<f64>,
-    /// How the figures are to be read (R3); empty after a schedule that went through.
+    /// Notes on how to read the figures (R3). Empty after a completed open-loop run.
     pub notes: Vec<String>,
-    /// What makes these figures doubtful; empty in a good run.
+    /// Problems that make the figures unreliable. Empty after a good run.
     pub warnings: Vec<String>,
-    /// The seed that repeats the run.
+    /// The seed that reproduces the run.
     pub seed: u64,
-    /// The command that made it.
+    /// The command line.
     pub command: String,
-    /// The program that made it.
+    /// The program's name and version.
     pub version: String,
 }
 
-/// Where a report comes from.
+/// The parameters of a run that the report needs.
 #[derive(Clone, Debug)]
 pub struct Origin {
     /// Whether the workload has writes.
     pub has_writes: bool,
-    /// Requests kept open, when it was a closed loop.
+    /// Requests in flight in a closed loop.
     pub open: Option<u32>,
-    /// Requests per second that plain clients have ids for.
+    /// The highest rate that the request IDs of standard R2P2 clients allow.
     pub plain_rps_max: Option<f64>,
-    /// The seed that repeats the run.
+    /// The seed that reproduces the run.
     pub seed: u64,
     /// The command line.
     pub command: String,
 }
 
-/// A report as a line of progress.
+/// A report as an event in the JSON progress output.
 #[derive(Debug, Serialize)]
 pub struct Event<'a> {
-    /// What this line is: `report`.
+    /// The event type: `report`.
     event: &'static str,
     #[serde(flatten)]
     report: &'a Report,
 }
 
-/// One line of the table. Times in microseconds unless the name says otherwise; `None` without samples.
+/// One row of the table. Times are in microseconds unless the name gives a unit, and `None` without samples.
 #[derive(Clone, Debug, Serialize)]
 pub struct Line {
     /// The phase.
     pub name: String,
-    /// How long requests were scheduled in it.
+    /// The duration of the phase.
     pub seconds: f64,
     /// Scheduled requests per second.
     pub offered_rps: f64,
-    /// Those of them that were answered, per second, over the time until the last answer where that came behind the end.
+    /// Throughput: answered requests per second. If the last reply arrived after the end, the time extends to that
+    /// reply.
     pub achieved_rps: f64,
-    /// Half of the answers came within this time of their scheduled moment.
+    /// p50 latency, measured from the scheduled time.
     pub p50_us: Option<f64>,
-    /// 99 % did.
+    /// p99 latency.
     pub p99_us: Option<f64>,
-    /// 99.9 % did.
+    /// p99.9 latency.
     pub p999_us: Option<f64>,
-    /// All did.
+    /// Maximum latency.
     pub max_us: Option<f64>,
     /// As `p50_us`, counted from the first send.
     pub from_send_p50_us: Option<f64>,
@@ -101,34 +103,34 @@ pub struct Line {
     pub from_send_p99_us: Option<f64>,
     /// As `p999_us`, counted from the first send.
     pub from_send_p999_us: Option<f64>,
-    /// How late the generator itself was, for half of the requests.
+    /// p50 of the generator's lateness.
     pub late_p50_us: Option<f64>,
-    /// For 99 %.
+    /// p99 of the generator's lateness.
     pub late_p99_us: Option<f64>,
-    /// At worst.
+    /// Maximum of the generator's lateness.
     pub late_max_us: Option<f64>,
     /// Requests answered.
     pub answered: u64,
-    /// Packets refused (HC10).
+    /// Packets rejected with a NACK (HC10).
     pub nacks: u64,
-    /// Requests sent again.
+    /// Retries sent.
     pub retries: u64,
     /// Requests whose outcome is unknown.
     pub unknown: u64,
-    /// Requests refused for good.
+    /// Requests refused permanently.
     pub refused: u64,
-    /// Requests not executed: they found no room in a session's window in time, or were cancelled after a refusal.
+    /// Requests not executed, because the session window stayed full or they were cancelled after a refusal.
     pub unsent: u64,
-    /// Replies that are not what was asked for.
+    /// Replies that do not match their request.
     pub bad_replies: u64,
-    /// Replies in which the service says that it failed; they count as answered.
+    /// Replies that report a service failure. They count as answered.
     pub failed: u64,
     /// See R2.
     pub longest_write_gap_ms: Option<f64>,
 }
 
 impl Report {
-    /// Sums up what all threads measured.
+    /// Aggregates the measurements of all threads.
     #[must_use]
     pub fn new(phases: &Phases, measures: &Measures, origin: Origin) -> Self {
         let stopped_at = measures.stopped_at.map(Duration::from_nanos);
@@ -137,7 +139,7 @@ impl Report {
             let gap = || milliseconds(measures.writes.longest_gap(start..end));
             origin.has_writes.then(gap)
         };
-        // Answers that came behind the end took that time, too; not the last one's way.
+        // Replies after the end extend the measured time, except for the last reply's own transit time.
         let (last, end) = (Duration::from_nanos(measures.answered_until), phases.duration());
         let is_behind = last > end + end / 100;
         let until = |phase_end| if phase_end == end && is_behind { last } else { phase_end };
@@ -175,7 +177,7 @@ impl Report {
         }
     }
 
-    /// The table, and below it the warnings.
+    /// The table, followed by the warnings.
     #[must_use]
     pub fn table(&self) -> String {
         let lines: Vec<&Line> = match self.phases.as_slice() {
@@ -193,17 +195,17 @@ impl Report {
         text
     }
 
-    /// The same as a line of progress.
+    /// The report as a progress event.
     #[must_use]
     pub fn event(&self) -> Event<'_> {
         Event { event: "report", report: self }
     }
 
-    /// The same as JSON, indented.
+    /// The report as indented JSON.
     ///
     /// # Errors
     ///
-    /// None that this type can cause.
+    /// Serializing this type does not fail.
     pub fn json(&self) -> serde_json::Result<String> {
         serde_json::to_string_pretty(self)
     }
@@ -225,7 +227,7 @@ const HEADINGS: [&str; 12] = [
 ];
 
 impl Line {
-    /// `until`: when the phase's last answer came, if that was after its end.
+    /// `until` is the time of the phase's last reply if that came after its end.
     fn new(phase: &Phase, measured: &PhaseMeasures, until: Duration, gap: Option<f64>) -> Self {
         let PhaseMeasures { counts, from_schedule, from_send, pacing } = measured;
         let seconds = phase.end.saturating_sub(phase.start).as_secs_f64();
@@ -281,22 +283,19 @@ impl Line {
         let name = &self.name;
         if let Some(late) = self.late_p99_us.filter(|&late| late > LATE.as_secs_f64() * 1e6) {
             warnings.push(format!(
-                "{name}: the generator did not keep up: 1 % of the requests were reached {} or more after their \
-                 scheduled moment, which the latencies include; lower --rate, or give it more --threads and cores",
+                "{name}: the generator did not keep up: its p99 lateness is {}, which the latencies include. Lower \
+                 --rate, or add --threads and cores",
                 span(Some(late))
             ));
         }
         if self.bad_replies > 0 {
             warnings.push(format!(
-                "{name}: {} replies are not what was asked for; is this the service of the workload?",
+                "{name}: {} replies do not match their requests. Check that the group runs the workload's service",
                 self.bad_replies
             ));
         }
         if self.failed > 0 {
-            warnings.push(format!(
-                "{name}: in {} replies the service says that it failed",
-                self.failed
-            ));
+            warnings.push(format!("{name}: {} replies report a service failure", self.failed));
         }
         warnings
     }
@@ -306,34 +305,35 @@ impl Line {
 fn notes(open: Option<u32>, stopped_at: Option<Duration>) -> Vec<String> {
     let closed = open.map(|open| {
         format!(
-            "closed loop: {open} requests kept open, latency from the send; the offered rate is what the answers left \
-             room for, and a stall shows in {open} requests at most (coordinated omission is not accounted for)"
+            "closed loop: {open} requests in flight, latency measured from the send. The offered rate follows the \
+             replies, and a stall affects at most {open} requests (no correction for coordinated omission)"
         )
     });
     let interrupted = stopped_at.map(|at| {
         format!(
-            "interrupted after {:.1} s: the report is of what was sent until then",
+            "interrupted after {:.1} s: the report covers the requests sent until then",
             at.as_secs_f64()
         )
     });
     closed.into_iter().chain(interrupted).collect()
 }
 
-/// R1: the generator stands still when its ids are used up.
+/// R1: the generator stalls when it runs out of request IDs.
 fn ids_warning(achieved: f64, most: f64) -> Option<String> {
     (achieved > 0.9 * most).then(|| {
         format!(
-            "plain clients have ids for {most:.0} requests per second, so this may not be the most that the service can do; give more \
-             --sessions, or leave --plain out"
+            "request IDs limit standard R2P2 clients to {most:.0} requests per second, so the service may be \
+             faster than measured. Raise --sessions, or omit --plain"
         )
     })
 }
 
-/// R1: answers to a backlog make a short run seem faster than the service is.
+/// R1: replies to a backlog overstate the throughput of a short run.
 fn backlog_warning(late: u64, answered: u64) -> Option<String> {
     (late > answered / 10).then(|| {
         format!(
-            "{late} of {answered} answers came after the end: the service is slower than what was asked of it; lower --rate, or run longer"
+            "{late} of {answered} replies arrived after the end: the offered rate exceeds the service's \
+             throughput. Lower --rate, or run longer"
         )
     })
 }
@@ -343,21 +343,21 @@ fn packet_warnings(packets: &PacketCounts) -> Vec<String> {
     let mut warnings = Vec::new();
     if packets.lost_receiving > 0 {
         warnings.push(format!(
-            "{} packets were lost at the generator's own sockets; raise net.core.rmem_max, or give it more --threads \
-             and --sessions",
+            "{} packets were dropped at the generator's own sockets. Raise net.core.rmem_max, or --threads and \
+             --sessions",
             packets.lost_receiving
         ));
     }
     if packets.lost_sending > 0 {
         warnings.push(format!(
-            "the system would not send {} packets; raise net.core.wmem_max, or lower --rate",
+            "the system failed to send {} packets. Raise net.core.wmem_max, or lower --rate",
             packets.lost_sending
         ));
     }
     warnings
 }
 
-/// A time given in microseconds, at the unit that suits it.
+/// Formats a time given in microseconds with a suitable unit.
 #[must_use]
 pub fn span(us: Option<f64>) -> String {
     match us {
@@ -377,7 +377,7 @@ fn aligned(headings: &[&str], rows: &[Vec<String>]) -> String {
     let mut text = String::new();
     let mut line = |cells: &mut dyn Iterator<Item = &str>| {
         for (column, (cell, &width)) in cells.zip(&widths).enumerate() {
-            // Names to the left, numbers to the right.
+            // Names are left-aligned, numbers right-aligned.
             let _ = match column {
                 0 => write!(text, "{cell:<width$}"),
                 _ => write!(text, "  {cell:>width$}"),

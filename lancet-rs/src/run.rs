@@ -56,7 +56,7 @@ pub enum RunError {
     #[error("cannot catch signals: {0}")]
     Signals(io::Error),
     /// A thread stopped with a panic, which it has printed.
-    #[error("a sending thread stopped; its message stands above")]
+    #[error("a sending thread stopped: see its message above")]
     Stopped,
 }
 
@@ -299,10 +299,10 @@ impl Watch<'_> {
     fn phase_at(&self, at: Duration) -> &str {
         let phases = &self.plan.phases;
         if self.stop.asked().is_some() {
-            return "(interrupted: waiting for the last answers)";
+            return "(interrupted: waiting for the last replies)";
         }
         if at > phases.duration() {
-            return "(waiting for the last answers)";
+            return "(waiting for the last replies)";
         }
         let at = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
         &phases.list()[phases.place_of(at)].name

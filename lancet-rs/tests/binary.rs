@@ -248,7 +248,7 @@ fn replies_of_another_service_end_with_status_1() {
     // Longer than a stall, which could otherwise leave every request unsent.
     let output = lancet(&format!("--config {} --rate 200 --duration 800ms", config.display()));
     assert_eq!(output.status.code(), Some(1));
-    assert!(text(&output.stdout).contains("is this the service of the workload?"));
+    assert!(text(&output.stdout).contains("the group runs the workload's service"));
 }
 
 #[test]

@@ -214,7 +214,7 @@ fn c1_a_closed_loop_keeps_its_number_open_and_stalls_with_the_service() {
     let report = run.report();
     testing::timely!(report.total.p99_us.unwrap() < 300_000.0, "{report:?}");
     assert_eq!((report.open, report.total.late_p99_us), (Some(16), None));
-    assert!(report.notes[0].starts_with("closed loop: 16 requests kept open"));
+    assert!(report.notes[0].starts_with("closed loop: 16 requests in flight"));
     replay(&run.history);
 }
 
@@ -310,5 +310,5 @@ fn a_service_of_another_kind_is_noticed() {
     // Longer than a stall, which could otherwise leave every request unsent.
     let run = run_on(&server, "--rate 500 --duration 800ms --workload kv --reads 0");
     assert_eq!(run.counts().bad_replies, run.counts().answered);
-    assert!(run.report().warnings.iter().any(|w| w.contains("are not what was asked for")));
+    assert!(run.report().warnings.iter().any(|w| w.contains("do not match their requests")));
 }

@@ -110,7 +110,7 @@ fn faults_name_the_argument_and_the_bound() {
     );
     assert_eq!(
         fault("f7", &run(&["--workload", "stss_1_300000_8"])),
-        "requests of up to 300024 bytes: the cluster takes 262144 (limits.request_max)"
+        "requests of up to 300024 bytes exceed the cluster's limit of 262144 (limits.request_max)"
     );
     assert!(fault("f8", &run(&["--group", "other"])).contains("has no such group; it has main"));
     let phases = ["--rate", "1", "--phases", "a:1s,b"];

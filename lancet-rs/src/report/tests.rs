@@ -94,7 +94,7 @@ fn r1_a_generator_that_does_not_keep_up_says_so() {
     let late = report(5_000_000);
     assert_eq!(late.warnings.len(), 2);
     assert!(late.table().contains("warning: before: the generator did not keep up"));
-    assert!(late.table().contains("5.00 ms or more"));
+    assert!(late.table().contains("p99 lateness is 5.00 ms"));
 }
 
 #[test]
@@ -104,8 +104,10 @@ fn r1_packets_lost_on_this_machine_are_said() {
     let lost = PacketCounts { lost_receiving: 3, lost_sending: 2, ..PacketCounts::default() };
     (0..2).for_each(|_| measures.packets += lost);
     let report = Report::new(&phases, &measures, origin(true));
-    assert!(report.warnings[0].starts_with("6 packets were lost at the generator's own sockets"));
-    assert!(report.warnings[1].starts_with("the system would not send 4 packets"));
+    assert!(
+        report.warnings[0].starts_with("6 packets were dropped at the generator's own sockets")
+    );
+    assert!(report.warnings[1].starts_with("the system failed to send 4 packets"));
     let json: Value = serde_json::from_str(&report.json().unwrap()).unwrap();
     assert_eq!(json["packets"]["lost_receiving"], 6);
 }
@@ -121,7 +123,7 @@ fn r1_a_rate_that_is_not_the_services_is_said() {
     let report = Report::new(&phases, &measures, origin);
     assert_eq!(report.total.achieved_rps, 24_800.0);
     assert!(report.warnings[0].contains("25000 requests per second"), "{:?}", report.warnings);
-    assert!(report.warnings[1].contains("9000 of 31000 answers"), "{:?}", report.warnings);
+    assert!(report.warnings[1].contains("9000 of 31000 replies"), "{:?}", report.warnings);
 }
 
 #[test]
@@ -139,7 +141,11 @@ fn r3_a_closed_loop_says_what_it_does_not_know() {
     let phases = Phases::single("run", Duration::from_secs(1));
     let measures = Measures::new(&phases, Duration::ZERO);
     let report = Report::new(&phases, &measures, Origin { open: Some(64), ..origin(true) });
-    assert!(report.table().contains("\nnote: closed loop: 64 requests kept open, latency from"));
+    assert!(
+        report
+            .table()
+            .contains("\nnote: closed loop: 64 requests in flight, latency measured from")
+    );
     let json: Value = serde_json::from_str(&report.json().unwrap()).unwrap();
     assert_eq!((&json["open"], &json["interrupted_at_seconds"]), (&64.into(), &Value::Null));
 }

@@ -32,7 +32,7 @@ pub enum QuantityError {
     #[error("write a number, fixed:N, exp:MEAN, uni:LOW:HIGH or bimodal:LOW:HIGH:SHARE_OF_LOW")]
     Form,
     /// Too much.
-    #[error("{value} is too much: at most {max}")]
+    #[error("{value} is too large: at most {max}")]
     TooLarge {
         /// What was asked for.
         value: u64,
@@ -43,7 +43,7 @@ pub enum QuantityError {
     #[error("{0} to {1}: the low end must not be above the high end")]
     Ends(u64, u64),
     /// No probability.
-    #[error("a probability lies between 0 and 1")]
+    #[error("a probability must be between 0 and 1")]
     Probability,
 }
 

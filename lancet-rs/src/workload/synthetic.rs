@@ -167,8 +167,8 @@ mod tests {
         assert_eq!(Synthetic::parse("stss_10_4"), Err(WorkloadError::Form));
         assert_eq!(Synthetic::parse("echo:4"), Err(WorkloadError::Form));
         let error = Synthetic::parse("stssr_1_2_3_1.5").unwrap_err();
-        assert_eq!(error.to_string(), "read ratio: a probability lies between 0 and 1");
+        assert_eq!(error.to_string(), "read ratio: a probability must be between 0 and 1");
         let error = Synthetic::parse("stss_1_2_1048577").unwrap_err();
-        assert_eq!(error.to_string(), "reply size: 1048577 is too much: at most 1048576");
+        assert_eq!(error.to_string(), "reply size: 1048577 is too large: at most 1048576");
     }
 }
