@@ -1,47 +1,47 @@
-//! What an answer means: in words, as JSON, and as an exit status.
+//! Converts a reply to text, JSON and an exit status.
 //!
-//! In words, standard output has nothing but values, so that scripts can use it; everything else goes to standard error.
-//! As JSON, one object on standard output says all: `ok`, then `value`, `number`, `pairs` or `error`, and the log index at
-//! which the request was executed. Bytes that are no text are shown with `U+FFFD` in their place, in both.
+//! In text mode, standard output contains only values, so that scripts can use it. Everything else goes to standard
+//! error. In JSON mode, standard output has one object with `ok`, then `value`, `number`, `pairs` or `error`, and the
+//! log index at which the request was executed. Both modes show invalid UTF-8 as `U+FFFD`.
 
 use kv::{Failure, Pairs, Response, ResponseError};
 use serde_json::{Value, json};
 
-/// How the program ends.
+/// The exit status.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub enum Status {
-    /// Done.
+    /// Success.
     Done = 0,
-    /// The answer is no.
+    /// A negative result.
     No = 1,
-    /// The command line or the configuration is wrong.
+    /// The command line or the configuration is invalid.
     Usage = 2,
-    /// No answer.
+    /// No reply arrived.
     Unknown = 3,
 }
 
-/// What to print, and how to end.
+/// The output and exit status of a command.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
-    /// How to end.
+    /// The exit status.
     pub status: Status,
-    /// For standard output, without the last end of line; `None` for nothing at all.
+    /// Text for standard output, without the final newline. `None` prints nothing.
     pub output: Option<String>,
-    /// For standard error.
+    /// Text for standard error.
     pub error: Option<String>,
-    /// The same for programs.
+    /// The outcome as JSON.
     pub json: Value,
-    /// For standard output, in place of all else.
+    /// Raw bytes for standard output. They replace all other output.
     pub raw: Option<Vec<u8>>,
 }
 
 impl Outcome {
-    /// What the store answered to a request that was executed at `index` (0 = outside the log).
+    /// The outcome for the store's reply to a request executed at `index` (0 if outside the log).
     ///
     /// # Errors
     ///
-    /// [`ResponseError`] when the bytes are no answer of the store.
+    /// [`ResponseError`] if the bytes are not a reply of the store.
     pub fn of_reply(reply: &[u8], index: u64) -> Result<Self, ResponseError> {
         let response = Response::parse(reply)?;
         let mut outcome = match response {
@@ -63,7 +63,7 @@ impl Outcome {
         Ok(outcome)
     }
 
-    /// All pairs of a scan, which may have taken several requests; `more` when a limit left some out.
+    /// The outcome of a scan, which may have needed several requests. `more` is set if the limit cut it short.
     #[must_use]
     pub fn pairs(pairs: &[(Vec<u8>, Vec<u8>)], more: bool) -> Self {
         let lines: Vec<String> =
@@ -76,25 +76,25 @@ impl Outcome {
         Self::done(output, json!({"ok": true, "pairs": list, "more": more}))
     }
 
-    /// The cluster refused the request for good.
+    /// The cluster refused the request permanently.
     #[must_use]
     pub fn refused(why: &str) -> Self {
         Self::no(why, json!({"error": "refused", "message": why}))
     }
 
-    /// Nobody said how it ended; `why` is what is known instead.
+    /// The result of the request is unknown. `why` gives the cause.
     #[must_use]
     pub fn unknown(is_read: bool, why: &str) -> Self {
         let message = if is_read {
             why.to_owned()
         } else {
-            format!("{why}; the write may have been done, or may yet be")
+            format!("{why}; the write may have been applied, or may still be applied")
         };
         let json = json!({"ok": false, "error": "unknown", "message": message});
         Self { status: Status::Unknown, output: None, error: Some(message), json, raw: None }
     }
 
-    /// The program could not even ask.
+    /// The command failed with this status and message.
     #[must_use]
     pub fn failed(status: Status, message: &str) -> Self {
         let json = json!({"ok": false, "error": "failed", "message": message});
@@ -127,7 +127,7 @@ impl Outcome {
     }
 }
 
-/// The pairs of one reply, copied.
+/// Copies the pairs of one reply.
 #[must_use]
 pub fn collected(pairs: Pairs<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
     pairs.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).collect()
@@ -166,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    /// What the store makes of requests one after the other.
+    /// Executes the requests in order on a new store.
     fn outcomes(requests: &[Request<'_>]) -> Vec<Outcome> {
         let mut kv = Kv::default();
         let mut outcome = |index, request: &Request<'_>| {
@@ -226,7 +226,7 @@ mod tests {
     fn an_unknown_outcome_is_neither_yes_nor_no() {
         let unknown = Outcome::unknown(false, "no answer");
         assert_eq!(unknown.status as u8, 3);
-        assert!(unknown.error.unwrap().contains("may have been done"));
+        assert!(unknown.error.unwrap().contains("may have been applied"));
         assert_eq!(unknown.json["ok"], false);
     }
 

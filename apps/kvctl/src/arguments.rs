@@ -1,4 +1,4 @@
-//! What was typed, and the request that it stands for.
+//! Command-line arguments and their conversion to a request.
 
 use core::time::Duration;
 use std::ffi::OsString;
@@ -11,41 +11,43 @@ use kv::Request;
 
 /// Reads and writes the key-value store of a cluster.
 ///
-/// Exit status: 0 done; 1 the answer is no (no such key, another value than expected, refused or failed); 2 the command
-/// line or the configuration is wrong; 3 no answer (a write may have been done, or may yet be).
+/// Options may come before or after the command. With --json, failures are JSON too: one object with `error` on
+/// standard output. To inspect or administer the cluster itself (status, health, members, snapshots), use
+/// hovercraft-ctl.
 ///
-/// Options may stand before the command and behind it. With --json failures are JSON as well: one object on standard output, with `error`.
+/// Exit status: 0 success; 1 negative result (no such key, value mismatch, refused or failed); 2 invalid command line
+/// or configuration; 3 no reply (a write may have been applied, or may still be applied).
 #[derive(Clone, Debug, Parser)]
 #[command(name = "kvctl", version)]
 pub struct Arguments {
-    /// The cluster's file; without it the one that HOVERCRAFT_CONFIG names, else /etc/hovercraft/cluster.ron.
+    /// Cluster configuration file. Default: the file named by HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron.
     #[arg(long, global = true, value_name = "FILE", default_value_os_t = usual_cluster_file(), hide_default_value = true)]
     pub config: PathBuf,
-    /// Name of the group in it; the first one if not given.
+    /// Name of the group. Default: the first group in the file.
     #[arg(long, global = true, value_name = "NAME")]
     pub group: Option<String>,
-    /// Print the answer as one line of JSON.
+    /// Print the result as one line of JSON.
     #[arg(long, global = true)]
     pub json: bool,
-    /// Give up after this time, as in 5, 500ms or 2m.
+    /// Timeout, such as 5, 500ms or 2m.
     #[arg(long, global = true, value_name = "TIME", default_value = "5s", value_parser = span)]
     pub timeout: Duration,
-    /// A `-` that was typed behind `--` is one, and not standard input.
+    /// Whether `-` came after `--`, and so is a literal value instead of standard input.
     #[arg(skip)]
     pub is_literal: bool,
-    /// What to do.
+    /// The operation.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What to do.
+/// An operation on the store.
 #[derive(Clone, Debug, Eq, PartialEq, Subcommand)]
 pub enum Command {
     /// Print the value of a key.
     Get {
         /// The key.
         key: String,
-        /// Its bytes as they are, without an end of line: what `put KEY - < FILE` has read.
+        /// Print the exact bytes without a newline. This is the inverse of `put KEY - < FILE`.
         #[arg(long, conflicts_with = "json")]
         raw: bool,
     },
@@ -53,7 +55,7 @@ pub enum Command {
     Put {
         /// The key.
         key: String,
-        /// Its value from now on; `-` is all of standard input, `put -- KEY -` a value of one `-`.
+        /// The new value. `-` reads it from standard input. `put -- KEY -` stores a literal `-`.
         #[arg(allow_hyphen_values = true)]
         value: String,
     },
@@ -62,50 +64,51 @@ pub enum Command {
         /// The key.
         key: String,
     },
-    /// Set a key to a value if it has the expected one now.
+    /// Compare and swap: set a key only if it has the expected value.
     Cas {
         /// The key.
         key: String,
-        /// What the key must have now, then its new value; with --absent the new value alone. The new one may be `-`, as for `put`.
+        /// The expected value and the new value, or only the new value with --absent. The new value may be `-`, as for
+        /// `put`.
         #[arg(value_names = ["EXPECTED", "VALUE"], num_args = 1..=2, required = true)]
         values: Vec<String>,
         /// The key must not exist.
         #[arg(long)]
         absent: bool,
     },
-    /// Add a suffix to the value of a key, and print the whole.
+    /// Append a suffix to a key's value, and print the result.
     Append {
         /// The key.
         key: String,
-        /// What to add; `-` as for `put`.
+        /// The suffix. It may be `-`, as for `put`.
         #[arg(allow_hyphen_values = true)]
         suffix: String,
     },
-    /// Add to the number that a key holds, and print the sum.
+    /// Increment the number stored at a key, and print the result.
     Incr {
         /// The key.
         key: String,
-        /// What to add.
+        /// The amount to add.
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
     },
-    /// Print keys and values in order.
+    /// Print keys and values in key order.
     Scan {
-        /// Where to start.
+        /// The key to start from.
         #[arg(default_value = "")]
         from: String,
-        /// Pairs to print, at most; all if not given.
+        /// Maximum number of pairs to print. Default: all.
         #[arg(long, value_name = "N")]
         limit: Option<u32>,
     },
 }
 
 impl Arguments {
-    /// Reads a command line, the program's name first.
+    /// Parses a command line, including the program name.
     ///
     /// # Errors
     ///
-    /// clap's error, which prints itself and knows its exit status (2, or 0 for help).
+    /// The error from clap, which includes the message and the exit status (2, or 0 for help).
     pub fn read<T: Into<OsString> + Clone>(
         line: impl IntoIterator<Item = T>,
     ) -> Result<Self, clap::Error> {
@@ -116,9 +119,9 @@ impl Arguments {
             let wanted = if *absent { 1 } else { 2 };
             if values.len() != wanted {
                 let message = if *absent {
-                    "cas --absent takes a key and its new value, and no expected one"
+                    "cas --absent needs a key and a new value, without an expected value"
                 } else {
-                    "cas takes a key, its expected value and its new value; --absent expects none"
+                    "cas needs a key, the expected value and the new value. Use --absent if the key must not exist"
                 };
                 return Err(Self::command().error(ErrorKind::WrongNumberOfValues, message));
             }
@@ -128,7 +131,7 @@ impl Arguments {
 }
 
 impl Command {
-    /// The value that it writes, as typed.
+    /// The value to write, as given on the command line.
     #[must_use]
     pub fn value(&self) -> Option<&str> {
         match self {
@@ -138,13 +141,14 @@ impl Command {
         }
     }
 
-    /// The request, with its value as typed. A scan is of one reply; `main.rs` goes on behind its last pair.
+    /// The request, with the value as given. A scan request covers one reply, and `main.rs` continues after its last
+    /// pair.
     #[must_use]
     pub fn request(&self) -> Request<'_> {
         self.request_with(self.value().unwrap_or_default().as_bytes())
     }
 
-    /// The request, which writes `value`, if it writes one.
+    /// The request, with `value` as the value to write, if there is one.
     #[must_use]
     pub fn request_with<'a>(&'a self, value: &'a [u8]) -> Request<'a> {
         match self {
@@ -164,13 +168,13 @@ impl Command {
     }
 }
 
-/// The longest time to wait for an answer.
+/// The maximum timeout.
 const HOUR: Duration = Duration::from_secs(3_600);
 
 fn span(text: &str) -> Result<Duration, String> {
     let span = Span::typed(text).ok().map(|span| span.0);
     let right = span.filter(|span| (1..=HOUR.as_nanos()).contains(&span.as_nanos()));
-    right.ok_or_else(|| "write a time, as in 5, 500ms or 2m, above 0 and at most 1h".to_owned())
+    right.ok_or_else(|| "expected a time such as 5, 500ms or 2m, above 0 and at most 1h".to_owned())
 }
 
 #[cfg(test)]

@@ -1,21 +1,21 @@
-//! Command line of the key-value store.
+//! Command-line client for the key-value store.
 //!
 //! ```text
 //! kvctl --config cluster.ron put KEY VALUE | get KEY | delete KEY | cas KEY EXPECTED VALUE | append KEY SUFFIX
 //!                            | incr KEY [BY] | scan [FROM] [--limit N]
 //! ```
 //!
-//! [`arguments`] is what was typed, [`answer`] says what an answer means, in words or as JSON, and with which exit
-//! status the program ends. Only `main.rs` talks to a cluster.
+//! [`arguments`] parses the command line. [`answer`] converts a reply to text or JSON and to an exit status. Only
+//! `main.rs` contacts a cluster.
 //!
-//! Exit status, for scripts:
+//! Exit status:
 //!
 //! | status | meaning |
 //! |---|---|
-//! | 0 | done |
-//! | 1 | the answer is no: no such key, another value than expected, refused or failed |
-//! | 2 | the command line or the configuration is wrong |
-//! | 3 | no answer: a read was not answered; a write may have been done, or may yet be |
+//! | 0 | success |
+//! | 1 | negative result: no such key, value mismatch, refused or failed |
+//! | 2 | invalid command line or configuration |
+//! | 3 | no reply: a write may have been applied, or may still be applied |
 #![forbid(unsafe_code)]
 
 pub mod answer;

@@ -1,4 +1,4 @@
-//! The program: asks a cluster and prints what it says. See the crate's documentation.
+//! The `kvctl` binary: sends a request to a cluster and prints the reply. See the crate documentation.
 #![forbid(unsafe_code)]
 
 use std::io::{self, Read as _};
@@ -11,7 +11,7 @@ use kvctl::answer::{Outcome, Status, collected};
 use kvctl::arguments::{Arguments, Command};
 use stdio::{eprintln, println};
 
-/// Pairs asked for in one request, so that a reply never gets too long.
+/// Pairs per scan request. This bounds the size of a reply.
 const PAGE: u32 = 1_000;
 
 fn main() -> ExitCode {
@@ -32,12 +32,12 @@ fn program(arguments: Arguments) -> ExitCode {
     ExitCode::from(outcome.status as u8)
 }
 
-/// The value to write: as typed, or from standard input.
+/// The value to write, from the command line or from standard input.
 fn value(arguments: &Arguments) -> io::Result<Vec<u8>> {
     match arguments.command.value() {
         Some("-") if !arguments.is_literal => {
             let mut value = Vec::new();
-            // One more than may be, so that it is refused for its length.
+            // Read one byte more than the limit, so that an oversized value is rejected.
             io::stdin().take(kv::VALUE_MAX as u64 + 1).read_to_end(&mut value)?;
             Ok(value)
         }
@@ -84,7 +84,7 @@ fn run(arguments: &Arguments) -> Outcome {
     outcome
 }
 
-/// How long a command that has its answer waits to close its session.
+/// How long a finished command waits for its session to close.
 const CLOSE_TIMEOUT: core::time::Duration = core::time::Duration::from_millis(200);
 
 fn is_raw(command: &Command) -> bool {
@@ -101,7 +101,7 @@ fn ask(client: &mut Client, request: &Request<'_>, is_raw: bool) -> Outcome {
     }
 }
 
-/// As many requests as the pairs take; each sees the store at an index of its own.
+/// Scans with as many requests as needed. Each request reads the store at its own log index.
 fn scan(client: &mut Client, from: &[u8], limit: Option<u32>) -> Outcome {
     let (mut from, mut left) = (from.to_vec(), limit.unwrap_or(u32::MAX));
     let mut pairs = Vec::new();
@@ -143,13 +143,16 @@ fn call(client: &mut Client, request: &Request<'_>) -> Result<Answer, Outcome> {
     }
 }
 
-/// What an answer means. One that the store never gives is another service's.
+/// Decodes a reply. A reply that does not decode comes from a different service.
 fn told(answer: &Answer) -> Outcome {
     Outcome::of_reply(&answer.body, answer.index).unwrap_or_else(|error| {
         let said = match answer.is_failed() {
             true => format!("the service failed: {}", String::from_utf8_lossy(&answer.body)),
             false => error.to_string(),
         };
-        Outcome::failed(Status::No, &format!("{said}: does the group run the key-value service?"))
+        Outcome::failed(
+            Status::No,
+            &format!("{said}. Check that the group runs the key-value service"),
+        )
     })
 }

@@ -149,7 +149,7 @@ fn no_answer_ends_with_status_3_and_says_what_that_means() {
     store.server.faults().silent.store(true, Relaxed);
     let nobody = store.says("put k v --timeout 0.2");
     assert_eq!(nobody.status, 3);
-    assert!(nobody.error.contains("nobody opened a session"), "{nobody:?}");
+    assert!(nobody.error.contains("no node opened a session"), "{nobody:?}");
     store.server.faults().silent.store(false, Relaxed);
     // From now on every request is lost: the session opens, the write is not answered.
     store.server.faults().lose_request_every.store(1, Relaxed);
@@ -157,8 +157,9 @@ fn no_answer_ends_with_status_3_and_says_what_that_means() {
     let deadline = Instant::now() + PATIENCE;
     let in_session = |arguments| loop {
         let said = store.says(arguments);
-        let is_unopened =
-            [&said.output, &said.error].iter().any(|text| text.contains("nobody opened a session"));
+        let is_unopened = [&said.output, &said.error]
+            .iter()
+            .any(|text| text.contains("no node opened a session"));
         if !is_unopened || Instant::now() > deadline {
             break said;
         }
@@ -168,7 +169,7 @@ fn no_answer_ends_with_status_3_and_says_what_that_means() {
     assert_eq!((write.status, read.status), (3, 3));
     assert_eq!(
         write.error,
-        "kvctl: no answer in time; the write may have been done, or may yet be"
+        "kvctl: no answer in time; the write may have been applied, or may still be applied"
     );
     assert!(read.output.contains(r#""error":"unknown","message":"no answer in time""#));
 }

@@ -314,10 +314,10 @@ impl Conversation {
             }
             (name, _) if is_of_door(name) => self.refuse(&unsupported(
                 &format!("'{name}' inside MULTI"),
-                "the door answers it, not the nodes",
+                "the proxy handles it, not the nodes",
             )),
             (_, Some((queued, _))) if queued.bytes.len() + frame.len() > COMMAND_MAX => {
-                self.refuse(&format!("ERR a transaction has {COMMAND_MAX} bytes at most"));
+                self.refuse(&format!("ERR a transaction is limited to {COMMAND_MAX} bytes"));
             }
             (_, Some((queued, _))) => {
                 queued.add(command, words, frame);

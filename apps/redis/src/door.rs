@@ -262,7 +262,8 @@ impl Door {
         let is_crowded = error.kind() != ErrorKind::WouldBlock;
         if is_crowded && !self.is_crowded {
             eprintln!(
-                "hovercraft-redis: with {} clients, further ones wait: {error}; see `ulimit -n`",
+                "hovercraft-redis: cannot accept more than {} clients, so new connections wait: {error}. See \
+                 `ulimit -n`",
                 self.connections.len()
             );
         }
@@ -413,7 +414,7 @@ impl Door {
         match received {
             Ok(()) if self.is_cut_off && self.link.is_known => {
                 self.is_cut_off = false;
-                eprintln!("hovercraft-redis: the cluster answers again");
+                eprintln!("hovercraft-redis: the cluster is responding again");
             }
             Ok(()) => {}
             Err(why) => self.abandon(&why, now),

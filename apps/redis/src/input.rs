@@ -52,7 +52,7 @@ pub(crate) struct Scanner {
 impl Scanner {
     /// `None` while more is needed; an error is the text behind "Protocol error".
     pub(crate) fn next(&mut self, bytes: &[u8], max: usize) -> Result<Option<Frame>, String> {
-        let too_long = |what| format!("invalid {what} length: a command has {max} bytes at most");
+        let too_long = |what| format!("invalid {what} length: a command is limited to {max} bytes");
         if self.at == 0 {
             if !bytes.starts_with(b"*") {
                 return inline(bytes);

@@ -1,12 +1,15 @@
-//! `hovercraft-redis`: Redis clients speak RESP to it, and it speaks to a cluster with the service `redis`. See docs/guide/redis.md.
+//! `hovercraft-redis`: a proxy between Redis clients (RESP) and a cluster with the service `redis`. See
+//! docs/guide/redis.md.
 //!
-//! One thread. What a client has sent is one *job*, however long its pipeline; the jobs of many clients are one request.
-//! Reads whose replies do not fit come back unexecuted, and are sent again.
+//! The proxy is single-threaded. A client's pipelined commands form one *job*, and one request carries the jobs of many
+//! clients. Reads whose replies do not fit are returned unexecuted and sent again.
 //!
 //! Invariants:
-//! - D1. A client has one job under way at most: so its commands are executed in their order, whichever packets are lost.
-//! - D2. A write keeps its number until it is answered, through any fail-over, and is executed once by that number.
-//! - D3. A client whose commands have an unknown outcome, or whose watches or subscriptions are lost, is told so and closed.
+//! - D1. A client has at most one job in flight. Its commands are therefore executed in order, despite packet loss.
+//! - D2. A write keeps its request number until it is answered, across any failover. That number ensures it is executed
+//!   exactly once.
+//! - D3. If a client's commands have an unknown outcome, or its watches or subscriptions are lost, the proxy sends an
+//!   error and closes the connection.
 #![forbid(unsafe_code)]
 
 pub mod arguments;

@@ -27,7 +27,7 @@ const REPLY_MIN: usize = 64 << 10;
 const VERSIONS_MAX: usize = 12;
 const VERSIONS_BYTES: usize = 1 + 20 * VERSIONS_MAX;
 
-const STRANGE_REPLY: &str = "a reply of the cluster is not understood";
+const STRANGE_REPLY: &str = "cannot decode a reply from the cluster";
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Stage {
@@ -106,8 +106,7 @@ impl Link {
             Vec::new(),
         );
         head.ask(Ask::Commands, &mut request);
-        const STRANGE: &str =
-            "the nodes do not list their commands: do they run the service redis, of this release?";
+        const STRANGE: &str = "the nodes did not list their commands. Check that they run the service redis of this release";
         let answer = client.call(Kind::Read, &request).context(STRANGE)?;
         let mut reply = &answer.body[..];
         let said = <(Said, Commands)>::take(&mut reply).filter(|(said, _)| *said == Said::Done);
@@ -255,7 +254,7 @@ impl Link {
                 Ok(answer) => self.on_reply(completion.tag, &answer.body, now, &mut landed)?,
                 Err(error @ CallError::Refused(Reason::TooLarge | Reason::ReplyTooLong)) => {
                     return Err(format!(
-                        "{error}: has the door's cluster.ron the cluster's limits?"
+                        "{error}. Check that the limits in the proxy's cluster.ron match the cluster's"
                     ));
                 }
                 Err(error) => self.trouble = Some(error),
@@ -271,7 +270,7 @@ impl Link {
         Err(match self.trouble {
             Some(refusal @ CallError::Refused(_)) => refusal.to_string(),
             _ => format!(
-                "the cluster has not answered for {:?}: is a majority of it running?",
+                "the cluster has not answered for {:?}. Check that a majority of the nodes is running",
                 self.timeout
             ),
         })
@@ -318,7 +317,8 @@ impl Link {
                 return Ok(());
             }
             (Said::AsWrite | Said::Later, _) => return Ok(()),
-            (Said::Forgotten, _) => return Err("the cluster has forgotten this door: it was cut off for long, or the cluster began anew".to_owned()),
+            (Said::Forgotten, _) => return Err("the cluster has no state for this proxy: the proxy was disconnected for too long, or \
+                     the cluster was bootstrapped again".to_owned()),
             (Said::Refused, _) if flight.ask == Ask::Hello && now < flight.since + self.timeout / 2 => return Ok(()),
             (Said::Refused, _) => return Err(String::from_utf8_lossy(reply).into_owned()),
             (Said::Long, _) => return Err(STRANGE_REPLY.to_owned()),

@@ -1,4 +1,4 @@
-//! The program: see the crate's documentation.
+//! The `hovercraft-redis` binary. See the crate documentation.
 #![forbid(unsafe_code)]
 
 use std::net::TcpListener;
@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     })
 }
 
-/// An error comes with its exit status.
+/// An error includes the exit status.
 fn follow(arguments: &Arguments) -> Result<(), (anyhow::Error, u8)> {
     if let [snapshot, dump] = &arguments.extract_rdb[..] {
         return hovercraft_redis::rdb::extract(snapshot, dump).map_err(|error| (error, FAILED));
@@ -73,7 +73,7 @@ fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {
     Ok((cluster, settings))
 }
 
-/// A door that was killed a moment ago may still have the address: it is waited for, a second.
+/// Retries for one second, because a proxy that was just killed may still hold the address.
 fn bind(address: &str) -> io::Result<TcpListener> {
     let began = Instant::now();
     loop {
@@ -89,9 +89,9 @@ fn bind(address: &str) -> io::Result<TcpListener> {
 }
 
 fn serve(listen: &str, cluster: &Cluster, settings: Settings) -> anyhow::Result<()> {
-    // First of all: who connects now waits, and is not refused.
+    // Listen first, so that early clients wait instead of being refused.
     let listener = bind(listen).with_context(|| {
-        format!("cannot listen at {listen}; --listen takes a free ADDRESS:PORT")
+        format!("cannot listen at {listen}: --listen needs a free ADDRESS:PORT")
     })?;
     let address = listener.local_addr()?;
     let is_open = !address.ip().is_loopback() && settings.password.is_none();
@@ -103,7 +103,8 @@ fn serve(listen: &str, cluster: &Cluster, settings: Settings) -> anyhow::Result<
     eprintln!("hovercraft-redis: listening at {address}");
     if is_open {
         eprintln!(
-            "hovercraft-redis: warning: whoever reaches that address can read and write; see --password-file"
+            "hovercraft-redis: warning: authentication is off, so any client that reaches this address can read \
+             and write. See --password-file"
         );
     }
     Ok(door.run(&stop)?)

@@ -37,7 +37,7 @@ impl Sink {
     fn copy(&mut self, mut part: Part<'_>) -> io::Result<()> {
         let mut front = [[0; 8]; 2];
         if part.read_exact(front.as_flattened_mut()).is_err() || front[0] != MAGIC {
-            return Err(io::Error::other("it is not of the service redis"));
+            return Err(io::Error::other("it is not a snapshot of the service redis"));
         }
         io::copy(&mut part.by_ref().take(u64::from_be_bytes(front[1])), &mut io::sink())?;
         io::copy(&mut part, &mut self.0)?;
@@ -82,5 +82,5 @@ pub fn extract(snapshot: &Path, dump: &Path) -> anyhow::Result<()> {
     let Err(error) = read else { return Ok(()) };
     let _ = fs::remove_file(dump);
     let why = trouble.get().map_or(error.to_string(), io::Error::to_string);
-    Err(anyhow!("nothing was taken out of {}: {why}", snapshot.display()))
+    Err(anyhow!("cannot extract an RDB file from {}: {why}", snapshot.display()))
 }

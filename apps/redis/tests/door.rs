@@ -145,7 +145,7 @@ fn typed_lines_slow_senders_and_wrong_bytes() {
         ("ping\r\necho \"a\r\n", &["+PONG", "-ERR Protocol error: unbalanced"]),
         (
             "*1\r\n$999999999\r\n",
-            &["-ERR Protocol error: invalid bulk length: a command has 134217728 bytes"],
+            &["-ERR Protocol error: invalid bulk length: a command is limited to 134217728 bytes"],
         ),
         (
             "client reply skip\nincr n\nincr n\nclient reply off\nincr n\nclient reply on\nget n\n",

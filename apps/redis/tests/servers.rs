@@ -80,9 +80,13 @@ fn what_fails_is_told_by_name() {
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("redis-server-{}", std::process::id()));
     for (version, life, told) in [
         ("6.2.7", "", "is too old: it is version 6.2.7"),
-        ("7.0.0", "kill -9 $$", "was ended by signal 9 (SIGKILL)"),
+        ("7.0.0", "kill -9 $$", "was killed by signal 9 (SIGKILL)"),
         ("7.0.0", "echo '1:M # Out Of Memory allocating 9 bytes!'; exit 1", "is out of memory"),
-        ("7.0.0", "LD_PRELOAD= exec redis-server \"$@\"", "does not take its time from the log"),
+        (
+            "7.0.0",
+            "LD_PRELOAD= exec redis-server \"$@\"",
+            "clock does not follow the replicated log",
+        ),
     ] {
         fs::write(
             &program,

@@ -46,7 +46,8 @@ pub enum ServerError {
     #[error("{} {}", .0.display(), .1)]
     Failed(PathBuf, String),
     /// No place for its files.
-    #[error("redis-server needs a folder with room for an RDB file in {}: {}; TMPDIR names another place", std::env::temp_dir().display(), .0)]
+    #[error("redis-server needs a directory with free space for an RDB file in {}: {}. Set TMPDIR to use another \
+             location", std::env::temp_dir().display(), .0)]
     Folder(io::Error),
     /// The program, its flavour and version, and those that the cluster's state records.
     #[error(
@@ -148,7 +149,7 @@ impl Service for Redis {
             // Asking the other nodes for the snapshot again would only cost them forks.
             end(error);
         }
-        let server = started.inspect_err(|error| error!("a snapshot was not loaded: {error}"));
+        let server = started.inspect_err(|error| error!("cannot load a snapshot: {error}"));
         *self.server.get_mut() = server.map_err(|_| RestoreError { offset })?;
         Ok(())
     }

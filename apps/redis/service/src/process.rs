@@ -68,7 +68,7 @@ pub(crate) fn identify(program: &Path) -> Result<String, ServerError> {
         Some(7..) => Ok(format!("{flavour} {version}")),
         Some(_) => Err(ServerError::TooOld(program.to_owned(), version.to_owned())),
         None => {
-            Err(failed(format!("does not say its version ({}): {}", output.status, said.trim())))
+            Err(failed(format!("did not report its version ({}): {}", output.status, said.trim())))
         }
     }
 }
@@ -155,7 +155,7 @@ impl Process {
     pub(crate) fn rely(&self) -> Result<(), ServerError> {
         let mut life = lock(&self.life);
         life.is_needed = true;
-        info!(program = %self.program.display(), pid = life.child.id(), "the server runs");
+        info!(program = %self.program.display(), pid = life.child.id(), "redis-server started");
         self.lives_for(Duration::ZERO)
     }
 
@@ -172,7 +172,10 @@ impl Process {
         let patience = if error.kind() == io::ErrorKind::Other { 0 } else { 5 };
         let ended = self.lives_for(Duration::from_secs(patience)).err();
         ended.unwrap_or_else(|| {
-            ServerError::Failed(self.program.clone(), format!("does not work as it must: {error}"))
+            ServerError::Failed(
+                self.program.clone(),
+                format!("does not behave as required: {error}"),
+            )
         })
     }
 }
@@ -192,7 +195,7 @@ fn listen(log: PipeReader) -> String {
     for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {
         let line = String::from_utf8_lossy(&line);
         let line = line.split_once(" # ").map_or(&*line, |(_, text)| text).trim();
-        debug!("the server says: {line}");
+        debug!("redis-server: {line}");
         if line.contains("BUG REPORT START") {
             to_keep = LAST_WORDS;
         } else if to_keep > 0 && !line.is_empty() && !line.starts_with("WARNING") {
@@ -211,18 +214,16 @@ fn describe(status: Option<ExitStatus>, last_words: &str) -> String {
             "is out of memory".to_owned()
         }
         Some(status) if status.signal() == Some(9) => {
-            return "was ended by signal 9 (SIGKILL): by somebody, or by the kernel when out of memory (see `dmesg`)".to_owned();
+            return "was killed by signal 9 (SIGKILL), from another process or the kernel's OOM killer (see `dmesg`)".to_owned();
         }
         Some(status) if status.signal().is_some() => {
-            format!("was ended by {status}").replace(':', "")
+            format!("was killed by {status}").replace(':', "")
         }
-        Some(status) if status.success() => {
-            "was ended by a signal to shut down (SIGTERM or SIGINT)".to_owned()
-        }
-        Some(status) => format!("has ended with {status}"),
-        None => "has ended".to_owned(),
+        Some(status) if status.success() => "shut down on a signal (SIGTERM or SIGINT)".to_owned(),
+        Some(status) => format!("exited with {status}"),
+        None => "exited".to_owned(),
     };
-    format!("{how}; its last words: {last_words}")
+    format!("{how}. Last log lines: {last_words}")
 }
 
 #[cfg(test)]

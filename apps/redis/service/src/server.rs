@@ -80,7 +80,7 @@ impl Server {
             self.receive()?;
             if self.bytes != time.as_bytes() {
                 return Err(io::Error::other(
-                    "it does not take its time from the log; docs/guide/redis.md names the servers that do",
+                    "its clock does not follow the replicated log. See docs/guide/redis.md for supported servers",
                 ));
             }
         }

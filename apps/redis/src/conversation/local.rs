@@ -72,7 +72,8 @@ impl Conversation {
             ("quit", _) => self.is_over = true,
             ("auth", [_]) if house.password.is_none() => {
                 Err(
-                    "ERR AUTH <password> called without any password configured for the default user: the door has no --password-file",
+                    "ERR AUTH <password> called without any password configured for the default user: the proxy \
+                     has no --password-file",
                 )?;
             }
             ("auth", [password]) => self.admit(b"default", password, house)?,
@@ -99,7 +100,7 @@ impl Conversation {
             ("auth" | "ping" | "client|setinfo" | "client|no-evict" | "client|no-touch", _) => {
                 Err(SYNTAX)?
             }
-            _ => Err(unsupported(&format!("'{name}'"), "the door has no such mode"))?,
+            _ => Err(unsupported(&format!("'{name}'"), "the proxy has no such mode"))?,
         }
         Ok(())
     }
