@@ -111,7 +111,9 @@ impl Runtime {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .with_context(|| format!("{CLI} is BMv2's: is it on PATH?"))?;
+            .with_context(|| {
+                format!("cannot run {CLI}, which is part of BMv2. Check that it is on PATH")
+            })?;
         let (to, from) = cli.stdin.take().zip(cli.stdout.take()).context("no pipes")?;
         let mut new = Self { cli, to, from };
         new.answer().with_context(|| format!("no simple_switch at port {thrift_port}"))?;
@@ -124,7 +126,7 @@ impl Runtime {
         while !text.ends_with(PROMPT) {
             ensure!(
                 self.from.read(&mut byte)? > 0,
-                "{CLI} ended: {}",
+                "{CLI} exited: {}",
                 String::from_utf8_lossy(&text)
             );
             text.push(byte[0]);
@@ -165,7 +167,7 @@ impl Runtime {
             self.change(&held, change)?;
         }
         let left = self.differences(plan)?;
-        ensure!(left.is_empty(), "the switch did not take {left:?}");
+        ensure!(left.is_empty(), "the switch did not apply {left:?}");
         Ok(changes)
     }
 
@@ -222,7 +224,7 @@ impl Runtime {
             let dump = self.command(&format!("table_dump {table}"))?;
             ensure!(
                 dump.contains("TABLE ENTRIES"),
-                "the switch has no table {table}: another program runs on it"
+                "the switch has no table {table}: it runs a different P4 program"
             );
             read_table(table, &dump, &mut held)
                 .with_context(|| format!("table_dump {table}: {dump}"))?;

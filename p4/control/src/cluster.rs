@@ -13,7 +13,7 @@ use crate::plan::{Fabric, Group, Host, v4};
 pub fn fabric(cluster: &Cluster, place: usize) -> Result<Fabric> {
     let file = cluster.file.display();
     let said = cluster.fabric.as_ref().with_context(|| {
-        format!("{file}: fabric: is missing; say who is where: (mac: \"02:00:00:00:00:fe\", hosts: [(address: \"10.71.0.1\", mac: \"02:00:00:00:00:01\", port: 1), …])")
+        format!("{file}: fabric: is missing. Add the switch's MAC address and each host's port: (mac: \"02:00:00:00:00:fe\", hosts: [(address: \"10.71.0.1\", mac: \"02:00:00:00:00:01\", port: 1), …])")
     })?;
     let hosts = said.hosts.iter().map(|host| {
         let hovercraft_config::Host { address, mac, port } = *host;
@@ -28,7 +28,7 @@ pub fn fabric(cluster: &Cluster, place: usize) -> Result<Fabric> {
     }
     if groups.is_empty() {
         bail!(
-            "{file}: groups: none has a switch in place {} of its `switches`; name one there",
+            "{file}: groups: no group has a switch at position {} of its `switches`. Add one there",
             place + 1
         );
     }
@@ -43,7 +43,8 @@ pub fn warnings(cluster: &Cluster) -> Vec<String> {
     };
     let warning = |group: &hovercraft_config::Group| {
         format!(
-            "group {}: requests that any node may answer go round in turn: a pipeline can keep none until a server is free",
+            "group {}: requests that any node may answer are routed round-robin, because a switch pipeline cannot \
+             queue them until a server is free",
             group.name
         )
     };

@@ -104,13 +104,13 @@ pub struct Plan {
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum PlanError {
     /// Nobody says where a member is.
-    #[error("{0} is behind no port: name its port and its Ethernet address among the hosts")]
+    #[error("{0} has no switch port: add its port and MAC address to the hosts")]
     Unknown(Ipv4Addr),
     /// Its packets are not looked at.
-    #[error("{0}: the switch's program knows IPv4 only")]
+    #[error("{0}: the P4 program supports IPv4 only")]
     NotIpv4(SocketAddr),
     /// The program has no room.
-    #[error("{0} groups, and the program has room for {GROUPS}")]
+    #[error("{0} groups are configured, but the P4 program supports at most {GROUPS}")]
     Groups(usize),
 }
 

@@ -65,7 +65,8 @@ pub fn warnings(fabric: &Fabric) -> Vec<String> {
         let (resync, patience) =
             (middlebox.resync, (2 * middlebox.resync).as_nanos() / TICK.as_nanos());
         (patience != PATIENCE).then(|| {
-            format!("{switch}: resync: {resync:?}, and the program is for 10ms: compile it with -DPATIENCE={patience}, for all its groups")
+            format!("{switch}: resync: {resync:?} differs from the P4 program's default of 10ms. Compile it with \
+                     -DPATIENCE={patience}, which applies to all its groups")
         })
     };
     boxes.filter_map(warning).collect()
@@ -112,12 +113,13 @@ struct FieldType {
 ///
 /// What is missing, or too wide.
 pub fn fit(mut plan: Plan, bfrt: &str) -> Result<(Plan, Vec<Table>)> {
-    let program: Program = serde_json::from_str(bfrt).context("no bfrt.json of the compiler")?;
+    let program: Program =
+        serde_json::from_str(bfrt).context("not a bfrt.json file from the P4 compiler")?;
     let find =
         |table: &Table| program.tables.iter().find(|one| one.name.ends_with(&format!(".{table}")));
     ensure!(
         find(&GROUPS_SERVED).is_some(),
-        "it is of another program: it has no table {GROUPS_SERVED}"
+        "the file belongs to a different P4 program: it has no table {GROUPS_SERVED}"
     );
     let all = core::mem::take(&mut plan.entries);
     let (here, others): (BTreeMap<_, _>, _) =

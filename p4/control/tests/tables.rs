@@ -77,7 +77,7 @@ fn a_tofino_is_compiled_for_one_resync() {
     let mut fabric = fabric();
     assert_eq!(tofino::warnings(&fabric), [""; 0]);
     fabric.groups[0].middlebox.as_mut().unwrap().resync = Duration::from_millis(50);
-    let wanted = "10.71.0.9:8000: resync: 50ms, and the program is for 10ms: compile it with -DPATIENCE=1525, for all its groups";
+    let wanted = "10.71.0.9:8000: resync: 50ms differs from the P4 program's default of 10ms. Compile it with -DPATIENCE=1525, which applies to all its groups";
     assert_eq!(tofino::warnings(&fabric), [wanted]);
     assert!(include_str!("../../tna/pipeline.p4").contains("\n#define PATIENCE 305\n"));
 }
@@ -119,7 +119,10 @@ fn a_tofinos_script_writes_everything_once() {
 fn a_plan_is_held_to_what_the_compiler_wrote() {
     let plan = Plan::of(&fabric(), tofino::TICK).unwrap();
     let error = tofino::fit(plan.clone(), r#"{"tables": []}"#).unwrap_err();
-    assert_eq!(error.to_string(), "it is of another program: it has no table core.groups");
+    assert_eq!(
+        error.to_string(),
+        "the file belongs to a different P4 program: it has no table core.groups"
+    );
     let with = |width: u32| {
         let field = |name: &str, width: u32| {
             format!(r#"{{"name": "{name}", "type": {{"type": "bytes", "width": {width}}}}}"#)
