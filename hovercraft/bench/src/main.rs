@@ -1,9 +1,10 @@
-//! `hovercraft-bench`: what an ordered operation costs.
+//! `hovercraft-bench`: measures the CPU cost of an ordered operation.
 //!
-//! A client and 3 to 9 whole nodes (replica, application half, synthetic service) are stepped in one thread over an in-memory
-//! network, so that CPU time and instructions are those of our code alone: no kernel, no waiting, no second core. The leader's
-//! share is measured by feeding a copy of it the packets that it got. With `--wire inproc` (feature `dpdk`) all packets pass
-//! through DPDK: queues, network stack and ports of real nodes, joined by a wire that copies.
+//! One thread steps a client and 3 to 9 complete nodes (replica, application side, synthetic service) over an in-memory
+//! network. CPU time and instruction counts therefore exclude the kernel, waiting and cross-core traffic. The leader's
+//! share is measured by replaying its received packets to a copy of it. With `--wire inproc` (feature `dpdk`), all
+//! packets pass through the DPDK queues, network stack and ports of real nodes, connected by an in-process link that
+//! copies frames.
 
 #![forbid(unsafe_code)]
 
@@ -30,11 +31,12 @@ use measurement::{Counted, Effort};
 use stdio::eprintln;
 use world::{Mode, REPLY_MIN, REQUEST_MIN, Replier, Shape, Wire};
 
-/// CPU time and instructions per ordered operation, client to reply, in one thread; every combination of the lists is a row.
+/// Measures CPU time and instructions per ordered operation, from request to reply, in one thread. Prints a row for
+/// each combination of the listed values.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Options {
-    /// How requests are replicated; hovercraft++, with an aggregator between the nodes, in memory only.
+    /// Replication mode. hovercraft++ adds an aggregator between the nodes, and needs the in-memory network.
     #[arg(
         long,
         value_delimiter = ',',
@@ -42,57 +44,57 @@ struct Options {
         default_value_if("wire", "inproc", "raft,hovercraft")
     )]
     mode: Vec<Mode>,
-    /// Nodes of the cluster.
+    /// Number of nodes.
     #[arg(long, value_delimiter = ',', default_value = "3,5,7,9", value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: Vec<u8>,
-    /// Bytes of a request, 24 at least (the service's header).
+    /// Request size in bytes, at least 24 (the service's header).
     #[arg(long, value_delimiter = ',', default_value = "24,64,512")]
     request: Vec<usize>,
-    /// Bytes of a reply, 8 at least (the service's header).
+    /// Reply size in bytes, at least 8 (the service's header).
     #[arg(long, value_delimiter = ',', default_value = "8,6000")]
     reply: Vec<usize>,
-    /// Requests that arrive together; each batch is followed by the next while the one before commits.
+    /// Requests per batch. The next batch arrives while the previous one commits.
     #[arg(long, value_delimiter = ',', default_value = "1,16")]
     batch: Vec<usize>,
-    /// Who answers in mode hovercraft.
+    /// Which node replies in mode hovercraft.
     #[arg(long, default_value = "jbsq")]
     replier: Replier,
-    /// What packets go through; inproc: DPDK in this process, its ports joined by a wire that copies.
+    /// The network. inproc runs DPDK in this process, with ports connected by a link that copies frames.
     #[arg(long, default_value = "memory")]
     wire: Wire,
-    /// Messages between nodes carry no MAC, as on a trusted network.
+    /// Do not authenticate messages between nodes, as on a trusted network.
     #[arg(long)]
     no_key: bool,
-    /// The client has a key: requests and answers carry MACs
+    /// Use a client key, so that requests and replies carry MACs.
     #[arg(long, conflicts_with = "no_key")]
     client_key: bool,
-    /// Operations of a round.
+    /// Operations per round.
     #[arg(long, default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     ops: u64,
-    /// Rounds; the fastest counts.
+    /// Number of rounds. The fastest is reported.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     rounds: u32,
-    /// Do not count instructions, which takes some seconds for each row and needs valgrind.
+    /// Do not count instructions. Counting needs valgrind and several seconds per row.
     #[arg(long)]
     no_instructions: bool,
-    /// Print the leader's instructions by stage, too.
+    /// Also print the leader's instructions by stage.
     #[arg(long, conflicts_with = "no_instructions")]
     split: bool,
-    /// Write the rows there as JSON: {"rows": [...]}.
+    /// Write the rows to this file as JSON: {"rows": [...]}.
     #[arg(long)]
     json: Option<PathBuf>,
-    /// Compare instructions with those of an earlier run, which --json wrote; fail where they rose by more than the margin.
+    /// Compare instruction counts with the --json file of an earlier run. Fail if any rose by more than --margin.
     #[arg(long, conflicts_with = "no_instructions")]
     against: Option<PathBuf>,
-    /// In percent.
+    /// Allowed increase for --against, in percent.
     #[arg(long, default_value_t = 10.0)]
     margin: f64,
-    /// What this process does for callgrind.
+    /// The workload of a child process under callgrind.
     #[arg(long, hide = true)]
     counted: Option<Counted>,
 }
 
-/// Requests of one packet keep to the paper's case; what is longer is measured by hovercraft-lab bench.
+/// Requests fit one packet, as in the paper. `hovercraft-lab bench` measures larger ones.
 const REQUEST_MAX: usize = 1_024;
 const REPLY_MAX: usize = 1 << 20;
 const BATCH_MAX: usize = 64;
@@ -146,7 +148,7 @@ impl Options {
         check("--batch", &self.batch, 1, BATCH_MAX)?;
         ensure!(
             self.wire == Wire::Memory || !self.mode.contains(&Mode::HovercraftPlusPlus),
-            "--mode hovercraft++: not with --wire inproc, which has no aggregator; leave --wire out"
+            "--mode hovercraft++ needs an aggregator, which --wire inproc does not have. Omit --wire"
         );
         let mut shapes = Vec::new();
         for &mode in &self.mode {

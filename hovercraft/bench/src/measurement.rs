@@ -194,7 +194,7 @@ fn with_leader<N: Network, R>(
 /// Instructions: of the whole operation, of the leader, and the leader's by stage.
 fn count<N: Network>(shape: Shape) -> Result<(f64, f64, BTreeMap<&'static str, f64>)> {
     let ops = COUNTED_OPS / shape.batch as u64 * shape.batch as u64;
-    let program = env::current_exe().context("this program's own file")?;
+    let program = env::current_exe().context("cannot find this program's executable")?;
     let run = |what: &str, toggle: &str| {
         let mut args = shape.arguments();
         args.extend(["--counted".to_owned(), what.to_owned()]);

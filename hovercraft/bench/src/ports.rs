@@ -183,7 +183,7 @@ impl Node {
     /// Puts a turn's frames into the port.
     fn feed(&self, frames: &[Vec<u8>]) {
         for frame in frames {
-            assert!(self.plug.put(frame), "a frame of the tape found no room");
+            assert!(self.plug.put(frame), "no free space for a recorded frame");
         }
     }
 
@@ -333,7 +333,7 @@ impl Ports {
                 }
             }
         }
-        Err(anyhow!("{heard} packets came of those that all send to all: addresses were not found"))
+        Err(anyhow!("address resolution failed: only {heard} of the all-to-all packets arrived"))
     }
 
     /// The client and the nodes take common datagrams.

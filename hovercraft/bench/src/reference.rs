@@ -44,12 +44,12 @@ pub(crate) fn compare(file: &Path, margin: f64, rows: &[Row]) -> Result<()> {
             ("leader", earlier.leader_instructions_per_op, row.leader_instructions_per_op),
         ] {
             let (Some(then), Some(now)) = (then, now) else {
-                bail!("instructions were not counted, here or in {name}");
+                bail!("instruction counts are missing in this run or in {name}");
             };
             let change = (now / then - 1.0) * 100.0;
             let Shape { mode, nodes, batch, .. } = row.shape;
             let shape = format!("{mode:?}, {nodes} nodes, batch {batch}");
-            let line = format!("{shape}, {what}: {then:.0} then, {now:.0} now ({change:+.1} %)");
+            let line = format!("{shape}, {what}: {then:.0} before, {now:.0} now ({change:+.1} %)");
             println!("{line}");
             if change > margin {
                 worse.push(line);

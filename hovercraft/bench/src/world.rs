@@ -209,7 +209,7 @@ impl<N: Network> World<N> {
         for _ in 0..batches {
             for _ in 0..self.shape.batch {
                 let taken = self.client.submit(self.now, Policy::Replicated, &self.body, 0);
-                taken.context("the client's window is full: answers do not come")?;
+                taken.context("the client's window is full: no replies arrive")?;
                 self.submitted += 1;
             }
             for _ in 0..self.shape.period() {
@@ -219,7 +219,10 @@ impl<N: Network> World<N> {
         for _ in 0..STEPS_MAX {
             if self.answered + self.not_kept == self.submitted {
                 let (lost, all) = (self.not_kept, self.submitted);
-                ensure!(lost * 1_000 <= all, "{lost} of {all} replies found no room");
+                ensure!(
+                    lost * 1_000 <= all,
+                    "{lost} of {all} replies were dropped for lack of buffer space"
+                );
                 // The last acknowledgements are those of whom nobody waited for.
                 if self.network.is_idle() {
                     return Ok(());
@@ -230,7 +233,7 @@ impl<N: Network> World<N> {
         let dropped: u64 =
             self.machines.iter().map(|one| one.application.counters.long_answers_dropped).sum();
         bail!(
-            "{} of {} requests were answered; {dropped} long answers found no room; {:?}",
+            "{} of {} requests were answered, and {dropped} large replies were dropped for lack of buffer space: {:?}",
             self.answered,
             self.submitted,
             self.client.counters()
@@ -257,7 +260,7 @@ impl<N: Network> World<N> {
             let (other, state) = executed(machine);
             ensure!(
                 other == count && state == first,
-                "node {} executed {other} writes, node 1 {count}, or others",
+                "node {} executed {other} writes and node 1 executed {count}: the counts or the writes differ",
                 place + 1
             );
         }
@@ -314,7 +317,7 @@ impl<N: Network> World<N> {
         while let Some(event) = self.client.poll_event() {
             match event {
                 Event::Answered { body, .. } => {
-                    assert_eq!(body.len(), self.shape.reply, "a reply of another size");
+                    assert_eq!(body.len(), self.shape.reply, "a reply has the wrong size");
                     self.answered += 1;
                 }
                 // Executed; its long reply found no room among those on their way.
@@ -369,7 +372,7 @@ fn machine(cluster: &Cluster, shape: Shape, id: u8, now: Instant) -> Result<Mach
         keys: keys(shape),
         ..plan.replica().clone()
     };
-    ensure!(settings.me.number() == id, "node {id} is not itself");
+    ensure!(settings.me.number() == id, "node {id} has the wrong ID");
     let application = ApplicationSettings { seed: u64::from(id), ..*plan.application() };
     let service = Synthetic::new(Pace::NONE);
     let mut machine =

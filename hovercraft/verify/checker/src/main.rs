@@ -20,35 +20,35 @@ use r2p2::service::Service;
 use stdio::{eprintln, print};
 use synthetic::{Pace, Synthetic};
 
-/// Checks recorded histories of a replicated service.
+/// Checks recorded client histories of a replicated service for linearizability.
 #[derive(Debug, Parser)]
 #[command(name = "history-check", version)]
 struct Arguments {
-    /// Histories of clients (JSON lines); all of them together hold every operation.
+    /// Client histories (JSON lines). Together they must contain every operation.
     #[arg(long, required = true, num_args = 1..)]
     history: Vec<PathBuf>,
-    /// Audits of nodes (JSON lines), one file for each node and life.
+    /// Node audit files (JSON lines), one per node and incarnation.
     #[arg(long, num_args = 1..)]
     audit: Vec<PathBuf>,
-    /// Final states of nodes (JSON).
+    /// Final node states (JSON).
     #[arg(long, num_args = 1..)]
     state: Vec<PathBuf>,
-    /// The service that ran.
+    /// The service that the cluster ran.
     #[arg(long)]
     service: ServiceName,
-    /// Longest reply in bytes, as in the cluster's limits.
+    /// Maximum reply size in bytes, as in the cluster's limits.
     #[arg(long, default_value_t = Options::default().reply_max)]
     reply_max: usize,
-    /// Mode `unreplicated`: there is no log, the black-box check decides alone.
+    /// For mode `unreplicated`, which has no log: use only the black-box check.
     #[arg(long)]
     no_log: bool,
-    /// A session outside the histories whose writes change nothing; may be repeated.
+    /// Allow a session that is not in the histories and whose writes change nothing. May be repeated.
     #[arg(long)]
     allow_session: Vec<u64>,
-    /// Steps that the black-box search may take.
+    /// Step limit for the black-box search.
     #[arg(long, default_value_t = Options::default().black_box_steps)]
     black_box_steps: u64,
-    /// Writes the verdict as JSON to this file.
+    /// Write the verdict to this file as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
 }

@@ -15,29 +15,30 @@ use planted::Plant;
 use serde_json::{Value, json};
 use stdio::{eprintln, println};
 
-/// Every order of events of three real replicas: loss, duplication, reordering, changes of leader.
+/// Model checker: explores every order of events for three real replicas, with loss, duplication, reordering and leader
+/// changes.
 #[derive(Debug, Parser)]
 #[command(name = "model", version)]
 struct Arguments {
-    /// States of each scope, at most.
+    /// Maximum number of states per scope.
     #[arg(long, default_value_t = 500_000)]
     states: usize,
-    /// Memory, at most, about: bytes, or with K, M or G.
+    /// Approximate memory limit in bytes. Accepts the suffixes K, M and G.
     #[arg(long, default_value = "4G", value_parser = size)]
     memory: usize,
-    /// Plants this bug first (R3, R4, R8, H8, …).
+    /// Plant this bug first (R3, R4, R8, H8, …).
     #[arg(long, value_parser = plant)]
     plant: Option<Plant>,
-    /// One scope; all of them without it.
+    /// Explore only this scope. Default: all scopes.
     #[arg(long)]
     scope: Option<String>,
-    /// Leaves out the checks whose names begin so.
+    /// Skip the checks whose names start with this prefix.
     #[arg(long)]
     blind: Vec<String>,
-    /// Writes what was seen to this file.
+    /// Write the results to this file as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
-    /// Names scopes and checks.
+    /// List the scopes and checks.
     #[arg(long)]
     list: bool,
 }
@@ -56,7 +57,7 @@ fn program(arguments: Arguments) -> ExitCode {
         Some(name) => match Scope::find(name) {
             Some(scope) => vec![scope],
             None => {
-                eprintln!("model: no scope has the name {name}; --list names them");
+                eprintln!("model: unknown scope {name}: --list shows the scopes");
                 return ExitCode::from(2);
             }
         },
@@ -64,7 +65,7 @@ fn program(arguments: Arguments) -> ExitCode {
     if let Some(unknown) =
         arguments.blind.iter().find(|name| !checks::names().any(|rule| rule.starts_with(*name)))
     {
-        eprintln!("model: no check has a name that begins with {unknown}; --list names them");
+        eprintln!("model: no check name starts with {unknown}: --list shows the checks");
         return ExitCode::from(2);
     }
     plant_it(arguments.plant);
@@ -201,8 +202,9 @@ fn size(text: &str) -> Result<usize, String> {
         Some(b'G') => (&text[..text.len() - 1], 1 << 30),
         _ => (text, 1),
     };
-    let number: usize = digits.parse().map_err(|_| "a number, or one with K, M or G".to_owned())?;
-    number.checked_mul(unit).ok_or_else(|| "too much".to_owned())
+    let number: usize =
+        digits.parse().map_err(|_| "expected a number, optionally with K, M or G".to_owned())?;
+    number.checked_mul(unit).ok_or_else(|| "too large".to_owned())
 }
 
 fn plant(name: &str) -> Result<Plant, String> {

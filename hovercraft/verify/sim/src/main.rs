@@ -24,7 +24,7 @@ use stdio::{eprint, eprintln, println};
 #[derive(Debug, Parser)]
 #[command(
     name = "xtask",
-    about = "The fault simulator, and bugs planted to see that it finds them"
+    about = "Deterministic fault simulator, with planted bugs that test its checks"
 )]
 struct Arguments {
     #[command(subcommand)]
@@ -33,103 +33,103 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// Runs whole clusters under faults, by seed
+    /// Simulate whole clusters under faults, one run per seed
     Run(RunArguments),
-    /// Plants bugs one by one, and looks for each by seed
+    /// Plant each bug in turn, and search for a seed that detects it
     Plant(PlantArguments),
-    /// Measures what clients see of servers that are asked for as much as they can serve, or more, in virtual time
+    /// Measure throughput and latency at and above saturation, in virtual time
     Load(LoadArguments),
-    /// Checks latency, throughput and catch-up under loss, overload and slow links, in virtual time
+    /// Check latency, throughput and catch-up under loss, overload and slow links, in virtual time
     Progress(ProgressArguments),
 }
 
 #[derive(Debug, Parser)]
 struct ProgressArguments {
-    /// Decides arrivals and losses
+    /// Seed for arrivals and packet loss
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Only this case
+    /// Run only this case
     #[arg(long, value_parser = cases::ALL.map(|(name, _)| name))]
     case: Option<String>,
 }
 
 #[derive(Debug, Parser)]
 struct RunArguments {
-    /// How many seeds [default: 1000; with --minutes as many as there is time for]
+    /// Number of seeds [default: 1000, or unlimited with --minutes]
     #[arg(long)]
     seeds: Option<u64>,
-    /// The first of them; seeds are independent, so that a long run goes on where another ended
+    /// First seed. Seeds are independent, so a run can continue where another ended
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Threads [default: as many as there are cores]
+    /// Number of threads [default: one per core]
     #[arg(long)]
     threads: Option<usize>,
-    /// Only those of them whose nodes have disks: a third
+    /// Run only the seeds whose nodes have disks (one third)
     #[arg(long)]
     disks: bool,
-    /// Only seeds whose nodes have deputies in the kernel
+    /// Run only the seeds whose nodes use BPF offload
     #[arg(long)]
     kernel: bool,
-    /// Only those of them whose clients have keys: an eighth
+    /// Run only the seeds whose clients have keys (one eighth)
     #[arg(long)]
     closed: bool,
-    /// Ends after as many failures
+    /// Stop after this many failures
     #[arg(long, default_value_t = 1)]
     failures: usize,
-    /// Ends after as many minutes
+    /// Stop after this many minutes
     #[arg(long)]
     minutes: Option<u64>,
-    /// Runs that making a failure smaller may take; 0 = it is shown as it is
+    /// Maximum number of runs for shrinking a failure. 0 disables shrinking
     #[arg(long, default_value_t = 300)]
     shrink: u32,
-    /// A named state that was never reached is a failure: for long runs
+    /// Fail if a named state was never reached. Intended for long runs
     #[arg(long)]
     all_states: bool,
-    /// Writes the totals, too
+    /// Write the totals to this file as JSON
     #[arg(long)]
     json: Option<PathBuf>,
 }
 
 #[derive(Debug, Parser)]
 struct PlantArguments {
-    /// Only this one, by its name [default: all but those that take the model]
+    /// Plant only this bug [default: all except those that need the model checker]
     #[arg(long)]
     bug: Option<String>,
-    /// Only one of so many, always the same
+    /// Plant only every Nth bug, always the same ones
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..), conflicts_with = "bug")]
     one_of: u8,
-    /// The first seed
+    /// First seed
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Seeds for each, at most
+    /// Maximum number of seeds per bug
     #[arg(long, default_value_t = 3_000)]
     seeds: u64,
-    /// Table of an earlier run: the seeds that found each bug then are tried first
+    /// JSON table of an earlier run. The seed that detected each bug is tried first
     #[arg(long, value_name = "FILE")]
     known: Option<PathBuf>,
-    /// Threads [default: as many as there are cores]
+    /// Number of threads [default: one per core]
     #[arg(long)]
     threads: Option<usize>,
-    /// Writes the table, too
+    /// Write the table to this file as JSON
     #[arg(long)]
     json: Option<PathBuf>,
 }
 
 #[derive(Debug, Parser)]
 struct LoadArguments {
-    /// Decides when requests come and what they ask for
+    /// Seed for request arrivals and contents
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Packets are lost for a quarter of a minute in place of a minute
+    /// Simulate 15 seconds of packet loss instead of one minute
     #[arg(long)]
     short: bool,
-    /// Shows the parts of each run
+    /// Show the parts of each run
     #[arg(long)]
     parts: bool,
-    /// Only computes the rates of Redis, from what `hovercraft-lab bench-redis --json` wrote
+    /// Only compute the Redis throughput, from the output of `hovercraft-lab bench-redis --json`
     #[arg(long, value_name = "FILE", exclusive = true)]
     redis: Option<PathBuf>,
-    /// Writes the tables, too
+    /// Write the tables to this file as JSON
     #[arg(long)]
     json: Option<PathBuf>,
 }
@@ -233,7 +233,7 @@ fn plant(arguments: &PlantArguments) -> Result<bool> {
     let plants: Vec<Plant> = plants.copied().collect();
     if plants.is_empty() {
         let names: Vec<_> = Plant::ALL.iter().map(|plant| plant.name()).collect();
-        bail!("no bug has that name; there are {}", names.join(", "));
+        bail!("unknown bug name. Known bugs: {}", names.join(", "));
     }
     let threads = threads(arguments.threads);
     println!("{:14} {:18} {:10} {:>6}  by", "bug", "sentence", "", "seeds");
