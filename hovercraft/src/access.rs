@@ -13,21 +13,22 @@ use r2p2::request_id::ClientAddress;
 use r2p2::signed::{Buffer, Sender};
 pub use r2p2::signed::{ClientKey, KeyId};
 
-/// The client of an entry whose body is a sealed list: no packet has this source.
+/// The client address of an entry whose body is a sealed access list. No packet can have this source.
 pub(crate) const CLUSTER: ClientAddress =
     ClientAddress { ip: (0xFF_u128 << 120).to_be_bytes(), port: 0 };
 
-/// Signs what a node sends to clients with keys. A driver gives it [`Replica::access`](crate::replica::Replica::access) when that is
-/// another, and passes all packets of the application half through it.
+/// Signs a node's packets to authenticated clients. The driver gives it
+/// [`Replica::access`](crate::replica::Replica::access) whenever that changes, and passes all packets of the
+/// application half through it.
 #[derive(Clone, Debug, Default)]
 pub struct Signer {
-    /// The list in force, and the one before: what was ordered under that is still answered.
+    /// The current list and the previous one. Requests that were ordered under the previous list still get replies.
     lists: [Option<Arc<AccessList>>; 2],
     packet: Option<Box<Buffer>>,
 }
 
 impl Signer {
-    /// This list is in force; harmless when it was before.
+    /// Makes `list` the current list. Repeating the call is harmless.
     pub fn follow(&mut self, list: &Arc<AccessList>) {
         if !self.lists[0].as_ref().is_some_and(|known| Arc::ptr_eq(known, list)) {
             self.lists = [Some(Arc::clone(list)), self.lists[0].take()];
@@ -37,7 +38,7 @@ impl Signer {
         }
     }
 
-    /// Where a packet goes on the network, and its two parts; `None` for a key that is gone.
+    /// The packet's network destination and its two parts. `None` if the client's key was removed.
     #[inline]
     pub fn sign<'a>(
         &'a mut self,

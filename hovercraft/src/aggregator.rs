@@ -1,21 +1,26 @@
-//! The aggregator: fan-out of appends and fan-in of their acknowledgements in one place (HovercRaft++, paper section 4; design 6).
+//! The aggregator: a switch function that fans out appends and collects their acknowledgements (HovercRaft++, paper
+//! section 4, and design 6).
 //!
 //! ```text
 //!   leader --- append (way: switch) ---> aggregator ---> every other voter
 //!   leader, voters <--- AGG_COMMIT ----- aggregator <--- ack --- voter
 //! ```
 //!
-//! One value for one group, fed with packets and time; what it sends leaves by a closure. It is written as a switch's pipeline does it
-//! (`p4/`): it looks at the head of a message alone, each acknowledgement tries its own index only, and touches each register once. An order
-//! has a number, and indexes are counted from its base, so that 32 bits tell both which order a packet goes by and what it is about.
+//! An aggregator serves one group. It takes packets and the time as input, and sends through a closure. It mirrors the
+//! switch pipeline in `p4/`: it reads only message headers, tests only the acknowledged index for a quorum, and touches
+//! each register once.
+//!
+//! The leader configures it with an *order*. Each order has a number, and indexes are relative to the order's base. So
+//! 32-bit values identify a packet's order and its index.
 //!
 //! Invariants:
-//! - A1. Acknowledgements are a set of voters by (cluster, term, order), never a count (HC9a); what differs from the order in force changes
-//!   nothing. An order has one epoch.
-//! - A2. Only an order above the last one, by term and number, begins anew; another cluster's counts once nothing of the present one came
-//!   for a second (HC9c).
-//! - A3. Nothing below the order's floor is committed (HC2a), nor without the leader.
-//! - A4. A repeated index has an answer again: each append wants one for its last index, whatever was answered before.
+//! - A1. Acknowledgements are a set of voters per (cluster, term, order), never a count (HC9a). A packet that does not
+//!   match the current order changes nothing. An order has one epoch.
+//! - A2. Only an order with a higher (term, number) resets the state. Another cluster's order is accepted after the
+//!   current cluster has been silent for a second (HC9c).
+//! - A3. Nothing is committed below the order's floor (HC2a), or without the leader.
+//! - A4. A retransmitted index is answered again. Each append requires a reply for its last index, regardless of
+//!   earlier replies.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -33,27 +38,28 @@ use crate::wire::{
 const FORSAKEN: Duration = Duration::from_secs(1);
 
 totals! {
-    /// What an aggregator did, in total.
+    /// The aggregator's counters.
     pub Counters {
-        /// Packets that came.
+        /// Packets received.
         packets,
-        /// Not a message of ours, or damaged.
+        /// Packets that are corrupt or not node messages.
         bad_packets,
         /// With a wrong MAC.
         bad_mac,
-        /// That have nothing to say to an aggregator.
+        /// Messages that are not meant for an aggregator.
         unexpected,
-        /// Orders that began anew.
+        /// Orders that reset the state.
         configured,
-        /// Orders that changed nothing: repeated, late, or another cluster's.
+        /// Orders that were ignored: duplicate, stale, or from another cluster.
         orders_refused,
         /// Appends passed on.
         appends,
-        /// Appends and acknowledgements of another cluster, term or order, and appends of who does not lead it.
+        /// Appends and acknowledgements of another cluster, term or order, and appends from a node that is not the
+        /// leader.
         strangers,
         /// Acknowledgements that counted.
         acks,
-        /// Words of a quorum.
+        /// Commit notifications.
         commits,
     }
 }
@@ -67,7 +73,7 @@ struct Voter {
     applied: u32,
 }
 
-/// What the last order said, and what came since. Indexes are counted from its base.
+/// The current order and the state collected under it. Indexes are relative to its base.
 #[derive(Clone, Debug)]
 struct Round {
     cluster_id: u64,
@@ -81,11 +87,11 @@ struct Round {
     commit: u32,
     /// The index from which on an answer is due, committed or not (A4).
     due: u32,
-    /// When its cluster last said anything.
+    /// When its cluster last sent a message.
     heard: Instant,
 }
 
-/// An aggregator as a model checker sees it: what decides its answers, free of times and counters; by [`Aggregator::protocol_state`].
+/// An aggregator's state for a model checker, without times and counters. See [`Aggregator::protocol_state`].
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct AggregatorState {
     cluster_id: u64,
@@ -100,7 +106,7 @@ pub struct AggregatorState {
 /// Nothing is due.
 const NOT_DUE: u32 = u32::MAX;
 
-/// See the module.
+/// The aggregator of one group. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Aggregator {
     encoder: Encoder,
@@ -111,7 +117,8 @@ pub struct Aggregator {
 }
 
 impl Aggregator {
-    /// It knows nothing until a leader tells it. With keys it hears only who has one of them (HC13).
+    /// Creates an unconfigured aggregator. With keys, it accepts only messages that are authenticated by one of them
+    /// (HC13).
     #[must_use]
     pub fn new(keys: Option<&ClusterKeys>) -> Self {
         Self {
@@ -123,7 +130,7 @@ impl Aggregator {
         }
     }
 
-    /// Other keys from now on; what it knows stays.
+    /// Replaces the keys and keeps all other state.
     pub fn set_keys(&mut self, keys: &ClusterKeys) {
         self.encoder = Encoder::new(Some(keys.first_mac()));
         self.second = keys.second_mac();
@@ -141,7 +148,7 @@ impl Aggregator {
         self.round.as_ref().map(|round| round.order).unwrap_or_default()
     }
 
-    /// What decides its answers; `None` until a leader has told it something.
+    /// The state that determines its behaviour. `None` until a leader has configured it.
     #[must_use]
     pub fn protocol_state(&self) -> Option<AggregatorState> {
         self.round.as_ref().map(|round| AggregatorState {
@@ -155,7 +162,7 @@ impl Aggregator {
         })
     }
 
-    /// A packet came; `send` is told at once to whom which one goes.
+    /// Processes a packet, and calls `send` for each resulting packet.
     pub fn receive(
         &mut self,
         now: Instant,
@@ -168,14 +175,14 @@ impl Aggregator {
         }
     }
 
-    /// Its cluster has said something then, which did not come here.
+    /// Records that its cluster sent a message at `at` that was handled elsewhere.
     pub(crate) fn hear(&mut self, at: Instant) {
         if let Some(round) = &mut self.round {
             round.heard = round.heard.max(at);
         }
     }
 
-    /// What a packet says, if it may say anything here (HC13).
+    /// Parses and authenticates a packet (HC13).
     pub(crate) fn read<'a>(&mut self, bytes: &'a [u8]) -> Option<SwitchMessage<'a>> {
         self.counters.packets += 1;
         let first = at_switch(bytes, self.encoder.key());
@@ -208,7 +215,7 @@ impl Aggregator {
                 let answer = Configured { epoch, term, number, in_force };
                 self.answer(from, head.cluster_id, &answer, send);
             }
-            // Nobody appends by another's order, nor acknowledges by his own.
+            // Only the order's leader may append, and only the other voters may acknowledge.
             SwitchMessage::Append(said) if !leads(said) => self.counters.strangers += 1,
             SwitchMessage::Ack(said) if leads(said) => self.counters.strangers += 1,
             SwitchMessage::Append(said) => {
@@ -277,7 +284,7 @@ impl Aggregator {
         known
     }
 
-    /// The leader holds what it appends; everybody else gets it as it came.
+    /// Counts the leader as holding the append, and forwards it unchanged to the other voters.
     fn on_append(
         &mut self,
         said: &Passing,
@@ -339,8 +346,8 @@ fn leads(said: &Passing) -> bool {
 }
 
 impl Round {
-    /// What overtook, and what comes twice, takes back nothing that the sender holds; of what it applied the last word stands. It has a place:
-    /// its ticket is of this order.
+    /// Reordered or duplicate packets never lower the sender's match index. For the applied index, the last report
+    /// wins. The sender has a slot, because its ticket belongs to this order.
     fn raise(&mut self, said: &Passing) {
         let Ticket { place, index, .. } = said.ticket;
         let mut place = usize::from(place);
@@ -352,7 +359,7 @@ impl Round {
         voter.applied = said.applied;
     }
 
-    /// Who holds `index`, one bit each, when that is a majority with the leader in it (A3).
+    /// The bitmap of the voters that hold `index`, if they are a majority that includes the leader (A3).
     fn quorum_at(&self, index: u32) -> Option<u16> {
         let mut set = 0_u16;
         for (place, voter) in self.voters.iter().enumerate() {

@@ -1,14 +1,15 @@
-//! The application half of a node: executes committed entries in order and answers (design, section 5; HC3, HC5, HC7d).
+//! The application half of a node. It executes committed entries in order and sends replies (design, section 5, and
+//! HC3, HC5, HC7d).
 //!
-//! It is fed with [`Command`]s, in the order of the log, and hands packets to the caller's `transmit`: replies leave from here,
-//! on the application thread's own queue. Kept replies stand in an array by [`Slot`], written only in log order, so the tables
-//! of the network half and this array agree without a lock.
+//! It receives [`Command`]s in log order and passes packets to the caller's `transmit`, so replies leave on the
+//! application thread's own queue. Stored replies are in an array indexed by [`Slot`]. The array is written only in log
+//! order, so it stays consistent with the network half's tables without a lock.
 //!
 //! Invariants:
-//! - A1. Nothing is answered from an entry that is not applied (HC7d): commands are handled in order, one by one.
-//! - A2. A plain client is not answered later than `answer_ttl`, by log time and by own time (HC3c).
-//! - A3. After a panic of a service whose state does not survive it nothing is executed any more, and no entry answered (A1). What it has
-//!   left is kept, for an operator who asks for that.
+//! - A1. No reply is sent for an entry that is not applied (HC7d). Commands are handled in order, one at a time.
+//! - A2. A standard R2P2 client gets no reply later than `answer_ttl`, by either log time or local time (HC3c).
+//! - A3. After a panic that leaves the service's state inconsistent, nothing more is executed and no entry is answered
+//!   (A1). The state is retained so that an operator can save it.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -49,13 +50,13 @@ use long_replies::LongReplies;
 use snapshots::Handed;
 use timing::Begun;
 
-/// Where packets go: destination, head, payload.
+/// The callback that sends a packet. Its arguments are destination, header and payload.
 pub type Transmit<'a> = dyn FnMut(SocketAddr, &[u8], &[u8]) + 'a;
 
 /// Bounds of the application half.
 #[derive(Clone, Copy, Debug)]
 pub struct ApplicationSettings {
-    /// How late a plain client may be answered, and how long a long answer is kept (HC3c).
+    /// The deadline for replying to a standard R2P2 client, and the retention time of long replies (HC3c).
     pub answer_ttl: Duration,
     /// Bytes of long answers being sent or kept.
     pub long_answer_bytes: usize,
@@ -145,7 +146,8 @@ impl<S: Service + 'static> Application<S> {
         }
     }
 
-    /// Does one command. `heard_us` is the highest log time that the network half has heard from the newest leader.
+    /// Handles one command. `heard_us` is the highest log time that the network half has received from the newest
+    /// leader.
     pub fn handle(
         &mut self,
         now: Instant,
@@ -183,7 +185,7 @@ impl<S: Service + 'static> Application<S> {
         }
     }
 
-    /// [`Self::handle`] of the usual command, where it stands.
+    /// The fast path of [`Self::handle`] for an execute command, which it reads in place.
     #[inline]
     pub fn handle_execute(
         &mut self,
@@ -202,7 +204,7 @@ impl<S: Service + 'static> Application<S> {
         self.heard_us = heard_us;
     }
 
-    /// Keeps what happens to requests from now on; off before.
+    /// Enables request tracing, which is off by default.
     pub fn set_trace(&mut self, trace: Trace) {
         self.trace = trace;
     }
@@ -213,7 +215,7 @@ impl<S: Service + 'static> Application<S> {
         self.long_replies.budget = usize::try_from(limits.replies_bytes_max).unwrap_or(usize::MAX);
     }
 
-    /// Tells these middleboxes what is finished here from now on (HC10); nobody before.
+    /// Sets the middleboxes that get feedback about finished requests (HC10). There are none by default.
     pub fn set_middleboxes(&mut self, boxes: Vec<SocketAddr>) {
         self.finished = Finished::new(boxes);
     }
@@ -224,8 +226,8 @@ impl<S: Service + 'static> Application<S> {
         self.send_long(now, transmit);
     }
 
-    /// At the end of a turn, busy or not: tells middleboxes what was finished since the last one (HC10), and frees buffers that long
-    /// answers left.
+    /// Call this at the end of every loop iteration, busy or idle. It reports finished requests to the middleboxes
+    /// (HC10) and frees the buffers of long replies.
     #[inline]
     pub fn end_turn(&mut self, now: Instant, transmit: &mut Transmit<'_>) {
         self.pool.trim(now);
@@ -241,7 +243,7 @@ impl<S: Service + 'static> Application<S> {
         self.long.expire(now);
     }
 
-    /// When [`Self::tick`] or [`Self::end_turn`] next has something to do though no command comes.
+    /// When [`Self::tick`] or [`Self::end_turn`] is next due if no command arrives.
     #[inline]
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
@@ -251,24 +253,24 @@ impl<S: Service + 'static> Application<S> {
         self.long.deadline().into_iter().chain(self.finished.deadline()).min()
     }
 
-    /// What to report to the network half; resets the count of commands.
+    /// Returns the report for the network half, and resets the count of commands.
     pub fn take_completion(&mut self) -> Completion {
         let commands = core::mem::take(&mut self.commands);
         Completion { commands, applied: self.applied, stopped: self.stopped }
     }
 
-    /// The service, to look at.
+    /// Read-only access to the service.
     pub fn service(&self) -> &S {
         &self.service
     }
 
-    /// Where the service stands: what a query outside the log is given.
+    /// The service's current log position, which is the context of a query outside the log.
     #[must_use]
     pub fn context(&self) -> Context {
         Context { index: self.applied.to_wire(), log_time_us: self.log_time_us }
     }
 
-    /// The last index executed here, or told of.
+    /// The last index that was executed here or reported by the network half.
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.applied
@@ -333,8 +335,9 @@ impl<S: Service + 'static> Application<S> {
         self.counters.ended(&reply, outcome)
     }
 
-    /// Asks the service; its reply is in the buffer. A read executes on one node only: its panic ends that answer, and must not
-    /// end one replier after the other (HC13). It has changed nothing, so the state stands.
+    /// Queries the service and leaves the reply in the buffer. A read runs on only one node. Its panic must fail only
+    /// that request, and not stop one replier after another (HC13). A read changes nothing, so the state stays
+    /// consistent.
     fn read(&mut self, context: &Context, body: &[u8], reply_max: u32) -> Ended {
         let mut reply = Reply::new(&mut self.reply, reply_max as usize);
         let service = &self.service;

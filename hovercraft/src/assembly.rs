@@ -24,7 +24,7 @@ pub(crate) struct Assembly {
 }
 
 impl Assembly {
-    /// A body of `len` bytes of which nothing is here; `None` when the pool has no room or `len` is too long.
+    /// Creates an empty assembly for a body of `len` bytes. `None` if the pool is full or `len` is too large.
     #[must_use]
     pub(crate) fn new(key: BodyKey, len: u32, pool: &mut Pool) -> Option<Self> {
         let chunks = chunks_of(len);

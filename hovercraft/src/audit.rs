@@ -1,4 +1,4 @@
-//! A node's own dump of what it decided, for the exact check of client histories (design, section 8).
+//! A node's record of its decisions, for checking client histories exactly (design, section 8).
 
 use raft_core::ids::LogIndex;
 
@@ -7,20 +7,20 @@ use crate::entry::Request;
 /// What became of an entry when it was applied.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Decided {
-    /// It took effect; a read: at its replier.
+    /// It was executed. A read was executed only by its replier.
     Executed,
-    /// It had been executed before.
+    /// It duplicates a request that was executed before.
     Repetition,
-    /// It never will be.
+    /// It was refused and will never be executed.
     Refused,
-    /// Its client had given it up.
+    /// Its client had abandoned it.
     Dropped,
 }
 
 /// One entry.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct AuditEntry {
-    /// Where it stands in the log.
+    /// Its log index.
     pub index: LogIndex,
     /// Log time by then, in microseconds.
     pub log_time_us: u64,

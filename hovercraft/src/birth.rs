@@ -1,27 +1,33 @@
-//! Who this node is, and which cluster it belongs to (design HC11b, c).
+//! Cluster bootstrap and discovery: how a node without state finds its cluster (design HC11b, c).
 //!
-//! A node without memory asks every member of its file who it is. It reports the list of lives that it has heard of, and is
-//! *born* with the others when all report the same list; or it *adopts* the cluster of a node that is in one already and whose
-//! configuration names this very life; or it stays *silent*, when that configuration names another life of its id.
+//! A node without state queries every member in its configuration file, and reports the list of incarnations that it
+//! has learned. There are three outcomes:
 //!
-//! Feed [`Birth::tick`], [`Birth::on_question`] and [`Birth::on_report`], drain [`Birth::poll_output`]. Once it said
-//! [`Output::Born`] or [`Output::Adopted`] it is done; from then on [`answer`] answers questions from what the node remembers.
+//! - It *bootstraps* a new cluster, if all members report the same list.
+//! - It *adopts* an existing cluster whose configuration includes this incarnation.
+//! - It stays *silent*, if that configuration has another incarnation of its ID.
+//!
+//! Pass input to [`Birth::tick`], [`Birth::on_question`] and [`Birth::on_report`], and drain [`Birth::poll_output`].
+//! Discovery ends with [`Output::Born`] or [`Output::Adopted`]. After that, [`answer`] replies to queries from the
+//! node's state.
 //!
 //! Invariants:
-//! - B1. A report counts only with the nonce of a question of ours asked within the last [`Settings::election_timeout_max`].
-//! - B2. The lives in the list never become older, so none is reported after a later one.
-//! - B3. By birth a node adopts only the list that it reports now, when every member has reported the same to it, and no sooner
-//!   than three of the largest election timeouts after it began to ask. For as long after it heard a node with memory of a
-//!   cluster that has its id, it takes part in no birth, its own or another's.
-//! - B4. A node adopts one cluster in its life, and reports no list afterwards.
+//! - B1. A report counts only with the nonce of a query that this node sent within the last
+//!   [`Settings::election_timeout_max`].
+//! - B2. The incarnations in the list never become older, so none is reported after a later one.
+//! - B3. A node bootstraps only with the list that it currently reports, after every member has reported the same list
+//!   to it, and no sooner than three maximum election timeouts after its first query. For the same time after hearing
+//!   from a node whose cluster has its ID, it takes part in no bootstrap, its own or another node's.
+//! - B4. An incarnation adopts at most one cluster, and reports no list afterwards.
+//! - B5. The members of a bootstrap start from the same state. Each report carries the state's hash, and a different
+//!   hash is no agreement. The hash is part of the cluster ID.
 //!
-//! - B5. The members of a birth begin with the same state: each report says which, by its hash, and another one is no agreement. It
-//!   belongs to the cluster's id.
+//! B2 to B4 make bootstraps mutually exclusive. Suppose that incarnation a bootstraps with list A, incarnation b with
+//! list B, b is in A, and a is in B. Then b reported A before it adopted B, so no entry of A is newer than that of B.
+//! Likewise a reported B before it adopted A, so A = B.
 //!
-//! B2 to B4 make births exclude each other. Let life a adopt list A by birth, life b list B, b be in A and a in B. Then b reported A
-//! before it adopted B, so A is nowhere younger than B; and a reported B before it adopted A: so A = B. That reports count for one
-//! timeout only, and birth waits for three, also keeps a node from being born into a list whose other members were, meanwhile,
-//! told of an older cluster by answers on their way.
+//! Reports count for one timeout, but a bootstrap waits for three. This keeps a node from bootstrapping with members
+//! that have meanwhile learned of an older cluster from replies in flight.
 
 use core::hash::Hasher;
 use std::collections::VecDeque;
@@ -45,65 +51,66 @@ pub use lives::LifeList;
 
 use lives::Learned;
 
-/// What a node knows of itself and its file when it starts without memory.
+/// The identity and configured members of a node that starts without state.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node, in its present life. An incarnation is never zero.
+    /// This node's ID and incarnation. An incarnation is never zero.
     pub me: Member,
-    /// The members of the file, this node among them.
+    /// The members in the configuration file, including this node.
     pub members: NodeSet,
-    /// The longest that any member waits before it stands for election.
+    /// The maximum election timeout of any member.
     pub election_timeout_max: Instant,
-    /// For nonces: random, another one in every life.
+    /// The seed for nonces. It must be random and differ between incarnations.
     pub seed: u64,
 }
 
 /// What to do next, in order.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Output {
-    /// Ask a node who it is.
+    /// Query a node for its incarnation.
     Question {
-        /// The member that is asked for its life.
+        /// The member to query.
         to: NodeId,
         /// To be repeated in the report.
         nonce: u64,
     },
-    /// Answer a question: a report without memory, under cluster id 0.
+    /// Reply to a query with a stateless report, under cluster ID 0.
     Report {
-        /// Who asked.
+        /// The node that sent the query.
         to: NodeId,
         /// The question's.
         nonce: u64,
         /// What this node reports now.
         lives: LifeList,
     },
-    /// A cluster is born, empty. Say so aloud: whatever there was before is lost.
+    /// A new, empty cluster was bootstrapped. Log this prominently, because any earlier data is lost.
     Born {
         /// Its id.
         cluster_id: u64,
-        /// Its first members; voters, and nothing else.
+        /// Its initial members, all of which are voters.
         members: LifeList,
     },
-    /// This life belongs to a cluster that lives already.
+    /// This incarnation belongs to an existing cluster.
     Adopted {
         /// Its id.
         cluster_id: u64,
-        /// A configuration of it, which names this life.
+        /// A configuration of that cluster that includes this incarnation.
         configuration: Box<Configuration<GroupConfig>>,
     },
-    /// A cluster has this node's id and knows nothing of this life. The node neither votes nor acknowledges, and says so.
+    /// A cluster has this node's ID but does not know this incarnation. The node neither votes nor acknowledges, and
+    /// reports that.
     Silent {
         /// The cluster's id.
         cluster_id: u64,
     },
 }
 
-/// Where this node stands.
+/// This node's discovery status.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Standing {
-    /// It asks.
+    /// It is querying the members.
     Asking,
-    /// A cluster has its id and does not name its life.
+    /// A cluster has its ID, but not its incarnation.
     Silent {
         /// That cluster.
         cluster_id: u64,
@@ -115,25 +122,25 @@ pub enum Standing {
     },
 }
 
-/// A node without memory on its way into a cluster.
+/// The discovery state of a node that belongs to no cluster yet.
 #[derive(Clone, Debug)]
 pub struct Birth {
     settings: Settings,
     standing: Standing,
-    /// What is reported: every member, unknown lives as zero (B2).
+    /// The reported list. It has every member, with zero for unknown incarnations (B2).
     list: LifeList,
     /// For each place of the list, when the question was asked to which this member reported the list as it is now.
     agreed: [Option<Instant>; NodeId::MAX_NODES as usize],
     /// The questions that may still be answered, newest last (B1).
     questions: VecDeque<(u64, Instant)>,
     next_round: Instant,
-    /// When a member that the file does not lead to may be asked.
+    /// When a member that is not in the configuration file may next be queried.
     next_stranger: Instant,
     /// Since when no node with memory was heard.
     quiet_since: Instant,
-    /// Hash of the state with which the cluster begins, or began; 0 = an empty one (B5).
+    /// Hash of the cluster's initial state. 0 means an empty state (B5).
     origin: u64,
-    /// Who would begin with another one, and which.
+    /// A member with a different initial state, and that state's hash.
     other_origin: Option<(NodeId, u64)>,
     random: u64,
     older_lives: u64,
@@ -154,11 +161,11 @@ pub(crate) struct BirthState {
 /// Questions within one election timeout.
 const ROUNDS: u32 = 4;
 
-/// Largest election timeouts to wait before a birth.
+/// Number of maximum election timeouts to wait before a bootstrap.
 const WAIT: u32 = 3;
 
 impl Birth {
-    /// Begins to ask at once.
+    /// Starts discovery immediately.
     ///
     /// # Panics
     ///
@@ -167,7 +174,7 @@ impl Birth {
     pub fn new(settings: Settings, now: Instant) -> Self {
         let me = settings.me;
         assert!(settings.members.contains(me.id), "{} is not among the members", me.id);
-        assert_ne!(me.incarnation, Incarnation::ZERO, "zero is no life");
+        assert_ne!(me.incarnation, Incarnation::ZERO, "an incarnation is never zero");
         let mut list = LifeList::unknown(settings.members);
         list.learn(me);
         Self {
@@ -187,30 +194,30 @@ impl Birth {
         }
     }
 
-    /// A cluster that is born with this node begins with this state, not with an empty one. To be said before anything else.
+    /// Sets the hash of the state from which to bootstrap, instead of an empty one. Call it before any other method.
     pub fn begin_with(&mut self, origin: u64) {
         self.origin = origin;
     }
 
-    /// An earlier run of this very life belonged to a cluster (HC11d). To be said before anything else.
+    /// Records that an earlier run of this incarnation belonged to a cluster (HC11d). Call it before any other method.
     pub(crate) fn remember(&mut self, cluster_id: u64, origin: u64) {
         self.standing = Standing::Member { cluster_id };
         self.origin = origin;
     }
 
-    /// Hash of the state with which the cluster begins, or began; 0 = an empty one.
+    /// Hash of the cluster's initial state. 0 means an empty state.
     #[must_use]
     pub fn origin(&self) -> u64 {
         self.origin
     }
 
-    /// Who would begin with another state, and with which: nobody is born with it (B5).
+    /// A member that reports a different initial state, and that state's hash. It prevents the bootstrap (B5).
     #[must_use]
     pub fn other_origin(&self) -> Option<(NodeId, u64)> {
         self.other_origin
     }
 
-    /// Time has passed. Harmless when nothing is due.
+    /// Runs the timers that are due. Calling it early is harmless.
     pub fn tick(&mut self, now: Instant) {
         if matches!(self.standing, Standing::Member { .. }) {
             return;
@@ -224,7 +231,8 @@ impl Birth {
         self.try_birth(now);
     }
 
-    /// A member of a cluster was heard to which the file does not lead: the nonce to ask it with, when that is due.
+    /// Handles a cluster member that is not in the configuration file. Returns the nonce for querying it, if a query is
+    /// due.
     pub fn ask_stranger(&mut self, now: Instant) -> Option<u64> {
         if matches!(self.standing, Standing::Member { .. }) || now < self.next_stranger {
             return None;
@@ -233,7 +241,7 @@ impl Birth {
         Some(self.new_question(now))
     }
 
-    /// A node asks who this one is. While silent it reports itself alone, so that nobody is born with it.
+    /// Replies to a query. A silent node reports only itself, so that no node bootstraps with it.
     pub fn on_question(&mut self, from: NodeId, nonce: u64) {
         let lives = match self.standing {
             Standing::Asking => self.list,
@@ -243,7 +251,7 @@ impl Birth {
         self.outputs.push_back(Output::Report { to: from, nonce, lives });
     }
 
-    /// A report came; `head` is its packet's.
+    /// Processes a report. `head` is the header of its packet.
     pub fn on_report(&mut self, now: Instant, head: &Head, report: &Report<'_>) {
         let Some(asked_at) = self.asked_at(now, report.head.nonce) else { return };
         if matches!(self.standing, Standing::Member { .. }) || head.sender.id == self.settings.me.id
@@ -276,7 +284,7 @@ impl Birth {
         }
     }
 
-    /// Where this node stands.
+    /// This node's discovery status.
     #[must_use]
     pub fn standing(&self) -> Standing {
         self.standing
@@ -288,13 +296,14 @@ impl Birth {
         self.list
     }
 
-    /// Reports of a life older than one already reported: a wall clock went back. Such a node takes part in no birth with this one.
+    /// Number of reports with an older incarnation than one reported before, which means that a wall clock went back.
+    /// Such a node cannot bootstrap with this one.
     #[must_use]
     pub fn older_lives(&self) -> u64 {
         self.older_lives
     }
 
-    /// What decides of it: where it stands, what it reports, who has reported the same, and who of them answered earlier.
+    /// The state for a model checker: the status, the reported list, and which members agreed in which order.
     pub(crate) fn protocol_state(&self) -> BirthState {
         let agreed = self.agreed.iter().map(|at| {
             at.map(|at| self.agreed.iter().flatten().filter(|other| **other < at).count())
@@ -341,7 +350,7 @@ impl Birth {
                 self.older_lives += 1;
                 return;
             }
-            // Another list: nobody has reported this one yet.
+            // The list changed, so no member has agreed to it yet.
             Learned::Later => self.agreed = [None; NodeId::MAX_NODES as usize],
             Learned::Known => {}
         }
@@ -410,17 +419,17 @@ impl Birth {
     }
 }
 
-/// How a node that belongs to a cluster answers a question.
+/// How a cluster member replies to a query.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Answer {
-    /// Whether the report is one with memory: the cluster has the asker's id.
+    /// Whether the report claims state, which it does if the cluster has the querying node's ID.
     pub memory: bool,
-    /// Whether it carries the configuration: it names the asker's life.
+    /// Whether the report carries the configuration, which it does if that includes the querying incarnation.
     pub configuration: bool,
 }
 
-/// What a node with memory says to `asker`; `configuration` is the newest committed one, or the birth list. Its list of lives is
-/// itself alone.
+/// A member's reply to `asker`. `configuration` is the newest committed one, or the bootstrap configuration. The member
+/// lists only its own incarnation.
 #[must_use]
 pub fn answer<C>(configuration: &Configuration<C>, asker: Member) -> Answer {
     Answer {
@@ -430,7 +439,8 @@ pub fn answer<C>(configuration: &Configuration<C>, asker: Member) -> Answer {
     }
 }
 
-/// The id of the cluster that is born with these members, ascending by id, and the state with this hash, 0 for none; never zero (HC11c).
+/// The ID of the cluster that these members bootstrap from the state with this hash (0 for none). The members must be
+/// sorted by ID. The result is never zero (HC11c).
 #[must_use]
 pub fn cluster_id_of(members: &[Member], origin: u64) -> u64 {
     assert!(members.is_sorted_by(|a, b| a.id < b.id), "members ascend by id");

@@ -1,6 +1,7 @@
-//! What the network half tells the application half, in order, through one ring, and what comes back.
+//! The commands that the network half sends to the application half through one ordered ring, and the completions that
+//! come back.
 //!
-//! Each command is moved several times on its way: what is rare ([`Command::Also`]) has a command of its own.
+//! Each command is moved several times, so rare data ([`Command::Also`]) has its own command to keep the others small.
 
 use r2p2::Instant;
 use r2p2::buffer::Body;
@@ -16,14 +17,14 @@ use crate::table::Slot;
 pub struct AnswerTo {
     /// The client.
     pub client: ClientAddress,
-    /// Plain R2P2, or with the session extension.
+    /// Whether the request is standard R2P2, without the session extension.
     pub plain: bool,
     /// The request's session; 0 = none.
     pub session: u64,
-    /// The request's number; for a plain one its 16-bit id.
+    /// The request's number, or its 16-bit ID in standard R2P2.
     pub number: u64,
-    /// When the asking packet was surely not yet here: a plain client's repetition is answered only while it is younger
-    /// than `answer_ttl` (HC3c).
+    /// A lower bound on the request packet's arrival time. A standard R2P2 client's retry is answered only while it is
+    /// younger than `answer_ttl` (HC3c).
     pub asked: Instant,
 }
 
@@ -32,31 +33,32 @@ pub struct AnswerTo {
 pub enum Command {
     /// Execute a committed entry at its place.
     Execute(Execute),
-    /// A committed entry that only the replicated tables decide.
+    /// A committed entry whose result the replicated tables decide, without the service.
     Tell(Tell),
-    /// Answer the entry of the command before to somebody who asked again meanwhile, too (HC7d).
+    /// Also send the previous command's reply to a client that retried in the meantime (HC7d).
     Also(AnswerTo),
-    /// Answer a repetition from the kept reply; everything before it in the ring is applied by then (HC7d).
+    /// Answer a retry from the stored reply. All earlier commands in the ring are applied by then (HC7d).
     Kept {
         /// Where the reply is kept.
         slot: Slot,
         /// Log index of the entry whose reply it must be.
         index: LogIndex,
-        /// Whom to answer.
+        /// The destination of the reply.
         to: AnswerTo,
     },
     /// Answer outside the log, from a state that may be stale.
     Query {
         /// The request.
         body: Body,
-        /// Whom to answer.
+        /// The destination of the reply.
         to: AnswerTo,
-        /// Whether this node says no when the service does: the asked one, or for the group the leader.
+        /// Whether this node sends a refusal if the service rejects the query. The addressed node does, or the leader
+        /// for a multicast query.
         refuse: bool,
     },
-    /// Send packets of a long answer again, to the asker.
+    /// Retransmit packets of a long reply.
     Wanted {
-        /// The asker.
+        /// The client that requested them.
         client: ClientAddress,
         /// The request's session.
         session: u64,
@@ -74,11 +76,11 @@ pub enum Command {
     },
     /// Take a snapshot of what is applied now.
     Snapshot(Box<Start>),
-    /// Take over the state of a snapshot: everything up to its index is applied then.
+    /// Install a snapshot. All entries up to its index then count as applied.
     Install(Box<Install>),
 }
 
-/// The state of a snapshot, to be taken over.
+/// The state of a snapshot to install.
 #[derive(Clone, Debug)]
 pub struct Install {
     /// The last index that it covers.
@@ -95,36 +97,36 @@ pub const WANTED_MAX: usize = 8;
 /// A committed entry to execute.
 #[derive(Clone, Debug)]
 pub struct Execute {
-    /// Its place in the log; in mode `unreplicated` a count, of which clients are not told.
+    /// Its log index. In mode `unreplicated` it is a counter that clients do not see.
     pub index: LogIndex,
-    /// The index is one of a log.
+    /// Whether the index is a real log index.
     pub replicated: bool,
     /// Its log time in microseconds.
     pub stamp_us: u64,
-    /// By `query`, here alone; else by `execute`.
+    /// Whether to call `query`, on this node only, instead of `execute`.
     pub read: bool,
     /// The request.
     pub body: Body,
-    /// Where to keep the reply for repetitions.
+    /// Where to store the reply for retries.
     pub keep: Option<Slot>,
     /// The longest reply to keep, from the configuration at the index (HC7a).
     pub reply_keep_max: u32,
     /// The longest reply.
     pub reply_max: u32,
-    /// This node is the replier; counted as asked when the entry came (HC3c).
+    /// Set if this node is the replier. The request counts as received when the entry arrived (HC3c).
     pub answer: Option<AnswerTo>,
 }
 
 /// A committed entry decided by the tables alone.
 #[derive(Clone, Debug)]
 pub struct Tell {
-    /// Its place in the log.
+    /// Its log index.
     pub index: LogIndex,
     /// Its log time in microseconds.
     pub stamp_us: u64,
     /// What was decided.
     pub what: Told,
-    /// This node is the replier; counted as asked when the entry came (HC3c).
+    /// Set if this node is the replier. The request counts as received when the entry arrived (HC3c).
     pub answer: Option<AnswerTo>,
 }
 
@@ -144,7 +146,7 @@ pub enum Told {
     },
     /// A session is closed.
     Closed,
-    /// Executed before: the kept reply is the answer.
+    /// A duplicate of an executed request. It is answered with the stored reply.
     Repetition {
         /// Where it is kept.
         slot: Slot,
@@ -160,13 +162,13 @@ pub enum Told {
 pub struct Completion {
     /// Commands taken from the ring since the last report.
     pub commands: u32,
-    /// Everything handed over up to this index is applied.
+    /// All dispatched entries up to this index are applied.
     pub applied: LogIndex,
-    /// The service panicked and its state does not stand: nothing more is executed.
+    /// The service panicked and its state is inconsistent. Nothing more is executed.
     pub stopped: bool,
 }
 
-// As long as what is moved without a call.
+// Larger values would be moved with a call to `memcpy`.
 const _: () = assert!(size_of::<Command>() <= 128);
 
 impl Execute {

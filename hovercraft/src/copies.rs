@@ -1,14 +1,18 @@
-//! What tells a published client's new request from a copy of its last one (design HC7c).
+//! Distinguishes a standard R2P2 client's new request from a network duplicate of its last one (design HC7c).
 //!
-//! Published R2P2 has no sessions: its 16-bit ids begin at 1 with each process and come again a millisecond after an answer, and it
-//! never sends a packet twice. Only the network makes copies. So an equal id says nothing, and time must tell: a request that was
-//! surely received later than any copy of the one before can be is another one. The leader writes into an entry how far before its
-//! stamp copies of it may have come ([`Reach`]); whoever applies it compares that with the stamp of the last equal one.
+//! Standard R2P2 has no sessions. Its 16-bit IDs start at 1 in each process and can be reused a millisecond after a
+//! reply. Its clients never retransmit, so only the network creates duplicates.
 //!
-//! - C1. Copies of one packet come to one node within `copies_within`, and to all nodes within `packet_life`. What a leader ordered itself
-//!   it has received, so any other copy came by the first of these; what was ordered before it led may come to it by the second.
-//! - C2. How long a request waited before it was ordered counts, as HC8 counts it: never too little.
-//! - C3. Stamps pass no faster than any node's time (HC7e): what a former leader stamped is at least as old as it seems.
+//! An equal ID therefore proves nothing, and timing must decide. A request is new if it certainly arrived later than
+//! any duplicate of the previous one could. The leader records in each entry how long before its timestamp duplicates
+//! may have arrived ([`Reach`]). On apply, each node compares that with the timestamp of the last equal request.
+//!
+//! - C1. Duplicates of a packet reach one node within `copies_within`, and all nodes within `packet_life`. The first
+//!   bound applies to requests that this leader ordered, because it received them itself. The second applies to
+//!   requests that were ordered before it became leader.
+//! - C2. The time that a request waited before it was ordered counts as in HC8, and is never underestimated.
+//! - C3. Timestamps advance no faster than any node's clock (HC7e). An entry of a former leader is at least as old as
+//!   it appears.
 
 use core::time::Duration;
 
@@ -17,12 +21,14 @@ use planted::Plant;
 use crate::limits::Limits;
 use crate::log_time::micros;
 
-/// How far before its entry's stamp copies of a plain request may have come, in steps of [`STEP_US`], rounded up. An entry has it in
-/// the place of the distance from a session's floor, which such a request has not.
+/// How long before its entry's timestamp duplicates of a standard R2P2 request may have arrived, rounded up to steps of
+/// [`STEP_US`]. The entry stores it in the field for the distance from a session's floor, which such a request does not
+/// use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Reach(u16);
 
-/// Reaches a second back: longer than requests wait by default. What waits longer is a copy of any equal one.
+/// The resulting range is one second, which is longer than requests wait by default. A request that waited longer
+/// counts as a duplicate of any equal one.
 const STEP_US: u64 = 16;
 
 impl Reach {

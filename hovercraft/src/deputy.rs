@@ -1,15 +1,19 @@
-//! The deputy: a program in the kernel that stands in for a replica between two of its turns (design HC17; Electrode, NSDI 2023).
+//! The BPF offload: a kernel program that acts for a replica between two iterations of its loop (design HC17, after
+//! Electrode, NSDI 2023).
 //!
 //! ```text
 //!   turn ends ── Replica::mandate ──► deputy: keeps packets in a ring ── Replica::receive_kept ──► next turn begins
 //! ```
 //!
-//! A leader's deputy keeps acknowledgements until one completes a majority; a follower's keeps an append and acknowledges it. The program is
-//! `hovercraft/kernel`. [`Deputy`] is the same as a value, for simulator and model; a test holds both to the same packets.
+//! On a leader, the program holds back acknowledgements until one completes a majority. On a follower, it stores an
+//! append and acknowledges it. The program is in `hovercraft/kernel`. [`Deputy`] is an equivalent Rust model for the
+//! simulator and the model checker, and a test compares the two on the same packets. The *mandate* is the offload state
+//! that the replica lends to the program.
 //!
 //! Invariants:
-//! - Y1. A replica is given no input while its mandate is out, and what the ring has before any other (HC17a).
-//! - Y2. A packet is kept, or passes as it came; nothing is acknowledged that is not in the ring (HC17b).
+//! - Y1. A replica gets no input while its offload state is lent out. Afterwards it gets the ring's packets before any
+//!   others (HC17a).
+//! - Y2. A packet is either stored or passed on unchanged. Only packets in the ring are acknowledged (HC17b).
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -26,54 +30,55 @@ pub use twin::{Deputy, Verdict};
 /// Packets that the ring holds.
 pub const RING: usize = 32;
 
-/// Bodies that a mandate names, at most: those that have waited longest.
+/// Maximum number of bodies that the offload state lists. It lists those that have waited longest.
 pub const NAMES_MAX: usize = 64;
 
-/// A mandate is void after so long: the deputy of a process that stands still falls silent.
+/// The offload state expires after this time, so the program stops acting for a stalled process.
 pub const LEASE: Duration = Duration::from_millis(50);
 
-/// What a deputy may be asked to do.
+/// The enabled offload functions.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Duties {
-    /// For a leader: to wait for the quorum.
+    /// On a leader: wait for the quorum in the kernel.
     pub quorum: bool,
-    /// For a follower: to acknowledge.
+    /// On a follower: acknowledge in the kernel.
     pub fast_ack: bool,
 }
 
-/// All that a deputy knows; `struct mandate` of the program.
+/// The offload state. It mirrors `struct mandate` in the BPF program.
 #[derive(Clone, Debug, Eq, FromBytes, Hash, Immutable, IntoBytes, PartialEq)]
 #[repr(C)]
 pub struct Mandate {
     /// 1 for a leader, 0 for a follower.
     pub leads: u64,
-    /// What a packet has to bear, as the next three.
+    /// The cluster ID. A packet must match it and the next three fields.
     pub cluster_id: u64,
-    /// Of the configuration.
+    /// The configuration's epoch.
     pub epoch: u64,
-    /// The replica's, and that of its last entry.
+    /// The replica's term, which is also the term of its last entry.
     pub term: u64,
-    /// The newest that the replica has opened or heard.
+    /// The newest round that the replica has opened or seen.
     pub round: u64,
     /// The term's first index.
     pub first_of_term: u64,
-    /// The replica's commit index; of a follower, with the entries behind it that others answer: news of these does not wake it.
+    /// The replica's commit index. On a follower it includes the following entries that other nodes answer, so their
+    /// commit does not wake it.
     pub commit: u64,
-    /// Where the log ends, with what is in the ring.
+    /// The last log index, including the entries in the ring.
     pub last: u64,
-    /// Up to which index it has room.
+    /// The last index for which the log has capacity.
     pub last_max: u64,
     /// Followers that hold more than is committed, one bit for each id.
     pub counted: u64,
     /// How many more of them make a majority; 0 once the leader was woken.
     pub lacking: u64,
-    /// For an acknowledgement's head: the replica's id.
+    /// The replica's ID, for the header of an acknowledgement.
     pub id: u64,
-    /// Its last four words: log time, incarnation, applied index, protocol.
+    /// That header's last four 64-bit fields: log time, incarnation, applied index and protocol.
     pub signature: [u64; 4],
-    /// By id, whose packets may be kept, as [`peer`] has them; zeros for others.
+    /// The peers whose packets may be stored, indexed by ID and encoded by [`peer`]. Other elements are zero.
     pub peers: [[u64; 2]; NodeId::MAX_NODES as usize],
-    /// How many names count.
+    /// The number of valid elements in `names`.
     pub named: u64,
     /// Bodies that the replica holds, as [`name`] has them.
     pub names: [[u64; 6]; NAMES_MAX],
@@ -86,10 +91,10 @@ impl Default for Mandate {
 }
 
 impl Mandate {
-    /// Words of one.
+    /// The size of the offload state in 64-bit words.
     pub const WORDS: usize = size_of::<Self>() / 8;
 
-    /// Those that count.
+    /// The 64-bit words that are in use.
     #[must_use]
     pub fn words(&self) -> &[u64] {
         let all: &[u64; Self::WORDS] = zerocopy::transmute_ref!(self);
@@ -101,7 +106,7 @@ impl Mandate {
     }
 }
 
-/// A life and its address; nobody, for IPv6.
+/// Encodes an incarnation and its address. An IPv6 address yields a value that matches no peer.
 #[must_use]
 pub fn peer(incarnation: u64, address: SocketAddr) -> [u64; 2] {
     let SocketAddr::V4(address) = address else { return [0; 2] };

@@ -1,9 +1,11 @@
-//! What a replica wants kept on stable storage, and what an earlier run of it left there (design HC1c, HC11d).
+//! The replica's interface to stable storage: the records to write, and the state to recover (design HC1c, HC11d).
 //!
-//! [`crate::replica::Replica::keep_on_disk`] begins it. From then on the driver takes [`Write`]s, makes them durable in their order, as many
-//! at a time as it likes, and says how far it is; packets that rest on something wait inside the replica until then.
+//! [`crate::replica::Replica::keep_on_disk`] enables it. The driver then takes [`Write`]s, makes them durable in order
+//! and in batches of any size, and reports its progress. Packets that depend on a write wait inside the replica until
+//! it is durable.
 //!
-//! After a restart the driver reads them again: the [`Found`] of the whole folder first, then each entry in its order.
+//! After a restart, the driver first passes the [`Found`] state of the whole data directory, and then each entry in
+//! order.
 
 use r2p2::buffer::Body;
 use raft_core::entry::Configuration;
@@ -14,13 +16,13 @@ use crate::entry::ENTRY_LEN;
 use crate::snapshot::Built;
 use crate::wire::{self, GroupConfig, KeyCheck};
 
-/// The number under which the application half gives a snapshot for the disk: no node's request has it.
+/// The stream number of a snapshot that is taken for the disk. No node's request uses it.
 pub const CHECKPOINT: u64 = u64::MAX;
 
 /// One thing to write.
 #[derive(Clone, Debug)]
 pub struct Write {
-    /// To be reported once this and all before it is durable; zero = nothing.
+    /// Report this number once the write and all earlier ones are durable. Zero needs no report.
     pub seq: Seq,
     /// What it is.
     pub what: Record,
@@ -29,7 +31,7 @@ pub struct Write {
 /// What is written.
 #[derive(Clone, Debug)]
 pub enum Record {
-    /// This life belongs to a cluster. The first of all records.
+    /// This incarnation belongs to a cluster. It is the first of all records.
     Membership(Box<Membership>),
     /// Term and vote.
     Vote {
@@ -40,17 +42,18 @@ pub enum Record {
     },
     /// Entries written before, up to here, are committed.
     Committed(LogIndex),
-    /// An entry; what stood at its index, and behind it, is gone.
+    /// An entry. It replaces the entries at and after its index.
     Entry {
-        /// Its place.
+        /// Its log index.
         index: LogIndex,
-        /// As it stands in messages between nodes ([`crate::wire::entries`]).
+        /// The entry in the format of node messages ([`crate::wire::entries`]).
         entry: [u8; ENTRY_LEN],
         /// A request's body, or a configuration ([`crate::wire::configuration`]).
         bytes: Body,
     },
-    /// A snapshot was taken over: the log goes on behind `index`. It is written, with all that was polled together with it, once a
-    /// [`CHECKPOINT`] that covers `index` is durable: a cluster that is born from a snapshot is never found without it.
+    /// A snapshot was installed, and the log continues after `index`. This record and all that were polled with it are
+    /// written only after a [`CHECKPOINT`] that covers `index` is durable. So a cluster that is bootstrapped from a
+    /// snapshot is never recovered without it.
     Behind {
         /// The last entry covered.
         index: LogIndex,
@@ -59,16 +62,16 @@ pub enum Record {
     },
 }
 
-/// What a log on disk still has room for (HC15d); the greater, the fuller.
+/// What the disk still has space for (HC15d). A greater value means a fuller disk.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 #[repr(u8)]
 pub enum Room {
     /// Everything.
     #[default]
     Writes = 0,
-    /// The disk is full: reads, sessions and elections go on from what was set aside.
+    /// The disk is full. Reads, sessions and elections continue on the reserve.
     Reads = 1,
-    /// That is used up, but for votes, no-ops and configurations.
+    /// The reserve is used up, except for votes, no-ops and configurations.
     Elections = 2,
 }
 
@@ -84,20 +87,20 @@ impl Room {
     }
 }
 
-/// Which cluster a life belongs to.
+/// The cluster that an incarnation belongs to.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Membership {
     /// The cluster's id.
     pub cluster_id: u64,
-    /// Hash of the state with which it began; 0 = an empty one.
+    /// Hash of the cluster's initial state. 0 means an empty state.
     pub origin: u64,
-    /// With whom it was born, or what was in force when this life came to it.
+    /// The bootstrap configuration, or the one in force when this incarnation joined.
     pub birth: Configuration<GroupConfig>,
-    /// By which this life was told that it takes part, if its log did not say so.
+    /// The configuration from which this incarnation learned of its membership, if its log did not have it.
     pub adopted: Option<Configuration<GroupConfig>>,
 }
 
-/// What an earlier run left, but for the entries of the log.
+/// The state that an earlier run left on disk, except for the log entries.
 #[derive(Debug)]
 pub struct Found {
     /// The last one written.
@@ -110,40 +113,40 @@ pub struct Found {
     pub snapshot: Option<Built>,
 }
 
-/// Why what was found cannot be gone on from.
+/// Why recovery from disk failed.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum FoundError {
-    /// Bytes that are no entry.
-    #[error("its bytes are no entry of a log")]
+    /// The bytes are not a valid entry.
+    #[error("it is not a valid log entry")]
     Unreadable,
-    /// The log does not take it.
+    /// The log rejects the entry.
     #[error(transparent)]
     Log(#[from] raft_core::FoundError),
     /// There is no memory left for its body.
-    #[error("there is no room for its body: was resources.body_bytes larger before?")]
+    #[error("its body does not fit in memory (was resources.body_bytes larger before?)")]
     NoRoom,
-    /// The snapshot is of another cluster, or not whole.
+    /// The snapshot is incomplete or belongs to another cluster.
     #[error("the snapshot does not belong to this log")]
     Snapshot,
     /// The hashes in the log are under a key that this node cannot unwrap (HC6b).
     #[error(
-        "it was written under the cluster key with check value {0}, which this node has not got: add that key as the second line of \
-         key_file, or move the folder aside while a majority of the others serves"
+        "it was written under the cluster key with check value {0}, which this node does not have. Add that key as the \
+         second line of key_file, or move the data directory aside while a majority of the other nodes is serving"
     )]
     Key(KeyCheck),
 }
 
-/// Bytes that name no cluster.
+/// The bytes are not a valid membership record.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-#[error("its bytes name no cluster")]
+#[error("it is not a valid membership record")]
 pub struct NoMembership;
 
 impl Membership {
-    /// As it is written.
+    /// Serializes the record.
     ///
     /// # Panics
     ///
-    /// When a configuration holds what no message can carry: those in force were checked.
+    /// If a configuration cannot be encoded. Configurations that were in force have been validated.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();

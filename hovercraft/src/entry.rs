@@ -1,7 +1,7 @@
-//! What a log entry of the replica holds: all that decides, and the name of its body (design HC6).
+//! The replica's log entries: a request's metadata and a reference to its body (design HC6).
 //!
-//! A [`Request`] is the command of `raft_core::entry::Payload::Command`. The body stands elsewhere, under id and hash; the
-//! entry is fixed by the leader that appended it and never changes, so every node decides alike when it applies it.
+//! A [`Request`] is the command in `raft_core::entry::Payload::Command`. The body is stored separately, by ID and hash.
+//! An entry never changes after the leader appends it, so every node makes the same decision when it applies the entry.
 
 use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::entry::Command;
@@ -10,7 +10,7 @@ use raft_core::ids::NodeId;
 /// Bytes of an entry on the wire (design, section 5: at most 64).
 pub const ENTRY_LEN: usize = 64;
 
-/// What is to be done.
+/// The kind of a request.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum EntryKind {
     /// Changes state: every node executes it.
@@ -30,16 +30,17 @@ pub struct Request {
     pub id: RequestId,
     /// Where the answer goes; without a session it is `id.client`.
     pub client: ClientAddress,
-    /// The wire form of the request and of its answer: plain R2P2, without the session extension.
+    /// Whether the request and its reply use standard R2P2, without the session extension.
     pub plain: bool,
     /// What is to be done.
     pub kind: EntryKind,
-    /// Of the body, under the cluster's key (HC6b).
+    /// Hash of the body, keyed with the cluster's key (HC6b).
     pub hash: u64,
-    /// Of the body, in bytes; below 2^24.
+    /// Length of the body in bytes, below 2^24.
     pub len: u32,
-    /// The client's floor is `id.number - above_floor`: the lowest number neither answered nor given up (wire.md 6). Of a plain write it
-    /// says instead how late copies of it may have come (HC7c, `copies.rs`); 0 where clients repeat such requests.
+    /// The client's floor is `id.number - above_floor`, the lowest number that is neither answered nor abandoned
+    /// (wire.md 6). For a standard R2P2 write, the field instead bounds how late duplicates may have arrived (HC7c,
+    /// `copies.rs`). It is 0 if clients retry such requests.
     pub above_floor: u16,
     /// Log time of this entry in microseconds (HC7e).
     pub stamp_us: u64,

@@ -27,7 +27,7 @@ struct Part {
 pub(crate) struct Forwards {
     parts: Vec<Part>,
     max: usize,
-    /// Chunks that found no room. Total.
+    /// Number of chunks dropped for lack of capacity.
     pub dropped: u64,
 }
 
@@ -39,8 +39,8 @@ impl Forwards {
         Self { parts: Vec::with_capacity(max), max, dropped: 0 }
     }
 
-    /// A chunk came, of a request that waits since `age_from`; the body, and since when it waits, when it was the last one and `hash`
-    /// agrees.
+    /// Adds a chunk of a request that has waited since `age_from`. Returns the body and the start of its wait, if the
+    /// chunk completes it and `hash` matches.
     pub(crate) fn chunk(
         &mut self,
         now: Instant,
@@ -86,7 +86,7 @@ impl Forwards {
         self.parts.iter().map(|part| (part.assembly.key(), part.assembly.chunks())).collect()
     }
 
-    /// Lets incomplete requests go that nothing came for.
+    /// Drops incomplete requests that made no progress.
     pub(crate) fn expire(&mut self, now: Instant, pool: &mut Pool) {
         let mut at = 0;
         while at < self.parts.len() {

@@ -1,7 +1,9 @@
-//! The replica: Raft inside R2P2 (HovercRaft, EuroSys 2020), pure: fed with packets and time, drained of outputs.
+//! The replica: Raft inside R2P2 (HovercRaft, EuroSys 2020). It does no I/O. The caller passes in packets and the time,
+//! and drains the outputs.
 //!
-//! Two halves, each a value: [`replica`] is the network half, [`application`] the application half around a service; commands go
-//! one way, completions the other. Everything else here is a part of them.
+//! A node has two halves. [`replica`] is the network half, and [`application`] is the application half, which wraps a
+//! service. The network half sends commands to the application half and gets completions back. The other modules are
+//! their components.
 #![forbid(unsafe_code)]
 
 pub mod access;
@@ -42,6 +44,6 @@ pub mod wire;
 
 pub use hovercraft_types::limits;
 
-/// Places of an empty queue. It grows when it must: one made for the worst day would go round through all of its memory, and miss the
-/// cache at each step.
+/// Initial capacity of a queue, which grows on demand. A queue that was sized for peak load would cycle through all of
+/// its memory and miss the cache at each step.
 pub(crate) const QUEUE_MIN: usize = 1_024;

@@ -1,7 +1,7 @@
-//! What this node alone knows of each entry in its log: where its body is, when it came, who else asked for it.
+//! Node-local metadata for each log entry: where its body is, when it arrived, and any pending retry.
 //!
-//! A ring beside the log, by index. Entries here are those above the applied index: what is applied needs none of it, but the
-//! last one's stamp, from which the next is counted.
+//! It is a ring beside the log that covers the entries above the applied index. Of applied entries, only the last
+//! timestamp is needed, as the base for the next one.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use crate::entry::{EntryKind, Request};
 use crate::log_time::LastStamp;
 use crate::store::BodyRef;
 
-/// Entries that will take room in the tables.
+/// Counts of entries that will need space in the tables.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Unapplied {
     /// Writes without a session, openings among them.
@@ -53,9 +53,10 @@ pub(crate) struct EntryMeta {
     pub arrived: Instant,
     /// The stamp of this entry, or of the last one before it that has one.
     pub stamp: LastStamp,
-    /// The room that it will take in the tables (HC7c).
+    /// The space that it will need in the tables (HC7c).
     pub adds: Unapplied,
-    /// Somebody who asked again before it was applied (HC7d); the leader answers. Rare, and apart: the ring is walked through at each request.
+    /// A retry that arrived before the entry was applied, which the leader answers (HC7d). It is boxed because it is
+    /// rare and every request walks this ring.
     pub asked_again: Option<Box<AnswerTo>>,
 }
 
@@ -140,7 +141,8 @@ impl LogMeta {
         self.entries.back().map_or(&self.base, |meta| &meta.stamp)
     }
 
-    /// What decides, of each entry: the room that it takes, who asked again, and the stamp in force, by which term's leader.
+    /// Each entry's state for a model checker: its table space, its pending retry, and the current timestamp with its
+    /// term.
     pub(crate) fn protocol_state(&self) -> Vec<MetaState> {
         let stamp = |stamp: &LastStamp| (stamp.stamp_us, stamp.term);
         let base = (Unapplied::default(), None, stamp(&self.base));

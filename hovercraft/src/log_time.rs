@@ -1,15 +1,16 @@
 //! Log time: the only clock of the replicated state (design HC7e).
 //!
-//! An entry's stamp is the last stamp in the log plus the leader's own monotonic time since it appended that entry. Never a
-//! wall clock, never two machines' clocks compared.
+//! An entry's timestamp is the last timestamp in the log plus the leader's monotonic time since it appended that entry.
+//! No wall clock is used, and no two machines' clocks are compared.
 //!
 //! Invariants:
-//! - T1. Stamps in a log never go back.
-//! - T2. The first stamp of a term adds at most two plain windows for the time before this leader was elected, and all of its own time
-//!   since: how long the cluster stood must not expire everything at once, and tables full of what has expired must not stay full.
-//! - T3. A log without a stamp begins with 0, whatever this node's clock shows.
-//! - T4. A stamp is one that a message can carry (W2 of [`crate::wire`]): time stands still at the greatest (HC13: without a key
-//!   anybody may put that into a log).
+//! - T1. Timestamps in a log never decrease.
+//! - T2. The first timestamp of a term adds at most twice `plain_window` for the time before the election, plus all of
+//!   the leader's time since. An outage must not expire everything at once, and tables full of expired items must not
+//!   stay full.
+//! - T3. A log without a timestamp starts at 0, regardless of this node's clock.
+//! - T4. Every timestamp fits into a message (W2 of [`crate::wire`]). Time stops at the maximum, which any sender can
+//!   put into the log of a cluster without a key (HC13).
 
 use core::time::Duration;
 
@@ -35,11 +36,12 @@ const SAMPLES: usize = 512;
 /// Own time between two of them, at least.
 const SAMPLE_EVERY: Duration = Duration::from_millis(1);
 
-/// The highest log time heard of, and when; and what the leader of the newest term said last.
+/// The highest log time received and when, and the latest log time from the newest term's leader.
 ///
-/// The two differ: after an idle hour the next leader's log time begins two plain windows above the last stamp at most (T2), while
-/// everybody has heard from the one before how late it is. An entry's age is told by its own term's leader, or a later one. Waiting
-/// requests age by what has passed by the word of each term's leader, added up: the hour is no reason to take the next one for none.
+/// The two can differ. After an idle hour, the next leader's log time starts at most twice `plain_window` above the
+/// last timestamp (T2), although the previous leader has announced a later time to all nodes. An entry's age is
+/// measured by the leader of its term or a later one. Waiting requests age by the sum of the time that passed under
+/// each leader, so they keep aging while the new leader's log time is behind.
 #[derive(Clone, Debug)]
 pub(crate) struct Heard {
     now_us: u64,
@@ -104,15 +106,15 @@ impl Heard {
         self.now_us
     }
 
-    /// Another word of it, by the leader of `term`.
+    /// Records a log time from the leader of `term`.
     #[inline]
     pub(crate) fn hear_leader(&mut self, term: Term, log_time_us: u64) {
         if term < self.term {
             return self.hear(log_time_us);
         }
-        // Whoever hears a leader for the first time does not know what has passed.
+        // A node that hears from a leader for the first time does not know how much time has passed.
         if self.term > Term::ZERO {
-            // HC13: without a key anybody may tell any time, in term after term.
+            // HC13: without a key, any sender can announce any time, in term after term.
             let more = log_time_us.saturating_sub(self.term_us);
             self.passed_us = self.passed_us.saturating_add(more);
         }
@@ -136,12 +138,12 @@ impl Heard {
         self.term_us
     }
 
-    /// Another word of it.
+    /// Records a received log time.
     pub(crate) fn hear(&mut self, log_time_us: u64) {
         self.now_us = self.now_us.max(log_time_us);
     }
 
-    /// How much log time has passed by the word of leaders, in microseconds since some moment.
+    /// The log time that has passed according to the leaders, in microseconds from an arbitrary origin.
     pub(crate) fn passed_us(&self) -> u64 {
         self.passed_us
     }

@@ -1,18 +1,20 @@
-//! How the members change: a node that lost its memory comes back by itself, and the operator's wishes (design HC11, Raft section 6).
+//! Membership changes: the automatic rejoin of a node that lost its state, and changes that an operator requests
+//! (design HC11, Raft section 6).
 //!
-//! Everything happens in steps of joint consensus, one configuration at a time, and every step follows from the configuration in
-//! force and from who lives: so whoever leads next goes on with it, and only a wish that has not begun is forgotten.
+//! Changes use joint consensus, one configuration at a time. Each step follows from the current configuration and the
+//! members that are alive. The next leader can therefore continue a change, and only a request that has not started is
+//! lost.
 //!
 //! ```text
-//! fresh life asks ──► confirmed by a question of ours ──► learner ──► caught up ──► joint ──► voter
+//! new incarnation queries ──► confirmed by our own query ──► learner ──► caught up ──► joint ──► voter
 //! ```
 //!
 //! Invariants:
-//! - M1. A fresh life takes the place of another one only when that was silent for the largest election timeout, as heard by this
-//!   leader in its own term (HC11a). So two processes with one number never take turns.
-//! - M2. A life counts as there only in answer to a fresh question (HC11b).
-//! - M3. A learner becomes a voter only when it has nearly all of the log, and has applied it: nobody waits for it then.
-//! - M4. A joint configuration that is committed is left by whoever leads (faults.md R18).
+//! - M1. A new incarnation replaces another one only after that one has been silent for the maximum election timeout,
+//!   as observed by this leader in its own term (HC11a). So two processes with one ID never take turns.
+//! - M2. An incarnation counts as alive only if it replies to a fresh query (HC11b).
+//! - M3. A learner becomes a voter only when it holds and has applied nearly all of the log, so it delays no commit.
+//! - M4. Any leader completes a joint configuration that is committed (faults.md R18).
 
 use core::net::SocketAddr;
 
@@ -29,73 +31,73 @@ pub(crate) mod leaves;
 
 const NODES: usize = NodeId::MAX_NODES as usize;
 
-/// Pause between two questions to a fresh life.
+/// Interval between two queries to a new incarnation.
 const ASK_EVERY: Instant = Instant::from_millis(20);
 
-/// How long a later life of a number keeps its place from an earlier one, whose questions may be recorded ones.
+/// How long a later incarnation of an ID has priority over an earlier one, whose queries may be replayed.
 const KEEPS_PLACE: Instant = Instant::from_secs(1);
 
-/// Whoever was heard so long after a namesake came has not made room for it.
+/// A member that is still heard this long after a second process with its ID appeared has not been replaced by it.
 const LONG_AGO: Instant = Instant::from_secs(1);
 
-/// How long a namesake that asks no more is remembered.
+/// How long a second process with a member's ID is remembered after its last query.
 const OF_LATE: Instant = Instant::from_secs(10);
 
-/// A wish that cannot be granted for so many of the longest election timeouts is forgotten.
+/// A requested change that cannot start is dropped after this many maximum election timeouts.
 const PATIENCE: u32 = 30;
 
 /// Their names in the first release.
 pub use self::{ChangeError as Unwilling, MemberChange as Wish};
 
-/// What an operator wants.
+/// A membership change that an operator requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum MemberChange {
-    /// A new node gets the log, without a vote.
+    /// Adds a node as a learner.
     Add(MemberAddress),
-    /// A learner votes from now on.
+    /// Promotes a learner to a voter.
     Promote(NodeId),
-    /// A member takes part no more.
+    /// Removes a member.
     Remove(NodeId),
-    /// A member's number goes to a node elsewhere, which comes back in its place as one that lost its memory does.
+    /// Gives a member's ID to a node at another address, which joins like a node that lost its state.
     Replace(MemberAddress),
 }
 
-/// Why a wish is not granted, or not now.
+/// Why a membership change is refused, permanently or for now.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ChangeError {
     /// Ask the leader.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader,
     /// One change at a time.
-    #[error("another change is under way; wait until it is done")]
+    #[error("another membership change is in progress. Wait until it is done")]
     Busy,
-    /// Nobody has this number.
-    #[error("{0} is no member")]
+    /// No member has this ID.
+    #[error("{0} is not a member")]
     NoMember(NodeId),
-    /// Somebody has this number already.
-    #[error("{0} is a member already; to move it elsewhere, replace it")]
+    /// A member already has this ID.
+    #[error("{0} is already a member. To move it to another address, replace it")]
     Taken(NodeId),
-    /// It votes already.
-    #[error("{0} votes already")]
+    /// The member is already a voter.
+    #[error("{0} is already a voter")]
     Votes(NodeId),
-    /// Too far behind.
-    #[error("{0} has not caught up with the log yet; wait, and ask again")]
+    /// The learner is too far behind.
+    #[error("{0} has not caught up with the log yet. Wait and try again")]
     Behind(NodeId),
     /// There would be no voter left.
     #[error("{0} is the last voter")]
     Last(NodeId),
-    /// It would have to be dead.
-    #[error("{0} answers from where it is; stop it, or remove it, first")]
+    /// The member to replace is still running.
+    #[error("{0} still responds at its current address. Stop it or remove it first")]
     Lives(NodeId),
-    /// So many members are possible.
-    #[error("there are {0} voters already, the most there may be")]
+    /// The limit on voters is reached.
+    #[error("the cluster already has the maximum of {0} voters")]
     Full(u8),
 }
 
-/// What a leader knows of lives, and what the operator wants of it.
+/// The leader's view of the members' incarnations, and the pending membership change.
 #[derive(Clone, Debug)]
 pub(crate) struct Roster {
-    /// When each life was last heard in this cluster.
+    /// When each incarnation was last heard in this cluster.
     heard: [Option<(Incarnation, Instant)>; NODES],
     applicants: [Option<Applicant>; NODES],
     /// And since when.
@@ -104,7 +106,7 @@ pub(crate) struct Roster {
     random: u64,
 }
 
-/// A life that asks from elsewhere than the member with its number.
+/// An incarnation that queries from another address than the member with its ID.
 #[derive(Clone, Copy, Debug)]
 struct Namesake {
     life: Member,
@@ -113,7 +115,7 @@ struct Namesake {
     last: Instant,
 }
 
-/// A life that asks, and that the configuration does not name.
+/// An incarnation that queries and is not in the configuration.
 #[derive(Clone, Copy, Debug)]
 struct Applicant {
     life: Incarnation,
@@ -122,7 +124,7 @@ struct Applicant {
     confirmed: Option<Instant>,
 }
 
-/// How things stand, for the next step.
+/// The inputs for deciding the next step.
 pub(crate) struct Standing<'a, F, G> {
     pub(crate) now: Instant,
     /// In force, and committed.
@@ -143,14 +145,15 @@ impl Roster {
         Self { heard: [None; NODES], applicants: [None; NODES], wish: None, namesake: None, random }
     }
 
-    /// A life asks from another address than that of the member with its number.
+    /// Records a query from another address than that of the member with the same ID.
     pub(crate) fn asks_elsewhere(&mut self, now: Instant, life: Member, at: SocketAddr) {
         let same = self.namesake.filter(|one| (one.life, one.at) == (life, at));
         let since = same.map_or(now, |one| one.since);
         self.namesake = Some(Namesake { life, at, since, last: now });
     }
 
-    /// Who has a member's number besides it, and where: asked of late, when the member had long been heard again.
+    /// The ID and address of a second process that uses a member's ID. It queried recently, long after the member was
+    /// heard again.
     pub(crate) fn namesake(&self, now: Instant) -> Option<(NodeId, SocketAddr)> {
         let Namesake { life, at, since, last } = self.namesake?;
         let (holder, heard) = self.heard[life.id.place()]?;
@@ -164,7 +167,8 @@ impl Roster {
         self.heard[member.id.place()] = Some((member.incarnation, now));
     }
 
-    /// A life that the configuration does not name asks who is here. The nonce to ask it with, when that is due (M2).
+    /// Handles a query from an incarnation that is not in the configuration. Returns the nonce for querying it in turn,
+    /// if that is due (M2).
     pub(crate) fn asks(&mut self, now: Instant, life: Member) -> Option<u64> {
         self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut nonce = self.random;
@@ -185,7 +189,7 @@ impl Roster {
         Some(nonce)
     }
 
-    /// A life answered a question: whether one that is still asked.
+    /// Handles an incarnation's reply. Returns whether it answers a pending query.
     pub(crate) fn answers(&mut self, now: Instant, life: Member, nonce: u64) -> bool {
         if let Some(one) = &mut self.applicants[life.id.place()]
             && one.life == life.incarnation
@@ -197,7 +201,7 @@ impl Roster {
         false
     }
 
-    /// Whom an operator's wish waits for: to be asked who it is.
+    /// The node that a requested change waits for, and whose incarnation must be queried.
     pub(crate) fn awaited(&self) -> Option<MemberAddress> {
         match self.wish {
             Some((MemberChange::Add(address), _)) => Some(address),
@@ -205,18 +209,18 @@ impl Roster {
         }
     }
 
-    /// The wish under way, as far as no configuration shows it.
+    /// The requested change, as long as no configuration reflects it.
     pub(crate) fn wish(&self) -> Option<MemberChange> {
         self.wish.map(|(wish, _)| wish)
     }
 
-    /// A new leader knows of no wish, and has heard nobody.
+    /// Resets the state for a new leader, which has no pending change and has heard from no member.
     pub(crate) fn reset(&mut self) {
         self.wish = None;
         self.heard = [None; NODES];
     }
 
-    /// Takes a wish, if it makes sense as things stand.
+    /// Accepts a requested change if it is valid in the current state.
     pub(crate) fn take<F: Fn(Member) -> bool, G: Fn(NodeId) -> bool>(
         &mut self,
         wish: MemberChange,
@@ -286,7 +290,7 @@ impl Roster {
         self.reborn(at).or_else(|| self.fresh(at)).or_else(|| self.wished(at))
     }
 
-    /// A learner whose number another, dead life votes under takes its place.
+    /// Promotes a learner in place of a dead voter with the same ID.
     fn reborn<F: Fn(Member) -> bool, G: Fn(NodeId) -> bool>(
         &self,
         at: &Standing<'_, F, G>,
@@ -306,7 +310,7 @@ impl Roster {
         Some(joint(configuration, voters))
     }
 
-    /// A fresh life of a member whose other lives are silent gets the log.
+    /// Adds a member's new incarnation as a learner if its other incarnations are silent.
     fn fresh<F: Fn(Member) -> bool, G: Fn(NodeId) -> bool>(
         &self,
         at: &Standing<'_, F, G>,
@@ -378,7 +382,7 @@ impl Roster {
         Some(next)
     }
 
-    /// Lives that answered a question of ours of late (M2).
+    /// Incarnations that recently replied to a query from this leader (M2).
     fn confirmed<'a, F, G>(
         &'a self,
         at: &'a Standing<'_, F, G>,
@@ -401,7 +405,7 @@ impl Roster {
     }
 }
 
-/// These voters instead of those of `configuration`, by way of both.
+/// The joint configuration that replaces the voters of `configuration` with these.
 fn joint(
     configuration: &Configuration<GroupConfig>,
     voters: Vec<Member>,
@@ -436,11 +440,11 @@ fn place_address(addresses: &mut Vec<MemberAddress>, address: MemberAddress) {
 /// A member as an operator sees it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MemberState {
-    /// Who, in which life.
+    /// Its ID and incarnation.
     pub member: Member,
-    /// Votes by the configuration in force.
+    /// Whether it is a voter in the current configuration.
     pub voter: bool,
-    /// Voted by the one that is being left.
+    /// Whether it is an outgoing voter in a joint configuration.
     pub outgoing: bool,
     /// Where its data address is.
     pub data: SocketAddr,
@@ -448,7 +452,7 @@ pub struct MemberState {
     pub admin: SocketAddr,
 }
 
-/// Everybody whom a configuration names, by number; two lives of one number after each other.
+/// All members of a configuration, sorted by ID. Two incarnations of one ID are adjacent.
 #[must_use]
 pub fn states(configuration: &Configuration<GroupConfig>) -> Vec<MemberState> {
     let lists = [&configuration.voters, &configuration.outgoing, &configuration.learners];

@@ -1,5 +1,5 @@
-//! The middlebox: admission in front of the multicast group, and the router of requests that any server may answer (HovercRaft, paper
-//! section 6.3; R2P2, section 4; design 6, HC10).
+//! The middlebox: admission control in front of the multicast group, and a router for requests that any server may
+//! answer (HovercRaft paper, section 6.3, R2P2 paper, section 4, and design 6, HC10).
 //!
 //! ```text
 //!   client --- ordered request ------> middlebox --- the same, from the client's address ---> group
@@ -7,14 +7,16 @@
 //!   client <--- NACK ----------------- middlebox <--- feedback --- repliers,  in system --- leader
 //! ```
 //!
-//! One value for one group, fed with packets and time. It looks at the first eight bytes of a request and at nothing else, keeps one
-//! number for the group and one for each server, and touches each once per packet: so a switch can do the same.
+//! A middlebox serves one group and takes packets and the time as input. It reads only the first eight bytes of a
+//! request. It keeps one counter for the group and one per server, and touches each once per packet, so a switch can do
+//! the same.
 //!
 //! Invariants:
-//! - M1. Any error of the count lasts until the leader's next word: that replaces it (HC10).
-//! - M2. Without a leader the count begins anew once all that it counted has expired unordered, and no sooner: what waits for the next
-//!   leader is never more than twice the limit, and that only when it was let in at the end of one count and the beginning of the next.
-//! - M3. Only first packets are counted and refused, and a refusal speaks of one packet.
+//! - M1. An error in the count lasts only until the leader's next report, which replaces the count (HC10).
+//! - M2. Without a leader, the count restarts once all counted requests have expired unordered, and no sooner. At most
+//!   twice the limit waits for the next leader, and only if requests were admitted at the end of one count and the
+//!   start of the next.
+//! - M3. Only first packets are counted and refused. A refusal applies to one packet.
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -33,21 +35,21 @@ use crate::totals::totals;
 use crate::wire::{Head, InSystem, SLOTS_MAX};
 
 totals! {
-    /// What a middlebox did, in total.
+    /// The middlebox's counters.
     pub Counters {
-        /// Ordered requests let in.
+        /// Ordered requests admitted.
         admitted,
         /// First packets refused.
         refused,
         /// Requests given to one server.
         routed,
-        /// Of these, who waited until one was free.
+        /// Routed requests that had to wait for a free server.
         waited,
-        /// Words of servers that requests are done.
+        /// Feedback packets from servers about finished requests.
         feedback,
-        /// Words of a leader that count.
+        /// Leader reports accepted.
         recounts,
-        /// Words of leaders that do not, and feedback of nobody who serves.
+        /// Leader reports ignored, and feedback from unknown servers.
         unheeded,
         /// Neither requests nor feedback.
         bad_requests,
@@ -57,7 +59,7 @@ totals! {
 /// A datagram to send.
 #[derive(Clone, Copy, Debug)]
 pub struct Sent<'a> {
-    /// Whose address it bears; none: the switch's own.
+    /// The source address. `None` is the switch's own.
     pub from: Option<SocketAddr>,
     /// To whom.
     pub to: &'a [SocketAddr],
@@ -65,17 +67,17 @@ pub struct Sent<'a> {
     pub bytes: &'a [u8],
 }
 
-/// Whose words count.
+/// The cluster and term whose reports are accepted.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
     cluster_id: u64,
     /// When any leader of it last said anything.
     at: Instant,
-    /// Of the last word that counted, and when it came.
+    /// The term and arrival time of the last accepted report.
     term: (Term, Instant),
 }
 
-/// See the module.
+/// The middlebox of one group. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Middlebox {
     settings: Settings,
@@ -89,11 +91,11 @@ pub struct Middlebox {
     counters: Counters,
 }
 
-/// A running count that moved further is another life's, or came late.
+/// A running count that jumped further than this is stale or from another incarnation.
 const LEAP: u32 = 1 << 16;
 
 impl Middlebox {
-    /// With an empty system behind it.
+    /// Creates a middlebox with no requests in flight.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         let router = Router::new(settings.routing, settings.slots, settings.limit);
@@ -167,14 +169,14 @@ impl Middlebox {
         };
         if !taken {
             self.counters.refused += 1;
-            // A switch has no room for more than the plain one, which every client takes (wire.md 6).
+            // A switch can build only the standard R2P2 refusal, which every client accepts (wire.md 6).
             let form = AnswerForm::Plain { request_id: header.request_id };
             let refusal = form.refusal(Refusal::new(Reason::Overload));
             send(Sent { from: None, to: &[from], bytes: &refusal });
         }
     }
 
-    /// Counts one more request in, if there is room.
+    /// Admits one more request if the limit allows it.
     fn admits(&mut self, now: Instant) -> bool {
         if now >= self.since + self.settings.expiry {
             (self.in_system, self.since) = (0, now); // M2
@@ -187,7 +189,7 @@ impl Middlebox {
         true
     }
 
-    /// A running count heals what was lost before it; one that leaps says one request, as one without a count does.
+    /// A running count makes up for lost feedback. Feedback whose count jumps, or that has none, counts as one request.
     fn on_feedback(
         &mut self,
         now: Instant,
@@ -240,7 +242,7 @@ impl Middlebox {
         self.take_servers(&servers[..usize::from(said.voters.count())]);
     }
 
-    /// Who stays keeps what is known of it.
+    /// Servers that remain keep their state.
     fn take_servers(&mut self, servers: &[SocketAddr]) {
         if self.finished.iter().map(|(server, _)| server).eq(servers) {
             return;
@@ -252,7 +254,7 @@ impl Middlebox {
         self.router.take_servers(servers);
     }
 
-    /// Time passed. Harmless when early.
+    /// Runs the timers that are due. Calling it early is harmless.
     pub(crate) fn tick(&mut self, now: Instant, send: &mut impl FnMut(Sent<'_>)) {
         self.router.tick(now, send);
     }
@@ -263,7 +265,7 @@ impl Middlebox {
         self.router.deadline()
     }
 
-    /// What happened how often.
+    /// The counters.
     #[must_use]
     pub fn totals(&self) -> Counters {
         let (routed, waited) = self.router.totals();

@@ -1,7 +1,7 @@
-//! What a replica wants done, until the driver has done it: packets in order, then commands in order.
+//! The replica's output queue. The driver takes the packets in order, then the commands in order.
 //!
-//! Packets stand in one arena that is emptied with the queue: sending allocates nothing. A full arena drops the packet and counts
-//! it: a lost packet is an ordinary event here.
+//! Packets are stored in one arena that is emptied with the queue, so sending does not allocate. If the arena is full,
+//! the packet is dropped and counted. The protocol tolerates such loss.
 
 use core::net::SocketAddr;
 use core::ops::Range;
@@ -19,7 +19,7 @@ use crate::wire::{PACKET_MAX, Packet};
 /// One effect.
 #[derive(Clone, Debug)]
 pub enum Output<'a> {
-    /// Send the packet once to each of these nodes; loss is fine. Not before `needs` is durable.
+    /// Send the packet once to each of these nodes, after `needs` is durable. Loss is tolerated.
     ToNodes {
         /// Destinations.
         nodes: NodeSet,
@@ -52,7 +52,7 @@ pub struct Outbox {
     /// As long as it ever had to be.
     bytes: Vec<u8>,
     used: usize,
-    /// A copy's buffer starts without room, and still has this bound.
+    /// The arena's limit. A clone starts with an unallocated buffer but has the same limit.
     bytes_max: usize,
     items: VecDeque<Item>,
     commands: VecDeque<Command>,
@@ -65,7 +65,7 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Room for `bytes` of packets between two drains.
+    /// Creates a queue that holds `bytes` of packets between two drains.
     #[must_use]
     pub fn new(bytes: usize, items: usize) -> Self {
         Self {
@@ -119,7 +119,7 @@ impl Outbox {
         }
     }
 
-    /// Queues a packet for each of these addresses; its bytes stand here once.
+    /// Queues a packet for each of these addresses. Its bytes are stored once.
     pub fn to_addresses(&mut self, all: &[SocketAddr], packet: &[u8]) {
         if let Some(packet) = self.keep(&[packet]) {
             let item = |&to| Item::ToClient { to, packet: packet.clone() };
@@ -145,7 +145,7 @@ impl Outbox {
             self.used = 0;
             let command = self.commands.pop_front();
             if command.is_none() {
-                // They begin anew where memory is warm.
+                // Restart at the front, where the memory is in the cache.
                 self.items.clear();
                 self.commands.clear();
             }
@@ -159,7 +159,7 @@ impl Outbox {
         })
     }
 
-    /// A write for the application half, to be filled in where it stands: what is made elsewhere, field by field, is slow to move at once.
+    /// Queues a write for the application half, to be filled in place. Moving a freshly built struct is slow.
     #[inline(always)]
     pub(crate) fn write(&mut self) -> &mut Execute {
         const EMPTY: Execute = Execute {

@@ -1,7 +1,8 @@
-//! An array in pages that a snapshot shares.
+//! A paged, copy-on-write array that a snapshot can share.
 //!
-//! Sharing takes a step for each page and moves no element. A page is copied when it is written to while a snapshot still has it: once
-//! for each page and snapshot. Who writes to a page of its own counts no reference, as `Arc::make_mut` would on every write.
+//! Sharing takes one step per page and moves no element. A page is copied when it is written while a snapshot still
+//! holds it, at most once per page and snapshot. Writing to an unshared page does not touch a reference count, unlike
+//! `Arc::make_mut`.
 
 use std::sync::Arc;
 
@@ -79,7 +80,7 @@ impl<T: Clone> Page<T> {
         self.shared.as_deref().unwrap_or(&self.own)
     }
 
-    /// Takes them back, or a copy while somebody still reads them.
+    /// Takes the elements back, or copies them if a snapshot still reads them.
     #[cold]
     fn own(&mut self, len_max: usize) -> &mut Vec<T> {
         if let Some(shared) = self.shared.take() {

@@ -5,8 +5,8 @@
 //! body is no mismatch.
 //!
 //! Invariants:
-//! - P1. Bounded in number; a full list drops the newcomer (the leader repeats it).
-//! - P2. Only appends of one term stand here; a higher term empties the list.
+//! - P1. The list is bounded. When it is full, the new append is dropped and the leader retransmits it.
+//! - P2. The list holds appends of only one term. A higher term empties it.
 
 use core::net::SocketAddr;
 

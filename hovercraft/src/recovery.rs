@@ -1,8 +1,9 @@
-//! Asking other nodes for bodies that the log names and this node has not (HovercRaft, "recovery"; design HC1a, HC6c).
+//! Recovery of bodies that the log refers to but this node lacks ("recovery" in the HovercRaft paper, design HC1a and
+//! HC6c).
 //!
-//! A body is asked for a moment after it was missed (its copy from the client may be just behind the append), then again and
-//! again, a different node each time, until it has arrived or is no longer needed. Bodies are asked for in the order of the log,
-//! as many chunks at a time as a congestion window allows (HC21a).
+//! A missing body is requested after a short delay, because the client's copy may be just behind the append. The
+//! request is retried, each time with a different node, until the body arrives or is no longer needed. Bodies are
+//! requested in log order, with as many chunks in flight as the congestion window allows (HC21a).
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -19,7 +20,7 @@ use crate::wire::Wanted;
 
 mod asking;
 
-/// How long the client's own copy is waited for before anybody is asked.
+/// How long to wait for the client's own copy before asking another node.
 const GRACE: Duration = Duration::from_micros(200);
 /// The longest wait for an answer on a near path.
 const RETRY_MAX: Duration = Duration::from_millis(32);
@@ -36,13 +37,13 @@ pub(crate) struct Ask {
     pub wanted: Wanted,
     /// Index of the entry that names it.
     pub index: LogIndex,
-    /// Number of the question whether anybody has it.
+    /// Number of the query whether any member has the body.
     pub question: u64,
     /// This body was not asked for before.
     pub is_first: bool,
 }
 
-/// A body that no member has or has applied, though all of them are there (HC1d): the log cannot be applied past it.
+/// A body that no member holds or has applied, although all members respond (HC1d). The log cannot be applied past it.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct LostBody {
     /// Index of the entry that names it.
@@ -100,7 +101,7 @@ pub(crate) struct WantState {
     number: bool,
 }
 
-/// Whether anybody has a body (HC1d): one question goes to every member once; then the next begins.
+/// A query whether any member has a body (HC1d). It goes to every member once, and then the next query starts.
 #[derive(Clone, Copy, Debug, Default)]
 struct Question {
     number: u64,
@@ -108,9 +109,9 @@ struct Question {
     epoch: LogIndex,
     asked: NodeSet,
     lacking: NodeSet,
-    /// Whether anybody answered while it was the present one.
+    /// Whether any member replied while it was the current query.
     answered: bool,
-    /// Whether it began so late that no copy can be under way from the client any more.
+    /// Whether it started so late that no copy from the client can still be in flight.
     is_late: bool,
 }
 
@@ -139,7 +140,8 @@ pub(crate) struct Recovery {
 }
 
 impl Recovery {
-    /// At most `wants_max` bodies are missed at a time. Questions are numbered from `seed` on: no two lives ask the same.
+    /// At most `wants_max` bodies can be missing at a time. Queries are numbered from `seed`, so that two incarnations
+    /// never share a number.
     #[must_use]
     pub(crate) fn new(wants_max: u32, seed: u64) -> Self {
         let wants_max = wants_max as usize;
@@ -236,7 +238,7 @@ impl Recovery {
         (self.due, self.scanned) = (self.due.min(at), 0);
     }
 
-    /// The body came another way, or is wanted no more.
+    /// The body arrived by another route, or is no longer needed.
     pub(crate) fn forget(&mut self, key: &BodyKey, pool: &mut Pool) {
         if let Some(want) = self.find(key).and_then(|at| self.remove(at)) {
             self.wake(want.sent.0);
@@ -280,14 +282,15 @@ impl Recovery {
         }
         self.counters.bodies_wrong_hash += 1;
         pool.give_back(body);
-        // Of the next node: what this one has may be spoilt for good.
+        // Ask the next node, because this one's copy may be permanently corrupt.
         let next = NodeId::new(want.turn).unwrap_or_default();
         self.want(now, *key, len, next, index, pool);
         None
     }
 
-    /// `from` has not got the body and has not applied it, it says to the question `number`. True when by this question all of
-    /// `others`, the members of the configuration at `epoch`, have said so: nobody has it (HC1d).
+    /// Records that `from` neither holds nor has applied the body, in reply to query `number`. Returns `true` once all
+    /// `others`, the members of the configuration at `epoch`, have said so for this query. The body is then lost
+    /// (HC1d).
     pub(crate) fn lacks(
         &mut self,
         key: &BodyKey,
@@ -307,7 +310,7 @@ impl Recovery {
         question.is_late && all
     }
 
-    /// Whoever was asked last by `question` has not got this body: the next one is asked without waiting for more.
+    /// The node that `question` last went to lacks this body. Asks the next one immediately.
     pub(crate) fn ask_next(&mut self, now: Instant, key: &BodyKey, question: u64) {
         let Some(at) = self.find(key).filter(|_| self.is_asked(key, question)) else { return };
         let want = &mut self.wants[at];
@@ -322,7 +325,7 @@ impl Recovery {
         self.find(key).is_some_and(|at| self.wants[at].question.number == question)
     }
 
-    /// Whether `question` about this body began so late that whoever has it would have given it by now.
+    /// Whether `question` about this body started so late that any node that has the body would have sent it by now.
     pub(crate) fn is_late(&self, key: &BodyKey, question: u64) -> bool {
         let present = self.find(key).map(|at| self.wants[at].question);
         present.is_some_and(|present| present.number == question && present.is_late)

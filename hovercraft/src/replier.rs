@@ -1,14 +1,15 @@
-//! Which node answers (HovercRaft, "load balancing replies"; design HC4).
+//! Replier selection ("load balancing replies" in the HovercRaft paper, design HC4).
 //!
-//! queue(n) is the number of entries in (applied index of n, last appended] that n must execute: every write, and the reads
-//! whose replier n is. Nodes report the applied *index*; the rest is counted from the leader's own log, so that terms,
-//! restarts and snapshots cannot skew it.
+//! queue(n) is the number of entries in (applied index of n, last appended] that node n must execute: every write, and
+//! the reads whose replier is n. Nodes report only their applied *index*. The leader counts the rest from its own log,
+//! so terms, restarts and snapshots cannot skew it.
 //!
 //! Invariants:
-//! - R1. A node whose queue is at the bound, or that has not reported in this term, is not chosen.
-//! - R2. With nobody to choose, the request waits unordered; it is not dropped here.
+//! - R1. A node is not chosen if its queue is at the bound, or if it has not reported in this term.
+//! - R2. If no node can be chosen, the request stays unordered. It is not dropped here.
 //!
-//! Cost: one addition per entry appended, one look at each candidate to choose one, one visit per entry and node when it reports.
+//! The cost is one addition per appended entry, one check per candidate for each choice, and one visit per entry and
+//! node when the node reports.
 
 use planted::Plant;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet};
@@ -19,14 +20,15 @@ mod links;
 
 use links::Links;
 
-/// How a replier is chosen among those with room.
+/// How a replier is chosen among the nodes whose queue is not full.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum ReplierPolicy {
-    /// The shortest bounded queue (join bounded shortest queue), ties by rotation; the leader under a light load, for it answers a hop sooner.
+    /// Join-bounded-shortest-queue, with ties broken round-robin. Under light load the leader is chosen, because it
+    /// replies one hop sooner.
     Jbsq,
-    /// The same, by rotation then, too.
+    /// The same, but round-robin under light load too.
     JbsqRotating,
-    /// Any.
+    /// A random node.
     Random,
     /// The leader.
     Leader,
@@ -43,7 +45,7 @@ pub enum Work {
     Read(NodeId),
 }
 
-/// What the leader answers itself, whatever the others' queues are (HC4b).
+/// The requests that the leader answers itself, regardless of the other queues (HC4b).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Favoured {
     Nothing,
@@ -60,14 +62,14 @@ const NODES: usize = NodeId::MAX_NODES as usize;
 pub struct Repliers {
     policy: ReplierPolicy,
     bound: u64,
-    /// Writes appended. Total: each is one more for everybody.
+    /// Total writes appended. Each adds one to every node's queue.
     writes: u64,
     /// What `writes` was, or would have been, with each node's queue empty.
     emptied_at: [u64; NODES],
     applied: [Option<LogIndex>; NODES],
     /// The highest of these.
     furthest: LogIndex,
-    /// Whose reports these are: another life of a number begins from nothing.
+    /// The incarnations that reported. A new incarnation of an ID starts from scratch.
     lives: [Incarnation; NODES],
     /// The last entries of which a report told, when all of them were writes: the next node's report is often of the same.
     only_writes: (LogIndex, LogIndex),
@@ -87,7 +89,7 @@ pub struct Repliers {
 }
 
 impl Repliers {
-    /// Nobody has reported yet.
+    /// Creates the state before any node has reported.
     #[must_use]
     pub fn new(policy: ReplierPolicy, bound: u32, seed: u64) -> Self {
         Self {
@@ -111,7 +113,7 @@ impl Repliers {
         }
     }
 
-    /// Another number whenever [`Self::is_of_another_life`] may have another answer.
+    /// A number that changes whenever the result of [`Self::is_of_another_life`] may have changed.
     #[inline]
     pub fn generation(&self) -> u64 {
         self.generation
@@ -130,7 +132,8 @@ impl Repliers {
         }
     }
 
-    /// So many entries may one node's report be older than another's, and who is heard later must not look busier for it.
+    /// Sets by how many entries one node's report may lag another's. A node must not look busier only because its
+    /// report is older.
     pub fn set_slack(&mut self, entries: u64) {
         if self.slack != entries {
             self.slack = entries;
@@ -179,10 +182,10 @@ impl Repliers {
         self.emptied_at[node.place()] = self.writes.wrapping_sub(queue);
     }
 
-    /// `member` has applied everything up to `applied`; `work` tells what an index of the leader's log costs. `held` are the indexes
-    /// before the first and of the last entry of it that can still be looked at.
+    /// Records that `member` has applied all entries up to `applied`. `work` gives the cost of an index in the leader's
+    /// log. `held` is the index before the first retained entry, and the index of the last.
     ///
-    /// What the log holds no more counts as a write: a laggard never looks emptier than it is.
+    /// Entries that the log no longer holds count as writes, so a lagging node never looks less busy than it is.
     pub fn report(
         &mut self,
         member: Member,
@@ -232,7 +235,7 @@ impl Repliers {
         self.set_queue(node, queue);
     }
 
-    /// The node to answer the next entry, of `eligible` ones, or `None` when none has room (R2).
+    /// Chooses the replier for the next entry among the `eligible` nodes. `None` if all their queues are full (R2).
     #[inline(always)]
     pub fn choose(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
         let shortest = self.shortest.filter(|(of, _)| *of == eligible);
@@ -240,7 +243,7 @@ impl Repliers {
             && let Some(chosen) = self.next_of(shortest)
         {
             let queue = self.queue(chosen);
-            // Empty ones are the leader's, full ones nobody's.
+            // If the queues are empty the leader is chosen, and if they are full no node is.
             if 0 < queue && queue < self.bound {
                 self.rotation = (chosen.number() + 1) % NodeId::MAX_NODES;
                 return Some(chosen);
@@ -283,7 +286,8 @@ impl Repliers {
     fn choose_and_note(&mut self, eligible: NodeSet, leader: NodeId) -> Option<NodeId> {
         let candidates = self.candidates(eligible, leader);
         let queue = |node| self.queue(node) + u64::from(self.is_spared && node == leader);
-        // Who has room, the shortest of their queues and whose it is, and whether all that have reported have nothing to execute.
+        // The nodes with capacity, the shortest of their queues and its node, and whether all reported queues are
+        // empty.
         let (mut open, mut least, mut are_empty) = (NodeSet::EMPTY, u64::MAX, true);
         let mut shortest = NodeSet::EMPTY;
         for node in candidates.iter() {
@@ -350,20 +354,20 @@ impl Repliers {
         self.applied[node.place()]
     }
 
-    /// The highest applied index that anybody reported in this term.
+    /// The highest applied index that any node reported in this term.
     #[must_use]
     pub fn furthest(&self) -> LogIndex {
         self.furthest
     }
 
-    /// The same, if it was this life that said so.
+    /// The applied index that this incarnation reported in this term.
     #[must_use]
     pub fn applied_by(&self, member: Member) -> Option<LogIndex> {
         let at = member.id.place();
         self.applied[at].filter(|_| self.lives[at] == member.incarnation)
     }
 
-    /// Whether what is known of this number is another life's.
+    /// Whether the recorded state for this ID belongs to another incarnation.
     #[must_use]
     pub fn is_of_another_life(&self, member: Member) -> bool {
         let at = member.id.place();

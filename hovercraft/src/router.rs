@@ -1,14 +1,16 @@
-//! Which server gets a request that any may answer: at random, in turn, or by join-bounded-shortest-queue (R2P2, section 4).
+//! Routing of requests that any server may answer: random, round-robin, or join-bounded-shortest-queue (JBSQ, R2P2
+//! paper, section 4).
 //!
-//! With JBSQ a server has so many requests at a time and no more; others wait here, in order, for the first that is free. A server names
-//! the request that it finished last, and does them in order: what was sent before that one is finished, too, or was lost. When a
-//! server names it again it has nothing to do, and what it was sent meanwhile was lost.
+//! With JBSQ, each server has a bounded number of requests in flight. Other requests wait here in order for the first
+//! free slot. A server executes requests in order and reports the one that it finished last, so all earlier ones are
+//! finished or lost. If it reports the same request again, it is idle, and any request sent to it in between was lost.
 //!
 //! Invariants:
-//! - J1. No server has more open requests than slots, and none waits here while one has a free slot. (While a long request is on its way
-//!   its slot may count as free: shorter ones overtake it.)
-//! - J2. A slot is never lost for longer than [`SLOT_LIFE`], whatever is; and for some milliseconds only while the server says anything.
-//! - J3. All packets of one request go to one server.
+//! - J1. No server has more requests in flight than slots, and no request waits here while a slot is free. The slot of
+//!   a long request that is still in transit may count as free, because shorter requests overtake it.
+//! - J2. A slot is never lost for longer than [`SLOT_LIFE`]. While the server sends feedback, it is lost for only a few
+//!   milliseconds.
+//! - J3. All packets of one request go to the same server.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -20,7 +22,7 @@ use r2p2::header::{DATAGRAM_MAX, Header, Place};
 
 use crate::middlebox::{Routing, Sent};
 
-/// A request that nobody has finished for so long is not counted as open any more.
+/// A request that is not finished after this time no longer counts as in flight.
 pub const SLOT_LIFE: Duration = Duration::from_secs(1);
 
 /// What was sent to a server so long ago has arrived, or never will.
@@ -37,7 +39,7 @@ struct Server {
     address: SocketAddr,
     /// Oldest first.
     open: VecDeque<Open>,
-    /// How many requests it had finished by its last word.
+    /// The count of finished requests in its last feedback.
     finished: Option<u32>,
 }
 
@@ -104,7 +106,7 @@ impl Router {
         (self.routed, self.waited)
     }
 
-    /// Who stays keeps its open requests.
+    /// Servers that remain keep their requests in flight.
     pub(crate) fn take_servers(&mut self, servers: &[SocketAddr]) {
         let mut old = core::mem::take(&mut self.servers);
         let slots = self.slots;
@@ -115,7 +117,7 @@ impl Router {
         self.servers = servers.iter().map(server).collect();
     }
 
-    /// False when there is no room for it.
+    /// Returns `false` if there is no capacity for the request.
     pub(crate) fn route(
         &mut self,
         now: Instant,
@@ -178,7 +180,7 @@ impl Router {
         self.serve_waiting(now, send);
     }
 
-    /// While somebody waits: when the oldest slot comes free by time.
+    /// While requests wait, the time at which the oldest slot expires.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let oldest = || self.servers.iter().filter_map(|server| server.open.front()).min();
         if self.waiting.is_empty() { None } else { oldest().map(|open| open.sent + SLOT_LIFE) }

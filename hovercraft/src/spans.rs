@@ -1,20 +1,20 @@
-//! How long requests take from one step to another, counted in histograms that any thread may read at any time.
+//! Latency histograms for the stages of a request. Any thread may read them at any time.
 //!
-//! The pure halves write, with the times that they are fed (as for [`crate::trace`]): no clock is read for this. A duration costs
-//! its writer two additions in lines of the cache that no other thread writes.
+//! The two halves record them with the times that they are given, as for [`crate::trace`], so no extra clock reading is
+//! needed. Recording a duration costs two additions in cache lines that no other thread writes.
 //!
 //! | span | from | to | counted |
 //! |---|---|---|---|
-//! | complete | surely nothing of the request here yet (HC8) | all its packets here | requests of several packets, on each node |
-//! | ordered | the same | appended | all others too, on the leader |
+//! | complete | earliest possible arrival (HC8) | all packets received | multi-packet requests, on each node |
+//! | ordered | the same | appended | all requests, on the leader |
 //! | committed | in this node's log | known to be committed, and decided | on every node |
-//! | answered | in the replier's log (mode `unreplicated`: complete) | executed, its answer made | on the replier |
-//! | applied | taken by the application half | executed, its answer made | where it is executed |
-//! | round trip | a round opened by the leader (HC9b) | the first answer to it | on the leader, for each member |
+//! | answered | in the replier's log (mode `unreplicated`: complete) | executed, reply built | on the replier |
+//! | applied | taken by the application half | executed, reply built | where it is executed |
+//! | round trip | the leader opens a round (HC9b) | the first reply to it | on the leader, for each member |
 //!
 //! Invariants:
-//! - W1. One writer for each set of histograms; relaxed stores, nothing allocated or locked.
-//! - W2. No part of the protocol state: nothing reads it to decide, and a copy of a half measures nothing.
+//! - W1. Each set of histograms has one writer. It uses relaxed stores, and neither allocates nor locks.
+//! - W2. Histograms are not protocol state. No decision reads them, and a clone of a half measures nothing.
 
 use core::fmt;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use r2p2::Instant;
 use raft_core::ids::NodeId;
 
-/// Bounds of histograms: this many, and one place more for what is longer.
+/// Number of bucket bounds. One more bucket counts longer durations.
 pub const BOUNDS: usize = 2 * (LONGEST - SHORTEST) as usize + 1;
 
 /// Powers of two, in units: the first bound, 128 ns, and the last, 8.6 s.
@@ -44,7 +44,7 @@ const PLACES: usize = 66;
 const OWN: usize = 5;
 const SPANS: usize = OWN + NodeId::MAX_NODES as usize;
 
-/// From one step to another; see the module.
+/// A stage of a request. See the module documentation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Span {
     /// Until all packets are here.
@@ -93,7 +93,8 @@ struct Run {
 /// One histogram, as it was read.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Histogram {
-    /// How many durations were up to [`bound`] of the place and above the one before; at last, those above all bounds.
+    /// The number of durations in each bucket: above the previous [`bound`] and up to its own. The last bucket counts
+    /// those above all bounds.
     pub counts: [u64; BOUNDS + 1],
     /// All durations together.
     pub sum: Duration,
@@ -117,14 +118,14 @@ impl Span {
 }
 
 impl Spans {
-    /// Measures from now on.
+    /// Creates enabled histograms.
     #[must_use]
     pub fn new() -> Self {
         let counts = Arc::new(core::array::from_fn(|_| Counts::default()));
         Self { counts: Some(counts), run: Run::default() }
     }
 
-    /// To read it; `None` when it is off.
+    /// A reader for the histograms. `None` if they are disabled.
     #[must_use]
     pub fn reader(&self) -> Option<SpansReader> {
         self.counts.as_ref().map(|counts| SpansReader(Arc::clone(counts)))
@@ -228,7 +229,7 @@ impl Histogram {
         self.counts.iter().sum()
     }
 
-    /// Both together.
+    /// The sum of two histograms.
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
         let counts = core::array::from_fn(|place| self.counts[place] + other.counts[place]);
@@ -242,7 +243,7 @@ impl Default for Histogram {
     }
 }
 
-/// Up to which duration is counted at this place.
+/// The upper bound of the bucket at `place`.
 #[must_use]
 pub const fn bound(place: usize) -> Duration {
     assert!(place < BOUNDS, "what is longer than all bounds has none");
@@ -262,7 +263,7 @@ fn place_of(units: u32) -> usize {
 impl Counts {
     fn add(&self, units: u32, times: u32) {
         let add = |to: &AtomicU64, more| {
-            // W1: nobody else writes between the two.
+            // W1: no other thread writes between the load and the store.
             to.store(to.load(Ordering::Relaxed).wrapping_add(more), Ordering::Relaxed);
         };
         let times = u64::from(times);

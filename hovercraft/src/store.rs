@@ -1,4 +1,5 @@
-//! Bodies: unordered requests, bodies of the log, and bodies kept for laggards, each under id and hash (design HC6c, HC8).
+//! The body store: unordered requests, bodies in the log, and bodies retained for lagging nodes, each keyed by ID and
+//! hash (design HC6c, HC8).
 //!
 //! A body is in one of these states:
 //!
@@ -9,10 +10,11 @@
 //! ```
 //!
 //! Invariants:
-//! - S1. A logged body (pins > 0) is never let go (HC1d): limits refuse new work instead.
-//! - S2. What is logged is not waiting (HC8), and a body stands here once, whatever number of entries name it.
-//! - S3. A body that came by recovery only is bound by appends, and ordered by nobody until the client's copy comes.
-//! - S4. Waiting bodies are bounded in number and bytes; all slots are made at the start.
+//! - S1. A logged body (pins > 0) is never released (HC1d). The limits refuse new work instead.
+//! - S2. A logged body is not waiting (HC8). A body is stored once, however many entries refer to it.
+//! - S3. A body that arrived only by recovery can be bound by appends, but is not ordered until the client's copy
+//!   arrives.
+//! - S4. Waiting bodies are bounded in number and bytes. All slots are allocated at startup.
 
 use core::time::Duration;
 
@@ -38,7 +40,7 @@ pub use origin::{BodyKey, Origin};
 use places::Places;
 pub(crate) use protocol_state::BodyState;
 
-/// Place of a body; valid while it is pinned or was just found.
+/// A handle to a body. It is valid while the body is pinned, or right after a lookup.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct BodyRef(u32);
 
@@ -54,13 +56,13 @@ pub struct StoreSettings {
 }
 
 totals! {
-    /// What the store could not keep, or let go. Totals.
+    /// Counters of the bodies that the store rejected or evicted.
     pub StoreCounters {
         /// Refused: the waiting set is full, in number or bytes.
         unordered_full,
         /// Waited longer than the expiry.
         unordered_expired,
-        /// Kept bodies let go before every member had them.
+        /// Retained bodies that were evicted before every member had them.
         kept_evicted,
     }
 }
@@ -83,7 +85,8 @@ struct Slot {
     /// Whether the client's own copy came (S3).
     from_client: bool,
     waiting: bool,
-    /// The client asked again while an entry that was decided already named it: it waits once that is applied (HC5).
+    /// A retry that arrived while a decided entry referred to the body. It starts waiting once that entry is applied
+    /// (HC5).
     again: Option<Box<Origin>>,
     /// Index of the last entry applied; with `pins` 0 and not waiting the body is kept under it.
     kept_at: LogIndex,
@@ -162,7 +165,7 @@ impl Store {
         }
     }
 
-    /// Where this body stands, in any state.
+    /// Finds a body in any state.
     #[inline(always)]
     #[must_use]
     pub fn find(&self, key: &BodyKey) -> Option<BodyRef> {
@@ -185,7 +188,7 @@ impl Store {
         self.find(key)
     }
 
-    /// Takes a body in as waiting: from the client, or by recovery (`from_client` false).
+    /// Inserts a waiting body, from the client or by recovery (`from_client` is false).
     ///
     /// # Errors
     ///
@@ -233,7 +236,7 @@ impl Store {
         self.enqueue(at);
     }
 
-    /// What came until now is fresh no more.
+    /// Ends the burst. Bodies that have arrived so far are no longer fresh.
     pub fn end_burst(&mut self) {
         self.burst += 1;
     }
@@ -251,8 +254,9 @@ impl Store {
             && self.waiting_bytes + len <= self.settings.unordered_bytes
     }
 
-    /// The client's copy of a body that is here already: a recovered one may now be ordered (S3); when `again`, one that an
-    /// entry named and no entry of the log awaits its decision waits anew (a read that was applied, HC5), once it is applied.
+    /// Records the client's copy of a body that is already stored. A recovered body may now be ordered (S3). With
+    /// `again`, a body whose entries are all decided waits again once they are applied. This handles a retried read
+    /// (HC5).
     pub fn client_copy(&mut self, at: BodyRef, origin: Origin, again: bool) {
         let slot = &mut self.slots[at.0 as usize];
         let recovered = !slot.from_client;
@@ -269,7 +273,7 @@ impl Store {
         }
     }
 
-    /// Who asked again waits, if there is room; true when it does.
+    /// Makes a retry wait, if there is capacity. Returns whether it does.
     #[cold]
     fn wait_again(&mut self, at: u32) -> bool {
         let again = self.spare.take(&mut self.slots[at as usize].again);
@@ -292,8 +296,8 @@ impl Store {
         self.spare.take(&mut slot.again);
     }
 
-    /// The entry that named this body was cut off, the newest first: back to waiting, with its age (HC8), in its old order and
-    /// before all that came since.
+    /// Unpins the body of a truncated entry. Call it for the newest entry first. The body waits again with its original
+    /// age (HC8), in its old order and ahead of later arrivals.
     pub fn unpin_truncated(&mut self, at: BodyRef) {
         let slot = &mut self.slots[at.0 as usize];
         assert!(slot.pins > 0, "S1: every entry of the log pins its body");
@@ -335,7 +339,8 @@ impl Store {
         }
     }
 
-    /// It waits no more; a body that an applied entry named is kept on, for laggards (HC1d).
+    /// Removes a body from the waiting set. If an applied entry referred to it, it is retained for lagging nodes
+    /// (HC1d).
     pub fn drop_waiting(&mut self, at: BodyRef, pool: &mut Pool) {
         self.unlink(at.0);
         let applied_at = self.slots[at.0 as usize].kept_at;
@@ -359,13 +364,13 @@ impl Store {
         &self.slots[at.0 as usize].body
     }
 
-    /// Its name.
+    /// The body's key.
     #[must_use]
     pub fn key(&self, at: BodyRef) -> BodyKey {
         self.slots[at.0 as usize].key
     }
 
-    /// What came with it.
+    /// The metadata that came with the body.
     #[must_use]
     pub fn origin(&self, at: BodyRef) -> Origin {
         self.slots[at.0 as usize].origin

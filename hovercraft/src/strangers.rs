@@ -1,48 +1,51 @@
-//! Requests of another cluster's clients, which hear and are heard at the same multicast address.
+//! Detects requests from clients of another cluster that shares the multicast address.
 //!
-//! A session's number is the log index of its opening XOR the cluster's id (HC7b), 64 random bits. Turned back with this cluster's id,
-//! one of ours gives an index that this log has reached; one of another cluster gives that one's index XOR both ids, which lies far
-//! outside.
+//! A session ID is the log index of its opening XOR the cluster ID (HC7b), which is 64 random bits. XOR with this
+//! cluster's ID turns one of its own sessions back into an index that this log has reached. For another cluster's
+//! session, the result is an index XOR both IDs, which is far out of range.
 //!
 //! Invariants:
-//! - G1. No session of this cluster is taken for a stranger's: not where this node's log is behind, for the leader may be `AHEAD`
-//!   entries ahead of all that it has heard of.
-//! - G2. All sessions of one other cluster share one fate, for the upper bits of both ids decide: of four billion pairs of clusters one
-//!   passes. Its requests are then ordered, and refused when applied, as any of an unknown session.
-//! - G3. A session of this cluster's former life, before all its members lost their memory, cannot be told from a stranger's: nobody
-//!   remembers the id. So nobody is silent for good: who asks this node alone is its client, and whoever repeats a request at the group
-//!   has no answer yet, and is told. A client that follows the members believes none but those.
-//! - G4. An opening, and whatever comes without a session, names no cluster: it is taken.
+//! - G1. No session of this cluster is classified as foreign, even if this node's log lags. The leader may be `AHEAD`
+//!   entries ahead of the last index that this node knows.
+//! - G2. All sessions of another cluster are classified alike, because the upper bits of the two IDs decide. One in
+//!   four billion pairs of clusters passes the test. Its requests are then ordered, and refused on apply like those of
+//!   any unknown session.
+//! - G3. A session from before this cluster lost all state looks foreign, because no node remembers the old cluster ID.
+//!   So foreign requests are not ignored forever. A unicast request is from this node's client and is refused. A
+//!   multicast retry has had no reply and is refused too. A client that tracks the members accepts refusals only from
+//!   them.
+//! - G4. Opening requests and requests without a session identify no cluster, and are accepted.
 
 use raft_core::ids::LogIndex;
 
-/// Entries that a leader may be ahead of all that a node has heard of: an hour of a million a second.
+/// How far a leader may be ahead of the last index that a node knows: an hour at a million entries/s.
 const AHEAD: u64 = 1 << 32;
 
-/// How a request came.
+/// How a request arrived.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Asked {
     /// Its session; 0 without one.
     pub session: u64,
-    /// To the group's address; else to this node's own.
+    /// Whether it was sent to the multicast group instead of this node's address.
     pub group: bool,
-    /// Its client says that it sent it before.
+    /// Whether the client marked it as a retry.
     pub repeats: bool,
 }
 
 /// What to do with a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verdict {
-    /// It may be of this cluster.
+    /// It may belong to this cluster.
     Take,
-    /// It is not, and another cluster may be answering it: neither ordered nor refused.
+    /// It is foreign, and another cluster may be answering it. It is neither ordered nor refused.
     Leave,
-    /// It is not, and nobody else may tell its client: "unknown session", without a place in the log. At the group by the leader alone.
+    /// It is foreign, and no other cluster may reply. It is refused as "unknown session" without a log entry. Only the
+    /// leader refuses a multicast request.
     Refuse,
 }
 
-/// Whether `session` may have been opened by the cluster with this id, as a node sees it that has heard of entries up to `heard`: in
-/// its own log, or in any word of the leader's.
+/// Whether the cluster with this ID may have opened `session`. `heard` is the last index that this node knows from its
+/// own log or from any leader message.
 #[inline]
 #[must_use]
 pub fn is_ours(session: u64, cluster_id: u64, heard: LogIndex) -> bool {

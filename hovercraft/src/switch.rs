@@ -1,6 +1,6 @@
-//! A group's switch: aggregator and middlebox at one address (design 6).
+//! A group's switch: an aggregator and a middlebox at one address (design 6).
 //!
-//! R2P2's type says for whom a packet is: 5 to 7 come from nodes, all others from clients and repliers.
+//! The R2P2 message type selects the handler. Types 5 to 7 come from nodes, and all others from clients and repliers.
 
 use core::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use crate::aggregator::Aggregator;
 use crate::middlebox::{Middlebox, Sent, Settings};
 use crate::wire::{ClusterKeys, SwitchMessage};
 
-/// See the module.
+/// The switch of one group. See the module documentation.
 #[derive(Clone, Debug)]
 pub struct Switch {
     aggregator: Aggregator,
@@ -18,19 +18,19 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// It knows nothing until a leader tells it; without `settings` it only aggregates.
+    /// Creates a switch that a leader must configure. Without `settings`, it only aggregates.
     #[must_use]
     pub fn new(keys: Option<&ClusterKeys>, settings: Option<Settings>) -> Self {
         let middlebox = settings.map(Middlebox::new);
         Self { aggregator: Aggregator::new(keys), middlebox }
     }
 
-    /// It hears only who has one of these keys from now on (HC13), and speaks under the first.
+    /// Replaces the keys. The switch accepts messages under any of them (HC13), and signs with the first.
     pub fn set_keys(&mut self, keys: &ClusterKeys) {
         self.aggregator.set_keys(keys);
     }
 
-    /// A packet came; `send` is told at once what leaves.
+    /// Processes a packet, and calls `send` for each resulting packet.
     pub fn receive(
         &mut self,
         now: Instant,
@@ -58,7 +58,8 @@ impl Switch {
         }
     }
 
-    /// What a program in front of it knows: when the cluster was last heard, and the middlebox's [`count`](Middlebox::count).
+    /// Imports the state of an offload program in front of this switch: when the cluster was last heard, and the
+    /// middlebox's [`count`](Middlebox::count).
     pub fn catch_up(&mut self, heard: Instant, count: (u32, Instant)) {
         self.aggregator.hear(heard);
         if let Some(middlebox) = &mut self.middlebox {
@@ -66,7 +67,7 @@ impl Switch {
         }
     }
 
-    /// Time passed. Harmless when early.
+    /// Runs the timers that are due. Calling it early is harmless.
     pub fn tick(&mut self, now: Instant, send: &mut impl FnMut(Sent<'_>)) {
         if let Some(middlebox) = &mut self.middlebox {
             middlebox.tick(now, send);
@@ -79,13 +80,13 @@ impl Switch {
         self.middlebox.as_ref().and_then(Middlebox::deadline)
     }
 
-    /// What it aggregates by.
+    /// The aggregator.
     #[must_use]
     pub fn aggregator(&self) -> &Aggregator {
         &self.aggregator
     }
 
-    /// What it admits by.
+    /// The middlebox, if there is one.
     #[must_use]
     pub fn middlebox(&self) -> Option<&Middlebox> {
         self.middlebox.as_ref()

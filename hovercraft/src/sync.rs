@@ -1,3 +1,3 @@
-//! What the trace ring shares memory by. `hovercraft-loom` includes its file with loom's types in this place.
+//! The synchronization types of the trace ring. `hovercraft-loom` includes the ring's file with loom's types instead.
 
 pub(crate) use core::sync::atomic::{AtomicU64, Ordering, fence};

@@ -1,21 +1,24 @@
-//! Never twice: whether an entry is executed, decided when it is applied (design HC7).
+//! At-most-once execution: the table that decides on apply whether an entry is executed (design HC7).
 //!
-//! Every node feeds its table with the committed entries in log order, [`Table::decide`]; nothing else changes it, so every
-//! node decides alike. [`Table::lookup`] and [`Table::is_plain_full`] answer the checks made when ordering, which only save
-//! work: they are judged at the stamp that a request would get now and change nothing.
+//! Every node passes the committed entries to [`Table::decide`] in log order. Nothing else changes the table, so all
+//! nodes make the same decisions. [`Table::lookup`] and [`Table::is_plain_full`] serve the checks during ordering,
+//! which only save work. They use the timestamp that a request would get now, and change nothing.
 //!
-//! Replies are kept by the application half, in an array by [`Slot`]. A slot that is free again goes to a later entry; commands
-//! to the application are in log order, so it may overwrite what stands there.
+//! The application half stores replies in an array indexed by [`Slot`]. A freed slot goes to a later entry. Commands
+//! reach the application half in log order, so it may overwrite the slot. A *plain ID* is the ID of a request without a
+//! session.
 //!
 //! Invariants:
-//! - T1. Log time never falls: it is the greatest stamp applied. It expires ids and sessions before their entry is judged.
-//! - T2. A session's floor never falls. Every number at or above it that was executed as a write has its slot; nothing below it.
-//! - T3. A plain id is forgotten by log time alone, never because the window is full.
-//! - T4. A slot belongs to one number or id, or is free.
-//! - T5. Two tables fed with the same entries have the same [`Table::image`], whatever their seeds.
+//! - T1. Log time is the greatest applied timestamp and never decreases. IDs and sessions expire before an entry is
+//!   decided.
+//! - T2. A session's floor never decreases. Every executed write at or above it has a slot, and no number below it has
+//!   one.
+//! - T3. A plain ID expires only by log time, never because the window is full.
+//! - T4. A slot belongs to one number or ID, or is free.
+//! - T5. Two tables that were given the same entries have the same [`Table::image`], whatever their seeds.
 //!
-//! Cost: an entry costs one look-up, and one step for each number, id or session that it lets go. At most 64 bytes for a plain
-//! id, 24 for a number of a session; memory for all of them is taken when first used.
+//! An entry costs one lookup, plus one step for each number, ID or session that it releases. A plain ID takes at most
+//! 64 bytes, and a session's number at most 24. Their memory is committed on first use.
 
 use core::hash::Hasher;
 use core::time::Duration;
@@ -59,7 +62,7 @@ pub struct Table {
     plain: PlainWindow,
     sessions: Sessions,
     slots: Slots,
-    /// Who may do what, sealed (HC16); none until an entry has said so.
+    /// The sealed access list (HC16). `None` until an entry sets it.
     pub(crate) access: Option<Arc<[u8]>>,
 }
 
@@ -71,7 +74,7 @@ struct Quiet {
     session_expiry: Duration,
 }
 
-/// A table as it was when a snapshot was taken: to be read from end to end, on any thread.
+/// A table as it was when a snapshot was taken. It can be read sequentially on any thread.
 #[derive(Clone, Debug)]
 pub struct Frozen(Table);
 
@@ -95,7 +98,8 @@ impl Frozen {
 }
 
 impl Table {
-    /// An empty table with room for what `limits` allow. `seed` keeps clients from choosing ids that collide; it never shows.
+    /// Creates an empty table with the capacity that `limits` allow. `seed` prevents clients from choosing IDs whose
+    /// hashes collide, and has no visible effect.
     #[must_use]
     pub fn new(limits: &Limits, seed: u64) -> Self {
         Self {
@@ -137,7 +141,8 @@ impl Table {
         }
     }
 
-    /// What is known of a request now: `stamp_us` is the stamp that it would get, `limits` are the newest committed.
+    /// Looks up a request. `stamp_us` is the timestamp that it would get now, and `limits` are the newest committed
+    /// limits.
     #[must_use]
     pub fn lookup(&self, asked: &Asked, stamp_us: u64, limits: &Limits) -> Known {
         let now = self.log_time_us.max(stamp_us);
@@ -156,8 +161,8 @@ impl Table {
         }
     }
 
-    /// Whether nothing is known of a write with this number that would keep it from being ordered, at whatever stamp: it is neither applied
-    /// nor given up by its client.
+    /// Whether a write with this number is neither applied nor abandoned by its client, so that it can be ordered at
+    /// any timestamp.
     #[inline(always)]
     #[must_use]
     pub fn is_new(&self, session: u64, number: u64) -> bool {
@@ -190,8 +195,8 @@ impl Table {
         self.sessions.find(session, now, micros(limits.session_expiry)).is_some()
     }
 
-    /// Whether the plain window has no room for one more id at `stamp_us`; `unapplied` writes without a session and openings
-    /// stand in the log above what was applied (HC7c).
+    /// Whether the table of plain IDs is full at `stamp_us`. `unapplied` is the number of sessionless writes and
+    /// opening requests in the log above the applied index (HC7c).
     #[must_use]
     pub fn is_plain_full(&self, stamp_us: u64, unapplied: usize, limits: &Limits) -> bool {
         let now = self.log_time_us.max(stamp_us);
@@ -223,7 +228,7 @@ impl Table {
         self.plain.len()
     }
 
-    /// Slots are below this: the places that the application half has to have.
+    /// The number of slots that the application half must provide.
     #[must_use]
     pub fn slots(&self) -> usize {
         self.slots.len()
@@ -234,7 +239,7 @@ impl Table {
         self.slots.indexes()
     }
 
-    /// The table as it is now, for a snapshot. Takes a step for each page of it and copies none, however full it is.
+    /// Captures the table for a snapshot. This takes one step per page and copies no page.
     pub fn freeze(&mut self) -> Frozen {
         Frozen(Self {
             log_time_us: self.log_time_us,
@@ -246,7 +251,8 @@ impl Table {
         })
     }
 
-    /// Whether there is room for a reply in `slot`: as many are kept as fit the limit with the longest length, the lowest slots'.
+    /// Whether the reply in `slot` is stored. The lowest slots store replies, as many as fit into the byte limit at the
+    /// maximum reply length.
     #[must_use]
     pub fn keeps_reply(slot: Slot, limits: &Limits) -> bool {
         let keep_max = u64::from(limits.reply_keep_max.max(1));
@@ -254,7 +260,8 @@ impl Table {
         (u64::from(slot.to_u32()) + 1) * keep_max <= limits.replies_bytes_max
     }
 
-    /// Feeds `state` with all that decides, times as ages: tables that will decide alike under a shifted log time feed alike.
+    /// Hashes the state that determines decisions, with times as ages. Tables that differ only by a shift in log time
+    /// hash equally.
     pub fn hash_protocol_state(&self, state: &mut impl Hasher) {
         let age = |stamp_us| self.log_time_us - stamp_us;
         image::walk(self, age, &mut |word| state.write_u64(word));
@@ -269,7 +276,8 @@ impl Table {
         }
     }
 
-    /// [`Self::decide`] for writes with the session and the stamp of `first` that are to be executed. `None` for any other: what it did then, `decide` would do first.
+    /// The fast path of [`Self::decide`], for writes to execute that have the session and timestamp of `first`. It
+    /// returns `None` for any other entry, after doing only what `decide` would do first.
     #[inline(always)]
     pub(crate) fn decide_usual(
         &mut self,
@@ -306,7 +314,7 @@ impl Table {
         self.plain.expire(self.log_time_us, window_us, &mut self.slots);
         let expiry_us = micros(limits.session_expiry);
         self.sessions.expire(self.log_time_us, expiry_us, &mut self.slots);
-        // What comes later expires later, and whoever speaks again does.
+        // Items that are added or refreshed later also expire later.
         let next = |oldest: Option<u64>, after: u64| {
             oldest.unwrap_or(self.log_time_us).saturating_add(after)
         };
@@ -446,16 +454,17 @@ impl Eq for Table {}
 
 /// What a request without a session is to an earlier one with its id and body (HC7c).
 enum Compared {
-    /// The client asks again for what it asked then.
+    /// The client retried the earlier request.
     Repetition(Kept),
-    /// The network made it of that one.
+    /// A network duplicate of the earlier request.
     Copy,
     /// Another request.
     Another,
 }
 
 impl Asked {
-    /// HC7c: whether nobody but the network makes an equal one of it: a published client's write, where such clients do not repeat.
+    /// HC7c: whether only the network can duplicate this request. That holds for a standard R2P2 write if such clients
+    /// do not retry.
     #[must_use]
     pub fn is_copied_only(&self, limits: &Limits) -> bool {
         self.plain && self.kind == EntryKind::Write && !limits.copies_within.is_zero()

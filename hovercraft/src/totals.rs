@@ -1,4 +1,4 @@
-//! Totals: what happened how often. Read by the control thread; nothing here decides, and none of it is protocol state.
+//! Event counters, which the control thread reads. They are not protocol state, and no decision depends on them.
 
 use r2p2::refusal::Reason;
 

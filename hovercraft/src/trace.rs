@@ -1,15 +1,15 @@
-//! The last steps of requests on their way through a thread, kept in a ring of 64-byte events (design, section 5).
+//! Request tracing: a per-thread ring of 64-byte events with the most recent steps of requests (design, section 5).
 //!
-//! The pure halves write; whoever holds a [`TraceReader`] reads at any time and on any thread, also when the writing one
-//! is stuck. The same step of a session's requests in one burst shares one line of the cache. `hovercraft-ctl trace` puts the events
-//! of all nodes together.
+//! The two halves write the rings. A [`TraceReader`] can read at any time and on any thread, even while the writer is
+//! stuck. If a session's requests take the same step in one burst, they share one cache line. `hovercraft-ctl trace`
+//! merges the events of all nodes.
 //!
-//! Times are those that the halves are fed: a thread reads the clock once per burst, and before each command, so what
-//! happens in one burst has one time, and an answer the time at which its execution began.
+//! Events carry the times that the halves are given. A thread reads the clock once per burst and before each command.
+//! So all events of a burst have the same time, and a reply has the time at which its execution began.
 //!
 //! Invariants:
-//! - T1. One writer. An event that is being overwritten while it is read is left out, never half read.
-//! - T2. No part of the protocol state: nothing reads it to decide, and a copy of a replica has its trace off.
+//! - T1. A ring has one writer. An event that is overwritten while being read is skipped, never torn.
+//! - T2. The trace is not protocol state. No decision reads it, and a clone of a replica has tracing disabled.
 
 use core::fmt;
 use std::sync::Arc;
@@ -48,13 +48,13 @@ pub enum Phase {
     Ordered,
     /// An append named its body, which is not here yet.
     Missed,
-    /// Its body came of another node.
+    /// Its body was recovered from another node.
     Recovered,
     /// A follower has it in its log, and its body.
     Appended,
     /// The node knows that everything up to the index is committed; names no request.
     Committed,
-    /// Handed to the application half.
+    /// Dispatched to the application half.
     HandedOver,
     /// Executed as a write.
     Executed,
@@ -69,7 +69,7 @@ pub enum Phase {
 /// One step, as it was kept.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TraceEvent {
-    /// Events of this ring up to this one: from 1 without a gap.
+    /// The event's sequence number in this ring, from 1 without gaps.
     pub sequence: u64,
     /// The thread's time, in nanoseconds of its node's clock.
     pub at_ns: u64,
@@ -129,7 +129,7 @@ pub struct Trace {
 pub struct TraceReader(Arc<[Slot]>);
 
 impl Phase {
-    /// All of them, in the order of a request's way.
+    /// All phases, in the order in which a request passes them.
     pub const ALL: [Self; 13] = [
         Self::Received,
         Self::Complete,
@@ -168,8 +168,8 @@ impl Phase {
 }
 
 impl Trace {
-    /// A ring of `events` (a power of two is made of it), for one thread (0 network, 1 application) of a node; 0 turns the
-    /// trace off.
+    /// Creates a ring of `events`, rounded to a power of two, for one thread of a node (0 network, 1 application). An
+    /// `events` of 0 disables tracing.
     #[must_use]
     pub fn new(events: usize, node: NodeId, thread: u8) -> Self {
         let slots = (0..events.next_power_of_two()).map(|_| Slot::default());
@@ -177,7 +177,7 @@ impl Trace {
         Self { slots, node: node.number(), thread, ..Self::default() }
     }
 
-    /// To read it; `None` when it is off.
+    /// A reader for the ring. `None` if tracing is disabled.
     #[must_use]
     pub fn reader(&self) -> Option<TraceReader> {
         self.slots.as_ref().map(|slots| TraceReader(Arc::clone(slots)))
@@ -257,7 +257,7 @@ impl Trace {
         let event = [self.now_ns, index, id.session, id.number, low, high, flags];
         self.place = (self.place + 1) & (slots.len() - 1);
         let [sequence, words @ ..] = &slots[self.place].0;
-        // T1: nobody takes what follows for an event before its number is there.
+        // T1: a reader ignores the following stores until the sequence number is written.
         sequence.store(0, Ordering::Relaxed);
         fence(Ordering::Release);
         for (word, value) in words.iter().zip(event) {
@@ -299,7 +299,7 @@ impl TraceReader {
     }
 }
 
-/// What a place holds, if anything, and if nobody is writing it.
+/// The contents of a slot, unless it is empty or being written.
 fn read_slot(slot: &Slot) -> Option<(u64, [u64; WORDS - 1])> {
     let [sequence, words @ ..] = &slot.0;
     let before = sequence.load(Ordering::Acquire);

@@ -1,4 +1,4 @@
-//! Answers of the application half: to the replier's client, to who asked again, from what is kept (design HC3c, HC7d).
+//! The application half's replies: first replies, and replies to retries from stored results (design HC3c, HC7d).
 
 use planted::Plant;
 use r2p2::Instant;
@@ -15,7 +15,7 @@ use crate::log_time::micros;
 use crate::table::Slot;
 use crate::trace::Phase;
 
-/// What became of an entry, for those who asked again meanwhile.
+/// The result of an entry, for retries that arrived in the meantime.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Done {
     /// Nothing to answer.
@@ -38,7 +38,8 @@ const SHORT_MAX: usize = 512;
 const LONG_FOR: u64 = 256;
 
 impl<S: Service + 'static> Application<S> {
-    /// Whether this node has sent no long reply of late; for [`Replica::set_short_replies`](crate::replica::Replica::set_short_replies).
+    /// Whether this node has sent no long reply recently. Pass it to
+    /// [`Replica::set_short_replies`](crate::replica::Replica::set_short_replies).
     #[must_use]
     pub fn replies_are_short(&self) -> bool {
         self.applied >= self.short_from
@@ -52,7 +53,7 @@ impl<S: Service + 'static> Application<S> {
         if self.replies_are_short() { 0 } else { self.long_reply_bytes }
     }
 
-    /// The replier's answer to the entry that was done last (A2); whether there is one.
+    /// Sends the replier's reply for the last entry (A2). Returns whether there is one.
     #[inline]
     pub(super) fn answer_unasked(
         &mut self,
@@ -206,18 +207,18 @@ impl<S: Service + 'static> Application<S> {
         transmit(to.client.socket(), &packet, &[]);
     }
 
-    /// A2: until when an answer may leave that nobody asked for again.
+    /// A2: the deadline for a first reply.
     fn until_unasked(&self, to: &AnswerTo, stamp_us: u64) -> Until {
         let ttl = self.settings.answer_ttl;
         Until { own: to.asked + ttl, log_us: stamp_us.saturating_add(micros(ttl)) }
     }
 
-    /// A2: until when a repetition may be answered.
+    /// A2: the deadline for the reply to a retry.
     pub(super) fn until(&self, to: &AnswerTo) -> Until {
         Until { own: to.asked + self.settings.answer_ttl, log_us: u64::MAX }
     }
 
-    /// A2, for an answer that nobody asked for again.
+    /// A2, for a first reply.
     fn is_in_time(&mut self, now: Instant, to: &AnswerTo, stamp_us: u64) -> bool {
         let ttl = self.settings.answer_ttl;
         let in_time = !to.plain
@@ -228,7 +229,7 @@ impl<S: Service + 'static> Application<S> {
         in_time
     }
 
-    /// A2, for a repetition: it is itself young enough.
+    /// A2, for a retry: the retry itself must be recent enough.
     pub(super) fn is_young(&mut self, now: Instant, to: &AnswerTo) -> bool {
         let young = !to.plain || now.saturating_sub(to.asked) < self.settings.answer_ttl;
         self.counters.too_late += u64::from(!young);

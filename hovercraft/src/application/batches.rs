@@ -1,7 +1,7 @@
 //! Batches, for a service that works ahead of the commands that complete its requests (`Service::begin_batch`).
 //!
 //! Invariant:
-//! - B1. A batch ends before whatever looks at the state, or replaces it.
+//! - B1. A batch ends before any command that inspects or replaces the state.
 
 use r2p2::service::{Context, Service, Upcoming};
 use raft_core::ids::LogIndex;
@@ -10,8 +10,8 @@ use super::Application;
 use crate::command::Command;
 
 impl<S: Service + 'static> Application<S> {
-    /// Shows the service the requests at the front of `waiting`, none behind the index `up_to`. Returns how many commands are to be
-    /// handled before the service is asked anything else.
+    /// Announces to the service the requests at the front of `waiting`, up to the index `up_to`. Returns how many
+    /// commands must be handled before any other call to the service.
     pub fn begin_batch<'a>(
         &mut self,
         waiting: impl Iterator<Item = &'a Command> + Clone,

@@ -1,4 +1,4 @@
-//! What happened how often.
+//! The application half's counters.
 
 use r2p2::refusal::Reason;
 use r2p2::service::{Outcome, Reply};
@@ -9,7 +9,7 @@ use crate::totals::totals;
 totals! {
     /// Totals of one application half.
     pub ApplicationCounters {
-        /// Words to middleboxes that requests are finished.
+        /// Feedback packets sent to middleboxes about finished requests.
         feedback_sent,
         /// Entries executed as writes.
         executed,
@@ -19,23 +19,23 @@ totals! {
         queries,
         /// Answers sent, refusals included.
         answers,
-        /// Repetitions answered from a kept reply.
+        /// Retries answered from a stored reply.
         repetitions_answered,
-        /// Answers that a plain client would have got too late (HC3c).
+        /// Replies to standard R2P2 clients that were dropped as too late (HC3c).
         too_late,
-        /// Long answers that found no room.
+        /// Long replies dropped for lack of capacity.
         long_answers_dropped,
         /// Executions that ended in a panic of the service.
         panics,
-        /// Replies longer than `reply_max`: clients were told so.
+        /// Replies longer than `reply_max`. Their clients got an error.
         replies_too_long,
-        /// The longest of them, in bytes: no total, but a maximum.
+        /// The longest such reply, in bytes. This is a maximum, not a total.
         reply_too_long_max,
         /// Snapshots taken.
         snapshots_taken,
-        /// Snapshots taken over.
+        /// Snapshots installed.
         snapshots_applied,
-        /// The longest that one of these took this thread, in microseconds: no total, but a maximum.
+        /// The longest time for which a snapshot blocked this thread, in microseconds. This is a maximum, not a total.
         snapshot_stall_max_us,
         /// Bytes of replies copied: to be kept, or to be sent in many packets.
         reply_bytes_copied,

@@ -1,8 +1,10 @@
-//! What middleboxes are told: requests that this node finished (HC10; wire.md 1.6 and 6).
+//! Feedback to middleboxes about the requests that this node finished (HC10, wire.md 1.6 and 6).
 //!
-//! Told once a turn, not once a request: the running count says the rest. What no log orders is told by its repliers alone, and a lost word
-//! that nothing follows would hold a slot of the router's: so the last one is said again, ever more rarely. That also says that nothing else
-//! has come. (Ordered requests are counted anew by the leader.)
+//! Feedback is sent once per loop iteration, not per request, because it carries a running count.
+//!
+//! Only the repliers report requests that bypass the log. If the last report were lost, a router slot would stay
+//! occupied. So that report is retransmitted with exponential backoff, which also shows that no further request has
+//! arrived. Ordered requests need none of this, because the leader recounts them.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -13,7 +15,7 @@ use r2p2::feedback::{FEEDBACK_LEN, Feedback};
 use super::Transmit;
 use crate::command::AnswerTo;
 
-/// Running counts, and whom they are told.
+/// The running counts, and the middleboxes that receive them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Finished {
     boxes: Vec<SocketAddr>,
@@ -21,7 +23,7 @@ pub(super) struct Finished {
     ordered: Account,
     /// All others.
     alone: Account,
-    /// The last word about these.
+    /// The last report about these.
     said: Option<Said>,
 }
 
@@ -61,7 +63,7 @@ impl Finished {
         account.last = Some(*request);
     }
 
-    /// Tells what is new, or is to be said again; how many packets that took.
+    /// Sends new and retransmitted feedback. Returns the number of packets.
     pub(super) fn tell(&mut self, now: Instant, transmit: &mut Transmit<'_>) -> u64 {
         let mut sent = 0;
         let mut say = |packet: &[u8]| {
@@ -86,7 +88,7 @@ impl Finished {
         sent
     }
 
-    /// When [`Self::tell`] has something to say though nothing is new.
+    /// When [`Self::tell`] next has to retransmit.
     #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.said.map(|said| said.again)

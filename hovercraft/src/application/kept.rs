@@ -9,10 +9,11 @@ use raft_core::ids::LogIndex;
 use crate::pages::Pages;
 use crate::table::Slot;
 
-/// Room that is not worth giving back, in bytes.
+/// Excess capacity that is not worth freeing, in bytes.
 const ROOM_MIN: usize = 64;
 
-/// Every so manieth entry gives back the room of a longer reply. A prime: slots take turns by sessions' windows.
+/// One in this many entries frees the excess capacity left by a longer reply. It is a prime, because slots are reused
+/// in cycles of the sessions' windows.
 const LET_GO_EVERY: u64 = 61;
 
 /// Slots of a page.
@@ -72,14 +73,14 @@ impl KeptResult {
 }
 
 impl Kept {
-    /// Whether a reply of `len` bytes takes the place of this one to the byte, with no room to let go of.
+    /// Whether a reply of `len` bytes replaces this one exactly, with no excess capacity to free.
     #[inline]
     pub(crate) fn is_made_for(&self, len: usize) -> bool {
         self.bytes.len() == len && self.bytes.capacity() <= ROOM_MIN
     }
 
-    /// Now and then gives back what a longer reply than one of `len` bytes left: else every slot would come to have room for the longest.
-    /// Not each time: where short and long replies take turns, most find their room.
+    /// Occasionally frees the capacity beyond `len` bytes. Otherwise every slot would grow to the longest reply. It
+    /// does not do so every time, so that alternating short and long replies rarely reallocate.
     #[inline]
     pub(crate) fn let_go(&mut self, len: usize) {
         let room = self.bytes.capacity();

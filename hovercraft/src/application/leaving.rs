@@ -1,7 +1,7 @@
-//! Long answers to plain clients: none of their packets leaves too late (design HC3c).
+//! Deadlines for long replies to standard R2P2 clients. No packet of such a reply is sent too late (design HC3c).
 //!
-//! A long answer leaves in bursts with gaps, after others that came before it. What was in time when it was executed may be too late
-//! when its turn comes, so it is looked at again then.
+//! A long reply is paced and queues behind earlier ones. It may be in time when it is executed but too late when its
+//! turn comes, so the deadline is checked again then.
 
 use core::net::SocketAddr;
 

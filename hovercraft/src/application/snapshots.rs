@@ -1,4 +1,4 @@
-//! The application half of snapshots: what it gives to whoever reads one, and what it takes over.
+//! Taking and installing snapshots in the application half.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -10,14 +10,14 @@ use super::timing::Begun;
 use super::{Application, Install};
 use crate::snapshot::{Start, Taken};
 
-/// A state that another one has replaced: large, to be dropped where nobody waits.
+/// A state that a snapshot has replaced. It may be large, so drop it on a background thread.
 #[derive(Debug)]
 pub struct Replaced<S> {
     _kept: KeptReplies,
     _service: S,
 }
 
-/// What waits for the driver. A copy of the application half has none of it.
+/// Values that wait for the driver to take them. A clone of the application half has none.
 #[derive(Debug)]
 pub(super) struct Handed<S> {
     taken: Option<Taken>,
@@ -37,18 +37,18 @@ impl<S> Clone for Handed<S> {
 }
 
 impl<S: Service + 'static> Application<S> {
-    /// The snapshot that the command before was about: to be read on another thread.
+    /// The snapshot that the previous command took. Read it on another thread.
     pub fn take_snapshot(&mut self) -> Option<Taken> {
         self.handed.taken.take()
     }
 
-    /// The state that the command before replaced.
+    /// The state that the previous command replaced.
     pub fn take_replaced(&mut self) -> Option<Replaced<S>> {
         self.handed.replaced.take()
     }
 
-    /// The service's state as it is now, detached, to compare it with other nodes'; none of a service that has panicked, or does over this. What
-    /// it takes counts as for any snapshot, by [`Self::handled`].
+    /// Captures the service's state for comparison with other nodes. `None` if the service has panicked or panics now.
+    /// [`Self::handled`] counts the time as for any snapshot.
     pub fn state(&mut self, now: Instant) -> Option<Box<dyn Snapshot>> {
         self.trace.at(now);
         self.begun = Begun::Snapshot;
@@ -62,8 +62,8 @@ impl<S: Service + 'static> Application<S> {
         detached.ok()
     }
 
-    /// A state that does not stand is given to nobody but an operator who is told so (A3): a node asks another one. Tables that were made
-    /// before the panic was known stand further on than the service.
+    /// An inconsistent state goes only to an operator, who is warned (A3). A node must ask another node. Tables that
+    /// were captured before the panic was known are ahead of the service.
     pub(super) fn take(&mut self, mut start: Start) {
         if self.stopped != start.is_after_panic() {
             return;

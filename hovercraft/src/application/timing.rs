@@ -1,6 +1,7 @@
-//! How long executions take, by the clock that the driver reads between commands anyway.
+//! Execution timing, using the clock readings that the driver takes between commands anyway.
 //!
-//! A reading costs as much as a quick service's request. So once a service has been quick for a while, its executions are timed by the run.
+//! Reading the clock costs as much as a request to a fast service. So once a service has been fast for a while, several
+//! executions are timed together.
 
 use arrayvec::ArrayVec;
 use r2p2::Instant;
@@ -41,13 +42,13 @@ pub(super) struct Run {
 }
 
 impl<S: Service + 'static> Application<S> {
-    /// Counts from now on how long executions take; off before.
+    /// Enables timing of executions, which is off by default.
     pub fn set_spans(&mut self, spans: Spans) {
         self.spans = spans;
     }
 
-    /// After [`Self::handle`]: whether `next` is to be handled at the same time, without a call of [`Self::handled`] between. Never one that
-    /// a plain client is answered by (HC3c).
+    /// After [`Self::handle`], returns whether to handle `next` with the same timestamp, without calling
+    /// [`Self::handled`] in between. It is never true for a command that replies to a standard R2P2 client (HC3c).
     #[inline]
     pub fn runs_on(&mut self, next: &Command) -> bool {
         let run = &mut self.run;
@@ -69,7 +70,7 @@ impl<S: Service + 'static> Application<S> {
         true
     }
 
-    /// The time after [`Self::handle`], for those who count spans: what ended with the command is counted.
+    /// Passes the time after [`Self::handle`], and records the spans that ended with the command.
     pub fn handled(&mut self, now: Instant) {
         let begun = core::mem::take(&mut self.begun);
         if matches!(begun, Begun::Nothing) {

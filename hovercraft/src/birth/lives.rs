@@ -1,4 +1,4 @@
-//! A list of members and the lives that somebody knows of them.
+//! A list of members with their known incarnations.
 
 use core::ops::Deref;
 
@@ -11,19 +11,19 @@ pub struct LifeList {
     len: usize,
 }
 
-/// How a life compares with the one in the list.
+/// How an incarnation compares with the one in the list.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Learned {
     /// It is later: the list is another one now.
     Later,
     /// It is the one.
     Known,
-    /// It is earlier, or of nobody in the list.
+    /// It is earlier, or its ID is not in the list.
     Earlier,
 }
 
 impl LifeList {
-    /// `members`, no life known.
+    /// A list of `members` with unknown incarnations.
     #[must_use]
     pub fn unknown(members: NodeSet) -> Self {
         let mut list = Self { members: [Member::default(); NodeId::MAX_NODES as usize], len: 0 };
@@ -34,7 +34,7 @@ impl LifeList {
         list
     }
 
-    /// The same members, no life known but `life`.
+    /// The same members, with only the incarnation `life` known.
     pub(super) fn only(&self, life: Member) -> Self {
         let mut list = *self;
         for member in &mut list.members[..list.len] {
@@ -49,7 +49,7 @@ impl LifeList {
         self.iter().position(|member| member.id == id)
     }
 
-    /// Takes in a life later than the one known (B2).
+    /// Records an incarnation if it is later than the known one (B2).
     pub(super) fn learn(&mut self, life: Member) -> Learned {
         let known = self.members[..self.len].iter_mut().find(|member| member.id == life.id);
         match known {

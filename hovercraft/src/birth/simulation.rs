@@ -1,13 +1,15 @@
-//! Whole groups of nodes that are born, die and come back, under a seed (HC11b, c).
+//! A seeded simulation of groups whose nodes bootstrap, crash and restart (HC11b, c).
 //!
-//! What must hold, whatever the network loses, delays and doubles and whoever restarts when:
-//! - S1. A life adopts one cluster at most.
-//! - S2. If life a is born with list A, life b with list B, b is in A and a in B, then A = B.
-//! - S3. While a majority of a cluster's voters live and remember it, nobody is born into another one. So there are never two
-//!   clusters at a time that could commit.
+//! Safety, under any loss, delay, duplication and restarts:
+//! - S1. An incarnation adopts at most one cluster.
+//! - S2. If incarnation a bootstraps with list A, incarnation b with list B, b is in A and a is in B, then A = B.
+//! - S3. While a majority of a cluster's voters run and remember it, no node bootstraps another one. So two clusters
+//!   can never commit at the same time.
 //!
-//! And when the weather is calm, everybody comes up: in the cluster that a majority remembers (a stand-in for its leader names
-//! the new lives), or, when nobody remembers any, in a new one; where only a minority remembers, nothing is born.
+//! Liveness, once the faults stop:
+//! - If a majority remembers a cluster, all nodes join it. A mock leader adds the new incarnations.
+//! - If no node remembers one, all nodes bootstrap a new cluster.
+//! - If only a minority remembers one, no cluster is bootstrapped.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -18,7 +20,7 @@ use crate::wire::{Encoder, NodeMessage, PACKET_MAX, ReportHead, parse};
 
 const T: Instant = Instant::from_millis(300);
 const STEP: Instant = Instant::from_millis(10);
-/// The weather changes so often, each of such a length.
+/// The number of fault phases, and the length of each.
 const WEATHERS: u32 = 8;
 const WEATHER: Instant = Instant::from_millis(2_500);
 const CALM: Instant = Instant::from_secs(6);
@@ -27,7 +29,7 @@ type Settled = BTreeMap<&'static str, u64>;
 
 struct Random(u64);
 
-/// The weather, and how often nodes die; in thousandths, per packet or per node and step.
+/// Fault and crash rates in thousandths, per packet or per node and step.
 #[derive(Clone, Copy)]
 struct Faults {
     loss: u64,
@@ -54,9 +56,9 @@ struct Group {
     faults: Faults,
     network: BTreeMap<(Instant, u64), (NodeId, NodeId, Vec<u8>)>,
     sent: u64,
-    /// By life: the cluster adopted (S1).
+    /// The cluster that each incarnation adopted (S1).
     adopted: BTreeMap<Member, u64>,
-    /// Life and list of every birth (S2).
+    /// The incarnation and list of every bootstrap (S2).
     births: Vec<(Member, LifeList)>,
     trace: Vec<String>,
 }
@@ -116,7 +118,7 @@ impl Group {
         group
     }
 
-    /// A node with an empty memory and a new life.
+    /// A node with no state and a new incarnation.
     fn fresh(&mut self, id: NodeId, ids: &[NodeId]) -> Node {
         let mut clock_ms = u64::try_from(self.now.as_millis()).unwrap() + 1_000;
         if self.random.in_thousand(self.faults.clock_back) {
@@ -247,7 +249,7 @@ impl Group {
     }
 
     fn check_birth(&mut self, life: Member, cluster_id: u64, list: &LifeList) {
-        self.trace.push(format!("{:?} {life:?} born in {list:?}", self.now));
+        self.trace.push(format!("{:?} {life:?} bootstraps {list:?}", self.now));
         for (other, theirs) in &self.births {
             let entangled = list.contains(other) && theirs.contains(&life);
             assert!(!entangled || theirs == list, "S2: {life:?} {list:?}, {other:?} {theirs:?}");
@@ -255,12 +257,12 @@ impl Group {
         let able = self.able_to_commit();
         assert!(
             able.as_ref().is_none_or(|(able, _)| *able == cluster_id),
-            "S3: {able:?} lives, {list:?} is born"
+            "S3: {able:?} is running, {list:?} bootstraps"
         );
         self.births.push((life, *list));
     }
 
-    /// The cluster that a majority of its voters live and remember, by its newest configuration.
+    /// The cluster that a majority of its voters run and remember, with its newest configuration.
     fn able_to_commit(&self) -> Option<(u64, Configuration<GroupConfig>)> {
         let mut newest: BTreeMap<u64, &Configuration<GroupConfig>> = BTreeMap::new();
         for (cluster_id, said) in self.nodes.iter().filter_map(|node| node.memory.as_ref()) {
@@ -281,7 +283,7 @@ impl Group {
         self.nodes.iter().filter(remembers).count()
     }
 
-    /// The leader of a cluster with a majority names the present life of one node in place of an earlier one.
+    /// The leader of a cluster with a majority replaces one node's previous incarnation with its current one.
     fn lead(&mut self) {
         let Some((cluster_id, mut said)) = self.able_to_commit() else { return };
         let lives: Vec<Member> = self.nodes.iter().map(|node| node.life).collect();
@@ -297,7 +299,7 @@ impl Group {
         }
     }
 
-    /// After a calm: who came up, as its rule says.
+    /// After the faults stop, checks that the expected nodes came up.
     fn check_calm(&self, births_before: usize) -> &'static str {
         let memories = self.nodes.iter().filter(|node| node.memory.is_some()).count();
         let older = self.nodes.iter().any(|node| node.birth.older_lives() > 0);
@@ -314,11 +316,11 @@ impl Group {
             }
             return if self.births.len() > births_before { "born" } else { "remembered" };
         }
-        assert!(memories > 0 || older, "nobody remembers and nothing is born");
+        assert!(memories > 0 || older, "no node has state, yet no cluster bootstraps");
         if memories == 0 {
             return "a clock went back";
         }
-        assert_eq!(self.births.len(), births_before, "born beside a minority that remembers");
+        assert_eq!(self.births.len(), births_before, "bootstrap beside a minority with state");
         for node in self.nodes.iter().filter(|node| node.memory.is_none()) {
             assert!(matches!(node.birth.standing(), Standing::Silent { .. }), "{:?}", node.life);
         }
@@ -338,7 +340,7 @@ fn run(seed: u64) -> (Group, &'static str) {
     let births = group.births.len();
     group.run_for(CALM);
     let settled = group.check_calm(births);
-    // The operator starts everybody anew.
+    // The operator restarts all nodes.
     (0..group.nodes.len()).for_each(|place| group.restart(place));
     let births = group.births.len();
     group.run_for(CALM);
@@ -358,7 +360,7 @@ fn births_exclude_each_other_and_everybody_comes_up_in_the_end() {
         births += group.births.len();
         *settled.entry(how).or_default() += 1;
     }
-    println!("{births} births, {settled:?}");
+    println!("{births} bootstraps, {settled:?}");
     if pinned.is_none() && runs >= 200 {
         for how in ["remembered", "stays down"] {
             assert!(

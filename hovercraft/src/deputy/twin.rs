@@ -1,4 +1,4 @@
-//! What the program in the kernel does, as a value. It reads packets with the replica's own parser.
+//! A Rust model of the BPF offload program. It reads packets with the replica's own parser.
 
 use core::net::SocketAddr;
 
@@ -26,12 +26,13 @@ pub enum Verdict {
     Acknowledged {
         /// What goes to its sender.
         ack: Vec<u8>,
-        /// Whether the socket gets what the ring has, too: it has news of a commit.
+        /// Whether the ring's packets also go to the socket, because one carries a commit notification.
         wakes: bool,
     },
 }
 
-/// See the module. Between [`Self::look`] and [`Self::answer`] the replica may do anything, as on another core.
+/// The model of the offload program. Between [`Self::look`] and [`Self::answer`], the replica may do anything, as if it
+/// ran on another core.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Deputy {
     mandate: Option<Box<Mandate>>,
@@ -41,20 +42,20 @@ pub struct Deputy {
 }
 
 impl Deputy {
-    /// Without a mandate; its ring holds so many packets.
+    /// Creates a model without offload state, whose ring holds `ring_max` packets.
     #[must_use]
     pub fn new(ring_max: usize) -> Self {
         Self { mandate: None, ring: Vec::new(), ring_max, at_hand: None }
     }
 
-    /// A turn has ended. While it has a packet at hand it takes no mandate.
+    /// Lends the offload state at the end of a loop iteration. It is ignored while a packet is being processed.
     pub fn lend(&mut self, mandate: Mandate) {
         if self.at_hand.is_none() {
             self.mandate = Some(Box::new(mandate));
         }
     }
 
-    /// A turn begins: the mandate is void; what was kept, oldest first.
+    /// Revokes the offload state at the start of a loop iteration. Returns the stored packets, oldest first.
     pub fn recall(&mut self) -> Vec<(SocketAddr, Vec<u8>)> {
         if !planted::is(Plant::E2) {
             self.mandate = None;
@@ -68,13 +69,14 @@ impl Deputy {
         &self.ring
     }
 
-    /// Whether it has a packet at hand.
+    /// Whether a packet is being processed.
     #[must_use]
     pub fn is_looking(&self) -> bool {
         self.at_hand.is_some()
     }
 
-    /// A packet came: true when it is to be kept, and is at hand until [`Self::answer`]. Else it passes.
+    /// Inspects a packet. Returns `true` if it is to be stored, in which case processing continues with
+    /// [`Self::answer`]. Otherwise the packet passes.
     pub fn look(&mut self, from: SocketAddr, bytes: &[u8]) -> bool {
         let has_room = self.ring.len() < self.ring_max || planted::is(Plant::E4);
         let mandate = self.mandate.as_mut().filter(|_| has_room && self.at_hand.is_none());
@@ -86,7 +88,7 @@ impl Deputy {
         true
     }
 
-    /// Keeps the packet at hand, unless the mandate was recalled since the look.
+    /// Stores the current packet, unless the offload state was revoked since it was inspected.
     pub fn answer(&mut self) -> Verdict {
         let in_force = self.mandate.is_some() || planted::is(Plant::Hc17Late);
         let Some((from, bytes, verdict)) = self.at_hand.take().filter(|_| in_force) else {

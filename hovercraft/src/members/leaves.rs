@@ -1,14 +1,17 @@
-//! Members that want to end: a leader lets them go one at a time (design HC11e).
+//! Graceful shutdown: the leader lets members stop one at a time (design HC11e).
 //!
-//! In memory mode a member that ends takes its memory with it, and its next life votes only once it has the log again. Stopped one after
-//! the other, faster than that, members would forget what they acknowledged, each for a good reason.
+//! In memory mode, a member that stops loses its state, and its next incarnation votes only after catching up. If
+//! members stopped faster than that, acknowledged entries would be lost although every stop was orderly.
 //!
 //! Invariants:
-//! - L1. Who was let go counts as gone until no configuration in force gives that life a vote: then its next one has it.
-//! - L2. A member counts as there only if it answered a round that this leader opened after the other one asked: whoever died before
-//!   is missed. Whoever believes a leave says nothing any more (`replica/leave.rs`), so it is missed by every later leader too, and
-//!   nobody has to remember who was let go in an earlier term.
-//! - L3. Who is there has acknowledged all that was committed when the other one asked: that stays in a majority's memory.
+//! - L1. A member that was allowed to stop counts as absent until no configuration in force gives that incarnation a
+//!   vote. Its next incarnation then has the vote.
+//! - L2. A member counts as present only if it replied to a round that this leader opened after the request to stop. So
+//!   a member that died earlier is noticed. A member that accepts permission to stop sends nothing more
+//!   (`replica/leave.rs`). Every later leader therefore notices its absence, and need not know of permissions from
+//!   earlier terms.
+//! - L3. A present member has acknowledged all entries that were committed at the time of the request. Those entries
+//!   stay in a majority's memory.
 
 use planted::Plant;
 use r2p2::Instant;
@@ -18,27 +21,27 @@ use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Round};
 use super::NODES;
 use crate::wire::{GroupConfig, Word};
 
-/// Who was let go, and who asks.
+/// The member that was allowed to stop, and the pending requests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leaves {
     let_go: Option<Member>,
     asks: [Option<Ask>; NODES],
 }
 
-/// A life that wants to end.
+/// An incarnation's request to stop.
 #[derive(Clone, Copy, Debug)]
 struct Ask {
     life: Incarnation,
-    /// Since when nobody who was let go is in its way.
+    /// Since when no stopped member has blocked this request.
     first: Instant,
     last: Instant,
-    /// When it was last begun to look who is there; the newest round and the commit index then.
+    /// When the last presence check started, with the newest round and the commit index at that time.
     looked: Instant,
     round: Round,
     commit: LogIndex,
 }
 
-/// How things stand.
+/// The inputs of a presence check.
 pub(crate) struct Presence<'a, F> {
     pub(crate) now: Instant,
     /// In force: the newest committed one, and what follows it in the log.
@@ -54,29 +57,29 @@ pub(crate) struct Presence<'a, F> {
 }
 
 impl Leaves {
-    /// A new leader has let nobody go (L2).
+    /// Resets the state for a new leader, which has given no permission yet (L2).
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 
-    /// The life that was let go last, if it has not come back.
+    /// The incarnation that was last allowed to stop, unless its member is back.
     pub(crate) fn let_go(&self) -> Option<Member> {
         self.let_go
     }
 
-    /// Whether another member than `me` has asked of late.
+    /// Whether a member other than `me` recently asked to stop.
     pub(crate) fn are_wanted_beside<F>(&self, at: &Presence<'_, F>) -> bool {
         let late = |ask: &Ask| at.now < ask.last + at.timeout;
         let others = NodeId::all().filter(|id| *id != at.me.id);
         others.filter_map(|id| self.asks[id.place()].as_ref()).any(late)
     }
 
-    /// A member wants to end.
+    /// Handles a member's request to stop.
     pub(crate) fn ask<F>(&mut self, at: &Presence<'_, F>, life: Member) -> Word
     where
         F: Fn(Member) -> Option<(Round, LogIndex)>,
     {
-        // Whoever has no vote is missed by nobody, and a recorded question of an earlier life moves nothing.
+        // A non-voter can always stop, and a replayed request of a previous incarnation changes nothing.
         let votes = at.configurations.iter().any(|one| one.is_voter(life));
         if !votes || self.let_go == Some(life) {
             return Word::Granted;
@@ -88,7 +91,7 @@ impl Leaves {
         word
     }
 
-    /// Whether the others can do without `life`, which wants to end.
+    /// Whether the cluster can do without `life`, which wants to stop.
     pub(crate) fn can_spare<F>(&mut self, at: &Presence<'_, F>, life: Member) -> Word
     where
         F: Fn(Member) -> Option<(Round, LogIndex)>,
@@ -122,7 +125,7 @@ impl Leaves {
         let halves = at.configurations.iter().flat_map(|one| [&one.voters, &one.outgoing]);
         for half in halves.filter(|half| !half.is_empty()) {
             if 2 * half.iter().filter(|member| there(**member)).count() <= half.len() {
-                // Who has not answered yet, and who does not answer?
+                // Distinguish members that have not replied yet from those that are unresponsive.
                 let told = now >= ask.first + at.timeout;
                 let missing = half.iter().filter(|member| **member != life && !there(**member));
                 let longest = missing.min_by_key(|member| (at.answered)(**member));

@@ -1,4 +1,4 @@
-//! When a missing body is asked for, and of whom.
+//! Decides when to request a missing body, and from which node.
 
 use core::time::Duration;
 
@@ -43,7 +43,7 @@ impl Recovery {
             let rotation = (0..NodeId::MAX_NODES).map(|n| (want.turn + n) % NodeId::MAX_NODES);
             let Some(to) = rotation.filter_map(NodeId::new).find(|&node| peers.contains(node))
             else {
-                // Nobody to ask, now: it is no reason to be due at once, again and again.
+                // There is no peer to ask now. Postpone the request, so that it is not due in a busy loop.
                 want.next_ask = now + RETRY_MAX;
                 continue;
             };
@@ -57,7 +57,7 @@ impl Recovery {
             ask.question = self.question(now, at, to, epoch, patience);
             return Some(ask);
         }
-        // What waits for room in the window is woken by an answer, or by a timeout of what is in flight.
+        // A request that waits for the window is woken by a reply, or by the timeout of a request in flight.
         let scanned = core::mem::take(&mut self.scanned);
         let scanned_or_in_flight = self.wants.iter().take(scanned.max(self.in_flight_end()));
         let timers =

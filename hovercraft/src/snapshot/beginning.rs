@@ -1,9 +1,11 @@
-//! A snapshot as the beginning of another cluster (design HC7, HC11c).
+//! Bootstrapping a new cluster from a snapshot (design HC7, HC11c).
 //!
-//! All first members begin with the same state: its hash is part of what they report and of the cluster's id. The log goes on behind the
-//! snapshot's place, so that indexes and log time never fall for the service. Sessions, plain ids and kept replies stay behind: their
-//! clients' cluster is gone, and no request of theirs is known in another one. As after any snapshot, the log does not reach back to
-//! nothing: whoever joins later and has not the same beginning gets a snapshot, and never replays this log over an empty service.
+//! All initial members start from the same state. Its hash is part of their reports and of the cluster ID. The log
+//! continues after the snapshot's index, so the service never sees indexes or log time decrease.
+//!
+//! Sessions, request IDs and stored replies are discarded, because they belong to the old cluster's clients. As after
+//! any snapshot, the log does not start at the beginning. A node that joins later without the same initial state gets a
+//! snapshot, and never replays this log on an empty service.
 
 use r2p2::service::{Service, Snapshot};
 use raft_core::SnapshotPoint;
@@ -15,21 +17,22 @@ use super::{ApplicationPart, SnapshotError, SnapshotHead};
 use crate::application::kept::KeptReplies;
 use crate::wire::GroupConfig;
 
-/// The state with which a cluster begins, and where that stood in the one before.
+/// A cluster's initial state, and its position in the previous cluster's log.
 #[derive(Clone, Debug)]
 pub struct Beginning {
-    /// Of the whole snapshot; never zero, which stands for an empty beginning.
+    /// Hash of the whole snapshot. It is never zero, which means an empty initial state.
     pub(crate) hash: u64,
     pub(crate) head: SnapshotHead,
     pub(crate) state: ApplicationPart,
 }
 
 impl Beginning {
-    /// Reads an operator's snapshot to its end into `service`. Its limits are its own: for bytes from a place that is trusted with memory.
+    /// Reads an operator's snapshot into `service`. Memory use is bounded only by the limits in the snapshot itself, so
+    /// the source must be trusted.
     ///
     /// # Errors
     ///
-    /// [`SnapshotError`]: the service is not to be used then.
+    /// [`SnapshotError`]. The service must not be used afterwards.
     pub fn read<S: Service + Send + 'static>(
         mut service: S,
         stream: &mut dyn Snapshot,
@@ -52,7 +55,8 @@ impl Beginning {
         Ok(Self { hash: hash.max(1), head, state })
     }
 
-    /// A service whose state comes from no cluster, but from a file in its own format, of which `hash` is taken. It stands at index 1.
+    /// An initial state that the service imported from a file in its own format. `hash` is that file's hash. The state
+    /// is at index 1.
     #[must_use]
     pub fn imported<S: Service + Send + 'static>(service: S, hash: u64, data: GroupConfig) -> Self {
         let (voters, outgoing, learners) = Default::default();
@@ -68,7 +72,7 @@ impl Beginning {
         }
     }
 
-    /// Of the whole snapshot: what the members of a birth agree on.
+    /// Hash of the whole snapshot, on which the members of a bootstrap must agree.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.hash

@@ -1,4 +1,4 @@
-//! Building: from the bytes of a snapshot to what both halves take over.
+//! Builds the state of both halves from the bytes of a snapshot.
 
 use core::any::Any;
 use core::fmt;
@@ -12,7 +12,7 @@ use crate::application::kept::KeptReplies;
 use crate::limits::Limits;
 use crate::table::Table;
 
-/// All of a snapshot.
+/// A fully decoded snapshot.
 #[derive(Clone, Debug)]
 pub struct Built {
     /// For the network half.
@@ -21,20 +21,20 @@ pub struct Built {
     pub application: ApplicationPart,
 }
 
-/// What the network half takes over.
+/// The state that the network half installs.
 #[derive(Clone, Debug)]
 pub struct NetworkPart {
-    /// Where the snapshot stands.
+    /// The snapshot's cluster and log position.
     pub head: SnapshotHead,
     pub(crate) table: Table,
 }
 
-/// What the application half takes over: kept replies and a service, of a type that only it knows. Taken once.
+/// The state that the application half installs: stored replies and a type-erased service. It can be taken only once.
 #[derive(Clone)]
 pub struct ApplicationPart(Arc<Mutex<Option<Box<dyn Any + Send>>>>);
 
-/// What the network half has no use for: a snapshot that came too late, or a table that another one replaced. Large, to be
-/// dropped where nobody waits.
+/// State that the network half no longer needs: a snapshot that came too late, or a replaced table. It may be large, so
+/// drop it on a background thread.
 #[derive(Clone, Debug)]
 pub struct Unwanted {
     pub(crate) _table: Option<Table>,
@@ -65,12 +65,12 @@ impl fmt::Debug for ApplicationPart {
     }
 }
 
-/// Reads a snapshot to its end into `service`, whose state is replaced. `limits` are those in force here: whatever the bytes say, no
-/// more memory is taken than they allow, but for what the service takes (HC13). `seed` as in [`Table::new`].
+/// Reads a whole snapshot and replaces the state of `service`. `limits` are this node's current limits. They bound the
+/// memory used for any input, except for what the service allocates (HC13). `seed` is as in [`Table::new`].
 ///
 /// # Errors
 ///
-/// [`SnapshotError`]: the service is not to be used then.
+/// [`SnapshotError`]. The service must not be used afterwards.
 pub fn build<S: Service + Send + 'static>(
     service: S,
     stream: &mut dyn Snapshot,
@@ -80,7 +80,8 @@ pub fn build<S: Service + Send + 'static>(
     read(service, Reader::new(stream), limits, seed)
 }
 
-/// As [`build`] without a look at the hash, for whoever has another thread [`verify`](super::verify) the same bytes meanwhile.
+/// Like [`build`], but does not check the hash. The caller must [`verify`](super::verify) the same bytes on another
+/// thread.
 ///
 /// # Errors
 ///

@@ -1,10 +1,11 @@
-//! Getting a snapshot: asking, chunk by chunk, whoever has one to give.
+//! Fetches a snapshot from another member, chunk by chunk.
 //!
 //! Invariants:
-//! - F1. Chunks go on in order, each once; at most a window of them is held.
-//! - F2. Of two streams nothing is put together: another source, or another try, begins with chunk 0.
-//! - F3. The leader is asked last: it has enough to do.
-//! - F4. A source is given up only after a silence that is as long as the transfer has taken, so an interruption costs no restart.
+//! - F1. Chunks are delivered in order, each once. At most one window of them is buffered.
+//! - F2. Two streams are never mixed. A new source or a new attempt starts at chunk 0.
+//! - F3. The leader is asked last, because it is the busiest node.
+//! - F4. A source is abandoned only after being silent for as long as the transfer has taken, so an interruption causes
+//!   no restart.
 
 use r2p2::Instant;
 use raft_core::ids::{LogIndex, NodeId, NodeSet};
@@ -15,22 +16,22 @@ mod chunks;
 
 use chunks::Chunks;
 
-/// Chunks under way or held.
+/// Maximum number of chunks in flight or buffered.
 pub(crate) const WINDOW: usize = 512;
-/// How long a source may give nothing: at first, and at most. It may take its time to take a snapshot, the longer the more it has to do.
+/// The initial and the maximum timeout for a source. A busy source may need a long time to take a snapshot.
 const PATIENCE: Instant = Instant::from_secs(1);
 const PATIENCE_MAX: Instant = Instant::from_secs(8);
 /// F4: the most that the time already spent adds to that.
 const INVESTED_MAX: Instant = Instant::from_secs(30);
 /// A source that says it is preparing gets this many times as long.
 const PREPARING: u32 = 120;
-/// Pause after everybody was asked in vain.
+/// Pause after all members were asked without success.
 const PAUSE: Instant = Instant::from_millis(100);
 
 /// Bytes of a snapshot, in order.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Part {
-    /// Of which stream: another one than that of the part before begins from nothing.
+    /// The stream that the bytes belong to. A different stream than in the previous part starts a new snapshot.
     pub stream: u64,
     /// The bytes that follow.
     pub bytes: Vec<u8>,
@@ -43,9 +44,9 @@ pub struct Part {
 pub(crate) struct Fetch {
     needs: LogIndex,
     state: State,
-    /// Twice as long after each time that everybody was asked in vain, and somebody said nothing.
+    /// Doubles each time that all members were asked without success and one of them did not respond.
     patience: Instant,
-    /// The last stream asked for. Numbers rise within a life (V3 of `serve.rs`).
+    /// The last stream requested. Stream numbers increase within an incarnation (V3 of `serve.rs`).
     stream: u64,
     random: u64,
 }
@@ -53,7 +54,7 @@ pub(crate) struct Fetch {
 #[derive(Clone, Debug)]
 enum State {
     Idle,
-    /// Nobody gave one; the next try comes then.
+    /// No member provided a snapshot. The next attempt starts at this time.
     Pausing(Instant),
     Getting(Box<Getting>),
     /// All of it has come and is being built.
@@ -98,7 +99,7 @@ impl Fetch {
         new
     }
 
-    /// A life with a disk has several runs: the numbers of each lie above those of the one before.
+    /// An incarnation with a disk can run several times. Each run's stream numbers are above those of the previous run.
     pub(crate) fn count_from(&mut self, starts: u64) {
         self.stream = (starts << 36 | self.draw() >> 29) & u64::MAX >> 1;
     }
@@ -122,7 +123,7 @@ impl Fetch {
         matches!(self.state, State::Idle)
     }
 
-    /// Chunks that have come of the stream under way.
+    /// Chunks received of the current stream.
     pub(crate) fn progress(&self) -> u64 {
         match &self.state {
             State::Getting(getting) => getting.chunks.have,
@@ -232,7 +233,7 @@ impl Fetch {
         }
     }
 
-    /// Bytes that are to be built into a state; F1. Asked for whenever there is room for them.
+    /// The next bytes to build the state from (F1). It is called whenever the builder can accept more.
     pub(crate) fn take_part(&mut self) -> Option<Part> {
         let State::Getting(getting) = &mut self.state else { return None };
         let (bytes, last) = getting.chunks.take()?;

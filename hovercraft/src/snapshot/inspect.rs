@@ -1,4 +1,4 @@
-//! Looking into a snapshot without a service: what an operator has in a file.
+//! Inspection of a snapshot file without its service.
 
 use r2p2::service::Snapshot;
 
@@ -8,36 +8,36 @@ use super::{BLOCK, KIND, SnapshotError, SnapshotHead};
 /// What a snapshot holds.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Summary {
-    /// Whose it is, and where it stands.
+    /// Its cluster and log position.
     pub head: SnapshotHead,
     /// Open sessions.
     pub sessions: usize,
-    /// Plain ids in their window.
+    /// Request IDs without a session that are remembered for duplicate detection.
     pub plain_ids: usize,
-    /// Replies kept for repetitions.
+    /// Replies stored for retries.
     pub kept_replies: u64,
     /// Bytes of the service's state.
     pub service_bytes: u64,
-    /// Of all bytes, as computed.
+    /// The computed hash of its bytes.
     pub hash: u64,
-    /// Whether the bytes end with this hash.
+    /// Whether the stored hash at the end matches.
     pub whole: bool,
-    /// All bytes.
+    /// Total length in bytes.
     pub bytes: u64,
 }
 
-/// What bytes are, by their front.
+/// The kind of a file, judged by its first bytes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Front {
-    /// A snapshot's: whose it is, and where it stands. What follows may be damaged.
+    /// A snapshot with this header. The rest may be corrupt.
     Snapshot(Box<SnapshotHead>),
-    /// They begin as a snapshot, and it cannot be read: damaged, or of a later version.
+    /// It starts like a snapshot, but is corrupt or of a later version.
     Unreadable,
-    /// No snapshot's.
+    /// Not a snapshot.
     Other,
 }
 
-/// Reads the front of any bytes.
+/// Classifies any input by its first bytes.
 pub fn front(stream: &mut dyn Snapshot) -> Front {
     let mut reader = Reader::new(stream);
     match reader.head() {
@@ -47,11 +47,12 @@ pub fn front(stream: &mut dyn Snapshot) -> Front {
     }
 }
 
-/// Reads a snapshot to its end. Its limits are its own: for bytes from a place that is trusted with memory.
+/// Reads a whole snapshot. Memory use is bounded only by the limits in the snapshot itself, so the source must be
+/// trusted.
 ///
 /// # Errors
 ///
-/// [`SnapshotError`]: where it stops making sense. That the hash is wrong is none: the summary says so.
+/// [`SnapshotError`] if the snapshot is malformed. A wrong hash is not an error, and is reported in the summary.
 pub fn inspect(stream: &mut dyn Snapshot) -> Result<Summary, SnapshotError> {
     let mut reader = Reader::new(stream);
     let head = reader.head()?;
@@ -69,11 +70,11 @@ pub fn inspect(stream: &mut dyn Snapshot) -> Result<Summary, SnapshotError> {
     Ok(Summary { head, sessions, plain_ids, kept_replies, service_bytes, hash, whole, bytes })
 }
 
-/// Holds a snapshot of `len` bytes against the hash at its end, and believes nothing else of it.
+/// Checks a snapshot of `len` bytes against the hash at its end, without parsing it.
 ///
 /// # Errors
 ///
-/// [`SnapshotError::Hash`], or that it is shorter.
+/// [`SnapshotError::Hash`], or an error if the input is shorter than `len`.
 pub fn verify(stream: &mut dyn Snapshot, len: u64) -> Result<(), SnapshotError> {
     let (mut reader, mut piece) = (Reader::new(stream), vec![0; BLOCK]);
     while let left @ 1.. = len.saturating_sub(reader.read + 8) {

@@ -1,13 +1,16 @@
-//! Snapshots: all that applying the log up to an index leads to, as one stream of bytes (design, section 4).
+//! Snapshots: the replicated state at one log index, as a stream of bytes (design, section 4).
 //!
 //! ```text
 //!   applied up to an index ── [take] ── bytes ── [serve] ══ chunks ══ [fetch] ── bytes ── [build] ── installed
 //! ```
 //!
-//! A snapshot is taken when somebody needs one: in memory mode what is applied *is* the state, and log and bodies behind it are cut by
-//! count and bytes without one. The network half says where (a command in the ring, with its tables as they are there), the
-//! application half adds the service's reader and its kept replies, by reference; another thread reads. Whoever gets it builds
-//! the state beside the one that it has, on a thread of its own, and both halves take it over at one place of the ring.
+//! Snapshots are taken on demand. In memory mode, the applied state *is* the state, so the log and its bodies are
+//! trimmed by count and size without a snapshot.
+//!
+//! The network half picks the index by putting a command with its frozen tables into the ring. The application half
+//! adds the service's reader and its stored replies, by reference. Another thread reads the result. The receiver builds
+//! the new state beside its current one on a separate thread. Both halves then install it at the same position in the
+//! ring.
 //!
 //! The stream, big endian:
 //!
@@ -19,15 +22,17 @@
 //! hash 8: SipHash-1-3 with key zero of everything before it
 //! ```
 //!
-//! The detail is the session of an opening, 1 for a reply that failed or was too long, and otherwise the fingerprint of the request's body or 0.
+//! The detail is the session ID for an opening request, and 1 for a reply that failed or was too long. Otherwise it is
+//! the fingerprint of the request's body, or 0.
 //!
-//! What a panic of the service has left begins with `"HCSNAP02" · index 8` instead, of the entry over which it panicked; its tables are empty.
+//! A snapshot taken after a service panic starts with `"HCSNAP02" · index 8` instead. The index is that of the entry
+//! that caused the panic. Its tables are empty.
 //!
 //! Invariants:
-//! - P1. Table, kept replies and service stand at the same index: the command that takes them is one in the ring.
-//! - P2. A slot of the table that is in use has its reply in the stream, and nothing else is.
-//! - P3. What was built of a stream gives, with the entries that follow, the same state, replies included.
-//! - P4. What a panic has left goes to an operator who asked for it, and to no node.
+//! - P1. Table, stored replies and service are at the same index, because one command in the ring captures them.
+//! - P2. The stream has the reply of every table slot in use, and no other reply.
+//! - P3. A state built from a stream, plus the following entries, equals the original state, including its replies.
+//! - P4. A snapshot taken after a panic goes only to an operator who requested it, and never to a node.
 
 use raft_core::SnapshotPoint;
 use raft_core::entry::Configuration;
@@ -62,51 +67,51 @@ const MAGIC: [u8; 8] = *b"HCSNAP01";
 /// The same with the index of an entry behind it (P4).
 const AFTER_PANIC: [u8; 8] = *b"HCSNAP02";
 
-/// The stream that no node asks for: an operator's.
+/// The stream number of an operator's snapshot. No node's request uses it.
 pub const OPERATORS: u64 = 0;
 
 /// Longest block of a service's bytes.
 const BLOCK: usize = 64 << 10;
 
-/// Where a snapshot stands, and whose it is.
+/// A snapshot's cluster and log position.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct SnapshotHead {
-    /// Of the cluster.
+    /// The cluster ID.
     pub cluster_id: u64,
-    /// Of the log, with the configuration there.
+    /// The log position, with the configuration at that index.
     pub point: SnapshotPoint<GroupConfig>,
     /// The last stamp at or before its index, in microseconds (HC7e).
     pub stamp_us: u64,
-    /// The service panicked over this entry, and its state is what that left: half of what the request does may be in it.
+    /// The entry on which the service panicked. The state may contain partial effects of that request.
     pub panicked: Option<LogIndex>,
 }
 
-/// Bytes that are no snapshot, or not one of this service.
+/// Why bytes are not a valid snapshot of this service.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum SnapshotError {
-    /// Not even the front of one.
+    /// The snapshot is malformed at this offset.
     #[error("snapshot unreadable at byte {0}")]
     Unreadable(u64),
     /// Larger tables than this node's limits allow.
-    #[error("the snapshot's limits are above this node's: is its cluster.ron the others'?")]
+    #[error("the snapshot's limits exceed this node's (do all nodes have the same cluster.ron?)")]
     Limits,
-    /// The tables do not hold together.
+    /// The tables are inconsistent.
     #[error("tables in the snapshot: {0}")]
     Table(#[from] ImageError),
-    /// The service does not take its part.
+    /// The service rejects its part.
     #[error("the service's part of the snapshot: {0}")]
     Service(#[from] r2p2::service::RestoreError),
-    /// The service panicked over its part.
-    #[error("the service panicked over its part of the snapshot")]
+    /// The service panicked while restoring its part.
+    #[error("the service panicked while restoring the snapshot")]
     Panicked,
-    /// Nobody could build it.
-    #[error("the system gives no thread to build a snapshot on")]
+    /// No thread could be started to build it.
+    #[error("cannot start a thread to restore the snapshot")]
     NoThread,
-    /// Its service had panicked, and no node goes on from that.
-    #[error("the snapshot is of what a panic has left")]
+    /// It was taken after a service panic, so no node may install it.
+    #[error("the snapshot was taken after the service panicked")]
     AfterPanic,
-    /// The hash at the end is another one.
-    #[error("the snapshot's hash is wrong")]
+    /// The hash at the end does not match.
+    #[error("the snapshot is corrupt: its hash is wrong")]
     Hash,
 }
 

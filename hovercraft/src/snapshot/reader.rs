@@ -1,4 +1,4 @@
-//! Reading a snapshot, part by part in its order: counted, hashed, and each length held against what there can be.
+//! A sequential snapshot parser. It counts and hashes the bytes, and checks each length against its limit.
 
 use core::hash::Hasher;
 
@@ -29,7 +29,7 @@ pub(super) struct Reader<'a> {
     pub(super) read: u64,
     /// What the bytes begin with.
     pub(super) magic: [u8; 8],
-    /// None where somebody else hashes.
+    /// `None` if another thread computes the hash.
     pub(super) hasher: Option<SipHasher13>,
 }
 

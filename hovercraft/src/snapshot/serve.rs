@@ -1,10 +1,11 @@
-//! Giving a snapshot: the window of it that its receiver asks for.
+//! Serves a snapshot to another node, one window at a time.
 //!
 //! Invariants:
-//! - V1. One snapshot is given at a time, and memory holds a window of it, whatever its length.
-//! - V2. A receiver that takes nothing for [`STALLED_MAX`] loses it, unless it waits for this node. After [`SILENCE_MAX`] another receiver
-//!   may take its place. Otherwise an unfinished transfer is kept for as long again as it has taken, so that it can resume.
-//! - V3. What was recorded begins none: the numbers of a life's streams rise (HC13).
+//! - V1. One snapshot is served at a time. Only one window of it is in memory, whatever its length.
+//! - V2. A receiver that makes no progress for [`STALLED_MAX`] loses its transfer, unless it is waiting for this node.
+//!   After [`SILENCE_MAX`], another receiver may replace it. Otherwise an unfinished transfer is kept for as long again
+//!   as it has taken, so that it can resume.
+//! - V3. A replayed request starts no transfer, because an incarnation's stream numbers increase (HC13).
 
 use std::collections::VecDeque;
 
@@ -20,21 +21,22 @@ const BLOCK_CHUNKS: u64 = 64;
 pub const BLOCK_LEN: usize = 64 * CHUNK_LEN;
 /// Blocks that are held: what the receiver may ask for, and more that is ready.
 const BLOCKS: usize = WINDOW / 64 + 2;
-/// After how long another request of the same member stands for it having begun anew.
+/// After this time, a different request from the same member means that it has started over.
 const GONE_AFTER: Instant = Instant::from_millis(500);
 /// How long a receiver may be silent.
 const SILENCE_MAX: Instant = Instant::from_secs(2);
 
-/// How long a receiver may ask for the same: building may take its time, and whoever repeats what was recorded has no more than this.
+/// How long a receiver may request the same chunks. Building can be slow, and a replayed request can hold a transfer no
+/// longer than this.
 const STALLED_MAX: Instant = Instant::from_secs(60);
-/// Lives that V3 remembers.
+/// Number of incarnations that V3 remembers.
 const LIVES: usize = 2 * NodeId::MAX_NODES as usize;
 
 /// The snapshot that is being given, if any.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Serve {
     stream: Option<Stream>,
-    /// The last stream of each life, oldest life first (V3).
+    /// The last stream of each incarnation, oldest incarnation first (V3).
     begun: VecDeque<(Member, u64)>,
 }
 
@@ -65,7 +67,7 @@ pub(crate) enum Admitted {
     Pending,
     /// A new one: to be begun, if it can be.
     New,
-    /// Somebody else has one.
+    /// Another receiver is being served.
     Busy,
 }
 
@@ -94,7 +96,7 @@ impl Serve {
         let begins = if is_first && is_new { Admitted::New } else { Admitted::Busy };
         let Some(stream) = &mut self.stream else { return begins };
         if stream.to != from || stream.number != request.stream {
-            // Nobody takes a snapshot away from one who asks for it, by whatever was recorded: another one is taken when this one's
+            // A replayed request must not displace an active receiver. A new snapshot is taken only when this one's
             // receiver is gone.
             let gone = now
                 >= stream.heard + if stream.to.id == from.id { GONE_AFTER } else { SILENCE_MAX };
@@ -149,7 +151,7 @@ impl Serve {
         self.begun.push_back((to, request.stream));
     }
 
-    /// The snapshot of which another block has room.
+    /// The snapshot for which another block can be buffered.
     pub(crate) fn wants_block(&self) -> Option<u64> {
         let stream = self.stream.as_ref()?;
         (!stream.ended && stream.blocks.len() < BLOCKS).then_some(stream.number)
@@ -180,7 +182,8 @@ impl Serve {
             let Some(bytes) = stream.blocks.get(place) else { continue };
             let from = usize::try_from(chunk % BLOCK_CHUNKS).ok()? * CHUNK_LEN;
             let end = bytes.len().min(from + CHUNK_LEN);
-            // A stream that ends with a whole block has an empty chunk behind it: nobody knew that it was the last.
+            // A stream that ends with a full block is followed by an empty chunk, because the block was not known to be
+            // the last.
             if from >= end && !(from == 0 && bytes.is_empty()) {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Taking: what both halves leave for whoever reads a snapshot.
+//! Taking a snapshot: the state that both halves capture for its reader.
 
 use core::fmt;
 use core::hash::Hasher;
@@ -16,15 +16,15 @@ use crate::table::{Frozen, Slot, Table};
 /// The network half's part: goes through the ring to the application half, which is at its index by then (P1).
 #[derive(Clone, Debug)]
 pub struct Start {
-    /// The asker's number for it.
+    /// The requester's stream number.
     pub stream: u64,
     head: SnapshotHead,
     table: Frozen,
 }
 
-/// A snapshot: a detached reader of both halves' state at one index. To be read on a thread that nobody waits for.
+/// A snapshot: an independent reader of both halves' state at one index. Read it on a background thread.
 pub struct Taken {
-    /// The asker's number for it.
+    /// The requester's stream number.
     pub stream: u64,
     pieces: Pieces<Parts>,
 }
@@ -32,10 +32,10 @@ pub struct Taken {
 /// What there is to read.
 struct Parts {
     head: SnapshotHead,
-    /// Let go when it was read: who writes to the table copies nothing any more.
+    /// Released once it has been read, so that writes to the table no longer copy pages.
     table: Option<Frozen>,
     kept: KeptReplies,
-    /// Never locked: so that whoever holds an application half may be shared.
+    /// Never locked. The mutex only makes the owner of an application half `Sync`.
     service: Mutex<Box<dyn Snapshot>>,
     stage: Stage,
     hasher: SipHasher13,
@@ -56,7 +56,7 @@ impl Start {
         Self { stream, head, table: table.freeze() }
     }
 
-    /// Whether it is of what a panic has left (P4).
+    /// Whether it was taken after a service panic (P4).
     pub(crate) fn is_after_panic(&self) -> bool {
         self.head.panicked.is_some()
     }
@@ -81,7 +81,7 @@ impl Start {
 }
 
 impl Taken {
-    /// Where it stands, and whose it is.
+    /// Its cluster and log position.
     #[must_use]
     pub fn head(&self) -> &SnapshotHead {
         &self.pieces.source().head

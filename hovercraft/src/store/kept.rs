@@ -1,4 +1,4 @@
-//! Bodies that are applied here and kept for laggards, the first applied first (design HC1d).
+//! Applied bodies that are retained for lagging nodes, oldest first (design HC1d).
 
 use r2p2::buffer::Pool;
 use raft_core::ids::LogIndex;
@@ -6,7 +6,7 @@ use raft_core::ids::LogIndex;
 use super::Store;
 
 impl Store {
-    /// Every member acknowledged `up_to`: kept bodies up to there may go (HC1d).
+    /// Releases the retained bodies up to `up_to`, which every member has acknowledged (HC1d).
     pub fn release(&mut self, up_to: LogIndex, pool: &mut Pool) {
         while let Some(&(index, at)) = self.kept.front() {
             if index > up_to {
@@ -17,7 +17,7 @@ impl Store {
         }
     }
 
-    /// Lets the longest kept body go, to make room; false when none is kept.
+    /// Evicts the oldest retained body. Returns `false` if there is none.
     #[inline(never)]
     pub fn evict_kept(&mut self, pool: &mut Pool) -> bool {
         while let Some((index, at)) = self.kept.pop_front() {

@@ -1,4 +1,4 @@
-//! What names a body, and what came with it.
+//! A body's key and metadata.
 
 use core::time::Duration;
 
@@ -7,7 +7,7 @@ use r2p2::request_id::{ClientAddress, RequestId};
 
 use crate::entry::EntryKind;
 
-/// Names a body: the same id with other bytes is another body (HC6c).
+/// Identifies a body. The same request ID with different bytes is a different body (HC6c).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct BodyKey {
     /// The request's id.
@@ -16,25 +16,25 @@ pub struct BodyKey {
     pub hash: u64,
 }
 
-/// What came with the body from the client.
+/// The metadata that came with the body from the client.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Origin {
     /// Where to answer.
     pub client: ClientAddress,
-    /// Whether the request is plain R2P2.
+    /// Whether the request is standard R2P2.
     pub plain: bool,
     /// What it asks for.
     pub kind: EntryKind,
     /// Number minus the session's floor.
     pub above_floor: u16,
-    /// When the first packet was surely not yet waiting here (HC8).
+    /// A lower bound on the first packet's arrival time (HC8).
     pub age_from: Instant,
     /// Log time that had passed by then, in microseconds.
     pub age_log_us: u64,
 }
 
 impl BodyKey {
-    /// The hash of bodies is keyed, so nobody can aim at one bucket (HC13); ids may be chosen freely.
+    /// The body hash is keyed, so a client cannot target one bucket, although it can choose IDs freely (HC13).
     pub(crate) fn bucket(&self) -> u32 {
         let id = self.id.number ^ self.id.session.rotate_left(32) ^ u64::from(self.id.client.port);
         // The upper bits are those that all others have a part in.
@@ -44,7 +44,7 @@ impl BodyKey {
 }
 
 impl Origin {
-    /// The greater of the own and the log time passed since the request was surely not yet here (HC8).
+    /// The request's age (HC8): the greater of the local time and the log time since its earliest possible arrival.
     #[must_use]
     pub fn age(&self, now: Instant, passed_us: u64) -> Duration {
         let own = now.saturating_sub(self.age_from);

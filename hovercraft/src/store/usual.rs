@@ -1,4 +1,4 @@
-//! A body's record, written and read where it stands.
+//! The store's fast path, which writes and reads a body's record in place.
 
 use r2p2::buffer::{Body, Pool};
 

@@ -1,4 +1,4 @@
-//! What the tables are asked, and what they say.
+//! The table's queries and decisions.
 
 use r2p2::refusal::Reason;
 use r2p2::request_id::RequestId;
@@ -7,7 +7,7 @@ use raft_core::ids::LogIndex;
 use super::Slot;
 use crate::entry::EntryKind;
 
-/// What becomes of an entry, on every node alike.
+/// The decision about an entry, which is the same on every node.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Decision {
     /// A write: execute it, keep its reply in the slot.
@@ -26,12 +26,12 @@ pub enum Decision {
     },
     /// A session was closed.
     Closed,
-    /// It was done before: answer from the slot, do not execute.
+    /// A duplicate. Reply from the slot, and do not execute it.
     Repetition(Kept),
     /// Not executed; the client is told why.
     Refused(Reason),
-    /// Below the floor, where the client does not ask about it any more, or a copy that the network made of a published request. Not
-    /// executed, not answered.
+    /// The request is below the client's floor, or is a network duplicate of a standard R2P2 request. It is neither
+    /// executed nor answered.
     Dropped,
 }
 
@@ -46,10 +46,10 @@ pub struct Kept {
     pub opened: Option<u64>,
 }
 
-/// What tells whether a request is a repetition: of an entry, or of a message not ordered yet.
+/// The fields that identify a duplicate, from an entry or from an unordered request.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Asked {
-    /// Who asks for what.
+    /// The request ID.
     pub id: RequestId,
     /// What is to be done.
     pub kind: EntryKind,
@@ -57,18 +57,19 @@ pub struct Asked {
     pub hash: u64,
     /// `id.number` minus the client's floor, or what an entry has in its place (HC7c).
     pub above_floor: u16,
-    /// Whether it is plain R2P2.
+    /// Whether it is standard R2P2.
     pub plain: bool,
 }
 
-/// What the table knows of a request (HC7c, d). Entries not applied may change it: a session not yet open, a floor not yet raised.
+/// What the table knows about a request (HC7c, d). Unapplied entries may change the result, for example by opening a
+/// session or raising a floor.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Known {
     /// Nothing: it may be ordered.
     New,
     /// It was applied.
     Applied(Kept),
-    /// The network made it, of a request that was applied.
+    /// It is a network duplicate of an applied request.
     Copy,
     /// The client does not ask about it any more.
     BelowFloor,

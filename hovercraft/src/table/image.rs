@@ -30,7 +30,7 @@ const ABOVE_MAX: u64 = 1 << 16;
 /// Places that the rings of all sessions may have together though present windows are narrower than those that were: 64 MB.
 const PLACES_MIN: u64 = 1 << 24;
 
-/// Bytes that are no image of a table: where they stop making sense.
+/// The bytes are not a valid table image.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("table image unreadable at byte {offset}")]
 pub struct ImageError {
@@ -39,7 +39,7 @@ pub struct ImageError {
 }
 
 impl Table {
-    /// All of it; [`Self::restore`] reads it.
+    /// Serializes the table. [`Self::restore`] reads the result.
     #[must_use]
     pub fn image(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -145,7 +145,7 @@ impl Reader<'_> {
                 return None;
             }
             let ordered = latest <= stamp_us && stamp_us <= log_time_us;
-            // Only published clients use an id again (HC7c).
+            // Only standard R2P2 clients reuse an ID (HC7c).
             if !ordered || (opening && plain.find(&key, 0, u64::MAX).is_some()) {
                 return None;
             }

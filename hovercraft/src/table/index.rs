@@ -64,7 +64,7 @@ impl Index {
             assert_ne!(self.places[hole], 0, "position {position} is not in the index");
             hole = self.after(hole);
         }
-        // Whoever would no longer be found across the hole moves into it.
+        // A key that would be unreachable across the hole moves into it.
         let mut place = self.after(hole);
         while let Some(other) = self.places[place].checked_sub(1) {
             let home = self.home(hash_of(other));

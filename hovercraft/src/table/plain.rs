@@ -1,7 +1,7 @@
 //! Ids without a session, and opening nonces, for one window of log time (HC7c).
 //!
-//! Ids stand in the order of their stamps, which is the order in which they go. An id that a published client has used again stands here
-//! once for each use, and the last of them is found.
+//! IDs are stored in timestamp order, which is the order in which they expire. An ID that a standard R2P2 client has
+//! reused is stored once per use, and a lookup finds the last one.
 //!
 //! Memory follows the request rate, not the limit. When the ring is full, new ids go into one of twice the size, and the full one is
 //! dropped when its ids have expired. No id is moved, because rehashing millions of them would take longer than an election timeout.
@@ -14,7 +14,7 @@ use super::slots::{Slot, Slots};
 use super::{Asked, places};
 use crate::entry::EntryKind;
 
-/// What tells ids apart. Of an opening the nonce alone, whatever address and body it comes with.
+/// The key of an ID. For an opening request it is only the nonce, regardless of address and body.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct PlainKey {
     pub(super) opening: bool,
@@ -27,7 +27,7 @@ pub(super) struct PlainKey {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlainId {
     pub(super) key: PlainKey,
-    /// Of that entry: repetitions do not prolong it.
+    /// The timestamp of that entry. Retries do not extend it.
     pub(super) stamp_us: u64,
     pub(super) slot: Slot,
     /// The session opened; 0 = none.
@@ -98,7 +98,7 @@ impl PlainWindow {
         }
     }
 
-    /// Whether at `now_us` there is no room for one more besides `unapplied` others.
+    /// Whether the window is full at `now_us`, counting `unapplied` further IDs.
     pub(super) fn is_full(
         &self,
         now_us: u64,

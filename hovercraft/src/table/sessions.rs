@@ -1,6 +1,6 @@
-//! Sessions: for each its floor, the slots of numbers above it, and when it was last heard of in the log (HC7b).
+//! Sessions: each one's floor, the slots of its numbers above the floor, and the timestamp of its last entry (HC7b).
 //!
-//! Sessions stand in a list by the stamp of their last entry, which is the order in which they expire.
+//! Sessions are linked in the order of that timestamp, which is the order in which they expire.
 
 use super::index::{Index, hash_words};
 use super::places;
@@ -248,7 +248,7 @@ impl Sessions {
         (now_us.saturating_sub(session.touched_us) <= expiry_us).then_some(session)
     }
 
-    /// Whether at `now_us` there is no room for one more besides `unapplied` others.
+    /// Whether the session limit is reached at `now_us`, counting `unapplied` further sessions.
     pub(super) fn is_full(
         &self,
         now_us: u64,
@@ -293,7 +293,7 @@ impl Sessions {
 
     #[inline(always)]
     fn place_of(&self, number: u64) -> Option<u32> {
-        // Who speaks has mostly spoken last.
+        // Consecutive entries usually belong to the same session.
         if let Some(newest) = self.newest
             && self.newest_number == number
         {

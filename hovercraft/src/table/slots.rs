@@ -1,4 +1,4 @@
-//! Places for kept replies.
+//! Slots for stored replies.
 
 use raft_core::ids::LogIndex;
 
@@ -9,8 +9,7 @@ use crate::pages::Pages;
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Slot(u32);
 
-/// All slots ever in use; those free now are given out again, the lowest first: what is kept stands low, where there is room for
-/// replies.
+/// All slots that were ever used. The lowest free slot is reused first, because only low slots store replies.
 #[derive(Clone, Debug)]
 pub(super) struct Slots {
     /// Log index of the entry whose reply is there, zero = free; and the [`fingerprint`] of its body, zero = not known.

@@ -1,4 +1,4 @@
-//! Bodies between nodes: what is wanted, chunks of it, and requests passed on to the leader.
+//! Messages that carry bodies between nodes: recovery requests, chunks, and requests forwarded to the leader.
 
 use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::ids::{LogIndex, Term};
@@ -35,14 +35,14 @@ pub struct Wanted {
     pub chunks: u64,
 }
 
-/// What a request for a body asks beside it, and an answer repeats: whether anybody has it at all (HC1d).
+/// The query whether any member has a body (HC1d). A body request carries it, and the reply echoes it.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct BodyQuestion {
-    /// Term of the append that named the body; who is in another one does not say that it lacks it.
+    /// Term of the append that referred to the body. A node in another term does not report the body as missing.
     pub term: Term,
     /// Index of the entry that names it.
     pub index: LogIndex,
-    /// Fresh: an answer counts for the newest question only.
+    /// The query's number. A reply counts only for the newest query.
     pub number: u64,
 }
 
@@ -52,7 +52,7 @@ pub struct WantedList<'a> {
     bytes: &'a [u8],
 }
 
-/// A piece of a body.
+/// A chunk of a body.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Chunk<'a> {
     /// The body's name.
@@ -71,7 +71,7 @@ pub struct Chunk<'a> {
     pub bytes: &'a [u8],
 }
 
-/// A piece of a request on its way from a follower to the leader, with what its packets' headers said.
+/// A chunk of a request that a follower forwards to the leader, with the header fields of its packets.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Forward<'a> {
     /// The piece.

@@ -9,12 +9,14 @@
 //! version 2 alone: copies within: u64, microseconds, not 0
 //! ```
 //!
-//! Version 1 says that clients without sessions repeat requests. Nodes that know no other version refuse the second, and so take part in
-//! no cluster whose entries they would apply in another way.
+//! Version 1 implies that clients without sessions retry requests. Nodes that know only version 1 reject version 2, so
+//! they never join a cluster whose entries they would apply differently.
 //!
 //! Invariants:
-//! - G1. What [`decode`] returns, [`encode`] writes the same way; it has an address for every member and limits that hold.
-//! - G2. The longest is [`CONFIGURATION_MAX`] bytes: it fits an append with its own entry and one before it.
+//! - G1. [`encode`] reproduces the bytes that [`decode`] accepts. A decoded configuration has valid limits and an
+//!   address for every member.
+//! - G2. A configuration takes at most [`CONFIGURATION_MAX`] bytes, so it fits into an append with its own entry and
+//!   one before it.
 
 use core::net::{Ipv6Addr, SocketAddr};
 use core::time::Duration;
@@ -56,28 +58,28 @@ pub struct GroupConfig {
     pub wrapped_hash_key: WrappedHashKey,
 }
 
-/// Where one member is.
+/// The addresses of one member.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct MemberAddress {
     /// Number of the member.
     pub id: NodeId,
-    /// Of its dataplane.
+    /// Its data address.
     pub data: SocketAddr,
-    /// Of its admin port (kernel TCP).
+    /// Its admin address (kernel TCP).
     pub admin: SocketAddr,
 }
 
-/// Why bytes are no configuration.
+/// Why bytes are not a valid configuration.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ConfigurationError {
     /// They end too early, or something follows.
-    #[error("a configuration does not end where these bytes end")]
+    #[error("the configuration is truncated or has trailing bytes")]
     Length,
     /// Another version of the layout.
-    #[error("version {0} of a configuration: this node speaks {VERSION}")]
+    #[error("unsupported configuration version {0}: this node supports up to {VERSION}")]
     Version(u8),
     /// Members or addresses: ids out of range, twice or out of order, no voter, or a member without an address.
-    #[error("the lists of members do not hold together")]
+    #[error("the member lists are inconsistent")]
     Members,
     /// A name that is too long or not UTF-8.
     #[error("the cluster's name must be UTF-8 of at most {NAME_MAX} bytes")]
@@ -87,7 +89,8 @@ pub enum ConfigurationError {
     Limits(#[from] LimitError),
 }
 
-/// What whoever applies entries under these limits has to understand ([`super::PROTOCOL`]); the layout that has them counts alike.
+/// The protocol level ([`super::PROTOCOL`]) that a node needs to apply entries under these limits. The layout version
+/// has the same number.
 pub(crate) fn protocol_of(limits: &Limits) -> u16 {
     u16::from(if limits.copies_within.is_zero() { CLIENTS_REPEAT } else { VERSION })
 }
@@ -101,7 +104,8 @@ pub(crate) fn without_newer(limits: &Limits) -> Limits {
 ///
 /// # Errors
 ///
-/// [`ConfigurationError`] for a configuration that [`decode`] would refuse: it must not come to stand in a log.
+/// [`ConfigurationError`] for a configuration that [`decode`] would reject. Such a configuration must never enter a
+/// log.
 pub fn encode(
     configuration: &Configuration<GroupConfig>,
     out: &mut Vec<u8>,

@@ -1,4 +1,4 @@
-//! From values to bytes, in a buffer of the caller's. Nothing is allocated.
+//! Encodes messages into the caller's buffer, without allocation.
 
 use raft_core::ids::{LogIndex, Member, Term};
 use raft_core::message::Message;
@@ -54,7 +54,7 @@ impl Encoder {
         self.key = Some(key);
     }
 
-    /// Reports say from now on that the node keeps its log on disk.
+    /// From now on, reports state that the node keeps its log on disk.
     pub fn keep_on_disk(&mut self) {
         self.disk = true;
     }
@@ -111,7 +111,8 @@ impl Encoder {
         self.begin(packet).finish(kind, head, raw)
     }
 
-    /// An aggregator's word: `voters` as in [`super::Aggregate`], one applied index for each configured voter.
+    /// An aggregator's commit notification. `voters` is as in [`super::Aggregate`], with one applied index per
+    /// configured voter.
     pub fn aggregate(&self, packet: &mut Packet, head: &Head, said: &super::Aggregate) -> usize {
         let mut writer = self.begin(packet);
         said.applied.lower.iter().for_each(|lower| writer.put(&lower.to_be_bytes()));
@@ -174,13 +175,13 @@ impl Encoder {
         writer.finish(Kind::Forward, head, RawHead { flags, ..RawHead::default() })
     }
 
-    /// A question, fresh by its nonce.
+    /// A discovery query with a fresh nonce.
     pub fn question(&self, packet: &mut Packet, head: &Head, nonce: u64) -> usize {
         let raw = RawHead { round: U64::new(nonce), ..RawHead::default() };
         self.begin(packet).finish(Kind::Question, head, raw)
     }
 
-    /// The answer: `lives` ascending by id.
+    /// The reply to a discovery query. `lives` must be sorted by ID.
     pub fn report(
         &self,
         packet: &mut Packet,
@@ -189,7 +190,7 @@ impl Encoder {
         lives: &[Member],
         configuration: Option<&[u8]>,
     ) -> usize {
-        assert!(lives.is_sorted_by(|a, b| a.id < b.id), "lives ascend by id");
+        assert!(lives.is_sorted_by(|a, b| a.id < b.id), "incarnations are sorted by id");
         let mut writer = self.begin(packet);
         let mut count = 0;
         for &member in lives {
@@ -228,7 +229,7 @@ impl Encoder {
         self.begin(packet).finish(Kind::HeldByAll, head, raw)
     }
 
-    /// Requests wait here that the leader of `term` does not order.
+    /// Reports that this node holds requests that the leader of `term` has not ordered.
     pub fn requests_wait(&self, packet: &mut Packet, head: &Head, said: &RequestsWait) -> usize {
         let raw = RawHead {
             count: U16::new(said.heard_ms),
@@ -238,7 +239,7 @@ impl Encoder {
         self.begin(packet).finish(Kind::RequestsWait, head, raw)
     }
 
-    /// Any message as parsed, the same bytes again.
+    /// Encodes any parsed message back into the same bytes.
     pub fn message(&self, packet: &mut Packet, head: &Head, message: &NodeMessage<'_>) -> usize {
         match *message {
             NodeMessage::Raft(message) => self.raft(packet, head, &message),
@@ -374,7 +375,7 @@ pub(super) fn of_term(term: Term) -> RawHead {
     RawHead { term: U64::new(term.to_wire()), ..RawHead::default() }
 }
 
-/// What goes by the switch has its ticket where the round is else.
+/// A message through the switch has its ticket in the round field.
 fn by_way(raw: RawHead, way: Way) -> RawHead {
     match way {
         Way::Direct => raw,

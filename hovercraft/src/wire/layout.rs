@@ -1,4 +1,4 @@
-//! Where the fields are: raw structs, offsets as in the figure of [`super`], and the table of kinds.
+//! The raw structs of the wire format and the table of message kinds. `ARCHITECTURE.md` documents the layout.
 
 use raft_core::ids::{Incarnation, Member, NodeId};
 use zerocopy::byteorder::network_endian::{U16, U32, U64};
@@ -19,14 +19,14 @@ pub(super) const LAST: u16 = 256;
 pub(super) const RAFT: u16 = 512;
 pub(super) const DISK: u16 = 1_024;
 
-/// Bytes of one life in a report.
+/// Bytes of one incarnation in a report.
 pub(super) const LIFE_LEN: usize = 9;
 /// Bytes of one voter in an order to an aggregator.
 pub(super) const SLOT_LEN: usize = size_of::<RawSlot>();
 /// Bytes of one wanted body in a request for them.
 pub(super) const WANTED_LEN: usize = size_of::<RawWanted>();
 
-/// The first 112 bytes. Any bytes are one.
+/// The first 112 bytes, not validated.
 #[derive(Clone, Copy, Debug, Default, FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct RawHead {
@@ -197,7 +197,7 @@ impl Kind {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
     }
 
-    /// R2P2 type, allowed flags and used fields, as the table in [`super`] says.
+    /// The R2P2 type, allowed flags and used fields of this kind, as listed in `ARCHITECTURE.md`.
     #[inline(always)]
     const fn shape(self) -> (u8, u16, u8) {
         use uses::{COMMIT, COUNT, EPOCH, PREVIOUS_INDEX, PREVIOUS_TERM, ROUND, TERM};
@@ -294,14 +294,14 @@ pub const SWITCH_NUMBERS: [(&str, u64); 9] = [
     ("FLAG_IN_FORCE", GRANTED as u64),
 ];
 
-/// One life of a report; `None` for an id that no node has.
+/// Reads one member of a report. `None` for an invalid node ID.
 pub(super) fn read_life(bytes: &[u8; LIFE_LEN]) -> Option<Member> {
     let (id, incarnation) = bytes.split_first()?;
     let incarnation = u64::from_be_bytes(incarnation.try_into().ok()?);
     Some(Member { id: NodeId::new(*id)?, incarnation: Incarnation::from_wire(incarnation) })
 }
 
-/// The bytes of a life.
+/// Encodes a member's ID and incarnation.
 pub(super) fn write_life(member: Member) -> [u8; LIFE_LEN] {
     let mut bytes = [0; LIFE_LEN];
     bytes[0] = member.id.number();

@@ -1,7 +1,7 @@
-//! Members that want to end, and their leader's word (design HC11e).
+//! Graceful shutdown messages: a member's request to stop, and the leader's reply (design HC11e).
 //!
-//! A member asks in its term; its life stands in the head. The answer names that life, so that it says nothing to others, nor to its next
-//! one (HC13).
+//! The request carries the member's term, and its incarnation in the header. The reply names that incarnation, so it
+//! has no effect on other members or on the member's next incarnation (HC13).
 
 use raft_core::ids::{Incarnation, LogIndex, NodeId, Term};
 use zerocopy::byteorder::network_endian::{U16, U64};
@@ -10,20 +10,21 @@ use super::encode::{flag, of_term};
 use super::layout::{GRANTED, Kind, RawHead};
 use super::{Encoder, Field, Head, Packet, WireError};
 
-/// The answer to a member that wants to end: its leader's, or of whoever knows that it is no member any more.
+/// The reply to a request to stop. It comes from the leader, or from any node that knows that the sender is no longer a
+/// member.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Leave {
-    /// The question's.
+    /// The term of the request.
     pub term: Term,
     /// The sender's newest committed configuration.
     pub epoch: LogIndex,
-    /// Who asked.
+    /// The incarnation that asked.
     pub life: Incarnation,
-    /// Whether it may.
+    /// Whether it may stop.
     pub word: Word,
 }
 
-/// What a leader says of a leave.
+/// The leader's decision about a request to stop.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Word {
     /// The others can do without it.
@@ -51,12 +52,12 @@ impl Leave {
 }
 
 impl Encoder {
-    /// The sender wants to end.
+    /// Encodes the sender's request to stop.
     pub fn wants_leave(&self, packet: &mut Packet, head: &Head, term: Term) -> usize {
         self.begin(packet).finish(Kind::WantsLeave, head, of_term(term))
     }
 
-    /// The answer.
+    /// Encodes the reply.
     pub fn leave(&self, packet: &mut Packet, head: &Head, leave: &Leave) -> usize {
         let waits_for = match leave.word {
             Word::NotYet(Some(id)) => id.number().into(),

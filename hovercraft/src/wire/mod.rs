@@ -1,76 +1,22 @@
-//! What nodes (and, later, the switch) tell each other, to the byte (design, section 5).
+//! The wire format of messages between nodes and switches (design, section 5).
 //!
-//! Every message is one datagram of at most [`PACKET_MAX`] bytes, big endian throughout:
+//! Every message is one big-endian datagram of at most [`PACKET_MAX`] bytes. `ARCHITECTURE.md` in the repository's root
+//! documents the header, each message kind and the MAC. The modules [`configuration`] and [`snapshot`] document their
+//! own payloads.
 //!
-//! ```text
-//!   0  R2P2 header: cc 08, type 5, 6 or 7 with policy 1, c0, request id 0000, packet order 0001
-//!   8  version = 1        9  kind            10  way (0 direct, else by the switch)          11  sender's id
-//!  12  count (u16)                           14  flags (u16)
-//!  16  cluster id                            24  epoch
-//!  32  term                                  40  previous index
-//!  48  previous term                         56  first index of the term
-//!  64  commit index                          72  round
-//!  80  log time, microseconds                88  sender's incarnation
-//!  96  applied index of the sender          104  what the sender understands; in a report, hash of the state its cluster begins with
-//! 112  entries of 64 bytes, or what the kind has instead; see below
-//!  ..  MAC, 16 bytes, when the cluster has a key: SipHash-2-4-128 of everything before it
-//! ```
+//! [`Head`] holds the header fields that all messages share. A field that a kind does not use must be zero, or the
+//! packet is rejected. An append or acknowledgement that goes through the switch carries a [`Ticket`] instead of a
+//! round.
 //!
-//! Bytes 10, 11, 16, 80, 88, 96 and 104 mean the same in every message: [`Head`]. The others are named for an append;
-//! what a kind does not use is zero, and a packet in which it is not is refused.
-//!
-//! An append and an ack may go by the switch. Byte 10 is then the sender's place among the voters, from 1, and the round is two numbers
-//! of 32 bits: the order's, and the index that the packet is about, counted from the order's base ([`Ticket`]). A switch reads these, cluster
-//! id and term, and the sender's applied index: nothing behind the head.
-//!
-//! | kind | R2P2 type | uses | flags | after the head |
-//! |---|---|---|---|---|
-//! | 1 request vote | 5 | term; previous index and term: end of the candidate's log | 2 pre, 8 transfer | |
-//! | 2 vote | 6 | term | 2 pre, 4 granted | |
-//! | 3 append | 5 | all | 1 answer wanted, 16 configuration, 32 bodies | `count` entries; configuration; bodies |
-//! | 4 ack | 6 | epoch, term, round; previous index: acknowledged up to here | | |
-//! | 5 reject | 6 | term, previous index, round; commit: the hint | | |
-//! | 6 timeout now | 7 | term | | |
-//! | 7 aggregate | 7 | epoch, term, commit: the index; previous index: the set | | 9 applied indexes, their lower 32 bits |
-//! | 8 body request | 5 | term; previous index: of the entry that names the first; round: the question | | `count` wanted of 56 bytes |
-//! | 9 body chunk | 6 | | 64 plain | a chunk |
-//! | 10 forward | 7 | | 64 plain | a chunk, with what R2P2's header said |
-//! | 11 question | 5 | round: the nonce | | |
-//! | 12 report | 6 | round: the nonce repeated | 16 configuration, 128 memory, 512 mode raft, 1024 log on disk | `count` lives of 9 bytes; configuration |
-//! | 13 applied | 7 | term | | |
-//! | 14 no body | 6 | term, previous index and round of the request | | the wanted that the sender has not got |
-//! | 15 held by all | 7 | term; previous index: every member acknowledged up to here | | |
-//! | 16 snapshot request | 5 | previous index: covered at least; round: the stream | | what [`snapshot`] says |
-//! | 17 snapshot chunk | 6 | round: the stream | 256 last | the same |
-//! | 18 no snapshot | 6 | count: 1 busy, 2 behind; round: the stream | | |
-//! | 19 snapshot needed | 7 | term; previous index: the leader's log begins behind it | | |
-//! | 20 requests wait | 7 | term, round: the newest heard; count: ms since the group brought a request | | |
-//! | 21 configure | 5 | epoch, term; round: the order's number, then its floor; commit: ids of the voters, then of all but the leader, 16 bits each | | `count` voters of 27 bytes |
-//! | 22 configured | 6 | epoch, term, round: of what it answers, the round's second half 0 | 4 it is in force | |
-//! | 23 in system | 7 | term; round: requests unordered, or in the log and not applied | | `count` voters of 27 bytes |
-//! | 24 wants leave | 5 | term | | |
-//! | 25 leave | 6 | epoch: the sender's; term: the question's; round: the asker's incarnation; count: who has to be back first, 0 = nobody to name | 4 granted | |
-//!
-//! - *entry*: term 8, session 8, number 8, client's IP 16 and port 2, body's hash 8, kind and replier 1 (high nibble: 0 no-op,
-//!   1 configuration, 2 write, 3 read, 4 open, 5 close, plus 8 for the plain wire form), length 3, number above the floor 2,
-//!   stamp 8. Of a no-op and a configuration all but the term is zero.
-//! - *configuration*: length u16, then as [`configuration`] says. In an append its entry is the last one.
-//! - *bodies*: a u32 with bit `n` set when the body of entry `n` is here, then those bodies in order; their lengths are in the
-//!   entries.
-//! - *set*: bit `n` is the `n`-th voter of the epoch's configuration; applied indexes are in the same order, 0 for who was never heard. An
-//!   aggregator is no member: its sender is 0 with incarnation 0, which nobody else has.
-//! - *voter*: id 1, incarnation 8, IP 16 and port 2, in the order of the epoch's configuration.
-//! - *wanted*: session 8, number 8, client's IP 16 and port 2 (zero with a session), first chunk 2, body's length 4, hash 8,
-//!   bitmap 8: bit `n` asks for chunk `first + n`.
-//! - *chunk*: session 8, number 8, client's IP 16 and port 2, chunk's number 2, body's length 4, hash 8, then its bytes: 1,280,
-//!   fewer in the last. A forward has between hash and bytes: policy 1, the extension's flags 1, number above the floor 2, and how
-//!   long the request has waited, in microseconds, 4.
-//! - *life*: id 1, incarnation 8; ascending by id; incarnation 0 = not known.
+//! These values are zero:
+//! - the sender ID and incarnation of an aggregator, which is not a member (no member has these values)
+//! - all fields of a no-op or configuration entry except its term and kind
+//! - the client address in a request for the body of a request with a session
 //!
 //! Invariants:
-//! - W1. [`parse()`] never panics and never allocates, whatever the bytes; what it accepts, [`Encoder`] writes the same way.
+//! - W1. [`parse()`] never panics or allocates, whatever the bytes. [`Encoder`] reproduces the bytes that it accepts.
 //! - W2. Indexes and log times are below 2^62, so that adding to them cannot overflow.
-//! - W3. With a key nothing but the version is looked at before the MAC was found right (HC13).
+//! - W3. With a key, only the version is examined before the MAC is verified (HC13).
 
 use core::fmt;
 
@@ -119,14 +65,18 @@ pub use snapshot::{NoSnapshot, SnapshotChunk, SnapshotRequest};
 /// Version of this layout.
 pub const VERSION: u8 = 1;
 
-/// What this release understands (design HC14): 1 is the first one, which says 0; 2 adds messages 24 and 25, and configurations that tell
-/// how late copies of a packet come; 3 adds entries that say who may do what, and [`FAST_VERSION`]; 4 adds [`Notice`].
+/// The protocol level that this release supports (design HC14).
+///
+/// - 1 is the first release, which sends 0.
+/// - 2 adds messages 24 and 25, and configurations that bound the delay of duplicate packets.
+/// - 3 adds access list entries and [`FAST_VERSION`].
+/// - 4 adds [`Notice`].
 pub const PROTOCOL: u16 = 4;
 
 /// Bytes before the entries.
 pub const HEAD_LEN: usize = 112;
 
-/// Entries that fit one append, with room for a MAC.
+/// Maximum number of entries in one append, leaving space for a MAC.
 pub const ENTRIES_MAX: usize = (PACKET_MAX - HEAD_LEN - MAC_LEN) / ENTRY_LEN;
 
 /// Indexes and log times are below this (W2).
@@ -135,17 +85,17 @@ pub const NUMBER_MAX: u64 = 1 << 62;
 /// A buffer for one message.
 pub type Packet = [u8; PACKET_MAX];
 
-/// Which way an append or its answer goes (HC1b).
+/// The route of an append or its reply (HC1b).
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub enum Way {
     /// From node to node.
     #[default]
     Direct,
-    /// By the switch.
+    /// Through the switch.
     Switch(Ticket),
 }
 
-/// What a switch goes by when it counts (HC9a). It means nothing to nodes.
+/// The fields by which a switch counts acknowledgements (HC9a). Nodes do not interpret them.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Ticket {
     /// The sender's place among the voters of the order, from 0.
@@ -157,10 +107,12 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// The highest index: a switch's registers tell which of two numbers is higher by their difference, and one number has to stand for none.
+    /// The highest index. A switch's registers compare two numbers by their difference, and one value is reserved for
+    /// "none".
     pub const LAST: u32 = (u32::MAX >> 1) - 1;
 
-    /// The same order's for somebody else, who acknowledges `behind` less; none when that is not above the base.
+    /// The ticket for the voter at `place` in the same order, which acknowledges `behind` entries less. `None` if that
+    /// is not above the base.
     #[must_use]
     pub fn of_answer(self, place: u8, behind: u64) -> Option<Self> {
         let behind = u32::try_from(behind).ok()?;
@@ -169,29 +121,31 @@ impl Ticket {
     }
 }
 
-/// What stands in every message.
+/// The header fields that every message has.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Head {
-    /// Way of the answer.
+    /// The route of the reply.
     pub way: Way,
-    /// Who sends, and in which life (HC11a).
+    /// The sender's ID and incarnation (HC11a).
     pub sender: Member,
     /// The sender's cluster; 0 while it has none.
     pub cluster_id: u64,
-    /// The stamp that a request would get now, of a leader; else the latest one heard. Microseconds (HC3c).
+    /// Log time in microseconds (HC3c). A leader sends the timestamp that a request would get now. Other nodes send the
+    /// latest one that they received.
     pub log_time_us: u64,
     /// The sender's applied index (HC4).
     pub applied: LogIndex,
-    /// In a report hash of the state with which the sender's cluster begins, or began; else what the sender understands ([`PROTOCOL`]).
+    /// In a report, the hash of the initial state of the sender's cluster. In other messages, the sender's protocol
+    /// level ([`PROTOCOL`]) and, in a durable node's acknowledgements and rejections, its disk space (HC15d).
     pub state_hash: u64,
 }
 
-/// A message as parsed; what is long stays in the packet.
+/// A parsed message. Long fields borrow from the packet.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum NodeMessage<'a> {
     /// Request for a vote, vote, ack, reject, or timeout-now: raft-core's as they are.
     Raft(Message),
-    /// Entries, or none: a heartbeat, or news of a commit.
+    /// An append. Without entries, it is a heartbeat or a commit notification.
     Append {
         /// The head of it.
         append: Append,
@@ -208,16 +162,16 @@ pub enum NodeMessage<'a> {
     Configure(Configure<'a>),
     /// An aggregator's answer to an order, and to an append that it does not pass on.
     Configured(Configured),
-    /// A leader's word to a middlebox of how many requests there are (HC10).
+    /// The leader's report to a middlebox of the number of requests in flight (HC10).
     InSystem(InSystem<'a>),
     /// Recovery: which chunks of which bodies are wanted (HC6c).
     BodyRequest {
-        /// Whether anybody has the first of them.
+        /// The query whether any member has the first of these bodies.
         question: BodyQuestion,
         /// What is wanted.
         list: WantedList<'a>,
     },
-    /// The sender has not got the body that it was asked for (HC1d); whether it has applied it, its head says.
+    /// The sender lacks the requested body (HC1d). The header shows whether it has applied that entry.
     NoBody {
         /// The request's.
         question: BodyQuestion,
@@ -228,26 +182,26 @@ pub enum NodeMessage<'a> {
     BodyChunk(Chunk<'a>),
     /// One chunk of a request that a follower passes on to its leader (mode `raft`).
     Forward(Forward<'a>),
-    /// Who are you? Counts as heard only with this nonce (HC11b).
+    /// A discovery query for the receiver's identity. A reply counts only with this nonce (HC11b).
     Question {
         /// Fresh and random.
         nonce: u64,
     },
-    /// The answer.
+    /// The reply to a discovery query.
     Report(Report<'a>),
     /// The sender's applied index (in the head), outside an ack (HC4).
     Applied {
         /// The term in which it is reported.
         term: Term,
     },
-    /// A leader's word that every member acknowledged an index: bodies up to there need not be kept (HC1d).
+    /// The leader's report that every member acknowledged an index. Bodies up to it need not be retained (HC1d).
     HeldByAll {
         /// The leader's.
         term: Term,
         /// Up to here.
         index: LogIndex,
     },
-    /// Give me a snapshot, or these chunks of the one that you gave me.
+    /// Requests a snapshot, or chunks of the one that is being transferred.
     SnapshotRequest(SnapshotRequest),
     /// A chunk of one.
     SnapshotChunk(SnapshotChunk<'a>),
@@ -258,21 +212,21 @@ pub enum NodeMessage<'a> {
         /// Whether another member, or this one later, can give it.
         why: NoSnapshot,
     },
-    /// A leader's word that its log no longer reaches back to where the receiver's ends.
+    /// The leader's notice that its log starts after the end of the receiver's log.
     SnapshotNeeded {
         /// The leader's.
         term: Term,
         /// Entries up to here are not in its log.
         index: LogIndex,
     },
-    /// A follower's word that it holds requests which its leader does not order.
+    /// A follower's report that it holds requests that the leader has not ordered.
     RequestsWait(RequestsWait),
-    /// A member's word that it wants to end (HC11e).
+    /// A member's request to stop (HC11e).
     WantsLeave {
         /// Its own.
         term: Term,
     },
-    /// The answer.
+    /// The reply to a request to stop.
     Leave(Leave),
 }
 
@@ -287,7 +241,7 @@ pub struct RequestsWait {
     pub heard_ms: u16,
 }
 
-/// An aggregator's word that a quorum holds an index (HC9a, b).
+/// An aggregator's report that a quorum holds an index (HC9a, b).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Aggregate {
     /// Epoch that it was configured with.
@@ -302,8 +256,9 @@ pub struct Aggregate {
     pub applied: AppliedList,
 }
 
-/// Applied indexes in the order of the configured voters: their lower 32 bits, as a switch's registers have them; 0 for who was never heard.
-/// They are told near `index`: a quarter of 2^32 above it, or three quarters below.
+/// The lower 32 bits of each voter's applied index, as in a switch's registers, in configuration order. 0 means that
+/// the voter has not reported. They are decoded relative to `index`, from three quarters of 2^32 below it to one
+/// quarter above.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct AppliedList {
     index: LogIndex,
@@ -315,42 +270,42 @@ pub struct AppliedList {
 pub struct ReportHead {
     /// The question's.
     pub nonce: u64,
-    /// Whether it has memory of the cluster that the message's head names.
+    /// Whether the sender has state of the cluster in the message's header.
     pub memory: bool,
-    /// Whether it runs mode `raft`; else `hovercraft`. Nobody forms a cluster with the other.
+    /// Whether it runs mode `raft` instead of `hovercraft`. Nodes with different modes never form a cluster.
     pub raft: bool,
 }
 
-/// Who answers a question, and whom it knows (HC11c).
+/// The reply to a discovery query: the sender's identity and the incarnations that it knows (HC11c).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Report<'a> {
-    /// Its answer, without names.
+    /// The fixed-size fields.
     pub head: ReportHead,
-    /// The lives that it reports now.
+    /// The incarnations that it currently reports.
     pub lives: Lives<'a>,
     /// The newest committed configuration of its cluster; see [`GroupConfig`].
     pub configuration: Option<&'a [u8]>,
-    /// It keeps its log on disk. Nobody forms a cluster with one that does not (HC11d).
+    /// Whether it keeps its log on disk. Nodes that differ in this never form a cluster (HC11d).
     pub disk: bool,
 }
 
-/// Members with the lives that somebody knows of, ascending by id; incarnation 0 = not known.
+/// Members with their known incarnations, sorted by ID. Incarnation 0 means unknown.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Lives<'a> {
     bytes: &'a [u8],
 }
 
-/// Why bytes are no message; the caller counts it and drops the packet.
+/// Why bytes are not a valid message. The caller counts the error and drops the packet.
 #[derive(Clone, Copy, Debug, Eq, Error, Hash, PartialEq)]
 pub enum WireError {
     /// Shorter than the head and what must follow, or longer than a packet.
-    #[error("{0} bytes: no such message")]
+    #[error("invalid message length: {0} bytes")]
     Length(usize),
     /// Not R2P2, or not of types 5 to 7 in the one form that nodes send.
     #[error("not a message between nodes")]
     Header,
     /// Another version of this layout: counted, and named once per peer.
-    #[error("version {0}: this node speaks {VERSION}")]
+    #[error("unsupported version {0}: this node uses version {VERSION}")]
     Version(u8),
     /// The MAC is wrong or missing.
     #[error("bad MAC")]
@@ -366,7 +321,7 @@ pub enum WireError {
 /// The part of a message that is wrong.
 #[derive(Clone, Copy, Debug, Eq, Error, Hash, PartialEq)]
 pub enum Field {
-    /// Way of the answer.
+    /// The route of the reply.
     #[error("way")]
     Way,
     /// Sender's id or incarnation.
@@ -399,7 +354,7 @@ pub enum Field {
     /// A body's name, length or chunk.
     #[error("chunk")]
     Chunk,
-    /// Lives.
+    /// The list of incarnations.
     #[error("lives")]
     Lives,
 }
@@ -418,7 +373,7 @@ impl Aggregate {
 }
 
 impl AppliedList {
-    /// Told with `index`.
+    /// Creates the list that was sent with `index`.
     #[must_use]
     pub fn new(index: LogIndex, lower: [u32; SLOTS_MAX]) -> Self {
         Self { index, lower }
@@ -440,7 +395,7 @@ impl AppliedList {
     }
 }
 
-/// As many as there were words of.
+/// Omits trailing voters that have not reported.
 impl fmt::Display for AppliedList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let heard = self.lower.iter().rposition(|&lower| lower != 0).map_or(0, |last| last + 1);

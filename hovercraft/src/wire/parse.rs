@@ -1,4 +1,4 @@
-//! From bytes to values, once, at the edge.
+//! Parses and validates messages, once, on arrival.
 
 use raft_core::entry::Entry;
 use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Round, Term};
@@ -23,7 +23,8 @@ use crate::entry::{ENTRY_LEN, Request};
 ///
 /// # Errors
 ///
-/// [`WireError`] names the first thing wrong. Another version is named before the MAC is looked at, since it may have another.
+/// [`WireError`] for the first defect. An unknown version is reported before the MAC is checked, because it may use
+/// another MAC.
 #[inline(always)]
 pub fn parse<'a>(
     packet: &'a [u8],
@@ -33,22 +34,22 @@ pub fn parse<'a>(
     read(kind, raw, tail)
 }
 
-/// [`parse`] of what is a sound acknowledgement; nothing of anything else.
+/// The fast path of [`parse`] for a valid acknowledgement. `None` for any other packet.
 #[inline(always)]
 pub(crate) fn parse_ack(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Message)> {
     let (head, raw, tail) = open_as(Kind::Ack, 0, packet, key)?;
     tail.is_empty().then(|| (head, read_raft(Kind::Ack, raw)))
 }
 
-/// [`parse`] of what is a sound aggregate; nothing of anything else.
+/// The fast path of [`parse`] for a valid aggregate. `None` for any other packet.
 #[inline(always)]
 pub(crate) fn parse_aggregate(packet: &[u8], key: Option<&MacKey>) -> Option<(Head, Aggregate)> {
     let (head, raw, tail) = open_as(Kind::Aggregate, 0, packet, key)?;
     Some((head, read_aggregate(raw, tail).ok()?))
 }
 
-/// [`parse`] of what is a sound append of requests, whose entries take the place of `entries`. With it come the bytes of their bodies, in
-/// their order: of all of them, or of none.
+/// The fast path of [`parse`] for a valid append of requests. Its entries replace `entries`. It also returns their
+/// bodies in order, either all of them or none.
 #[inline(always)]
 pub(crate) fn parse_requests<'a>(
     packet: &'a [u8],

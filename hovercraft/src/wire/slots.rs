@@ -1,7 +1,8 @@
-//! What a leader tells an aggregator, and what that answers (HC9c); and what a switch sees of a message between nodes.
+//! The messages that configure an aggregator (HC9c), and a switch's view of node messages.
 //!
-//! A switch need not look at the list of voters behind an order's head, which has their addresses. Its number says how many there are, and who
-//! of them leads ([`OrderNumber`]); the head has two sets of 16 bits, by ids: all voters, and all but the leader.
+//! The leader's configuration message is called an *order*. A switch need not read the list of voters and addresses
+//! after its header. The order's number gives the count of voters and the leader's position ([`OrderNumber`]). The
+//! header has two 16-bit sets of IDs: all voters, and all voters except the leader.
 
 use core::fmt;
 
@@ -15,7 +16,7 @@ use super::{Encoder, Field, Head, MacKey, NodeMessage, Packet, Ticket, Way, Wire
 use zerocopy::byteorder::network_endian::{U16, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
-/// Voters that an aggregator has room for.
+/// Maximum number of voters in an aggregator.
 pub const SLOTS_MAX: usize = 9;
 
 /// A voter's place in an aggregator.
@@ -27,8 +28,8 @@ pub struct Slot {
     pub address: ClientAddress,
 }
 
-/// Counts the orders of one term, from 1, in the upper 24 bits; then how many voters there are, and the leader's place among them, four bits
-/// each. So whoever sees a packet of an order knows that much of it.
+/// An order's number. The upper 24 bits count the orders of a term from 1. The number of voters and the leader's
+/// position follow in four bits each, so every packet under an order carries them.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct OrderNumber(u32);
 
@@ -49,7 +50,7 @@ impl OrderNumber {
         self.0
     }
 
-    /// The how manyth it is.
+    /// Its sequence number within the term.
     #[must_use]
     pub const fn count(self) -> u32 {
         self.0 >> 8
@@ -75,7 +76,7 @@ impl fmt::Display for OrderNumber {
     }
 }
 
-/// An elected leader's order: begin anew with these voters.
+/// An elected leader's order to reset the aggregator with these voters.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Configure<'a> {
     /// The configuration's.
@@ -90,7 +91,7 @@ pub struct Configure<'a> {
     pub voters: SlotList<'a>,
 }
 
-/// An aggregator's answer: whether it goes by the order that it was given, or that an append came under.
+/// An aggregator's reply: whether the order that it was sent, or that an append referred to, is in force.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Configured {
     /// The configuration's.
@@ -99,11 +100,11 @@ pub struct Configured {
     pub term: Term,
     /// The order's number.
     pub number: OrderNumber,
-    /// It does.
+    /// Whether that order is in force.
     pub in_force: bool,
 }
 
-/// What a switch sees of a message for it: as much as the parser of a programmable one reaches.
+/// A switch's view of a message: the part that a programmable switch's parser can reach.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum SwitchMessage<'a> {
     /// To be passed on.
@@ -116,7 +117,7 @@ pub enum SwitchMessage<'a> {
     InSystem(Head, InSystem<'a>),
 }
 
-/// An append or an acknowledgement as a switch sees it; it believes its ticket.
+/// A switch's view of an append or acknowledgement. The switch trusts the ticket.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Passing {
     /// The sender's cluster.
@@ -137,7 +138,8 @@ pub struct Passing {
 ///
 /// # Errors
 ///
-/// [`WireError`], also for what has nothing to say to a switch, and for terms beyond 32 bits, for which its registers have no room.
+/// [`WireError`]. This includes messages that are not meant for a switch, and terms that do not fit its 32-bit
+/// registers.
 pub fn at_switch<'a>(
     packet: &'a [u8],
     key: Option<&MacKey>,
@@ -265,7 +267,7 @@ fn read_member(id: u8, incarnation: U64) -> Option<Member> {
 }
 
 impl<'a> SlotList<'a> {
-    /// Room for the longest list.
+    /// A buffer for the longest list.
     #[must_use]
     pub const fn buffer() -> [u8; SLOTS_MAX * SLOT_LEN] {
         [0; SLOTS_MAX * SLOT_LEN]
@@ -307,7 +309,7 @@ impl<'a> SlotList<'a> {
         if sound { Ok(list) } else { Err(WireError::Field(Field::Set)) }
     }
 
-    /// The two sets of an order by whoever has the place `leader`.
+    /// The two ID sets of an order whose leader is at position `leader`.
     fn sets(&self, leader: u8) -> u64 {
         let (mut all, mut others) = (0_u64, 0_u64);
         for (place, slot) in self.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Snapshots on their way: cut into chunks, asked for by whoever needs one (design, section 4, the paragraph on snapshots).
+//! Snapshot transfer messages. The receiver requests the snapshot in chunks (design, section 4).
 //!
 //! ```text
 //! request:  have 8 · first 8 · bitmap 8: bit n asks for chunk first + n; chunks below `have` are not asked for any more
@@ -15,10 +15,10 @@ use super::{CHUNK_LEN, Encoder, Field, Head, NUMBER_MAX, Packet, WireError};
 
 const BAD: WireError = WireError::Field(Field::Chunk);
 
-/// Which chunks of a snapshot somebody wants. The first one of a stream makes its receiver take a snapshot.
+/// A request for chunks of a snapshot. The first request of a stream makes the source take a snapshot.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct SnapshotRequest {
-    /// Random, of the asker's: all that belongs together has it.
+    /// The requester's random stream number, which all messages of the transfer carry.
     pub stream: u64,
     /// The snapshot covers at least this.
     pub needs: LogIndex,
@@ -43,10 +43,10 @@ pub struct SnapshotChunk<'a> {
     pub bytes: &'a [u8],
 }
 
-/// Why a node gives no snapshot.
+/// Why a node does not serve a snapshot.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum NoSnapshot {
-    /// It gives one to somebody else, or its application is too far behind to take one now.
+    /// It is serving another node, or its application is too far behind to take a snapshot now.
     Busy,
     /// It has not applied enough itself.
     Behind,

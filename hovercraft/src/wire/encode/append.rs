@@ -1,4 +1,4 @@
-//! An append, written piece by piece.
+//! Incremental encoding of an append.
 
 use raft_core::entry::Entry;
 use raft_core::message::Append;
@@ -105,7 +105,7 @@ impl AppendWriter<'_> {
         self.writer.room()
     }
 
-    /// All is in; returns how many bytes to send.
+    /// Finishes the append and returns the number of bytes to send.
     ///
     /// # Panics
     ///
