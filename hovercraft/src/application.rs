@@ -209,7 +209,8 @@ impl<S: Service + 'static> Application<S> {
         self.trace = trace;
     }
 
-    /// Follows the limits in force. From the first call on, it also keeps replies above `reply_keep_max`, up to `replies_bytes_max`.
+    /// Follows the limits in force. From the first call on, it also keeps replies above `reply_keep_max`, up to
+    /// `replies_bytes_max`.
     pub fn set_limits(&mut self, limits: &Limits) {
         (self.settings.answer_ttl, self.settings.reply_max) = (limits.answer_ttl, limits.reply_max);
         self.long_replies.budget = usize::try_from(limits.replies_bytes_max).unwrap_or(usize::MAX);

@@ -1,7 +1,7 @@
 //! A body put together from numbered chunks: recovered from another node, or passed on by a follower in mode `raft`.
 //!
-//! Chunks may come in any order, any number of times, from several nodes; the body's hash decides in the end whether they
-//! belong together (design HC6c). Costs: one buffer of the pool and a bitmap per body.
+//! Chunks may come in any order, any number of times, from several nodes; the body's hash decides in the end whether
+//! they belong together (design HC6c). Costs: one buffer of the pool and a bitmap per body.
 
 use r2p2::buffer::{Body, BodyMut, Pool};
 

@@ -1,8 +1,8 @@
 //! Congestion control for what a node fetches from others: snapshots and missing bodies (design HC21a).
 //!
-//! The receiver asks for chunks, so it holds the window, and the source needs no change. The window follows the queueing delay, as in
-//! LEDBAT (RFC 6817): a transfer fills an idle link and adds about [`TARGET`] to the latency of heartbeats and clients on it. Where
-//! buffers are too shallow for that, loss shrinks the window.
+//! The receiver asks for chunks, so it holds the window, and the source needs no change. The window follows the
+//! queueing delay, as in LEDBAT (RFC 6817): a transfer fills an idle link and adds about [`TARGET`] to the latency of
+//! heartbeats and clients on it. Where buffers are too shallow for that, loss shrinks the window.
 
 use core::time::Duration;
 
@@ -63,7 +63,8 @@ impl Window {
         }
     }
 
-    /// How many of `wanted` chunks may be asked for beside those in flight. It waits for a quarter of the window, to save requests.
+    /// How many of `wanted` chunks may be asked for beside those in flight. It waits for a quarter of the window, to
+    /// save requests.
     pub(crate) fn admits(&mut self, in_flight: u32, wanted: u32) -> u32 {
         let room = self.chunks.saturating_sub(in_flight);
         self.round.was_full |= room < wanted;

@@ -2,13 +2,14 @@
 //! Electrode, NSDI 2023).
 //!
 //! ```text
-//!   turn ends ── Replica::mandate ──► deputy: keeps packets in a ring ── Replica::receive_kept ──► next turn begins
+//!   iteration ends ──► offload program stores packets in a ring ──► next iteration starts
 //! ```
 //!
 //! On a leader, the program holds back acknowledgements until one completes a majority. On a follower, it stores an
 //! append and acknowledges it. The program is in `hovercraft/kernel`. [`Deputy`] is an equivalent Rust model for the
-//! simulator and the model checker, and a test compares the two on the same packets. The *mandate* is the offload state
-//! that the replica lends to the program.
+//! simulator and the model checker, and a test compares the two on the same packets. A `Mandate` is the offload state
+//! that the replica lends to the program with `Replica::mandate`. The replica gets the stored packets through
+//! `Replica::receive_kept`.
 //!
 //! Invariants:
 //! - Y1. A replica gets no input while its offload state is lent out. Afterwards it gets the ring's packets before any

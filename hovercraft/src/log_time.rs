@@ -56,7 +56,8 @@ pub(crate) struct Heard {
 }
 
 impl LastStamp {
-    /// The stamp that an entry appended at `now` by the leader of `term`, elected at `elected_at`, gets, in microseconds.
+    /// The stamp that an entry appended at `now` by the leader of `term`, elected at `elected_at`, gets, in
+    /// microseconds.
     #[must_use]
     pub(crate) fn stamp(
         &self,
@@ -123,7 +124,8 @@ impl Heard {
         self.hear(log_time_us);
     }
 
-    /// What decides: log times are data, as the stamps in a log are; what has passed between two moments is the requests' age.
+    /// The state for a model checker. Log times count as data, like the timestamps in a log. Elapsed time is covered by
+    /// the requests' ages.
     pub(crate) fn protocol_state(&self) -> (u64, Term, u64) {
         (self.now_us, self.term, self.term_us)
     }
@@ -148,8 +150,8 @@ impl Heard {
         self.passed_us
     }
 
-    /// Remembers what has passed by `now`, for [`Self::passed_by`], so that the samples reach back to twice `expiry`. Called once
-    /// per burst.
+    /// Remembers what has passed by `now`, for [`Self::passed_by`], so that the samples reach back to twice `expiry`.
+    /// Called once per burst.
     pub(crate) fn sample(&mut self, now: Instant, expiry: Duration) {
         if now < self.due {
             return;
@@ -163,8 +165,8 @@ impl Heard {
         self.next = (self.next + 1) % SAMPLES;
     }
 
-    /// How much had passed by `moment`, or less: ages counted from it are never too small. What is older than the samples, and so
-    /// than the expiry, gets zero.
+    /// How much had passed by `moment`, or less: ages counted from it are never too small. What is older than the
+    /// samples, and so than the expiry, gets zero.
     #[inline]
     #[must_use]
     pub(crate) fn passed_by(&self, moment: Instant) -> u64 {
@@ -227,7 +229,7 @@ mod tests {
         assert_eq!(soon, 1_500_500, "what has passed");
     }
 
-    /// A session table full of sessions long idle would stay full for as long as nobody else's entry moved the log time.
+    /// Otherwise a table full of idle sessions would stay full until another entry advanced the log time.
     #[test]
     fn hc7e_while_it_leads_log_time_goes_on_without_an_entry() {
         let stamp = last(3).stamp(Duration::from_secs(160), elected(4, 100), WINDOW);

@@ -218,7 +218,8 @@ impl Middlebox {
         self.counters.unheeded += u64::from(!known);
     }
 
-    /// M1: the highest term heard of a cluster in the last two periods wins; another cluster's once this one was silent for as long.
+    /// M1: accepts the report of the cluster's highest term in the last two periods. Another cluster's report is
+    /// accepted after this one has been silent for as long.
     pub(crate) fn recount(&mut self, now: Instant, head: &Head, said: &InSystem<'_>) {
         let fresh = |at: Instant| now < at + 2 * self.settings.resync;
         let cluster_id = head.cluster_id;

@@ -87,7 +87,8 @@ impl Outbox {
         }
     }
 
-    /// Where the next message is written, for [`Self::written_to_nodes`] or [`Self::written_to`]. A copy of it would wait for its MAC.
+    /// Where the next message is written, for [`Self::written_to_nodes`] or [`Self::written_to`]. A copy of it would
+    /// wait for its MAC.
     #[inline(always)]
     pub(crate) fn next_message(&mut self) -> &mut Packet {
         self.room(PACKET_MAX).first_chunk_mut().unwrap_or_else(|| unreachable!("it is so long"))

@@ -1,8 +1,8 @@
 //! Appends that wait for a missing body (design HC1a).
 //!
-//! An append is cut at its first missing body; what follows stays here until recovery brings it and is then handled as if it
-//! came at that moment. An append that continues a parked one is parked behind it: it would not fit the log yet, and a missing
-//! body is no mismatch.
+//! An append is cut at its first missing body; what follows stays here until recovery brings it and is then handled as
+//! if it came at that moment. An append that continues a parked one is parked behind it: it would not fit the log yet,
+//! and a missing body is no mismatch.
 //!
 //! Invariants:
 //! - P1. The list is bounded. When it is full, the new append is dropped and the leader retransmits it.
@@ -111,8 +111,8 @@ impl<C: Clone> Parked<C> {
         });
     }
 
-    /// Whether an append of `term` after `previous` continues what is parked behind `last`, the end of the log, without a gap:
-    /// a gap is a lost append, and the leader has to hear of it.
+    /// Whether an append of `term` after `previous` continues what is parked behind `last`, the end of the log, without
+    /// a gap: a gap is a lost append, and the leader has to hear of it.
     pub(crate) fn covers(&self, term: Term, last: LogIndex, previous: LogIndex) -> bool {
         let mut reach = last;
         loop {
@@ -127,7 +127,8 @@ impl<C: Clone> Parked<C> {
         }
     }
 
-    /// Takes out the first append that follows directly on `last` or earlier; its list of entries comes back by [`Self::done`].
+    /// Takes out the first append that follows directly on `last` or earlier; its list of entries comes back by
+    /// [`Self::done`].
     pub(crate) fn take_ready(&mut self, last: LogIndex) -> Option<ParkedAppend<C>> {
         let ready = (0..self.appends.len())
             .filter(|&at| self.appends[at].append.previous_index <= last)

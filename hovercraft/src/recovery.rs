@@ -161,7 +161,8 @@ impl Recovery {
         }
     }
 
-    /// Body `key` of `len` bytes, named at `index`, is missing; `source` surely has it. False when it is wanted already, or cannot be asked for.
+    /// Starts recovery of the body `key` of `len` bytes for the entry at `index`. `source` is known to have it. Returns
+    /// `false` if recovery is already running or cannot start.
     pub(crate) fn want(
         &mut self,
         now: Instant,
@@ -331,7 +332,7 @@ impl Recovery {
         present.is_some_and(|present| present.number == question && present.is_late)
     }
 
-    /// What decides of the bodies missed: names, chunks here, whom to ask, who said what. In the order in which they are asked for.
+    /// The missing bodies for a model checker, in request order: keys, chunks received, next peer and replies.
     pub(crate) fn protocol_state(&self) -> Vec<WantState> {
         let state = |want: &Want| WantState {
             key: want.assembly.key(),

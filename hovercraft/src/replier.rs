@@ -71,7 +71,8 @@ pub struct Repliers {
     furthest: LogIndex,
     /// The incarnations that reported. A new incarnation of an ID starts from scratch.
     lives: [Incarnation; NODES],
-    /// The last entries of which a report told, when all of them were writes: the next node's report is often of the same.
+    /// The last entries of which a report told, when all of them were writes: the next node's report is often of the
+    /// same.
     only_writes: (LogIndex, LogIndex),
     rotation: u8,
     /// Queues that differ by no more count as equal.

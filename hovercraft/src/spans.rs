@@ -34,7 +34,8 @@ const LONGEST: u32 = 27;
 /// Nanoseconds of a unit, as a power of two.
 const UNIT: u32 = 6;
 
-/// The place, as it is written, of durations up to the first bound; those before are counted there, too, when it is read.
+/// The place, as it is written, of durations up to the first bound; those before are counted there, too, when it is
+/// read.
 const FIRST: usize = 2 * SHORTEST as usize + 1;
 
 /// Places of a histogram as it is written: two to each power of two of 33 bits.

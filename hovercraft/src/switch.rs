@@ -92,7 +92,8 @@ impl Switch {
         self.middlebox.as_ref()
     }
 
-    /// Every total with its name, always in the same order: the aggregator's, then the middlebox's, which are 0 without one.
+    /// Every total with its name, always in the same order: the aggregator's, then the middlebox's, which are 0 without
+    /// one.
     pub fn totals(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         let admitted = self.middlebox.as_ref().map(Middlebox::totals).unwrap_or_default();
         self.aggregator.counters().iter().chain(admitted.iter())

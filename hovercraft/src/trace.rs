@@ -100,7 +100,8 @@ const _: () = assert!(
     "an event is one line of the cache"
 );
 
-/// The requests of the newest place: of one session or of none that is known, numbers and indexes following each other, or zero.
+/// The requests of the newest place: of one session or of none that is known, numbers and indexes following each other,
+/// or zero.
 #[derive(Clone, Copy, Default)]
 struct Run {
     /// Phase and flags.

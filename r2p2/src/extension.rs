@@ -5,7 +5,8 @@
 //!   8  session         8   0 in an opening request and without a session
 //!  16  number          8   from 1; in an opening request the client's nonce
 //!  24  packets         2   in the message, in every packet
-//!  26  above floor     2   number minus the lowest number neither answered nor given up; in a RESPONSE 1 = the service says that it failed
+//!  26  above floor     2   number minus the lowest number neither answered nor abandoned
+//!                          (in a RESPONSE: 1 = the service reported a failure)
 //!  28  version         1   1
 //!  29  flags           1   1 opens, 2 closes, 4 packets wanted, 8 repeats, 16 members, 32 a copy for each server
 //!  30  reserved        2   0
@@ -67,7 +68,8 @@ pub struct Extension {
     pub number: u64,
     /// Packets in the message, 1 to [`crate::header::PACKETS_MAX`]; the same in each of them.
     pub packets: u16,
-    /// `number` minus the lowest number neither answered nor given up (HC7b). In a RESPONSE 1 when the service says that it failed.
+    /// `number` minus the lowest number neither answered nor given up (HC7b). In a RESPONSE, 1 means that the service
+    /// reported a failure.
     pub above_floor: u16,
     /// What kind of request this is.
     pub flags: Flags,

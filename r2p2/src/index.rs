@@ -5,8 +5,8 @@
 //! never rehashed at once. All operations except [`Index::new`] take constant time and do not allocate.
 //!
 //! Invariants:
-//! - X1. `low <= used < 2 * low`, `low` a power of two: a hash belongs to the bucket that its bits below `2 * low` name, or, where that
-//!   is not in use, to the one that those below `low` name.
+//! - X1. `low <= used < 2 * low`, `low` a power of two: a hash belongs to the bucket that its bits below `2 * low`
+//!   name, or, where that is not in use, to the one that those below `low` name.
 //! - X2. There are as many buckets as entries, or more.
 
 use alloc::vec;
@@ -18,7 +18,8 @@ const FEWEST: u32 = 16;
 /// Maps hashes to slots. Slots are numbers below the capacity, and the caller stores their keys.
 #[derive(Clone, Debug)]
 pub struct Index {
-    /// First link of each bucket's chain: a slot and one, zero for none, so that memory is touched when it is first needed.
+    /// First link of each bucket's chain: a slot and one, zero for none, so that memory is touched when it is first
+    /// needed.
     heads: Vec<u32>,
     /// By slot.
     links: Vec<Link>,

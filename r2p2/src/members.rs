@@ -10,8 +10,8 @@
 //!
 //! Invariants:
 //! - Q1. No reply is longer than a query that [`question`] accepts, so forged queries cannot amplify traffic (HC13).
-//! - Q2. A parsed [`MemberList`] has 1 to [`MEMBERS_MAX`] members, ascending by id from 1, at addresses that one host may have,
-//!   and [`MemberList::emit`] writes the same bytes.
+//! - Q2. A parsed [`MemberList`] has 1 to [`MEMBERS_MAX`] members, ascending by id from 1, at addresses that one host
+//!   may have, and [`MemberList::emit`] writes the same bytes.
 
 use core::net::SocketAddr;
 use core::ops::Deref;

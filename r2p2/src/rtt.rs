@@ -16,7 +16,8 @@ pub struct Rtt {
 const SAMPLE_MAX: Duration = Duration::from_secs(60);
 
 impl Rtt {
-    /// Adds a sample. It must not come from a retransmitted packet, whose answer is ambiguous. A sample of zero is ignored.
+    /// Adds a sample. It must not come from a retransmitted packet, whose answer is ambiguous. A sample of zero is
+    /// ignored.
     #[inline]
     pub fn sample(&mut self, rtt: Duration) {
         let rtt = rtt.min(SAMPLE_MAX);

@@ -97,7 +97,7 @@ fn a_packet_longer_or_shorter_than_its_place_is_dropped() {
     assert_eq!(taken, Progress::Dropped(DropReason::Unexpected));
 }
 
-/// HC6d: what died of age is dead also when nobody came to bury it.
+/// HC6d: an expired message is gone even if no expiry pass has removed it yet.
 #[test]
 fn a_plain_message_past_its_life_takes_no_packet() {
     let settings = Settings { plain_ttl: Duration::from_millis(5), ..Settings::default() };
@@ -189,7 +189,8 @@ fn long_sends_are_bounded() {
     assert!(sends.len() <= 2);
 }
 
-/// A request being sent to the group is not turned aside by somebody who asks; once sent, its packets go to the asker.
+/// A request being sent to the group is not diverted by a retransmission request. Once it is sent, its packets go to
+/// the requester.
 #[test]
 fn packets_wanted_of_a_request_wait_until_it_is_sent() {
     let mut sends = LongSends::new(Pacing { burst: 2, ..Pacing::default() }, 1);

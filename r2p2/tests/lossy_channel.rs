@@ -95,8 +95,8 @@ fn thousands_of_open_requests_end_once_each() {
     }
 }
 
-/// A plain client repeats nothing: what is lost is lost, a third where a request and its answer take up to eleven packets. Mixing would
-/// show.
+/// A plain client repeats nothing: what is lost is lost, a third where a request and its answer take up to eleven
+/// packets. Mixing would show.
 #[test]
 fn plain_requests_of_all_lengths_in_bad_weather() {
     let weather = Weather { loss: 50, duplication: 50, late_us: 0 };

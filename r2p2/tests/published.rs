@@ -1,4 +1,4 @@
-//! Published programs' long messages, as packets written by hand from wire.md 1, at our server and our client.
+//! The reference implementation's long messages, built from wire.md 1, at our server and our client.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -88,7 +88,7 @@ fn took(whole: &str, acks: usize) -> (String, usize) {
     (whole.to_owned(), acks)
 }
 
-/// wire.md 1.5: the published server waits without limit.
+/// wire.md 1.5: the reference server waits without limit.
 #[test]
 fn a_program_may_take_its_time_after_the_ack() {
     for pause in [3, 20, 200] {
@@ -102,8 +102,8 @@ fn a_program_may_take_its_time_after_the_ack() {
     }
 }
 
-/// wire.md 1.4: a second ACK for the same request aborts the program. Later it is another one with the same port and id, which waits
-/// for an ACK of its own.
+/// wire.md 1.4: a second ACK for the same request aborts the program. Later it is another one with the same port and
+/// id, which waits for an ACK of its own.
 #[test]
 fn the_networks_copy_of_a_first_packet_is_not_acked_and_another_programs_is() {
     let mut server = usual();
@@ -134,7 +134,7 @@ fn bytes_of_two_programs_are_never_put_together() {
     }
 }
 
-/// A packet of the dead program is late, behind the first of the next: nobody can say whose is right.
+/// A packet of the dead program is late, behind the first of the next: there is no telling which is right.
 #[test]
 fn two_packets_at_one_place_end_the_message() {
     let mut server = usual();
@@ -147,8 +147,8 @@ fn two_packets_at_one_place_end_the_message() {
     assert_eq!(server.drops(DropReason::NoFirst), 1);
 }
 
-/// wire.md 1.2: an application that gives an empty last piece makes an empty last packet. One in the middle is none of the published
-/// sender's.
+/// wire.md 1.2: an application that gives an empty last piece makes an empty last packet. One in the middle is none of
+/// the published sender's.
 #[test]
 fn a_last_packet_may_be_empty_and_others_are_full() {
     for (first, middle, whole) in [
@@ -174,7 +174,7 @@ fn a_last_packet_may_be_empty_and_others_are_full() {
     }
 }
 
-/// M3: whoever only knocks holds no more than the knock.
+/// M3: a lone first packet holds no more memory than its own size.
 #[test]
 fn thousands_of_first_packets_leave_room_for_a_request() {
     let settings =
@@ -196,7 +196,7 @@ fn thousands_of_first_packets_leave_room_for_a_request() {
     assert_eq!(server.hear(other, &knock), took("-", 1));
 }
 
-/// The same at our client, from a published server: its answers have no small first packet.
+/// The same at our client, from a reference server: its answers have no small first packet.
 #[test]
 fn an_answer_with_an_empty_last_packet_is_taken() {
     for (middle, whole) in [(0, "a*1464"), (2, "a*1464 b*2928")] {
@@ -228,7 +228,7 @@ fn an_answer_with_an_empty_last_packet_is_taken() {
     }
 }
 
-/// Published servers know no repetitions, and ours take an equal request that comes later for a new one.
+/// The reference server does not detect duplicates, and ours treats a later equal request as a new one.
 #[test]
 fn our_plain_client_sends_each_request_once() {
     let there = [1, 2].map(|host| SocketAddr::from(([10, 0, 0, host], 8_000)));
@@ -254,7 +254,7 @@ fn our_plain_client_sends_each_request_once() {
     assert!(matches!(client.poll_event(), Some(Event::Unknown { tag: 7, .. })));
     assert!(matches!(client.poll_event(), Some(Event::Unknown { tag: 8, .. })));
     assert!(now < ms(910));
-    // Whoever was silent is not asked next.
+    // An unresponsive server is not asked next.
     let id = client.submit(now, Policy::Unrestricted, b"refused", 9).unwrap();
     assert_eq!(sent(&mut client), [there[1]]);
     // A refusal speaks of one packet (HC10): it is told, and nothing is sent again.

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - C1. `index` never falls and never passes `verified` (HC2b).
 //! - C2. `leader_commit` is the highest upper bound accepted in this term; `index` follows it as `verified` rises.
-//! - C3. In a new term `verified` and `leader_commit` start at `index`: nothing else is known to equal the new leader's log.
+//! - C3. In a new term `verified` and `leader_commit` start at `index`: nothing else is known to equal the new leader's
+//!   log.
 
 use crate::ids::{LogIndex, Round};
 use planted::Plant;
@@ -147,7 +148,7 @@ mod tests {
     fn the_word_of_a_term_covers_its_first_index() {
         let mut commit = Commit::new(index(3));
         commit.hear(index(7));
-        assert_eq!(commit.leader_commit(), None, "nobody named the first index");
+        assert_eq!(commit.leader_commit(), None, "no append named the first index");
         commit.name_first_of_term(index(8));
         assert_eq!(
             commit.leader_commit(),

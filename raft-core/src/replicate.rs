@@ -140,8 +140,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
-    /// Sends each voter that lacks `index` the first append that it has not acknowledged, once more. Nothing else changes, so to the
-    /// follower this is like a duplicate. Returns how many appends that takes.
+    /// Sends each voter that lacks `index` the first append that it has not acknowledged, once more. Nothing else
+    /// changes, so to the follower this is like a duplicate. Returns how many appends that takes.
     ///
     /// # Panics
     ///

@@ -29,8 +29,9 @@ pub(crate) struct Rank {
 }
 
 impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
-    /// There is evidence that the leader of `term` is dead. A false hint does not affect safety. Repeat a hint until the
-    /// term changes: each call sends the pre-vote again, and a late append of that leader cancels the calls before it.
+    /// There is evidence that the leader of `term` is dead. A false hint does not affect safety. Repeat a hint until
+    /// the term changes: each call sends the pre-vote again, and a late append of that leader cancels the calls before
+    /// it.
     ///
     /// # Panics
     ///

@@ -193,7 +193,7 @@ mod tests {
             assert!(unison.next().is_some());
             unison.sent(&append(previous, 1, 5));
         }
-        assert_eq!(unison.next(), None, "four are under way");
+        assert_eq!(unison.next(), None, "four are in flight");
         unison.settle(&mut followers);
         assert!(followers.iter().all(|one| one.in_flight() == WINDOW.into() && !one.may_send()));
     }

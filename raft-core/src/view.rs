@@ -195,7 +195,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             .map(|found| found.matched)
     }
 
-    /// How far every member of the configuration in force is known to hold this leader's log; zero when this node does not lead.
+    /// How far every member of the configuration in force is known to hold this leader's log; zero when this node does
+    /// not lead.
     #[must_use]
     pub fn held_by_all(&mut self) -> LogIndex {
         if self.election.role != Role::Leader {
@@ -222,8 +223,8 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.election.standing.voter
     }
 
-    /// Whether this node answers candidates and leaders at all: named by the newest configuration, in the log, committed
-    /// or adopted (HC11b).
+    /// Whether this node answers candidates and leaders at all: named by the newest configuration, in the log,
+    /// committed or adopted (HC11b).
     #[must_use]
     pub const fn is_named(&self) -> bool {
         self.election.standing.named

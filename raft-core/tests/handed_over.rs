@@ -1,4 +1,4 @@
-//! HC1c: what is handed over to be made durable is in the log when it is read.
+//! HC1c: an entry that is submitted to storage is still in the log when it is read.
 
 use crate::support::{Event, Host, birth, index, member, ms};
 use raft_core::entry::{Entry, Payload};
@@ -6,8 +6,8 @@ use raft_core::ids::Term;
 use raft_core::message::{Append, Message};
 use raft_core::output::{Output, Persist};
 
-/// A leader that has not ended its burst hears of the next one, whose log has something else in that place: in one input its own
-/// entries are to be made durable, and are cut off. (Found by fuzz target `consensus`.)
+/// A leader that has not ended its burst hears of the next one, whose log has something else in that place: in one
+/// input its own entries are to be made durable, and are cut off. (Found by fuzz target `consensus`.)
 #[test]
 fn hc1c_entries_cut_off_in_the_same_input_are_not_handed_over() {
     let mut host = Host::new(member(0), birth(3), 1, ms(0));

@@ -38,7 +38,8 @@ fn append(of: u64, first: u64, previous: (u64, u64), terms: &[u64], commit: u64)
     Packet::Append(append, entries, None)
 }
 
-/// Node 0 of 3, which holds `terms` from index 1 on, of which the first `commit` are committed, following node 1 in `of`.
+/// Node 0 of 3, which holds `terms` from index 1 on, of which the first `commit` are committed, following node 1 in
+/// `of`.
 fn follower(of: u64, terms: &[u64], commit: u64) -> Host {
     let mut host = Host::new(member(0), birth(3), 1, ms(0));
     let first = terms.iter().position(|&one| one == of).unwrap() + 1;

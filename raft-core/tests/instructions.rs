@@ -1,8 +1,8 @@
 //! A bound on instructions per committed entry: three nodes in one thread, commands of 24 bytes (design 8; peers.md 0).
 //!
-//! The work is that of `cargo bench -p raft-core`. Callgrind counts it while this program runs again under it, with one of
-//! the two pieces of work below as its only test. The bounds leave 15 percent above what was measured: whoever makes the
-//! core dearer than that says so here; whoever makes it cheaper lowers them.
+//! The work is that of `cargo bench -p raft-core`. Callgrind counts it while this program runs again under it, with one
+//! of the two pieces of work below as its only test. The bounds leave 15 percent above what was measured: raise them
+//! here if the core must cost more, and lower them if it gets cheaper.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "../benches/consensus/ours.rs"]

@@ -15,7 +15,7 @@ use support::{Node, Number, birth, id, member, ms, settings};
 #[global_allocator]
 static COUNTING: measure::CountingAllocator = measure::CountingAllocator;
 
-/// Nodes whose messages are handed over without a queue that could grow.
+/// Nodes whose messages are delivered without a queue that could grow.
 struct Warm {
     nodes: Vec<Node>,
     mail: Vec<(usize, usize, Output)>,

@@ -51,7 +51,7 @@ fn absolute_times_and_counters_are_no_part_of_it() {
         host.raft.receive(now, member(1), ack(2));
         host.drain(now);
     }
-    // Somebody unknown, and a message of an older term, are counted only.
+    // An unknown sender, and a message of an older term, are counted only.
     early.raft.receive(ms(500), member(9), ack(2));
     early.raft.receive(ms(500), member(2), Message::TimeoutNow { term: Term::ZERO });
     assert_ne!(early.raft.counters(), late.raft.counters());

@@ -138,7 +138,7 @@ fn propose(post: &mut Post, at: usize, numbers: &[&str]) -> Option<String> {
     refused.map(|error| format!("n{at}: {error}"))
 }
 
-/// `configure n0 voters n0 n1 outgoing n0 n2 learners n3`; `n2+` is its second life.
+/// `configure n0 voters n0 n1 outgoing n0 n2 learners n3`; `n2+` is its second incarnation.
 fn configure(post: &mut Post, at: usize, words: &[&str]) -> Option<String> {
     let mut next = Configuration::default();
     let mut half = &mut next.voters;

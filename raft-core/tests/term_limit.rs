@@ -1,5 +1,5 @@
-//! HC13: the greatest term that a message can carry is the end of elections, and no overflow. Arbitrary messages are the fuzz target
-//! `consensus`.
+//! HC13: the greatest term that a message can carry is the end of elections, and no overflow. Arbitrary messages are
+//! the fuzz target `consensus`.
 
 use crate::support::{Host, birth, member, ms};
 use raft_core::ids::Term;

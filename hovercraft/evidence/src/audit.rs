@@ -1,16 +1,19 @@
-//! What a node did with each entry of its log.
+//! The audit: a node's decision about each entry of its log.
 //!
-//! One line per entry, in index order, written when the entry is applied; one file per node and life:
+//! Each incarnation of a node writes one file. It has one line per entry, in index order, written when the entry is
+//! applied:
 //!
 //! ```text
 //! {"index":42,"log_time_us":5000,"session":281474976710700,"number":17,"client":"10.0.0.9:4000","kind":"write",
 //!  "decision":"executed","hash":"0123456789abcdef"}
 //! ```
 //!
-//! Every index has its line, no-ops and configurations too (kind `internal`): so a missing index is missing evidence, and
-//! can be told from an entry that no client sent. A node that took over a snapshot has no lines for what it covers. All
-//! fields follow from the log alone, so that every node writes the same line for an index: a read carries `executed` on
-//! every node, also where only its replier ran it.
+//! Every index has a line, including no-ops and configurations (kind `internal`). So missing evidence can be
+//! distinguished from an entry that no client sent. A node that installed a snapshot has no lines for the entries that
+//! it covers.
+//!
+//! All fields derive from the log alone, so every node writes the same line for an index. A read is `executed` on every
+//! node, although only its replier ran it.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -22,10 +25,10 @@ use serde::{Deserialize, Serialize};
 use crate::hex;
 use crate::lines::Line;
 
-/// What became of one entry.
+/// The decision about one entry.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct AuditRecord {
-    /// Place in the log.
+    /// The log index.
     pub index: u64,
     /// Log time at this entry, in microseconds.
     pub log_time_us: u64,
@@ -37,7 +40,7 @@ pub struct AuditRecord {
     pub client: SocketAddr,
     /// What kind of entry it is.
     pub kind: AuditKind,
-    /// What applying it came to.
+    /// The result of applying it.
     pub decision: Decision,
     /// Hash of the body as in the entry (HC6b); 0 for an internal one.
     #[serde(with = "hex::hash")]
@@ -60,13 +63,13 @@ pub enum AuditKind {
     Internal,
 }
 
-/// What applying an entry came to (HC7).
+/// The result of applying an entry (HC7).
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Decision {
     /// Executed, whatever the service answered.
     Executed,
-    /// Executed already, at an earlier index; not again.
+    /// A duplicate of a request that was executed at an earlier index. It was not executed again.
     Repetition,
     /// Answered with a refusal: unknown session, above the window.
     Refused,
@@ -74,7 +77,7 @@ pub enum Decision {
     Dropped,
 }
 
-/// A node's decision in the words of the check.
+/// Converts a node's decision to the checker's format.
 impl From<&AuditEntry> for AuditRecord {
     fn from(entry: &AuditEntry) -> Self {
         let (index, log_time_us) = (entry.index.to_wire(), entry.log_time_us);

@@ -1,15 +1,15 @@
-//! What clients asked, when, and what they were told.
+//! The history: the clients' requests, their times and their replies.
 //!
-//! One line per operation, written when its outcome is known or given up:
+//! There is one line per operation, written when its outcome is known or the client gives up:
 //!
 //! ```text
 //! {"client":3,"session":281474976710700,"number":17,"kind":"write","invoked_us":1000,"completed_us":1250,
 //!  "outcome":"answered","index":42,"request":"0200016b0000000176","reply":"00"}
 //! ```
 //!
-//! A *history* must hold every operation of every client, also those that were never answered: the check takes writes in
-//! the audits that no client names for somebody else's, and then proves nothing. Several files, one per process, make one
-//! history if their times come from the same monotonic clock.
+//! A history must hold every operation of every client, including unanswered ones. The checker attributes an audited
+//! write that is not in the history to an unknown client, and can then prove nothing. Several files, one per process,
+//! form one history if their times come from the same monotonic clock.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -22,13 +22,13 @@ use crate::lines::Line;
 /// An operation as its client saw it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Operation {
-    /// Who asked: a thread or connection. For reports only.
+    /// The thread or connection that sent the request. Used only in reports.
     pub client: u64,
     /// The session; 0 = none.
     pub session: u64,
-    /// Number of the request in the session, or the id of a plain client's.
+    /// The request's number in the session, or its ID for a standard R2P2 client.
     pub number: u64,
-    /// Without a session: the client's address, which tells its numbers apart. In mode `raft` too, the client's own.
+    /// The client's own address, also in mode `raft`. Without a session, it qualifies the request number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<SocketAddr>,
     /// How the request was tagged.
@@ -39,7 +39,7 @@ pub struct Operation {
     pub completed_us: Option<u64>,
     /// How it ended.
     pub outcome: OperationOutcome,
-    /// Log index at which it was executed, as the answer says; 0 = it says none.
+    /// The log index of the execution, according to the reply. 0 if the reply has none.
     pub index: u64,
     /// Body of the request.
     #[serde(with = "hex::bytes")]

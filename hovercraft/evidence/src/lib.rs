@@ -1,10 +1,11 @@
-//! What shows whether a replicated service behaved like one server: three kinds of evidence, each JSON, one value per line.
+//! The evidence for checking that a replicated service behaved like a single server. There are three kinds, each in
+//! JSON Lines format.
 //!
 //! | evidence | written by | type |
 //! |---|---|---|
-//! | history: what clients asked, when, and what they were told | load generator | [`history::Operation`] |
-//! | audit: what a node did with each entry of its log | node | [`audit::AuditRecord`] |
-//! | state: hash and scan of a node's service in the end | node's admin endpoint | [`state::NodeState`] |
+//! | history: the clients' requests, times and replies | load generator | [`history::Operation`] |
+//! | audit: a node's decision about each log entry | node | [`audit::AuditRecord`] |
+//! | state: hash and scan of a node's final state | node's admin endpoint | [`state::NodeState`] |
 
 #![forbid(unsafe_code)]
 

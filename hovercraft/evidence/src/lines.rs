@@ -1,7 +1,7 @@
-//! JSON lines: written through a buffer, read one by one.
+//! A buffered writer and a line-by-line reader for JSON Lines.
 //!
-//! A process that was killed leaves its last line unfinished. That is no error: the reader stops there and says so
-//! ([`Reader::cut`]); what the line would have told is then missing evidence, which the check does not take for a proof.
+//! A killed process may leave its last line incomplete. That is not an error. The reader stops there and reports it
+//! through [`Reader::cut`], and the checker treats the line as missing evidence.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
@@ -25,7 +25,7 @@ pub enum LineError {
     Io {
         /// Counted from 1.
         line: u64,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
     /// The line is not such a value.
@@ -74,7 +74,7 @@ impl<W: Write> Writer<W> {
         self.out.write_all(&self.line)
     }
 
-    /// Hands all lines to the system. Dropping a writer does that too, but cannot report a failure.
+    /// Flushes all lines to the operating system. Dropping a writer also flushes, but cannot report a failure.
     ///
     /// # Errors
     ///

@@ -1,12 +1,12 @@
-//! A node's service in the end, as its admin endpoint prints it.
+//! The final state of a node's service, as its admin endpoint reports it.
 //!
 //! ```text
 //! {"node":2,"applied":500042,"state_hash":"0123456789abcdef",
 //!  "scan":{"request":"070000ffffffff","reply":"0500..."}}
 //! ```
 //!
-//! Hash and scan are taken between two entries, so that both are of the state at `applied`. The scan is any query that the
-//! asker named, answered by `query` outside the log with the cluster's limit of replies; it is left out when none was.
+//! Hash and scan are taken between two entries, so both describe the state at `applied`. The scan is an optional query
+//! that the caller chooses. It runs through `query` outside the log, under the cluster's reply size limit.
 
 use serde::{Deserialize, Serialize};
 

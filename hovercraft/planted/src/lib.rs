@@ -1,8 +1,9 @@
-//! Planted bugs: a test build can be told at run time to break one rule, so that the simulator and the model can be seen to find it.
+//! Planted bugs: a test build can break one rule at run time, to show that the simulator and the model checker detect
+//! it.
 //!
-//! Protocol code asks [`is`] at the place where a rule is kept; a test driver chooses with `plant`. Without the feature `on`, which
-//! no program for users has, the question is a constant and leaves no code. One bug is active in a process at a time; the checks do
-//! not know which.
+//! Protocol code calls [`is`] where it enforces a rule, and a test driver selects a bug with `plant`. Without the
+//! feature `on`, which no shipped program enables, the call is a constant and generates no code. One bug is active per
+//! process, and the checks do not know which.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -11,7 +12,8 @@ use core::sync::atomic::{AtomicU8, Ordering};
 
 macro_rules! plants {
     ($($name:ident $text:literal $rules:literal $what:literal,)+) => {
-        /// A bug that can be planted. `R` and `H` are the numbers of docs/internals/faults.md, `HC` the rules of docs/internals/design.md.
+        /// A bug that can be planted. `R` and `H` are the numbers of docs/internals/faults.md, `HC` the rules of
+        /// docs/internals/design.md.
         #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
         #[repr(u8)]
         pub enum Plant {
@@ -22,19 +24,19 @@ macro_rules! plants {
             /// All of them.
             pub const ALL: &[Self] = &[$(Self::$name),+];
 
-            /// What tools call it.
+            /// Its name in tools.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => $text,)+ }
             }
 
-            /// The sentences that it breaks.
+            /// The rules that it breaks.
             #[must_use]
             pub const fn rules(self) -> &'static str {
                 match self { $(Self::$name => $rules,)+ }
             }
 
-            /// What the code does wrong with it.
+            /// A description of the bug.
             #[must_use]
             pub const fn what(self) -> &'static str {
                 match self { $(Self::$name => $what,)+ }
@@ -45,105 +47,105 @@ macro_rules! plants {
 
 plants! {
     R1 "R1" "HC1c" "an acknowledgement leaves before its entries are synced",
-    R2 "R2" "HC11a" "a node without memory comes back under its old life",
+    R2 "R2" "HC11a" "a node that lost its state returns with its old incarnation",
     R3 "R3" "HC2a" "a leader commits an entry of an older term by counting",
-    R4 "R4" "HC2b" "a follower's commit index follows the leader's word as far as its own log goes",
-    R5 "R5" "HC2b" "the commit index follows the leader's last word, down as well",
-    R6 "R6" "HC1b" "a follower's match index follows its last acknowledgement, down as well",
+    R4 "R4" "HC2b" "a follower's commit index follows the leader's up to the end of its own log, verified or not",
+    R5 "R5" "HC2b" "the commit index follows the leader's last notification, even downwards",
+    R6 "R6" "HC1b" "a follower's match index follows its last acknowledgement, even downwards",
     R8 "R8" "HC1b, Raft 5.3" "an append cuts off what follows it, whether it conflicts or not",
     R9 "R9" "Raft 5.2" "a vote of any term counts",
     R10 "R10" "Raft 5.1, 7" "a snapshot brings its term, an older one too",
     R11 "R11" "Raft 7" "an append that begins before the snapshot is added to the end of the log",
-    R13 "R13" "Raft 7" "what a snapshot covers is executed once more behind it",
-    R14 "R14" "Raft 7" "the members do not come with the snapshot",
+    R13 "R13" "Raft 7" "the entries that a snapshot covers are executed again after it",
+    R14 "R14" "Raft 7" "a snapshot does not restore the membership",
     R15 "R15" "HC11a, Raft 6" "the members change before the last change, or anything of the term, is committed",
-    R16 "R16" "HC2, Raft 6" "what a learner holds counts for the voters",
-    R18 "R18" "HC11a, Raft 6" "nobody leaves a joint configuration",
-    R19 "R19" "HC11a" "an acknowledgement counts for whichever life of its number votes",
+    R16 "R16" "HC2, Raft 6" "a learner's acknowledgements count toward the quorum",
+    R18 "R18" "HC11a, Raft 6" "a joint configuration is never completed",
+    R19 "R19" "HC11a" "an acknowledgement counts for any incarnation of its node ID",
     R25 "R25" "Raft 9.6" "a granted pre-vote counts as a vote",
     R29 "R29" "HC1b" "an acknowledgement of an older term counts",
-    R32 "R32" "HC7a, HC7b" "a repetition of an applied write is executed",
-    H1 "H1" "HC2b, HC9a" "an aggregator's word commits a node's log as far as it goes, whoever's entries those are",
+    R32 "R32" "HC7a, HC7b" "a duplicate of an applied write is executed",
+    H1 "H1" "HC2b, HC9a" "an aggregator's commit notification commits a node's log without verifying its entries",
     H2 "H2" "HC1a" "an append that waits for a body is acknowledged to its end",
     H3 "H3" "HC9a" "an aggregator keeps what was acknowledged in the term before",
-    H4 "H4" "HC9a" "an aggregator's word of any term counts",
-    H5 "H5" "HC9a" "an aggregator counts acknowledgements, a repeated one for the voter beside",
+    H4 "H4" "HC9a" "an aggregator's commit notification of any term counts",
+    H5 "H5" "HC9a" "an aggregator counts a duplicate acknowledgement for the adjacent voter",
     H6 "H6" "HC8" "a change of role empties the unordered set",
-    H7 "H7" "HC7c" "plain requests are told apart by their 16-bit id, whoever sent them",
+    H7 "H7" "HC7c" "standard R2P2 requests are identified by their 16-bit ID, regardless of the sender",
     H8 "H8" "HC6b, HC6c" "an entry binds whatever body has its id",
     H9 "H9" "HC6c" "a missing body is asked for once, of the leader only",
-    H10 "H10" "HC4" "repliers are chosen whatever they have to do, dead ones too",
+    H10 "H10" "HC4" "repliers are chosen regardless of their load, even dead ones",
     H11 "H11" "HC4" "at the start of a term all queues count as empty, and old work done makes them less than empty",
-    H12 "H12" "HC3a, HC3b" "a leader answers what it found in its log, too, whoever is its replier",
-    H13 "H13" "HC5" "a read is executed before what stands before it in the log and is not done yet",
+    H12 "H12" "HC3a, HC3b" "a new leader also answers the entries in its log that have another replier",
+    H13 "H13" "HC5" "a read is executed before earlier log entries that are not applied yet",
     H14 "H14" "HC10" "a middlebox never learns of requests whose feedback was lost",
-    H20 "H20" "HC1d" "a laggard that asks for a body that was let go ends the node",
-    H25 "H25" "HC9a, HC4" "an aggregator's applied indexes are taken for those of the voters beside",
+    H20 "H20" "HC1d" "a lagging node's request for an evicted body terminates the node",
+    H25 "H25" "HC9a, HC4" "an aggregator's applied indexes are attributed to the adjacent voters",
     H27 "H27" "HC1a" "entries are taken into the log before their bodies are here",
     H29 "H29" "HC9e" "a leader waits for its aggregator, however long that is silent",
-    Hc1bLast "HC1b-last" "HC1b" "an append is acknowledged as far as the log goes, whoever's entries those are",
-    Hc1dEvicted "HC1d-evicted" "HC1d" "a body is let go when its entry commits, applied or not",
+    Hc1bLast "HC1b-last" "HC1b" "an append is acknowledged up to the end of the log, verified or not",
+    Hc1dEvicted "HC1d-evicted" "HC1d" "a body is released when its entry commits, applied or not",
     Hc1cSwitch "HC1c-switch" "HC1c" "what goes through the aggregator need not be on the leader's own disk",
     Hc1cApplied "HC1c-applied" "HC1c" "an aggregator is told of entries that are applied and not on disk yet",
     Hc2Half "HC2-half" "HC2, Raft 5.3" "half of the voters commit",
     Hc2bVerified "HC2b-verified" "HC2b" "a new term's verified index starts at the end of the log",
-    Hc3cLate "HC3c-late" "HC3c" "plain clients are answered however late",
+    Hc3cLate "HC3c-late" "HC3c" "standard R2P2 clients get replies however late",
     Hc3dMixed "HC3d-mixed" "HC3d" "a client puts packets of two answers together",
     Hc4Bound "HC4-bound" "HC4" "a full queue gets new replies",
     Hc5Table "HC5-table" "HC5" "a repeated read is answered as if it were executed already, with what was read then",
     Hc6aFloor "HC6a-floor" "HC6a" "a session's floor is taken from the node's own copy of the packet",
-    Hc7aFirst "HC7a-first" "HC7a" "who orders does not see that a request was applied: the look when it is applied must do",
+    Hc7aFirst "HC7a-first" "HC7a" "ordering does not detect that a request was applied, so the check on apply must suffice",
     Hc7aOwn "HC7a-own" "HC7a" "what has expired is judged by what a node has heard, not by the entry's stamp",
     Hc7bFloor "HC7b-floor" "HC7b" "a session's floor follows its last entry, down as well",
     Hc7bUnknown "HC7b-unknown" "HC7b" "a request of an unknown session is executed",
     Hc7cWindow "HC7c-window" "HC7c" "the plain window is a thousandth of what is configured",
-    Hc7cCopies "HC7c-copies" "HC7c" "an equal published request is another one, however soon it comes",
-    Hc7cElected "HC7c-elected" "HC7c" "a new leader takes late copies of what was ordered before it led for other requests",
+    Hc7cCopies "HC7c-copies" "HC7c" "an equal standard R2P2 request counts as a new one, however soon it arrives",
+    Hc7cElected "HC7c-elected" "HC7c" "a new leader treats late duplicates of requests from earlier terms as new requests",
     Hc7cWaited "HC7c-waited" "HC7c" "how long a copy waited to be ordered does not count",
-    Hc7dEarly "HC7d-early" "HC7d" "who repeats what is in the log and not applied is told no",
-    Hc7dShort "HC7d-short" "HC7d" "what was applied is ordered again when it comes by the short way",
+    Hc7dEarly "HC7d-early" "HC7d" "a retry of a logged but unapplied request is refused",
+    Hc7dShort "HC7d-short" "HC7d" "the fast path orders an applied request again",
     Hc7eStamp "HC7e-stamp" "HC7e" "a new leader's stamps come from its own clock",
     Hc8Age "HC8-age" "HC8" "truncation makes a body young again",
     Hc9aFirst "HC9a-first" "HC9a, HC2a" "an aggregator commits entries of older terms, and nodes believe it",
-    Hc9bRound "HC9b-round" "HC9b" "an aggregator's word passes for the followers' answers to the leader's rounds",
+    Hc9bRound "HC9b-round" "HC9b" "an aggregator's commit notification counts as the followers' replies to a round",
     Hc9cOrder "HC9c-order" "HC9c" "an aggregator follows whichever order came last",
     Hc9aTicket "HC9a-ticket" "HC9a" "an acknowledgement shows the aggregator the last index of the append, whatever is acknowledged",
-    Hc11aVote "HC11a-vote" "HC11a" "a vote counts for whichever life of its number votes",
-    Hc11aSilent "HC11a-silent" "HC11a" "a fresh life takes the place of one that lives",
-    Hc11bNamed "HC11b-named" "HC11b" "a life that the configuration leaves out stands, votes and acknowledges",
-    Hc11cBirth "HC11c-birth" "HC11c" "who does not answer is not waited for before a birth",
+    Hc11aVote "HC11a-vote" "HC11a" "a vote counts for any incarnation of its node ID",
+    Hc11aSilent "HC11a-silent" "HC11a" "a new incarnation replaces one that is still running",
+    Hc11bNamed "HC11b-named" "HC11b" "an incarnation outside the configuration campaigns, votes and acknowledges",
+    Hc11cBirth "HC11c-birth" "HC11c" "a bootstrap does not wait for members that have not replied",
     Hc11dEarly "HC11d-early" "HC11d" "a vote leaves before it is synced",
-    Hc11dVote "HC11d-vote" "HC11d" "a node forgets for whom it voted when it ends, disk or not",
-    Hc11eTwo "HC11e-two" "HC11e" "a leader lets the next member go though the last one is not back",
+    Hc11dVote "HC11d-vote" "HC11d" "a node forgets its vote on restart, even with a disk",
+    Hc11eTwo "HC11e-two" "HC11e" "a leader lets the next member stop before the previous one is back",
     Hc12Parked "HC12-parked" "HC12" "appends are parked without limit",
     Hc15Rename "HC15-rename" "HC15a" "a snapshot gets its name before its bytes are synced",
-    Hc15Old "HC15-old" "HC15a" "what an earlier use of a file left there passes for new records",
-    Hc15Torn "HC15-torn" "HC15b" "a torn write is taken for damage",
-    Hc15Damage "HC15-damage" "HC15b" "damage is taken for the end of the log",
+    Hc15Old "HC15-old" "HC15a" "stale contents of a reused file are read as new records",
+    Hc15Torn "HC15-torn" "HC15b" "a torn write is treated as corruption",
+    Hc15Damage "HC15-damage" "HC15b" "corruption is treated as the end of the log",
     Hc15Cut "HC15-cut" "HC15b" "a torn write is cut off without a sync",
-    Hc15Found "HC15-found" "HC15b" "what a killed process has left is taken for synced",
+    Hc15Found "HC15-found" "HC15b" "data that a killed process left is treated as synced",
     Hc15Again "HC15-again" "HC15c" "a sync that failed is tried again",
     E1 "E1" "HC17b" "the kernel's last index moves for an append that goes on to the socket",
-    E2 "E2" "HC17a" "the kernel keeps its mandate while the replica goes on, to another term or without a body",
+    E2 "E2" "HC17a" "the BPF offload keeps its state while the replica changes term or drops a body",
     E3 "E3" "HC17d" "acknowledgements that complete no majority are dropped",
     E4 "E4" "HC17b" "the kernel acknowledges though its ring is full",
     E5 "E5" "HC17b" "the kernel acknowledges an append whatever stands before it",
     E6 "E6" "HC17c" "the kernel acknowledges for a node that has died",
     E7 "E7" "HC17a" "the ring is drained only when a packet comes to the socket",
-    Hc6aShort "HC6a-short" "HC6a" "an entry that is ordered by the run lacks its client's floor",
-    Hc7dRun "HC7d-run" "HC7d" "who asked again is not answered when the entry is handed over by the run",
-    Hc17Late "HC17-late" "HC17a" "the kernel answers though its mandate was recalled since it looked",
-    Hc2Steady "HC2-steady" "HC2, Raft 5.3" "in the steady state one follower's acknowledgement commits",
+    Hc6aShort "HC6a-short" "HC6a" "an entry that the fast path orders lacks its client's floor",
+    Hc7dRun "HC7d-run" "HC7d" "a retry gets no reply when the fast path dispatches its entry",
+    Hc17Late "HC17-late" "HC17a" "the BPF offload replies although its state was revoked after it inspected the packet",
+    Hc2Steady "HC2-steady" "HC2, Raft 5.3" "on the fast path, one follower's acknowledgement commits",
 }
 
 impl Plant {
-    /// Only saves work: the rule that decides stands elsewhere, and nothing may be found.
+    /// Whether it only disables an optimization. Another check enforces the rule, so no violation may be found.
     #[must_use]
     pub const fn is_harmless(self) -> bool {
         matches!(self, Self::Hc7aFirst)
     }
 
-    /// Takes an order of events that chance hardly ever brings: for the model, which tries them all.
+    /// Whether it needs an order of events that random tests rarely produce. The model checker tries all orders.
     #[must_use]
     pub const fn is_for_model(self) -> bool {
         matches!(
@@ -166,7 +168,8 @@ impl Plant {
 pub enum Bug {
     /// A node that has a hint of the leader's death takes the lead without votes.
     FalseHint = 200,
-    /// A node that has such a hint ranks candidates by id alone, and so votes for one that was cut off and lacks entries.
+    /// A node that has such a hint ranks candidates by id alone, and so votes for one that was cut off and lacks
+    /// entries.
     HintInPartition,
     /// A cancelled request is reported as not executed, though it was.
     RefusalOfExecuted,
@@ -215,7 +218,7 @@ pub const fn is(_: Plant) -> bool {
     false
 }
 
-/// Makes one bug active in this process, or none. Before threads that ask are started.
+/// Activates one bug in this process, or none. Call it before starting threads that check for bugs.
 #[cfg(feature = "on")]
 pub fn plant(plant: Option<Plant>) {
     ACTIVE.store(plant.map_or(NONE, |plant| plant as u8), Ordering::Relaxed);

@@ -1,7 +1,7 @@
 //! Kept replies by [`Slot`], in pages that a snapshot shares.
 //!
-//! A page is copied when a reply is put into it while a snapshot still has it: at most once per page and snapshot, 64 replies of
-//! `reply_keep_max` bytes.
+//! A page is copied when a reply is put into it while a snapshot still has it: at most once per page and snapshot, 64
+//! replies of `reply_keep_max` bytes.
 
 use r2p2::service::Outcome;
 use raft_core::ids::LogIndex;

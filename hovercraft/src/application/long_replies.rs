@@ -1,7 +1,8 @@
 //! Replies above `reply_keep_max`, kept for retries within a budget of bytes (design HC7d).
 //!
-//! They are no part of the replicated state: a snapshot has none of them. A reply goes when its slot is reused, which the client's
-//! acknowledgement allows. Slots are reused lowest first, so the highest ones are the most likely to be stale and are evicted first.
+//! They are no part of the replicated state: a snapshot has none of them. A reply goes when its slot is reused, which
+//! the client's acknowledgement allows. Slots are reused lowest first, so the highest ones are the most likely to be
+//! stale and are evicted first.
 
 use r2p2::Instant;
 use r2p2::buffer::{Body, Pool};

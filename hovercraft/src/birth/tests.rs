@@ -252,7 +252,7 @@ fn hc11c_never_again_an_older_incarnation() {
     assert_eq!(node.birth.standing(), Standing::Asking);
     assert_eq!(node.reported().unwrap()[1], later);
     assert!(node.birth.older_lives() > 0, "somebody should see why nothing is born");
-    // Its own life is not for others to tell.
+    // Other nodes cannot change its own incarnation.
     node.hear(life(0, 99), node.nonce, false, &everybody(), None);
     assert_eq!(node.reported().unwrap()[0], ME);
 }
@@ -273,7 +273,7 @@ fn hc11c_nobody_takes_part_who_heard_memory_of_a_cluster_that_has_its_id() {
     assert_eq!(node.birth.standing(), Standing::Silent { cluster_id: 77 });
     let questions = node.outputs.len();
     assert!((4..=8).contains(&questions), "{questions} questions to two nodes in three timeouts");
-    // Nothing more was heard of it: nobody remembers.
+    // Nothing more was heard of it, so no node has its state.
     node.agree_to(heard_at + 5 * T, &everybody());
     assert!(node.is_member());
 }

@@ -37,7 +37,7 @@ fn at(ms: u64) -> Instant {
     Instant::from_millis(ms)
 }
 
-/// Node 1 leads since time 0; `caught_up` holds of everybody or nobody.
+/// Node 1 leads since time 0; `caught_up` applies to all members or to none.
 fn standing(
     configuration: &Configuration<GroupConfig>,
     now: Instant,
@@ -58,7 +58,7 @@ fn three() -> Configuration<GroupConfig> {
     configuration(&[member(1, 1), member(2, 1), member(3, 1)], &[])
 }
 
-/// A roster to which a life of node 3 applies, confirmed at 1 s.
+/// A roster to which an incarnation of node 3 applies, confirmed at 1 s.
 fn applying(life: u64) -> Roster {
     let mut roster = Roster::new(7);
     let nonce = roster.asks(at(1_000), member(3, life)).unwrap();

@@ -18,8 +18,8 @@ const MARGIN: Duration = Duration::from_micros(500);
 const RETRY_FAR: Duration = Duration::from_millis(128);
 
 impl Recovery {
-    /// The next request that is due, to one of `peers`, the others of the configuration at `epoch`. A client's copy may come for
-    /// `patience` after the body was first missed.
+    /// The next request that is due, to one of `peers`, the others of the configuration at `epoch`. A client's copy may
+    /// come for `patience` after the body was first missed.
     pub(crate) fn poll(
         &mut self,
         now: Instant,

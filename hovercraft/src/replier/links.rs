@@ -1,7 +1,7 @@
 //! With long replies, the links are the bottleneck and not the execution queues (design HC4d).
 //!
-//! Every node executes every write, so for a write the choice of its replier moves only bytes. The leader counts the bytes that it has
-//! given each link, its own appends included, and picks the link with the fewest.
+//! Every node executes every write, so for a write the choice of its replier moves only bytes. The leader counts the
+//! bytes that it has given each link, its own appends included, and picks the link with the fewest.
 
 use raft_core::ids::{NodeId, NodeSet};
 

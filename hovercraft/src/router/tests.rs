@@ -59,7 +59,7 @@ fn hc10_a_word_said_again_frees_what_was_lost_on_its_way_since() {
     assert_eq!(asks(&mut router, ms(1), 3), [3]);
     assert_eq!(asks(&mut router, ms(2), 4), [4]);
     assert_eq!(asks(&mut router, ms(2), 5), []);
-    // The fourth may still be under way.
+    // The fourth may still be in flight.
     assert_eq!(finishes(&mut router, ms(2), 2), [5]);
     assert_eq!(asks(&mut router, ms(2), 6), []);
     assert_eq!(finishes(&mut router, ms(4), 2), [6]);

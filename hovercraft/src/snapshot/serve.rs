@@ -17,7 +17,7 @@ use crate::wire::{CHUNK_LEN, SnapshotRequest};
 
 /// Chunks of a block.
 const BLOCK_CHUNKS: u64 = 64;
-/// What the reading thread hands over at a time, in bytes.
+/// Size of the blocks that the reading thread delivers, in bytes.
 pub const BLOCK_LEN: usize = 64 * CHUNK_LEN;
 /// Blocks that are held: what the receiver may ask for, and more that is ready.
 const BLOCKS: usize = WINDOW / 64 + 2;

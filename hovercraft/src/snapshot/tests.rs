@@ -198,8 +198,8 @@ fn hc13_spoiled_bytes_are_an_error_and_no_more() {
     }
 }
 
-/// Whoever forges a snapshot gets no more memory than the limits here give: lengths are refused before a byte of what they announce
-/// was read.
+/// A forged snapshot gets no more memory than the limits here give: lengths are refused before a byte of what they
+/// announce was read.
 #[test]
 fn hc13_lengths_are_held_against_this_nodes_limits() {
     let whole = bytes(&filled());
@@ -405,7 +405,7 @@ fn hc13_v3_a_recorded_request_begins_nothing_and_keeps_nothing_for_ever() {
     assert_eq!(serve.on_request(begin, member(1), &request(7, 0)), Admitted::New);
     serve.begin(begin, member(1), &request(7, 0));
     serve.block(7, vec![0; BLOCK_LEN], false);
-    // Repeated again and again: somebody else has to wait for a minute, and no longer.
+    // Repeated again and again: another receiver has to wait for a minute, and no longer.
     let mut other = None;
     for second in 1..200 {
         let now = begin + Duration::from_secs(second);

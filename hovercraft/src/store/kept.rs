@@ -29,7 +29,8 @@ impl Store {
         false
     }
 
-    /// A body that was named again and again, by repeated reads, stands in the list as often: those places go when it is full.
+    /// A body that was named again and again, by repeated reads, stands in the list as often: those places go when it
+    /// is full.
     #[inline(always)]
     pub(super) fn keep(&mut self, index: LogIndex, at: u32) {
         if self.kept.len() >= 2 * self.slots.len() {

@@ -1,7 +1,7 @@
 //! Finds a body's slot: by its request's id where that place was free, else by its hash.
 //!
-//! A session's numbers follow each other, so its requests fill a ring without a collision, and nothing waits for the hash to be computed.
-//! Ids may be chosen freely, so a place has one body and no chain (HC13).
+//! A session's numbers follow each other, so its requests fill a ring without a collision, and nothing waits for the
+//! hash to be computed. Ids may be chosen freely, so a place has one body and no chain (HC13).
 
 use r2p2::index::Index;
 

@@ -1,6 +1,6 @@
 use super::*;
 
-/// HC12: a client that repeats one read for ever, where nobody says that bodies may go, must not make a list longer and longer.
+/// HC12: a client that retries one read forever, while no body is released, must not make a list longer and longer.
 #[test]
 fn hc12_a_body_named_for_ever_stands_in_a_bounded_list() {
     let settings = StoreSettings { bodies_max: 4, unordered_max: 4, unordered_bytes: 1 << 10 };

@@ -1,7 +1,7 @@
 //! Free slots, of which the lowest is taken first.
 //!
-//! A bit for each slot, above them a bit for each word that has any, and so on up to a single word: taking and giving back touch a
-//! word of each level, or fewer.
+//! A bit for each slot, above them a bit for each word that has any, and so on up to a single word: taking and giving
+//! back touch a word of each level, or fewer.
 
 use super::slots::Slot;
 

@@ -27,7 +27,8 @@ const MAGIC: u64 = u64::from_be_bytes(*b"HCTABLE1");
 /// Numbers of a session are kept at most this far above its floor, whatever its window was.
 const ABOVE_MAX: u64 = 1 << 16;
 
-/// Places that the rings of all sessions may have together though present windows are narrower than those that were: 64 MB.
+/// Places that the rings of all sessions may have together though present windows are narrower than those that were: 64
+/// MB.
 const PLACES_MIN: u64 = 1 << 24;
 
 /// The bytes are not a valid table image.

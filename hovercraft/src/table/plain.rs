@@ -3,8 +3,9 @@
 //! IDs are stored in timestamp order, which is the order in which they expire. An ID that a standard R2P2 client has
 //! reused is stored once per use, and a lookup finds the last one.
 //!
-//! Memory follows the request rate, not the limit. When the ring is full, new ids go into one of twice the size, and the full one is
-//! dropped when its ids have expired. No id is moved, because rehashing millions of them would take longer than an election timeout.
+//! Memory follows the request rate, not the limit. When the ring is full, new ids go into one of twice the size, and
+//! the full one is dropped when its ids have expired. No id is moved, because rehashing millions of them would take
+//! longer than an election timeout.
 
 use r2p2::request_id::ClientAddress;
 

@@ -25,7 +25,8 @@ const POSITIONS: u32 = 1 << 31;
 const PAGE: usize = 512;
 
 impl Ring {
-    /// Room for at least `capacity` ids. Unless it is `reserved` now, their memory is allocated page by page when first used.
+    /// Room for at least `capacity` ids. Unless it is `reserved` now, their memory is allocated page by page when first
+    /// used.
     pub(super) fn new(capacity: usize, reserved: bool, seed: u64) -> Self {
         let index = Index::new(capacity);
         let mask = u32::try_from(index.capacity() - 1).unwrap_or(u32::MAX);

@@ -15,7 +15,8 @@ pub(super) struct Session {
     floor: u64,
     /// Stamp of its last applied entry.
     touched_us: u64,
-    /// Slot + 1 of number `n` at `n` modulo the length, a power of two, for numbers in `floor .. floor + length`; 0 = none.
+    /// Slot + 1 of number `n` at `n` modulo the length, a power of two, for numbers in `floor .. floor + length`; 0 =
+    /// none.
     ring: Vec<u32>,
     /// How many numbers have a slot.
     kept: usize,

@@ -172,7 +172,7 @@ fn hc7b_sessions_expire_by_log_time_since_their_last_applied_entry() {
     let session = replica.open(5, 0);
     let at = |stamp_us| Request { stamp_us, ..request(EntryKind::Write, session, 1) };
     executed(replica.apply(at(EXPIRY_US)));
-    // Whatever becomes of an entry, the session was heard of: a repetition, a refusal, a read.
+    // Whatever becomes of an entry, the session was used: a duplicate, a refusal, a read.
     repeated(replica.apply(at(2 * EXPIRY_US)));
     let above = Request {
         id: RequestId::new(client(1), session, 50),
@@ -295,7 +295,7 @@ fn hc7c_address_port_id_and_hash_tell_plain_requests_apart() {
     executed(replica.apply(Request { id: RequestId { client: client(2), ..base.id }, ..base }));
     executed(replica.apply(plain(2, 0)));
     executed(replica.apply(Request { hash: 100, ..base }));
-    // Nothing else does: kept once, whatever form the repetition has.
+    // Nothing else does: kept once, whatever form the duplicate has.
     repeated(replica.apply(Request {
         plain: true,
         len: 5,
@@ -310,7 +310,7 @@ fn hc7c_the_window_counts_from_the_first_entry() {
     executed(replica.apply(plain(1, 0)));
     repeated(replica.apply(plain(1, WINDOW_US / 2)));
     repeated(replica.apply(plain(1, WINDOW_US)));
-    // The repetitions have not prolonged it; and the stamp expires before its own entry is judged (HC7e).
+    // The duplicates have not extended it. The stamp expires before its own entry is judged (HC7e).
     executed(replica.apply(plain(1, WINDOW_US + 1)));
 }
 

@@ -125,7 +125,8 @@ impl Encoder {
         writer.finish(Kind::Aggregate, head, raw)
     }
 
-    /// Asks for the first of `wanted` that fit, at most [`super::body::WANTED_MAX`]; at least one, which `question` is about.
+    /// Asks for the first of `wanted` that fit, at most [`super::body::WANTED_MAX`]; at least one, which `question` is
+    /// about.
     pub fn body_request(
         &self,
         packet: &mut Packet,

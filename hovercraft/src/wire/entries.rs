@@ -246,7 +246,7 @@ pub(super) fn read_requests(bytes: &[u8], out: &mut Vec<Entry<Request>>) -> bool
     })
 }
 
-/// What follows the word that says whose bodies are here, if that names all these requests, and their lengths are its length.
+/// The bytes after the bitmap of bodies, if the bitmap lists all these requests and their lengths add up.
 pub(super) fn bodies_of_all<'a>(entries: &[Entry<Request>], rest: &'a [u8]) -> Option<&'a [u8]> {
     let (present, bytes) = rest.split_first_chunk()?;
     let all = 1_u32.checked_shl(u32::try_from(entries.len()).ok()?)? - 1;

@@ -360,7 +360,8 @@ pub enum Field {
 }
 
 impl Aggregate {
-    /// The set by ids: `voters` are the epoch's, in the order of its configuration; `None` when the set names more than there are.
+    /// Converts the bitmap to node IDs. `voters` are the epoch's voters in configuration order. `None` if the bitmap
+    /// has a bit beyond them.
     #[must_use]
     pub fn set_among(&self, voters: &[Member]) -> Option<NodeSet> {
         let (mut set, mut left) = (NodeSet::EMPTY, self.voters);

@@ -1,4 +1,5 @@
-//! Messages between nodes that came after [`NodeMessage`](super::NodeMessage) was frozen. [`parse`](super::parse()) refuses their kinds.
+//! Messages between nodes that came after [`NodeMessage`](super::NodeMessage) was frozen. [`parse`](super::parse())
+//! refuses their kinds.
 
 use raft_core::ids::{LogIndex, Term};
 use zerocopy::byteorder::network_endian::U64;

@@ -34,7 +34,7 @@ pub struct Slot {
 pub struct OrderNumber(u32);
 
 impl OrderNumber {
-    /// The `count`-th order of a term, which is for so many voters, 1 to [`SLOTS_MAX`], of whom the one in place `leader` leads.
+    /// The `count`-th order of a term, for 1 to [`SLOTS_MAX`] voters with the leader at position `leader`.
     #[must_use]
     pub fn new(count: u32, voters: usize, leader: usize) -> Self {
         debug_assert!(voters <= SLOTS_MAX && leader < voters);
@@ -85,7 +85,8 @@ pub struct Configure<'a> {
     pub term: Term,
     /// Its number.
     pub number: OrderNumber,
-    /// Nothing below is committed (HC2a): the term's first index, or the first above the base. Counted from the base, as in a [`Ticket`].
+    /// Nothing below is committed (HC2a): the term's first index, or the first above the base. Counted from the base,
+    /// as in a [`Ticket`].
     pub floor: u32,
     /// In the order of the configuration.
     pub voters: SlotList<'a>,

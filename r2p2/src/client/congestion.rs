@@ -1,8 +1,8 @@
 //! Client-side congestion control for an overloaded cluster (design HC20b, HC20c).
 //!
-//! A refusal that names a retry time starts a congestion window. It bounds how far above the floor a request may be sent, shrinks by a
-//! quarter per round trip with refusals, and grows by one per window of answers. So the excess waits at the client, where it costs the
-//! cluster nothing and where its outcome is certain.
+//! A refusal that names a retry time starts a congestion window. It bounds how far above the floor a request may be
+//! sent, shrinks by a quarter per round trip with refusals, and grows by one per window of answers. So the excess waits
+//! at the client, where it costs the cluster nothing and where its outcome is certain.
 //!
 //! Invariants:
 //! - G1. While there is a window, a request is not sent if too little of its timeout is left. It ends as not sent.
@@ -39,7 +39,8 @@ pub(super) struct Congestion {
     shrunk_at: Instant,
     /// The count of answers when it last changed.
     answered: u64,
-    /// Since when answers have come without a long pause, and when the last one came. Each with the count of answers then.
+    /// Since when answers have come without a long pause, and when the last one came. Each with the count of answers
+    /// then.
     began: (Instant, u64),
     latest: (Instant, u64),
     /// When G2 last held.
@@ -172,7 +173,8 @@ impl Client {
         elapsed >= self.reserve() && needed > u128::from(answered) * timeout.as_micros()
     }
 
-    /// When [`Self::follow_congestion`] has to be called at the latest. It is late on purpose, so that one wake-up drops many requests.
+    /// When [`Self::follow_congestion`] has to be called at the latest. It is late on purpose, so that one wake-up
+    /// drops many requests.
     #[inline]
     pub(super) fn congestion_deadline(&self) -> Option<Instant> {
         let pause = self.congestion.as_ref()?.pause;

@@ -1,12 +1,15 @@
 //! Loss detection from measured round trips, after RACK-TLP (RFC 8985) and RFC 9002.
 //!
-//! A request is retried early in two cases. *Gap*: a request that was sent later has been answered. *Probe*: nothing has been answered
-//! for a probe timeout, and it is the oldest open request. The retry timer in `requests.rs` remains as the fallback.
+//! A request is retried early in two cases. *Gap*: a request that was sent later has been answered. *Probe*: nothing
+//! has been answered for a probe timeout, and it is the oldest open request. The retry timer in `requests.rs` remains
+//! as the fallback.
 //!
 //! Invariants:
 //! - D1. During a silence only one request is probed, at doubling intervals. So early retries do not feed an overload.
-//! - D2. Retries after gaps are paid for by answers: at most one for five, and one for 128 if the retries turn out needless.
-//! - D3. Each needless retry widens the margin, and each answer narrows it a little. That settles below 1 % of needless retries.
+//! - D2. Retries after gaps are paid for by answers: at most one for five, and one for 128 if the retries turn out
+//!   needless.
+//! - D3. Each needless retry widens the margin, and each answer narrows it a little. That settles below 1 % of needless
+//!   retries.
 //! - D4. Early retries do not count as timeouts: they do not make a client leave the multicast group or a middlebox.
 
 use core::net::SocketAddr;
@@ -112,8 +115,8 @@ impl Loss {
 
 impl Client {
     /// Derives retry times from measured round trips from now on, so that a lost packet costs about two of them.
-    /// [`ClientConfig::retry_after`](super::ClientConfig::retry_after) becomes the least value of the fallback timer. Long requests are
-    /// paced by feedback. Without a session this has no effect on retries.
+    /// [`ClientConfig::retry_after`](super::ClientConfig::retry_after) becomes the least value of the fallback timer.
+    /// Long requests are paced by feedback. Without a session this has no effect on retries.
     pub fn enable_loss_detection(&mut self) {
         self.loss.is_enabled = self.config.mode == Mode::Session;
         self.long.enable_feedback();

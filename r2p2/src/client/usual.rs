@@ -165,7 +165,7 @@ mod tests {
         sent
     }
 
-    /// Answers come late, twice, never, damaged, and from anybody.
+    /// Replies are delayed, duplicated, lost, corrupted, and sent from any address.
     #[test]
     fn u2_the_long_way_does_the_same() {
         for seed in 0..20 {

@@ -8,7 +8,8 @@ use crate::Instant;
 const PERIOD: Duration = Duration::from_millis(10);
 /// A path that loses more than one packet in this many is congested. Less is taken for random loss.
 const TOLERATED: usize = 8;
-/// The burst stays within this factor of its first size. All receivers share it, so one of them must not stop the others.
+/// The burst stays within this factor of its first size. All receivers share it, so one of them must not stop the
+/// others.
 const RANGE: u16 = 16;
 
 #[derive(Clone, Debug)]

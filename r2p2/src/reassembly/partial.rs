@@ -168,7 +168,8 @@ impl Partial {
             (false, false) => Fit::Other,
             (true, _) if !plain => Fit::Part,
             (true, true) => {
-                // A request's later packets follow an ACK; those of an answer leave with the first, whose copy may come behind them.
+                // A request's later packets follow an ACK; those of an answer leave with the first, whose copy may come
+                // behind them.
                 let next = self.held == 1 || packet.header.kind == MessageKind::Response;
                 let copy = next && now < self.active_at + COPY_WITHIN;
                 if copy { Fit::Copy } else { Fit::Restarts }

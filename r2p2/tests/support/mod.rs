@@ -33,7 +33,7 @@ pub(crate) struct World {
     pub(crate) serve: fn(&[u8]) -> Result<Vec<u8>, Refusal>,
     /// Requests executed, by session and number, and how often.
     pub(crate) executed: BTreeMap<(u64, u64), u32>,
-    /// Replies kept for repetitions, as a session table does.
+    /// Replies stored for retries, as a session table does.
     replies: BTreeMap<(u64, u64), Result<Vec<u8>, Refusal>>,
     pub(crate) sessions: BTreeSet<u64>,
     pub(crate) events: Vec<(Instant, Event)>,

@@ -1,4 +1,5 @@
-//! Scripts: stanzas of commands, `----`, and what they print. `REWRITE=1` writes what is printed; the diff is the review.
+//! Scripts: stanzas of commands, `----`, and what they print. `REWRITE=1` writes what is printed; the diff is the
+//! review.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use r2p2::header::{MessageKind, Place};
 use r2p2::packet::Packet;
 
-/// Runs every script of a folder under `tests/scripts`; `start` makes what takes the commands of one script.
+/// Runs every script of a directory under `tests/scripts`; `start` makes what takes the commands of one script.
 pub(crate) fn run_all<T>(folder: &str, start: fn() -> T, command: fn(&mut T, &[&str]) -> String) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(folder);
     let mut scripts = 0;

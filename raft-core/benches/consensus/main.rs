@@ -6,9 +6,9 @@
 //! cargo bench -p raft-core -- --json FILE         .. the table as JSON, too
 //! ```
 //!
-//! Nanoseconds are CPU time of the thread, the least and the median of several repetitions in which the cores take turns.
-//! Instructions are counted by callgrind, for which this program runs itself again. See `raft_core_peers` for the work; a
-//! node that applied anything else than was appended fails the run.
+//! Nanoseconds are CPU time of the thread, the least and the median of several repetitions in which the cores take
+//! turns. Instructions are counted by callgrind, for which this program runs itself again. See `raft_core_peers` for
+//! the work; a node that applied anything else than was appended fails the run.
 #![allow(clippy::unwrap_used, reason = "a bench fails by panicking")]
 
 mod ours;

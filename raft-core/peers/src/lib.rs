@@ -49,8 +49,8 @@ pub trait Core {
     /// Three nodes, of which the first has been elected, and that append `batch` commands at a time.
     fn new(batch: usize) -> Self;
 
-    /// A turn of the leader: answers that wait for it, what they commit, the next batch, messages to the followers. Never
-    /// inlined, so that its instructions can be told from those of the followers.
+    /// A turn of the leader: answers that wait for it, what they commit, the next batch, messages to the followers.
+    /// Never inlined, so that its instructions can be told from those of the followers.
     fn lead(&mut self, commands: &[Command]);
 
     /// A turn of a follower, 1 or 2: messages that wait for it, what they commit, its answers.

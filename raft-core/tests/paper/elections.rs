@@ -176,7 +176,8 @@ fn s52_a_majority_of_votes_of_the_same_term_wins() {
     }
 }
 
-/// The same member twice is no majority; nor is a yes of an earlier term, or one to the question before (faults.md R25).
+/// The same member twice is no majority; nor is a yes of an earlier term, or one to the question before (faults.md
+/// R25).
 #[test]
 fn s52_votes_are_a_set_of_one_term() {
     let mut post = Post::new(5);
@@ -214,8 +215,8 @@ fn s52_one_vote_per_term_for_who_came_first() {
     }
 }
 
-/// "Once a candidate wins an election, it becomes leader. It then sends heartbeat messages to all of the other servers to
-/// establish its authority": its no-op.
+/// "Once a candidate wins an election, it becomes leader. It then sends heartbeat messages to all of the other servers
+/// to establish its authority": its no-op.
 #[test]
 fn s52_a_winner_speaks_to_all_at_once() {
     let mut post = Post::new(3);
@@ -229,9 +230,9 @@ fn s52_a_winner_speaks_to_all_at_once() {
     );
 }
 
-/// "If the leader's term … is at least as large as the candidate's current term, then the candidate recognizes the leader
-/// as legitimate and returns to follower state. If the term in the RPC is smaller … then the candidate rejects the RPC and
-/// continues in candidate state."
+/// "If the leader's term … is at least as large as the candidate's current term, then the candidate recognizes the
+/// leader as legitimate and returns to follower state. If the term in the RPC is smaller … then the candidate rejects
+/// the RPC and continues in candidate state."
 #[test]
 fn s52_a_candidate_yields_to_a_leader_of_its_term_only() {
     let mut post = Post::with_logs(&[&[3], &[3], &[3]]);
@@ -286,7 +287,7 @@ fn s52_election_timeouts_are_drawn_from_the_interval() {
     }
 }
 
-/// What is asked before an election moves nobody (I4).
+/// A pre-vote changes no node's state (I4).
 #[test]
 fn asking_first_moves_nobody() {
     let mut post = Post::with_logs(&[&[1, 1], &[1], &[1, 1]]);
@@ -301,7 +302,7 @@ fn asking_first_moves_nobody() {
     );
 }
 
-/// A leader that lives is left alone (I5), by candidates too whose term is higher, unless it hands over.
+/// A leader that lives is left alone (I5), by candidates too whose term is higher, unless it transfers leadership.
 #[test]
 fn a_leader_that_lives_is_left_alone() {
     let mut post = Post::new(3);

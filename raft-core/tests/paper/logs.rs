@@ -16,8 +16,8 @@ fn commits(post: &Post) -> Vec<u64> {
     post.hosts.iter().map(|host| host.raft.commit().to_wire()).collect()
 }
 
-/// "The leader appends the command to its log as a new entry, then issues `AppendEntries` RPCs in parallel to each of the
-/// other servers to replicate the entry."
+/// "The leader appends the command to its log as a new entry, then issues `AppendEntries` RPCs in parallel to each of
+/// the other servers to replicate the entry."
 #[test]
 fn s53_a_command_is_appended_and_sent_to_all_at_once() {
     let mut post = Post::new(3);
@@ -28,8 +28,8 @@ fn s53_a_command_is_appended_and_sent_to_all_at_once() {
     assert_eq!(post.drain_trace(), lines);
 }
 
-/// "If followers crash or run slowly, or if network packets are lost, the leader retries `AppendEntries` RPCs indefinitely
-/// (even after it has responded to the client) until all followers eventually store all log entries."
+/// "If followers crash or run slowly, or if network packets are lost, the leader retries `AppendEntries` RPCs
+/// indefinitely (even after it has responded to the client) until all followers eventually store all log entries."
 #[test]
 fn s53_the_leader_retries_until_all_hold_everything() {
     let mut post = Post::new(3);
@@ -159,8 +159,8 @@ fn s53_the_leader_goes_back_a_term_at_a_time() {
     assert_eq!(post.hosts[1].entries(), post.hosts[0].entries());
 }
 
-/// "The voter denies its vote if its own log is more up-to-date than that of the candidate": by the term of the last entry,
-/// and by length when that is the same.
+/// "The voter denies its vote if its own log is more up-to-date than that of the candidate": by the term of the last
+/// entry, and by length when that is the same.
 #[test]
 fn s541_a_voter_denies_its_vote_to_the_older_log() {
     let cases: [(&[u64], &[u64], bool); 6] = [
@@ -188,7 +188,7 @@ fn s542_entries_of_earlier_terms_are_not_counted() {
     post.settle_without(&[2]);
     assert_eq!(commits(&post)[0], 3);
 
-    // Everybody acknowledges what was there before the no-op, nobody the no-op.
+    // All followers acknowledge the entries before the no-op, and none the no-op.
     let mut post = Post::with_logs(&[&[1, 2], &[1, 2], &[1, 2]]);
     post.timeout(0);
     for _ in 0..2 {
@@ -248,8 +248,8 @@ fn hc11b_who_is_not_named_says_nothing_to_an_append() {
     }
 }
 
-/// HC11b: who was left out and is taken in again answers, though its log has yet to come to the entry that names it. A leader that had
-/// not committed what left it out may have sent before it did.
+/// HC11b: who was left out and is taken in again answers, though its log has yet to come to the entry that names it. A
+/// leader that had not committed what left it out may have sent before it did.
 #[test]
 fn hc11b_who_is_taken_in_again_answers_before_its_log_says_so() {
     let mut host = Host::new(member(2), birth(3), 1, ms(0));
@@ -321,7 +321,8 @@ fn s6_a_joint_configuration_commits_by_both_majorities() {
     }
 }
 
-/// Section 6: "the leader steps down" once a configuration without it is committed, and begins no other change before it does.
+/// Section 6: "the leader steps down" once a configuration without it is committed, and begins no other change before
+/// it does.
 #[test]
 fn s6_a_leader_that_is_left_out_changes_nothing_more() {
     let ack = |at| {
@@ -351,8 +352,8 @@ fn s6_a_leader_that_is_left_out_changes_nothing_more() {
     assert_eq!(host.raft.role(), Role::Follower);
 }
 
-/// HC1b: entries of an earlier leader, which this term's may not have, are not acknowledged to it, however far its append
-/// reaches.
+/// HC1b: entries of an earlier leader, which this term's may not have, are not acknowledged to it, however far its
+/// append reaches.
 #[test]
 fn hc1b_what_is_not_verified_is_not_acknowledged() {
     let mut disk = Disk::default();

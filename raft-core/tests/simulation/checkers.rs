@@ -19,11 +19,11 @@ pub struct Checkers {
     votes: BTreeMap<(Member, Term), NodeId>,
     /// Every entry that ever stood in a log, and the term of the one before it.
     written: BTreeMap<(LogIndex, Term), (Payload<Number>, Term)>,
-    /// What is committed, and the term in which somebody first said so.
+    /// What is committed, and the term in which a node first reported it.
     committed: BTreeMap<LogIndex, (Entry<Number>, Term)>,
-    /// What a term's leader holds at an index, by its own log and everybody's acknowledgements.
+    /// What a term's leader holds at an index, by its own log and the followers' acknowledgements.
     acknowledged: BTreeMap<(Term, LogIndex), Entry<Number>>,
-    /// Term and commit index of each life.
+    /// Term and commit index of each incarnation.
     lives: BTreeMap<Member, (Term, LogIndex)>,
     pub seen: Seen,
 }
@@ -55,7 +55,7 @@ impl Checkers {
             match event {
                 Event::Did(Output::BecameLeader { term, first }) => {
                     self.seen.leaders += 1;
-                    // A cluster of one asks nobody.
+                    // A cluster of one needs no votes.
                     self.votes_for_itself(me, *term);
                     self.leads(host, *term);
                     // Its no-op opens the term (HC2a).
@@ -134,7 +134,7 @@ impl Checkers {
             u64::from(finished && host.raft.configuration_at(epoch.prev()).is_joint());
     }
 
-    /// What a node counted in the life that ends now.
+    /// What a node counted in the incarnation that ends now.
     pub fn count(&mut self, host: &Host) {
         let counters = host.raft.counters();
         self.seen.by_aggregator += counters.quorum_acks;

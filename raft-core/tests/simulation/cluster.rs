@@ -31,11 +31,11 @@ pub struct Cluster {
     pub memory: bool,
     /// Members come and go; the log then keeps everything.
     pub membership: bool,
-    /// Entries are let go whoever still needs them.
+    /// Entries are released even if a follower still needs them.
     pub careless: bool,
     /// When a paused host goes on.
     paused: Vec<Instant>,
-    /// Writes that complete then, of that life.
+    /// Writes that complete then, of that incarnation.
     disks: BTreeMap<(Instant, u64), (usize, u64)>,
     lives: Vec<u64>,
     writes: u64,
@@ -222,7 +222,7 @@ impl Cluster {
         }
     }
 
-    /// Somebody asks whoever says that it leads.
+    /// A client sends a request to a node that claims to be the leader.
     fn request(&mut self) {
         let place = self.random.place(self.hosts.len());
         let number = self.requests;
@@ -268,7 +268,7 @@ impl Cluster {
         self.tell();
     }
 
-    /// What was on its way to the disk is lost; in memory mode, everything, and it is nobody that anyone knows.
+    /// Pending writes are lost. In memory mode all state is lost, and the node has a new incarnation.
     fn restart(&mut self, place: usize) {
         if self.memory && !self.can_spare(self.hosts[place].raft.me()) {
             return;

@@ -32,7 +32,7 @@ impl Cluster {
         self.step(place, |host, now| host.raft.end_burst(now));
     }
 
-    /// A change under way is finished; otherwise somebody becomes a learner, or voters change.
+    /// Finishes a change in progress. Otherwise a node becomes a learner, or voters change.
     fn next_configuration(&mut self, place: usize) -> Configuration<()> {
         let mut next = self.hosts[place].raft.configuration().clone();
         if next.is_joint() {
@@ -46,7 +46,7 @@ impl Cluster {
             next.learners.push(other);
             return next;
         }
-        // Learners take a seat, or that of their earlier life; voters leave theirs: several at once.
+        // Learners take a seat, or that of their previous incarnation; voters leave theirs: several at once.
         next.outgoing = next.voters.clone();
         let leaving = self.random.one_of(&[0, 300, 700]);
         next.voters.retain(|_| !self.random.chance(leaving));

@@ -95,7 +95,7 @@ impl Weather {
     }
 }
 
-/// Packets under way, by the moment of their arrival.
+/// Packets in flight, by the moment of their arrival.
 #[derive(Clone, Debug, Default)]
 pub struct Network {
     under_way: BTreeMap<(Instant, u64), (Member, NodeId, Packet)>,
@@ -147,7 +147,7 @@ impl Network {
                 }
             }
             2 => {
-                // One hears nobody, or is heard by nobody.
+                // One node cannot receive, or cannot send.
                 let one = random.place(nodes);
                 if random.chance(500) {
                     self.blocked[one] = u16::MAX;

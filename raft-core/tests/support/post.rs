@@ -25,7 +25,8 @@ impl Post {
         Self::with_logs(&vec![&[][..]; voters])
     }
 
-    /// A node per log, whose entries are of these terms; numbered by their index. Each is in the term of its last entry.
+    /// A node per log, whose entries are of these terms; numbered by their index. Each is in the term of its last
+    /// entry.
     pub fn with_logs(logs: &[&[u64]]) -> Self {
         let last = |log: &&[u64]| log.last().copied().unwrap_or(0);
         Self::with_terms(logs, &logs.iter().map(last).collect::<Vec<_>>())
@@ -70,7 +71,7 @@ impl Post {
         self.step(at, |host, now| host.raft.tick(now));
     }
 
-    /// Time moves, and nobody notices yet.
+    /// Advances time without running timers.
     pub fn pass(&mut self, span: Duration) {
         self.now += span;
     }
@@ -128,7 +129,7 @@ impl Post {
         }
     }
 
-    /// The oldest message of all arrives, unless it is to or from somebody who is `away`.
+    /// The oldest message of all arrives, unless it is to or from a node that is `away`.
     fn arrive(&mut self, away: &[usize]) {
         let (from, to, packet) = self.mail.remove(0);
         let gone = |node: NodeId| away.contains(&node.place()) || node.place() >= self.hosts.len();
@@ -165,7 +166,7 @@ impl Post {
         panic!("n{at} does not win");
     }
 
-    /// The process ends and begins anew with what its disk holds, or, in another life, with nothing.
+    /// The process ends and begins anew with what its disk holds, or, as a new incarnation, with nothing.
     pub fn restart(&mut self, at: usize, life: Option<Member>) {
         let voters = self.hosts[at].raft.configuration_at(LogIndex::ZERO).clone();
         let disk = self.hosts[at].disk.clone();

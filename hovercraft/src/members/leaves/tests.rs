@@ -94,7 +94,7 @@ fn l1_the_next_one_goes_when_the_last_one_votes_again() {
     assert_eq!(cluster.ask(21, 2, 1), Word::Granted, "its answer was lost");
     cluster.round(THREE);
     assert_eq!(cluster.ask(40, 3, 1), not_before(2));
-    // Its next life has taken the place over, and that is not committed: the joint configuration is still in force.
+    // Its next incarnation has replaced it, and that is not committed: the joint configuration is still in force.
     let (now, before) = (&[(1, 1), (2, 9), (3, 1)], THREE);
     cluster.configurations = vec![configuration(now, before), configuration(now, &[])];
     cluster.round(now);

@@ -13,7 +13,8 @@ use crate::wire::CHUNK_LEN;
 const PART_CHUNKS: usize = 64;
 /// A chunk that a later one has overtaken is lost when its round trip is overdue by at least this.
 const REORDERING: Duration = Duration::from_millis(1);
-/// All chunks in flight are lost when nothing has arrived for a round trip and at least this. A busy source may stall that long.
+/// All chunks in flight are lost when nothing has arrived for a round trip and at least this. A busy source may stall
+/// that long.
 const SILENCE: Duration = Duration::from_millis(20);
 /// The source hears from the receiver at least this often.
 const ALIVE_EVERY: Duration = Duration::from_millis(100);
@@ -66,7 +67,8 @@ impl Chunks {
         }
     }
 
-    /// The next request that is due: its first chunk and its bitmap. An empty bitmap only shows that the receiver is alive.
+    /// The next request that is due: its first chunk and its bitmap. An empty bitmap only shows that the receiver is
+    /// alive.
     pub(super) fn ask(&mut self, now: Instant) -> Option<(u64, u64)> {
         if now < self.next_ask {
             return None;

@@ -1,8 +1,8 @@
-//! HC7c: ids of published clients, which come again.
+//! HC7c: IDs of standard R2P2 clients, which are reused.
 
 use super::*;
 
-/// A published client's write, copies of which may have come up to `back_us` before its stamp.
+/// A standard R2P2 client's write, copies of which may have come up to `back_us` before its stamp.
 fn published(number: u64, stamp_us: u64, back_us: u64) -> Request {
     let above_floor = u16::try_from(back_us / 16).unwrap();
     Request { plain: true, above_floor, ..plain(number, stamp_us) }

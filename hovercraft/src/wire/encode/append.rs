@@ -81,8 +81,8 @@ impl AppendWriter<'_> {
         self.raw.flags = U16::new(self.raw.flags.get() | CONFIGURATION);
     }
 
-    /// Puts the body of entry `place` (0 = the first one carried) into the append; places ascend. False when it does not
-    /// fit: it has to be there before the append.
+    /// Puts the body of entry `place` (0 = the first one carried) into the append; places ascend. False when it does
+    /// not fit: it has to be there before the append.
     pub fn body(&mut self, place: usize, body: &[u8]) -> bool {
         assert!(self.missing == 0 && self.present >> place == 0, "bodies follow entries, in order");
         let bitmap_len = if self.bodies_at.is_none() { size_of::<u32>() } else { 0 };
