@@ -130,7 +130,7 @@ pub enum FoundError {
     Snapshot,
     /// The hashes in the log are under a key that this node cannot unwrap (HC6b).
     #[error(
-        "it was written under the cluster key with check value {0}, which this node does not have. Add that key as the \
+        "it was written under the cluster key with check value {0}, which this node does not have: add that key as the \
          second line of key_file, or move the data directory aside while a majority of the other nodes is serving"
     )]
     Key(KeyCheck),
