@@ -1,14 +1,14 @@
-//! When to send: a schedule that no answer can move (open loop).
+//! The open-loop schedule, which does not depend on replies.
 //!
-//! Each thread walks its own [`Arrivals`]: moments in nanoseconds since the run began, drawn from a seeded stream and
-//! from nothing else. A late sender therefore cannot thin out the load, and latency counted from the scheduled moment
-//! includes the time a request waited for the sender (the original counts from the actual send; wire.md 5.4).
+//! Each thread iterates its own [`Arrivals`]: times in nanoseconds since the start, drawn only from a seeded stream. A
+//! late sender therefore cannot reduce the load, and latency from the scheduled time includes the wait for the sender.
+//! The original Lancet measures from the actual send (wire.md 5).
 //!
 //! Invariants:
-//! - A1. Moments never decrease, and all lie before the end of the run.
-//! - A2. The same rate, seed and thread give the same moments, whatever was sent or answered.
-//! - A3. The threads' schedules together have the run's rate: exponential gaps stay exponential when merged, and fixed
-//!   schedules interleave evenly, thread `k` of `n` starting `k` gaps of the whole late.
+//! - A1. Times never decrease, and all are before the end of the run.
+//! - A2. The same rate, seed and thread give the same times, regardless of sends and replies.
+//! - A3. The threads' schedules add up to the run's rate. Merged exponential gaps stay exponential. Fixed schedules
+//!   interleave evenly, because thread `k` of `n` starts `k` overall gaps late.
 
 use core::ops::Range;
 use core::time::Duration;
@@ -18,12 +18,12 @@ use rand::RngExt;
 
 use crate::random::{Purpose, Stream, stream};
 
-/// How gaps between requests are distributed.
+/// The distribution of inter-arrival times.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub enum Gaps {
-    /// Memoryless: a Poisson process, as of many independent users.
+    /// Exponential gaps: a Poisson process, as from many independent users.
     Exponential,
-    /// All equal.
+    /// Equal gaps.
     Fixed,
 }
 
@@ -32,7 +32,7 @@ pub enum Gaps {
 pub struct Schedule {
     /// Distribution of the gaps.
     pub gaps: Gaps,
-    /// Requests per second, all threads together; above zero.
+    /// Requests per second over all threads. Must be positive.
     pub rate: f64,
     /// How long requests are scheduled.
     pub duration: Duration,
@@ -42,30 +42,30 @@ pub struct Schedule {
     pub threads: u32,
 }
 
-/// One thread's part of the schedule: moments in nanoseconds since the start.
+/// One thread's part of the schedule, as times in nanoseconds since the start.
 #[derive(Clone, Debug)]
 pub struct Arrivals {
     gaps: Gaps,
     /// Mean gap of this thread, in nanoseconds.
     gap_ns: f64,
-    /// The last moment drawn, in nanoseconds; a fraction is kept so that rounding does not add up.
+    /// The last time drawn, in nanoseconds. The fraction prevents rounding errors from accumulating.
     at_ns: f64,
     end_ns: f64,
     random: Stream,
-    /// Moments that are drawn already: logarithms that stand together do not wait for each other.
+    /// Times drawn in advance. Computing the logarithms in a batch lets the CPU overlap them.
     drawn: [u64; AHEAD],
-    /// Those of them that are still to be given out.
+    /// The indexes in `drawn` that are not consumed yet.
     left: Range<usize>,
 }
 
 const AHEAD: usize = 64;
 
 impl Schedule {
-    /// The part of `thread`, counted from 0.
+    /// The part of the schedule for `thread`, counted from 0.
     ///
     /// # Panics
     ///
-    /// When the schedule has no threads or no rate, or `thread` is none of them.
+    /// If the schedule has no threads or no rate, or `thread` is out of range.
     #[must_use]
     pub fn of_thread(&self, thread: u32) -> Arrivals {
         assert!(self.rate > 0.0 && self.rate.is_finite(), "a schedule has a rate");
@@ -96,7 +96,7 @@ impl Arrivals {
         for (moment, gap) in self.drawn.iter_mut().zip(gaps) {
             at_ns += gap * self.gap_ns;
             *moment = nanoseconds(at_ns);
-            // Half a nanosecond forgives the rounding of a sum of equal gaps.
+            // Half a nanosecond absorbs the rounding error in a sum of equal gaps.
             count += usize::from(at_ns + 0.5 < self.end_ns);
         }
         (self.at_ns, self.left) = (at_ns, 0..count);

@@ -1,8 +1,10 @@
-//! One thread's connections to the cluster: a socket and a session each, waited for together; or one on another queue.
+//! One thread's connections to the cluster. Each has a socket and a session, and they are polled together. On other
+//! back ends there is a single connection.
 //!
 //! Invariants:
-//! - X1. A connection takes a turn when a packet is there or its deadline has come. Each turn costs a system call.
-//! - X2. Requests are spread over the connections in turn; one whose window is full is passed over.
+//! - X1. A connection is polled only when it has a packet or its deadline has passed, because each poll costs a system
+//!   call.
+//! - X2. Requests are distributed round-robin, skipping connections whose window is full.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -26,61 +28,61 @@ use crate::random::{Purpose, stream_seed};
 use crate::stop::Stop;
 use crate::workload::Kind;
 
-/// Sockets that one look finds ready, at most; the rest are found by the next.
+/// Maximum number of ready sockets per poll. The next poll finds the rest.
 const READY_MAX: usize = 64;
 
-/// Why a thread has no connections; the source says the rest.
+/// An error in opening a thread's connections. The source has the details.
 #[derive(Debug, Error)]
 pub enum ConnectionsError {
     /// A connection could not be made.
     #[error("connection {place}")]
     Connect {
-        /// Which one of this thread, from 0.
+        /// The index of the connection in this thread.
         place: u32,
-        /// What the connection failed on.
+        /// The cause.
         source: ConnectError,
     },
-    /// DPDK, or that this program is without it.
+    /// DPDK failed, or the program was built without it.
     #[error("--dpdk: {0}")]
     Dpdk(String),
-    /// AF_XDP.
+    /// `AF_XDP` failed.
     #[error("--xdp: {0}")]
     Xdp(String),
-    /// The system cannot watch the sockets.
+    /// The sockets cannot be polled.
     #[error("cannot poll the sockets: {0}. Raise the open file limit (`ulimit -n`)")]
     Watch(#[from] Errno),
 }
 
-/// A client on whichever back end.
+/// A client on any back end.
 pub type AnyClient = Client<Box<dyn Queue>>;
 
 /// One thread's connections.
 pub struct Connections {
     clients: Vec<AnyClient>,
-    /// Watches the sockets; none for the only connection, on a queue that has no socket.
+    /// The epoll instance. `None` for a single connection on a queue without a socket.
     watch: Option<OwnedFd>,
     events: Vec<epoll::Event>,
-    /// Places of the clients that have a packet to read.
+    /// Indexes of the clients that have a packet to read.
     ready: Vec<usize>,
-    /// Place of the client that the next request goes to.
+    /// Index of the client for the next request.
     next: usize,
-    /// Clients that have something to hand to the network.
+    /// Clients with unflushed packets.
     unflushed: Vec<usize>,
-    /// Each client's deadline, and a time that none of them is before.
+    /// Each client's deadline, and a lower bound of all deadlines.
     deadlines: Vec<Instant>,
     earliest: Instant,
     tick: Duration,
     ticked_at: Instant,
-    /// Of all clients, when last asked.
+    /// The totals over all clients at the last query.
     seen: Packets,
 }
 
-/// What clients did beside sending each request once. Totals.
+/// Total NACKs and retries of the clients.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Packets {
-    /// Refusals after which a request is repeated (NACKs).
+    /// NACKs, after which a request is retried.
     pub nacks: u64,
-    /// Requests sent again.
+    /// Retries sent.
     pub retries: u64,
 }
 
@@ -113,11 +115,11 @@ fn connect(
 }
 
 impl Connections {
-    /// Connects `count` clients for `thread`; `tick` bounds how long a turn waits.
+    /// Connects `count` clients for `thread`. `tick` bounds the wait in each poll.
     ///
     /// # Errors
     ///
-    /// [`ConnectionsError`] for the first that cannot be made; those before it are closed.
+    /// [`ConnectionsError`] for the first connection that fails. Earlier connections are closed.
     pub fn open(
         cluster: &Cluster,
         options: &Options,
@@ -144,7 +146,7 @@ impl Connections {
         let watch = epoll::create(CreateFlags::CLOEXEC)?;
         let mut clients = Vec::new();
         for place in 0..count {
-            // Connections of a thread differ in what they draw, too.
+            // Each connection of a thread gets its own random stream.
             let seed = stream_seed(seed ^ u64::from(place) << 32, thread, Purpose::Endpoint);
             let options = Options { seed: Some(seed), ..*options };
             match connect(&watch, place, cluster, &options, stop) {
@@ -158,11 +160,12 @@ impl Connections {
         Ok(Self::of(clients, Some(watch), tick))
     }
 
-    /// The only connection of the only thread, on a queue that sends from `address`. `tick` as in [`Self::open`].
+    /// Opens the single connection of a single-threaded run, on a queue that sends from `address`. `tick` is as in
+    /// [`Self::open`].
     ///
     /// # Errors
     ///
-    /// [`ConnectionsError`] when nobody answers.
+    /// [`ConnectionsError`] if no node responds.
     pub fn on(
         queue: Box<dyn Queue>,
         address: SocketAddr,
@@ -189,22 +192,22 @@ impl Connections {
             ticked_at: Instant::ZERO,
             seen: Packets::default(),
         };
-        // What opening the sessions took is no part of the load.
+        // Packets for opening the sessions are not part of the load.
         let _opening = connections.new_packets();
         connections
     }
 
-    /// Sends a request over the next connection that has room (X2), to be flushed; which one that was. `None` when all
-    /// windows are full.
+    /// Submits a request on the next connection with free capacity (X2), without flushing. Returns that connection's
+    /// index, or `None` if all windows are full.
     ///
     /// # Panics
     ///
-    /// When the request is too long: the plan was checked.
+    /// If the request is too long, which a validated plan rules out.
     pub fn submit(&mut self, kind: Kind, body: &[u8], tag: u64) -> Option<usize> {
         self.submit_at(self.clients[0].now(), kind, body, tag)
     }
 
-    /// The same at a time that was read already.
+    /// Submits a request, using a timestamp that the caller has already read.
     pub(crate) fn submit_at(
         &mut self,
         now: Instant,
@@ -235,7 +238,7 @@ impl Connections {
         None
     }
 
-    /// Hands what was submitted to the network.
+    /// Sends the submitted requests.
     pub fn flush(&mut self) {
         for place in self.unflushed.drain(..) {
             self.clients[place].flush();
@@ -244,8 +247,8 @@ impl Connections {
         }
     }
 
-    /// Waits at most `for_at_most` for a packet, then lets every connection that has something to do take a turn (X1)
-    /// and gives each completion, with its connection's place, to `take`. Whether a tick has passed.
+    /// Waits up to `for_at_most` for a packet, then polls every connection that has work (X1). Passes each completion
+    /// and its connection's index to `take`. Returns whether a tick has passed.
     pub fn turn(&mut self, for_at_most: Duration, mut take: impl FnMut(usize, Completion)) -> bool {
         let now = self.clients[0].now();
         let ticks = now >= self.ticked_at + self.tick;
@@ -268,7 +271,7 @@ impl Connections {
         ticks
     }
 
-    /// Waits until `moment`, whatever comes; sends nothing.
+    /// Waits until `moment`, regardless of arriving packets. Sends nothing.
     pub fn rest_until(&mut self, moment: Instant) {
         loop {
             let left = moment.saturating_sub(self.clients[0].now());
@@ -277,13 +280,13 @@ impl Connections {
             }
             match self.watch {
                 Some(_) => thread::sleep(left),
-                // Whoever carries the packets of such a queue may be waiting with us.
+                // The transport of such a queue may depend on this call to make progress.
                 None => self.clients[0].wait(left),
             }
         }
     }
 
-    /// What clients did since this was asked last.
+    /// NACKs and retries since the previous call.
     pub fn new_packets(&mut self) -> Packets {
         let sum = |sum: Packets, client: &AnyClient| {
             let counters = client.counters();
@@ -301,7 +304,7 @@ impl Connections {
         new
     }
 
-    /// What became of packets, all clients together. Asks the kernel: for the end of a run.
+    /// Packet counts over all clients. This queries the kernel, so call it at the end of a run.
     #[must_use]
     pub fn packet_counts(&self) -> PacketCounts {
         let mut sum = PacketCounts::default();

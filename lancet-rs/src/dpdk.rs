@@ -1,4 +1,4 @@
-//! Load from a port of DPDK instead of the kernel's sockets: feature `dpdk`.
+//! Sends the load through DPDK instead of kernel sockets (feature `dpdk`).
 
 use core::time::Duration;
 
@@ -7,11 +7,11 @@ use hovercraft_client::Options;
 use crate::cli::{DpdkPlan, Plan};
 use crate::connections::{Connections, ConnectionsError};
 
-/// The only connection of the only thread.
+/// Opens the single connection of a single-threaded run.
 ///
 /// # Errors
 ///
-/// [`ConnectionsError`]: what DPDK refused, with what to do; or that nobody answers.
+/// [`ConnectionsError`] if DPDK fails, with a remedy, or if no node responds.
 #[cfg(feature = "dpdk")]
 pub(crate) fn connect(
     plan: &Plan,
@@ -41,21 +41,21 @@ pub(crate) fn connect(
     config.port.tx_queues = 1;
     let port_options = PortOptions::new(None, group.node.nic.offloads);
     let queue = Dpdk::open_with(&eal, config, port_options).map_err(|error| told(&error))?;
-    // After the port, whose keeper is a thread that shall not share the core.
+    // Pin after opening the port, so that the port's background thread does not inherit this core.
     if let [core] = eal.lcores()[0].cpus[..] {
         let mut cores = rustix::thread::CpuSet::new();
         cores.set(core as usize);
-        // A thread that may run anywhere is only less exact.
+        // An unpinned thread is only less accurate.
         let _ = rustix::thread::sched_setaffinity(None, &cores);
     }
     Connections::on(Box::new(queue), wanted.from, &plan.cluster, options, tick)
 }
 
-/// The same in a program without DPDK.
+/// The stub for a build without DPDK.
 ///
 /// # Errors
 ///
-/// Always: how to get one that has it.
+/// Always fails, and explains how to build with DPDK.
 #[cfg(not(feature = "dpdk"))]
 pub(crate) fn connect(
     _plan: &Plan,

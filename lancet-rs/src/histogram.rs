@@ -1,17 +1,18 @@
-//! Latencies: one histogram per thread and phase, merged and never averaged.
+//! Latency histograms (HDR), one per thread and phase. They are merged, never averaged.
 //!
-//! The mean of the agents' percentiles, which the original reports, is no percentile of anything; counts of equal buckets
-//! added up are the counts of the whole (High Dynamic Range histograms).
+//! The original Lancet reports the mean of its agents' percentiles, which is not a percentile. Adding bucket counts
+//! gives the true distribution.
 //!
 //! Invariants:
-//! - L1. Merging keeps every count: a percentile of the merged histogram is that of the merged samples, to three digits.
-//! - L2. Recording allocates nothing; what is above [`LATENCY_MAX`] is kept as that.
+//! - L1. Merging keeps every count. A percentile of the merged histogram is that of the merged samples, to three
+//!   digits.
+//! - L2. Recording does not allocate. Values are clamped to [`LATENCY_MAX`].
 
 use core::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// The longest latency told apart from longer ones.
+/// The largest latency that can be recorded. Larger values are clamped.
 pub const LATENCY_MAX: Duration = Duration::from_secs(600);
 
 const LATENCY_MAX_NS: u64 = 600_000_000_000;
@@ -26,7 +27,7 @@ pub struct Latencies {
 }
 
 impl Latencies {
-    /// Empty.
+    /// Creates an empty histogram.
     #[must_use]
     #[allow(clippy::expect_used, reason = "the bounds are constants that the crate accepts")]
     pub fn new() -> Self {
@@ -49,7 +50,7 @@ impl Latencies {
         self.histogram.add(&other.histogram).expect("histograms of the same bounds add");
     }
 
-    /// Samples.
+    /// The number of samples.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.histogram.len()
@@ -61,7 +62,7 @@ impl Latencies {
         self.histogram.is_empty()
     }
 
-    /// The value that `percent` of the samples do not exceed, in microseconds; `None` without samples.
+    /// The given percentile in microseconds. `None` without samples.
     #[must_use]
     #[allow(clippy::cast_precision_loss, reason = "values have three significant digits")]
     pub fn percentile_us(&self, percent: f64) -> Option<f64> {

@@ -9,10 +9,10 @@
 //! ```
 //!
 //! Invariants:
-//! - H1. A sending thread never waits: when the writer is behind, full chunks wait in the thread's own memory.
-//! - H2. Every operation recorded is in the file when [`History::finish`] says so: nothing is dropped for lack of room,
-//!   and a failed write fails the run.
-//! - H3. A warm recorder allocates nothing while the writer keeps up: chunks and the buffers in them are used again.
+//! - H1. A sending thread never blocks. If the writer is behind, the sending thread keeps its full chunks.
+//! - H2. When [`History::finish`] succeeds, every recorded operation is in the file. Nothing is dropped for lack of
+//!   buffer space, and a failed write fails the run.
+//! - H3. After warm-up, a recorder does not allocate while the writer keeps up. Chunks and their buffers are reused.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -24,10 +24,10 @@ use std::thread::{self, JoinHandle};
 use evidence::history::{Operation, OperationKind, OperationOutcome};
 use evidence::lines::Writer;
 
-/// Operations of a chunk.
+/// Operations per chunk.
 const CHUNK: usize = 256;
 
-/// Full chunks between the threads, at most.
+/// Maximum number of full chunks queued for the writer.
 const CHUNKS_MAX: usize = 1_024;
 
 /// The writing thread.
@@ -36,11 +36,11 @@ pub struct History {
     writing: JoinHandle<io::Result<u64>>,
 }
 
-/// A sending thread's end.
+/// A sending thread's handle for recording operations.
 #[derive(Debug)]
 pub struct Recorder {
     filling: Chunk,
-    /// Full, and not taken by the writer yet (H1).
+    /// Full chunks that the writer has not accepted yet (H1).
     full: VecDeque<Chunk>,
     to_writer: SyncSender<Chunk>,
     empty: Receiver<Vec<Operation>>,
@@ -49,7 +49,7 @@ pub struct Recorder {
 
 #[derive(Debug)]
 struct Chunk {
-    /// All of them keep their buffers; the first `used` are meant.
+    /// Only the first `used` are valid. All keep their buffers.
     operations: Vec<Operation>,
     used: usize,
     /// Where the emptied chunk goes.
@@ -57,11 +57,11 @@ struct Chunk {
 }
 
 impl History {
-    /// Creates the file and starts the writing thread, with a recorder for each sending thread.
+    /// Creates the file, the writing thread, and a recorder for each sending thread.
     ///
     /// # Errors
     ///
-    /// When the file cannot be made or the thread not started.
+    /// The file cannot be created, or the thread cannot be started.
     pub fn create(path: &Path, threads: u32) -> io::Result<(Self, Vec<Recorder>)> {
         let writer = Writer::create(path)?;
         let (to_writer, chunks) = sync_channel(CHUNKS_MAX);
@@ -71,12 +71,12 @@ impl History {
         Ok((Self { writing }, recorders))
     }
 
-    /// Waits until everything that the recorders got is in the file; returns the number of operations. The recorders are
-    /// finished first, or this never returns.
+    /// Waits until all recorded operations are in the file, and returns their number. Finish the recorders first, or
+    /// this never returns.
     ///
     /// # Errors
     ///
-    /// What writing gave: the history is then not whole.
+    /// A write failed, and the history is incomplete.
     pub fn finish(self) -> io::Result<u64> {
         let stopped = |_| Err(io::Error::other("the thread that writes the history has stopped"));
         self.writing.join().unwrap_or_else(stopped)
@@ -90,7 +90,7 @@ impl Recorder {
         Self { filling, full: VecDeque::new(), to_writer, empty, back }
     }
 
-    /// Adds an operation, which `fill` sets in every field; the buffers of an earlier one are in it, empty.
+    /// Records an operation. `fill` must set every field. It receives the emptied buffers of an earlier operation.
     pub fn record(&mut self, fill: impl FnOnce(&mut Operation)) {
         fill(self.filling.next());
         if self.filling.used == CHUNK {
@@ -101,11 +101,11 @@ impl Recorder {
         }
     }
 
-    /// Gives the writer all that is left. Waits for it: for after the load.
+    /// Passes all remaining operations to the writer. This blocks, so call it after the load.
     pub fn finish(mut self) {
         self.full.push_back(self.filling);
         for chunk in self.full {
-            // A writer that failed is gone: `History::finish` says so.
+            // If the writer has failed, `History::finish` reports it.
             let _ = self.to_writer.send(chunk);
         }
     }
@@ -115,7 +115,7 @@ impl Recorder {
             match self.to_writer.try_send(chunk) {
                 Ok(()) => {}
                 Err(TrySendError::Full(chunk)) => return self.full.push_front(chunk),
-                // The writer failed; `History::finish` says so.
+                // The writer failed, and `History::finish` reports it.
                 Err(TrySendError::Disconnected(_)) => {}
             }
         }

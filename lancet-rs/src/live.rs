@@ -1,10 +1,10 @@
-//! What is going on, once per second: counters that the sending threads write and the printing thread reads.
+//! Live counters, which the sending threads write and the progress thread reads once per second.
 //!
-//! Each thread has a [`Gauge`] of its own. Only that thread writes it, with relaxed loads and stores on a line of cache
-//! that no other thread writes, so that looking costs the sender nothing. The printer takes [`Snapshot`]s, adds them up
-//! over the threads and prints differences.
+//! Each thread has its own [`Gauge`]. Only that thread writes it, with relaxed loads and stores on cache lines that no
+//! other thread writes. Reading therefore does not slow the sender. The progress thread takes [`Snapshot`]s, sums them
+//! over the threads, and prints the differences.
 //!
-//! The buckets of the latency counts are coarse (a 32nd of their value): the final report has its own histograms.
+//! The latency buckets are coarse (1/32 of their value). The final report uses separate histograms.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -14,10 +14,10 @@ const PART_BITS: u32 = PARTS.trailing_zeros();
 /// Buckets: values below 32 ns, then 32 parts for each power of two up to 2^40 ns (18 minutes).
 const BUCKETS: usize = PARTS * 36;
 
-/// What is counted, each since the start of the run.
+/// The counters. Each is a total since the start of the run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Count {
-    /// Handed to the network, first tries only.
+    /// Requests sent, excluding retries.
     Sent,
     /// Answered.
     Answered,
@@ -25,11 +25,11 @@ pub enum Count {
     Refused,
     /// Ended without an answer: outcome unknown.
     Unknown,
-    /// Never sent for lack of room in the window, or cancelled after a refusal.
+    /// Never sent because the window was full, or cancelled after a refusal.
     Unsent,
-    /// Refusals of single packets.
+    /// NACKs received.
     Nacks,
-    /// Repetitions sent.
+    /// Retries sent.
     Retries,
 }
 
@@ -44,7 +44,7 @@ pub struct Gauge {
     latencies: Box<[AtomicU64]>,
 }
 
-/// The counters of all threads at one moment, or the difference of two such.
+/// The sum of all threads' counters at one time, or the difference of two such sums.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Snapshot {
     counts: [u64; COUNTS],
@@ -63,17 +63,17 @@ impl Gauge {
         }
     }
 
-    /// Adds to a counter. For the owning thread alone: two writers would lose counts.
+    /// Adds to a counter. Only the owning thread may call this, because two writers would lose counts.
     pub fn add(&self, count: Count, more: u64) {
         raise(&self.counts[count as usize], more);
     }
 
-    /// How many requests are under way now. For the owning thread alone.
+    /// Sets the number of requests in flight. Only the owning thread may call this.
     pub fn set_open(&self, open: usize) {
         self.open.store(open as u64, Relaxed);
     }
 
-    /// Counts an answer's latency, in nanoseconds. For the owning thread alone.
+    /// Records a latency in nanoseconds. Only the owning thread may call this.
     pub fn record(&self, latency: u64) {
         raise(&self.latencies[bucket_of(latency)], 1);
     }
@@ -114,13 +114,13 @@ impl Snapshot {
         self.counts[count as usize]
     }
 
-    /// Requests under way at the moment of the snapshot; of a difference, at its end.
+    /// Requests in flight at the time of the snapshot. For a difference, the later value.
     #[must_use]
     pub fn open(&self) -> u64 {
         self.open
     }
 
-    /// The latency that `share` (0 to 1) of the answers do not exceed, in microseconds; 0 without answers.
+    /// The latency quantile `share` (0 to 1) in microseconds. 0 without replies.
     #[must_use]
     #[allow(
         clippy::cast_precision_loss,

@@ -1,18 +1,18 @@
-//! One sending thread: sends what is due (pace.rs), takes what comes back, and counts both.
+//! One sending thread: sends due requests (pace.rs), receives replies, and counts both.
 //!
 //! ```text
 //! loop: send all that is due ── take a turn on the connections (waiting, if nothing is due soon)
 //! ```
 //!
 //! Invariants:
-//! - S1. A schedule never waits for an answer. What is due and finds no room in any session's window is sent as soon as
-//!   there is some, and its latency runs from its scheduled moment all the same; after the time-out it ends as `Unsent`.
-//! - S2. Lateness that the generator causes itself ([`PhaseMeasures::pacing`](crate::measure::PhaseMeasures)) is measured
-//!   apart from lateness for want of room: only of requests whose turn came while there was room.
-//! - S3. Every request ends once (M1): the thread returns when nothing will be due and nothing is under way. Asked to stop,
-//!   it sends no more, and what was due and found no room ends as `Unsent`.
-//! - S4. When the schedule is over, a generator that is behind it does not go on for as long as that takes: what is still due `OVERDUE` later,
-//!   though there is room for it, ends as `Unsent`.
+//! - S1. A schedule never waits for a reply. If all session windows are full, a due request is sent as soon as one has
+//!   capacity. Its latency still counts from its scheduled time. After the timeout it ends as `Unsent`.
+//! - S2. The generator's own lateness ([`PhaseMeasures::pacing`](crate::measure::PhaseMeasures)) excludes waits for a
+//!   full window. It is measured only for requests that became due while a window had capacity.
+//! - S3. Every request ends exactly once (M1). The thread returns when no more requests will be due and none is in
+//!   flight. After a stop request it sends no more, and a request that waited for a full window ends as `Unsent`.
+//! - S4. A generator that is behind does not run on indefinitely after the schedule ends. Requests still due after
+//!   `OVERDUE` end as `Unsent`, even if a window has capacity.
 
 use core::net::SocketAddr;
 use core::num::NonZeroU64;
@@ -33,76 +33,76 @@ use crate::pending::{Pending, PendingSet};
 use crate::stop::Stop;
 use crate::workload::{Check, Kind, Requests};
 
-/// Requests sent between two looks at what has come.
+/// Maximum number of requests sent between two polls.
 const BURST: usize = 64;
 
-/// The clock is read once for a burst, and again behind a body that is longer than this.
+/// The clock is read once per burst, and again after a body longer than this.
 const QUICK_MAX: usize = 256;
 
-/// How long after the schedule's end what is due is still sent (S4).
+/// How long after the end of the schedule due requests are still sent (S4).
 const OVERDUE: Duration = Duration::from_millis(100);
 
 /// A wait shorter than this is not worth a system call that may last longer.
 const WAIT_MIN: Duration = Duration::from_micros(100);
 
-/// How much earlier than needed a wait ends: waking up takes time, too.
+/// A wait ends this much early, to allow for the wake-up latency.
 const WAIT_MARGIN: Duration = Duration::from_micros(40);
 
-/// How late the system may end a wait, in nanoseconds.
+/// The timer slack in nanoseconds.
 const TIMER_SLACK: NonZeroU64 = NonZeroU64::MIN.saturating_add(999);
 
-/// Longest wait in one go.
+/// Maximum length of a single wait.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
-/// What a thread starts with.
+/// The inputs of a sending thread.
 pub struct Load<'a> {
-    /// What to do.
+    /// The plan of the run.
     pub plan: &'a Plan,
-    /// Which thread this is, from 0.
+    /// The thread's index.
     pub thread: u32,
-    /// Over which connections.
+    /// The thread's connections.
     pub connections: Connections,
     /// Whether to end early.
     pub stop: &'a Stop,
-    /// Where the printing thread looks.
+    /// The live counters for the progress thread.
     pub gauge: &'a Gauge,
-    /// Where operations are recorded, if they are.
+    /// The history recorder, if a history is written.
     pub recorder: Option<Recorder>,
     /// The clock's epoch on the system's monotonic clock, in nanoseconds.
     pub epoch_ns: u64,
 }
 
-/// A thread at work.
+/// The state of a running sending thread.
 struct Sender<'a> {
     load: Load<'a>,
-    /// The schedule's zero, by the connections' clock.
+    /// The start of the schedule, on the connections' clock.
     start: Instant,
     turns: Turns,
     requests: Requests,
-    /// The request that is due and found no room yet; its bytes are in `body`.
+    /// A due request that waits for a full window. Its bytes are in `body`.
     drawn: Option<Drawn>,
     body: Vec<u8>,
     pending: PendingSet,
     measures: Measures,
-    /// When there was last no room, in nanoseconds since the start (S2).
+    /// When all windows were last full, in nanoseconds since the start (S2).
     full_at: Option<u64>,
-    /// Of the connections.
+    /// The addresses of the connections.
     addresses: Vec<SocketAddr>,
 }
 
-/// A request whose turn has come.
+/// A request that has become due.
 #[derive(Clone, Copy, Debug)]
 struct Drawn {
     /// When it was due, in nanoseconds since the start.
     scheduled: u64,
-    /// Place of the phase that this lies in.
+    /// Index of its phase.
     phase: usize,
     kind: Kind,
     check: Check,
 }
 
 impl<'a> Load<'a> {
-    /// Sends the thread's share of the load, whose zero is `start`; returns when all of it has ended.
+    /// Sends the thread's share of the load, starting at `start`. Returns when all its requests have ended.
     #[must_use]
     pub fn run(self, start: Instant) -> Measures {
         let (plan, thread) = (self.plan, self.thread);
@@ -119,7 +119,7 @@ impl<'a> Load<'a> {
             addresses: self.connections.addresses(),
             load: self,
         };
-        // Waits end when they should, not up to 50 us later. A system that does not allow it is only less exact.
+        // The default timer slack delays wake-ups by up to 50 us. If this call fails, the run is only less accurate.
         let _ = set_current_timer_slack(Some(TIMER_SLACK));
         sender.load.connections.rest_until(start);
         sender.run();
@@ -186,7 +186,7 @@ impl Sender<'_> {
         nanoseconds(self.load.connections.client(0).now().saturating_sub(self.start))
     }
 
-    /// Sends what is due, a burst at most (S1).
+    /// Sends due requests, at most one burst (S1).
     fn send_due(&mut self) {
         let (mut moment, mut now) = (Instant::ZERO, 0);
         for place in 0..BURST {
@@ -219,7 +219,7 @@ impl Sender<'_> {
         }
     }
 
-    /// The request's turn has come: draws it and counts how late that is (S2).
+    /// Generates a due request and records its lateness (S2).
     fn reach(&mut self, scheduled: u64, now: u64) -> Drawn {
         let phase = self.load.plan.phases.place_of(scheduled);
         let measures = &mut self.measures.phases[phase];
@@ -249,7 +249,7 @@ impl Sender<'_> {
         }
     }
 
-    /// A turn of the connections; whether it was their tick.
+    /// Polls the connections. Returns whether a tick has passed.
     fn take_completions(&mut self, wait: Duration) -> bool {
         let Load { plan, thread, connections, gauge, recorder, epoch_ns, .. } = &mut self.load;
         let (start, end) = (nanoseconds(self.start), nanoseconds(plan.phases.duration()));
@@ -262,7 +262,7 @@ impl Sender<'_> {
                 measures.answered_late += u64::from(at > end);
                 measures.answered_until = measures.answered_until.max(at);
             }
-            // What was never sent, or was cancelled, is no operation: nobody can have executed it.
+            // A request that was never sent or was cancelled cannot have been executed, so the history omits it.
             if ending != Ending::Unsent
                 && let Some(recorder) = recorder
             {
@@ -280,7 +280,7 @@ impl Sender<'_> {
     fn wait(&mut self) -> Duration {
         let now = self.elapsed();
         let next = match self.turns.coming() {
-            // Room comes with a packet.
+            // Only an arriving packet frees window capacity.
             _ if self.drawn.is_some() => WAIT_MAX,
             Some(at) => Duration::from_nanos(at.saturating_sub(now)),
             None => WAIT_MAX,
@@ -334,8 +334,8 @@ fn count_end(
     ending
 }
 
-/// Writes an operation down; `start` is the schedule's zero on the system's monotonic clock, in nanoseconds. Moments are
-/// rounded outwards, so that no operation seems to have been shorter than it was.
+/// Records an operation. `start` is the start of the schedule on the system's monotonic clock, in nanoseconds. Times
+/// are rounded outwards, so that no operation appears shorter than it was.
 fn describe(
     operation: &mut Operation,
     request: &Pending,

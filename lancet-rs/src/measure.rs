@@ -1,11 +1,10 @@
-//! What one thread measured, and how threads are added up.
+//! Per-thread measurements and their aggregation.
 //!
 //! Invariants:
-//! - M1. Every scheduled request ends in exactly one way, so that in every phase
-//!   `scheduled = answered + refused + unknown + unsent` (checked by [`Counts::ended`] at the end of each run).
-//! - M2. Requests are counted under the phase of their scheduled moment (P1). NACKs and repetitions, which are packets,
-//!   are counted under the phase in which they were noticed; acknowledged writes are also kept by the moment of their
-//!   answer, because gaps in time are asked of them.
+//! - M1. Every scheduled request has exactly one outcome. In every phase, `scheduled = answered + refused + unknown +
+//!   unsent` (checked by [`Counts::ended`] at the end of each run).
+//! - M2. A request counts in the phase of its scheduled time (P1). NACKs and retries count in the phase in which they
+//!   were noticed. Acknowledged writes are also recorded by the time of their reply, to measure write gaps.
 
 use core::ops::AddAssign;
 use core::time::Duration;
@@ -19,86 +18,86 @@ use crate::timeline::Timeline;
 /// How a request ended.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Ending {
-    /// With a reply.
+    /// A reply arrived.
     Answered,
-    /// With a refusal that repeating cannot change. Another copy may still have been executed (HC10).
+    /// The request was refused permanently. Another copy may still have been executed (HC10).
     Refused,
-    /// Without a word within the time-out: it may have been executed, or may yet be.
+    /// The request timed out. It may have been executed, or may still be.
     Unknown,
-    /// It was never sent, or the cluster confirmed its cancellation: nobody can have executed it.
+    /// The request was never sent, or the cluster confirmed its cancellation. It was not executed.
     Unsent,
 }
 
-/// Counts of requests, and of packets that speak of them.
+/// Counts of requests, NACKs and retries.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Counts {
-    /// Requests that the schedule asked for.
+    /// Requests scheduled.
     pub scheduled: u64,
-    /// Those that ended with a reply.
+    /// Requests that got a reply.
     pub answered: u64,
-    /// Those that were refused for good.
+    /// Requests refused permanently.
     pub refused: u64,
-    /// Those whose outcome nobody told us.
+    /// Requests with an unknown outcome.
     pub unknown: u64,
-    /// Those that were never sent, or were cancelled after a refusal.
+    /// Requests that were never sent, or were cancelled after a refusal.
     pub unsent: u64,
-    /// Replies that are not what was asked for.
+    /// Replies that do not match their request.
     pub bad_replies: u64,
-    /// Replies in which the service says that it failed.
+    /// Replies that report a service failure.
     pub failed: u64,
-    /// Refusals of a packet (HC10): the request was repeated.
+    /// NACKs (HC10), after which the request was retried.
     pub nacks: u64,
-    /// Times that a request was sent again.
+    /// Retries sent.
     pub retries: u64,
-    /// Writes among the answered ones.
+    /// Answered requests that were writes.
     pub writes: u64,
 }
 
-/// What was measured in one phase.
+/// The measurements of one phase.
 #[derive(Clone, Debug, Default)]
 pub struct PhaseMeasures {
     /// How the requests ended.
     pub counts: Counts,
-    /// From the scheduled moment to the answer: what a user would have waited.
+    /// Latency from the scheduled time to the reply, as a user would see it.
     pub from_schedule: Latencies,
-    /// From the first send to the answer: what the service and the network took.
+    /// Latency from the first send to the reply, spent in the network and the service.
     pub from_send: Latencies,
-    /// From the scheduled moment to the first send: the load generator's own error.
+    /// Time from the scheduled time to the first send: the generator's own error.
     pub pacing: Latencies,
 }
 
-/// What was measured in a run, by one thread or by all.
+/// The measurements of a run, from one thread or from all.
 #[derive(Clone, Debug)]
 pub struct Measures {
     /// In the order of the phases.
     pub phases: Vec<PhaseMeasures>,
     /// When writes were acknowledged.
     pub writes: Timeline,
-    /// Answers that came after the end of the last phase.
+    /// Replies that arrived after the end of the last phase.
     pub answered_late: u64,
-    /// When the last answer came, in nanoseconds since the start.
+    /// The time of the last reply, in nanoseconds since the start.
     pub answered_until: u64,
-    /// What became of packets.
+    /// Counts of lost and unusable packets.
     pub packets: PacketCounts,
-    /// When the run was asked to stop and the last thread did, in nanoseconds since the start; `None` when it went through.
+    /// When the last thread stopped after a stop request, in nanoseconds since the start. `None` if the run completed.
     pub stopped_at: Option<u64>,
 }
 
-/// Packets that did not serve. Totals of a run.
+/// Totals of the lost and unusable packets of a run.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
 pub struct PacketCounts {
-    /// Lost at our sockets, because we did not read them in time.
+    /// Dropped at the generator's sockets, because it did not read them in time.
     pub lost_receiving: u64,
-    /// Lost because the system would not send them.
+    /// Packets that the system failed to send.
     pub lost_sending: u64,
-    /// Answers to requests that had their answer (HC3d).
+    /// Duplicate replies (HC3d).
     pub second_answers: u64,
-    /// Others that had no effect: late, not ours, or broken.
+    /// Other ignored packets: late, unrelated or malformed.
     pub ignored: u64,
 }
 
 impl Counts {
-    /// Requests that ended in one way or another (M1).
+    /// The number of requests with any outcome (M1).
     #[must_use]
     pub fn ended(&self) -> u64 {
         self.answered + self.refused + self.unknown + self.unsent
@@ -151,7 +150,7 @@ impl PhaseMeasures {
 }
 
 impl Measures {
-    /// Nothing yet, for a run of these phases whose last answers come at most `grace` after the last phase.
+    /// Creates empty measurements for these phases. Replies may arrive up to `grace` after the last phase.
     #[must_use]
     pub fn new(phases: &Phases, grace: Duration) -> Self {
         Self {

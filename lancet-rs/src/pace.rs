@@ -1,28 +1,28 @@
-//! What makes a request due: the schedule (open loop), or that another has ended (closed loop).
+//! Decides when a request is due: by a schedule (open loop), or when another request ends (closed loop).
 //!
 //! Invariants:
-//! - C1. In a closed loop no more than `open` requests are under way, and as many as that whenever the thread has had its
-//!   turn, until the end.
-//! - C2. In a closed loop a request is due at the moment at which it is asked for: its latency has no waiting in it that
-//!   another request caused. That is why it knows nothing of coordinated omission.
+//! - C1. A closed loop has at most `open` requests in flight. Until the end of the run, it has exactly that many after
+//!   each iteration of the thread.
+//! - C2. In a closed loop, a request is due when it is generated. Its latency includes no wait caused by another
+//!   request, so it does not account for coordinated omission.
 
 use core::time::Duration;
 use std::iter::Peekable;
 
 use crate::arrivals::{Arrivals, Schedule};
 
-/// When requests are sent, all threads together.
+/// When requests are sent, over all threads.
 #[derive(Clone, Copy, Debug)]
 pub enum Pace {
-    /// By a schedule.
+    /// Open loop: requests follow a schedule.
     Open(Schedule),
-    /// Whenever fewer than `open` are under way.
+    /// Closed loop: a request is sent whenever fewer than `open` are in flight.
     Closed {
-        /// Requests under way; at least one for each thread.
+        /// Requests in flight, at least one per thread.
         open: u32,
         /// Threads that share them.
         threads: u32,
-        /// How long new ones are sent.
+        /// How long new requests are sent.
         duration: Duration,
     },
 }
@@ -30,16 +30,16 @@ pub enum Pace {
 /// When one thread's requests are due, in nanoseconds since the start.
 #[derive(Clone, Debug)]
 pub enum Turns {
-    /// By the thread's part of a schedule.
+    /// Requests follow the thread's part of a schedule.
     Open(Box<Peekable<Arrivals>>),
-    /// As others end.
+    /// A request is due when another ends.
     Closed {
         /// This thread's share.
         open: usize,
-        /// From here on nothing is due.
+        /// No request is due from this time on.
         end: u64,
     },
-    /// Never again.
+    /// No more requests will be due.
     Over,
 }
 
@@ -59,7 +59,7 @@ impl Pace {
         }
     }
 
-    /// Requests kept open in a closed loop.
+    /// The number of requests in flight, for a closed loop.
     #[must_use]
     pub fn open(&self) -> Option<u32> {
         match self {
@@ -70,7 +70,8 @@ impl Pace {
 }
 
 impl Turns {
-    /// The moment of the request that is due at `now`, `under_way` others being so; the same one until [`Self::taken`].
+    /// The time of the request that is due at `now`, given `under_way` requests in flight. It stays the same request
+    /// until [`Self::taken`].
     pub fn due(&mut self, now: u64, under_way: usize) -> Option<u64> {
         match self {
             Self::Open(arrivals) => arrivals.peek().copied().filter(|&at| at <= now),
@@ -86,7 +87,7 @@ impl Turns {
         }
     }
 
-    /// The moment of the next request; `None` when only an answer, or nothing, can bring one.
+    /// The time of the next request. `None` if there is none, or if it depends on a reply.
     pub fn coming(&mut self) -> Option<u64> {
         match self {
             Self::Open(arrivals) => arrivals.peek().copied(),
@@ -103,7 +104,7 @@ impl Turns {
         }
     }
 
-    /// Nothing is to be due from here on.
+    /// Stops generating requests.
     pub fn stop(&mut self) {
         *self = Self::Over;
     }

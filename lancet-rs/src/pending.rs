@@ -1,20 +1,20 @@
-//! Requests that have been sent and have not ended.
+//! Requests in flight.
 //!
-//! A slot's place is the tag that its completion brings back. Slots and the buffers in them are used again: a warm run
-//! allocates nothing here.
+//! A slot's index is the tag that the request's completion returns. Slots and their buffers are reused, so nothing is
+//! allocated after warm-up.
 
 use crate::workload::{Check, Kind};
 
-/// A request under way.
+/// A request in flight.
 #[derive(Clone, Debug)]
 pub struct Pending {
-    /// When it was to be sent, in nanoseconds since the start.
+    /// The scheduled time, in nanoseconds since the start.
     pub scheduled: u64,
     /// Just before it was sent, in nanoseconds since the start.
     pub sent: u64,
-    /// Place of the phase that it belongs to.
+    /// Index of its phase.
     pub phase: usize,
-    /// Its tag.
+    /// Whether it is a read or a write.
     pub kind: Kind,
     /// What its reply must look like.
     pub check: Check,
@@ -22,7 +22,7 @@ pub struct Pending {
     pub body: Vec<u8>,
 }
 
-/// The requests under way, by tag.
+/// The requests in flight, by tag.
 #[derive(Clone, Debug, Default)]
 pub struct PendingSet {
     slots: Vec<Slot>,
@@ -31,13 +31,13 @@ pub struct PendingSet {
 
 #[derive(Clone, Debug)]
 struct Slot {
-    /// The request under way, or the last one, whose buffer the next one gets.
+    /// The request in flight, or the previous one, whose buffer is reused.
     pending: Pending,
     is_open: bool,
 }
 
 impl PendingSet {
-    /// Room for `capacity` requests without allocating.
+    /// Preallocates slots for `capacity` requests.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
         Self { slots: Vec::with_capacity(capacity), free: Vec::with_capacity(capacity) }
@@ -66,7 +66,7 @@ impl PendingSet {
         }
     }
 
-    /// Ends the request with this tag, where it stands; `None` when there is none.
+    /// Ends the request with this tag in place. `None` if there is no such request.
     #[inline(always)]
     pub(crate) fn end(&mut self, tag: u64) -> Option<&mut Pending> {
         let place = usize::try_from(tag).ok()?;
@@ -76,13 +76,13 @@ impl PendingSet {
         Some(&mut slot.pending)
     }
 
-    /// Takes the request with this tag out; `None` when there is none. Its body comes back with
+    /// Removes the request with this tag. `None` if there is no such request. Return its buffer with
     /// [`Self::give_back`].
     pub fn remove(&mut self, tag: u64) -> Option<Pending> {
         self.end(tag).map(|ended| Pending { body: core::mem::take(&mut ended.body), ..*ended })
     }
 
-    /// Takes the buffer of a request that was removed from `tag`.
+    /// Returns the buffer of a removed request to the slot `tag`.
     pub fn give_back(&mut self, tag: u64, pending: Pending) {
         let slot = usize::try_from(tag).ok().and_then(|place| self.slots.get_mut(place));
         if let Some(slot) = slot.filter(|slot| !slot.is_open) {
@@ -90,13 +90,13 @@ impl PendingSet {
         }
     }
 
-    /// Requests under way.
+    /// The number of requests in flight.
     #[must_use]
     pub fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// Whether none is under way.
+    /// Whether no request is in flight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

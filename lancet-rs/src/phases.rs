@@ -4,25 +4,25 @@
 //! colon separates it from the length. A file may put one phase per line instead.
 //!
 //! Invariants:
-//! - P1. Phases follow each other without gaps, the first from the start of the run; a request belongs to the phase that
-//!   its *scheduled* moment lies in, whenever it was sent or answered.
+//! - P1. Phases follow each other without gaps from the start of the run. A request belongs to the phase of its
+//!   *scheduled* time, regardless of when it was sent or answered.
 
 use core::time::Duration;
 
 use hovercraft_config::{QuantityError, Span};
 use thiserror::Error;
 
-/// Phases that a run can have, at most.
+/// Maximum number of phases.
 pub const PHASES_MAX: usize = 64;
 
 /// One span of the schedule.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Phase {
-    /// What the report calls it.
+    /// The name in the report.
     pub name: String,
-    /// Since the start of the run.
+    /// The start, measured from the start of the run.
     pub start: Duration,
-    /// Since the start of the run; after `start`.
+    /// The end, measured from the start of the run. Later than `start`.
     pub end: Duration,
 }
 
@@ -32,50 +32,50 @@ pub struct Phases {
     list: Vec<Phase>,
 }
 
-/// Why a text names no phases.
+/// An error in parsing phases.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum PhaseError {
-    /// Not one.
+    /// There are no phases.
     #[error("no phases: give at least one as name:duration, as in before:10s")]
     None,
-    /// Too many to report.
+    /// There are too many phases.
     #[error("{0} phases: at most {PHASES_MAX} are allowed")]
     TooMany(usize),
-    /// No colon.
+    /// A phase has no colon and duration.
     #[error("phase {place}: no duration; write name:duration, as in before:10s")]
     NoDuration {
-        /// Counted from 1.
+        /// The phase's position, counted from 1.
         place: usize,
     },
-    /// Nothing before the colon.
+    /// A phase has no name.
     #[error("phase {place}: no name; write name:duration, as in before:10s")]
     NoName {
-        /// Counted from 1.
+        /// The phase's position, counted from 1.
         place: usize,
     },
-    /// The part after the colon.
+    /// A phase's duration is invalid.
     #[error("phase {place}: {source}")]
     Duration {
-        /// Counted from 1.
+        /// The phase's position, counted from 1.
         place: usize,
-        /// What is wrong with it.
+        /// The cause.
         source: DurationError,
     },
 }
 
-/// Why a text is no duration.
+/// An error in parsing a duration.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum DurationError {
-    /// No number in front, or one with strange signs.
+    /// The number is missing or malformed.
     #[error("no number: write a duration as 10s, 500ms, 100us or 2m")]
     Number,
-    /// A number without a unit, or with one that is not known.
+    /// The unit is missing or unknown.
     #[error("no unit: write a duration as 10s, 500ms, 100us or 2m")]
     Unit,
-    /// Nothing would happen in it.
+    /// The duration is zero.
     #[error("0 is too short: at least 1us")]
     Zero,
-    /// More than a day.
+    /// The duration exceeds one day.
     #[error("too long: at most 24h")]
     TooLong,
 }
@@ -89,11 +89,11 @@ impl Phases {
         Self { list: vec![Phase { name: name.to_owned(), start: Duration::ZERO, end: duration }] }
     }
 
-    /// Reads `name:duration` entries, separated by commas or ends of lines.
+    /// Parses `name:duration` entries, separated by commas or newlines.
     ///
     /// # Errors
     ///
-    /// [`PhaseError`] for the first entry that is none.
+    /// [`PhaseError`] for the first invalid entry.
     pub fn parse(text: &str) -> Result<Self, PhaseError> {
         let mut list = Vec::new();
         let mut start = Duration::ZERO;
@@ -117,19 +117,19 @@ impl Phases {
         }
     }
 
-    /// In order of time.
+    /// The phases in chronological order.
     #[must_use]
     pub fn list(&self) -> &[Phase] {
         &self.list
     }
 
-    /// From the start of the first to the end of the last.
+    /// The total duration of all phases.
     #[must_use]
     pub fn duration(&self) -> Duration {
         self.list.last().map_or(Duration::ZERO, |phase| phase.end)
     }
 
-    /// The phases of a run that ended `at` after its start: what was to come later is left out.
+    /// The phases truncated to a run that ended `at` after its start.
     #[must_use]
     pub fn until(&self, at: Duration) -> Self {
         let begun =
@@ -138,7 +138,7 @@ impl Phases {
         Self { list: begun.map(|(_, phase)| cut(phase)).collect() }
     }
 
-    /// Place of the phase that `at` nanoseconds after the start lies in (P1); the last one for what lies behind.
+    /// Index of the phase at `at` nanoseconds after the start (P1). Times after the end belong to the last phase.
     #[must_use]
     pub fn place_of(&self, at: u64) -> usize {
         let earlier = &self.list[..self.list.len() - 1];
@@ -147,7 +147,8 @@ impl Phases {
     }
 }
 
-/// Reads a duration such as `10`, which is seconds, `1.5s`, `500ms`, `100us`, `2m`, `1h`: above zero, a day at most.
+/// Parses a duration such as `10` (seconds), `1.5s`, `500ms`, `100us`, `2m` or `1h`. It must be above zero and at most
+/// one day.
 ///
 /// # Errors
 ///

@@ -1,9 +1,9 @@
 //! Streams of random numbers, one for each thread and purpose.
 //!
 //! Invariants:
-//! - N1. A run's seed fixes every stream: nothing else in the crate draws a number.
-//! - N2. No two threads and no two purposes share a stream. (The original seeds nothing and shares one generator among
-//!   its threads, so that every run and every agent repeats the same gaps; wire.md 5.7.)
+//! - N1. A run's seed determines every stream. The crate has no other source of random numbers.
+//! - N2. No two threads or purposes share a stream. The original Lancet shares one unseeded generator among its
+//!   threads, so every run and every agent repeats the same gaps (wire.md 5).
 
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -18,7 +18,7 @@ pub enum Purpose {
     Arrivals = 1,
     /// What to send.
     Requests = 2,
-    /// What the client endpoints need: nonces and back-off.
+    /// Nonces and back-off of the client endpoints.
     Endpoint = 3,
 }
 
@@ -35,7 +35,7 @@ pub fn stream_seed(seed: u64, thread: u32, purpose: Purpose) -> u64 {
     mix(seed ^ mix(place))
 }
 
-/// A bijection that spreads every bit (the finaliser of `SplitMix64`): different inputs never meet.
+/// The finaliser of `SplitMix64`. It is a bijection, so different inputs never collide.
 fn mix(value: u64) -> u64 {
     let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,4 @@
-//! A whole run: threads connected, started together, watched once per second, and added up.
+//! Coordinates a run: connects the threads, starts them together, reports progress, and merges their results.
 
 use core::time::Duration;
 use std::io;
@@ -24,7 +24,7 @@ use crate::phases::Phase;
 use crate::progress::{Progress, Tick};
 use crate::stop::Stop;
 
-/// Time between the last thread's connecting and the first request.
+/// Delay between the last thread's connection and the first request.
 const LEAD: Duration = Duration::from_millis(20);
 
 /// How often a thread adds up its counts of packets.
@@ -33,26 +33,26 @@ const TICK: Duration = Duration::from_millis(1);
 /// How long the cluster may take to open a session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a run gave no result. Each says its part, and its source the rest, as anyhow prints them.
+/// An error that left a run without a result. The details are in its source chain.
 #[derive(Debug, Error)]
 pub enum RunError {
     /// A thread could not reach the cluster.
     #[error("thread {thread}")]
     Connect {
-        /// Which, from 0.
+        /// The thread's index.
         thread: u32,
-        /// Why not.
+        /// The cause.
         source: ConnectionsError,
     },
-    /// The history's file.
+    /// The history file cannot be written.
     #[error("{file}")]
     History {
-        /// Name of the file as it was given.
+        /// The file name as given.
         file: String,
-        /// What the system says.
+        /// The cause.
         source: io::Error,
     },
-    /// No early end is possible.
+    /// The signal handlers cannot be installed.
     #[error("cannot catch signals: {0}")]
     Signals(io::Error),
     /// A thread stopped with a panic, which it has printed.
@@ -60,11 +60,11 @@ pub enum RunError {
     Stopped,
 }
 
-/// The line that says that the load begins.
+/// The progress event for the start of the load.
 #[derive(Debug, Serialize)]
 struct Begin<'a> {
     event: &'static str,
-    /// The schedule's zero, `CLOCK_MONOTONIC`.
+    /// The start of the schedule on `CLOCK_MONOTONIC`.
     monotonic_us: u64,
     seed: u64,
     phases: Vec<BeginPhase<'a>>,
@@ -87,16 +87,16 @@ impl<'a> From<&'a Phase> for BeginPhase<'a> {
     }
 }
 
-/// What a thread's connections are made with.
+/// The parameters for opening a thread's connections.
 #[derive(Clone, Copy, Debug)]
 pub struct Opening<'a> {
-    /// The run's.
+    /// The plan of the run.
     pub plan: &'a Plan,
-    /// Which thread this is, from 0: the one that calls, and sends later.
+    /// The index of the calling thread, which later sends the load.
     pub thread: u32,
-    /// The clients', with the clock of the run.
+    /// The client options, including the run's clock.
     pub options: Options,
-    /// How late a repetition may be.
+    /// Maximum delay of a retry.
     pub tick: Duration,
     /// Whether to end early.
     pub stop: &'a Stop,
@@ -105,12 +105,13 @@ pub struct Opening<'a> {
 /// Makes a thread's connections.
 pub type Connect<'a> = dyn Fn(Opening<'_>) -> Result<Connections, ConnectionsError> + Sync + 'a;
 
-/// Runs `plan` over connections that `connect` makes ([`connect`] as the plan says), and adds up what its threads measured. Writes the history to a file when one is given, and shows progress
-/// meanwhile. Asked to `stop`, it ends early, with what was done until then ([`Measures::stopped_at`]).
+/// Runs `plan` and merges the measurements of its threads. The `connect` argument opens the connections, and
+/// [`connect`] is the standard implementation. Shows progress, and writes the history if a file is given. If asked to
+/// `stop`, it ends early and returns the results so far ([`Measures::stopped_at`]).
 ///
 /// # Errors
 ///
-/// [`RunError`]: there is then no result, or the history is not whole.
+/// [`RunError`] if there is no result or the history is incomplete.
 pub fn run(
     plan: &Plan,
     history: Option<&Path>,
@@ -144,7 +145,7 @@ fn run_threads(
     stop: &Stop,
     connect: &Connect<'_>,
 ) -> Result<Measures, RunError> {
-    // Sessions are closed, whenever it is asked to end.
+    // Catch signals from here on, so that sessions are always closed.
     stop.arm().map_err(RunError::Signals)?;
     let (clock, epoch_ns) = clock();
     let gauges: Vec<Gauge> = recorders.iter().map(|_| Gauge::new()).collect();
@@ -202,11 +203,11 @@ impl<'a> Opening<'a> {
     }
 }
 
-/// On the kernel's sockets, a card's rings or DPDK, as the plan says.
+/// Connects over kernel sockets, `AF_XDP` or DPDK, according to the plan.
 ///
 /// # Errors
 ///
-/// [`ConnectionsError`]: what was refused, or that nobody answers.
+/// [`ConnectionsError`] if the back end fails or no node responds.
 pub fn connect(opening: Opening<'_>) -> Result<Connections, ConnectionsError> {
     let Opening { plan, thread, options, tick, stop } = opening;
     if let Some(wanted) = &plan.dpdk {
@@ -219,7 +220,7 @@ pub fn connect(opening: Opening<'_>) -> Result<Connections, ConnectionsError> {
     Connections::open_unless(&plan.cluster, &options, place, plan.sessions_per_thread, tick, stop)
 }
 
-/// Sends to a thread that may be gone: its end has been noticed elsewhere.
+/// Sends to a thread that may have exited. Its exit is handled elsewhere.
 fn report<T>(to: &Sender<T>, message: T) {
     let _ = to.send(message);
 }
@@ -235,7 +236,7 @@ fn clock() -> (Clock, u64) {
     (clock, u64::try_from(now.saturating_sub(since).as_nanos()).unwrap_or(0))
 }
 
-/// Looks at the threads once per second.
+/// Samples the threads' counters once per second.
 struct Watch<'a> {
     plan: &'a Plan,
     gauges: &'a [Gauge],
@@ -259,7 +260,7 @@ impl Watch<'_> {
         });
     }
 
-    /// Shows a line per second until every thread has sent its measures; adds them up.
+    /// Prints a line per second until every thread has sent its measurements, and merges them.
     fn until_finished(&self, finished: &Receiver<Measures>) -> Result<Measures, RunError> {
         let mut sum = Measures::new(&self.plan.phases, 2 * self.plan.timeout);
         let mut left = self.gauges.len();
@@ -281,7 +282,7 @@ impl Watch<'_> {
         Ok(sum)
     }
 
-    /// Shows what happened since `seen` was taken; gives what is seen now, and when.
+    /// Prints the difference since `seen`. Returns the new snapshot and its time.
     fn show(&self, seen: &Snapshot, seen_at: Instant) -> (Snapshot, Instant) {
         let (now, now_at) = (Snapshot::of(self.gauges), self.clock.now());
         if self.progress != Progress::None {

@@ -1,8 +1,8 @@
-//! An early end of a run: asked for by a signal, seen by every thread at its next turn.
+//! Stops a run early on a signal. Each thread notices the request in its next iteration.
 //!
 //! Invariants:
-//! - E1. Asking makes no thread stop dead: each sends no more, waits for what is under way, and hands in its measures.
-//! - E2. Whoever asks twice does not want to wait: a second signal ends the process as if nobody caught it.
+//! - E1. A stop is graceful. Each thread stops sending, waits for its requests in flight, and returns its measurements.
+//! - E2. A second signal ends the process at once, with the signal's default action.
 
 use std::io;
 use std::sync::Arc;
@@ -20,30 +20,31 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// Asked for by nobody yet.
+    /// Creates a flag with no stop requested.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Asked for by a `SIGINT`, `SIGTERM` or `SIGHUP` that comes while the run goes on (E2).
+    /// Creates a flag that `SIGINT`, `SIGTERM` or `SIGHUP` sets during the run (E2).
     #[must_use]
     pub fn on_signals() -> Self {
         Self { by_signals: true, ..Self::default() }
     }
 
-    /// The run begins, with its sessions: from now on signals mean us. Until then they end the process, for there is nothing to close.
+    /// Installs the signal handlers, before the run opens its sessions. Until then a signal ends the process, because
+    /// there is nothing to close.
     ///
     /// # Errors
     ///
-    /// When the system lets us catch no signals.
+    /// The handlers cannot be installed.
     pub fn arm(&self) -> io::Result<()> {
         if !self.by_signals {
             return Ok(());
         }
         let armed = Arc::new(AtomicBool::new(false));
         for (signal, number) in [(SIGINT, 2), (SIGTERM, 15), (SIGHUP, 1)] {
-            // In the order in which they act: the first signal finds the switch open, and closes it.
+            // The handlers run in this order. The first signal finds the flag clear and then sets it.
             flag::register_conditional_default(signal, Arc::clone(&armed))?;
             flag::register(signal, Arc::clone(&armed))?;
             flag::register_usize(signal, Arc::clone(&self.asked), number)?;
@@ -51,12 +52,12 @@ impl Stop {
         Ok(())
     }
 
-    /// Asks for the end, as this signal would.
+    /// Requests a stop, as this signal would.
     pub fn ask(&self, signal: u8) {
         self.asked.store(signal.into(), Relaxed);
     }
 
-    /// The signal that asked.
+    /// The signal that requested the stop, if any.
     #[must_use]
     pub fn asked(&self) -> Option<u8> {
         u8::try_from(self.asked.load(Relaxed)).ok().filter(|&signal| signal != 0)

@@ -1,14 +1,14 @@
-//! When writes were acknowledged: one bit per slot of time, so that many threads merge to one picture.
+//! Records when writes were acknowledged, with one bit per time slot, so that threads can be merged.
 //!
-//! The longest gap between acknowledged writes is the fail-over time as a client sees it. It cannot be had from any
-//! thread alone, and averaging would hide it: the threads' timelines are united first (T2).
+//! The longest gap between acknowledged writes is the failover time that a client sees. No single thread knows it, and
+//! averaging would hide it. The threads' timelines are therefore merged first (T2).
 //!
 //! Invariants:
-//! - T1. Memory is taken at the start: a bit per [`SLOT`], so a minute costs 75 kB.
-//! - T2. A slot is set in a union when it is set in one of them; a gap is counted in whole slots, and is therefore exact
-//!   to one slot.
-//! - T3. The ends of the span asked about count like acknowledgements: a service that never answers again has a gap that
-//!   reaches to the end, not none.
+//! - T1. All memory is allocated at the start: one bit per [`SLOT`], or 75 kB per minute.
+//! - T2. A slot is set in a merged timeline if it is set in any input. Gaps are counted in whole slots, so they are
+//!   accurate to one slot.
+//! - T3. The ends of the queried span count as acknowledgements. If a service never responds again, its gap extends to
+//!   the end.
 
 use core::time::Duration;
 use std::ops::Range;
@@ -31,7 +31,7 @@ impl Timeline {
         Self { words: vec![0; slot_of(nanoseconds(end)) / 64 + 1] }
     }
 
-    /// A write was acknowledged `at` nanoseconds after the start; what lies behind the end is not kept.
+    /// Records a write acknowledged `at` nanoseconds after the start. Times after the end are ignored.
     pub fn mark(&mut self, at: u64) {
         let slot = slot_of(at);
         if let Some(word) = self.words.get_mut(slot / 64) {
@@ -39,7 +39,7 @@ impl Timeline {
         }
     }
 
-    /// Unites another thread's timeline of the same run with this one (T2).
+    /// Merges another thread's timeline of the same run into this one (T2).
     pub fn merge(&mut self, other: &Self) {
         for (word, &theirs) in self.words.iter_mut().zip(&other.words) {
             *word |= theirs;

@@ -1,7 +1,7 @@
-//! What to send: requests drawn from a seeded stream, and what their replies must look like.
+//! Generates requests from a seeded stream, and validates their replies.
 //!
-//! A [`Workload`] is the plan of a run; each thread draws from a [`Requests`] of its own. What is drawn depends on seed
-//! and thread alone, never on an answer, so that a run can be repeated request by request.
+//! A [`Workload`] describes the requests of a run. Each thread draws from its own [`Requests`]. The requests depend
+//! only on the seed and the thread, never on a reply, so a run is reproducible request by request.
 
 pub mod keys;
 pub mod kv;
@@ -18,9 +18,9 @@ use crate::random::{Purpose, Stream, stream};
 /// Whether a request may change state.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Kind {
-    /// It may.
+    /// The request may change state.
     Write,
-    /// It only reads.
+    /// The request only reads.
     Read,
 }
 
@@ -46,20 +46,20 @@ pub struct KvShape {
     pub scans: f64,
 }
 
-/// Why a text names no workload.
+/// An error in parsing a workload.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum WorkloadError {
-    /// None of the known forms.
+    /// The form is unknown.
     #[error(
         "write kv, stss_<time us>_<request>_<reply> or stssr_<time us>_<request>_<reply>_<read ratio>"
     )]
     Form,
-    /// A number of an `stss` request.
+    /// A parameter of an `stss` workload is invalid.
     #[error("{field}: {source}")]
     Quantity {
-        /// Which number.
+        /// The parameter's name.
         field: &'static str,
-        /// What is wrong with it.
+        /// The cause.
         source: QuantityError,
     },
 }
@@ -91,11 +91,11 @@ pub enum Check {
 }
 
 impl Workload {
-    /// Reads `kv`, `stss_…` or `stssr_…`; `shape` is for `kv`.
+    /// Parses `kv`, `stss_…` or `stssr_…`. `shape` applies to `kv`.
     ///
     /// # Errors
     ///
-    /// [`WorkloadError`] for another text.
+    /// [`WorkloadError`] for any other text.
     pub fn parse(text: &str, shape: KvShape) -> Result<Self, WorkloadError> {
         match text {
             "kv" => Ok(Self::Kv(shape)),
@@ -159,7 +159,7 @@ impl Requests {
 }
 
 impl Check {
-    /// Whether `reply` can be an answer to the request.
+    /// Whether `reply` is a valid reply to the request.
     #[must_use]
     pub fn accepts(&self, reply: &[u8]) -> bool {
         match self {

@@ -1,4 +1,4 @@
-//! Load by the rings of a card beside the kernel's sockets (AF_XDP).
+//! Sends the load through `AF_XDP`.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -10,11 +10,11 @@ use hovercraft_client::Options;
 use crate::cli::Plan;
 use crate::connections::{Connections, ConnectionsError};
 
-/// The only connection of the only thread. Without a name it is on the card that leads to the cluster.
+/// Opens the single connection of a single-threaded run. An empty name selects the NIC that routes to the cluster.
 ///
 /// # Errors
 ///
-/// [`ConnectionsError`]: what the kernel refused, with what to do; or that nobody answers.
+/// [`ConnectionsError`] if the kernel refuses, with a remedy, or if no node responds.
 pub(crate) fn connect(
     plan: &Plan,
     card: &str,

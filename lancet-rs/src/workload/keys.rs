@@ -1,10 +1,10 @@
-//! Names of keys and values.
+//! Generates keys and values.
 //!
 //! Invariants:
-//! - K1. Of four keys, three hold text and one a number, and their names say so (`k…`, `n…`): increments meet numbers,
-//!   appends meet text, and scans meet both.
-//! - K2. Values of 24 bytes or more are all different, whichever thread made them: a reply that shows a value names the
-//!   write that it came from, which is what makes a history strong.
+//! - K1. Three of four keys hold text (`k…`), and one holds a number (`n…`). Increments use numbers, appends use text,
+//!   and scans see both.
+//! - K2. Values of 24 bytes or more are unique across all threads. A value in a reply therefore identifies its write,
+//!   which strengthens the history check.
 
 use core::fmt::Write as _;
 

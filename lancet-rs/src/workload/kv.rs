@@ -1,12 +1,12 @@
-//! Requests to the key-value service, mixed so that their history says much.
+//! The key-value workload. Its mix of requests makes errors visible in the history.
 //!
-//! Reads are gets and some scans of up to [`SCAN_LIMIT`] pairs. Writes are puts of values that no other write
-//! has, appends and increments that return what they made of the value, compare-and-swaps that expect what this thread
-//! last put there, and deletes: a lost, repeated or reordered one shows in a later reply.
+//! Reads are gets and some scans of up to [`SCAN_LIMIT`] pairs. Writes are puts of unique values, appends and
+//! increments that return their result, compare-and-swaps that expect this thread's last put, and deletes. A lost,
+//! duplicated or reordered write shows in a later reply.
 //!
 //! Invariants:
-//! - V1. Every request drawn is one that the service parses, with the tag that its operation has.
-//! - V2. What is drawn follows from the thread's stream and its own earlier draws, never from an answer.
+//! - V1. Every generated request is valid, and is tagged as a read or a write according to its operation.
+//! - V2. Requests depend only on the thread's stream and its earlier requests, never on a reply.
 
 use kv::{Failure, Request, Response};
 use rand::{Rng, RngExt};
@@ -20,10 +20,10 @@ pub const SCAN_LIMIT: u32 = 10;
 /// Puts that a thread remembers, to expect them in a compare-and-swap.
 const RECENT: usize = 32;
 
-/// Bytes of the longest request beside its values: operation, length of the key, key, two lengths and a flag.
+/// Maximum request size excluding values: operation, key length, key, two value lengths and a flag.
 const OVERHEAD: u64 = 1 + 2 + KEY_MAX as u64 + 2 * 4 + 1;
 
-/// What one thread draws from.
+/// One thread's generator state.
 #[derive(Clone, Debug)]
 pub struct Drawing {
     shape: KvShape,
@@ -40,13 +40,13 @@ pub struct Drawing {
 /// What kind of reply fits a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Expected {
-    /// The value, or that there is none.
+    /// The value, or absent.
     Get,
-    /// That it is done.
+    /// Done.
     Put,
-    /// That it is done, or that there was nothing.
+    /// Done, or absent.
     Delete,
-    /// That it is done, or what stands there instead.
+    /// Done, or a conflict with the current value.
     CompareAndSwap,
     /// The new value, with the suffix in it.
     Append,
@@ -152,7 +152,7 @@ impl Drawing {
         Expected::Delete
     }
 
-    /// Makes a value that nobody has; returns its count.
+    /// Generates a unique value and returns its count.
     fn make_value(&mut self) -> u64 {
         self.values += 1;
         value(self.thread, self.values, self.value_len(), &mut self.value);
@@ -187,13 +187,13 @@ fn encode(request: Request<'_>, body: &mut Vec<u8>) {
 }
 
 impl Expected {
-    /// Whether `reply` is one of the service that fits the request. A service that is full still answers.
+    /// Whether `reply` is valid for the request. A reply that the store is full is valid.
     #[must_use]
     pub fn accepts(self, reply: &[u8]) -> bool {
         let Ok(response) = Response::parse(reply) else { return false };
         match (self, response) {
             (_, Response::Failed(failure)) => {
-                // The requests are well formed (V1), and numbers stand where numbers are expected (keys.rs, K1).
+                // The requests are well formed (V1), and increments use only numeric keys (keys.rs, K1).
                 !matches!(failure, Failure::Request | Failure::KeyTooLong | Failure::NotANumber)
             }
             (Self::Get, Response::Value(_) | Response::Absent)

@@ -1,4 +1,4 @@
-//! Numbers drawn for a request: service times and sizes, in the words of the published load generators (wire.md 5.3).
+//! Distributions of service times and sizes, in the syntax of the R2P2 and Lancet load generators (wire.md 5).
 //!
 //! `10`, `fixed:10`, `exp:10` (mean), `uni:5:15` (both ends included), `bimodal:5:100:0.9` (the first with probability
 //! 0.9, else the second).
@@ -19,30 +19,30 @@ pub enum Quantity {
     Fixed(u64),
     /// Exponential with this mean.
     Exponential(u64),
-    /// Each number from the first to the second alike.
+    /// Uniform between the two numbers, inclusive.
     Uniform(u64, u64),
     /// The first with the probability, else the second.
     Bimodal(u64, u64, f64),
 }
 
-/// Why a text names no quantity.
+/// An error in parsing a quantity.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum QuantityError {
-    /// No known form.
+    /// The form is unknown.
     #[error("write a number, fixed:N, exp:MEAN, uni:LOW:HIGH or bimodal:LOW:HIGH:SHARE_OF_LOW")]
     Form,
-    /// Too much.
+    /// A number is too large.
     #[error("{value} is too large: at most {max}")]
     TooLarge {
-        /// What was asked for.
+        /// The given number.
         value: u64,
         /// The bound.
         max: u64,
     },
-    /// Ends exchanged.
+    /// The low end is above the high end.
     #[error("{0} to {1}: the low end must not be above the high end")]
     Ends(u64, u64),
-    /// No probability.
+    /// The probability is not between 0 and 1.
     #[error("a probability must be between 0 and 1")]
     Probability,
 }

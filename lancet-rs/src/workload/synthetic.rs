@@ -5,9 +5,9 @@
 //! reply:   bytes of the body: i64 little endian, then the body
 //! ```
 //!
-//! `stss_<time>_<request size>_<reply size>` sends writes only, `stssr_..._<read ratio>` reads with that probability.
-//! Sizes are of the bodies, without the 24 and 8 bytes in front, as with the published tool; each number may be drawn
-//! ([`Quantity`]).
+//! `stss_<time>_<request size>_<reply size>` sends only writes. `stssr_..._<read ratio>` sends reads with that
+//! probability. As in the original Lancet, sizes exclude the headers of 24 and 8 bytes. Each number may be a
+//! distribution ([`Quantity`]).
 
 use rand::{Rng, RngExt};
 
@@ -16,10 +16,10 @@ use synthetic::{REPLY_MAX, Request};
 use super::quantity::{Quantity, QuantityError, probability};
 use super::{Kind, WorkloadError};
 
-/// Bytes in front of a request's body.
+/// Size of the request header.
 pub const REQUEST_HEAD: usize = 24;
 
-/// Bytes in front of a reply's body.
+/// Size of the reply header.
 pub const REPLY_HEAD: usize = 8;
 
 /// What the body is made of.
@@ -71,7 +71,8 @@ impl Synthetic {
         })
     }
 
-    /// Draws a request into `body`; returns its kind and the bytes of the reply's body. `filler` is kept for the next.
+    /// Generates a request into `body`. Returns its kind and the size of the reply's body. `filler` is reused between
+    /// calls.
     pub fn draw(
         &self,
         random: &mut impl Rng,
@@ -102,7 +103,7 @@ impl Synthetic {
     }
 }
 
-/// Whether `reply` has a body of `size` bytes and says so.
+/// Whether `reply` has a body of `size` bytes and a matching size field.
 #[must_use]
 pub fn is_reply(reply: &[u8], size: u64) -> bool {
     let Some((head, body)) = reply.split_first_chunk::<REPLY_HEAD>() else { return false };
