@@ -1,6 +1,6 @@
-//! Smallest service: a counter that understands `add 5` and `read`.
+//! A minimal service: a counter that supports `add 5` and `read`.
 //!
-//! This is all that a replicated service needs: what a write does, what a read answers, and the state as bytes.
+//! A replicated service needs only this much: a handler for writes, a handler for reads, and snapshots of its state.
 
 #![forbid(unsafe_code)]
 
@@ -16,7 +16,7 @@ pub struct Counter {
 }
 
 impl Service for Counter {
-    /// `add n`: adds `n` and answers the new value. Runs on every node, at the same place in the log.
+    /// `add n`: adds `n` and replies with the new value. Runs on every node at the same log index.
     fn execute(&mut self, _: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
         let number = str::from_utf8(request).ok().and_then(|text| text.strip_prefix("add "));
         let Some(number) = number.and_then(|number| number.parse::<i64>().ok()) else {
@@ -32,7 +32,7 @@ impl Service for Counter {
         Outcome::Done
     }
 
-    /// `read`: answers the value. Runs on one node only, and cannot change anything.
+    /// `read`: replies with the value. Runs on one node only, and cannot change the state.
     fn query(
         &self,
         _: &Context,
@@ -56,7 +56,7 @@ impl Service for Counter {
         reader.end()
     }
 
-    /// The value changes in one step: were there a panic, all nodes would go on with it as it is.
+    /// The value changes in a single step, so it stays consistent on all nodes after a panic.
     fn survives_panic(&self) -> bool {
         true
     }

@@ -1,13 +1,13 @@
-//! A key or a value: a short one in its slot of the tree, so that a search need not go to where its bytes are and a node is
-//! copied without a look at them; any other in one piece of memory that is shared with snapshots until it is written.
+//! Storage for a key or a value. A short one is stored inline in its tree slot, so searching and copying a node need no
+//! indirection. A longer one has a single allocation, which is shared with snapshots (copy-on-write).
 //!
-//! While nobody shares it a write goes into the buffer that there is, so that overwriting with an equal or shorter value
-//! allocates nothing. A buffer is given up for a smaller one when more than 4 KiB and three quarters of it would lie idle;
-//! so memory stays within four times what [`crate::Capacity`] counts plus 4 KiB for each value.
+//! An unshared buffer is reused, so overwriting with a value of equal or smaller size does not allocate. A buffer is
+//! replaced by a smaller one if more than 4 KiB and three quarters of it would be unused. Memory therefore stays within
+//! four times what [`crate::Capacity`] counts, plus 4 KiB per value.
 //!
-//! A snapshot that is dropped frees what was overwritten meanwhile, on its own thread. The C library keeps small pieces that
-//! were freed apart until somebody wants a large one, who then joins them all: a pause without a bound, on the thread that
-//! executes requests. So there are no such pieces: see [`BUFFER_MIN`].
+//! Dropping a snapshot frees the overwritten values on the snapshot's thread. glibc keeps small freed chunks in fast
+//! bins and merges them all at the next large allocation. That would pause the application thread for an unbounded
+//! time, so buffers are never that small (see [`BUFFER_MIN`]).
 
 use std::fmt;
 use std::ops::Deref;
@@ -15,16 +15,16 @@ use std::sync::Arc;
 
 use crate::VALUE_MAX;
 
-/// A buffer with less idle room than this is kept whatever it holds, in bytes.
+/// A buffer with fewer unused bytes than this is always kept.
 const IDLE_MAX: usize = 4_096;
 
-/// The most that stands in a slot, in bytes.
+/// Maximum number of bytes stored inline.
 const SHORT: usize = 22;
 
-/// The shortest buffer, in bytes: with what stands before it, it is longer than what glibc keeps apart (128 bytes).
+/// Minimum buffer size in bytes. With its header, it exceeds the limit of glibc's fast bins (128 bytes).
 const BUFFER_MIN: usize = 112;
 
-/// What new buffers are copied from.
+/// The source from which new buffers are initialized.
 static ZEROES: [u8; VALUE_MAX] = [0; VALUE_MAX];
 
 /// Up to [`VALUE_MAX`] bytes.
@@ -48,7 +48,7 @@ impl Bytes {
         new
     }
 
-    /// So many zeroes, to be written over, with room for `room` bytes.
+    /// Creates `len` zero bytes to be overwritten, with a capacity of `room` bytes.
     pub(crate) fn zeroes(len: usize, room: usize) -> Self {
         assert!(len <= room && room <= VALUE_MAX, "K3: a value of {len} bytes, room for {room}");
         if room <= SHORT {
@@ -65,7 +65,7 @@ impl Bytes {
         }
     }
 
-    /// The bytes, to be written, of a value that is not shared.
+    /// The mutable bytes, unless the value is shared.
     pub(crate) fn bytes_mut(&mut self) -> Option<&mut [u8]> {
         let len = self.len();
         self.place().map(|place| &mut place[..len])
@@ -78,7 +78,7 @@ impl Bytes {
         }
     }
 
-    /// Becomes `value`.
+    /// Replaces the contents with `value`.
     pub(crate) fn set(&mut self, value: &[u8]) {
         match self.place() {
             Some(place) if place.len() >= value.len() && !wasteful(place.len(), value.len()) => {
@@ -89,10 +89,10 @@ impl Bytes {
         }
     }
 
-    /// Adds `suffix` at the end; the whole must not be longer than [`VALUE_MAX`].
+    /// Appends `suffix`. The result must not exceed [`VALUE_MAX`].
     pub(crate) fn append(&mut self, suffix: &[u8]) {
         let (old, len) = (self.len(), self.len() + suffix.len());
-        // A copy of what is shared has no more room than it needs; what grows in its place will grow again.
+        // A copy of a shared value gets no spare capacity. An unshared value that grows is likely to grow again.
         let room = match self.place() {
             Some(place) if place.len() >= len => {
                 place[old..len].copy_from_slice(suffix);
@@ -132,12 +132,12 @@ fn wasteful(room: usize, len: usize) -> bool {
     room - len > IDLE_MAX && len < room / 4
 }
 
-/// Of a length that is at most [`SHORT`].
+/// Converts a length of at most [`SHORT`].
 fn to_u8(len: usize) -> u8 {
     u8::try_from(len).unwrap_or(u8::MAX)
 }
 
-/// Of a length that is at most [`VALUE_MAX`].
+/// Converts a length of at most [`VALUE_MAX`].
 fn to_u32(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }

@@ -1,4 +1,4 @@
-//! Fields of requests, responses and snapshots: big-endian integers, keys and values behind their lengths.
+//! Fields of requests, responses and snapshots: big-endian integers, and length-prefixed keys and values.
 
 use crate::{KEY_MAX, VALUE_MAX};
 
@@ -7,9 +7,9 @@ use crate::{KEY_MAX, VALUE_MAX};
 pub(crate) enum FieldError {
     /// The bytes end before the field does.
     Truncated,
-    /// A key of so many bytes.
+    /// A key is too long. Contains its length.
     Key(usize),
-    /// A value of so many bytes.
+    /// A value is too long. Contains its length.
     Value(usize),
 }
 

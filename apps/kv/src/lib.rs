@@ -1,8 +1,8 @@
 //! Key-value store: get, put, delete, compare-and-swap, append, increment, scan.
 //!
-//! A [`r2p2::service::Service`] that runs alone or replicated without a change. Clients build a [`Request`], send its
-//! bytes, and read the answer as a [`Response`]; [`Kv`] is the state between them. Get and scan are reads; everything
-//! else goes through the log.
+//! The store is a [`r2p2::service::Service`], and the same code runs standalone or replicated. A client builds a
+//! [`Request`], sends its bytes, and parses the reply as a [`Response`]. [`Kv`] holds the state. Get and scan are
+//! reads. All other operations are writes.
 //!
 //! ```
 //! use kv::{Kv, Request, Response};
@@ -18,10 +18,10 @@
 //! ```
 //!
 //! Invariants:
-//! - K1. What a request does follows from the state, its bytes and the room for its reply (a replicated limit, HC7a),
-//!   and from nothing else: not from addresses, hashes, capacities of buffers, or time.
-//! - K2. A request that is answered [`Response::Failed`] has changed nothing.
-//! - K3. No more than [`Capacity`] is stored, and no bytes of a request make it panic.
+//! - K1. A request's effect depends only on the state, the request's bytes and the reply size limit (which is
+//!   replicated, HC7a). It never depends on addresses, hashes, buffer capacities or time.
+//! - K2. A request that returns [`Response::Failed`] has changed nothing.
+//! - K3. The store never exceeds its [`Capacity`], and no request makes it panic.
 
 #![forbid(unsafe_code)]
 
@@ -37,13 +37,13 @@ pub use request::{Request, RequestError};
 pub use response::{Failure, Pairs, PairsIter, Response, ResponseError};
 pub use store::{Capacity, Kv};
 
-/// The longest key, in bytes.
+/// Maximum key length in bytes.
 pub const KEY_MAX: usize = 1_024;
 
-/// The longest value, in bytes.
+/// Maximum value length in bytes.
 pub const VALUE_MAX: usize = 1_048_576;
 
-/// The first key behind this one, where a scan goes on; none behind the last key that there can be.
+/// The smallest key after `key`, at which a scan continues. `None` after the last possible key.
 #[must_use]
 pub fn next_key(key: &[u8]) -> Option<Vec<u8>> {
     let mut next = key.to_vec();

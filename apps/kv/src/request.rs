@@ -1,4 +1,4 @@
-//! What a client asks of the store, and its bytes.
+//! Requests to the store and their wire format.
 //!
 //! ```text
 //!  0    1        3          3+k
@@ -14,7 +14,7 @@
 //! all integers big endian               5 append, 6 increment, 7 scan
 //! ```
 //!
-//! Nothing follows the last field. The key of a scan is the first one wanted: empty for all.
+//! No bytes may follow the last field. A scan starts at its key, and an empty key starts at the beginning.
 
 use thiserror::Error;
 
@@ -32,65 +32,66 @@ const SCAN: u8 = 7;
 /// A request to the store. Keys are up to [`KEY_MAX`], values up to [`VALUE_MAX`] bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Request<'a> {
-    /// The value of `key`: `Value` or `Absent`.
+    /// Reads `key`. Returns `Value` or `Absent`.
     Get {
-        /// Which key.
+        /// The key.
         key: &'a [u8],
     },
-    /// Sets `key` to `value`: `Done`.
+    /// Sets `key` to `value`. Returns `Done`.
     Put {
-        /// Which key.
+        /// The key.
         key: &'a [u8],
-        /// Its value from now on.
+        /// The new value.
         value: &'a [u8],
     },
-    /// Removes `key`: `Done`, or `Absent` when there was none.
+    /// Removes `key`. Returns `Done`, or `Absent` if the key did not exist.
     Delete {
-        /// Which key.
+        /// The key.
         key: &'a [u8],
     },
-    /// Sets `key` to `value` if it now has the value `expected`: `Done`, or `Conflict` with what it has.
+    /// Sets `key` to `value` if its value is `expected`. Returns `Done`, or `Conflict` with the current value.
     CompareAndSwap {
-        /// Which key.
+        /// The key.
         key: &'a [u8],
-        /// What it must be now; `None` = absent.
+        /// The expected value. `None` means that the key must not exist.
         expected: Option<&'a [u8]>,
-        /// Its value from then on.
+        /// The new value.
         value: &'a [u8],
     },
-    /// Adds `suffix` at the end of the value (of nothing, when absent): `Value`, the new one.
+    /// Appends `suffix` to the value. A missing key counts as empty. Returns `Value` with the new value.
     Append {
-        /// Which key.
+        /// The key.
         key: &'a [u8],
-        /// What to add.
+        /// The bytes to append.
         suffix: &'a [u8],
     },
-    /// Adds `by` to the value, a decimal number (0 when absent): `Integer`, the new one.
+    /// Adds `by` to the value, which must be a decimal number. A missing key counts as 0. Returns `Integer` with the
+    /// sum.
     Increment {
-        /// Which key.
+        /// The key.
         key: &'a [u8],
-        /// What to add; may be negative.
+        /// The amount to add. May be negative.
         by: i64,
     },
-    /// Keys and values in key order: `Pairs`.
+    /// Lists keys and values in key order. Returns `Pairs`.
     Scan {
-        /// The first key wanted, or where it would stand; empty = from the start.
+        /// The inclusive lower bound. Empty starts at the first key.
         from: &'a [u8],
-        /// Pairs wanted, at most; `u32::MAX` for as many as the reply holds.
+        /// Maximum number of pairs. `u32::MAX` returns as many as fit in the reply.
         limit: u32,
     },
 }
 
-/// Why bytes are no request, or a request has no bytes.
+/// An error in parsing or encoding a request.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum RequestError {
-    /// The bytes end before the request does.
+    /// The request is truncated.
     #[error("truncated: {0} bytes")]
     Truncated(usize),
-    /// No such operation.
+    /// The operation is unknown.
     #[error("unknown operation {0}")]
     Operation(u8),
-    /// Neither "absent" nor "value".
+    /// The flag of a compare-and-swap is neither "absent" nor "value".
     #[error("unknown kind of expected value {0}: must be 0 or 1")]
     Expected(u8),
     /// The key is too long.
@@ -105,14 +106,14 @@ pub enum RequestError {
 }
 
 impl<'a> Request<'a> {
-    /// Every pair from the first key on, as many as the reply holds.
+    /// A scan from the first key, for as many pairs as fit in the reply.
     pub const FULL_SCAN: Self = Self::Scan { from: b"", limit: u32::MAX };
 
-    /// Reads a request.
+    /// Parses a request.
     ///
     /// # Errors
     ///
-    /// [`RequestError`] names the first thing wrong.
+    /// The first [`RequestError`] found.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, RequestError> {
         let mut fields = Fields::new(bytes);
         let request = Self::parse_fields(&mut fields).map_err(|error| match error {
@@ -151,11 +152,11 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// Replaces what `buffer` holds by the request's bytes.
+    /// Encodes the request into `buffer`, replacing its contents.
     ///
     /// # Errors
     ///
-    /// [`RequestError::Key`] and [`RequestError::Value`] when a field is too long; `buffer` is then empty.
+    /// [`RequestError::Key`] or [`RequestError::Value`] if a field is too long. `buffer` is then empty.
     pub fn encode(&self, buffer: &mut Vec<u8>) -> Result<(), RequestError> {
         buffer.clear();
         let key = self.key();
@@ -197,7 +198,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Whether it changes nothing, and so may be tagged read-only.
+    /// Whether the request changes nothing and may be sent as read-only.
     #[must_use]
     pub fn is_read(&self) -> bool {
         matches!(self, Self::Get { .. } | Self::Scan { .. })
@@ -224,7 +225,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// What stopped reading.
+/// The reason that parsing failed.
 enum Broken {
     Request(RequestError),
     Field(FieldError),

@@ -1,4 +1,4 @@
-//! What the store answers, and its bytes.
+//! Replies of the store and their wire format.
 //!
 //! ```text
 //!  0     1
@@ -28,41 +28,41 @@ const INTEGER: u8 = 4;
 const PAIRS: u8 = 5;
 const FAILED: u8 = 6;
 
-/// Bytes of a scan's answer before its first pair.
+/// Size of a scan reply's header in bytes.
 pub(crate) const PAIRS_HEADER_LEN: usize = 6;
 
-/// Bytes of a pair beside key and value.
+/// Bytes per pair in addition to its key and value.
 pub(crate) const PAIR_OVERHEAD: usize = 6;
 
-/// Bytes of the answer that carries a value of `len` bytes.
+/// Size of a reply that carries a value of `len` bytes.
 pub(crate) fn value_answer_len(len: usize) -> usize {
     5 + len
 }
 
-/// An answer of the store.
+/// A reply of the store.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Response<'a> {
-    /// It is done.
+    /// The operation succeeded.
     Done,
-    /// The value of the key: as read, or as it is after an append.
+    /// The value that was read, or the result of an append.
     Value(&'a [u8]),
     /// There is no such key.
     Absent,
-    /// Not swapped; this is what the key has instead of what was expected.
+    /// The compare-and-swap failed. Contains the current value.
     Conflict(Option<&'a [u8]>),
     /// The value after an increment.
     Integer(i64),
     /// Part of the store, in key order.
     Pairs(Pairs<'a>),
-    /// Refused; nothing has changed.
+    /// The request failed and changed nothing.
     Failed(Failure),
 }
 
-/// Why the store refused.
+/// The reason that a request failed.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[repr(u8)]
 pub enum Failure {
-    /// The bytes are no request.
+    /// The request is malformed.
     #[error("not a request of the store")]
     Request = 1,
     /// The key is longer than [`crate::KEY_MAX`].
@@ -71,21 +71,21 @@ pub enum Failure {
     /// The value is, or would become, longer than [`crate::VALUE_MAX`].
     #[error("value too long")]
     ValueTooLong = 3,
-    /// The store holds as much as it may.
+    /// The store has reached its capacity.
     #[error("store full")]
     Full = 4,
-    /// The value to increment is no decimal number of 64 bits.
+    /// The value to increment is not a 64-bit decimal number.
     #[error("the value is not a number")]
     NotANumber = 5,
     /// The sum does not fit in 64 bits.
     #[error("the number would overflow")]
     Overflow = 6,
-    /// The answer does not fit into a reply.
+    /// The result exceeds the reply size limit.
     #[error("answer too long")]
     ReplyTooLong = 7,
 }
 
-/// Pairs of a scan, checked whole when parsed.
+/// The pairs of a scan. Parsing validates all of them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Pairs<'a> {
     more: bool,
@@ -93,23 +93,23 @@ pub struct Pairs<'a> {
     bytes: &'a [u8],
 }
 
-/// The pairs one by one.
+/// An iterator over the pairs of a scan.
 #[derive(Clone, Debug)]
 pub struct PairsIter<'a> {
     fields: Fields<'a>,
 }
 
-/// Bytes that are no answer of the store.
+/// The bytes are not a valid reply of the store.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("not an answer of the store")]
 pub struct ResponseError;
 
 impl<'a> Response<'a> {
-    /// Reads an answer.
+    /// Parses a reply.
     ///
     /// # Errors
     ///
-    /// [`ResponseError`] when a field is missing, too long or unknown, or bytes follow the last one.
+    /// [`ResponseError`] if a field is missing, too long or unknown, or if bytes follow the last field.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, ResponseError> {
         let mut fields = Fields::new(bytes);
         let response = match fields.u8()? {
@@ -127,16 +127,16 @@ impl<'a> Response<'a> {
         if fields.rest().is_empty() { Ok(response) } else { Err(ResponseError) }
     }
 
-    /// Replaces what `buffer` holds by the answer's bytes. Values are at most [`crate::VALUE_MAX`] bytes.
+    /// Encodes the reply into `buffer`, replacing its contents.
     ///
     /// # Panics
     ///
-    /// When a value is longer.
+    /// If a value is longer than [`crate::VALUE_MAX`].
     pub fn encode(&self, buffer: &mut Vec<u8>) {
         self.write(&mut Reply::new(buffer, usize::MAX));
     }
 
-    /// Bytes that the answer takes.
+    /// The encoded size in bytes.
     pub(crate) fn encoded_len(&self) -> usize {
         1 + match self {
             Self::Done | Self::Absent => 0,
@@ -148,7 +148,7 @@ impl<'a> Response<'a> {
         }
     }
 
-    /// Writes the answer at the end of `reply`.
+    /// Appends the encoded response to `reply`.
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         match *self {
             Self::Done => reply.write(&[DONE]),
@@ -201,7 +201,8 @@ impl<'a> Pairs<'a> {
         let more = flag(fields)?;
         let count = fields.u32()?;
         let bytes = fields.rest();
-        // Each pair takes at least `PAIR_OVERHEAD` bytes, so a false count ends with the bytes.
+        // Each pair consumes at least `PAIR_OVERHEAD` bytes, so the input size bounds the loop even if the count is
+        // wrong.
         for _ in 0..count {
             fields.key()?;
             fields.value()?;
@@ -209,7 +210,7 @@ impl<'a> Pairs<'a> {
         Ok(Self { more, count, bytes })
     }
 
-    /// Whether there is more behind the last pair. The next scan starts at [`crate::next_key`].
+    /// Whether more pairs follow the last one. The next scan starts at [`crate::next_key`].
     #[must_use]
     pub fn more(&self) -> bool {
         self.more
@@ -221,7 +222,7 @@ impl<'a> Pairs<'a> {
         self.count
     }
 
-    /// Whether there are none.
+    /// Whether there are no pairs.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
@@ -247,7 +248,7 @@ impl<'a> Iterator for PairsIter<'a> {
     type Item = (&'a [u8], &'a [u8]);
 
     fn next(&mut self) -> Option<Self::Item> {
-        // Parsed once already: what fails here is the end.
+        // The bytes were validated during parsing, so a failure here means the end.
         Some((self.fields.key().ok()?, self.fields.value().ok()?))
     }
 }
@@ -258,13 +259,13 @@ impl From<FieldError> for ResponseError {
     }
 }
 
-/// Starts the answer to a scan; `count` times [`write_pair`] must follow.
+/// Starts a scan reply. `count` calls of [`write_pair`] must follow.
 pub(crate) fn write_pairs_header(reply: &mut Reply<'_>, more: bool, count: u32) {
     reply.write(&[PAIRS, u8::from(more)]);
     reply.write(&count.to_be_bytes());
 }
 
-/// One pair of the answer to a scan.
+/// Appends one pair to a scan reply.
 pub(crate) fn write_pair(reply: &mut Reply<'_>, key: &[u8], value: &[u8]) {
     reply.write(&key_len(key));
     reply.write(key);

@@ -1,4 +1,4 @@
-//! The store as bytes.
+//! The snapshot format of the store.
 //!
 //! ```text
 //!  0      4         6            14            22        30
@@ -8,9 +8,9 @@
 //! +------+---------+------------+-------------+---------+----------------------------------+
 //! ```
 //!
-//! Keys strictly ascend, so that equal stores have equal bytes. A restored store takes over the capacity, which decides
-//! answers, if it is not above its own: whoever forged the bytes gets no more memory than that. Reading checks everything: order,
-//! lengths, capacity, and that nothing follows.
+//! Keys are in strictly ascending order, so equal stores have equal snapshots. The capacity affects replies, so a
+//! restored store adopts the snapshot's capacity. That may not exceed the store's own capacity, which bounds the memory
+//! that a forged snapshot can claim. Restoring validates order, lengths and capacity, and rejects trailing bytes.
 
 use r2p2::service::{NextPiece, RestoreError, Snapshot, SnapshotReader};
 
@@ -25,9 +25,9 @@ use pairs::Pairs;
 const MAGIC: [u8; 4] = *b"HCKV";
 const VERSION: u16 = 1;
 
-/// A store that is read. What was read is let go: the store copies it no more when it writes.
+/// A snapshot being read. It releases what it has read, so that writes to the store no longer copy those parts.
 pub(crate) struct KvPieces {
-    /// Until it is read.
+    /// The header, until it is read.
     head: Option<(Capacity, u64)>,
     rest: Drain,
 }
@@ -58,7 +58,7 @@ impl NextPiece for KvPieces {
     }
 }
 
-/// The store in a snapshot, for one of capacity `most`.
+/// Restores a store from a snapshot. `most` is the largest capacity allowed.
 pub(crate) fn restore(snapshot: &mut dyn Snapshot, most: Capacity) -> Result<Kv, RestoreError> {
     let mut reader = SnapshotReader::new(snapshot);
     let known = reader.array()? == MAGIC && reader.array()? == VERSION.to_be_bytes();

@@ -1,9 +1,8 @@
-//! The state: keys in order, values, and what each request does to them.
+//! The store's state and its operations.
 //!
-//! Keys and values stand in a tree that shares its nodes with snapshots ([`crate::tree`]): taking a snapshot takes no
-//! time, whatever is stored; a request copies the few shared nodes on its way, and the value that it writes. Where no
-//! snapshot is held nothing is copied and a write goes into the value's own buffer, so that overwriting with an equal or
-//! shorter value allocates nothing.
+//! Keys and values are kept in a copy-on-write tree ([`crate::tree`]), so taking a snapshot takes constant time. While
+//! a snapshot exists, a write copies the shared nodes on its path and the value that it changes. Otherwise a write
+//! reuses the value's buffer, and overwriting with a value of equal or smaller size does not allocate.
 
 use r2p2::service::{
     ChangesState, Context, Outcome, Pieces, Reply, RestoreError, Service, Snapshot,
@@ -18,12 +17,12 @@ use crate::snapshot::{self, KvPieces};
 use crate::tree::{Entry, Tree};
 use crate::{VALUE_MAX, response};
 
-/// What a store may hold. It decides answers, so it must be equal on all nodes, and is part of snapshots.
+/// The store's size limits. They affect replies, so they must be equal on all nodes and are part of snapshots.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Capacity {
-    /// Keys, at most.
+    /// Maximum number of keys.
     pub keys: u64,
-    /// Bytes of keys and values together, at most.
+    /// Maximum total size of keys and values in bytes.
     pub bytes: u64,
 }
 
@@ -50,7 +49,7 @@ impl Kv {
         Self { map: Tree::default(), bytes: 0, capacity }
     }
 
-    /// A store that holds what a snapshot held.
+    /// Builds a store from the contents of a snapshot.
     pub(crate) fn from_parts(map: Tree, bytes: u64, capacity: Capacity) -> Self {
         Self { map, bytes, capacity }
     }
@@ -88,7 +87,7 @@ impl Kv {
             count += 1;
         }
         if more && count == 0 && limit > 0 {
-            // An empty answer that says "more" would be asked for again for ever.
+            // An empty reply with "more" set would make the client retry forever.
             return Err(Failure::ReplyTooLong);
         }
         write_pairs_header(reply, more, count);
@@ -139,7 +138,7 @@ impl Kv {
         if len > VALUE_MAX {
             return Err(Failure::ValueTooLong);
         }
-        // K2: what cannot be answered is not done.
+        // K2: do not apply a write whose reply does not fit.
         if response::value_answer_len(len) > reply.room() {
             return Err(Failure::ReplyTooLong);
         }
@@ -236,13 +235,13 @@ impl Service for Kv {
 }
 
 impl Capacity {
-    /// Bytes in use once a value of `from` bytes is one of `to` bytes.
+    /// Bytes in use after a value changes from `from` to `to` bytes.
     fn replace(&self, bytes: u64, from: usize, to: usize) -> Result<u64, Failure> {
         let bytes = bytes - to_u64(from) + to_u64(to);
         if to > from && bytes > self.bytes { Err(Failure::Full) } else { Ok(bytes) }
     }
 
-    /// Bytes in use once `key` is there too.
+    /// Bytes in use after `key` is inserted.
     fn insert(&self, keys: usize, bytes: u64, key: &[u8], value: usize) -> Result<u64, Failure> {
         let bytes = bytes + to_u64(key.len() + value);
         let full = to_u64(keys) >= self.keys || bytes > self.bytes;
@@ -277,10 +276,10 @@ fn conclude(result: Result<(), Failure>, reply: &mut Reply<'_>) -> Outcome {
     Outcome::Failed
 }
 
-/// Bytes of the longest decimal number of 64 bits.
+/// Maximum length of a 64-bit decimal number.
 const NUMBER_LEN_MAX: usize = 20;
 
-/// A decimal number as [`format_number`] writes it: nothing else is a number, so that each has one form.
+/// Parses a decimal number. Accepts only the canonical form that [`format_number`] writes.
 fn parse_number(value: &[u8]) -> Option<i64> {
     let number = std::str::from_utf8(value).ok()?.parse().ok()?;
     let mut digits = [0; NUMBER_LEN_MAX];

@@ -1,17 +1,18 @@
-//! Keys in order and their values, in nodes that are shared with clones until one of them writes.
+//! A copy-on-write B+tree.
 //!
-//! A B+tree: leaves hold keys and values, inner nodes their children, each behind a bound. A clone shares the root and
-//! so takes no time; a write copies the nodes on its way that are shared, at most [`LEVELS`] and their neighbours, and
-//! values are never copied here but their references. Without a clone nothing is copied and overwriting allocates
-//! nothing. Whoever drops the last reference to a node frees it: a writer only those that it has just copied, never a
-//! whole subtree.
+//! Leaves hold keys and values. Inner nodes hold children, each with a separator key (its bound). A clone shares the
+//! root, so cloning takes constant time. A write copies the shared nodes on its path: at most [`LEVELS`] nodes and
+//! their neighbours. It copies references to values, never the values. Without a clone nothing is copied, and
+//! overwriting does not allocate. A node is freed with its last reference. A writer frees only nodes that it has just
+//! copied, never a whole subtree.
 //!
 //! Invariants:
-//! - T1. Every leaf is equally deep. A node has at most `FAN` slots and, but for the root, at least half as many; an
-//!   inner root has two.
-//! - T2. Keys ascend within a leaf. The bound of an inner slot is above every key left of it and above none at or right of
-//!   it. That of slot 0 is the node's own bound in its parent, and on the left edge any key: a search does not look at it.
-//! - T3. A node that anybody else can see never changes: all writing goes through [`Arc::make_mut`].
+//! - T1. All leaves have the same depth. A node has at most `FAN` slots. Every node except the root has at least half
+//!   as many, and an inner root has at least two.
+//! - T2. Keys ascend within a leaf. An inner slot's bound is greater than every key to its left, and not greater than
+//!   any key in it or to its right. The bound of slot 0 is the node's own bound in its parent, or arbitrary on the left
+//!   edge. Searches ignore it.
+//! - T3. A shared node never changes. All writes go through [`Arc::make_mut`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,13 +26,13 @@ mod walk;
 
 pub(crate) use walk::Drain;
 
-/// Slots of a node: few copies of few slots when a snapshot is held, against levels to go down.
+/// Slots per node. This trades the cost of copying a shared node against the depth of the tree.
 const SLOTS: usize = 16;
 
-/// Levels, at most: nodes are half full, so that this holds 2^16 keys at the narrowest `FAN`, 4, and 2^48 at 16.
+/// Maximum depth. With half-full nodes, this holds 2^16 keys at the smallest `FAN` of 4, and 2^48 keys at 16.
 const LEVELS: usize = 16;
 
-/// An ordered map that costs nothing to clone.
+/// An ordered map that clones in constant time.
 #[derive(Clone)]
 pub(crate) struct Tree<const FAN: usize = SLOTS> {
     root: Arc<Node<FAN>>,
@@ -46,14 +47,14 @@ enum Node<const FAN: usize> {
     Inner(Slots<Arc<Node<FAN>>, FAN>),
 }
 
-/// Where a key is, or would be: the slot to take in each node, from the root on.
+/// The position of a key, present or not: the slot in each node from the root down.
 type Path = ArrayVec<usize, LEVELS>;
 
-/// A key's place in a tree that may be written.
+/// A mutable entry of the tree.
 pub(crate) enum Entry<'a, const FAN: usize> {
-    /// The key is there; this is its value.
+    /// The key exists and has this value.
     Held(&'a mut Bytes),
-    /// It is not.
+    /// The key does not exist.
     Vacant(Vacant<'a, FAN>),
 }
 
@@ -85,7 +86,7 @@ impl<const FAN: usize> Tree<FAN> {
         }
     }
 
-    /// The place of `key`. Nothing is copied when it is vacant.
+    /// The entry for `key`. A vacant entry copies nothing.
     pub(crate) fn entry(&mut self, key: &[u8]) -> Entry<'_, FAN> {
         let (path, held) = self.find(key);
         if held {
@@ -95,7 +96,7 @@ impl<const FAN: usize> Tree<FAN> {
         }
     }
 
-    /// Removes `key`; its value, if there was one.
+    /// Removes `key` and returns its value, if any.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Bytes> {
         let (path, held) = self.find(key);
         held.then(|| {
@@ -136,7 +137,7 @@ impl<const FAN: usize> Tree<FAN> {
 }
 
 impl<const FAN: usize> Vacant<'_, FAN> {
-    /// Inserts `key`, which must be the one that was looked for.
+    /// Inserts `key`, which must be the key that was looked up.
     pub(crate) fn insert(self, key: &[u8], value: Bytes) {
         edit::insert(&mut self.tree.root, &self.path, (Bytes::new(key), value));
         self.tree.len += 1;

@@ -1,4 +1,4 @@
-//! A client's socket, and the commands that are about other clients' sockets.
+//! A client's socket, and the `CLIENT` commands that concern other connections.
 
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
@@ -14,9 +14,10 @@ use socket2::{SockRef, TcpKeepalive};
 use crate::conversation::{Conversation, House, OUTPUT_FULL, Phase};
 use crate::input::{Input, drop_front};
 
-/// A client that is so far ahead of the cluster waits.
+/// The proxy stops reading from a client that is this many bytes ahead of the cluster.
 const INPUT_AHEAD: usize = 1 << 20;
-/// As in Redis: a client is closed that has sent so much and reads no reply, and a subscriber that is so far behind.
+/// Buffer limits as in Redis. They close a client that sends this much without reading replies, and a subscriber that
+/// falls this far behind.
 const INPUT_MAX: usize = 1 << 30;
 const MESSAGES_MAX: usize = 32 << 20;
 
@@ -26,18 +27,18 @@ pub(crate) type Connections = HashMap<u64, Connection, BuildHasherDefault<Fnv>>;
 pub(crate) struct Connection {
     pub(crate) socket: TcpStream,
     pub(crate) conversation: Conversation,
-    /// What the door waits for.
+    /// The epoll events that the proxy waits for.
     pub(crate) interest: EventFlags,
-    /// Its job stands in a queue of the door.
+    /// The client's job is in one of the proxy's queues.
     pub(crate) is_queued: bool,
     input: Input,
-    /// Bytes of the output that have left.
+    /// Bytes of the output already sent.
     written: usize,
-    /// Nothing more comes; what has come is still executed.
+    /// The input has ended. Commands already received are still executed.
     has_ended: bool,
     /// Nothing more can be sent.
     is_deaf: bool,
-    /// The client's, and the door's.
+    /// The client's address and the proxy's.
     addresses: [String; 2],
     since: Instant,
 }
@@ -94,7 +95,7 @@ impl Connection {
         drop_front(output, &mut self.written);
     }
 
-    /// Sends what there is, and takes what commands it can.
+    /// Sends pending output and parses as many commands as possible.
     pub(crate) fn work(&mut self, house: &House) {
         let talk = &self.conversation;
         if (talk.is_subscribed && talk.output.len() - self.written > MESSAGES_MAX)
@@ -127,7 +128,7 @@ impl Connection {
     }
 
     pub(crate) fn wants(&self) -> EventFlags {
-        // A client may write its whole pipeline before it reads: if it had to wait here too, neither side would go on.
+        // A client may write its whole pipeline before it reads. Blocking its input too would deadlock.
         let is_ahead = self.input.waiting() > INPUT_AHEAD
             && !self.conversation.waits_for_reader()
             && matches!(self.conversation.phase, Phase::Ready | Phase::Sent);
@@ -151,7 +152,7 @@ impl Connection {
         )
     }
 
-    /// Whether a filter of `CLIENT LIST` or `CLIENT KILL` takes it; `None` when that is none.
+    /// Whether the client matches a filter of `CLIENT LIST` or `CLIENT KILL`. `None` if the filter is invalid.
     fn is(&self, filter: &[&str], asker: u64) -> Option<bool> {
         let talk = &self.conversation;
         Some(match *filter {
@@ -172,7 +173,7 @@ impl Connection {
     }
 }
 
-/// Answers `CLIENT INFO`, `LIST` or `KILL`, among the clients of this door. Returns who was killed.
+/// Handles `CLIENT INFO`, `LIST` or `KILL` for this proxy's clients. Returns the killed clients.
 pub(crate) fn answer(all: &mut Connections, asker: u64, question: &[String]) -> Vec<u64> {
     let (words, own): (Vec<&str>, _) =
         (question.iter().map(String::as_str).collect(), asker.to_string());

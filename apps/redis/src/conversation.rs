@@ -1,4 +1,4 @@
-//! One client, without its socket: bytes come in, jobs go out, and what came of them is turned into bytes.
+//! The protocol state of one client, without its socket. It turns input into jobs, and job results into output.
 
 use std::mem;
 
@@ -10,38 +10,39 @@ use crate::input::{Input, ROOM};
 
 mod local;
 
-/// A job takes no further command above so many bytes.
+/// A job accepts no more commands above this size.
 pub(crate) const JOB_BYTES: usize = 32 << 10;
 
-/// Nodes cannot postpone a read that a write follows, however long its reply is. So a job takes no write after more reads than this,
-/// and each such read weighs so much in a request of writes.
+/// Nodes cannot postpone a read that is followed by a write, however long its reply is. A job therefore accepts no
+/// write after more reads than this. Each such read also adds weight to a write request.
 const READS_BEFORE_WRITE: usize = 32;
 const READ_BEFORE_WRITE_WEIGHT: usize = 4;
 
-/// No job is begun while so many bytes wait to be sent.
+/// No new job starts while this many output bytes are pending.
 pub(crate) const OUTPUT_FULL: usize = 4 << 20;
 
-/// Longest command before the password is said.
+/// Maximum command size before authentication.
 const STRANGERS_MAX: usize = 16 << 10;
 
-/// A script counts for so many commands, by the time that it is expected to take.
+/// The weight of a script in commands, based on its expected run time.
 const SCRIPT_WEIGHT: usize = 16;
 
-/// What all conversations of a door go by.
+/// Settings shared by all clients of a proxy.
 #[derive(Debug)]
 pub(crate) struct House {
     pub(crate) commands: Commands,
     pub(crate) password: Option<Vec<u8>>,
-    /// Members of the cluster.
+    /// Number of cluster members.
     pub(crate) nodes: usize,
-    /// [`JOB_BYTES`], or less where requests are short: a job that does not fit one travels as writes.
+    /// [`JOB_BYTES`], or less if the request size limit is lower. A job that does not fit one request is sent as
+    /// writes.
     pub(crate) job_bytes: usize,
     /// A node of an older release answered when the proxy started.
     pub(crate) has_old_node: bool,
 }
 
 impl House {
-    /// The command that these words are, or the error for the client.
+    /// Looks up the command for these arguments, or returns the error for the client.
     fn check(&self, words: &[&[u8]]) -> Result<&Command, String> {
         let command = self.commands.check(words)?;
         if self.has_old_node && rules::are_set_by(&command.name, words) {
@@ -57,14 +58,14 @@ impl House {
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Phase {
-    /// It takes commands.
+    /// Accepting commands.
     #[default]
     Idle,
-    /// It has a job that is not sent.
+    /// A job is ready to be sent.
     Ready,
-    /// Its job is under way (D1).
+    /// A job is in flight (D1).
     Sent,
-    /// Its last reply comes by mail.
+    /// The last reply will arrive as mail.
     Blocked,
 }
 
@@ -77,19 +78,19 @@ enum Replies {
     Skip,
 }
 
-/// Commands, as [`Task::Run`] has them.
+/// Commands in the format of [`Task::Run`].
 #[derive(Debug, Default)]
 struct Steps {
     bytes: Vec<u8>,
     count: usize,
     weight: usize,
     writes: bool,
-    /// Commands that only read, and how many of them a write follows.
+    /// The number of read-only commands, and how many of them are followed by a write.
     reads: usize,
     reads_before_write: usize,
-    /// They are what the nodes have postponed of a job.
+    /// These commands are the part of a job that the nodes postponed.
     is_remainder: bool,
-    /// What follows depends on their outcome.
+    /// Later commands depend on the outcome of these.
     ends_job: bool,
 }
 
@@ -118,9 +119,9 @@ pub(crate) struct Conversation {
     pub(crate) id: u64,
     pub(crate) phase: Phase,
     pub(crate) output: Vec<u8>,
-    /// No further command is taken.
+    /// No more commands are accepted.
     pub(crate) is_over: bool,
-    /// A command about the door's other clients, for the door to answer.
+    /// A command about other clients, which the proxy's main loop handles.
     pub(crate) question: Option<Vec<String>>,
     pub(crate) resp3: bool,
     pub(crate) is_subscribed: bool,
@@ -132,14 +133,14 @@ pub(crate) struct Conversation {
     replies: Replies,
     /// The replies of the last job are not wanted.
     pub(crate) is_muted: bool,
-    /// Since `MULTI`; and whether a command was refused since.
+    /// The commands queued since `MULTI`, and whether any was refused.
     transaction: Option<(Steps, bool)>,
     job: Steps,
     /// The job begins with [`Task::Reset`].
     resets: bool,
-    /// Bytes of the job that have gone as parts.
+    /// Bytes of the job already sent as fragments.
     sent: usize,
-    /// Mail that came while a job was under way, by number.
+    /// Mail that arrived while a job was in flight, with its sequence number.
     held: Vec<(u64, News, Vec<u8>)>,
 }
 
@@ -152,7 +153,7 @@ impl Conversation {
         house.password.is_some() && !self.has_password
     }
 
-    /// Takes commands, up to a job. Whether it has stopped for want of more bytes.
+    /// Parses commands until a job is complete. Returns whether it stopped because it needs more input.
     pub(crate) fn advance(&mut self, input: &mut Input, house: &House) -> bool {
         let (mut words, mut starves) = (Vec::new(), false);
         while !(self.is_over || self.job.ends_job || self.question.is_some())
@@ -191,7 +192,7 @@ impl Conversation {
         starves
     }
 
-    /// Where a reply of one line goes: behind those that the cluster has yet to give.
+    /// The buffer for a one-line reply, ordered after the replies that the cluster still owes.
     fn lines(&mut self) -> &mut Vec<u8> {
         if self.job.bytes.is_empty() { &mut self.output } else { &mut self.job.bytes }
     }
@@ -230,12 +231,12 @@ impl Conversation {
         true
     }
 
-    /// Answers a command, queues it, or adds it to the job; false as [`Self::take`].
+    /// Answers a command, queues it, or adds it to the job. Returns false like [`Self::take`].
     fn sort(&mut self, frame: &[u8], words: &[&[u8]], house: &House) -> bool {
         let command = match house.check(words) {
             Ok(command) => command,
             Err(error) => {
-                // A web page that makes a browser send commands here.
+                // Guards against a web page that makes a browser send commands to the proxy.
                 self.is_over = words[0].eq_ignore_ascii_case(b"post")
                     || words[0].eq_ignore_ascii_case(b"host:");
                 if words[0].eq_ignore_ascii_case(b"exec") {
@@ -335,12 +336,12 @@ impl Conversation {
         self.lines().extend_from_slice(reply);
     }
 
-    /// Whether all nodes execute its job, in requests that take `max` bytes of it.
+    /// Whether the job must run on all nodes, given that a request holds `max` bytes of it.
     pub(crate) fn writes(&self, max: usize) -> bool {
         self.job.writes || self.resets || self.job.bytes.len() > max
     }
 
-    /// Bytes of its job that are not sent, and its weight.
+    /// The job's unsent bytes and its weight.
     pub(crate) fn size(&self) -> (usize, usize) {
         let Steps { bytes, weight, writes, reads_before_write, .. } = &self.job;
         (
@@ -354,7 +355,7 @@ impl Conversation {
         self.job.is_remainder && self.output.len() >= OUTPUT_FULL
     }
 
-    /// Its job, or the next `max` bytes of it.
+    /// The job, or its next `max` bytes.
     pub(crate) fn send(&mut self, max: usize) -> Job<'_> {
         let rest = &self.job.bytes[self.sent..];
         let whole = if mem::take(&mut self.resets) { Task::Reset } else { Task::Run };
@@ -389,7 +390,7 @@ impl Conversation {
         executed > 0
     }
 
-    /// Its job, which only reads, gets no reply and is to be sent again.
+    /// Marks a read-only job that got no reply for sending again.
     pub(crate) fn resend(&mut self) {
         let Self { db, is_subscribed, .. } = *self;
         let nothing = Finished { db, is_subscribed, is_blocked: false, mail: 0, replies: &[] };
@@ -418,17 +419,17 @@ impl Conversation {
         }
     }
 
-    /// Whether mail may come for it.
+    /// Whether the client can receive mail.
     pub(crate) fn listens(&self) -> bool {
         self.is_subscribed || self.phase == Phase::Blocked
     }
 
-    /// Whether the cluster may hold something of it, or its next job may count on that.
+    /// Whether the cluster may hold state for this client, or its next job may rely on such state.
     pub(crate) fn is_known(&self) -> bool {
         self.listens() || self.watches || matches!(self.phase, Phase::Ready | Phase::Sent)
     }
 
-    /// Takes no more commands, and has the cluster drop what it holds. Not while it has a job.
+    /// Stops accepting commands and makes the cluster drop the client's state. Must not be called while there is a job.
     pub(crate) fn leave(&mut self) {
         self.is_over = true;
         if self.is_known() {
@@ -436,7 +437,7 @@ impl Conversation {
         }
     }
 
-    /// The cluster will not answer for it any more (D3).
+    /// Fails the client, because the cluster will no longer answer for it (D3).
     pub(crate) fn abandon(&mut self, why: &str) {
         let outcome = match self.phase {
             Phase::Sent | Phase::Blocked => {

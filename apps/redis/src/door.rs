@@ -1,4 +1,4 @@
-//! The loop: sockets are read, jobs are gathered into requests, replies are handed out.
+//! The proxy's event loop: reads sockets, batches jobs into requests, and distributes replies.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
@@ -22,43 +22,44 @@ use crate::connection::{self, Connection, Connections};
 use crate::conversation::{House, JOB_BYTES, Phase};
 use crate::link::Link;
 
-/// What epoll says instead of a client's number.
+/// Epoll tokens that are not client numbers.
 const LISTENER: u64 = 0;
 const CLUSTER: u64 = u64::MAX;
 
-/// Time between two writes at most: by them the cluster knows that the door lives, and what time it is.
+/// Maximum interval between writes. They act as the proxy's heartbeat and advance the cluster's time.
 const BEAT: Duration = Duration::from_secs(1);
-/// Mail after which a write lets the nodes drop it.
+/// After this many bytes of mail, a write acknowledges it so that the nodes can drop it.
 const MAIL_READ: usize = 1 << 20;
 
-/// While a few requests of their kind are under way, jobs gather: until a request is full, or for so long.
+/// While several requests of the same kind are in flight, jobs are batched until a request is full or this time passes.
 const GATHER: Duration = Duration::from_millis(1);
 const OPEN_FREELY: usize = 2;
 const WRITES_MAX: usize = 32;
-/// A request is full at so many bytes; also at this weight, so that reads spread over the nodes, and writes carry few of them.
+/// A request is full at this size or at this weight. The weight spreads reads over the nodes and limits the reads in a
+/// write.
 const REQUEST_BYTES: usize = 32 << 10;
 const READ_WEIGHT: usize = 256;
 
-/// Longest sleep, and how long the end waits for what is under way.
+/// The maximum sleep time, and how long shutdown waits for requests in flight.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 const END_MAX: Duration = Duration::from_secs(2);
 
-/// How a [`Door`] works; see [`Arguments`](crate::arguments::Arguments).
+/// The settings of a [`Door`]. See [`Arguments`](crate::arguments::Arguments).
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Of its client of the cluster.
+    /// Options of the proxy's cluster client.
     pub options: Options,
-    /// What clients must say.
+    /// The password for `AUTH`.
     pub password: Option<Vec<u8>>,
     /// How long commands wait for the cluster.
     pub timeout: Duration,
-    /// Longest time between two questions for mail.
+    /// Maximum interval between polls for published messages and replies to blocked clients.
     pub poll: Duration,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        // Few requests are open, and many clients wait behind each: they may be repeated often.
+        // Few requests are in flight and many clients wait for each, so frequent retries are affordable.
         let options = Options { retry_max: Duration::from_millis(100), ..Options::default() };
         Self {
             options,
@@ -97,7 +98,7 @@ fn enqueue(
     }
 }
 
-/// Serves Redis clients.
+/// The proxy that serves Redis clients.
 #[derive(Debug)]
 pub struct Door {
     listener: TcpListener,
@@ -107,17 +108,17 @@ pub struct Door {
     poll: Duration,
     connections: Connections,
     ids: u64,
-    /// Connections to which something has happened.
+    /// Connections with pending events.
     stirred: Vec<u64>,
     /// Reads, then writes.
     queues: [Queue; 2],
-    /// Who waits for mail.
+    /// Clients that wait for mail.
     listeners: BTreeSet<u64>,
     mail_at: Instant,
     mail_read: usize,
-    /// A reply has left some out.
+    /// A reply omitted some mail.
     lacks_mail: bool,
-    /// The system has refused a connection; it is tried again in each turn.
+    /// Accepting a connection failed. It is retried in every iteration.
     is_crowded: bool,
     is_cut_off: bool,
 }
@@ -127,7 +128,7 @@ impl Door {
     ///
     /// # Errors
     ///
-    /// The cluster does not answer, or has another service.
+    /// The cluster does not respond, or runs a different service.
     pub fn open(
         listener: TcpListener,
         cluster: &Cluster,
@@ -174,11 +175,11 @@ impl Door {
         })
     }
 
-    /// Serves until `stop` is set; then answers what is under way, and takes its leave of the cluster.
+    /// Serves clients until `stop` is set. Then completes the requests in flight and deregisters from the cluster.
     ///
     /// # Errors
     ///
-    /// The system does not let it wait for its sockets.
+    /// Polling the sockets fails.
     pub fn run(mut self, stop: &AtomicBool) -> io::Result<()> {
         if self.link.rules.is_some_and(|in_force| in_force < rules::LATEST) {
             eprintln!(
@@ -239,7 +240,7 @@ impl Door {
         self.attend();
         if has_news {
             self.receive(now);
-            // The nodes work on what has gathered while the replies are written.
+            // Send the batched jobs first, so that the nodes work while the replies are written.
             self.dispatch(now);
             self.attend();
         }
@@ -270,7 +271,7 @@ impl Door {
         self.is_crowded = is_crowded;
     }
 
-    /// Lets each connection do what it can, in the order in which they were stirred.
+    /// Processes the connections in the order of their events.
     fn attend(&mut self) {
         let mut next = 0;
         while let Some(&id) = self.stirred.get(next) {
@@ -304,7 +305,7 @@ impl Door {
         self.stirred.clear();
     }
 
-    /// Sends the requests that are due; when the next one is.
+    /// Sends the requests that are due. Returns when the next one is due.
     fn dispatch(&mut self, now: Instant) -> Instant {
         self.link.head.clients = self.connections.len() as u64;
         let mut next = now + SLEEP_MAX;
@@ -328,7 +329,7 @@ impl Door {
 
     fn due(&self, writes: bool, now: Instant) -> Option<Instant> {
         let (queue, open) = (&self.queues[usize::from(writes)], self.link.open_of(writes));
-        // A read that waits long at a node is asked for again, and executed again: they wait here instead.
+        // A read that waits long at a node is retried and executed again, so reads queue here instead.
         let open_max = if writes { WRITES_MAX } else { OPEN_FREELY * (self.house.nodes + 1) };
         if !self.link.has_room() || open >= open_max {
             None
@@ -338,7 +339,7 @@ impl Door {
         } else if writes {
             (open == 0).then(|| if self.mail_read > MAIL_READ { now } else { queue.sent_at + BEAT })
         } else {
-            // Every reply brings the mail. Where some came lately, more is likely.
+            // Every reply carries the mail. If mail arrived recently, more is likely.
             let asked_at = queue.sent_at.max(self.queues[1].sent_at);
             let pause = (asked_at.saturating_duration_since(self.mail_at) / 16)
                 .max(GATHER / 2)
@@ -374,7 +375,7 @@ impl Door {
         let Self { link, connections, stirred, mail_at, mail_read, lacks_mail, .. } = self;
         let mut unserved = Vec::new();
         let received = link.receive(now, |clients, postponed, mut jobs, next_mail| {
-            // The mail stands behind the jobs, and some of it is older than they are.
+            // The mail follows the jobs in the reply, but some of it is older than they are.
             let mut rest = jobs;
             clients.iter().try_for_each(|_| Finished::take(&mut rest).map(drop))?;
             while !rest.is_empty() {

@@ -1,11 +1,11 @@
-//! What a client sends, cut into commands. Each byte is looked at once, however slowly a long command comes.
+//! Splits a client's input into commands. Each byte is scanned once, however slowly a long command arrives.
 
 use redis_machine::resp::{self, integer};
 
 /// Longest line, as in Redis.
 const LINE_MAX: usize = 64 << 10;
 
-/// Room that an empty buffer keeps.
+/// Capacity that an empty buffer retains.
 pub(crate) const ROOM: usize = 64 << 10;
 
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl Input {
     }
 }
 
-/// Drops the first `done` bytes of a buffer, when that pays.
+/// Drops the first `done` bytes of a buffer if that is worth the copy.
 pub(crate) fn drop_front(bytes: &mut Vec<u8>, done: &mut usize) {
     if *done > 0 && 2 * *done >= bytes.len() {
         bytes.drain(..core::mem::take(done));
@@ -38,7 +38,7 @@ pub(crate) fn drop_front(bytes: &mut Vec<u8>, done: &mut usize) {
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) len: usize,
-    /// It was typed as a line: the same as an array.
+    /// For an inline command, its encoding as an array.
     pub(crate) typed: Option<Vec<u8>>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Scanner {
 }
 
 impl Scanner {
-    /// `None` while more is needed; an error is the text behind "Protocol error".
+    /// Returns `None` if more input is needed. An error is the text that follows "Protocol error".
     pub(crate) fn next(&mut self, bytes: &[u8], max: usize) -> Result<Option<Frame>, String> {
         let too_long = |what| format!("invalid {what} length: a command is limited to {max} bytes");
         if self.at == 0 {
@@ -109,7 +109,7 @@ fn inline(bytes: &[u8]) -> Result<Option<Frame>, String> {
     Ok(Some(Frame { len: end + 1, typed: Some(typed) }))
 }
 
-/// Takes a word with its quotes and escapes.
+/// Parses one argument of an inline command, with quotes and escapes.
 fn word(text: &mut &[u8]) -> Option<Vec<u8>> {
     let (mut word, mut quote) = (Vec::new(), None);
     loop {

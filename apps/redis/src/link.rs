@@ -1,4 +1,4 @@
-//! The door's side of the cluster: requests under way, each asked again until its whole reply is here (D2).
+//! The proxy's connection to the cluster. Each request in flight is retried until its whole reply has arrived (D2).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime};
@@ -14,13 +14,13 @@ use redis_machine::wire::{Ask, Head, Job, OVERHEAD, Piece, Said};
 
 use crate::Settings;
 
-/// Between two tries of what the cluster has put off or refused.
+/// Delay before retrying a request that the cluster deferred or refused.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Writes that may overtake one whose reply is missing.
 const WINDOW: u64 = 1_024;
 
-/// The table of commands has to fit.
+/// Minimum reply size limit, which must hold the command table.
 const REPLY_MIN: usize = 64 << 10;
 
 /// Versions of a long reply that are collected at a time, and the bytes that a request needs to list them.
@@ -31,32 +31,32 @@ const STRANGE_REPLY: &str = "cannot decode a reply from the cluster";
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Stage {
-    /// It is sent as its [`Ask`] says.
+    /// The request is sent as its [`Ask`] specifies.
     Asking,
     /// A read that fetches its long reply.
     LongRead,
-    /// A hello that was answered with the name of a server, and has the cluster record that.
+    /// A hello whose reply named the server. It now asks the cluster to record that name.
     Recording,
 }
 
-/// A request under way.
+/// A request in flight.
 #[derive(Debug)]
 struct Flight {
     ask: Ask,
     stage: Stage,
-    /// Of a write; 0 for a read.
+    /// The write number, or 0 for a read.
     number: u64,
     cargo: Cargo,
-    /// Since when nothing has come of it.
+    /// The time of the last progress.
     since: Instant,
-    /// When it is to be sent; `None` while the client has it.
+    /// When to send the request. `None` while the cluster client has it.
     due: Option<Instant>,
     tries: u32,
-    /// What has come of a long reply, by hash.
+    /// The received fragments of a long reply, by hash.
     pieces: BTreeMap<u64, Vec<u8>>,
 }
 
-/// Jobs, and whose they are.
+/// Jobs and their clients.
 #[derive(Debug, Default)]
 pub(crate) struct Cargo {
     pub(crate) bytes: Vec<u8>,
@@ -66,15 +66,15 @@ pub(crate) struct Cargo {
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) client: Client,
-    /// What the next request says; `number` is that of the last write.
+    /// The header of the next request. `number` is that of the last write.
     pub(crate) head: Head,
     /// Bytes of steps that fit a request.
     pub(crate) steps_max: usize,
-    /// Whether the cluster knows the door by its name.
+    /// Whether the cluster has registered the proxy's name.
     pub(crate) is_known: bool,
     /// The cluster's rules when the proxy started; `None` when a node of an older release answered.
     pub(crate) rules: Option<u8>,
-    /// The last name that it knew.
+    /// The last name that the cluster registered.
     before: u64,
     timeout: Duration,
     flights: BTreeMap<u64, Flight>,
@@ -83,7 +83,7 @@ pub(crate) struct Link {
     /// Clients whose read was taken out of its request, and has to be sent again.
     pub(crate) released: Vec<u64>,
     tags: u64,
-    /// Why a request last failed, since one was answered.
+    /// The last error since a request was last answered.
     trouble: Option<CallError>,
     spare: Vec<Cargo>,
     request: Vec<u8>,
@@ -131,7 +131,8 @@ impl Link {
         Ok((link, commands))
     }
 
-    /// Gives up all that is under way, and takes another name; once that is known, nothing is executed for the old one.
+    /// Abandons all requests in flight and picks a new name. Once the cluster registers it, nothing is executed for the
+    /// old one.
     pub(crate) fn begin_anew(&mut self, now: Instant) {
         if core::mem::take(&mut self.is_known) {
             self.before = self.head.door;
@@ -146,7 +147,7 @@ impl Link {
         self.start(Ask::Hello, false, cargo, now);
     }
 
-    /// An empty one.
+    /// An empty batch.
     pub(crate) fn cargo(&mut self) -> Cargo {
         self.spare.pop().unwrap_or_default()
     }
@@ -160,7 +161,7 @@ impl Link {
         self.is_known && self.head.number < self.floor() + WINDOW
     }
 
-    /// Writes, or reads, under way.
+    /// The number of writes, or of reads, in flight.
     pub(crate) fn open_of(&self, writes: bool) -> usize {
         self.flights.values().filter(|flight| (flight.number > 0) == writes).count()
     }
@@ -226,7 +227,7 @@ impl Link {
         self.client.flush();
     }
 
-    /// When there is something to do though no packet comes.
+    /// The time of the next timer.
     pub(crate) fn deadline(&self, now: Instant) -> Option<Instant> {
         let own =
             self.flights.values().map(|flight| flight.due.unwrap_or(flight.since + self.timeout));
@@ -238,8 +239,8 @@ impl Link {
         .min()
     }
 
-    /// Hands each whole reply to `landed`, with the clients of its jobs, what is postponed of these, and the number of the next mail. An
-    /// error says why the door has to [`Self::begin_anew`].
+    /// Passes each complete reply to `landed`, with its jobs' clients, their postponed parts, and the next mail number.
+    /// An error gives the reason why the proxy must call [`Self::begin_anew`].
     pub(crate) fn receive(
         &mut self,
         now: Instant,
@@ -312,7 +313,8 @@ impl Link {
                 self.head.number += 1;
                 (flight.number, flight.stage, flight.tries) = (self.head.number, Stage::Asking, 0);
                 flight.pieces.clear();
-                // Behind the writes of this turn: they may say that the client is gone for whom this one would pop.
+                // Send after this iteration's writes. They may report that the client for which this request would pop
+                // has disconnected.
                 flight.due = Some(now + Duration::from_nanos(1));
                 return Ok(());
             }
@@ -336,7 +338,8 @@ impl Link {
         self.flights.values().any(|flight| flight.stage == Stage::LongRead)
     }
 
-    /// A read has got the first piece of a long reply. Only its first job was executed, and the others need not wait for it.
+    /// Handles the first fragment of a read's long reply. Only the first job was executed, and the others need not wait
+    /// for it.
     fn queue_long_read(&mut self, tag: u64) {
         let Some(mut flight) = self.flights.remove(&tag) else { return };
         let Cargo { bytes, clients } = &mut flight.cargo;
@@ -354,7 +357,7 @@ impl Link {
 }
 
 impl Flight {
-    /// The whole reply, if this was its last piece; else the next one is asked for.
+    /// Returns the whole reply if this was its last fragment. Otherwise requests the next fragment.
     fn add(&mut self, piece: Piece, now: Instant) -> Option<Vec<u8>> {
         if self.pieces.len() >= VERSIONS_MAX && !self.pieces.contains_key(&piece.hash) {
             let shortest = self.received().into_iter().min_by_key(|(_, len)| *len);
@@ -377,7 +380,7 @@ impl Flight {
         None
     }
 
-    /// Bytes that have come of each version of a long reply.
+    /// Bytes received of each version of a long reply.
     fn received(&self) -> BTreeMap<u64, usize> {
         self.pieces.iter().map(|(hash, bytes)| (*hash, bytes.len())).collect()
     }

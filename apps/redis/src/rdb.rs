@@ -1,4 +1,4 @@
-//! The way back to a plain Redis: the RDB file that a snapshot holds.
+//! Extracts the RDB file from a snapshot, for use with a standalone Redis.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
@@ -11,7 +11,7 @@ use hovercraft::snapshot::Beginning;
 use r2p2::service::{Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes};
 use redis_machine::wire::MAGIC;
 
-/// The first error of either file, for which readers of snapshots have no word.
+/// The first I/O error on either file. The snapshot reader's interface cannot return it.
 type Trouble = Arc<OnceLock<io::Error>>;
 
 struct Source(BufReader<File>, Trouble);
@@ -30,7 +30,7 @@ impl Read for Part<'_> {
     }
 }
 
-/// Stands where a service would, to be given its part of the snapshot.
+/// A stub service that receives the service's part of the snapshot.
 struct Sink(File, Trouble);
 
 impl Sink {
@@ -61,11 +61,11 @@ impl Service for Sink {
     }
 }
 
-/// Writes it to `dump`, a file that is not there yet.
+/// Writes the snapshot's RDB file to `dump`, which must not exist.
 ///
 /// # Errors
 ///
-/// The snapshot is damaged or of another service, or a file cannot be used. No dump is left then.
+/// The snapshot is corrupt or belongs to another service, or a file cannot be accessed. No dump is left behind.
 pub fn extract(snapshot: &Path, dump: &Path) -> anyhow::Result<()> {
     let from = File::open(snapshot).with_context(|| snapshot.display().to_string())?;
     let to = File::options()

@@ -1,4 +1,4 @@
-//! Synthetic service: the `stss` requests of the published load generators (wire.md 3.2).
+//! A synthetic service for the `stss` requests of the R2P2 and Lancet load generators (wire.md 3.2).
 //!
 //! ```text
 //!            0              8               16            24
@@ -11,17 +11,17 @@
 //!           +--------------+---------------+
 //! ```
 //!
-//! Any request may be sent as a write or as a read: the reply is the same, and only writes are counted in the state. A
-//! request that is none (cut short, a negative field, a body of another size, a reply above [`REPLY_MAX`]) is answered
-//! "failed" with a lone negative size, [`MALFORMED`] or [`TOO_LARGE`].
+//! Any request may be sent as a write or as a read. The reply is the same, but only writes change the state. An invalid
+//! request (truncated, a negative field, a wrong body size, or a reply size above [`REPLY_MAX`]) gets a "failed" reply
+//! that contains only a negative size: [`MALFORMED`] or [`TOO_LARGE`].
 //!
-//! The state is the number of writes executed and a hash over them, indexes included, so that nodes with equal states
-//! have executed the same writes at the same places.
+//! The state is the number of executed writes and a hash over them and their log indexes. Nodes with equal states have
+//! therefore executed the same writes at the same indexes.
 //!
 //! Invariants:
-//! - S1. A service reads no clock (design 3): service time is spent in a counted loop, whose speed ([`Pace`]) is measured
-//!   once, when the service is made, and is no part of the state.
-//! - S2. No bytes make it panic, and no request holds the application longer than [`SERVICE_TIME_MAX_US`].
+//! - S1. A service must not read a clock (design 3). Service time is spent in a counted loop. The loop's speed
+//!   ([`Pace`]) is measured once when the service is created, and is not part of the state.
+//! - S2. No request makes the service panic or blocks it for longer than [`SERVICE_TIME_MAX_US`].
 
 #![forbid(unsafe_code)]
 
@@ -35,45 +35,45 @@ use r2p2::service::{
 use siphasher::sip::SipHasher13;
 use thiserror::Error;
 
-/// The longest reply after its size field, in bytes.
+/// Maximum reply size in bytes, excluding the size field.
 pub const REPLY_MAX: u64 = 1 << 20;
 
-/// Longer service times are cut to this, in microseconds.
+/// Maximum service time in microseconds. Longer times are clamped.
 pub const SERVICE_TIME_MAX_US: u64 = 100_000;
 
-/// Size field of the answer to bytes that are no request.
+/// The size field in the reply to a malformed request.
 pub const MALFORMED: i64 = -1;
 
-/// Size field of the answer to a request whose reply is too large, for the service or for the transport.
+/// The size field in the reply to a request whose reply is too large for the service or the transport.
 pub const TOO_LARGE: i64 = -2;
 
 const HEADER_LEN: usize = 24;
 const MAGIC: [u8; 4] = *b"HCST";
 const VERSION: u16 = 1;
 
-/// A request: what to spend and what to send back.
+/// A request with its service time and reply size.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Request<'a> {
     /// How long to compute, in microseconds.
     pub service_time_us: u64,
-    /// Bytes of 'x' wanted in the reply.
+    /// Number of 'x' bytes in the reply.
     pub reply_size: u64,
-    /// Bytes that only travel.
+    /// Payload that only adds to the request size.
     pub body: &'a [u8],
 }
 
-/// Why bytes are no request.
+/// An error in parsing a request.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum RequestError {
-    /// Cut short, a negative field, or a body of another size than it says.
+    /// The request is truncated, has a negative field, or has a body of the wrong size.
     #[error("not an stss request")]
     Malformed,
-    /// A reply above [`REPLY_MAX`].
+    /// The reply size exceeds [`REPLY_MAX`].
     #[error("a reply of {0} bytes: must be at most {REPLY_MAX}")]
     ReplySize(u64),
 }
 
-/// How fast the loop is that spends service time.
+/// The speed of the loop that spends service time.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Pace {
     rounds_per_us: u64,
@@ -88,11 +88,11 @@ pub struct Synthetic {
 }
 
 impl<'a> Request<'a> {
-    /// Reads a request.
+    /// Parses a request.
     ///
     /// # Errors
     ///
-    /// [`RequestError`] names the first thing wrong.
+    /// The first [`RequestError`] found.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, RequestError> {
         let (header, body) =
             bytes.split_first_chunk::<HEADER_LEN>().ok_or(RequestError::Malformed)?;
@@ -110,7 +110,7 @@ impl<'a> Request<'a> {
         Ok(Self { service_time_us, reply_size, body })
     }
 
-    /// Replaces what `buffer` holds by the request's bytes. Numbers above `i64::MAX` are cut to it.
+    /// Encodes the request into `buffer`, replacing its contents. Numbers are clamped to `i64::MAX`.
     #[inline]
     pub fn encode(&self, buffer: &mut Vec<u8>) {
         buffer.clear();
@@ -126,8 +126,8 @@ impl Pace {
     /// Spends no time, for simulations and checks.
     pub const NONE: Self = Self { rounds_per_us: 0 };
 
-    /// Measures this machine for some ten milliseconds; the fastest of several runs counts, so that being put off the
-    /// core does not make the loop seem slow.
+    /// Calibrates the loop on this machine for about ten milliseconds. It uses the fastest of several runs, so that
+    /// preemption does not distort the result.
     #[must_use]
     pub fn measure() -> Self {
         const ROUNDS: u64 = 1 << 20;
@@ -147,13 +147,13 @@ impl Pace {
 }
 
 impl Synthetic {
-    /// Nothing executed yet.
+    /// Creates the service in its initial state.
     #[must_use]
     pub fn new(pace: Pace) -> Self {
         Self { pace, writes: 0, hash: 0 }
     }
 
-    /// Writes executed.
+    /// The number of executed writes.
     #[must_use]
     pub fn writes(&self) -> u64 {
         self.writes
@@ -216,7 +216,7 @@ impl Service for Synthetic {
     }
 }
 
-/// A chain of multiplications: each needs the one before, so that rounds take equal time.
+/// A chain of dependent multiplications, so that every round takes the same time.
 fn spin(rounds: u64) {
     let mut value = black_box(1_u64);
     for _ in 0..rounds {

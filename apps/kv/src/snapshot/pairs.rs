@@ -1,5 +1,5 @@
-//! The pairs of a snapshot, each in memory of its own. The first touch of that memory takes longer than all else, so for a large store a
-//! second thread does it for as many runs as it can; the order stays.
+//! Reads a snapshot's pairs into separate allocations. The first access to that memory dominates the cost. For a large
+//! store, a second thread therefore allocates as many runs of pairs as it can. The order is preserved.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
@@ -11,15 +11,15 @@ use r2p2::service::{RestoreError, SnapshotReader};
 use crate::bytes::Bytes;
 use crate::{KEY_MAX, VALUE_MAX};
 
-/// A run ends with the pair that brings it to so many bytes.
+/// A run ends with the pair that brings it to this many bytes.
 const RUN_BYTES: usize = 256 << 10;
 
-/// Runs that are read before the first of them is needed; as many are made before a second thread is worth its start.
+/// Number of runs read ahead. The second thread starts only after this many runs.
 const AHEAD: usize = 16;
 
 type Pair = (Bytes, Bytes);
 
-/// Keys and values, one behind the other; their lengths; where the pairs are to go.
+/// The concatenated keys and values, their lengths, and the channel for the resulting pairs.
 struct Run(Vec<u8>, Vec<[usize; 2]>, SyncSender<Vec<Pair>>);
 
 impl Run {
@@ -27,7 +27,7 @@ impl Run {
         let Self(bytes, lens, to) = self;
         let mut rest = &bytes[..];
         let mut next = |len| Bytes::new(rest.split_off(..len).unwrap_or_default());
-        // Nobody waits for them when the snapshot has turned out wrong.
+        // The receiver is gone if the snapshot turned out to be invalid.
         let _ = to.send(lens.into_iter().map(|[key, value]| (next(key), next(value))).collect());
     }
 }
@@ -35,7 +35,7 @@ impl Run {
 pub(super) struct Pairs<'a, 'b> {
     reader: &'a mut SnapshotReader<'b>,
     unread: usize,
-    /// Bytes of keys and values that may still come.
+    /// Remaining capacity for keys and values, in bytes.
     pub(super) room: u64,
     last_key: Option<Vec<u8>>,
     runs: usize,
@@ -50,7 +50,7 @@ impl<'a, 'b> Pairs<'a, 'b> {
         Self { reader, unread: count, room, last_key: None, runs: 0, helper: None, coming, made }
     }
 
-    /// Drop `self` within `scope`: the second thread ends by that.
+    /// Drop `self` within `scope`, because that stops the second thread.
     pub(super) fn next<'s>(&mut self, scope: &'s Scope<'s, '_>) -> Result<Pair, RestoreError> {
         loop {
             if let Some(pair) = self.made.next() {
@@ -98,7 +98,7 @@ impl<'a, 'b> Pairs<'a, 'b> {
         Ok(Run(bytes, lens, to))
     }
 
-    /// Appends what stands behind a length of `width` bytes, which is checked before memory is taken for it.
+    /// Appends a field with a length prefix of `width` bytes. The length is checked before allocating.
     fn field(&mut self, width: usize, max: usize, to: &mut Vec<u8>) -> Result<usize, RestoreError> {
         let mut len = [0; 8];
         self.reader.fill(&mut len[8 - width..])?;

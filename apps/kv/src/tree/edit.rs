@@ -1,4 +1,4 @@
-//! Inserting and removing: nodes that split, even out with a neighbour, or join it (T1).
+//! Insertion and removal, which split, rebalance and merge nodes (T1).
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub(super) fn insert<const FAN: usize>(
     *root = Arc::new(Node::Inner(Slots::from_iter([left, (bound, right)])));
 }
 
-/// Inserts below `node`; its new right neighbour, if it had to be split, and the bound between them.
+/// Inserts below `node`. If the node splits, returns its new right neighbour and the bound between them.
 fn insert_below<const FAN: usize>(
     node: &mut Arc<Node<FAN>>,
     path: &[usize],
@@ -36,7 +36,7 @@ fn insert_below<const FAN: usize>(
     }
 }
 
-/// Inserts at `at`; the right half and its bound, if there was no room.
+/// Inserts at `at`. If the node was full, returns the right half and its bound.
 fn add<T, const FAN: usize>(
     slots: &mut Slots<T, FAN>,
     at: usize,
@@ -81,7 +81,7 @@ fn remove_below<const FAN: usize>(node: &mut Arc<Node<FAN>>, path: &[usize]) -> 
     }
 }
 
-/// Evens out the children at `right` and left of it, or makes them one.
+/// Rebalances or merges the child at `right` and its left neighbour.
 fn refill<const FAN: usize>(slots: &mut Slots<Arc<Node<FAN>>, FAN>, right: usize) {
     let (before, after) = slots.split_at_mut(right);
     let (left, (bound, child)) = (&mut before[right - 1].1, &mut after[0]);
@@ -96,8 +96,8 @@ fn refill<const FAN: usize>(slots: &mut Slots<Arc<Node<FAN>>, FAN>, right: usize
     }
 }
 
-/// Moves slots between neighbours: all to the left if they fit there, else until both have equally many; the first key
-/// at the right, if there still is one.
+/// Moves all slots to the left neighbour if they fit, and otherwise balances the two. Returns the first key of the
+/// right neighbour, if it still has one.
 fn level<T, const FAN: usize>(
     left: &mut Slots<T, FAN>,
     right: &mut Slots<T, FAN>,

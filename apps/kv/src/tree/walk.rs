@@ -1,4 +1,4 @@
-//! All keys in order: beside a tree, out of one that nobody else needs, and into a new one.
+//! In-order iteration, draining and bulk loading.
 
 use std::slice;
 use std::sync::Arc;
@@ -8,23 +8,23 @@ use arrayvec::ArrayVec;
 use super::{LEVELS, Node, SLOTS, Slots, Tree, child, search};
 use crate::bytes::Bytes;
 
-/// Keys and values from some key on.
+/// An iterator over keys and values from a given key.
 pub(crate) struct Iter<'a, const FAN: usize> {
-    /// What is left of the inner nodes on the way, from the root on.
+    /// The remaining slots of the inner nodes on the path from the root.
     above: ArrayVec<slice::Iter<'a, (Bytes, Arc<Node<FAN>>)>, LEVELS>,
     leaf: slice::Iter<'a, (Bytes, Bytes)>,
 }
 
-/// Keys and values of a tree, which is given up node by node: what was read is not held against writers any more.
+/// A consuming iterator. It releases each node after reading it, so that writers no longer copy that node.
 pub(crate) struct Drain<const FAN: usize = SLOTS> {
-    /// What is left, the next node last.
+    /// The remaining nodes, with the next one last.
     rest: Vec<Arc<Node<FAN>>>,
     /// The slot in that node, if it is a leaf.
     at: usize,
 }
 
 impl<const FAN: usize> Tree<FAN> {
-    /// Keys from `key` on, in order, and their values; all from the empty key on.
+    /// Iterates in order from `key`. The empty key starts at the beginning.
     pub(crate) fn iter_from(&self, key: &[u8]) -> Iter<'_, FAN> {
         let mut above = ArrayVec::new();
         let mut node = &self.root;
@@ -45,16 +45,16 @@ impl<const FAN: usize> Tree<FAN> {
         Iter { above, leaf: slice::Iter::default() }
     }
 
-    /// Gives the tree up, key by key.
+    /// Consumes the tree in key order.
     pub(crate) fn drain(self) -> Drain<FAN> {
         Drain { rest: vec![self.root], at: 0 }
     }
 
-    /// A tree of the next `count` keys, which must ascend, and their values. All nodes are full, or nearly.
+    /// Builds a tree from `count` pairs with ascending keys. All nodes are full or nearly full.
     ///
     /// # Errors
     ///
-    /// The first one of `next`.
+    /// The first error from `next`.
     pub(crate) fn from_ascending<E>(
         count: usize,
         mut next: impl FnMut() -> Result<(Bytes, Bytes), E>,
@@ -121,8 +121,8 @@ impl<const FAN: usize> Drain<FAN> {
     }
 }
 
-/// How many of `count` slots each node gets, so that all have equally many and none above `fan`: two or more get at least
-/// half of that each (T1).
+/// Distributes `count` slots evenly over nodes of at most `fan` slots. If there are several nodes, each is at least
+/// half full (T1).
 fn lens(count: usize, fan: usize) -> impl Iterator<Item = usize> {
     let nodes = count.div_ceil(fan);
     let (least, more) = (count / nodes.max(1), count % nodes.max(1));

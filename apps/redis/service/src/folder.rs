@@ -1,4 +1,4 @@
-//! A private folder, for as long as a server starts or a snapshot is written.
+//! A private temporary directory, used while a server starts or a snapshot is written.
 
 use std::fs::{self, DirBuilder, File};
 use std::os::fd::AsRawFd;
@@ -15,7 +15,7 @@ const PREFIX: &str = "hovercraft-rdb-";
 #[derive(Debug)]
 pub(crate) struct Folder {
     pub(crate) path: PathBuf,
-    /// Locked while its node lives.
+    /// Locked while the owning node runs.
     open: File,
 }
 
@@ -29,12 +29,12 @@ impl Folder {
         Ok(folder)
     }
 
-    /// By a name that is short enough for a socket, wherever the folder is.
+    /// A path that is short enough for a Unix socket, wherever the directory is.
     pub(crate) fn socket(&self) -> String {
         format!("/proc/self/fd/{}/{SOCKET}", self.open.as_raw_fd())
     }
 
-    /// Those of nodes that were killed with one in hand.
+    /// Removes the directories that killed nodes left behind.
     pub(crate) fn remove_abandoned() {
         for entry in fs::read_dir(env::temp_dir()).into_iter().flatten().flatten() {
             let name = entry.file_name();
@@ -57,7 +57,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // The server's copy may have done it.
+        // The server's fork may have removed it already.
         let _ = fs::remove_dir_all(&self.path);
     }
 }

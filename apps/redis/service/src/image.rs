@@ -1,4 +1,4 @@
-//! Snapshots: read from a copy of the server's process, and unpacked into a folder for a new server.
+//! Snapshots. They are read from a fork of the server, and unpacked into a directory for a new server.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
@@ -14,17 +14,17 @@ use tracing::error;
 use crate::folder::Folder;
 use crate::server::Server;
 
-/// Whether a file that begins so is an RDB file.
+/// Whether these first bytes are those of an RDB file.
 #[must_use]
 pub fn is_rdb(front: &[u8]) -> bool {
     front.starts_with(b"REDIS") || front.starts_with(b"VALKEY")
 }
 
-/// The state at the moment of a `fork`. The copy begins its work at the first read.
+/// The state at the time of a `fork`. The child starts its work at the first read.
 pub(crate) struct Image {
     copy: io::Result<(UnixStream, Folder)>,
     wanted: u8,
-    /// Bytes still to come, once that is known.
+    /// Remaining bytes, once known.
     left: Option<u64>,
 }
 
@@ -60,8 +60,9 @@ impl Image {
 }
 
 impl Snapshot for Image {
-    /// `read` cannot return an error, and a short snapshot must not pass for a whole one (R3). So a failure is logged, and unwinds the
-    /// calling thread with the [`io::Error`] as its payload. It is no bug, and prints no panic message.
+    /// `read` cannot return an error, and a truncated snapshot must not appear complete (R3). A failure is therefore
+    /// logged, and unwinds the calling thread with the [`io::Error`] as its payload. This is not a bug, so it prints no
+    /// panic message.
     fn read(&mut self, buffer: &mut [u8]) -> usize {
         self.next(buffer).unwrap_or_else(|error| {
             let what = if self.wanted == DIGEST { "digest" } else { "snapshot" };
@@ -90,7 +91,8 @@ impl Read for Counted<'_> {
     }
 }
 
-/// A folder with the files of a snapshot or a bare RDB file; `None` when it is neither. `offset` counts what was read.
+/// Unpacks a snapshot or a bare RDB file into a directory. `None` if the input is neither. `offset` counts the bytes
+/// read.
 pub(crate) fn unpack(snapshot: &mut dyn Snapshot, offset: &mut u64) -> io::Result<Option<Folder>> {
     let mut source = BufReader::with_capacity(256 << 10, Counted(snapshot, offset));
     let eight = |source: &mut dyn Read| {
@@ -112,7 +114,7 @@ pub(crate) fn unpack(snapshot: &mut dyn Snapshot, offset: &mut u64) -> io::Resul
     Ok(Some(folder))
 }
 
-/// The flavour and version of the server that an unpacked snapshot belongs to, if it says so.
+/// The server flavour and version that an unpacked snapshot records, if any.
 pub(crate) fn recorded_server(folder: &Folder) -> io::Result<Option<String>> {
     let mut file = match File::open(folder.path.join(STATE_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

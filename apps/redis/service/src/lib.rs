@@ -1,12 +1,16 @@
-//! The service `redis`: a `redis-server` as the distribution ships it, started and minded by its node. See docs/guide/redis.md.
+//! The service `redis`: an unmodified `redis-server` that its node starts and supervises. See docs/guide/redis.md.
 //!
-//! Entries go to the server a batch at a time, each with its own log time; `redis-machine` executes them there.
+//! Entries are sent to the server in batches, each entry with its own log time. `redis-machine` executes them inside
+//! the server.
 //!
 //! Invariants:
-//! - R1. A node whose server has ended says why, and ends. It answers nothing: the other nodes have executed the request.
-//! - R2. A server is reached by its node alone: its only socket loses its name once the node is connected. It ends with the node.
-//! - R3. A snapshot that is not whole never ends as if it were.
-//! - R4. A node whose server is not of the flavour and version that the log or a snapshot records says so, and ends.
+//! - R1. If the server exits, the node logs the cause and exits. It sends no reply, because the other nodes have
+//!   executed the request.
+//! - R2. Only the node can reach its server. The server's only socket is unlinked once the node has connected. The
+//!   server exits with the node.
+//! - R3. An incomplete snapshot never appears complete.
+//! - R4. If the server's flavour or version differs from what the log or a snapshot records, the node logs this and
+//!   exits.
 #![forbid(unsafe_code)]
 
 use std::cell::RefCell;
@@ -30,26 +34,26 @@ use folder::Folder;
 pub use image::is_rdb;
 use server::Server;
 
-/// Why there is no server.
+/// An error in starting or running the server.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ServerError {
-    /// No program.
+    /// No server program was found.
     #[error(
         "redis-server is not installed: neither it nor valkey-server is on PATH; on Debian, `apt install redis-server`"
     )]
     NotInstalled,
-    /// The program, and its version.
+    /// The server is too old. Contains the program and its version.
     #[error("{} is too old: it is version {}, and 7.0 or later is needed", .0.display(), .1)]
     TooOld(PathBuf, String),
-    /// The program, and what happened to it.
+    /// The server failed. Contains the program and the cause.
     #[error("{} {}", .0.display(), .1)]
     Failed(PathBuf, String),
-    /// No place for its files.
+    /// The temporary directory cannot be used.
     #[error("redis-server needs a directory with free space for an RDB file in {}: {}. Set TMPDIR to use another \
              location", std::env::temp_dir().display(), .0)]
     Folder(io::Error),
-    /// The program, its flavour and version, and those that the cluster's state records.
+    /// The server differs from the cluster's. Contains the program, its flavour and version, and the recorded ones.
     #[error(
         "{} is {}, but this cluster's data belongs to {recorded}, and different servers would make replicas differ. \
         Put {recorded} first on this node's PATH, and start the node again. \
@@ -67,7 +71,8 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Starts the `redis-server` on PATH, else the `valkey-server`, without data. Should it end by itself later, this process ends (R1).
+    /// Starts an empty `redis-server` from PATH, or else `valkey-server`. If the server later exits, so does this
+    /// process (R1).
     ///
     /// # Errors
     ///
@@ -76,7 +81,7 @@ impl Redis {
         Self::start_program(&process::find().ok_or(ServerError::NotInstalled)?)
     }
 
-    /// The same with this program.
+    /// Starts `program` as an empty server.
     ///
     /// # Errors
     ///
@@ -87,7 +92,7 @@ impl Redis {
         Ok(Self { program: program.to_owned(), server: RefCell::new(server) })
     }
 
-    /// For a node, which cannot do without: [`Self::start`], or the end of this process with the cause in its log.
+    /// Like [`Self::start`], but logs the cause and exits the process on failure.
     #[must_use]
     pub fn start_or_end() -> Self {
         Self::start().unwrap_or_else(|error| end(&error))
@@ -137,7 +142,8 @@ impl Service for Redis {
         Box::new(image::Image::of(&mut self.server.borrow_mut()))
     }
 
-    /// Takes a snapshot of this service, or a bare RDB file. A snapshot of another server ends this process (R4).
+    /// Restores a snapshot of this service, or a bare RDB file. A snapshot from a different server version exits the
+    /// process (R4).
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
         let mut offset = 0;
         let started = match image::unpack(snapshot, &mut offset) {

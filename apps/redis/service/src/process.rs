@@ -1,4 +1,4 @@
-//! A server's process: found, started, listened to, and its end put into words.
+//! Finds and starts the server process, reads its log, and describes its exit.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -21,7 +21,7 @@ use crate::{ServerError, end};
 
 const MACHINE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/machine.so"));
 
-/// The server gets the library as its standard input: in memory, so that no folder has to allow programs.
+/// The server receives the library as its standard input. It stays in memory, so no directory needs to allow execution.
 const LIBRARY: &str = "/proc/self/fd/0";
 
 const SETTINGS: [(&str, &str); 9] = [
@@ -29,18 +29,18 @@ const SETTINGS: [(&str, &str); 9] = [
     ("--unixsocket", SOCKET),
     ("--save", ""),
     ("--loglevel", "warning"),
-    // It works for a millisecond by the clock, which stands between entries.
+    // Active rehashing runs for a millisecond by the clock, but the clock does not advance between entries.
     ("--activerehashing", "no"),
     // No node may answer BUSY where another one answers.
     ("--busy-reply-threshold", "0"),
-    // A damaged value for RESTORE would end all servers.
+    // A corrupt value for RESTORE would crash all servers.
     ("--sanitize-dump-payload", "clients"),
-    // Durations are zero by this clock.
+    // All durations are zero on this clock.
     ("--latency-tracking", "no"),
     ("--crash-memcheck-enabled", "no"),
 ];
 
-/// Lines of its log that are kept for the message of its end.
+/// Number of log lines included in the exit message.
 const LAST_WORDS: usize = 3;
 
 pub(crate) fn find() -> Option<PathBuf> {
@@ -76,7 +76,7 @@ pub(crate) fn identify(program: &Path) -> Result<String, ServerError> {
 #[derive(Debug)]
 struct Life {
     child: Child,
-    /// The node cannot do without it.
+    /// The node depends on this server.
     is_needed: bool,
 }
 
@@ -84,7 +84,7 @@ fn lock(life: &Mutex<Life>) -> MutexGuard<'_, Life> {
     life.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Ends when it is dropped.
+/// Dropping this kills the process.
 #[derive(Debug)]
 pub(crate) struct Process {
     program: PathBuf,
@@ -94,13 +94,14 @@ pub(crate) struct Process {
 
 type Order = (Command, Sender<io::Result<Child>>);
 
-/// A process has priority and cores of the thread that started it, and is ended with that thread. So all are started by one thread that
-/// stays, made when the node starts, and not by those that build snapshots in the background.
+/// A child inherits the priority and CPU affinity of the thread that spawned it, and is killed when that thread exits.
+/// All servers are therefore spawned by one long-lived thread, created at node start, and not by background snapshot
+/// threads.
 static PARENT: LazyLock<Sender<Order>> = LazyLock::new(|| {
     let (orders, ordered) = mpsc::channel::<Order>();
     let body =
         move || ordered.into_iter().for_each(|(mut command, to)| drop(to.send(command.spawn())));
-    // Without it orders fail.
+    // If the thread cannot be spawned, requests to start a server fail.
     let _ = thread::Builder::new().name("hc-redis-parent".to_owned()).spawn(body);
     orders
 });
@@ -126,7 +127,8 @@ impl Process {
         let mut command = Command::new(program);
         command.args(SETTINGS.iter().flat_map(|(name, value)| [name, value]));
         command.args(["--loadmodule", LIBRARY, &std::process::id().to_string()]);
-        // No locale, by which texts would be sorted; and no Ctrl-C, after which the node still needs it.
+        // No locale, because it would affect sorting. No Ctrl-C, because the node still needs the server during
+        // shutdown.
         command
             .env_clear()
             .envs(env::vars_os().filter(|(name, _)| name == "PATH" || name == "LD_LIBRARY_PATH"));
@@ -151,7 +153,7 @@ impl Process {
         Ok(process)
     }
 
-    /// From now on its end is the node's (R1).
+    /// From now on, the node exits if the server does (R1).
     pub(crate) fn rely(&self) -> Result<(), ServerError> {
         let mut life = lock(&self.life);
         life.is_needed = true;
@@ -159,12 +161,12 @@ impl Process {
         self.lives_for(Duration::ZERO)
     }
 
-    /// Waits so long, unless it ends.
+    /// Waits for `time`, or until the server exits.
     pub(crate) fn lives_for(&self, time: Duration) -> Result<(), ServerError> {
         self.ended.recv_timeout(time).map_or(Ok(()), Err)
     }
 
-    /// Why a talk with it failed: mostly by its end, which is known a moment later.
+    /// Explains a communication failure. The usual cause is the server's exit, which is detected a moment later.
     pub(crate) fn blame(&self, error: &io::Error) -> ServerError {
         if let Some(why) = error.to_string().strip_prefix(&format!("-{UNSUPPORTED_DATA} ")) {
             return ServerError::Failed(self.program.clone(), why.to_owned());
@@ -189,7 +191,7 @@ impl Drop for Process {
     }
 }
 
-/// Reads the log to its end; the last lines, or those with which the report of a crash begins.
+/// Reads the log to its end. Returns the last lines, or the first lines of a crash report.
 fn listen(log: PipeReader) -> String {
     let (mut last, mut to_keep) = (VecDeque::new(), usize::MAX);
     for line in BufReader::new(log).split(b'\n').map_while(Result::ok) {

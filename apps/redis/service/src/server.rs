@@ -16,7 +16,7 @@ use crate::{ServerError, end, image};
 
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
-/// Until it listens; reading an RDB file comes after that, and takes what it takes.
+/// Timeout for the server to start listening. Loading an RDB file happens later and has no timeout.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// With what the folder holds.
+    /// Starts a server with the data in `folder`.
     pub(crate) fn start(program: &Path, folder: Folder) -> Result<Self, ServerError> {
         // At each start: a package upgrade may have replaced the program under a running node.
         let name = process::identify(program)?;
@@ -69,7 +69,8 @@ impl Server {
             }
             std::thread::sleep(LOOK_EVERY);
         }
-        // In one write, as entries come: a server may read its clock only once for all of them, or guess at it in between.
+        // Send them in one write, like real entries. A server might read its clock only once for all of them, or
+        // estimate it in between.
         let times = ["100001", "100002", "100002", "300000", "300007"];
         self.bytes.clear();
         times
@@ -111,7 +112,7 @@ impl Server {
         Ok(())
     }
 
-    /// Sends entries. The server reads on while its replies wait.
+    /// Sends entries. The server keeps reading while its replies are pending.
     pub(crate) fn begin<'a>(&mut self, entries: impl Iterator<Item = Upcoming<'a>>) {
         self.bytes.clear();
         for Upcoming { context, request, is_read } in entries {
@@ -127,7 +128,7 @@ impl Server {
             .unwrap_or_else(|error| end(&self.process.blame(&error)));
     }
 
-    /// The reply to the next entry of the batch, which this is; or to this one alone.
+    /// The reply to `entry`, which is either the next entry of the batch or a single entry.
     pub(crate) fn complete(&mut self, entry: Upcoming<'_>) -> &[u8] {
         if self.begun == 0 {
             self.begin([entry].into_iter());

@@ -1,4 +1,4 @@
-//! Commands about the connection itself, which the door answers.
+//! Connection-level commands, which the proxy handles itself.
 
 use redis_machine::commands::unsupported;
 use redis_machine::resp::{self, OK, integer};
@@ -18,7 +18,7 @@ fn label(word: &[u8]) -> Result<String, &'static str> {
 }
 
 impl Conversation {
-    /// `words` follow the command's first one. No reply is outstanding, unless it is `WAIT`.
+    /// `words` are the arguments after the command name. No reply is outstanding, except for `WAIT`.
     pub(super) fn answer(
         &mut self,
         name: &str,
@@ -35,7 +35,7 @@ impl Conversation {
             ("wait", _) if words.iter().any(|word| integer(word).is_none()) => {
                 Err("ERR value is not an integer or out of range")?
             }
-            // What was answered is with a majority: so many beside one.
+            // An acknowledged write is on a majority. Reply with that majority minus one.
             ("wait", _) => resp::put_number(self.lines(), b':', house.nodes / 2),
             ("reset", _) => {
                 let resets = self.is_known();
@@ -66,7 +66,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// Those that answer OK.
+    /// The commands that reply OK.
     fn set(&mut self, name: &str, words: &[&[u8]], house: &House) -> Result<(), String> {
         match (name, words) {
             ("quit", _) => self.is_over = true,
@@ -106,7 +106,7 @@ impl Conversation {
     }
 
     fn admit(&mut self, user: &[u8], said: &[u8], house: &House) -> Result<(), &'static str> {
-        // In a time that does not tell how much of it is right.
+        // Compare in constant time.
         let is_said = |password: &Vec<u8>| {
             let pairs = said.iter().zip(password.iter().cycle());
             pairs.fold(said.len() ^ password.len(), |all, (one, other)| {
@@ -161,7 +161,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// Its part of a line of `CLIENT LIST`.
+    /// This client's fields in a line of `CLIENT LIST`.
     pub(crate) fn describe(&self) -> String {
         let flags = [
             (self.is_subscribed, 'P'),
