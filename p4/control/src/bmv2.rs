@@ -17,18 +17,18 @@ use dataplane::net::MacAddress;
 use crate::plan::{Action, NAMES, Plan, TABLES, Table};
 use crate::program::COMPILER;
 
-/// The program that speaks to a switch.
+/// BMv2's runtime CLI.
 pub const CLI: &str = "simple_switch_CLI";
-/// Of the clock that the program for it reads.
+/// The clock resolution of the P4 program on BMv2.
 pub const TICK: Duration = Duration::from_micros(1_024);
 
 const PROMPT: &[u8] = b"RuntimeCmd: ";
 
-/// Whether BMv2 and its compiler are on PATH.
+/// Checks that BMv2 and its compiler are on PATH.
 ///
 /// # Errors
 ///
-/// The first program that is not there.
+/// Names the first missing program.
 pub fn present() -> Result<()> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_there = |name: &str| std::env::split_paths(&path).any(|at| at.join(name).is_file());
@@ -46,7 +46,7 @@ pub struct Runtime {
     from: ChildStdout,
 }
 
-/// What a switch holds, with the handles by which it is changed.
+/// The switch's current contents, with the handles needed to change them.
 #[derive(Clone, Debug, Default)]
 struct Held {
     plan: Plan,
@@ -54,16 +54,16 @@ struct Held {
     copies: BTreeMap<u16, Vec<u64>>,
 }
 
-/// Something that differs from the plan.
+/// A difference between the switch and the plan.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Change {
-    /// An entry that is missing.
+    /// A missing entry.
     Add(Table, Vec<u64>, Action),
-    /// One that does something else.
+    /// An entry with a different action.
     Modify(Table, Vec<u64>, Action),
-    /// One too many.
+    /// An entry that is not in the plan.
     Delete(Table, Vec<u64>),
-    /// A multicast group that is missing, or has other copies; none: one too many.
+    /// A multicast group that is missing or has different replicas. An empty map deletes the group.
     Copies(u16, BTreeMap<u16, BTreeSet<u16>>),
 }
 
@@ -88,7 +88,7 @@ impl fmt::Display for Change {
     }
 }
 
-/// Names and values, addresses as people write them.
+/// Formats names and values, with addresses in their usual notation.
 fn shown(names: &[&str], values: &[u64]) -> String {
     let one = |(&name, &value): (&&str, &u64)| match (name, u32::try_from(value)) {
         ("mac", _) => format!("{name} {}", MacAddress::from_bits(value)),
@@ -99,11 +99,11 @@ fn shown(names: &[&str], values: &[u64]) -> String {
 }
 
 impl Runtime {
-    /// To the switch whose Thrift server listens on this port of this machine.
+    /// Connects to the switch whose Thrift server listens on this local port.
     ///
     /// # Errors
     ///
-    /// When the CLI cannot be started, or finds no switch.
+    /// The CLI cannot be started, or finds no switch.
     pub fn connect(thrift_port: u16) -> Result<Self> {
         let mut cli = Command::new(CLI)
             .args(["--thrift-port", &thrift_port.to_string()])
@@ -120,7 +120,7 @@ impl Runtime {
         Ok(new)
     }
 
-    /// Up to the next prompt.
+    /// Reads the output up to the next prompt.
     fn answer(&mut self) -> Result<String> {
         let (mut text, mut byte) = (Vec::new(), [0]);
         while !text.ends_with(PROMPT) {
@@ -146,20 +146,20 @@ impl Runtime {
         }
     }
 
-    /// What a switch holds that is not as planned.
+    /// The differences between the switch and the plan.
     ///
     /// # Errors
     ///
-    /// When it cannot be asked, or its program is not ours.
+    /// The switch cannot be queried, or runs a different P4 program.
     pub fn differences(&mut self, plan: &Plan) -> Result<Vec<Change>> {
         Ok(changes(&self.read()?.plan, plan))
     }
 
-    /// Makes it hold what is planned, and reads that back; what it changed.
+    /// Applies the plan and reads it back. Returns the changes made.
     ///
     /// # Errors
     ///
-    /// As [`Self::differences`]; and when it holds something else afterwards.
+    /// As for [`Self::differences`], or the switch still differs afterwards.
     pub fn apply(&mut self, plan: &Plan) -> Result<Vec<Change>> {
         let held = self.read()?;
         let changes = changes(&held.plan, plan);
@@ -246,7 +246,7 @@ fn words(numbers: &[u64]) -> String {
     numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(" ")
 }
 
-/// What makes `held` what is `planned`.
+/// The changes that turn `held` into `planned`.
 #[must_use]
 pub fn changes(held: &Plan, planned: &Plan) -> Vec<Change> {
     let mut changes = Vec::new();

@@ -1,15 +1,15 @@
-//! What cluster.ron says of a programmable switch.
+//! Derives a programmable switch's configuration from cluster.ron.
 
 use anyhow::{Context as _, Result, bail};
 use hovercraft_config::{Cluster, Routing};
 
 use crate::plan::{Fabric, Group, Host, v4};
 
-/// The switch that stands in this place, from 0, of each group's `switches`; a group with fewer does not use it.
+/// Describes the switch at index `place` of each group's `switches`. A group with fewer switches does not use it.
 ///
 /// # Errors
 ///
-/// When the file says nothing of such a switch, or something that its program cannot do.
+/// The file has no such switch, or asks for something that the P4 program does not support.
 pub fn fabric(cluster: &Cluster, place: usize) -> Result<Fabric> {
     let file = cluster.file.display();
     let said = cluster.fabric.as_ref().with_context(|| {
@@ -35,7 +35,7 @@ pub fn fabric(cluster: &Cluster, place: usize) -> Result<Fabric> {
     Ok(Fabric { mac: said.mac, hosts: hosts.collect(), groups })
 }
 
-/// What an operator should know of a group whose switch cannot do all that the file asks for.
+/// Warnings about settings that the switch cannot fully implement.
 #[must_use]
 pub fn warnings(cluster: &Cluster) -> Vec<String> {
     let waits = |group: &&hovercraft_config::Group| {

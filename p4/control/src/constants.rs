@@ -1,4 +1,4 @@
-//! `p4/common/constants.p4`, from the crates that speak the same protocol: numbers, and the entries of tables that follow from them.
+//! Generates `p4/common/constants.p4` from the protocol crates: constants, and the table entries derived from them.
 
 use core::fmt::Write as _;
 
@@ -6,16 +6,16 @@ use hovercraft::wire::{SLOTS_MAX, SWITCH_NUMBERS, Ticket};
 use r2p2::header::{HEADER_LEN, MAGIC, MessageKind, PACKETS_MAX, Policy};
 use r2p2::refusal::PLAIN_DROP;
 
-/// Groups that one switch serves, at most; their numbers begin with 1.
+/// Maximum number of groups per switch. Groups are numbered from 1.
 pub const GROUPS: u32 = 16;
 /// The multicast group of all ports.
 pub const EVERYWHERE: u16 = 1;
-/// The multicast group of a group's members is this and its number.
+/// Add a group's number to this to get the multicast group of its members.
 pub const FIRST_OF_MEMBERS: u16 = 16;
-/// The one of the ports that its clients' requests leave by: this and its number.
+/// Add a group's number to this to get the multicast group for its clients' requests.
 pub const FIRST_OF_CLIENTS: u16 = 64;
 
-/// The file.
+/// The contents of the file.
 #[must_use]
 pub fn text() -> String {
     let mut text = String::from(
@@ -62,8 +62,8 @@ pub fn text() -> String {
 /// Flags of a message of one packet.
 const WHOLE: u8 = 0xC0;
 
-/// What a message between nodes is: version, kind, type, term's upper half, way, order's number, index, and the highest bits of epoch and
-/// previous index.
+/// Classifies messages between nodes. The keys are version, kind, type, upper half of the term, slot, order number,
+/// index, and the top bits of epoch and previous index.
 fn messages() -> Vec<String> {
     let mut rows = vec![
         "(VERSION, KIND_IN_SYSTEM, R2P2_NODE_MESSAGE, 0, 0, 0, _, _, _): is(WHAT_IN_SYSTEM)"
@@ -76,7 +76,7 @@ fn messages() -> Vec<String> {
         rows.push(format!("(_, _, _, _, _, _, _, {bit} &&& {bit}, _): is(WHAT_NOTHING)"));
         rows.push(format!("(_, _, _, _, _, _, _, _, {bit} &&& {bit}): is(WHAT_NOTHING)"));
     }
-    // The leader's append says what it holds.
+    // The leader's append already shows what the leader holds.
     for way in 1..=SLOTS_MAX {
         let leader = way - 1;
         rows.push(format!(
@@ -102,7 +102,8 @@ fn messages() -> Vec<String> {
     rows
 }
 
-/// What clients and repliers say: magic, header's size, type, policy, flags, packet order, and the length with the UDP header.
+/// Classifies packets from clients and repliers. The keys are magic, header size, type, policy, flags, packet order,
+/// and length including the UDP header.
 fn packets() -> Vec<String> {
     let (request, feedback) = (MessageKind::Request as u8, MessageKind::Feedback as u8);
     let (first, last) = (0x80, 0x40);
@@ -143,7 +144,8 @@ fn packets() -> Vec<String> {
 
 const _: () = assert!(PACKETS_MAX.is_power_of_two());
 
-/// A3: step, leader and floor, how many voters there are, and which of them have the index, two by two: every majority.
+/// A3: one entry per majority. The keys are step, leader and floor, the number of voters, and which voters have the
+/// index, in pairs.
 fn quorums() -> Vec<String> {
     let mut rows = Vec::new();
     for voters in 1..=SLOTS_MAX {

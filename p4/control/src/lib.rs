@@ -1,4 +1,5 @@
-//! What a programmable switch is told: the constants of its program, generated from the crates that speak the same protocol, and its tables.
+//! The control plane of the P4 switch: the program's constants, generated from the protocol crates, and its table
+//! entries.
 #![forbid(unsafe_code)]
 
 pub mod bmv2;

@@ -1,4 +1,4 @@
-//! What the tables and the multicast groups of a switch hold, from who is where.
+//! Computes a switch's table entries and multicast groups from the topology.
 
 use core::fmt;
 use core::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -11,45 +11,45 @@ use thiserror::Error;
 
 use crate::constants::{EVERYWHERE, FIRST_OF_CLIENTS, FIRST_OF_MEMBERS, GROUPS};
 
-/// Who is behind one of the switch's ports.
+/// A host attached to a switch port.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Host {
     /// Its data address.
     pub address: Ipv4Addr,
-    /// The interface's.
+    /// The MAC address of its interface.
     pub mac: MacAddress,
-    /// As the switch counts them.
+    /// The switch's port number.
     pub port: u16,
 }
 
-/// A replicated group as its switch knows it.
+/// The switch's view of a replicated group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Group {
-    /// Where nodes and clients find the switch.
+    /// The address at which nodes and clients reach the switch.
     pub switch: SocketAddrV4,
-    /// Id and data address of each.
+    /// The ID and data address of each member.
     pub members: Vec<(u8, SocketAddrV4)>,
-    /// What clients meet first, if anything.
+    /// The middlebox settings, if client requests pass through one.
     pub middlebox: Option<Settings>,
 }
 
-/// A switch and all that it connects.
+/// A switch and its attached hosts.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Fabric {
-    /// The switch's own.
+    /// The switch's MAC address.
     pub mac: MacAddress,
-    /// By port.
+    /// The attached hosts.
     pub hosts: Vec<Host>,
     /// At most [`GROUPS`].
     pub groups: Vec<Group>,
 }
 
-/// A table that the control plane writes; names as in the program.
+/// A table that the control plane writes, named as in the P4 program.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Table {
-    /// The control that has it, below the ingress or the egress pipeline.
+    /// The P4 control that contains it, within the ingress or egress pipeline.
     pub control: &'static str,
-    /// Its own name.
+    /// The table's name.
     pub name: &'static str,
 }
 
@@ -60,14 +60,14 @@ const SENDERS: Table = Table { control: "core.admission", name: "senders" };
 const TURNS: Table = Table { control: "core.admission", name: "turns" };
 const HOSTS: Table = Table { control: "core", name: "hosts" };
 const OWN: Table = Table { control: "core", name: "own" };
-/// Every program of ours has it.
+/// The table that every HovercRaft P4 program has.
 pub(crate) const GROUPS_SERVED: Table = Table { control: "core", name: "groups" };
 
-/// Every table that the control plane writes, in the order in which it does.
+/// All tables that the control plane writes, in write order.
 pub const TABLES: [Table; 8] =
     [MEMBERS, LIMITS, MULTICASTS, SENDERS, TURNS, HOSTS, OWN, GROUPS_SERVED];
 
-/// What a table does with one key: all are matched exactly, and no number has more than 64 bits.
+/// The action of a table entry. All keys are matched exactly, and no value exceeds 64 bits.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Action {
     /// Its name in the program.
@@ -76,7 +76,7 @@ pub struct Action {
     pub data: Vec<u64>,
 }
 
-/// The names of a table's keys, and of each action with its parameters, as the program has them.
+/// The names in the P4 program of a table's keys, actions and action parameters.
 type Names = (Table, &'static [&'static str], &'static [(&'static str, &'static [&'static str])]);
 
 /// For every table of [`TABLES`].
@@ -96,31 +96,31 @@ pub(crate) const NAMES: [Names; 8] = [
 pub struct Plan {
     /// By table, then by key.
     pub entries: BTreeMap<Table, BTreeMap<Vec<u64>, Action>>,
-    /// By the group's number: replication id and ports of each copy.
+    /// For each multicast group, the replication ID and ports of each replica.
     pub copies: BTreeMap<u16, BTreeMap<u16, BTreeSet<u16>>>,
 }
 
-/// Why there is no plan.
+/// An error in computing a plan.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum PlanError {
-    /// Nobody says where a member is.
+    /// A member has no switch port.
     #[error("{0} has no switch port: add its port and MAC address to the hosts")]
     Unknown(Ipv4Addr),
-    /// Its packets are not looked at.
+    /// An address is not IPv4.
     #[error("{0}: the P4 program supports IPv4 only")]
     NotIpv4(SocketAddr),
-    /// The program has no room.
+    /// There are more groups than the program supports.
     #[error("{0} groups are configured, but the P4 program supports at most {GROUPS}")]
     Groups(usize),
 }
 
-/// Asked by ARP who has an IPv4 address.
+/// The fixed header of an ARP request for an IPv4 address.
 const ARP_REQUEST: u64 = 0x0001_0800_0604_0001;
-/// Members of one group, at most: ids are below this.
+/// Upper bound (exclusive) for member IDs.
 const IDS: u32 = 16;
 
 impl Plan {
-    /// For a target whose clock has ticks of this length.
+    /// Computes the plan for a target whose clock resolution is `tick`.
     ///
     /// # Errors
     ///
@@ -222,7 +222,7 @@ impl Fabric {
     }
 }
 
-/// As the program knows addresses.
+/// Converts an address to IPv4, the only kind that the program supports.
 pub(crate) fn v4(address: SocketAddr) -> Result<SocketAddrV4, PlanError> {
     match address {
         SocketAddr::V4(address) => Ok(address),

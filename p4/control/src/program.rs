@@ -1,4 +1,4 @@
-//! The program for BMv2, as it was when this crate was built, and its compiler.
+//! The P4 program for BMv2, embedded at build time, and its compiler.
 
 use std::fs;
 use std::path::Path;
@@ -20,11 +20,11 @@ const FILES: [(&str, &str); 8] = [
     ("common/switch.p4", include_str!("../../common/switch.p4")),
 ];
 
-/// Writes the sources into a directory, and compiles them.
+/// Writes the sources into a directory and compiles them.
 ///
 /// # Errors
 ///
-/// When they cannot be written, or what the compiler says.
+/// The sources cannot be written, or compilation fails.
 pub fn compile(sources: &Path, to: &Path) -> Result<()> {
     for (name, text) in FILES {
         let file = sources.join(name);
@@ -34,11 +34,11 @@ pub fn compile(sources: &Path, to: &Path) -> Result<()> {
     compile_file(&sources.join(FILES[0].0), to)
 }
 
-/// Compiles a program, with the compiler's own include path. A warning is an error.
+/// Compiles a program with the compiler's default include path. Warnings are errors.
 ///
 /// # Errors
 ///
-/// What the compiler says.
+/// The compiler's output.
 pub fn compile_file(source: &Path, to: &Path) -> Result<()> {
     let done = Command::new(COMPILER).arg(source).arg("-o").arg(to).output().context(COMPILER)?;
     let said = String::from_utf8_lossy(&done.stderr);

@@ -1,4 +1,4 @@
-//! A script for a Tofino's `bfshell`, which makes tables and multicast groups what is planned, and says what it changed.
+//! Generates a script for Tofino's `bfshell` that applies a plan and prints its changes.
 
 use core::fmt::Write as _;
 use core::time::Duration;
@@ -10,13 +10,13 @@ use serde::Deserialize;
 
 use crate::plan::{Action, Fabric, GROUPS_SERVED, NAMES, Plan, Table};
 
-/// Of the clock that the program for it reads.
+/// The clock resolution of the P4 program on Tofino.
 pub const TICK: Duration = Duration::from_nanos(1 << 16);
 
-/// How many of them a leader's word stands against others: `PATIENCE` in `p4/tna/pipeline.p4`.
+/// For how many ticks a leader's order takes precedence over others: `PATIENCE` in `p4/tna/pipeline.p4`.
 const PATIENCE: u128 = 305;
 
-/// What the script does behind what it wants.
+/// The fixed part of the script, which follows the planned entries.
 const SCRIPT: &str = include_str!("tofino.py");
 
 /// The script, for this compiled program.
@@ -56,7 +56,7 @@ pub fn script(plan: &Plan, program: &str) -> String {
     text
 }
 
-/// What an operator should know of groups whose `resync` is not the one that the program was compiled for, as it stands.
+/// Warnings about groups whose `resync` differs from the P4 program's default.
 #[must_use]
 pub fn warnings(fabric: &Fabric) -> Vec<String> {
     let boxes =
@@ -106,12 +106,13 @@ struct FieldType {
     width: Option<u32>,
 }
 
-/// Holds a plan to the bfrt.json that the compiler wrote for the program: every key, action and parameter is there, and each number fits. Gives
-/// the part of the plan for which the program has tables, and the names of the others: aggregator and middlebox may be two programs.
+/// Validates a plan against the program's bfrt.json: every key, action and parameter must exist, and every value must
+/// fit. Returns the part of the plan for which the program has tables, and the other tables. The aggregator and the
+/// middlebox may be separate programs.
 ///
 /// # Errors
 ///
-/// What is missing, or too wide.
+/// A name is missing, or a value is too wide.
 pub fn fit(mut plan: Plan, bfrt: &str) -> Result<(Plan, Vec<Table>)> {
     let program: Program =
         serde_json::from_str(bfrt).context("not a bfrt.json file from the P4 compiler")?;
@@ -161,7 +162,7 @@ fn fits(table: &Table, entries: &BTreeMap<Vec<u64>, Action>, there: &ProgramTabl
 
 impl Field {
     fn width(&self) -> (&str, u32) {
-        // What is no number of bits is one of 32 or fewer.
+        // A field without an explicit width has at most 32 bits.
         (&self.name, self.kind.width.unwrap_or(32))
     }
 }
