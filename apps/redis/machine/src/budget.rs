@@ -1,7 +1,7 @@
-//! A script that does not end is stopped, on every node at the same instruction (M1): its steps are counted, and no time is.
+//! Stops a runaway script at the same instruction on every node (M1), by counting steps instead of time.
 //!
-//! The server has no interface for that, but it exports Lua's. Its interpreters are met through a script of ours, which shows the address
-//! of a coroutine, gets a function of this library back through it, and calls that.
+//! The server has no interface for this, but it exports the Lua API. A helper script locates each interpreter. It
+//! reveals the address of a coroutine, receives a function of this library through that coroutine, and calls it.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
@@ -18,12 +18,12 @@ pub(crate) const SETTING: &str = "busy-reply-threshold";
 pub(crate) const OLDER_NAME: &str = "lua-time-limit";
 pub(crate) const DEFAULT_MS: u64 = 5_000;
 
-/// Instructions of Lua that a millisecond of the setting stands for, and that a command counts as, and a key or member that is sorted for it.
+/// Lua instructions per millisecond of the setting, per command, and per key or member that is sorted for a command.
 const STEPS_PER_MS: u64 = 100_000;
 const COMMAND: u64 = 100;
 pub(crate) const ELEMENT: u64 = 20;
 
-/// Where data is counted: the steps for each argument of a command and each value in its reply, and the bytes that make one more.
+/// If data is counted: the steps per command argument and per reply value, and the bytes that add one more step.
 const VALUE: u64 = 20;
 const BYTES_PER_STEP: u64 = 8;
 
@@ -41,19 +41,19 @@ thread_local! {
     static COUNTS_DATA: Cell<bool> = const { Cell::new(false) };
     /// The first command is the client's `EVAL` or `FCALL` itself, whose reply does not return to Lua.
     static HAS_BEGUN: Cell<bool> = const { Cell::new(false) };
-    /// The next function that returns to Lua brings the reply to a command.
+    /// The next function that returns to Lua returns a command's reply.
     static AWAITS_REPLY: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether anything is left then.
+/// Consumes steps. Returns whether any budget remains.
 pub(crate) fn spend(steps: u64) -> bool {
     SPENT.set(SPENT.get().map(|spent| spent.saturating_add(steps)));
     LEFT.set(LEFT.get().saturating_sub(steps));
     LEFT.get() > 0
 }
 
-/// Lua's `os.clock`: the microseconds that the running script's steps stand for. Each call adds one, so that a script that waits for
-/// the clock ends even where no instructions are counted.
+/// Lua's `os.clock`: the running script's steps converted to microseconds. Each call adds one, so that a script that
+/// waits for the clock ends even if instructions are not counted.
 pub(crate) fn script_clock_us() -> u64 {
     const STEPS_PER_US: u64 = STEPS_PER_MS / 1_000;
     SPENT.set(SPENT.get().map(|spent| spent.saturating_add(STEPS_PER_US)));
@@ -74,7 +74,8 @@ pub(crate) fn spend_on_command<'a>(words: impl Iterator<Item = &'a [u8]>) {
     }
 }
 
-/// Runs a script within `limit_ms`; 0 is no limit. With `counts_data` the arguments and replies of its commands count by their size.
+/// Runs a script with a budget of `limit_ms`, or no limit for 0. With `counts_data`, command arguments and replies
+/// count by their size.
 pub(crate) fn within(engine: Engine, limit_ms: u64, counts_data: bool, script: impl FnOnce()) {
     SPENT.set(Some(0));
     if limit_ms == 0 {
@@ -89,7 +90,7 @@ pub(crate) fn within(engine: Engine, limit_ms: u64, counts_data: bool, script: i
     [&COUNTS_DATA, &HAS_BEGUN, &AWAITS_REPLY].into_iter().for_each(|flag| flag.set(false));
 }
 
-/// At the start, and after each command that may have replaced an interpreter. It leaves the data as they are.
+/// Called at startup, and after each command that may have replaced an interpreter. Does not change the data.
 pub(crate) fn begin_anew(server: &Server) {
     ffi::forget_interpreters();
     prepare(server, Engine::Scripts);
@@ -103,7 +104,7 @@ pub(crate) fn prepare(server: &Server, engine: Engine) -> bool {
     ffi::meet(engine, || match engine {
         Engine::Scripts => !server.ask(&[b"eval", SHOW.as_bytes(), b"0"]).is_error(),
         Engine::Functions => {
-            // A name that no client has taken.
+            // A name that no client has used.
             let name = format!("hovercraft_{:x}", RandomState::new().hash_one(0));
             let library = format!(
                 "#!lua name={name}\nredis.register_function('{name}', function() {SHOW} end)"

@@ -1,6 +1,8 @@
-//! Commands whose effect, or whose reply to a script that may write, would depend on chance or on the order inside a table (M1).
+//! Deterministic versions of commands that depend on randomness or hash table order, either in their effect or in their
+//! reply to a script that may write (M1).
 //!
-//! Order is that of the bytes. Chance is drawn from the entry, and picks by rank in that order, each member as likely as any other.
+//! Members are ordered bytewise. Random numbers are derived from the log entry, and select members uniformly by rank in
+//! that order.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,17 +13,18 @@ use crate::resp::{Value, integer};
 use crate::server::{Server, Type};
 use crate::{Bytes, Key, hooks, key};
 
-/// A set with more members stays sorted beside the server once it was drawn from.
+/// After a larger set has been sampled, a sorted copy of it is cached.
 const SMALL: usize = 32;
 
-/// Members that one command may draw with repetition: a few bytes must not ask every node for all of its memory.
+/// Maximum number of members that one command may sample with replacement. Otherwise a tiny request could exhaust every
+/// node's memory.
 const DRAWN_MAX: i64 = 1 << 20;
 
 thread_local! {
     static DICE: Cell<u64> = const { Cell::new(0) };
-    /// No part of the state: each is equal to its set, or not there.
+    /// A cache that is not part of the state. Each entry equals its set or is absent.
     static SORTED: RefCell<BTreeMap<Key, Ranked>> = const { RefCell::new(BTreeMap::new()) };
-    /// The members that the command in hand adds or removes.
+    /// The members that the current command adds or removes.
     static NAMED: RefCell<Option<Vec<Bytes>>> = const { RefCell::new(None) };
 }
 
@@ -37,12 +40,12 @@ pub(crate) fn below(bound: usize) -> usize {
     usize::try_from((mixed ^ (mixed >> 31)) % bound.max(1) as u64).unwrap_or(0)
 }
 
-/// So many ranks below `len`.
+/// Draws `count` ranks below `len`.
 fn ranks(len: usize, count: usize, may_repeat: bool) -> Vec<usize> {
     if may_repeat {
         return (0..count).map(|_| below(len)).collect();
     }
-    // The front of a shuffle, of which only what has moved is kept.
+    // A partial shuffle that stores only the moved elements.
     let mut moved = BTreeMap::new();
     let draw = |place| {
         let drawn = place + below(len - place);
@@ -52,7 +55,7 @@ fn ranks(len: usize, count: usize, may_repeat: bool) -> Vec<usize> {
     (0..count.min(len)).map(draw).collect()
 }
 
-/// A command is about to be executed.
+/// Called before a command is executed.
 pub(crate) fn before<'a>(name: &[u8], words: impl Iterator<Item = &'a [u8]>) {
     if SORTED.with_borrow(BTreeMap::is_empty) {
         return;
@@ -62,7 +65,7 @@ pub(crate) fn before<'a>(name: &[u8], words: impl Iterator<Item = &'a [u8]>) {
     NAMED.set(shape.map(|(_, first)| words.skip(*first).map(<[u8]>::to_vec).collect()));
 }
 
-/// It has changed a key.
+/// Called when a command has changed a key.
 pub(crate) fn changed(key: &[u8], event: &[u8]) {
     SORTED.with_borrow_mut(|sorted| {
         let Some(set) = sorted.get_mut(key) else { return };
@@ -81,7 +84,7 @@ pub(crate) fn changed(key: &[u8], event: &[u8]) {
     });
 }
 
-/// It has changed whole databases.
+/// Called when a command has changed whole databases.
 pub(crate) fn forget_all() {
     SORTED.take();
 }
@@ -109,7 +112,7 @@ pub(crate) fn pop(server: &Server, words: &[&[u8]], resp3: bool) -> Value {
     };
     let Some(count) = count.filter(|&count| count > 0 && server.look(words[1]).0 == Type::Set)
     else {
-        // It pops nothing, and says why.
+        // The server pops nothing, and its reply gives the reason.
         return server.value(words, resp3);
     };
     let mut drawn = members(server, words[1], count, false);
@@ -122,7 +125,7 @@ pub(crate) fn pop(server: &Server, words: &[&[u8]], resp3: bool) -> Value {
     }
 }
 
-/// Whether a `SORT` compares texts of other keys: it leaves equal ones in the order in which a set has them.
+/// Whether a `SORT` compares strings of other keys. Ties then keep the set's internal order.
 pub(crate) fn may_tie(words: &[&[u8]]) -> bool {
     let by = |pair: &[&[u8]]| pair[0].eq_ignore_ascii_case(b"by") && pair[1].contains(&b'*');
     has_option(words, "alpha") && words.windows(2).skip(2).any(by)
@@ -137,7 +140,8 @@ pub(crate) fn draws_too_many(name: &str, count: Option<&[u8]>) -> bool {
         && count.and_then(integer).is_some_and(|count| count < -DRAWN_MAX)
 }
 
-/// Whether a `SORT` with `ALPHA` may take members of a set for equal. Unless it stores, it compares up to the first zero.
+/// Whether a `SORT` with `ALPHA` may treat members of a set as equal. Unless it stores, it compares only up to the
+/// first zero byte.
 fn has_ties(server: &Server, words: &[&[u8]]) -> bool {
     let all: &[&[u8]] = match server.look(words[1]).0 {
         Type::Set => &[b"smembers", words[1]],
@@ -149,7 +153,8 @@ fn has_ties(server: &Server, words: &[&[u8]]) -> bool {
 }
 
 fn sort(server: &Server, words: &[&[u8]], resp3: bool) -> Value {
-    // For a script the server sorts a set by its members where `BY` asks for no order; it does not take this call for a script's.
+    // In a script, the server sorts a set by its members if `BY` asks for no order. It does not treat this call as
+    // coming from a script.
     let (mut by_members, mut rest, mut has_no_order) =
         (vec![words[0], words[1], b"alpha"], &words[2..], false);
     while let Some(option) = rest.first() {
@@ -171,7 +176,7 @@ fn sort(server: &Server, words: &[&[u8]], resp3: bool) -> Value {
     server.value(words, resp3)
 }
 
-/// What a command answers, the same on every node.
+/// A command's reply, made identical on every node.
 pub(crate) fn steady(server: &Server, name: &str, words: &[&[u8]], resp3: bool) -> Value {
     match name {
         "spop" => pop(server, words, resp3),
@@ -202,7 +207,7 @@ pub(crate) fn steady(server: &Server, name: &str, words: &[&[u8]], resp3: bool) 
     }
 }
 
-/// Groups of `width` elements in order, each once.
+/// Sorts and deduplicates groups of `width` elements.
 fn sorted(value: Value, width: usize) -> Value {
     let Value::Many(kind, values) = value else { return value };
     let mut groups: Vec<&[Value]> = values.chunks(width).collect();
@@ -211,7 +216,7 @@ fn sorted(value: Value, width: usize) -> Value {
     Value::Many(kind, groups.concat())
 }
 
-/// The server's own reply says whether the words are right, and how many are drawn.
+/// The server's own reply shows whether the arguments are valid, and how many members to draw.
 fn sample(server: &Server, name: &str, words: &[&[u8]], resp3: bool) -> Value {
     let (shape, with_values) = (server.ask(words), words.len() > 3);
     let count = match &shape {
@@ -252,7 +257,8 @@ fn sample(server: &Server, name: &str, words: &[&[u8]], resp3: bool) -> Value {
     if words.len() == 2 { drawn.pop().unwrap_or(Value::Null) } else { Value::Many(b'*', drawn) }
 }
 
-/// Where a page ends depends on the size of a table: so there is one page, with everything, which a scan may always give.
+/// Page boundaries depend on the size of a hash table. This returns everything in one page, which a scan is always
+/// allowed to do.
 fn scan(server: &Server, name: &str, words: &[&[u8]]) -> Value {
     let asked = server.ask(words);
     if asked.is_error() {

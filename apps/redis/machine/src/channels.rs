@@ -1,4 +1,5 @@
-//! Who has subscribed to what. Part of the replicated state; apart from the machine, because scripts publish while that is at work.
+//! Pub/sub subscriptions, which are part of the replicated state. They are kept outside the machine, because scripts
+//! publish while the machine is borrowed.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +12,7 @@ thread_local! {
     pub(crate) static CHANNELS: RefCell<Channels> = RefCell::default();
 }
 
-/// Subscriptions of one kind, both ways; no set is empty.
+/// Subscriptions of one kind, indexed in both directions. No set is empty.
 #[derive(Debug, Default)]
 struct Register {
     by_name: BTreeMap<Bytes, BTreeSet<Client>>,
@@ -19,7 +20,7 @@ struct Register {
 }
 coded!(Register: by_name, by_client);
 
-/// Takes a member out of a map of sets, and its set with the last one.
+/// Removes a member from a map of sets, and removes the set if it becomes empty.
 pub(crate) fn leave<K: Ord, M: Ord>(map: &mut BTreeMap<K, BTreeSet<M>>, key: &K, member: &M) {
     if map.get_mut(key).is_some_and(|set| set.remove(member) && set.is_empty()) {
         map.remove(key);
@@ -59,7 +60,7 @@ impl Channels {
         }
     }
 
-    /// `SUBSCRIBE`, `UNSUBSCRIBE` and their kin.
+    /// `SUBSCRIBE`, `UNSUBSCRIBE` and their variants.
     pub(crate) fn change(
         &mut self,
         command: &str,
@@ -106,7 +107,7 @@ impl Channels {
         }
     }
 
-    /// Who gets a message, and in which words.
+    /// The recipients of a message, and its encoding for each.
     pub(crate) fn messages(
         &self,
         is_shard: bool,

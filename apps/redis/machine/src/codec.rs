@@ -1,16 +1,17 @@
-//! Values as bytes, for messages and snapshots: numbers in LEB128, strings and collections behind their length, fields in order.
+//! The binary encoding of messages and snapshots: numbers in LEB128, length-prefixed strings and collections, and
+//! fields in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What can be written and read again.
+/// A type that can be encoded and decoded.
 pub trait Coded: Sized {
-    /// Appends it.
+    /// Appends the encoded value.
     fn put(&self, out: &mut Vec<u8>);
-    /// Takes it from the front; `None` when that is something else.
+    /// Decodes a value from the front of `bytes`. `None` if the input is invalid.
     fn take(bytes: &mut &[u8]) -> Option<Self>;
 }
 
-/// Makes a struct [`Coded`] by these fields.
+/// Implements [`Coded`] for a struct with these fields.
 macro_rules! coded {
     ($name:ident: $($field:ident),+) => {
         impl $crate::codec::Coded for $name {
@@ -31,7 +32,7 @@ pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Takes a string without a copy.
+/// Decodes a string without copying it.
 pub fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = usize::take(bytes)?;
     bytes.split_off(..len)

@@ -1,4 +1,4 @@
-//! The table of commands: what the server says of them (`COMMAND`), and where the log needs to know better.
+//! The command table: the server's own description (`COMMAND`), with overrides needed for replication.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -9,14 +9,15 @@ use crate::resp::{Value, integer};
 /// Longest name, with its subcommand.
 const NAME_MAX: usize = 48;
 
-/// The server calls none of these a write, but each changes something that all nodes have.
+/// The server does not flag these as writes, but each changes replicated state.
 const ALSO_WRITES: &str = "eval evalsha eval_ro fcall script|load script|flush pfcount pfdebug publish spublish subscribe psubscribe \
     ssubscribe unsubscribe punsubscribe sunsubscribe watch unwatch discard config|set config|resetstat client|unblock";
 
-/// For administrators, and harmless.
+/// Harmless administrative commands.
 const ADMITTED: &str = "config|get config|set config|resetstat client|list client|kill client|unblock client|no-evict pfdebug pfselftest";
 
-/// The server calls their replies nondeterministic for the clock's sake, or for how a stream is stored: both are equal here.
+/// The server flags these replies as nondeterministic because of the clock or a stream's encoding. Both are equal on
+/// all nodes.
 const STEADY: &str = "ttl pttl time xadd xtrim xclaim xautoclaim xpending xinfo|consumers";
 
 /// Commands, or all subcommands of one, that are refused, and why.
@@ -96,13 +97,13 @@ impl Command {
         }
     }
 
-    /// Whether, with these words, it waits when there is nothing.
+    /// Whether the command, with these arguments, blocks if there is no data.
     #[must_use]
     pub fn blocks(&self, words: &[&[u8]]) -> bool {
         self.may_block && (!self.name.starts_with("xread") || stream_options(words).0.is_some())
     }
 
-    /// Whether, with these words, all nodes execute it.
+    /// Whether the command, with these arguments, must run on all nodes.
     #[must_use]
     pub fn writes(&self, words: &[&[u8]]) -> bool {
         self.is_write || self.blocks(words)
@@ -113,27 +114,27 @@ impl Command {
     }
 }
 
-/// Whether a command is about the connection alone, and never comes to a server.
+/// Whether a command concerns only the connection. The proxy handles it, and it never reaches a server.
 #[must_use]
 pub fn is_of_door(name: &str) -> bool {
     matches!(name, "multi" | "exec" | "hello" | "auth" | "quit" | "reset" | "wait")
         || (name.starts_with("client|") && !matches!(name, "client|unblock" | "client|help"))
 }
 
-/// The error for what cannot be done rightly.
+/// The error for something that cannot be replicated correctly.
 #[must_use]
 pub fn unsupported(what: &str, why: &str) -> String {
     format!("ERR {what} is not supported behind the replicated log: {why}")
 }
 
-/// Compares a keyword as the server does: in any case, and up to a zero byte.
+/// Compares a keyword as the server does: ignoring case, and up to a zero byte.
 pub(crate) fn is_option(word: &[u8], option: &str) -> bool {
     word.split_at_checked(option.len()).is_some_and(|(front, rest)| {
         front.eq_ignore_ascii_case(option.as_bytes()) && matches!(rest, [] | [0, ..])
     })
 }
 
-/// Of `XREAD` and `XREADGROUP`: the time after `BLOCK`, and how many words stand before the keys.
+/// For `XREAD` and `XREADGROUP`: the timeout after `BLOCK`, and the number of arguments before the keys.
 pub(crate) fn stream_options<'a>(words: &[&'a [u8]]) -> (Option<&'a [u8]>, usize) {
     let (mut at, mut block) = (1, None);
     while let Some(word) = words.get(at) {
@@ -171,13 +172,13 @@ impl Hasher for Fnv {
 /// All commands by name.
 #[derive(Clone, Debug, Default)]
 pub struct Commands {
-    /// Of the server: `7.0.15`.
+    /// The server's version, such as `7.0.15`.
     pub version: String,
     by_name: HashMap<Vec<u8>, Command, BuildHasherDefault<Fnv>>,
 }
 
 impl Commands {
-    /// From the reply to `COMMAND`.
+    /// Builds the table from the reply to `COMMAND`.
     pub(crate) fn of(version: String, said: &Value) -> Self {
         let all = said.elements().iter().flat_map(|one| one.at(9).elements().iter().chain([one]));
         Self::new(version, all.map(Command::of).collect())
@@ -200,7 +201,7 @@ impl Commands {
         self.by_name.get(&name[..len])
     }
 
-    /// The command that the first two words name.
+    /// Looks up the command named by the first two arguments.
     pub(crate) fn find(&self, words: &[&[u8]]) -> Option<&Command> {
         let first = *words.first().filter(|first| !first.contains(&b'|'))?;
         let command = self.named(&[first])?;
@@ -210,11 +211,11 @@ impl Commands {
         }
     }
 
-    /// The command that these words are.
+    /// Looks up and validates a command.
     ///
     /// # Errors
     ///
-    /// What a client is told: it is unknown, has a wrong number of words, or is refused.
+    /// The error for the client: the command is unknown, has the wrong number of arguments, or is refused.
     pub fn check(&self, words: &[&[u8]]) -> Result<&Command, String> {
         let command = self.find(words).ok_or_else(|| self.unknown(words))?;
         if !command.takes(words.len()) {

@@ -1,28 +1,30 @@
-//! Additions to [`crate::wire`] that nodes of release 0.1.0 can serve beside.
+//! Extensions of [`crate::wire`] that are compatible with nodes of release 0.1.0.
 //!
-//! An *extended* request writes its kind in two bytes where one would do. An older node decodes the same number and answers as it always
-//! has. A newer node knows by it that the proxy understands the replies below. An older node refuses the new kinds of request, none of
-//! which changes what digests cover.
+//! An *extended* request encodes its kind in two bytes instead of one. An older node decodes the same number and
+//! replies as before. A newer node concludes that the proxy understands the replies below. An older node refuses the
+//! new request kinds, none of which changes the state that digests cover.
 
 use std::collections::BTreeMap;
 
 use crate::codec::Coded;
 use crate::wire::{Ask, Head, Said, VERSION};
 
-/// A read that asks for more of its long reply. Then how many bytes the proxy has of each version of it, by hash, and the jobs again.
+/// A read that requests more of its long reply. Followed by the bytes that the proxy has of each version, by hash, and
+/// the jobs again.
 pub const CONTINUE_READ: u8 = 0x40;
 
-/// A write that records the flavour and version of the cluster's servers, unless one is recorded. Then that name, as the reply to an
-/// extended [`Ask::Hello`] gave it.
+/// A write that records the flavour and version of the cluster's servers, unless one is already recorded. Followed by
+/// that name, from the reply to an extended [`Ask::Hello`].
 pub const RECORD_SERVER: u8 = 0x41;
 
-/// The reply to [`RECORD_SERVER`] on a node that has another server. Then the recorded name. That node must not go on.
+/// The reply to [`RECORD_SERVER`] on a node with a different server. Followed by the recorded name. That node must
+/// stop.
 pub const OTHER_SERVER: u8 = 0x41;
 
 /// A snapshot's state ends with the recorded name, its length in one byte, and this. An older node ignores all three.
 const SERVER_TAG: &[u8] = b"HCSERVER";
 
-/// Longest end of a state that [`recorded_server`] looks at.
+/// Maximum length of the state's suffix that [`recorded_server`] reads.
 pub const SERVER_RECORD_MAX: usize = u8::MAX as usize + 1 + SERVER_TAG.len();
 
 /// A reply: [`Postponed`], then as after [`Said::Done`].
@@ -40,7 +42,7 @@ pub fn put_request(head: &Head, kind: u8, out: &mut Vec<u8>) {
     head.put(out);
 }
 
-/// Takes the front of a reply to an extended request.
+/// Decodes the header of a reply to an extended request.
 pub fn take_reply(bytes: &mut &[u8]) -> Option<(Said, Postponed)> {
     if let [PARTIAL, rest @ ..] = *bytes {
         *bytes = rest;
@@ -49,7 +51,7 @@ pub fn take_reply(bytes: &mut &[u8]) -> Option<(Said, Postponed)> {
     Some((Said::take(bytes)?, Postponed::new()))
 }
 
-/// The server that the state of a snapshot belongs to, if it says so.
+/// The server that a snapshot's state records, if any.
 #[must_use]
 pub fn recorded_server(state: &[u8]) -> Option<&[u8]> {
     let (&len, front) = state.strip_suffix(SERVER_TAG)?.split_last()?;
@@ -69,7 +71,7 @@ pub(crate) enum Kind {
     RecordServer,
 }
 
-/// Takes the front of any request: its kind, whether it is extended, and its head.
+/// Decodes the header of any request: its kind, whether it is extended, and its head.
 pub(crate) fn take_request(bytes: &mut &[u8]) -> Option<(Kind, bool, Head)> {
     bytes.split_off_first().filter(|&&version| version == VERSION)?;
     let extended = match **bytes {

@@ -1,7 +1,7 @@
-//! Patterns of `PSUBSCRIBE`, in a time that the product of both lengths bounds.
+//! Pattern matching for `PSUBSCRIBE`. The run time is bounded by the product of both lengths.
 
 pub(crate) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
-    // As in Redis, where not even a star stands for the empty name.
+    // As in Redis, not even a star matches the empty name.
     if text.is_empty() {
         return pattern.is_empty();
     }
@@ -21,7 +21,7 @@ pub(crate) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     pattern.iter().all(|&byte| byte == b'*')
 }
 
-/// The rest of a pattern whose front takes this byte.
+/// The rest of the pattern, if its first element matches this byte.
 fn one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,

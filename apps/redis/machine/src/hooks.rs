@@ -1,6 +1,7 @@
-//! What the server calls: the module's commands, the filter before each command, and news of keys.
+//! Callbacks from the server: the module's commands, the command filter, and keyspace events.
 //!
-//! All but the first come while the machine is in the middle of a command. So they never touch it: they leave [`Events`] for later.
+//! The filter and the events run while the machine is executing a command. They therefore never access the machine, and
+//! queue [`Events`] instead.
 
 use core::ops::Range;
 use std::cell::{Cell, RefCell};
@@ -15,7 +16,8 @@ use crate::server::{Filter, Server};
 use crate::wire::{self, Place};
 use crate::{Bytes, Client, budget, chance, key, lexical, preload, rules};
 
-/// Stand-ins for commands of scripts, by what the server has to know to keep them from scripts that only read.
+/// Replacement commands for scripts. They differ in the flags that the server needs to reject them in read-only
+/// scripts.
 const READ: &str = "hc.read";
 const WRITE: &str = "hc.write";
 const PUBLISH: &str = "hc.publish";
@@ -31,7 +33,7 @@ pub(crate) const OWN: [(&str, &str); 7] = [
     (PUBLISH, "may-replicate"),
 ];
 
-/// The class of the event that a key of an RDB file makes.
+/// The event class for a key loaded from an RDB file.
 pub(crate) const LOADED: i32 = 1 << 12;
 
 /// Whose commands the server is executing.
@@ -70,7 +72,7 @@ thread_local! {
     static MACHINE: RefCell<Machine> = RefCell::default();
     pub(crate) static EVENTS: RefCell<Events> = RefCell::default();
     static CALLER: Cell<Caller> = const { Cell::new(Caller::Node) };
-    /// What the next stand-in stands for.
+    /// The original command of the next replacement command.
     static DIVERTED: Cell<Option<&'static Command>> = const { Cell::new(None) };
     static RENAMED: Cell<Option<(&'static str, &'static str)>> = const { Cell::new(None) };
 }
@@ -145,7 +147,7 @@ pub(crate) fn filter(filter: &mut Filter) {
         Caller::Node if name == wire::CLOCK.as_bytes() => {
             preload::set_clock(integer(filter.word(1)).unwrap_or(0).unsigned_abs())
         }
-        // Reads have moved this node's clock alone: nothing is to expire in its copy.
+        // Reads have advanced only this node's clock, so no key may expire in its fork.
         Caller::Node if name == wire::FORK.as_bytes() => preload::set_clock(preload::EARLY_US),
         Caller::Node => {}
         script => {
@@ -163,7 +165,8 @@ pub(crate) fn filter(filter: &mut Filter) {
     }
 }
 
-/// A sorted set keeps the sign of a score -0 in one of its two encodings, and which it has differs between nodes (M1).
+/// Only one of a sorted set's two encodings keeps the sign of a score of -0, and the encoding differs between nodes
+/// (M1).
 fn drop_signs_of_zero(filter: &mut Filter) {
     let name = filter.word(0);
     if !name.eq_ignore_ascii_case(b"zadd") && !name.eq_ignore_ascii_case(b"zincrby") {
@@ -188,7 +191,7 @@ fn is_zero(number: &[u8]) -> bool {
     digits.all(|digit| b"0.".contains(&digit)) && number.parse::<f64>().is_ok()
 }
 
-/// The command of a script, unless the server is to have it as it is.
+/// The script's command if it must be replaced. `None` if the server can run it unchanged.
 fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
     let command = COMMANDS.get()?.find(&[filter.word(0), filter.word(1)][..filter.len().min(2)])?;
     let ties = || {

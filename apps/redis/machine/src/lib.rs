@@ -1,15 +1,19 @@
-//! The library that makes an unmodified `redis-server` a deterministic state machine, and the formats that node and door share with it.
+//! The library that makes an unmodified `redis-server` a deterministic state machine, and the formats that it shares
+//! with the node and the proxy.
 //!
-//! It is preloaded, to give the server its clock and the seed of its tables, and loaded as a module, to execute entries of the log: it
-//! calls the server's own commands, and hears which keys they change. What Redis ties to a TCP connection (watched keys, blocked clients,
-//! subscriptions) is kept here instead, so that it is replicated and stands in snapshots. See docs/guide/redis.md.
+//! The library is preloaded to control the server's clock and hash seed. It is also loaded as a module to execute log
+//! entries: it calls the server's own commands and observes which keys they change. State that Redis ties to a TCP
+//! connection (watched keys, blocked clients, subscriptions) is kept here instead, so that it is replicated and
+//! included in snapshots. See docs/guide/redis.md.
 //!
 //! Invariants:
-//! - M1. What a write changes follows from the state and its entry alone: not from a clock, chance, or the order inside a table.
-//! - M2. A read changes nothing. One that finds something due, such as a key's expiry, is sent back to come again as a write.
-//! - M3. A door's write is executed once, and its reply is kept until the door has it.
-//! - M4. No element is popped for a blocked client but in an entry of its own door, so none goes to a door that has died before.
-//! - M5. Only steps that change nothing are postponed to keep a reply short, so nodes need not agree on where a reply ends.
+//! - M1. A write's effect depends only on the state and its entry, never on a clock, randomness or hash table order.
+//! - M2. A read changes nothing. If it finds pending work, such as an expired key, the proxy must resend it as a write.
+//! - M3. A proxy's write is executed exactly once, and its reply is kept until the proxy has received it.
+//! - M4. An element is popped for a blocked client only in an entry from that client's proxy. No element therefore goes
+//!   to a proxy that has already died.
+//! - M5. Only steps that change nothing are postponed to keep a reply short, so nodes need not agree on where a reply
+//!   ends.
 #![deny(unsafe_code)]
 #![allow(unexpected_cfgs, reason = "`preloaded` is set for the shared library alone")]
 
@@ -31,13 +35,13 @@ pub mod rules;
 mod server;
 pub mod wire;
 
-/// A string of Redis.
+/// A Redis string.
 type Bytes = Vec<u8>;
 
-/// A key behind one byte, the number of its database.
+/// A key, prefixed with its database number in one byte.
 type Key = Vec<u8>;
 
-/// A client: its door, and the door's number for it.
+/// A client: its proxy, and the proxy's number for it.
 type Client = (u64, u64);
 
 /// As in Redis by default.

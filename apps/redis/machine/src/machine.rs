@@ -1,4 +1,4 @@
-//! The state machine around the server: takes an entry apart, and answers it.
+//! The state machine around the server: decodes an entry, executes it, and builds the reply.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hasher};
@@ -29,32 +29,33 @@ use expiry::Expiry;
 use reads::LongReads;
 use watches::Watches;
 
-/// Room that a buffer keeps between two entries.
+/// Capacity that a buffer retains between entries.
 const BUFFER: usize = 1 << 20;
 
-/// A read that takes so long is asked for again meanwhile, perhaps many times: the last few are not executed again.
+/// A read that takes this long may be retried many times meanwhile. The last few such reads are cached instead of
+/// executed again.
 const SLOW: Duration = Duration::from_millis(10);
 const SLOW_KEPT: usize = 32;
 
-/// What is equal on all nodes, beside the server's data and the channels.
+/// The replicated state, apart from the server's data and the channels.
 #[derive(Debug, Default)]
 struct State {
     doors: Doors,
     waiters: Waiters,
     watches: Watches,
-    /// The fronts of long commands.
+    /// The fragments of long commands received so far.
     parts: BTreeMap<Client, Bytes>,
-    /// The server's cache of them, which no RDB file has.
+    /// The server's script cache, which RDB files do not include.
     scripts: BTreeSet<Bytes>,
-    /// By `CONFIG SET`.
+    /// Settings changed by `CONFIG SET`.
     settings: BTreeMap<Bytes, Bytes>,
 }
 coded!(State: doors, waiters, watches, parts, scripts, settings);
 
-/// A write's reply (M3). Nodes may have it in other words.
+/// A write's reply (M3). Its bytes may differ between nodes.
 #[derive(Debug)]
 struct Kept {
-    /// Of a reply that is fetched in pieces.
+    /// Set for a reply that is fetched in fragments.
     hash: u64,
     reply: Bytes,
 }
@@ -67,7 +68,7 @@ impl Kept {
         Self { hash: hasher.finish(), reply }
     }
 
-    /// Answers with the piece behind what the proxy has. Returns whether it is the last.
+    /// Writes the fragment that follows what the proxy has. Returns whether it is the last.
     fn put_piece(&self, has: &BTreeMap<u64, usize>, reply_max: usize, out: &mut Bytes) -> bool {
         let (hash, len) = (self.hash, self.reply.len());
         let at = has.get(&hash).copied().unwrap_or(0).min(len);
@@ -78,7 +79,7 @@ impl Kept {
     }
 }
 
-/// The client whose job is in hand.
+/// The client whose job is being executed.
 #[derive(Clone, Copy, Debug, Default)]
 struct Turn {
     client: Client,
@@ -89,20 +90,21 @@ struct Turn {
 #[derive(Debug, Default)]
 pub(crate) struct Machine {
     state: State,
-    /// By door and number.
+    /// By proxy and write number.
     kept: BTreeMap<(u64, u64), Kept>,
     /// Flavour and version of this node's server.
     own_server: Bytes,
-    /// Those of the cluster's servers. It stands in snapshots but not in digests, because older nodes do not have it.
+    /// Flavour and version of the cluster's servers. Included in snapshots but not in digests, because older nodes lack
+    /// it.
     recorded_server: Option<Bytes>,
-    /// Follows from the server's data.
+    /// Derived from the server's data.
     expiry: Expiry,
-    /// Follows from the settings: classes of events that are published.
+    /// The published event classes, derived from the settings.
     published: i32,
-    /// Requests and replies; this node's own.
+    /// Cached requests and replies, local to this node.
     slow_reads: VecDeque<(Bytes, Bytes)>,
     long_reads: LongReads,
-    // The rest is of the entry in hand.
+    // The remaining fields belong to the current entry.
     log_us: u64,
     is_read: bool,
     /// See [`crate::extension`].
@@ -111,9 +113,9 @@ pub(crate) struct Machine {
     last_reply: Option<usize>,
     head: Head,
     turn: Turn,
-    /// Messages for the client whose turn it is: they follow the reply that is being written.
+    /// Messages for the current client. They follow the reply that is being written.
     own_messages: Bytes,
-    /// Keys that have changed, and that somebody waits for.
+    /// Changed keys that have blocked clients.
     ready: Vec<Key>,
     events: Events,
     replies: Bytes,
@@ -126,12 +128,12 @@ impl Machine {
         self.state.doors.time_us(log_us)
     }
 
-    /// The RDB file has a key that expires.
+    /// Called for each key with an expiry in the RDB file.
     pub(crate) fn loaded(&mut self, key: &[u8], when: u64) {
         self.expiry.set(key, Some(when));
     }
 
-    /// Executes an entry; its reply.
+    /// Executes an entry and returns its reply.
     pub(crate) fn entry(&mut self, server: &Server, place: Place, request: &[u8]) -> &[u8] {
         if let Some(at) =
             self.slow_reads.iter().position(|(read, _)| place.is_read && read == request)
@@ -242,7 +244,7 @@ impl Machine {
             self.follow_events(server);
         }
         if self.state.waiters.are_at(door) {
-            // M4: nothing is popped for whom this very entry says to be gone.
+            // M4: do not pop for a client that this same entry reports as disconnected.
             for job in Job::all(jobs).filter(|job| job.task == Task::Reset) {
                 self.state.waiters.remove((door, job.client));
             }
@@ -284,7 +286,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Answers with what is kept; of a long reply with the piece behind what the door has.
+    /// Replies with the stored reply. For a long reply, sends the fragment that follows what the proxy has.
     fn repeat(&self, has: &BTreeMap<u64, usize>, out: &mut Bytes) -> Result<(), Said> {
         let Head { door, number, reply_max, .. } = self.head;
         let kept = self.kept.get(&(door, number)).ok_or(Said::Forgotten)?;

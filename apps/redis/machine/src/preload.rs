@@ -1,4 +1,4 @@
-//! The server's process: what the shared library exports, and what it asks of the system.
+//! Process-level code in the server: the shared library's exports and its system calls.
 
 #[allow(unsafe_code, reason = "the one door to libc; see its header")]
 mod ffi;

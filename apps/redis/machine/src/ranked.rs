@@ -1,4 +1,4 @@
-//! The members of a set in the order of their bytes, of which the n-th is found quickly.
+//! A set's members in bytewise order, with fast lookup by rank.
 
 use crate::Bytes;
 

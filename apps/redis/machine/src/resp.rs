@@ -1,9 +1,10 @@
-//! RESP as far as it is needed here: commands are taken apart without a copy, and the few replies that are looked into.
+//! The parts of RESP needed here: zero-copy command parsing, reply encoding, and parsing of the few replies that are
+//! inspected.
 
 use core::fmt::Display;
 use std::io::Write;
 
-/// A number as Redis reads one: no sign but a minus, no leading zero.
+/// Parses an integer as Redis does: no plus sign and no leading zero.
 #[must_use]
 #[inline]
 pub fn integer(text: &[u8]) -> Option<i64> {
@@ -20,7 +21,7 @@ pub fn integer(text: &[u8]) -> Option<i64> {
     if text[0] == b'-' { Some(negative) } else { negative.checked_neg() }
 }
 
-/// Takes a line from the front, without its end.
+/// Consumes a line and returns it without its terminator.
 #[inline]
 pub fn line<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let end = bytes.iter().position(|&byte| byte == b'\r')?;
@@ -29,12 +30,12 @@ pub fn line<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(line)
 }
 
-/// Takes a line of `kind` with a length from the front.
+/// Consumes a line of `kind` that contains a length.
 #[inline]
 pub fn length(bytes: &mut &[u8], kind: u8) -> Option<usize> {
     let (len, rest) = match *bytes {
         [first, ..] if *first != kind => return None,
-        // Nearly all.
+        // Fast path for the common case.
         [_, ones @ b'0'..=b'9', b'\r', _, rest @ ..] => (ones - b'0', rest),
         [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', _, rest @ ..] => {
             (10 * (tens - b'0') + (ones - b'0'), rest)
@@ -51,7 +52,7 @@ fn string<'a>(bytes: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
     Some(string)
 }
 
-/// Takes a command of at least one word from the front.
+/// Consumes a command with at least one argument.
 pub fn words<'a>(bytes: &mut &'a [u8], words: &mut Vec<&'a [u8]>) -> Option<()> {
     words.clear();
     for _ in 0..length(bytes, b'*')? {
@@ -64,7 +65,7 @@ pub fn words<'a>(bytes: &mut &'a [u8], words: &mut Vec<&'a [u8]>) -> Option<()> 
 /// Writes a line of `kind` with a number.
 pub fn put_number(out: &mut Vec<u8>, kind: u8, number: impl Display) {
     out.push(kind);
-    // A vector takes everything.
+    // Writing to a vector cannot fail.
     let _ = write!(out, "{number}\r\n");
 }
 
@@ -81,7 +82,7 @@ pub fn put_strings(out: &mut Vec<u8>, strings: &[impl AsRef<[u8]>]) {
     strings.iter().for_each(|string| put_string(out, string.as_ref()));
 }
 
-/// Writes text for people: verbatim in RESP3.
+/// Writes human-readable text, as a verbatim string in RESP3.
 pub fn put_text(out: &mut Vec<u8>, text: &str, resp3: bool) {
     if !resp3 {
         return put_string(out, text.as_bytes());
@@ -95,18 +96,18 @@ pub fn put_error(out: &mut Vec<u8>, text: &str) {
     let _ = write!(out, "-{}\r\n", text.replace(['\r', '\n'], " "));
 }
 
-/// Writes the absence of a string (`kind` is `$`) or of an array (`*`).
+/// Writes a null string (`kind` is `$`) or a null array (`*`).
 pub fn put_null(out: &mut Vec<u8>, kind: u8, resp3: bool) {
     if resp3 { out.extend_from_slice(b"_\r\n") } else { put_number(out, kind, -1) }
 }
 
-/// The reply that says no more.
+/// The OK reply.
 pub const OK: &[u8] = b"+OK\r\n";
 
 /// A reply of a server.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Value {
-    /// Nothing.
+    /// A null reply.
     Null,
     /// A bulk string.
     String(Vec<u8>),
@@ -117,7 +118,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// Takes one from the front; `None` while it is not whole. For replies of a server that is trusted.
+    /// Consumes one reply. `None` if it is incomplete. Use only for replies from a trusted server.
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (&kind, text) = line(bytes)?.split_first()?;
         let len = || usize::try_from(integer(text)?).ok();
@@ -159,7 +160,7 @@ impl Value {
         matches!(self, Self::Line(b'-', _))
     }
 
-    /// Of a string or a line; else empty.
+    /// The contents of a string or a line. Empty for other values.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         match self {
@@ -174,13 +175,13 @@ impl Value {
         if let Self::Many(_, values) = self { values } else { &[] }
     }
 
-    /// The element at a place; else nothing.
+    /// The element at index `place`, or null.
     #[must_use]
     pub fn at(&self, place: usize) -> &Self {
         self.elements().get(place).unwrap_or(&Self::Null)
     }
 
-    /// The value behind a name, in a map or an array that stands for one.
+    /// The value for `name` in a map, or in an array of names and values.
     #[must_use]
     pub fn field(&self, name: &str) -> &Self {
         let pair = self.elements().chunks_exact(2).find(|pair| pair[0].bytes() == name.as_bytes());

@@ -1,11 +1,12 @@
-//! Changes to how a logged command executes, where the old behaviour was deterministic too.
+//! Versioned changes to how logged commands execute, where the old behaviour was also deterministic.
 //!
-//! Old logs and old nodes need the old behaviour, and nothing tells a service which release the other nodes run. So a cluster begins with
-//! rules 1, those of release 0.1.0, and an operator raises them with `CONFIG SET hovercraft-rules 2`. That is a write in the log, and
-//! stands in snapshots and digests as any setting does. An older node cannot load a snapshot that has it.
+//! Old logs and old nodes need the old behaviour, and a service cannot see which release the other nodes run. A cluster
+//! therefore starts with rules 1, those of release 0.1.0. An operator raises them with `CONFIG SET hovercraft-rules 2`.
+//! That is a logged write, and is included in snapshots and digests like any setting. An older node cannot load a
+//! snapshot that contains it.
 //!
-//! With rules 2 a writing script's budget counts data, nodes apply [`refusal`] as proxies do, and a negative `LIMIT` offset in a sorted
-//! set selects nothing.
+//! With rules 2, a writing script's budget counts data, nodes apply [`refusal`] as proxies do, and a negative `LIMIT`
+//! offset in a sorted set selects nothing.
 
 use std::cell::Cell;
 
@@ -23,7 +24,7 @@ pub const LATEST: u8 = 2;
 const EXPIRING_HASHES: std::ops::RangeInclusive<u8> = 22..=25;
 
 thread_local! {
-    /// Follows from the settings. The command filter needs it while the machine is borrowed.
+    /// Derived from the settings. The command filter needs it while the machine is borrowed.
     static IN_FORCE: Cell<u8> = const { Cell::new(1) };
 }
 

@@ -1,4 +1,4 @@
-//! The server that this library is loaded into, by its interface for modules.
+//! Access to the host server through the Redis module API.
 
 use crate::resp::Value;
 
@@ -8,7 +8,7 @@ mod ffi;
 pub use ffi::on_load;
 pub(crate) use ffi::{Filter, Server};
 
-/// Of a key.
+/// The type of a key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Type {
     Missing,
@@ -20,14 +20,14 @@ pub(crate) enum Type {
 }
 
 impl Server {
-    /// Executes a command whose reply is looked into.
+    /// Executes a command and parses its reply.
     pub(crate) fn value(&self, words: &[&[u8]], resp3: bool) -> Value {
         let mut reply = Vec::new();
         self.call(words, resp3, &mut reply);
         Value::take(&mut &reply[..]).unwrap_or(Value::Null)
     }
 
-    /// The same in RESP2.
+    /// Executes a command and parses its reply in RESP2.
     pub(crate) fn ask(&self, words: &[&[u8]]) -> Value {
         self.value(words, false)
     }

@@ -1,7 +1,8 @@
-//! What a door and the machine say to each other, in bodies of requests and replies; and what a node says to its server.
+//! The messages between a proxy and the machine, and the commands that a node sends to its server.
 //!
-//! A request is [`VERSION`], an [`Ask`], a [`Head`], and what the ask has. A reply is a [`Said`] and what that has. Requests stand in logs
-//! on disk: a change of their form or meaning takes a new version, unless [`crate::extension`] or [`crate::rules`] covers it.
+//! A request consists of [`VERSION`], an [`Ask`], a [`Head`], and a payload. A reply consists of a [`Said`] and a
+//! payload. Requests are stored in logs on disk, so changing their format or meaning needs a new version, unless
+//! [`crate::extension`] or [`crate::rules`] covers the change.
 
 use crate::codec::{Coded, coded, put_bytes, take_bytes};
 
@@ -11,28 +12,29 @@ pub const VERSION: u8 = 1;
 /// Longest command or transaction, in bytes.
 pub const COMMAND_MAX: usize = 128 << 20;
 
-/// `hc.entry PLACE REQUEST` executes an entry of the log; see [`Place`].
+/// `hc.entry PLACE REQUEST` executes a log entry. See [`Place`].
 pub const ENTRY: &str = "hc.entry";
-/// `hc.clock MICROSECONDS` sets the clock, and answers what the server makes of it.
+/// `hc.clock MICROSECONDS` sets the clock, and returns the time that the server then reads.
 pub const CLOCK: &str = "hc.clock";
-/// `hc.begin NAME` makes the server ready for entries, with the file [`STATE_FILE`] if there is one. `NAME` is its flavour and version.
+/// `hc.begin NAME` prepares the server for entries, and loads [`STATE_FILE`] if it exists. `NAME` is its flavour and
+/// version.
 pub const BEGIN: &str = "hc.begin";
 /// The code of the error with which [`BEGIN`] rejects an RDB file.
 pub const UNSUPPORTED_DATA: &str = "UNSUPPORTED";
-/// `hc.fork FOLDER` leaves a copy of the server, connected to [`SOCKET`] there. It waits for [`SAVE`] or [`DIGEST`], and answers a byte
-/// (1: it failed), a length of 8 bytes, and so many bytes.
+/// `hc.fork DIRECTORY` forks the server. The child connects to [`SOCKET`] in that directory and waits for [`SAVE`] or
+/// [`DIGEST`]. It replies with a status byte (1 for failure), an 8-byte length, and that many bytes.
 pub const FORK: &str = "hc.fork";
-/// Asks a copy for a snapshot: [`MAGIC`], a length of 8 bytes, the machine's state of that length, and the RDB file.
+/// Asks the child for a snapshot: [`MAGIC`], an 8-byte length, the machine's state of that length, and the RDB file.
 pub const SAVE: u8 = b's';
-/// Asks a copy for bytes that are equal where states are.
+/// Asks the child for a digest, which is equal for equal states.
 pub const DIGEST: u8 = b'd';
-/// What a snapshot begins with.
+/// The first bytes of a snapshot.
 pub const MAGIC: [u8; 8] = *b"HCREDIS1";
-/// In a server's folder: the machine's state.
+/// The file with the machine's state, in a server's directory.
 pub const STATE_FILE: &str = "state";
-/// In a server's folder: the server's state.
+/// The file with the server's state, in a server's directory.
 pub const RDB_FILE: &str = "dump.rdb";
-/// In a server's folder: the way to it.
+/// The Unix socket in a server's directory.
 pub const SOCKET: &str = "socket";
 
 /// An enum whose variants are numbered in their order.
@@ -54,65 +56,66 @@ macro_rules! tags {
 }
 
 tags! {
-    /// What a door asks for.
+    /// The kind of a proxy's request.
     Ask {
-        /// To be known. Then the name that it had before, which is forgotten.
+        /// Registers the proxy. Followed by its previous name, which is deregistered.
         Hello,
-        /// The table of commands.
+        /// Requests the command table.
         Commands,
-        /// Its mail, and any number of [`Job`]s that follow.
+        /// Requests the proxy's mail, and executes any [`Job`]s that follow.
         Jobs,
-        /// More of the long reply to this number. Then how much it has of each, by hash.
+        /// Requests more of the long reply to this number. Followed by the bytes received of each version, by hash.
         Fetch,
-        /// To be forgotten, with all of its clients.
+        /// Deregisters the proxy and all its clients.
         Goodbye,
     }
 }
 
 tags! {
-    /// What it is answered.
+    /// The kind of a reply.
     Said {
-        /// After jobs: a [`Finished`] for each, then pairs of a number and a [`Mail`]. Or [`MORE_MAIL`].
+        /// Success. For jobs, followed by a [`Finished`] for each, then pairs of a number and a [`Mail`], or
+        /// [`MORE_MAIL`].
         Done,
-        /// A [`Piece`] of a reply that is too long for one.
+        /// A [`Piece`] of a reply that does not fit one message.
         Long,
-        /// Nothing was done: ask again, as a write.
+        /// Nothing was executed. Resend the request as a write.
         AsWrite,
-        /// Nothing was done: the clock is being set. Ask again soon.
+        /// Nothing was executed, because the clock is being adjusted. Retry soon.
         Later,
-        /// The door is not known, or not as it knows itself.
+        /// The proxy is not registered, or its state differs from the cluster's record.
         Forgotten,
-        /// Not understood, or above a limit; then why.
+        /// The request is malformed or exceeds a limit. Followed by the reason.
         Refused,
     }
 }
 
 tags! {
-    /// What is to be done for a client.
+    /// The kind of a job.
     Task {
-        /// Steps in RESP: a command is executed, a reply of one line is repeated, and `#3` makes a transaction of the 3 commands
-        /// behind it. Only the last one may block.
+        /// Steps in RESP. A command is executed, a one-line reply is echoed, and `#3` makes the next 3 commands a
+        /// transaction. Only the last step may block.
         Run,
-        /// The front of steps that are too long for one request.
+        /// A leading fragment of steps that do not fit one request.
         Part,
-        /// Everything of the client is dropped; then steps as for `Run`.
+        /// Drops all state of the client, then runs steps as for `Run`.
         Reset,
     }
 }
 
 tags! {
-    /// What comes for a client unasked.
+    /// The kind of an asynchronous message for a client.
     News {
         /// A published message, without the first byte, which depends on the protocol.
         Message,
         /// The reply to the command that blocked.
         Reply,
-        /// The door is too far behind with messages: the client is to be closed.
+        /// The proxy is too far behind with messages, and must close the client.
         Overflow,
     }
 }
 
-/// Where an entry stands in the log.
+/// An entry's position in the log.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     /// Its log time.
@@ -124,30 +127,30 @@ pub struct Place {
 }
 coded!(Place: log_us, index, is_read);
 
-/// What each request says of its door.
+/// The header of each request, which describes its proxy.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Head {
-    /// Its name, a random number.
+    /// The proxy's name, a random number.
     pub door: u64,
-    /// Of this write, from 1; the same when it is repeated. Reads have numbers of their own.
+    /// The write number, counted from 1. A retry has the same number. Reads are numbered separately.
     pub number: u64,
-    /// It has the replies to all writes below this.
+    /// The proxy has the replies to all writes below this number.
     pub floor: u64,
-    /// It has all mail below this number.
+    /// The proxy has all mail below this number.
     pub mail: u64,
-    /// Its clock, since 1970.
+    /// The proxy's clock, in microseconds since 1970.
     pub wall_us: u64,
-    /// How many clients it has.
+    /// The proxy's number of clients.
     pub clients: u64,
-    /// Longest reply that reaches it.
+    /// The longest reply that the proxy can receive.
     pub reply_max: usize,
 }
 coded!(Head: door, number, floor, mail, wall_us, clients, reply_max);
 
-/// The number of a mail for nobody, which stands in for much of it: a request without jobs gets that.
+/// A placeholder mail number that indicates a large amount of mail. A request without jobs fetches that mail.
 pub const MORE_MAIL: u64 = u64::MAX;
 
-/// Bytes of a request that are not the steps of its only job, at most.
+/// Maximum size of a single-job request, excluding the job's steps.
 pub const OVERHEAD: usize = 128;
 
 impl Head {
@@ -161,51 +164,51 @@ impl Head {
 /// Work for one client.
 #[derive(Clone, Copy, Debug)]
 pub struct Job<'a> {
-    /// The door's number for the client.
+    /// The proxy's number for the client.
     pub client: u64,
-    /// What `steps` are.
+    /// How to interpret `steps`.
     pub task: Task,
-    /// The database that it has selected.
+    /// The client's selected database.
     pub db: u8,
-    /// Whether it speaks RESP3.
+    /// Whether the client uses RESP3.
     pub resp3: bool,
     /// See [`Task`].
     pub steps: &'a [u8],
 }
 
 impl<'a> Job<'a> {
-    /// Appends it.
+    /// Appends the encoded job.
     pub fn put(&self, out: &mut Vec<u8>) {
         (self.client, (self.task, self.resp3)).put(out);
         out.push(self.db);
         put_bytes(out, self.steps);
     }
 
-    /// Takes one from the front.
+    /// Decodes a job from the front of `bytes`.
     pub fn take(bytes: &mut &'a [u8]) -> Option<Self> {
         let (client, (task, resp3)) = Coded::take(bytes)?;
         let db = *bytes.split_off_first().filter(|&&db| db < crate::DATABASES)?;
         Some(Self { client, task, db, resp3, steps: take_bytes(bytes)? })
     }
 
-    /// Those of a request, up to what is not understood.
+    /// Iterates over a request's jobs, up to the first malformed one.
     pub(crate) fn all(mut bytes: &'a [u8]) -> impl Iterator<Item = Self> {
         core::iter::from_fn(move || Self::take(&mut bytes))
     }
 }
 
-/// What came of a job.
+/// The result of a job.
 #[derive(Clone, Copy, Debug)]
 pub struct Finished<'a> {
     /// The database that the client has selected now.
     pub db: u8,
     /// Whether it has subscriptions now.
     pub is_subscribed: bool,
-    /// The last reply is missing: it comes by mail.
+    /// The last reply is missing, and will arrive as mail.
     pub is_blocked: bool,
     /// Mail below this number came before the replies.
     pub mail: u64,
-    /// For the client, in RESP.
+    /// The replies for the client, in RESP.
     pub replies: &'a [u8],
 }
 
@@ -216,7 +219,7 @@ impl<'a> Finished<'a> {
         put_bytes(out, self.replies);
     }
 
-    /// Takes one from the front.
+    /// Decodes a result from the front of `bytes`.
     pub fn take(bytes: &mut &'a [u8]) -> Option<Self> {
         let (mail, (is_subscribed, is_blocked)) = Coded::take(bytes)?;
         let db = *bytes.split_off_first()?;
@@ -224,28 +227,29 @@ impl<'a> Finished<'a> {
     }
 }
 
-/// Something for clients of one door, kept until the door says that it has it.
+/// An asynchronous message for clients of one proxy. It is kept until the proxy acknowledges it.
 #[derive(Clone, Debug)]
 pub struct Mail {
-    /// What it is.
+    /// The kind of message.
     pub news: News,
-    /// For whom.
+    /// The recipients.
     pub clients: Vec<u64>,
-    /// In RESP.
+    /// The message in RESP.
     pub bytes: Vec<u8>,
 }
 coded!(Mail: news, clients, bytes);
 
-/// Part of a long reply. Nodes may have it in other words (a set in another order), which `hash` tells apart.
+/// A fragment of a long reply. The reply may differ between nodes (such as a set in another order), and `hash`
+/// identifies the version.
 #[derive(Clone, Debug)]
 pub struct Piece {
-    /// Of the whole.
+    /// The hash of the whole reply.
     pub hash: u64,
-    /// Of the whole.
+    /// The length of the whole reply.
     pub len: usize,
-    /// Where this part stands.
+    /// The offset of this fragment.
     pub at: usize,
-    /// The part.
+    /// The fragment's bytes.
     pub bytes: Vec<u8>,
 }
 coded!(Piece: hash, len, at, bytes);

@@ -1,6 +1,7 @@
-//! What is used of Lua 5.1's interface, and the server's monotonic clock; both are found among the symbols that the server exports.
+//! Bindings to the Lua 5.1 API and to the server's monotonic clock. Both are found among the server's exported symbols.
 //!
-//! An interpreter's address is kept until a command that may replace it: [`forget_interpreters`] follows each of those.
+//! An interpreter's address is cached until a command may have replaced it. [`forget_interpreters`] is called after
+//! each such command.
 
 use core::ffi::{CStr, c_char, c_int, c_void};
 use core::sync::atomic::{AtomicPtr, Ordering};
@@ -103,7 +104,8 @@ pub(super) fn forget_interpreters() {
     KNOWN.take();
 }
 
-/// Whether the interpreter is known, after `show` if it was not: that runs our script, and says whether it came to its end.
+/// Returns whether the interpreter is known, and first calls `show` if it is not. `show` runs the helper script and
+/// returns whether it completed.
 pub(super) fn meet(engine: Engine, show: impl FnOnce() -> bool) -> bool {
     let mut known = KNOWN.get();
     if known[engine as usize].is_none() {
@@ -116,7 +118,7 @@ pub(super) fn meet(engine: Engine, show: impl FnOnce() -> bool) -> bool {
     known[engine as usize].is_some()
 }
 
-/// The argument of an `ECHO`. Only that of our own script counts.
+/// Receives the argument of an `ECHO`. Only the helper script's argument is used.
 pub(crate) fn take_coroutine(shown: &[u8]) {
     if MEETS.take()
         && let Some(lua) = &*LUA
@@ -157,7 +159,8 @@ pub(super) fn counted(engine: Engine, script: impl FnOnce()) {
     }
 }
 
-/// Valkey puts in a hook of its own, with a longer stride, and then allocates the script's arguments: before the first instruction, ours is back.
+/// Valkey installs its own hook with a longer stride, and then allocates the script's arguments. This allocator
+/// restores our hook before the first instruction.
 unsafe extern "C" fn allocate(
     context: *mut c_void,
     block: *mut c_void,
@@ -240,8 +243,9 @@ extern "C" fn clock() -> u64 {
     COUNTED_US.get().or_else(|| OWN_CLOCK.get().map(|own| own())).unwrap_or(0)
 }
 
-/// Each look at the monotonic clock takes a millisecond meanwhile. The server gives a library half a second to load, and looks after
-/// every 100,000 instructions: so a node that stands still loads what the others load.
+/// Runs `load` while each read of the monotonic clock advances it by one millisecond. The server allows a library half
+/// a second to load, and checks every 100,000 instructions. A stalled node therefore loads the same libraries as the
+/// others.
 pub(crate) fn on_counted_clock(load: impl FnOnce()) {
     let Some(variable) = symbol(c"getMonotonicUs") else { return load() };
     // SAFETY: a variable of the server that it writes once, at its start.

@@ -1,7 +1,8 @@
-//! Clients that wait for a key: `BLPOP`, `XREAD BLOCK` and their kin.
+//! Clients that block on a key: `BLPOP`, `XREAD BLOCK` and similar commands.
 //!
-//! The server never blocks. A command that finds nothing is kept here, and tried again when one of its keys has changed, the longest waiter
-//! first. Where that is another door's client, the door is called to come and pop (M4); the waiters behind it get their turn if it does not.
+//! The server itself never blocks. A command that finds no data is kept here and retried when one of its keys changes,
+//! oldest waiter first. If that waiter belongs to another proxy, that proxy is asked to send a write that pops (M4). If
+//! it does not, later waiters get their turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -16,7 +17,7 @@ use crate::server::{Server, Type};
 use crate::wire::{Mail, News};
 use crate::{Bytes, Client, Key, key};
 
-/// How long a door that was called keeps its place.
+/// How long a notified proxy keeps its place in the queue.
 const GRACE_US: u64 = 250_000;
 
 #[derive(Debug)]
@@ -44,11 +45,11 @@ pub(super) struct Waiters {
     all: BTreeMap<Client, Waiter>,
     queues: BTreeMap<Key, BTreeSet<(u64, Client)>>,
     tickets: u64,
-    /// By door: until when its clients wait.
+    /// By proxy: the deadlines of its blocked clients.
     ends: BTreeMap<u64, BTreeSet<(u64, u64)>>,
-    /// By door: until when it keeps its place, and for which keys it is called.
+    /// By proxy: until when it keeps its place, and the keys for which it was notified.
     called: BTreeMap<u64, (u64, BTreeSet<Key>)>,
-    /// When a queue that waits for a door goes on without it.
+    /// When a queue stops waiting for a notified proxy.
     held: BTreeSet<(u64, Key)>,
 }
 coded!(Waiters: all, queues, tickets, ends, called, held);
@@ -100,14 +101,14 @@ impl Waiters {
         self.held.first().is_some_and(|(until_us, _)| *until_us <= log_us)
     }
 
-    /// Whether a write of this door would have something to do here.
+    /// Whether a write from this proxy would have work to do here.
     pub(super) fn is_due(&self, door: u64, log_us: u64) -> bool {
         self.called.contains_key(&door)
             || self.is_released(log_us)
             || self.timed_out(door, log_us).is_some()
     }
 
-    /// Calls a door; whether the queue waits for it.
+    /// Notifies a proxy. Returns whether the queue waits for it.
     fn call(&mut self, door: u64, key: &Key, log_us: u64) -> bool {
         let (until_us, keys) =
             self.called.entry(door).or_insert((log_us + GRACE_US, BTreeSet::new()));
@@ -123,7 +124,7 @@ pub(super) fn is_null(reply: &[u8]) -> bool {
     matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
 }
 
-/// How long a command waits, and what it is for each key alone. The server has found its words right.
+/// A blocking command's timeout, and its form for each single key. The server has already validated the arguments.
 fn split(
     server: &Server,
     name: &str,
@@ -170,7 +171,7 @@ fn split(
 }
 
 impl Machine {
-    /// The client whose turn it is waits with a command that has found nothing; false when it is not known how.
+    /// Blocks the current client on a command that found no data. Returns false if the command's form is unknown.
     pub(super) fn block(&mut self, server: &Server, name: &str, words: &[&[u8]]) -> bool {
         server.select(self.turn.db);
         let Some((time, tries)) = split(server, name, words) else { return false };
@@ -190,7 +191,7 @@ impl Machine {
         true
     }
 
-    /// Ends a client's wait with this reply, or as its time-out does; whether it waited.
+    /// Unblocks a client with this reply, or as if it timed out. Returns whether it was blocked.
     pub(super) fn unblock(&mut self, client: Client, reply: Option<Bytes>) -> bool {
         let Some(waiter) = self.state.waiters.remove(client) else { return false };
         let mut bytes = reply.unwrap_or_default();
@@ -201,7 +202,7 @@ impl Machine {
         true
     }
 
-    /// At the beginning of a write: what its door was called for, and what is over.
+    /// At the start of a write: serves the keys for which its proxy was notified, and handles timeouts.
     pub(super) fn attend_waiters(&mut self, server: &Server) {
         let (waiters, door) = (&mut self.state.waiters, self.head.door);
         if let Some((until_us, keys)) = waiters.called.remove(&door) {
@@ -215,7 +216,7 @@ impl Machine {
         }
         self.serve_waiters(server);
         while let Some(client) = self.state.waiters.timed_out(door, self.log_us) {
-            // Nobody is told that there is nothing while an element waits for another door.
+            // A client must not time out while an element is held for another proxy.
             let keys: Vec<Key> = self.state.waiters.all[&client].tries.keys().cloned().collect();
             keys.iter().for_each(|key| self.retry(server, client, key));
             self.unblock(client, None);
@@ -232,7 +233,7 @@ impl Machine {
 
     fn serve(&mut self, server: &Server, key: &Key) {
         let (mut next, found) = (0, server.look_up(key).0);
-        // Of a stream: the groups that wait for a door.
+        // For a stream: the consumer groups that wait for a proxy.
         let mut held = BTreeSet::new();
         while let Some(&(ticket, client)) = self
             .state
@@ -244,7 +245,7 @@ impl Machine {
             next = ticket + 1;
             let waiter = &self.state.waiters.all[&client];
             let wanted = wanted(&waiter.name);
-            // Only a group's readers take something away from a stream.
+            // Only group readers consume entries of a stream.
             if let Some(group) = waiter.group(key).cloned() {
                 if held.contains(&group) {
                     continue;

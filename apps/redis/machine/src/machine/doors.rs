@@ -1,8 +1,9 @@
-//! The doors that are known, their mail, and the calendar.
+//! The registered proxies, their mail (pending messages for their clients), and the calendar (wall-clock time).
 //!
-//! Log time counts from the cluster's birth, and stands while all nodes are down; `EXPIREAT` and ids of streams need a date. So each request
-//! has its door's clock, and the date of the birth is moved forward as far as all doors that are heard agree. One door with a wrong clock
-//! beside others expires nothing. Commands wait for such a step, so that none gets a time to live which the step then cuts short.
+//! Log time counts from the cluster's bootstrap and stops while all nodes are down, but `EXPIREAT` and stream IDs need
+//! a date. Each request therefore carries its proxy's clock. The bootstrap date moves forward as far as all active
+//! proxies agree, so one proxy with a wrong clock among others expires nothing. Commands wait for such a step, so that
+//! the step cannot shorten a time to live that was just set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,27 +12,28 @@ use crate::codec::{Coded, coded};
 use crate::wire::{Head, MORE_MAIL, Mail, News, Said};
 
 const DOORS_MAX: usize = 4_096;
-/// Writes of a door whose replies are kept.
+/// Number of writes per proxy whose replies are kept.
 const WINDOW: u64 = 1 << 16;
-/// A door writes each second. After so long a silence it has no say in the calendar, and after so long it is forgotten.
+/// A proxy writes every second. After the first timeout it no longer affects the calendar, and after the second it is
+/// removed.
 const HEARD_US: u64 = 3_000_000;
 const SILENT_US: u64 = 30_000_000;
-/// A clock that is ahead by less is not followed; by less than the second, nobody waits.
+/// A clock that is ahead by less than the first value is ignored. Below the second value, commands do not wait.
 const EXACT_US: u64 = 1_000;
 const SKEW_US: u64 = 250_000;
 /// In the year 2255.
 const DATE_MAX_US: u64 = 1 << 53;
-/// Mail of one door above which its subscribers are dropped.
+/// If a proxy's mail exceeds this size, its subscribers are dropped.
 const MAIL_MAX: usize = 64 << 20;
-/// So much mail goes with any reply.
+/// Up to this much mail is attached to any reply.
 const MAIL_BESIDE: usize = 32 << 10;
 
 #[derive(Debug, Default)]
 struct Door {
     heard_us: u64,
-    /// When the cluster was born, by its clock.
+    /// The bootstrap time according to this proxy's clock.
     birth_us: u64,
-    /// Since when that is later than the calendar says.
+    /// Since when that time has been later than the calendar's.
     ahead_since_us: Option<u64>,
     floor: u64,
     /// The highest number of a write.
@@ -44,7 +46,7 @@ struct Door {
 coded!(Door: heard_us, birth_us, ahead_since_us, floor, highest, clients, mail, mail_bytes, next_mail);
 
 impl Door {
-    /// A cluster that was restored from a backup knows less than the door.
+    /// A cluster that was restored from a backup has older state than the proxy.
     fn is_as(&self, head: &Head) -> bool {
         head.floor <= self.highest + 1 && head.mail <= self.next_mail
     }
@@ -59,7 +61,7 @@ pub(super) struct Doors {
     doors: BTreeMap<u64, Door>,
     /// The date of log time zero.
     birth_us: u64,
-    /// When silent doors are looked for next.
+    /// When to check for silent proxies next.
     look_us: u64,
 }
 coded!(Doors: doors, birth_us, look_us);
@@ -140,7 +142,7 @@ impl Doors {
         self.doors.remove(&door);
     }
 
-    /// Of all doors, as they last said.
+    /// The number of clients over all proxies, as last reported.
     pub(super) fn clients(&self, asker: &Head) -> u64 {
         let others = self.doors.iter().filter(|(name, _)| **name != asker.door);
         others.fold(asker.clients, |sum, (_, door)| sum.saturating_add(door.clients))
@@ -161,9 +163,10 @@ impl Doors {
         self.doors.get(&door).map_or(0, |door| door.next_mail)
     }
 
-    /// Appends all mail that the door has not said it has; much of it only when that is all it asks for, or one of `clients` has some, which
-    /// stands before its replies. Else every request under way would bring a copy. Mail that would take `out` beyond `limit` waits for the
-    /// next request, unless it is the first.
+    /// Appends all mail that the proxy has not acknowledged. A large amount is appended only if the request asks for
+    /// nothing else, or if one of `clients` has mail that must precede its replies. Otherwise every request in flight
+    /// would return a copy. Mail that would grow `out` beyond `limit` waits for the next request, unless it is the
+    /// first item.
     pub(super) fn put_mail(
         &self,
         head: &Head,
@@ -220,7 +223,7 @@ mod tests {
         assert_eq!(write(&mut doors, 1, 900, 1), Err(Said::Later));
         assert_eq!(write(&mut doors, 2, 900, 1), Err(Said::Later));
         assert_eq!(write(&mut doors, 1, 900, 1), Ok(900));
-        // The other door has not come back.
+        // The other proxy has not come back.
         let mut doors = two();
         assert_eq!(write(&mut doors, 1, 900, 1), Err(Said::Later));
         assert_eq!(write(&mut doors, 1, 904, 5), Err(Said::Later));

@@ -1,4 +1,4 @@
-//! What follows from what a command did: for expiry, watches, waiters and subscribers.
+//! Applies a command's side effects to expiry, watches, blocked clients and subscribers.
 
 use std::mem;
 
@@ -16,7 +16,7 @@ const OF_ELEMENTS: i32 = 0x4f0;
 impl Machine {
     /// After each command that may have changed something.
     pub(super) fn follow_events(&mut self, server: &Server) {
-        // A look at a key may delete it, which is another event.
+        // Looking up a key may delete it, which causes another event.
         while EVENTS.with_borrow(|events| !events.list.is_empty()) {
             let mut events = EVENTS.replace(mem::take(&mut self.events));
             events.list.iter().for_each(|event| self.follow(server, event, &events.bytes));
@@ -31,7 +31,7 @@ impl Machine {
         match event {
             Event::Key { key, name, class } => {
                 let (key, name) = (&bytes[key.clone()], &bytes[name.clone()]);
-                // As in Redis, what only concerns a stream's readers spoils no transaction.
+                // As in Redis, a change that concerns only a stream's readers does not abort a transaction.
                 if !name.starts_with(b"xgroup-") && name != b"xsetid" {
                     self.state.watches.changed(key);
                 }
@@ -68,7 +68,7 @@ impl Machine {
         for event in list {
             let Event::Key { key: changed, name, class } = event else { continue };
             let changed = &bytes[changed.clone()];
-            // These give no key a time to live without another event that says so.
+            // These events never give a key a time to live without a separate event for that.
             let may_begin = class & OF_ELEMENTS == 0
                 && !matches!(
                     &bytes[name.clone()],

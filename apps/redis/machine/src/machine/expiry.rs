@@ -1,11 +1,12 @@
-//! Which keys expire when. The server would find them by a sample; here each write first deletes all that are due, in order (M1).
+//! Key expiry. The server would find expired keys by random sampling. Here each write first deletes all expired keys in
+//! order (M1).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::key;
 
-/// Each key with its last millisecond, both ways.
+/// Each key with its last valid millisecond, indexed in both directions.
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
     by_key: BTreeMap<Rc<[u8]>, u64>,
@@ -41,7 +42,7 @@ impl Expiry {
         Some(key)
     }
 
-    /// Takes out the keys of a database.
+    /// Removes the keys of a database.
     pub(super) fn flush(&mut self, db: u8) -> Vec<(Rc<[u8]>, u64)> {
         let range = Rc::<[u8]>::from([db])..Rc::from([db + 1]);
         let keys: Vec<_> = self.by_key.extract_if(range, |_, _| true).collect();

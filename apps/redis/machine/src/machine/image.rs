@@ -1,4 +1,4 @@
-//! Snapshots and digests, made by a copy of the process while the server goes on; and the beginning from a snapshot.
+//! Creates snapshots and digests in a fork while the server continues, and restores from a snapshot.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -26,7 +26,8 @@ fn must(server: &Server, words: &[&[u8]]) -> Result<Value, String> {
     }
 }
 
-/// Of an RDB file that comes from no cluster. A snapshot is not checked: it has to open, whatever an older release let in.
+/// Validates an RDB file from outside a cluster. Snapshots are not validated, because they must load whatever an older
+/// release accepted.
 fn check_import(server: &Server) -> Result<(), String> {
     let keyspace = must(server, &[b"info", b"keyspace"])?;
     match rules::expiring_hashes(&String::from_utf8_lossy(keyspace.bytes())) {
@@ -73,7 +74,7 @@ impl Machine {
         Ok(())
     }
 
-    /// See [`crate::wire::FORK`]. The copy removes the folder.
+    /// See [`crate::wire::FORK`]. The child removes the directory.
     pub(crate) fn fork(&self, server: &Server, folder: &[u8]) -> io::Result<()> {
         let folder = Path::new(OsStr::from_bytes(folder));
         std::env::set_current_dir(folder)?;
@@ -95,7 +96,7 @@ impl Machine {
             let _ = fs::remove_dir_all(folder);
             let failed = made.is_err();
             let (front, file) = made.unwrap_or_else(|why| (why.into(), None));
-            // A node that has gone wants nothing, and one that gets too little knows by the length.
+            // Ignore errors. Either the node has exited, or it detects the truncation from the length.
             let _ = send(node, failed, &front, file);
         })
     }
@@ -118,7 +119,7 @@ impl Machine {
         Ok(([&MAGIC[..], &(state.len() as u64).to_be_bytes(), &state].concat(), Some(file)))
     }
 
-    /// The server's own digest, and what that leaves out: times of expiry, functions, readers of streams.
+    /// The server's own digest, plus what that omits: expiry times, functions and stream readers.
     fn digest(&self, server: &Server) -> Result<Bytes, String> {
         let mut out = self.equal_state();
         must(server, &[b"debug", b"digest"])?.put(&mut out, false);

@@ -1,4 +1,4 @@
-//! A client's commands: most go to the server as they are.
+//! Executes a client's commands. Most go to the server unchanged.
 
 use std::mem;
 
@@ -17,9 +17,9 @@ use crate::{Bytes, chance, key, lexical, rules};
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum End {
     Done,
-    /// The last one waits.
+    /// The last step blocks.
     Blocked,
-    /// So many bytes of them were not executed (M5).
+    /// This many bytes of the steps were not executed (M5).
     Postponed(usize),
 }
 
@@ -149,7 +149,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Answers one; which it was, if it was executed. No door is trusted to have checked it.
+    /// Answers one command, and returns it if it was executed. Validates it again, because proxies are not trusted.
     fn command(
         &mut self,
         server: &Server,
@@ -224,7 +224,7 @@ impl Machine {
             }
             "unwatch" | "discard" => {
                 self.state.watches.end(client);
-                // A door discards a transaction by itself, and says so by itself.
+                // A proxy discards a transaction and reports that itself.
                 out.extend_from_slice(if name == "unwatch" { OK } else { b"" });
             }
             "subscribe" | "psubscribe" | "ssubscribe" | "unsubscribe" | "punsubscribe"
@@ -259,7 +259,7 @@ impl Machine {
             return resp::put_error(out, &unsupported("a script", why));
         }
         let scripts = &mut self.state.scripts;
-        // One that is loaded stays, where later servers would drop one of `EVAL` by how lately this node has used it.
+        // Load the script explicitly. Newer servers evict `EVAL` scripts by recent use, which differs between nodes.
         if matches!(name, "eval" | "eval_ro")
             && !scripts.contains(words[1])
             && !server.ask(&[b"script", b"load", words[1]]).is_error()
@@ -269,7 +269,7 @@ impl Machine {
         let caller =
             if name.ends_with("_ro") { Caller::ReadingScript } else { Caller::WritingScript };
         if caller == Caller::WritingScript {
-            // Lua's generator goes on from script to script, also in those that only one node has run.
+            // Lua's random generator keeps its state between scripts, including scripts that only one node has run.
             let (seed, at) = (chance::below(1 << 31).to_string(), out.len());
             server.call(&[b"eval", b"math.randomseed(ARGV[1])", b"0", seed.as_bytes()], false, out);
             out.truncate(at);
@@ -281,7 +281,7 @@ impl Machine {
         });
     }
 
-    /// `CLIENT UNBLOCK`, among the clients of one door.
+    /// `CLIENT UNBLOCK`, among the clients of one proxy.
     fn unblock_other(&mut self, words: &[&[u8]], out: &mut Bytes) {
         let reply = match &words[1..] {
             [] => None,

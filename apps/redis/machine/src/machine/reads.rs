@@ -1,8 +1,9 @@
-//! Bounds on the replies to reads.
+//! Bounds the size of replies to reads.
 //!
-//! When the reply to an extended request is full, the remaining read-only steps are postponed, and the proxy sends them again (M5). A
-//! single step whose reply is longer than that is sent in pieces from a cache of this node. Any node may get the request for the next
-//! piece. One without the reply executes the read again; the proxy keeps versions apart by their hash, and takes the first that is whole.
+//! If the reply to an extended request is full, the remaining read-only steps are postponed, and the proxy sends them
+//! again (M5). A single step with a longer reply is sent in fragments from this node's cache. Any node may receive the
+//! request for the next fragment, and a node without the reply executes the read again. The proxy distinguishes
+//! versions by their hash, and uses the first complete one.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -12,7 +13,7 @@ use crate::server::Server;
 use crate::wire::Said;
 use crate::{Bytes, hooks, resp};
 
-/// A long reply is dropped when nobody has asked for it for so long.
+/// A long reply is dropped if it has not been requested for this long.
 const UNUSED_US: u64 = 5_000_000;
 
 #[derive(Debug)]
@@ -62,7 +63,7 @@ impl Machine {
                     return Ok(());
                 }
                 if !self.is_extended {
-                    // An older proxy fetches only the replies to writes in pieces.
+                    // An older proxy fetches only the replies to writes in fragments.
                     return Err(Said::AsWrite);
                 }
                 Kept::long(mem::take(out))

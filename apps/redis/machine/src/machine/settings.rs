@@ -1,4 +1,4 @@
-//! `CONFIG SET`, of what may be set alike on all nodes; and `INFO`, with what the server cannot know.
+//! `CONFIG SET` for settings that can be equal on all nodes, and `INFO` with values that the server does not know.
 
 use super::Machine;
 use crate::channels::CHANNELS;
@@ -9,14 +9,14 @@ use crate::{Bytes, budget, rules};
 
 const EVENTS: &[u8] = b"notify-keyspace-events";
 
-/// Its letters, each at the place of its class's bit.
+/// The notification flags. Each letter's index is the bit of its event class.
 const LETTERS: &[u8] = b"KEg$lshzxet  dn";
 pub(super) const BY_KEY: i32 = 1;
 pub(super) const BY_EVENT: i32 = 2;
 /// What the letter `A` stands for.
 const ALL: i32 = 0x7fc;
 
-/// Settings that say only how values are stored and freed, by the fronts of their names.
+/// Name prefixes of settings that affect only how values are stored and freed.
 const OF_STORAGE: [&str; 8] = [
     "hash-max-",
     "set-max-",
@@ -28,7 +28,7 @@ const OF_STORAGE: [&str; 8] = [
     "lazyfree-",
 ];
 
-/// Why a setting cannot be changed so.
+/// The reason why a setting cannot be given this value, if any.
 fn objection(name: &[u8], value: &[u8]) -> Option<&'static str> {
     if name == EVENTS {
         let is_known = value.iter().all(|letter| *letter == b'A' || LETTERS.contains(letter));
@@ -55,7 +55,7 @@ impl Machine {
                 .to_lowercase()
                 .replace("ziplist", "listpack")
                 .replace(budget::OLDER_NAME, budget::SETTING);
-            // What is so already, and the same on every node.
+            // Accept values that already hold on every node.
             let is_so = matches!(
                 (name.as_str(), pair[1]),
                 ("maxmemory", b"0")
@@ -68,7 +68,7 @@ impl Machine {
             }
             changes.push((name.as_bytes().to_vec(), pair[1].to_vec()));
             if name == budget::SETTING {
-                // The server's own limit goes by its clock, and stays off.
+                // The server's own limit depends on its clock, so it stays off.
                 pair[1] = b"0";
             }
         }

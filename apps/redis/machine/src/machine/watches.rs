@@ -1,4 +1,4 @@
-//! `WATCH`: whose keys have changed since.
+//! `WATCH`: tracks whether watched keys have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +8,9 @@ use crate::{Client, Key};
 
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    /// Who watches a key that has not changed since.
+    /// The clients that watch each unchanged key.
     by_key: BTreeMap<Key, BTreeSet<Client>>,
-    /// With whether the key was there.
+    /// Each client's watched keys, and whether each existed.
     by_client: BTreeMap<Client, BTreeMap<Key, bool>>,
     spoilt: BTreeSet<Client>,
 }
@@ -28,7 +28,7 @@ impl Watches {
         }
     }
 
-    /// Asks of each watched key, and of whether it was there, whether it has changed.
+    /// Calls `has_changed` with each watched key and whether it existed.
     pub(super) fn review(&mut self, has_changed: impl Fn(&[u8], bool) -> bool) {
         let spoilt = self
             .by_client
@@ -37,7 +37,7 @@ impl Watches {
         self.spoilt.extend(spoilt.map(|(client, _)| client));
     }
 
-    /// The client watches nothing any more; whether something had changed.
+    /// Ends the client's watches. Returns whether a watched key had changed.
     pub(super) fn end(&mut self, client: Client) -> bool {
         for key in self.by_client.remove(&client).unwrap_or_default().keys() {
             leave(&mut self.by_key, key, &client);

@@ -1,6 +1,7 @@
-//! Functions of libc: those that stand in for its own in the server, and those that are called. For 64-bit Linux.
+//! Replacements for libc functions in the server, and bindings to libc. For 64-bit Linux.
 //!
-//! They have libc's names in the shared library alone: a program that links this crate keeps its clock.
+//! The replacements have libc's names only in the shared library, so a program that links this crate keeps its own
+//! clock.
 
 use core::ffi::{CStr, c_char, c_int, c_long, c_ulong, c_void};
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -63,12 +64,12 @@ pub extern "C" fn clock() -> c_long {
     crate::budget::script_clock_us().try_into().unwrap_or(c_long::MAX)
 }
 
-/// Gives all servers one seed for their tables: only then is a cursor of `SCAN` from one node good on the next. And keeps them from
-/// finding the processor's counter, by which later ones guess the time between two readings of the clock.
+/// Gives all servers the same hash seed, so that a `SCAN` cursor from one node is valid on another. Also hides the
+/// CPU's time stamp counter, which newer servers use to estimate the time between clock reads.
 ///
 /// # Safety
 ///
-/// As libc's.
+/// As for libc's `fopen`.
 #[cfg_attr(preloaded, unsafe(no_mangle))]
 pub unsafe extern "C" fn fopen(path: *const c_char, mode: *const c_char) -> *mut c_void {
     // SAFETY: the path is a text; the next function of this name is libc's, of this type.
@@ -83,18 +84,19 @@ pub unsafe extern "C" fn fopen(path: *const c_char, mode: *const c_char) -> *mut
     }
 }
 
-/// The same.
+/// The 64-bit variant of `fopen`.
 ///
 /// # Safety
 ///
-/// As libc's.
+/// As for libc's `fopen64`.
 #[cfg_attr(preloaded, unsafe(no_mangle))]
 pub unsafe extern "C" fn fopen64(path: *const c_char, mode: *const c_char) -> *mut c_void {
     // SAFETY: the same contract.
     unsafe { fopen(path, mode) }
 }
 
-/// The server is to end with the node, and to hear the signals that the node has blocked. Whether the node is still its parent.
+/// Makes the server exit with the node, and unblocks the signals that the node blocked. Returns whether the node is
+/// still its parent.
 pub(crate) fn end_with(node: Option<i64>) -> bool {
     // SAFETY: numbers, and an empty set of libc's size.
     unsafe {
@@ -104,8 +106,8 @@ pub(crate) fn end_with(node: Option<i64>) -> bool {
     node == Some(std::os::unix::process::parent_id().into())
 }
 
-/// Does `work` in a copy of the process, which has no open file but `kept`. The server's own way allows one copy at a time, and a node
-/// may need three. Those that have ended are reaped at the next one.
+/// Runs `work` in a fork that has no open file except `kept`. The server's own fork API allows one child at a time, but
+/// a node may need three. Exited children are reaped at the next fork.
 pub(crate) fn in_copy(kept: BorrowedFd<'_>, work: impl FnOnce()) -> io::Result<()> {
     // SAFETY: the server has no children of its own, and is written to be forked between commands.
     match unsafe {
@@ -123,7 +125,7 @@ pub(crate) fn in_copy(kept: BorrowedFd<'_>, work: impl FnOnce()) -> io::Result<(
         // SAFETY: this copy never returns to those who own them. The node learns of the server's end by theirs.
         unsafe { close(file) };
     }
-    // What the server logs must not land in a file that gets the number of its output.
+    // The server's log output must not go to a file that reuses a standard descriptor.
     let _standard = [0; 3].map(|_| fs::File::options().write(true).open("/dev/null"));
     nice(10);
     work();

@@ -1,6 +1,7 @@
-//! The functions of Redis's module interface, version 1, that are used; all are there from Redis 7.0 on.
+//! Bindings to version 1 of the Redis module API. All functions used here exist since Redis 7.0.
 //!
-//! A [`Server`] or a [`Filter`] is made only here, for the length of one call from the server, on its main thread, and is only lent.
+//! A [`Server`] or a [`Filter`] is created only here. It lives for one call from the server, on the main thread, and is
+//! only lent out.
 
 use core::ffi::{CStr, c_char, c_int, c_long, c_void};
 use core::{mem, ptr, slice};
@@ -23,11 +24,11 @@ struct ServerEvent(u64, u64);
 const FLUSH: u64 = 2;
 const SWAP: u64 = 11;
 
-/// What comes with both: a version; whether it waits, or the first database; the (second) database.
+/// The data of both events: a version, the sync flag or the first database, and the (second) database.
 #[repr(C)]
 struct Databases(u64, i32, i32);
 
-/// Classes of events of keys: all, also of types that later servers have, but for misses of reads.
+/// The keyspace event classes: all except key misses, including those of types in newer servers.
 const CLASSES: c_int = !(1 << 11);
 const READ_UNTOUCHED: c_int = 1 | 1 << 16;
 const RESP3: c_int = 1 << 22;
@@ -167,7 +168,7 @@ impl Server {
         unsafe { (api().flags)(self.0) & RESP3 != 0 }
     }
 
-    /// A key's type, and its last millisecond. One whose time is over is deleted by this.
+    /// A key's type and its last valid millisecond. Looking up an expired key deletes it.
     pub(crate) fn look(&self, name: &[u8]) -> (Type, Option<u64>) {
         let name = string(name);
         // SAFETY: the key is used while it is open, and only if it is there; its name is freed once, after it.
@@ -226,7 +227,7 @@ impl Filter {
         usize::try_from(unsafe { (api().filter_len)(self.0) }).unwrap_or(0)
     }
 
-    /// Empty behind the last one.
+    /// The argument at `place`. Empty after the last one.
     pub(crate) fn word(&self, place: usize) -> &[u8] {
         // SAFETY: the server checks the place; a word lives until it is replaced, which takes `&mut self`.
         unsafe {
