@@ -1,27 +1,28 @@
 #!/usr/bin/env bash
-# Runs every benchmark on this machine, and packs results, versions and hardware into one file that can be published.
+# Runs every benchmark on this machine, and packs results, versions and hardware details into an archive for publishing.
 #
 #   deploy/benchmark.sh [OPTION...]
 #
-#   --quick           everything small: to see that it runs, not for figures
-#   --steps LIST      only these, of: raft-core operations hand-over snapshot packets packets-dpdk end-to-end
-#   --output FILE     the file (default: hovercraft-benchmark-DATE.tar.gz here)
-#   --built           do not build first; the programs in the target folder are taken as they are
-#   --add FILE        put a result measured elsewhere in too, such as lancet's --json; may be repeated
+#   --quick           smoke test with small sizes. The figures are not meaningful
+#   --steps LIST      run only these steps: raft-core operations hand-over snapshot packets packets-dpdk end-to-end
+#   --output FILE     the archive (default: hovercraft-benchmark-DATE.tar.gz in the current directory)
+#   --built           skip the build, and use the programs in the target directory
+#   --add FILE        include a result measured elsewhere, such as lancet's --json. May be repeated
 #   --hosts A,B,C --admin A,B,C --port PCI [--cores 2-3]
-#                     instead of all that: write cluster.ron for nodes on DPDK on these machines into the current folder,
-#                     and print the commands to type on each. Nodes on several machines are not started from here.
+#                     run no benchmark. Write a cluster.ron for DPDK nodes on these machines to the current directory,
+#                     and print the commands to run on each machine. The script does not start remote nodes.
 #
-# Needs a Rust toolchain, jq and perl; with valgrind instructions are counted, with DPDK (libdpdk-dev) its part is measured.
-# HOVERCRAFT_PROGRAMS=FOLDER: as --built, with the programs in that folder.
+# Needs a Rust toolchain, jq and perl. Instruction counts need valgrind, and the DPDK step needs libdpdk-dev.
+# HOVERCRAFT_PROGRAMS=DIRECTORY works like --built, with the programs in that directory.
 #
-# What cannot run is listed as skipped, with the reason; what failed is in the file too.
+# A step that cannot run is listed as skipped, with the reason. The archive also includes failed steps.
 #
-# The file has no host name, user, MAC or IP address: see deploy/benchmark/clean.sh. Look at it before you publish it.
+# Host names, user names, MAC addresses and IP addresses are removed (see deploy/benchmark/clean.sh).
+# Review the archive before you publish it.
 #
-# Exit status: 0 all ran or was skipped; 1 a step failed, or nothing could be packed; 2 wrong command line.
+# Exit status: 0 every step ran or was skipped, 1 a step failed or no archive was written, 2 invalid command line.
 #
-# On several machines, or with a card on DPDK, none of this has been run: none were at hand.
+# The procedure for several machines has never been run, and neither has DPDK on a physical NIC.
 set -euo pipefail
 shopt -s nullglob
 
@@ -59,7 +60,7 @@ while [ $# -gt 0 ]; do
         --steps)
             IFS=, read -ra steps <<<"$2"
             for name in "${steps[@]}"; do
-                [[ " ${all[*]} " == *" $name "* ]] || wrong "--steps: there is no '$name', only: ${all[*]}"
+                [[ " ${all[*]} " == *" $name "* ]] || wrong "--steps: unknown step '$name'. The steps are: ${all[*]}"
             done
             ;;
         --output) output=$2 ;;
@@ -84,12 +85,12 @@ done
 # Several machines: files and commands, and no more.
 if [ -n "$hosts$admin$port" ]; then
     [[ -n $hosts && -n $admin && -n $port ]] || wrong '--hosts, --admin and --port go together'
-    [[ $port =~ ^[0-9a-fA-F]{4}:[0-9a-fA-F]{2}:[0-9a-fA-F]{2}\.[0-7]$ ]] || wrong "--port: '$port' is no PCI address"
+    [[ $port =~ ^[0-9a-fA-F]{4}:[0-9a-fA-F]{2}:[0-9a-fA-F]{2}\.[0-7]$ ]] || wrong "--port: '$port' is not a PCI address"
     [[ $cores =~ ^[0-9]+[-,][0-9]+$ ]] || wrong "--cores: '$cores' is not two cores"
     hosts=$(a_list "$hosts" --hosts) || exit
     admin=$(a_list "$admin" --admin) || exit
-    [ "$(wc -l <<<"$hosts")" = "$(wc -l <<<"$admin")" ] || wrong '--hosts and --admin: not as many'
-    [ ! -e cluster.ron ] || missing 'cluster.ron is there already, and is left'
+    [ "$(wc -l <<<"$hosts")" = "$(wc -l <<<"$admin")" ] || wrong '--hosts and --admin must list the same number of addresses'
+    [ ! -e cluster.ron ] || missing 'cluster.ron already exists, and was not overwritten'
     cluster_file hovercraft "$hosts" "$admin" >cluster.ron
     cluster_commands "$port" "$cores" "$hosts" | tee cluster-commands.txt
     printf '\nwritten: cluster.ron, cluster-commands.txt\n' >&2
@@ -104,7 +105,7 @@ command -v perl >/dev/null || packages+=(perl)
 
 for place in "${!added[@]}"; do added[place]=$(readlink -f "${added[place]}"); done
 date=$(date -u +%Y-%m-%dT%H-%M-%SZ)
-output=$(readlink -f "${output:-hovercraft-benchmark-$date.tar.gz}") || missing '--output: no such folder'
+output=$(readlink -f "${output:-hovercraft-benchmark-$date.tar.gz}") || missing '--output: no such directory'
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 trap 'exit 130' INT TERM HUP
@@ -198,9 +199,9 @@ packets_dpdk() {
     if ! has_dpdk; then
         skip packets-dpdk 'no DPDK 22.11 or later (Debian: dpdk libdpdk-dev libclang-dev clang)'
     elif [ -n "$quick" ]; then
-        skip packets-dpdk 'it has no short form'
+        skip packets-dpdk 'it has no quick variant'
     else
-        run packets-dpdk 'a cable in one process, no card' cargo bench --locked -p dataplane --features dpdk --bench dpdk
+        run packets-dpdk 'an in-process link, no NIC' cargo bench --locked -p dataplane --features dpdk --bench dpdk
     fi
 }
 
@@ -220,7 +221,7 @@ readme() {
     cat <<END
 # HovercRaft: benchmark of one machine, $date
 
-Commit $(jq -r .commit "$pack/build.json").${quick:+ **Quick run: shows that everything runs; its figures say nothing.**}
+Commit $(jq -r .commit "$pack/build.json").${quick:+ **Quick run: a smoke test whose figures are not meaningful.**}
 
 $(jq -r '"\(.cpu), cores \(.cores_online) (isolated: \(.cores_isolated | if . == "" then "none" else . end)), "
     + "\(.memory_kib) KiB, \(.kernel)"' "$pack/machine.json")
@@ -231,11 +232,11 @@ $(jq -r --argjson titles "$titles" '.[] | "| \(.name) | \($titles[.name]) "
     + "| \(.status)\(if .reason == "" then "" else ": " + .reason end) "
     + "| \(.seconds) | \(if .command == "" then "" else "`\(.command)`" end) |"' "$pack/steps.json")
 
-machine.json, lscpu.json: the hardware and how it was set; build.json: commit, compiler, profile; doctor.json: what
-\`hovercraft-node doctor\` found; steps.json: the table above; results/: each step's output, and its rows as JSON;
-added/: results measured elsewhere. What the columns mean, and figures to compare with: docs/guide/performance.md in the repository.
+machine.json, lscpu.json: hardware and settings. build.json: commit, compiler and profile. doctor.json: the findings of
+\`hovercraft-node doctor\`. steps.json: the table above. results/: each step's output, and its rows as JSON.
+added/: results measured elsewhere. docs/guide/performance.md in the repository has figures to compare with.
 
-Left out or replaced: names of the host, users and folders, MAC and IP addresses (also what only looks like them, such as a
+Removed or replaced: host, user and directory names, MAC and IP addresses (and text that looks like them, such as a
 version of four small numbers), serial numbers, boot arguments that do not concern speed.
 END
 }
@@ -244,7 +245,7 @@ readonly titles='{"raft-core": "the consensus core alone, per committed entry",
   "operations": "whole nodes in one thread, per ordered operation", "hand-over": "between the two threads of a node, per entry",
   "snapshot": "snapshots of the key-value store at 1 GB: per request, and the longest calls",
   "packets": "the network stack, per packet", "packets-dpdk": "the DPDK back end, per packet",
-  "end-to-end": "clusters of processes on kernel UDP, beside an echo", "cluster": "nodes on DPDK on several machines"}'
+  "end-to-end": "clusters of processes on kernel UDP, compared with a UDP echo", "cluster": "nodes on DPDK on several machines"}'
 
 uncounted=''
 command -v valgrind >/dev/null || uncounted='no valgrind: instructions are not counted'
@@ -262,7 +263,7 @@ if [ -x "$programs/hovercraft-node" ]; then
 fi
 : >"$work/steps.json"
 for name in "${all[@]}"; do
-    if wants "$name"; then "${name//-/_}"; else skip "$name" 'not asked for'; fi
+    if wants "$name"; then "${name//-/_}"; else skip "$name" 'not selected'; fi
 done
 if [ "${#added[@]}" -gt 0 ]; then
     mkdir "$pack/added"
@@ -271,7 +272,7 @@ if [ "${#added[@]}" -gt 0 ]; then
     done
     note cluster added "${#added[@]} files measured elsewhere" 0
 else
-    skip cluster 'needs several machines: deploy/benchmark.sh --hosts prints the commands, --add puts their results in'
+    skip cluster 'needs several machines: deploy/benchmark.sh --hosts prints the commands, and --add includes their results'
 fi
 jq -s . "$work/steps.json" >"$pack/steps.json"
 readme >"$pack/README.md"
@@ -281,9 +282,9 @@ clean "${files[@]}"
 left=$(personal "${files[@]}")
 if [ -n "$left" ]; then
     printf '%s\n' "$left" >&2
-    missing 'not packed: this is left of names and addresses of this machine'
+    missing 'no archive written: these names or addresses of this machine remain in the results'
 fi
 tar --create --gzip --owner=0 --group=0 --numeric-owner --mtime="$(date -u +%Y-%m-%d)" --sort=name --mode=u=rwX,go=rX \
     --file "$output" --directory "$work" hovercraft-benchmark
 printf '%s\n' "$output"
-[ "$failed" -eq 0 ] || missing "$failed steps failed; their output is in the file"
+[ "$failed" -eq 0 ] || missing "$failed steps failed. Their output is in the archive"

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Compiles the BPF programs; what comes of it is part of the repository, so that only who changes one needs clang.
+# Compiles the BPF programs. The object files are committed, so clang is needed only to change a program.
 #
-#   deploy/bpf.sh            writes the compiled form beside each source
-#   deploy/bpf.sh --check    says whether what stands there comes of the source; another clang than the one that made it may not tell
+#   deploy/bpf.sh            write the object file next to each source
+#   deploy/bpf.sh --check    check that each object file matches its source. May skip a file from another clang version
 set -euo pipefail
 
 here=$(dirname "$(readlink -f "$0")")
@@ -16,7 +16,7 @@ case ${1:-} in
     exit 0
     ;;
 '' | --check) ;;
-*) missing "$1 is no option; see --help" ;;
+*) missing "unknown option $1: see --help" ;;
 esac
 cd "$here/.."
 
@@ -42,7 +42,7 @@ while IFS= read -r source; do
     fi
     cmp -s "$made/object" "$object" && continue
     if clang --version | grep -q "clang version $made_by"; then
-        printf '%s is not what comes of %s: run deploy/bpf.sh\n' "$object" "$source" >&2
+        printf '%s does not match %s: run deploy/bpf.sh\n' "$object" "$source" >&2
         status=1
     else
         skip "$object" "it was compiled by clang $made_by, which is not the installed version"

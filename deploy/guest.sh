@@ -157,7 +157,7 @@ status=0
 [ -z "$qemu_pid" ] || wait "$qemu_pid" || status=$?
 qemu_pid=''
 if [ "$status" -eq 124 ]; then
-    printf 'guest.sh: the guest was ended after %d s\n' "$seconds" >&2
+    printf 'guest.sh: the guest timed out after %d s\n' "$seconds" >&2
     exit 124
 fi
 exit "$(cat "$work/control/status" 2>/dev/null || echo 125)"

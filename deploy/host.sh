@@ -1,30 +1,33 @@
 #!/usr/bin/env bash
-# Prepares a machine with a network card for nodes on DPDK, and takes that back.
+# Prepares a machine and its NICs for running nodes on DPDK, and reverts those changes.
 #
-#   deploy/host.sh [show] OPTION...   prints what `apply` would do, as commands; changes nothing (the default)
-#   deploy/host.sh apply  OPTION...   does it, as root; what is so already stays
-#   deploy/host.sh undo               takes back what `apply` did, last change first
+#   deploy/host.sh [show] OPTION...   print the commands that `apply` would run, and change nothing (the default)
+#   deploy/host.sh apply  OPTION...   make the changes, as root. Settings that are already correct are left alone
+#   deploy/host.sh undo               revert the changes of `apply`, in reverse order
 #
-#   --device PCI        give this card to vfio-pci, for DPDK (as in 0000:03:00.0); may be repeated
-#   --cores LIST        cores of the node's threads (as in 2-3): interrupts leave them, and boot arguments isolate them
-#   --hugepages-2m N    pages of 2 MiB for each NUMA node, at least (default 512; 0: leave them alone)
-#   --hugepages-1g N    pages of 1 GiB for each NUMA node, at least (default 0)
-#   --user NAME         let this user run nodes: it gets the NICs' VFIO groups, the huge pages and unlimited locked memory
-#   --edit-boot         write the boot arguments to /etc/default/grub.d; without it they are printed only
-#   --no-iommu          VFIO without an IOMMU: the card can then write to all of the memory, and the kernel is tainted
-#   --driver NAME       vfio-pci (default), or uio_pci_generic: no IOMMU is needed, the NIC can write to all memory, nodes need root
-#   --force             take a card with routes or TCP connections too; never with the default route or an SSH connection
-#   --root DIR          work on the tree DIR/sys, DIR/proc, DIR/etc, with programs of DIR: to rehearse
+#   --device PCI        bind this NIC (such as 0000:03:00.0) to vfio-pci for DPDK. May be repeated
+#   --cores LIST        cores for the node's threads (such as 2-3). Moves interrupts away and isolates them at boot
+#   --hugepages-2m N    minimum number of 2 MiB pages per NUMA node (default 512, 0 changes nothing)
+#   --hugepages-1g N    minimum number of 1 GiB pages per NUMA node (default 0)
+#   --user NAME         let this user run nodes: grants the NICs' VFIO groups, huge pages and unlimited locked memory
+#   --edit-boot         write the boot arguments to /etc/default/grub.d instead of only printing them
+#   --no-iommu          use VFIO without an IOMMU. The NIC can then write to all memory, and the kernel is tainted
+#   --driver NAME       vfio-pci (default) or uio_pci_generic. The latter needs no IOMMU, but the NIC can write to all
+#                       memory and nodes must run as root
+#   --force             bind a NIC even if it has routes or TCP connections. A NIC with the default route or an SSH
+#                       connection is always refused
+#   --root DIR          rehearse on a mock tree: use DIR/sys, DIR/proc, DIR/etc and the programs in DIR
 #
-# With an IOMMU (intel_iommu=on or amd_iommu=on) VFIO confines the card to the memory that the node gave it, and whole
-# groups of devices move together. Where there is none, as in most virtual machines, use --driver uio_pci_generic.
-# --no-iommu needs a kernel with CONFIG_VFIO_NOIOMMU, which Debian's lack. No NIC is unbound after a failed step.
+# With an IOMMU (intel_iommu=on or amd_iommu=on), VFIO confines the NIC to the memory that the node maps for it. All
+# devices of an IOMMU group must be bound together. Without an IOMMU, as in most virtual machines, use
+# --driver uio_pci_generic. --no-iommu needs a kernel with CONFIG_VFIO_NOIOMMU, which Debian's kernels lack.
+# No NIC is unbound after a failed step.
 #
-# Each change is written to /var/lib/hovercraft-host/state, with what was before, and then made, and then looked at.
-# Files stay over a reboot; the rest is gone with it and wants `apply` again. A card's addresses are gone once it was
-# bound: after `undo` bring its interface up as you did before.
+# Each change is recorded in /var/lib/hovercraft-host/state with the previous value, then made, then verified.
+# Files survive a reboot. All other changes are lost, so run `apply` again after a reboot. Binding a NIC removes its
+# addresses, so configure its interface again after `undo`.
 #
-# Exit status: 0 all is as asked; 1 something is not, or was refused; 2 wrong command line.
+# Exit status: 0 success, 1 a change failed or was refused, 2 invalid command line.
 set -euo pipefail
 shopt -s nullglob
 # Paths and lists are compared.
@@ -53,7 +56,7 @@ refuse() {
     exit 1
 }
 
-number() { [[ $1 =~ ^[0-9]{1,7}$ ]] || wrong "$2: '$1' is no number of pages"; }
+number() { [[ $1 =~ ^[0-9]{1,7}$ ]] || wrong "$2: '$1' is not a number of pages"; }
 
 while [ $# -gt 0 ]; do
     case $1 in
@@ -69,7 +72,7 @@ while [ $# -gt 0 ]; do
         [ $# -gt 1 ] || wrong "$1 needs a value"
         case $1 in
         --device)
-            [[ $2 =~ ^([0-9a-fA-F]{4}:)?[0-9a-fA-F]{2}:[0-9a-fA-F]{2}\.[0-7]$ ]] || wrong "'$2' is no PCI address"
+            [[ $2 =~ ^([0-9a-fA-F]{4}:)?[0-9a-fA-F]{2}:[0-9a-fA-F]{2}\.[0-7]$ ]] || wrong "'$2' is not a PCI address"
             name=${2,,}
             [[ $name == *:*:* ]] || name=0000:$name
             devices+=("$name")
@@ -82,11 +85,11 @@ while [ $# -gt 0 ]; do
         --hugepages-2m) number "$2" "$1" && pages_2m=$((10#$2)) ;;
         --hugepages-1g) number "$2" "$1" && pages_1g=$((10#$2)) ;;
         --user)
-            [[ $2 =~ ^[a-z_][a-z0-9_-]*$ ]] || wrong "'$2' is no user's name"
+            [[ $2 =~ ^[a-z_][a-z0-9_-]*$ ]] || wrong "'$2' is not a valid user name"
             user=$2
             ;;
         --root)
-            root=$(readlink -f "$2") || wrong "--root: no '$2'"
+            root=$(readlink -f "$2") || wrong "--root: '$2' does not exist"
             if [ ! -d "$root/sys" ] || [ ! -d "$root/proc" ]; then wrong "--root: no sys and proc in '$2'"; fi
             [ "$root" != / ] || root=''
             ;;
@@ -119,20 +122,20 @@ compress() {
 check_cores() {
     local online path core
     path='[0-9]{1,4}(-[0-9]{1,4})?'
-    [[ $cores =~ ^$path(,$path)*$ ]] || wrong "--cores: '$cores' is no list of cores"
+    [[ $cores =~ ^$path(,$path)*$ ]] || wrong "--cores: '$cores' is not a list of cores"
     isolated=$(expand "$cores")
     online=$(expand "$(value /sys/devices/system/cpu/online)")
     [ -n "$isolated" ] || wrong "--cores: '$cores' has no core"
     [ -z "$(comm -23 <(sort <<<"$isolated") <(sort <<<"$online"))" ] ||
-        refuse "--cores $cores: online are $(compress <<<"$online")"
+        refuse "--cores $cores: the online cores are $(compress <<<"$online")"
     ! grep -qx 0 <<<"$isolated" || refuse "--cores $cores: the kernel needs core 0 for itself"
     cores=$(compress <<<"$isolated")
     others=$(comm -13 <(sort <<<"$isolated") <(sort <<<"$online") | sort -n | compress)
-    [ -n "$others" ] || refuse "--cores $cores: no core is left for the rest"
+    [ -n "$others" ] || refuse "--cores $cores: no core is left for the rest of the system"
     for core in $isolated; do
         path=/sys/devices/system/cpu/cpu$core/topology/thread_siblings_list
         [ ! -r "$root$path" ] || [ -z "$(comm -13 <(sort <<<"$isolated") <(expand "$(value "$path")" | sort))" ] ||
-            say "note: core $core shares its execution units with $(value "$path"); name all of them, or turn SMT off"
+            say "note: core $core shares its execution units with $(value "$path"). Include all of them in --cores, or turn SMT off"
     done
 }
 
@@ -151,15 +154,15 @@ check_group() {
 check_device() {
     local folder=/sys/bus/pci/devices/$1 driver interfaces interface word reason reasons='' node core
     [ -d "$root$folder" ] || refuse "$1: no such PCI device"
-    [[ $(value "$folder/class") == 0x02* ]] || refuse "$1: no network card (class $(value "$folder/class"))"
+    [[ $(value "$folder/class") == 0x02* ]] || refuse "$1: not a NIC (class $(value "$folder/class"))"
     driver=$(driver_of "$1")
     node=$(value "$folder/numa_node") || node=-1
     for core in ${isolated:-}; do
         [ "$node" -lt 0 ] || [ -e "$root/sys/devices/system/cpu/cpu$core/node$node" ] ||
-            say "note: $1 is on NUMA node $node, core $core is not: each packet crosses over"
+            say "note: $1 is on NUMA node $node, but core $core is not, so every packet crosses NUMA nodes"
     done
     if [ "$(value "$folder/vendor")" = 0x15b3 ]; then
-        say "note: $1 keeps its driver ${driver:-(none)}: DPDK drives these cards beside the kernel, through ibverbs"
+        say "note: $1 keeps its driver ${driver:-(none)}: DPDK shares this kind of NIC with the kernel, through ibverbs"
         return 1
     fi
     [ "$driver" != "$new_driver" ] || return 0
@@ -167,28 +170,28 @@ check_device() {
     mapfile -t interfaces < <(interfaces_of "$1")
     # What it carries cannot be seen then. Drivers for user space have none.
     [ "${#interfaces[@]}" -gt 0 ] || [[ $driver =~ ^(|igb_uio|uio_pci_generic|vfio-pci)$ ]] ||
-        refuse "$1: its interface is in no place that is seen from here: another network namespace, as a container's host, has it"
+        refuse "$1: its interface is in another network namespace (such as a container's host), so its use cannot be checked"
     for interface in "${interfaces[@]}"; do
         while read -r word reason; do
             [ "$word" != always ] || refuse "$1: $reason"
             reasons+=", $reason"
         done < <(carries "$interface")
     done
-    [ -z "$reasons" ] || [ -n "$force" ] || refuse "$1: ${reasons#, }; --force takes it"
+    [ -z "$reasons" ] || [ -n "$force" ] || refuse "$1: ${reasons#, }. Use --force to bind it anyway"
     if [ "$new_driver" != vfio-pci ]; then
         return 0
     elif [ -e "$root$folder/iommu_group" ]; then
         check_group "$1"
     elif [ -z "$no_iommu" ]; then
-        refuse "$1: no IOMMU is on: boot with intel_iommu=on (or amd_iommu=on) iommu=pt, or use --driver uio_pci_generic"
+        refuse "$1: no IOMMU is enabled: boot with intel_iommu=on (or amd_iommu=on) iommu=pt, or use --driver uio_pci_generic"
     fi
 }
 
 lock_memory() {
     [ -n "$user" ] || return 0
-    say "memory that $user may lock"
+    say "locked memory limit for $user"
     if [ ! -d "$root/etc/security/limits.d" ]; then
-        problem '/etc/security/limits.d: not there; raise the limit memlock where this system keeps it'
+        problem '/etc/security/limits.d: not found. Raise the memlock limit in the configuration of this system'
         return
     fi
     set_file /etc/security/limits.d/60-hovercraft.conf "$user - memlock unlimited"
@@ -212,18 +215,18 @@ boot_arguments() {
     fi
     say "  this kernel was booted without: ${missing[*]}"
     if [ ! -d "$root/etc/default/grub.d" ]; then
-        say '  there is no /etc/default/grub.d here: give them to whatever boots this machine'
+        say '  /etc/default/grub.d does not exist: add the arguments to the configuration of your boot loader'
         [ -z "$edit_boot" ] || problem '--edit-boot: no /etc/default/grub.d'
         return
     fi
     line="GRUB_CMDLINE_LINUX=\"\$GRUB_CMDLINE_LINUX ${wanted[*]}\""
     if [ -z "$edit_boot" ]; then
-        say "  $BOOT_FILE would have them with --edit-boot:"
+        say "  --edit-boot would write them to $BOOT_FILE:"
         say "  $line"
         return
     fi
     if ! program update-grub >/dev/null; then
-        problem '--edit-boot: no program update-grub'
+        problem '--edit-boot: update-grub was not found'
         return
     fi
     # Before the file: undone after it.
@@ -231,12 +234,12 @@ boot_arguments() {
     set_file "$BOOT_FILE" "$line"
     would update-grub
     [ "$mode" != apply ] || call update-grub || problem 'update-grub failed'
-    say '  REBOOT for them to hold, then apply again'
+    say '  REBOOT for the arguments to take effect, then run apply again'
 }
 
 governors() {
     local path core found='' chosen
-    say 'clock of the cores'
+    say 'CPU frequency'
     chosen=${isolated:-$(expand "$(value /sys/devices/system/cpu/online)")}
     for core in $chosen; do
         path=/sys/devices/system/cpu/cpu$core/cpufreq
@@ -268,7 +271,7 @@ without_cores() {
 interrupts() {
     local path now left
     [ -n "$cores" ] || return 0
-    say "interrupts away from cores $cores"
+    say "moving interrupts away from cores $cores"
     if program systemctl >/dev/null && service_active irqbalance; then
         would 'systemctl stop irqbalance' 'it would move them back'
         if [ "$mode" = apply ]; then
@@ -277,7 +280,7 @@ interrupts() {
             ! service_active irqbalance || problem 'irqbalance: cannot be stopped'
         fi
     elif grep -qx irqbalance "$root"/proc/[0-9]*/comm 2>/dev/null; then
-        problem 'irqbalance runs and is no service of systemd: stop it by hand'
+        problem 'irqbalance is running outside systemd: stop it manually'
     fi
     path=/proc/irq/default_smp_affinity
     [ ! -e "$root$path" ] || set_value "$path" "$(without_cores "$(value "$path")")"
@@ -304,13 +307,13 @@ huge_pages() {
     while IFS= read -r node; do
         path=$node/hugepages/hugepages-$2kB/nr_hugepages
         if ! now=$(value "$path"); then
-            problem "$path: not there: no pages of $3 on this machine"
+            problem "$path: not found: no pages of $3 on this machine"
         elif [ "$now" -ge "$1" ]; then
             already "$path is $now"
         else
             set_value "$path" "$1"
             [ "$mode" = show ] || [ "$(value "$path")" -ge "$1" ] ||
-                say '  memory is in pieces: apply right after the boot, or give hugepages= to the boot'
+                say '  memory is fragmented: run apply right after booting, or add hugepages= to the boot arguments'
         fi
     done < <(nodes)
     if grep -qE "^[^ ]+ [^ ]+ hugetlbfs [^ ]*pagesize=($3|$(($2 / 1024))M)([, ]|$)" "$root/proc/mounts"; then
@@ -332,7 +335,7 @@ give_to_user() {
     say "files for $user"
     if [ -z "$root" ]; then id=$(id -u "$user" 2>/dev/null || true); else id=$(awk -F: -v name="$user" '$1 == name { print $3 }' "$root/etc/passwd"); fi
     if [ -z "$id" ]; then
-        say "  note: there is no user $user yet; apply again when there is"
+        say "  note: user $user does not exist yet. Run apply again after creating it"
         return
     fi
     for device in "${devices[@]}"; do
@@ -349,8 +352,8 @@ open_state() {
     mkdir -p "$root$STATE_FOLDER"
     exec {lock}<"$root$STATE_FOLDER"
     # A program that was called holds it too: after a kill its end is waited for.
-    flock -w 3 "$lock" || refuse 'another one is at work'
-    trap 'printf "interrupted: \`undo\` takes back what was done\n" >&2; exit 1' INT TERM HUP
+    flock -w 3 "$lock" || refuse 'another instance is running'
+    trap 'printf "interrupted: \`undo\` reverts the changes made so far\n" >&2; exit 1' INT TERM HUP
     load_state
 }
 
@@ -362,7 +365,7 @@ undo() {
     open_state
     undo_all
     [ -e "$state_file" ] || rmdir "$root$STATE_FOLDER"
-    [ "$problems" -eq 0 ] || say "what could not be undone stays in $STATE_FOLDER/state"
+    [ "$problems" -eq 0 ] || say "changes that could not be undone remain recorded in $STATE_FOLDER/state"
 }
 
 show_or_apply() {
@@ -372,8 +375,8 @@ show_or_apply() {
     for device in "${devices[@]}"; do
         if check_device "$device"; then taken+=("$device"); fi
     done
-    [ "${#devices[@]}" -gt 0 ] || say 'no --device: no card is bound'
-    [ -n "$cores" ] || say 'no --cores: no core is isolated, interrupts stay'
+    [ "${#devices[@]}" -gt 0 ] || say 'no --device: no NIC is bound'
+    [ -n "$cores" ] || say 'no --cores: no core is isolated, and interrupts are not moved'
     devices=("${taken[@]}")
     if [ "$mode" = apply ]; then open_state; fi
     lock_memory
@@ -385,12 +388,12 @@ show_or_apply() {
     network_cards
     give_to_user
     if [ "$mode" = show ]; then
-        say "nothing was changed: \`apply\` does it, \`undo\` takes it back"
+        say "nothing was changed: \`apply\` makes these changes, and \`undo\` reverts them"
         if [ -r "$state_file" ]; then say "$(wc -l <"$state_file") changes of an earlier \`apply\` are recorded"; fi
         return
     fi
     [ -e "$state_file" ] || rmdir "$root$STATE_FOLDER"
-    [ "$problems" -eq 0 ] || say "$problems not as asked; \`undo\` takes everything back"
+    [ "$problems" -eq 0 ] || say "problems: $problems. \`undo\` reverts all changes"
 }
 
 state_file=$root$STATE_FOLDER/state

@@ -5,9 +5,10 @@
 #   docker compose -f deploy/containers/3.yml up --exit-code-from rates
 #
 #   --dpdk     with DPDK, built on Debian 12; the default name is then hovercraft-dpdk
-#   --plain    an ordinary release build instead of the profile-guided one of deploy/release.sh: quicker to build, slower to run
+#   --plain    use an ordinary release build instead of the profile-guided one of deploy/release.sh. It builds faster
+#              and runs slower
 #
-# HOVERCRAFT_PROGRAMS names a folder with programs that are built already.
+# HOVERCRAFT_PROGRAMS names a directory with prebuilt programs.
 set -euo pipefail
 
 here=$(dirname "$(readlink -f "$0")")
@@ -24,7 +25,7 @@ for argument; do
         ;;
     --plain) plain=yes ;;
     -*)
-        printf 'image.sh: %s is no option; see --help\n' "$argument" >&2
+        printf 'image.sh: unknown option %s: see --help\n' "$argument" >&2
         exit 2
         ;;
     *) tag=$argument ;;

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the licences of these packages of the workspace, and of all libraries that they are built of. Equal texts stand once.
+# Prints the licences of the given workspace packages and of all their dependencies. Identical texts are printed once.
 #
 #   deploy/notices.sh hovercraft-node kvctl > NOTICES
 set -euo pipefail

@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# Sourced by the scripts beside it: finds what the machine lacks, installs Debian packages when root, else names them.
+# Sourced by the other scripts: finds missing prerequisites. As root it installs their Debian packages. Otherwise it
+# lists them.
 
 # Prints that something is missing, and ends the script.
 missing() {

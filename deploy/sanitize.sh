@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# The hand-over, the waker, the tables and whole nodes of one and of two threads (kernel UDP) under a sanitizer.
+# Tests the inter-thread rings, the waker, the tables, and nodes with one and two threads (kernel UDP) under a
+# sanitizer.
 #
 #   deploy/sanitize.sh [thread|address] [--keep]
 #
-# Builds into target/sanitize, which is removed in the end unless --keep. The standard library is not instrumented: a fault inside it
-# is missed, and what it hides is named in sanitize-thread.supp. Not part of test.sh: it builds everything anew.
+# Builds into target/sanitize, and removes it afterwards unless --keep is given. The standard library is not
+# instrumented, so faults inside it are missed. sanitize-thread.supp lists the false reports that this causes. test.sh
+# does not run this script, because it rebuilds everything.
 set -euo pipefail
 
 cd "$(dirname "$(readlink -f "$0")")/.."

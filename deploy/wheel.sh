@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds the Python package with the client library in it: a wheel for this machine's kind, whatever its Python 3 is.
+# Builds a Python wheel that includes the client library. It works on this platform with any Python 3.
 #
-#   deploy/wheel.sh [FOLDER]      default: target/wheel
+#   deploy/wheel.sh [DIRECTORY]   default: target/wheel
 #   pip install target/wheel/hovercraft-*.whl
 set -euo pipefail
 

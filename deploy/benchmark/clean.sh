@@ -1,12 +1,12 @@
 # shellcheck shell=bash
-# Sourced by ../benchmark.sh: nothing of the machine's or its owner's identity leaves with the results.
+# Sourced by ../benchmark.sh: removes data that identifies the machine or its owner from the results.
 #
-# - C1. In every file MAC addresses become MAC, IP addresses ADDRESS (but 127.x and 0.0.0.0), the host's names HOST, people
-#   at hosts (as in name@host) SOMEBODY, home folders HOME, the folders of this run REPOSITORY, TARGET and RESULTS. A version of
-#   four numbers below 256 looks like an address, and goes with them.
-# - C2. Then all files are searched for what this machine has of these; if anything is found, nothing is packed.
+# - C1. In every file, MAC addresses become MAC, IP addresses (except 127.x and 0.0.0.0) become ADDRESS, host names
+#   become HOST, name@host becomes `SOMEBODY`, and home directories become HOME. The directories of this run become
+#   REPOSITORY, TARGET and RESULTS. A version of four numbers below 256 looks like an address and is replaced too.
+# - C2. All files are then searched for this machine's names and addresses. If any is found, no archive is written.
 #
-# Of the caller: a tree with sys and proc, the repository, cargo's target folder, the folder of results.
+# The caller sets a tree with sys and proc, the repository, cargo's target directory, and the results directory.
 : "${root=}" "${repository=}" "${target=}" "${work=}"
 
 # The host's names, short and long, one per line; not such that say nothing.

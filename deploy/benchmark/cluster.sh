@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by ../benchmark.sh: what needs several machines, as a file cluster.ron and the commands to type.
+# Sourced by ../benchmark.sh: writes the cluster.ron and the commands for a benchmark on several machines.
 
 # a_list WORD NAME: addresses in a list, one per line; ends the script where they are none.
 a_list() {
@@ -22,10 +22,10 @@ cluster_file() {
     mapfile -t addresses <<<"$2"
     mapfile -t kernel_addresses <<<"$3"
     cat <<END
-// Written by deploy/benchmark.sh: one node on each of ${#addresses[@]} machines, its data address on DPDK, its admin address the kernel's.
+// Written by deploy/benchmark.sh: one node on each of ${#addresses[@]} machines, with the data address on DPDK and the admin address on the kernel.
 (
   name: "benchmark",
-  // openssl rand -hex 32 > cluster.key, and copy it beside this file on every machine.
+  // openssl rand -hex 32 > cluster.key, and copy it next to this file on every machine.
   key_file: "cluster.key",
   groups: [(
     mode: $1,
@@ -47,7 +47,7 @@ cluster_commands() {
     cat <<END
 On every machine of the cluster, as root, in the same commit of this repository:
 
-  deploy/host.sh apply --device $port --cores $cores          # shows it first: without \`apply\`
+  deploy/host.sh apply --device $port --cores $cores          # omit \`apply\` for a preview
   cargo build --release --locked --features hovercraft-node/dpdk -p hovercraft-node
   target/release/hovercraft-node doctor --for dpdk --config cluster.ron --id N --cores ${cores//-/,}
 
@@ -61,7 +61,7 @@ END
     done <<<"$3"
     cat <<END
 
-On another machine of the same network, on kernel UDP (its own kernel is part of what it measures):
+On another machine of the same network, on kernel UDP (the measured latency includes that machine's kernel):
 
   target/release/hovercraft-ctl --config cluster.ron status
 END
@@ -77,6 +77,6 @@ Do the same with mode raft, and unreplicated with the first member alone. Then, 
   deploy/benchmark.sh --add open-1.json --add open-16.json --add open-64.json --add open-256.json --add rate-100000.json
   deploy/host.sh undo
 
-Core $network and the next must be on the card's NUMA node; \`doctor\` and \`host.sh\` say when they are not.
+Core $network and the next must be on the NIC's NUMA node. \`doctor\` and \`host.sh\` warn if they are not.
 END
 }

@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# Sourced by ../benchmark.sh: what this machine and this build are, as JSON. Only what is asked for by name is taken, so that
-# names, addresses and serial numbers of machine and owner are not among it.
+# Sourced by ../benchmark.sh: describes this machine and this build as JSON. It reads only an explicit list of values,
+# which excludes names, addresses and serial numbers.
 #
-# Of the caller: a tree with sys, proc and etc.
+# The caller sets a tree with sys, proc and etc.
 : "${root=}"
 
 # A file's one line; nothing where there is none.

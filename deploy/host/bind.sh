@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Sourced by ../host.sh, after state.sh: binds NICs to the driver for DPDK.
 #
-# Set by the caller: the tree, show or apply, the driver, and the NICs that passed its checks.
+# The caller sets the root of the tree, the mode (show or apply), the driver, and the NICs that passed its checks.
 : "${root=}" "${mode=show}" "${new_driver=vfio-pci}" "${problems=0}"
 declare -a devices
 
@@ -20,10 +20,10 @@ take_device() {
     before="$driver,$(override_of "$1")"
     record driver "$1" "$before" "$new_driver"
     write "$folder/driver_override" "$new_driver" || { problem "$1: driver_override cannot be set"; return; }
-    [ -z "$driver" ] || write "$folder/driver/unbind" "$1" || { problem "$1: $driver does not let go of it"; return; }
+    [ -z "$driver" ] || write "$folder/driver/unbind" "$1" || { problem "$1: $driver did not release it"; return; }
     write /sys/bus/pci/drivers_probe "$1" || true
     [ "$(driver_of "$1")" != "$new_driver" ] || return 0
-    problem "$1: $new_driver does not take it (see dmesg); it goes back to its driver"
+    problem "$1: $new_driver did not bind it (see dmesg). Restoring its previous driver"
     undo_driver "$1" "$before" || true
 }
 
@@ -44,7 +44,7 @@ allow_no_iommu() {
         if [ -e "$root$path" ]; then
             set_value "$path" Y
         elif [ "$mode" = show ] && [ ! -d "$root/sys/module/vfio" ]; then
-            would "echo Y > $path" 'there once vfio is loaded'
+            would "echo Y > $path" 'absent until vfio is loaded'
         else
             problem '--no-iommu: this kernel was built without CONFIG_VFIO_NOIOMMU; use --driver uio_pci_generic instead'
         fi
@@ -55,7 +55,7 @@ allow_no_iommu() {
 network_cards() {
     local device
     [ "${#devices[@]}" -gt 0 ] || return 0
-    say 'network cards'
+    say 'NICs'
     [ "$problems" -gt 0 ] || load_driver
     [ "$problems" -gt 0 ] || [ "$new_driver" != vfio-pci ] || allow_no_iommu
     if [ "$problems" -gt 0 ]; then

@@ -1,9 +1,10 @@
 # shellcheck shell=bash
-# Sourced by ../host.sh: what a network card carries, read from /sys and /proc, so that nobody is cut off.
+# Sourced by ../host.sh: finds the routes and connections on a NIC in /sys and /proc, so that binding it does not cut
+# the machine off.
 #
-# Routes are those of the main table: a machine with more of them (policy routing, VRFs) is not understood.
+# Only the main routing table is read. Policy routing and VRFs are not supported.
 #
-# Of the caller: the tree.
+# The caller sets the root of the tree.
 : "${root=}"
 
 # interfaces_of DEVICE: the kernel's interfaces on a PCI device and all that is built upon them (bonds, bridges, VLANs).

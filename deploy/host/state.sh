@@ -1,14 +1,14 @@
 # shellcheck shell=bash
-# Sourced by ../host.sh: changes of a machine, each recorded before it is made, and the way back.
+# Sourced by ../host.sh: records each change to the machine before making it, and reverts recorded changes.
 #
-# - S1. A line of the state file is on disk before the change that it describes begins: `kind|boot|path|old|new`. So an
-#   `apply` that was interrupted anywhere can be undone: what was recorded and not made is found as it was.
+# - S1. A line of the state file (`kind|boot|path|old|new`) is on disk before its change begins. An interrupted `apply`
+#   can therefore always be undone. A change that was recorded but not made needs no undoing.
 # - S2. A path that is changed again keeps its first old value.
-# - S3. What lives in the kernel is undone only in the boot in which it was changed: the numbers of interrupts, say, are
-#   others afterwards. What lives on disk is undone in any.
-# - S4. A line goes when its undoing was seen to have worked. A file that was edited since is left.
+# - S3. Kernel state is reverted only in the boot that changed it, because interrupt numbers and the like differ after a
+#   reboot. Changes on disk are reverted in any boot.
+# - S4. A line is removed after its undo has been verified. A file that was edited after `apply` is left alone.
 #
-# Of the caller: the tree, show, apply or undo, and where changes are recorded.
+# The caller sets the root of the tree, the mode (show, apply or undo), and the state file.
 : "${root=}" "${mode=show}" "${state_file=}"
 
 problems=0
@@ -25,7 +25,7 @@ problem() {
 # would COMMAND [WAS]: what is done, or would be, as one types it.
 would() { printf '  %-76s%s\n' "$1" "${2:+  # was $2}"; }
 
-already() { printf '  already so: %s\n' "$*"; }
+already() { printf '  already done: %s\n' "$*"; }
 
 # A file's one line; fails where it cannot be read.
 value() {
@@ -147,7 +147,7 @@ set_folder() {
     would "mkdir $1"
     [ "$mode" = apply ] || return 0
     record folder "$1" - -
-    mkdir "$root$1" 2>/dev/null || problem "$1: cannot be made"
+    mkdir "$root$1" 2>/dev/null || problem "$1: cannot be created"
 }
 
 # set_owner PATH USER_ID: for device files and mounts, which are gone after a reboot.
@@ -236,14 +236,14 @@ undo_file() {
     local now=''
     [ ! -e "$root$1" ] || now=$(hash_of "$1")
     if [ "$2" = - ] && [ -z "$now" ]; then
-        already "$1 is not there"
+        already "$1 does not exist"
     elif [ "$2" != - ] && [ "$now" = "$(base64 -d <<<"$2" | sha256sum | cut -d' ' -f1)" ]; then
-        already "$1 is as it was"
+        already "$1 is unchanged"
     elif [ "$2" != - ] && [ -z "$now" ]; then
-        problem "$1: removed since; not written again. Its old content: base64 -d <<<'$2'"
+        problem "$1: was removed after apply, and is not restored. Its old content: base64 -d <<<'$2'"
         return 1
     elif [ "$now" != "$3" ] && [ -s "$root$1" ]; then
-        problem "$1: edited since, and left; remove it or write it as you want it, then undo again"
+        problem "$1: edited after apply, so it was left alone. Remove it or restore it manually, then run undo again"
         return 1
     elif [ "$2" = - ]; then
         would "rm $1"
@@ -255,15 +255,15 @@ undo_file() {
 }
 
 undo_owner() {
-    [ -e "$root$1" ] || { already "$1 is not there"; return 0; }
+    [ -e "$root$1" ] || { already "$1 does not exist"; return 0; }
     would "chown $2 $1"
     chown "$2" "$root$1" || { problem "$1: its owner cannot be changed"; return 1; }
 }
 
 undo_folder() {
-    [ -d "$root$1" ] || { already "$1 is not there"; return 0; }
+    [ -d "$root$1" ] || { already "$1 does not exist"; return 0; }
     would "rmdir $1"
-    rmdir "$root$1" 2>/dev/null || { problem "$1: cannot be removed: is something in it?"; return 1; }
+    rmdir "$root$1" 2>/dev/null || { problem "$1: cannot be removed. Check that it is empty"; return 1; }
 }
 
 undo_mount() {
@@ -282,7 +282,7 @@ undo_module() {
 
 undo_service() {
     if service_active "$1"; then
-        already "$1 runs"
+        already "$1 is running"
         return
     fi
     would "systemctl start $1"
@@ -292,14 +292,14 @@ undo_service() {
 
 undo_program() {
     would "$1"
-    call "$1" || { problem "$1: failed; run it by hand"; return 1; }
+    call "$1" || { problem "$1: failed. Run it manually"; return 1; }
 }
 
 # Unbinding a device would wait for its users for ever.
 is_unused() {
     local users
     users=$(users_of "$1" | tr '\n' ' ')
-    [ -z "$users" ] || { problem "$1: in use by process ${users% }; end it, then undo again"; return 1; }
+    [ -z "$users" ] || { problem "$1: in use by process ${users% }. Stop it, then run undo again"; return 1; }
 }
 
 # A DPDK process leaves files that hold huge pages. It locks those that it still uses.
@@ -316,12 +316,12 @@ remove_unused_page_files() {
 # A device goes back to its driver; OLD is `driver,override`.
 undo_driver() {
     local folder=/sys/bus/pci/devices/$1 driver=${2%%,*} override=${2#*,} now
-    [ -d "$root$folder" ] || { problem "$1: no such device any more"; return 1; }
+    [ -d "$root$folder" ] || { problem "$1: the device no longer exists"; return 1; }
     now=$(driver_of "$1")
     if [ "$now" != "$driver" ] && [ -n "$now" ]; then
         is_unused "$1" || return 1
         would "echo $1 > $folder/driver/unbind"
-        write "$folder/driver/unbind" "$1" || { problem "$1: cannot be taken from $now"; return 1; }
+        write "$folder/driver/unbind" "$1" || { problem "$1: cannot be unbound from $now"; return 1; }
     fi
     if [ "$(override_of "$1")" != "$override" ]; then
         would "echo '$override' > $folder/driver_override"
@@ -350,7 +350,7 @@ undo_all() {
     for ((place = ${#state[@]} - 1; place >= 0; place--)); do
         IFS='|' read -r kind boot path old new <<<"${state[place]}"
         if [ "$boot" != "$now" ] && ! on_disk "$kind"; then
-            say "  gone with the reboot: $kind $path"
+            say "  already reset by a reboot: $kind $path"
         elif ! "undo_$kind" "$path" "$old" "$new"; then
             continue
         fi

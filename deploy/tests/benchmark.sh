@@ -95,7 +95,7 @@ has machine.json '.network_cards | length == 3 and .[2].name == "Ethernet contro
 has build.json '(.dpdk == "22.11.11") and (.profile | startswith("[profile.release]\n")) and (.commit | length >= 10)'
 has doctor.json '.checks[0].found == "INTERFACE on HOST"'
 has added/1-open-1.json '.from == "ADDRESS" and .p50_us == 7.5'
-grep -q '^| end-to-end | clusters of processes on kernel UDP, beside an echo | ran' "$work/hovercraft-benchmark/README.md" || fail README
+grep -q '^| end-to-end | clusters of processes on kernel UDP, compared with a UDP echo | ran' "$work/hovercraft-benchmark/README.md" || fail README
 # Everything that tells whose machine it is.
 if grep -rniE 'bastion|jane|example\.org|10\.20\.|10\.1\.2|2001:db8|fe80|4a:be|beff|0017|1234|enp5s0' "$work/hovercraft-benchmark" >"$work/said"; then
     fail 'names or addresses are in the file'
@@ -108,7 +108,7 @@ tar -tvzf "$work/out.tar.gz" | awk '$2 != "0/0"' >"$work/said"
 
 # What fails is in the file, said, and the exit status; the rest goes on.
 FAILS=hand_over bench 1
-said '1 steps failed; their output is in the file'
+said '1 steps failed. Their output is in the archive'
 has steps.json '.[2].status == "failed" and .[2].reason == "exit status 101" and .[5].status == "ran"'
 grep -q 'it broke at ADDRESS' "$work/hovercraft-benchmark/results/hand-over.txt" || fail 'its output'
 FAILS=build bench 1
@@ -118,10 +118,10 @@ said 'the build failed'
 # What cannot run is skipped, with the reason.
 NO_DPDK=1 bench 0 --steps packets-dpdk,raft-core
 has steps.json 'map(.status) == ["ran", "skipped", "skipped", "skipped", "skipped", "skipped", "skipped", "skipped"]'
-has steps.json '(.[5].reason | startswith("no DPDK 22.11")) and .[1].reason == "not asked for"'
+has steps.json '(.[5].reason | startswith("no DPDK 22.11")) and .[1].reason == "not selected"'
 has steps.json '.[7].reason | startswith("needs several machines")'
 bench 0 --quick --steps packets-dpdk,end-to-end
-has steps.json '.[5].reason == "it has no short form" and (.[6].command | contains("--where loopback --open 1,16 --modes hovercraft"))'
+has steps.json '.[5].reason == "it has no quick variant" and (.[6].command | contains("--where loopback --open 1,16 --modes hovercraft"))'
 grep -q 'Quick run' "$work/hovercraft-benchmark/README.md" || fail 'README says nothing of the quick run'
 
 # An address that cleaning does not know is seen before anything is packed.
@@ -130,7 +130,7 @@ echo '2: ib0    inet ADDRESS-OF-A-NEW-KIND:77 scope global'
 END
 echo 'on ADDRESS-OF-A-NEW-KIND:77' >"$work/new.txt"
 bench 1 --steps packets --add "$work/new.txt"
-said 'not packed: this is left of names and addresses of this machine'
+said 'no archive written: these names or addresses of this machine remain in the results'
 [ ! -e "$work/out.tar.gz" ] || fail 'packed'
 
 # Several machines: a file and commands.
@@ -144,7 +144,7 @@ said 'not packed: this is left of names and addresses of this machine'
     grep -qF '(id: 2, data: "10.0.0.2:8000", admin: "10.1.0.2:9000"),' cluster.ron || fail cluster.ron
     # shellcheck disable=SC2086
     ! "$here/../benchmark.sh" $hosts >"$work/said" 2>&1 || fail 'a file was written over'
-    said 'cluster.ron is there already'
+    said 'cluster.ron already exists'
 )
 for line in '--hosts 10.0.0.1' '--steps all' '--add /none' '--output' 'now' '--hosts a,b,c --admin a,b,c --port 0000:05:00.0'; do
     # shellcheck disable=SC2086

@@ -81,7 +81,7 @@ driver vfio-pci
 fingerprint "$work/tree" >"$work/applied"
 # shellcheck disable=SC2086
 host 0 apply $all
-said 'already so: 0000:03:00.0 has driver vfio-pci'
+said 'already done: 0000:03:00.0 has driver vfio-pci'
 fingerprint "$work/tree" | diff "$work/applied" - >"$work/said" || fail 'a second apply changes something'
 # Other wishes: what was before both is remembered.
 host 0 apply --hugepages-2m 200 --cores 3
@@ -139,7 +139,7 @@ host 1 --device 01:00.0 --force
 said 'an SSH connection goes over eth0'
 sed -i 's/:0016 /:1F90 /' "$work/tree/proc/net/tcp"; remember
 host 1 --device 01:00.0
-said 'a route is on eth0, a TCP connection goes over eth0 (own port 8080); --force takes it'
+said 'a route is on eth0, a TCP connection goes over eth0 (own port 8080). Use --force to bind it anyway'
 SSH_CONNECTION='192.168.1.9 50000 192.168.1.2 8080' host 1 --device 01:00.0 --force
 said 'an SSH connection goes over eth0'
 as_before
@@ -187,7 +187,7 @@ fresh 'no IOMMU'
 rm "$work/tree/sys/bus/pci/devices/0000:03:00.0/iommu_group"
 remember
 host 1 --device 03:00.0
-said 'no IOMMU is on'
+said 'no IOMMU is enabled'
 host 0 --device 03:00.0 --no-iommu
 said 'echo Y > /sys/module/vfio/parameters/enable_unsafe_noiommu_mode'
 host 0 apply --device 03:00.0 --no-iommu
@@ -229,14 +229,14 @@ fresh 'bound already'
 host 0 apply --device 03:00.0 --hugepages-2m 0
 rm -r "$work/tree/var/lib/hovercraft-host"; remember
 host 0 apply --device 03:00.0 --hugepages-2m 0
-said 'already so: 0000:03:00.0 has driver vfio-pci'
-said "already so: /sys/devices/system/cpu/cpu0/cpufreq/scaling_governor is performance"
+said 'already done: 0000:03:00.0 has driver vfio-pci'
+said "already done: /sys/devices/system/cpu/cpu0/cpufreq/scaling_governor is performance"
 as_before
 
 fresh 'a driver that holds on'; remember
 orders 'busy /sys/bus/pci/devices/0000:03:00.0/driver/unbind'
 host 1 apply --device 03:00.0
-said 'PROBLEM: 0000:03:00.0: ixgbe does not let go of it'
+said 'PROBLEM: 0000:03:00.0: ixgbe did not release it'
 host 0 undo
 as_before
 
@@ -244,7 +244,7 @@ fresh 'a process on the card'; remember
 host 0 apply --device 03:00.0
 ln -s /dev/vfio/12 "$work/tree/proc/77/fd/9"
 host 1 undo
-said 'PROBLEM: 0000:03:00.0: in use by process 77; end it, then undo again'
+said 'PROBLEM: 0000:03:00.0: in use by process 77. Stop it, then run undo again'
 driver vfio-pci
 is sys/devices/system/node/node0/hugepages/hugepages-2048kB/nr_hugepages 512
 rm "$work/tree/proc/77/fd/9"
@@ -267,9 +267,9 @@ rm -r "$work/tree"/sys/devices/system/cpu/cpu?/cpufreq
 remember
 # shellcheck disable=SC2086
 host 1 apply $all
-said 'PROBLEM: /etc/security/limits.d: not there'
+said 'PROBLEM: /etc/security/limits.d: not found'
 said 'PROBLEM: --edit-boot: no /etc/default/grub.d'
-said 'node1/hugepages/hugepages-1048576kB/nr_hugepages: not there: no pages of 1G on this machine'
+said 'node1/hugepages/hugepages-1048576kB/nr_hugepages: not found: no pages of 1G on this machine'
 said 'no cpufreq here'
 said 'no NIC is unbound'
 driver ixgbe
@@ -280,7 +280,7 @@ fresh 'edited since'; remember
 host 0 apply --user node
 echo '# mine' >>"$work/tree/etc/security/limits.d/60-hovercraft.conf"
 host 1 undo
-said 'edited since, and left'
+said 'edited after apply, so it was left alone'
 rm "$work/tree/etc/security/limits.d/60-hovercraft.conf"
 host 0 undo
 as_before
@@ -307,7 +307,7 @@ echo 'quiet isolcpus=managed_irq,domain,2-3 nohz_full=2-3 rcu_nocbs=2-3 irqaffin
     >"$work/tree/proc/cmdline"
 # shellcheck disable=SC2086
 host 0 apply $all
-said 'already so: booted with isolcpus'
+said 'already done: booted with isolcpus'
 host 0 undo
 is proc/irq/25/smp_affinity_list 2
 echo 3 >"$work/tree/proc/irq/25/smp_affinity_list"
@@ -339,7 +339,7 @@ mkdir "$work/tree/var/lib/hovercraft-host"
 exec {lock}<"$work/tree/var/lib/hovercraft-host"
 flock "$lock"
 host 1 apply --cores 2
-said 'another one is at work'
+said 'another instance is running'
 exec {lock}<&-
 host 0 undo
 as_before
