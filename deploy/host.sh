@@ -139,7 +139,7 @@ check_cores() {
     done
 }
 
-# An IOMMU's group moves as one: all of it must be VFIO's, or nobody's, or a bridge.
+# An IOMMU group is bound as a whole. Each device must be bound to VFIO, be unbound, or be a bridge.
 check_group() {
     local path other driver
     for path in "$root/sys/bus/pci/devices/$1"/iommu_group/devices/*; do
@@ -150,7 +150,7 @@ check_group() {
     done
 }
 
-# A card that may be taken; else the script ends. False: nothing to do.
+# Checks that a NIC may be bound, and exits otherwise. Returns false if there is nothing to do.
 check_device() {
     local folder=/sys/bus/pci/devices/$1 driver interfaces interface word reason reasons='' node core
     [ -d "$root$folder" ] || refuse "$1: no such PCI device"
@@ -168,7 +168,7 @@ check_device() {
     [ "$driver" != "$new_driver" ] || return 0
     [ -z "$(users_of "$1")" ] || refuse "$1: in use by process $(users_of "$1" | xargs)"
     mapfile -t interfaces < <(interfaces_of "$1")
-    # What it carries cannot be seen then. Drivers for user space have none.
+    # Its use cannot be checked in that case. User-space drivers have no interface.
     [ "${#interfaces[@]}" -gt 0 ] || [[ $driver =~ ^(|igb_uio|uio_pci_generic|vfio-pci)$ ]] ||
         refuse "$1: its interface is in another network namespace (such as a container's host), so its use cannot be checked"
     for interface in "${interfaces[@]}"; do
@@ -346,12 +346,12 @@ give_to_user() {
     done <"$root/proc/mounts"
 }
 
-# What was changed before, and nobody else at work.
+# Takes the lock, and loads the recorded changes.
 open_state() {
     [ -n "$root" ] || [ "$(id -u)" -eq 0 ] || refuse "\`$mode\` needs root; \`show\` does not"
     mkdir -p "$root$STATE_FOLDER"
     exec {lock}<"$root$STATE_FOLDER"
-    # A program that was called holds it too: after a kill its end is waited for.
+    # Child programs inherit the lock, so after a kill this waits for them to exit.
     flock -w 3 "$lock" || refuse 'another instance is running'
     trap 'printf "interrupted: \`undo\` reverts the changes made so far\n" >&2; exit 1' INT TERM HUP
     load_state
@@ -370,7 +370,7 @@ undo() {
 
 show_or_apply() {
     local device taken=()
-    # All that can be refused is, before anything is changed.
+    # Run all checks that can refuse before changing anything.
     if [ -n "$cores" ]; then check_cores; fi
     for device in "${devices[@]}"; do
         if check_device "$device"; then taken+=("$device"); fi

@@ -24,7 +24,7 @@ target=$(rustc -vV | sed -n 's/^host: //p')
 folder=target/sanitize/$sanitizer
 [ "$keep" = --keep ] || trap 'rm -rf target/sanitize' EXIT
 
-# A stable toolchain lets nobody ask for a sanitizer without it.
+# A stable toolchain accepts the sanitizer flags only with this variable.
 export RUSTC_BOOTSTRAP=1 RUSTFLAGS=$flags
 export TSAN_OPTIONS="suppressions=$PWD/deploy/sanitize-thread.supp"
 run() { cargo test --locked --target "$target" --target-dir "$folder" "$@"; }

@@ -93,7 +93,7 @@ connections() {
     done
 }
 
-# carries INTERFACE: why this interface must not go, one reason per line: `always …` or `unless-forced …`.
+# carries INTERFACE: the reasons not to unbind this interface, one per line: `always …` or `unless-forced …`.
 carries() {
     local interface to bits port ssh=${SSH_CONNECTION:-}
     while read -r interface to bits; do

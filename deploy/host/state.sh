@@ -16,7 +16,7 @@ state=()
 
 say() { printf '%s\n' "$*"; }
 
-# Something is not as it was asked to be; the rest goes on.
+# Reports a failed change. The script continues.
 problem() {
     printf 'PROBLEM: %s\n' "$*" >&2
     problems=$((problems + 1))
@@ -212,7 +212,7 @@ users_of() {
         sed -E 's|.*/proc/([0-9]+)/fd/.*|\1|' | sort -un
 }
 
-# The other way round, one function for each kind: arguments PATH OLD NEW; false when it could not be undone.
+# Undo functions, one per kind of change. The arguments are PATH OLD NEW. They return false on failure.
 undo_value() {
     local now
     # A NIC's interrupts go away with its driver.
@@ -336,12 +336,12 @@ undo_driver() {
     [ "$now" = "$driver" ] || { problem "$1: has driver '$now', had '$driver'"; return 1; }
 }
 
-# Everything back, last change first.
+# Reverts all changes in reverse order.
 undo_all() {
     local kind boot path old new place now
     now=$(boot_id)
     [ "${#state[@]}" -gt 0 ] || say 'nothing to undo'
-    # Nothing is taken away from under a running node.
+    # Revert nothing while a node is using it.
     for place in "${!state[@]}"; do
         IFS='|' read -r kind boot path old new <<<"${state[place]}"
         [ "$kind|$boot" != "driver|$now" ] || is_unused "$path" || return 0

@@ -66,7 +66,7 @@ fn main() -> anyhow::Result<()> {
             Connections::on(queue, CLIENT, &plan.cluster, &opening.options, opening.tick)
         });
         ends.store(true, Ordering::Relaxed);
-        answering.join().map_err(|_| anyhow!("nobody has answered"))?;
+        answering.join().map_err(|_| anyhow!("no node has answered"))?;
         ensure!(end? == End::Good, "the load did not end well");
         Ok(())
     })

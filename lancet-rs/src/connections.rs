@@ -327,8 +327,8 @@ impl Connections {
         &self.clients[place]
     }
 
-    /// Closes all sessions, waiting at most `timeout` for each. When one cannot be closed nobody answers: the others are
-    /// left to expire, too.
+    /// Closes all sessions, waiting at most `timeout` for each. If one fails to close, the cluster is not responding,
+    /// and the rest are left to expire.
     pub fn close(self, timeout: Duration) {
         let _all = self.clients.into_iter().all(|client| client.close(timeout));
     }

@@ -1,5 +1,5 @@
-//! One node of the benchmark: both halves of a real replica on one thread, as `threads: inline` runs them, between an inbox
-//! and whatever takes its packets.
+//! One benchmark node. It runs the network and application sides of a real replica on one thread, as `threads: inline`
+//! does.
 
 use core::net::SocketAddr;
 use core::ops::Range;
@@ -15,7 +15,7 @@ use r2p2::Instant;
 use raft_core::ids::NodeSet;
 use synthetic::Synthetic;
 
-/// Datagrams that wait for a node or client, in one buffer that is emptied with them.
+/// Datagrams queued for a node or client, stored in one buffer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inbox {
     bytes: Vec<u8>,
@@ -30,7 +30,7 @@ struct Waiting {
     end: usize,
 }
 
-/// A datagram that has come.
+/// A received datagram.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Datagram<'a> {
     pub from: SocketAddr,
@@ -106,19 +106,19 @@ impl Machine {
         machine
     }
 
-    /// As nodes do; a copy does not until it is told to.
+    /// Enables span counting, as on a real node. It is off in a copy until this is called.
     pub(crate) fn count_spans(&mut self) {
         self.replica.set_spans(Spans::new());
         self.application.set_spans(Spans::new());
     }
 
-    /// When it next has something to do though nothing comes.
+    /// The time of the next timer.
     pub(crate) fn deadline(&self) -> Instant {
         let application = self.application.deadline().unwrap_or(Instant::MAX);
         self.replica.deadline().min(application)
     }
 
-    /// A turn of the network half, then one of the application half; what that did is told at once.
+    /// Runs one iteration of the network side, then one of the application side, whose results are reported at once.
     pub(crate) fn turn<'a>(
         &mut self,
         now: Instant,
@@ -138,7 +138,7 @@ impl Machine {
         self.replica.receive(now, &Arrival { from, group, not_before: now, bytes });
     }
 
-    /// The rest of it, when all packets were taken.
+    /// The rest of the iteration, after all packets were received.
     pub(crate) fn end_turn(&mut self, now: Instant, wire: &mut impl Wire) {
         self.replica.end_burst(now);
         if self.replica.deadline() <= now {

@@ -1,4 +1,5 @@
-//! One row: times by this thread's CPU clock, instructions by callgrind on a child that runs the same shape.
+//! Measures one row. Times come from this thread's CPU clock. Instruction counts come from callgrind, on a child
+//! process that runs the same shape.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -19,7 +20,7 @@ use crate::stages;
 use crate::tape::Tape;
 use crate::world::{Mode, Shape, Wire, World};
 
-/// One line of the table and of the JSON. Per operation, all of them.
+/// One row of the table and of the JSON. All values are per operation.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Row {
     /// Its fields stand beside the others.
@@ -41,12 +42,12 @@ pub(crate) struct Row {
     pub stages: Option<BTreeMap<&'static str, f64>>,
 }
 
-/// Messages of one node for so many operations. Heartbeats and news of a commit alone are not among them.
+/// One node's message counts. Heartbeats and pure commit notifications are excluded.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Messages {
     pub operations: u64,
     pub requests_in: u64,
-    /// Of followers, or an aggregator's words of a quorum.
+    /// From followers, or quorum notifications from an aggregator.
     pub acknowledgements_in: u64,
     pub appends_out: u64,
     pub answers_out: u64,
@@ -78,7 +79,7 @@ impl Messages {
 pub(crate) struct Effort {
     /// Operations of a round.
     pub ops: u64,
-    /// Rounds, of which the fastest counts: others were disturbed.
+    /// Number of rounds. The fastest is reported, because the others were disturbed.
     pub rounds: u32,
     /// Count instructions, too.
     pub instructions: bool,
@@ -174,8 +175,8 @@ fn run_counted_on<N: Network>(shape: Shape, what: Counted) -> Result<()> {
     }
 }
 
-/// Runs the world for twice so many batches, and lets `again` do the leader's part of it again. A copy's buffers are those
-/// that the world gives up before.
+/// Runs the cluster for twice the number of batches, and lets `again` replay the leader's part. The copy reuses the
+/// buffers that the cluster releases first.
 fn with_leader<N: Network, R>(
     mut world: World<N>,
     batches: u64,

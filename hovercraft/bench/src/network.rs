@@ -1,6 +1,6 @@
-//! What lies between the machines and the client: packets sent in one step arrive in the next.
+//! The network between the nodes and the client. Packets sent in one step arrive in the next.
 //!
-//! [`Memory`] is vectors, so that costs are those of the machines alone; `ports.rs` has DPDK.
+//! [`Memory`] uses vectors, so that only the nodes' own cost is measured. `ports.rs` uses DPDK.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -21,14 +21,14 @@ pub(crate) struct Passed {
     pub left: u64,
 }
 
-/// A machine's life, to be lived again by copies of it.
+/// A node's recorded run, to be replayed on copies of it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rerun<'a> {
-    /// As it was at the begin of `warm`.
+    /// The node's state at the start of `warm`.
     pub first: &'a Machine,
-    /// The turns before those that are measured.
+    /// The warm-up iterations.
     pub warm: &'a Tape,
-    /// Those that are measured.
+    /// The measured iterations.
     pub measured: &'a Tape,
 }
 
@@ -37,19 +37,19 @@ pub(crate) trait Network: Sized {
     /// The function in which callgrind counts during [`Self::count`].
     const COUNTED: &str;
 
-    /// For so many nodes; everybody can be reached.
+    /// Creates a fully connected network for this shape.
     ///
     /// # Errors
     ///
-    /// DPDK's.
+    /// DPDK fails.
     fn open(shape: Shape) -> Result<Self>;
-    /// What was sent is there, and what stands between the nodes has its turn.
+    /// Delivers the sent packets, and runs the switch if there is one.
     fn deliver(&mut self, now: Instant);
-    /// Nothing is on its way.
+    /// Whether no packet is in flight.
     fn is_idle(&self) -> bool;
     /// Whether there is something for this node.
     fn waits_for(&self, place: usize) -> bool;
-    /// A machine takes what is there, and does what is to be done.
+    /// Runs one iteration of a node on its received packets.
     fn turn(
         &mut self,
         place: usize,
@@ -57,13 +57,13 @@ pub(crate) trait Network: Sized {
         now: Instant,
         tape: Option<&mut Tape>,
     ) -> Passed;
-    /// The client takes what is there.
+    /// Passes the client's received packets to `take`.
     fn client_takes(&mut self, take: &mut impl FnMut(SocketAddr, &[u8]));
     /// The client sends a packet, in two parts.
     fn client_sends(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]);
-    /// It has sent all.
+    /// Called when the client has sent all packets of a step.
     fn client_done(&mut self) {}
-    /// Time of the measured part, the best of so many reruns of the node of this place.
+    /// The time of the measured part for node `place`, as the best of `rounds` replays.
     fn time(&mut self, place: usize, rerun: Rerun<'_>, rounds: u32) -> Duration;
     /// One rerun, with the measured part in the function [`Self::COUNTED`].
     fn count(&mut self, place: usize, rerun: Rerun<'_>);
@@ -204,7 +204,7 @@ impl Network for Memory {
 }
 
 impl Rerun<'_> {
-    /// A copy of the machine at its begin.
+    /// A copy of the node in its initial state.
     pub(crate) fn machine(&self) -> Machine {
         let mut machine = self.first.clone();
         machine.count_spans();

@@ -1,11 +1,13 @@
-//! DPDK between the machines: each has the two queues that a real node has, the client one, all on ports of one wire.
+//! A DPDK network between the nodes. Each node has two queues like a real node, and the client has one. All ports share
+//! one in-process link.
 //!
-//! What differs from a card: the wire takes the buffers of sent frames and fills those of received ones, which costs the
-//! whole operation two copies of each frame and the leader nothing.
+//! Unlike a NIC, the link copies frames between buffers. That adds two copies per frame to the whole operation, and
+//! nothing to the leader's share.
 //!
 //! Invariants:
-//! - P1. Everybody's address is known before the first step: no packet waits for its neighbour.
-//! - P2. A node takes turns while bursts are full: what was sent in a step is taken in the next, as in memory.
+//! - P1. All addresses are resolved before the first step, so no packet waits for ARP.
+//! - P2. A node keeps polling while bursts are full. Packets sent in one step are therefore received in the next, as in
+//!   memory.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use core::time::Duration;
@@ -32,20 +34,20 @@ use crate::world::{CLIENT, GROUP, Shape, address};
 
 /// Ordinary memory, no devices but the ports made here.
 const EAL: &str = "-l 0 --no-huge -m 512 --no-pci --no-shconf --no-telemetry";
-/// Everybody is a neighbour.
+/// All hosts are on one subnet.
 const PREFIX: u8 = 8;
-/// Packet buffers for all: few are in turn at a time.
+/// Size of the shared buffer pool. Few buffers are in use at a time.
 const BUFFERS: u32 = 16_000;
 /// Bytes of a frame that a buffer takes.
 const ROOM: u16 = 2_112;
-/// Steps within which all have found each other.
+/// Steps allowed for address resolution.
 const MEETING: u32 = 1_000;
-/// How often they try.
+/// Attempts at address resolution.
 const MEETINGS: u32 = 20;
-/// Steps in which three letters pass.
+/// Steps for the three capability probes.
 const AGREEING: u32 = 8;
 
-/// Reruns, at least: a turn during which another process had the processor must not be the fastest of its kind.
+/// Minimum number of replays, so that the fastest sample of each iteration is not a preempted one.
 const RERUNS_MIN: u32 = 5;
 
 /// All ports.
@@ -55,14 +57,14 @@ pub(crate) struct Ports {
     client: Coalescing<Port>,
     /// What the nodes' packets are told apart by, in order.
     addresses: Vec<SocketAddr>,
-    /// For whom something was sent in this step, and for whom something is there.
+    /// The recipients of this step's packets, and those with packets to receive.
     sent: Sent,
     there: u16,
     /// Last, so that the ports are gone before it.
     wire: cable::Wire,
 }
 
-/// A queue on which no time passes: what was said of common datagrams holds, however slow a run is.
+/// A queue with a frozen clock, so that negotiated coalescing never expires in a slow run.
 #[derive(Debug)]
 struct Port(Dpdk);
 
@@ -174,7 +176,7 @@ impl Node {
         came
     }
 
-    /// [`Self::turn`] under a name of its own, by which callgrind tells the part that counts.
+    /// [`Self::turn`] under a separate name, which callgrind uses to select the counted part.
     #[inline(never)]
     fn turn_counted(&mut self, machine: &mut Machine, now: Instant, addresses: &[SocketAddr]) {
         self.turn(machine, now, (addresses, &mut Sent::default()), None);
@@ -219,7 +221,7 @@ impl Network for Ports {
 
     fn deliver(&mut self, _now: Instant) {
         let moved = self.wire.settle();
-        // More than that: somebody's network stack has said something. Fewer: packets shared a frame.
+        // More frames mean that a network stack sent its own packets. Fewer mean that packets were coalesced.
         self.there = if moved <= self.sent.packets { self.sent.to } else { u16::MAX };
         self.sent = Sent::default();
     }
@@ -271,7 +273,7 @@ impl Network for Ports {
         self.client.flush();
     }
 
-    /// The sum of the fastest of each turn, less what the clock itself takes: what puts the frames there is not counted.
+    /// The sum of each iteration's fastest time, minus the clock overhead. Feeding the frames is not counted.
     fn time(&mut self, place: usize, rerun: Rerun<'_>, rounds: u32) -> Duration {
         let (warm, measured) = (frames(place, rerun.warm), frames(place, rerun.measured));
         let (clock, mut best) = (Clock::start(), vec![Duration::MAX; measured.len()]);
@@ -307,13 +309,13 @@ impl Network for Ports {
 }
 
 impl Ports {
-    /// All say something to all: addresses are found (P1).
+    /// Sends a packet from every host to every other, to resolve addresses (P1).
     fn meet(&mut self) -> Result<()> {
         let all: Vec<_> = self.addresses.iter().copied().chain([CLIENT]).collect();
         let mut queues: Vec<_> = self.nodes.iter_mut().map(|node| &mut node.network).collect();
         queues.push(&mut self.client);
         let mut heard = 0;
-        // What waits for an address is given up soon, and under callgrind, on a busy machine, that is too soon: then once more.
+        // Packets that wait for ARP expire soon. That can be too soon under callgrind on a busy machine, so retry.
         for _ in 0..MEETINGS {
             for (queue, &own) in queues.iter_mut().zip(&all) {
                 for &to in all.iter().filter(|&&to| to != own) {
@@ -336,7 +338,7 @@ impl Ports {
         Err(anyhow!("address resolution failed: only {heard} of the all-to-all packets arrived"))
     }
 
-    /// The client and the nodes take common datagrams.
+    /// Negotiates packet coalescing between the client and the nodes.
     fn agree(&mut self) {
         for step in 0..AGREEING {
             self.client.ask(Duration::from_millis(10) * step, Some(GROUP), &self.addresses);
@@ -348,7 +350,7 @@ impl Ports {
         }
     }
 
-    /// A tape's turns, each with its frames in the port, and what it sends out of the way.
+    /// Replays a tape's iterations. Feeds each one's frames to the port and discards its output.
     fn again(
         &mut self,
         place: usize,
@@ -443,7 +445,7 @@ fn frame(from: SocketAddr, to: SocketAddr, payload: &[u8]) -> Result<Vec<u8>> {
     Ok(frame)
 }
 
-/// What two looks at the clock see between them.
+/// The overhead between two clock reads.
 fn time_of(clock: Clock) -> Duration {
     let look = || {
         let begin = clock.now();

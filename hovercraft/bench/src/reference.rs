@@ -1,4 +1,4 @@
-//! Instruction counts of an earlier run, held against those of this one: they hardly vary, so a rise is somebody's doing.
+//! Compares instruction counts with an earlier run. The counts hardly vary, so an increase indicates a code change.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use stdio::println;
 use crate::measurement::Row;
 use crate::world::Shape;
 
-/// Rows as `--json` writes them; what times say is not compared.
+/// Rows as `--json` writes them. Times are not compared.
 #[derive(Debug, Deserialize)]
 struct File {
     rows: Vec<Earlier>,

@@ -1,4 +1,4 @@
-//! The aggregator between the nodes in mode `hovercraft++`: the one that `hovercraft-switch` runs, with a turn in each step.
+//! The aggregator for mode `hovercraft++`. It is the one that `hovercraft-switch` runs, and it runs once per step.
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -22,7 +22,7 @@ pub(crate) struct Switch {
 }
 
 impl Switch {
-    /// Only one mode has it.
+    /// Creates the aggregator if the mode has one.
     pub(crate) fn of(shape: Shape) -> Option<Self> {
         let aggregator = || Aggregator::new(keys(shape).as_ref());
         (shape.mode == Mode::HovercraftPlusPlus).then(|| Self {
@@ -41,7 +41,7 @@ impl Switch {
         self.sent.push(from, false, &[packet]);
     }
 
-    /// What was sent is there, and is worked on; what it sends lies in the nodes' inboxes, by place.
+    /// Processes the received packets, and puts the output into the nodes' inboxes.
     pub(crate) fn turn(&mut self, now: Instant, nodes: &mut [Inbox]) {
         core::mem::swap(&mut self.inbox, &mut self.sent);
         for datagram in self.inbox.iter() {

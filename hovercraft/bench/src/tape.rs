@@ -1,4 +1,4 @@
-//! What a leader was fed, to be fed again: a replica is pure, so a copy of the leader that is given the same packets at the same
+//! Records a leader's input for replay. A replica is deterministic, so a copy that gets the same packets at the same
 //! times does the same work, and can be measured alone.
 
 use core::hint::black_box;
@@ -15,11 +15,11 @@ use crate::machine::{Datagram, Inbox, Machine, Wire};
 pub(crate) struct Tape {
     /// When each was, and its packets.
     turns: Vec<(Instant, Range<usize>)>,
-    /// In one piece, as in a ring: a buffer for each turn would be waited for, on the node's account.
+    /// One contiguous buffer, as in a ring. Separate buffers would add cache misses to the node's time.
     packets: Inbox,
 }
 
-/// What a replay sent: packets are copied once, as on the way to a network, and forgotten.
+/// Discards a replay's output after copying it once, as a network would.
 #[derive(Debug, Default)]
 struct Sink {
     packets: u64,
@@ -49,7 +49,7 @@ impl Tape {
         sink.packets
     }
 
-    /// [`Self::replay`] under a name of its own, by which callgrind tells the part that counts.
+    /// [`Self::replay`] under a separate name, which callgrind uses to select the counted part.
     #[inline(never)]
     pub(crate) fn replay_counted(&self, machine: &mut Machine) -> u64 {
         self.replay(machine)

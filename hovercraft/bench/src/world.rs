@@ -1,7 +1,7 @@
-//! A cluster and its client in one thread: every packet sent in one step arrives in the next.
+//! A cluster and its client in one thread. Every packet sent in one step arrives in the next.
 //!
-//! A steady stream: every second step the client submits a batch, so that the leader gets a batch in the same burst as the
-//! acknowledgements of the batch before, and its next append carries their commit (Table 1 of the paper).
+//! The client submits a batch every second step. The leader therefore receives a batch in the same burst as the
+//! acknowledgements of the previous batch, and its next append carries their commit (Table 1 of the paper).
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use core::time::Duration;
@@ -42,19 +42,19 @@ pub(crate) struct Shape {
     pub replier: Replier,
     /// Messages between nodes carry a MAC (HC13).
     pub key: bool,
-    /// Whether the client has one too.
+    /// Whether the client has a key too.
     #[serde(default)]
     pub client_key: bool,
-    /// What packets go through.
+    /// The network.
     #[serde(default)]
     pub wire: Wire,
 }
 
-/// What packets go through.
+/// The network that carries the packets.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Wire {
-    /// Vectors.
+    /// In-memory vectors.
     #[default]
     Memory,
     /// DPDK in this process: queues, network stack, ports on rings.
@@ -67,13 +67,13 @@ pub(crate) enum Wire {
 pub(crate) enum Mode {
     Raft,
     Hovercraft,
-    /// The same with an aggregator.
+    /// HovercRaft with an aggregator.
     #[value(name = "hovercraft++")]
     #[serde(rename = "hovercraft++")]
     HovercraftPlusPlus,
 }
 
-/// Who answers.
+/// Which node replies.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Replier {
@@ -149,9 +149,9 @@ const STEP: Duration = Duration::from_micros(2);
 const LONG_PAYLOAD: usize = 1_300;
 /// Steps from one batch to the next, at least.
 const PERIOD: u64 = 2;
-/// Steps within which what is under way must be answered: many round trips.
+/// Steps within which requests in flight must be answered. This allows many round trips.
 const STEPS_MAX: u32 = 1_000;
-/// Batches under way at most: some four steps of a round trip, and room.
+/// Maximum number of batches in flight: about four steps of a round trip, plus a margin.
 const BATCHES_OPEN: usize = 8;
 
 /// A cluster, its network and its client.
@@ -200,11 +200,11 @@ impl<N: Network> World<N> {
         Ok(world)
     }
 
-    /// So many batches, a steady stream, and then what is still under way.
+    /// Runs a steady stream of `batches` batches, and waits for the requests in flight.
     ///
     /// # Errors
     ///
-    /// A request that was not answered: nothing is lost here, so it is a fault of ours.
+    /// A request was not answered. This network loses nothing, so that is a bug.
     pub(crate) fn run(&mut self, batches: u64, mut tape: Option<&mut Tape>) -> Result<()> {
         for _ in 0..batches {
             for _ in 0..self.shape.batch {
@@ -223,7 +223,7 @@ impl<N: Network> World<N> {
                     lost * 1_000 <= all,
                     "{lost} of {all} replies were dropped for lack of buffer space"
                 );
-                // The last acknowledgements are those of whom nobody waited for.
+                // The last acknowledgements come from followers outside the quorum.
                 if self.network.is_idle() {
                     return Ok(());
                 }
@@ -240,11 +240,11 @@ impl<N: Network> World<N> {
         )
     }
 
-    /// [`Self::run`] under a name of its own, by which callgrind tells the part that counts.
+    /// [`Self::run`] under a separate name, which callgrind uses to select the counted part.
     ///
     /// # Errors
     ///
-    /// As `run`.
+    /// As for `run`.
     #[inline(never)]
     pub(crate) fn run_counted(&mut self, batches: u64) -> Result<()> {
         self.run(batches, None)
@@ -286,7 +286,7 @@ impl<N: Network> World<N> {
         bail!("no leader after five million steps")
     }
 
-    /// Everybody takes what was sent in the step before.
+    /// Every host processes the packets sent in the previous step.
     fn step(&mut self, mut tape: Option<&mut Tape>) {
         self.now += self.shape.step_time();
         self.step += 1;
@@ -320,7 +320,7 @@ impl<N: Network> World<N> {
                     assert_eq!(body.len(), self.shape.reply, "a reply has the wrong size");
                     self.answered += 1;
                 }
-                // Executed; its long reply found no room among those on their way.
+                // The request was executed, but there was no buffer space for its long reply.
                 Event::Refused { reason: Reason::NotKept, .. } => self.not_kept += 1,
                 _ => {}
             }
@@ -341,7 +341,7 @@ pub(crate) fn address(place: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, number], 8_000))
 }
 
-/// As a file would say it: everything else has the defaults that users have.
+/// The configuration as a file would give it, with the usual defaults for everything else.
 fn cluster(shape: Shape) -> Result<Cluster> {
     let members: String = (1..=shape.nodes)
         .map(|id| format!("(id: {id}, data: \"10.0.0.{id}:8000\", admin: \"10.0.1.{id}:9000\"),"))

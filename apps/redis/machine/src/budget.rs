@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use crate::server::Server;
 
-#[allow(unsafe_code, reason = "the one door to Lua; see its header")]
+#[allow(unsafe_code, reason = "the only FFI boundary to Lua; see its header")]
 mod ffi;
 
 pub(crate) use ffi::{on_counted_clock, take_coroutine};

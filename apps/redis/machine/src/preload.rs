@@ -1,6 +1,6 @@
 //! Process-level code in the server: the shared library's exports and its system calls.
 
-#[allow(unsafe_code, reason = "the one door to libc; see its header")]
+#[allow(unsafe_code, reason = "the only FFI boundary to libc; see its header")]
 mod ffi;
 
 pub(crate) use ffi::{EARLY_US, end_with, in_copy, set_clock};

@@ -2,7 +2,7 @@
 
 use crate::resp::Value;
 
-#[allow(unsafe_code, reason = "the one door to the server; see its header")]
+#[allow(unsafe_code, reason = "the only FFI boundary to the server; see its header")]
 mod ffi;
 
 pub use ffi::on_load;
