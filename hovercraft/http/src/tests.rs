@@ -28,7 +28,7 @@ fn served<T>(fragments: &[&[u8]], client: impl FnOnce(Request<'_>) -> T) -> T {
 }
 
 fn error_of(response: &[u8]) -> String {
-    served(&[response], |request| request.body_max(8).send()).unwrap_err().to_string()
+    served(&[response], |request| request.body_max(16).send()).unwrap_err().to_string()
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn bad_responses_are_errors() {
         ("HTTP/1.1 404 Not Found\r\n\r\nno such path\n", "status 404: no such path"),
         ("HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", "is not a number"),
         ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", "is not supported"),
-        ("HTTP/1.1 200 OK\r\n\r\n123456789", "the body is too long"),
+        ("HTTP/1.1 200 OK\r\n\r\nseventeen bytes..", "the body is too long"),
         ("HTTP/1.1 200 OK\r\n", "the headers are incomplete"),
         ("nonsense", "not HTTP/1.1"),
         (&long, "the headers are too long"),
