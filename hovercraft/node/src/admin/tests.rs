@@ -110,7 +110,7 @@ fn every_path_answers_and_others_are_refused() {
         ("/members/promote?id=0", "400: id must be"),
         ("/members/add?id=4&data=10.0.0.4:1&admin=10.0.0.4", "400: admin must be"),
         ("/members/replace?id=4&data=239.1.1.1:1&admin=10.0.0.4:1", "400: data must be"),
-        ("/members/remove?id=4", "503: this node does not lead: send the command"),
+        ("/members/remove?id=4", "503: this node is not the leader: send the command"),
     ] {
         let answer = admin_client::post(address, path, &[], TIMEOUT).unwrap_err().to_string();
         assert!(answer.starts_with(refused), "{path}: {answer}");
@@ -239,7 +239,7 @@ fn hc13_keys_are_read_again_under_a_mac_of_either_and_in_order_only() {
     scratch.file("cluster.key", &format!("{old}\n{new}"));
     assert!(reload(7).contains("\"accepts\":\""));
     scratch.file("cluster.key", &new);
-    assert!(reload(8).contains("the file lacks this node's current key"), "by the second");
+    assert!(reload(8).contains("current sending key, is not in the file"), "by the second");
     scratch.file("cluster.key", &format!("{new}\n{old}"));
     assert!(reload(7).contains("\"accepts\":\""));
     scratch.file("cluster.key", &new);
