@@ -123,9 +123,9 @@ pub(super) fn limits_in_force(members: &[Verdict]) -> Option<hovercraft::limits:
 pub(super) fn notes(group: &Group, members: &[Verdict]) -> Vec<String> {
     let limits = limits_in_force(members).and_then(|in_force| difference(&in_force, &group.limits));
     let volatile = members.iter().filter_map(|member| {
-        let folder = &disks::report(member).filter(|disk| disk.volatile)?.folder;
+        let path = &disks::report(member).filter(|disk| disk.volatile)?.folder;
         Some(format!(
-            "the data directory of node {} ({folder}) is in memory, so a power failure loses its log",
+            "the data directory of node {} ({path}) is in memory, so a power failure loses its log",
             member.id
         ))
     });
