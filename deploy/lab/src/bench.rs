@@ -1,20 +1,21 @@
-//! Clusters measured end to end on this machine, each beside the kernel's own floor.
+//! End-to-end benchmarks of clusters on this machine, each compared with a baseline called the floor.
 //!
 //! ```text
-//! for each network and mode: a cluster, and an echo beside its first node
-//!   for each round, for each number of open requests:
-//!     floor:   client ──> echo ──> client       packets of the sizes of requests and replies
+//! for each network and mode: a cluster, and a UDP echo on the host of its first node
+//!   for each round, for each number of requests in flight:
+//!     floor:   client ──> echo ──> client       packets with the sizes of requests and replies
 //!     cluster: lancet --open N ──> nodes
 //! ```
 //!
-//! Other systems take their turn like clusters (`beside`). With disks the floor is theirs (`disk`). `bench --failures` is in [`failures`].
+//! Other systems are measured like clusters (`beside`). With disks, the floor is a loop of writes and syncs (`disk`).
+//! `bench --failures` is in [`failures`].
 //!
 //! Invariants:
-//! - B1. Floor and cluster are measured in turn, in short rounds, and medians over the rounds are shown: what else the
-//!   machine does hits both.
-//! - B2. A round counts only when everything that was sent was answered. One in which something was missing is said and
-//!   measured again; after a few in a row the bench ends with what was missing.
-//! - B3. CPU time is that of whole processes, user and system, from the first packet to the last answer (`meter`).
+//! - B1. Floor and cluster alternate in short rounds, and the table shows medians over the rounds. Other work on the
+//!   machine therefore affects both.
+//! - B2. A round counts only if every request was answered. Otherwise it is reported and repeated. Several incomplete
+//!   rounds in a row fail the benchmark.
+//! - B3. CPU time is the user and system time of whole processes, from the first packet to the last reply (`meter`).
 
 mod beside;
 mod disk;
@@ -46,44 +47,44 @@ pub use options::Options;
 use row::{Round, Sample};
 pub use row::{Row, headline, table};
 
-/// Subcommand of our own program that echoes.
+/// The subcommand that runs the echo server.
 pub const ECHO: &str = "echo-datagrams";
 
-/// Subcommand of our own program that loads the echo.
+/// The subcommand that runs the echo client.
 pub const LOAD_ECHO: &str = "load-echo";
 
-/// Subcommand of our own program that loads another system.
+/// The subcommand that sends load to another system.
 const LOAD_BESIDE: &str = "load-beside";
 
-/// How often a round is measured that loses something.
+/// The number of attempts at a round with unanswered requests.
 const TRIES: u32 = 3;
 
-/// What goes before each measurement.
+/// The warm-up before each measurement.
 const WARM: Duration = Duration::from_millis(100);
 
 /// What to measure.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The clusters: network by name, and how to start them.
+    /// The clusters, each with the name of its network.
     pub clusters: Vec<(&'static str, cluster::Plan)>,
     /// Systems to compare with.
     pub beside: Vec<System>,
     /// The load generator.
     pub load_program: PathBuf,
-    /// Requests open at a time.
+    /// The numbers of requests in flight.
     pub open: Vec<u32>,
-    /// Rounds of each cell.
+    /// Rounds per row.
     pub rounds: u32,
-    /// Length of a round.
+    /// The duration of a round.
     pub length: Duration,
-    /// Bytes of a request, 24 at least.
+    /// Request size in bytes, at least 24.
     pub request: u32,
-    /// Bytes of a reply, 8 at least.
+    /// Reply size in bytes, at least 8.
     pub reply: u32,
 }
 
 impl Plan {
-    /// How many nodes write to the disk; none in memory.
+    /// The number of nodes that write to disk, or `None` in memory mode.
     fn disks(&self) -> Option<u8> {
         self.clusters.iter().find(|one| one.1.disks != Disks::None).map(|one| one.1.nodes)
     }
@@ -113,7 +114,7 @@ impl Concurrency {
     }
 }
 
-/// What `lancet` reports of a closed loop, as far as it is read here.
+/// The fields that the benchmark reads from `lancet`'s report of a closed loop.
 #[derive(Debug, Deserialize)]
 struct LoadReport {
     phases: Vec<Phase>,
@@ -134,12 +135,11 @@ struct Total {
     retries: u64,
 }
 
-/// Measures everything; a row for each cell, in the order of networks, modes and open requests. `say` is told how far it
-/// is.
+/// Runs the benchmark. Returns rows ordered by network, mode and requests in flight. Passes progress to `say`.
 ///
 /// # Errors
 ///
-/// When a cluster cannot be started or does not answer, or `interrupted` says so; nothing runs then.
+/// If a cluster cannot be started or does not answer, or `interrupted` returns true. No process is left running.
 pub fn run(
     plan: &Plan,
     say: &mut dyn FnMut(&str),
@@ -178,7 +178,7 @@ pub fn run_with(
         for (load, rounds) in loads.iter().zip(&cells) {
             let (mode, open) = (load.label(mode), load.open);
             say(&format!(
-                "{place}, {mode}, {open} open: the leader takes {:.2} us/op",
+                "{place}, {mode}, {open} in flight: the leader uses {:.2} us/op",
                 row::leader_us_per_op(rounds)
             ));
             rows.push(Row::new(place, &mode, open, rounds));
@@ -196,15 +196,15 @@ pub fn run_with(
     Ok(rows)
 }
 
-/// What is measured, with an echo beside its first member.
+/// A system under test, with an echo server on the host of its first member.
 trait Measured {
-    /// One round of the echo.
+    /// Measures one round of the floor.
     fn floor(&self, open: u32) -> anyhow::Result<Sample>;
-    /// One round of the members.
+    /// Measures one round of the system.
     fn load(&self, load: Concurrency) -> anyhow::Result<Sample>;
 }
 
-/// The rounds of each number of open requests.
+/// Measures all rounds for each number of requests in flight.
 fn cells(
     plan: &Plan,
     loads: &[Concurrency],
@@ -220,14 +220,16 @@ fn cells(
             let mut whole = |what: &str, measure: &dyn Fn() -> anyhow::Result<Sample>| {
                 for _ in 0..TRIES {
                     ensure!(!interrupted(), "interrupted");
-                    let sample = measure().with_context(|| format!("{what}, {open} open"))?;
+                    let sample = measure().with_context(|| format!("{what}, {open} in flight"))?;
                     let Sample { sent, answered, .. } = sample;
                     if sent == answered {
                         return Ok(sample);
                     }
-                    say(&format!("{what}, {open} open: {answered} of {sent} answered; once more"));
+                    say(&format!(
+                        "{what}, {open} in flight: {answered} of {sent} answered, repeating"
+                    ));
                 }
-                bail!("{what}, {open} open: not everything is answered, {TRIES} times in a row")
+                bail!("{what}, {open} in flight: unanswered requests in {TRIES} rounds in a row")
             };
             let floor = whole("the floor", &|| {
                 disks
@@ -241,7 +243,7 @@ fn cells(
     Ok(cells)
 }
 
-/// A cluster of ours.
+/// A HovercRaft cluster.
 struct Cluster<'a> {
     plan: &'a Plan,
     lab: &'a Lab,
@@ -273,7 +275,7 @@ impl Measured for Cluster<'_> {
         let program = &plan.load_program;
         ensure!(
             program.is_file(),
-            "no program {}; build it with `cargo build --release`",
+            "program {} not found. Build it with `cargo build --release`",
             program.display()
         );
         let mut command = lab.client_command(program.as_os_str())?;
@@ -281,7 +283,7 @@ impl Measured for Cluster<'_> {
         command.args(["--open", &open.to_string(), "--sessions", &clients.to_string()]);
         command.args(["--progress", "json"]);
         let phases = format!("warm:{}ms,run:{}ms", WARM.as_millis(), plan.length.as_millis());
-        // Heads of 24 and 8 bytes belong to the sizes.
+        // The sizes include the service's headers of 24 and 8 bytes.
         let workload = format!("stss_0_{}_{}", plan.request - 24, plan.reply - 8);
         command.args(["--phases", &phases, "--workload", &workload]);
         let (mut nodes, leader) = (lab.view.state.nodes.clone(), lab.view.latest_leader());
@@ -346,7 +348,7 @@ fn echo(plan: &Plan, own: SocketAddr) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// One round of an echo, by a client that is started with `command`; what it complains of goes to the directory.
+/// Measures one round of the echo with the client `command`. The client's log goes to the directory.
 fn floor(
     plan: &Plan,
     mut command: Command,
@@ -382,7 +384,7 @@ fn sample(report: FloorReport, servers: Duration, client: Duration) -> Sample {
 ///
 /// # Errors
 ///
-/// When the file cannot be written.
+/// If the file cannot be written.
 pub fn write_json(rows: &[Row], file: &Path) -> anyhow::Result<()> {
     let json = serde_json::to_string_pretty(rows)?;
     fs::write(file, json + "\n").with_context(|| format!("cannot write {}", file.display()))

@@ -1,5 +1,6 @@
-//! Other replicated systems, as their packages ship them, measured like our clusters: three members on loopback, data in memory where the
-//! machine has a file system for that, or synced on its disk.
+//! Runs other replicated systems, as packaged, for comparison.
+//!
+//! Each has three members on loopback. Its data is on a tmpfs if the machine has one, or synced to disk.
 
 mod client;
 mod etcd;
@@ -20,20 +21,20 @@ use crate::process::Identity;
 
 pub use client::{Load, load, load_with};
 
-/// How long members may take until they serve.
+/// How long members may take to start serving.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A system to compare with.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum System {
-    /// One leader, two replicas; a write has ended when one of them has it (`WAIT 1`).
+    /// One primary and two replicas. A write completes when one replica has it (`WAIT 1`).
     Redis,
     /// Three members.
     Etcd,
 }
 
 impl System {
-    /// As on the command line.
+    /// The value on the command line.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -42,7 +43,7 @@ impl System {
         }
     }
 
-    /// As rows call it.
+    /// The name in the table.
     pub(super) fn title(self) -> &'static str {
         match self {
             Self::Redis => "redis, WAIT 1",
@@ -50,7 +51,7 @@ impl System {
         }
     }
 
-    /// Its server, and who has it.
+    /// Finds the server program. The error names its Debian package.
     fn program(self) -> anyhow::Result<PathBuf> {
         let (names, package): (&[&str], _) = match self {
             Self::Redis => (&["redis-server", "valkey-server"], "redis-server"),
@@ -65,21 +66,21 @@ impl System {
         })
     }
 
-    /// That it can be started.
+    /// Checks that the system can be started.
     ///
     /// # Errors
     ///
-    /// When its program is not installed.
+    /// If its program is not installed.
     pub fn check(self) -> anyhow::Result<()> {
         self.program().map(drop)
     }
 }
 
-/// A system's members, which end with it.
+/// A system's member processes. Dropping this value kills them.
 #[derive(Debug)]
 pub(super) struct Members {
     pub(super) system: System,
-    /// Where writes go.
+    /// The address that accepts writes.
     pub(super) leader: SocketAddrV4,
     pub(super) directory: PathBuf,
     /// The client addresses of etcd's members, in the order of `children`.
@@ -89,7 +90,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// Starts three and waits until writes are replicated.
+    /// Starts three members and waits until writes are replicated.
     pub(super) fn start(system: System, synced: bool) -> anyhow::Result<Self> {
         Self::with_replicas(system, synced, 2)
     }
@@ -117,12 +118,12 @@ impl Members {
         Ok(members)
     }
 
-    /// The processes so far.
+    /// The processes started so far.
     pub(super) fn identities(&self) -> anyhow::Result<Vec<Identity>> {
         self.children.iter().map(|child| Ok(Identity::of(child.id())?)).collect()
     }
 
-    /// Starts one more process, what it says in a file of this name.
+    /// Starts another process, with its output in a file of this name.
     pub(super) fn spawn(&mut self, command: &mut Command, log: &str) -> anyhow::Result<Identity> {
         let log = File::create(self.directory.join(log))?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -134,7 +135,7 @@ impl Members {
         Ok(identity)
     }
 
-    /// Asks until there is an answer.
+    /// Polls until there is a result.
     fn until<T>(
         &mut self,
         mut ask: impl FnMut() -> anyhow::Result<Option<T>>,
@@ -149,7 +150,7 @@ impl Members {
                 Err(error) => why = Some(error),
             }
             if let Some(ended) = self.children.iter_mut().find_map(|child| child.try_wait().ok()?) {
-                bail!("a member of {word} ended with {ended}: {}", self.last_words());
+                bail!("a member of {word} exited with {ended}: {}", self.last_words());
             }
             sleep(Duration::from_millis(50));
         }
@@ -157,7 +158,7 @@ impl Members {
         bail!("{word} does not serve within {PATIENCE:?}{why}")
     }
 
-    /// The last line that a member wrote.
+    /// The last line of a member's log.
     fn last_words(&self) -> String {
         let files = fs::read_dir(&self.directory).into_iter().flatten().flatten();
         let texts = files.filter_map(|file| fs::read_to_string(file.path()).ok());
@@ -169,7 +170,7 @@ impl Members {
 impl Drop for Members {
     fn drop(&mut self) {
         for child in &mut self.children {
-            // It may have ended by itself.
+            // It may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -177,7 +178,7 @@ impl Drop for Members {
     }
 }
 
-/// Addresses that nobody listens at.
+/// Unused loopback addresses.
 pub(super) fn free(count: usize) -> anyhow::Result<Vec<SocketAddrV4>> {
     let listeners: Vec<TcpListener> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;

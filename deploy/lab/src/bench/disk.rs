@@ -1,4 +1,4 @@
-//! The floor of a cluster with disks: a loop of writes and syncs for each node, all at once, and nothing else.
+//! The baseline for a cluster with disks: one concurrent loop of writes and syncs per node.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,11 +16,11 @@ use crate::{disks, ffi};
 const FILE: Name = Name::Log(0);
 const FILE_BYTES: usize = 8 << 20;
 
-/// Bytes of an entry's record beside its body, and of records in a block (docs/internals/storage-format.md).
+/// The overhead of an entry's record, and the record bytes per block (docs/internals/storage-format.md).
 const RECORD: usize = 77;
 const IN_BLOCK: usize = 3_968;
 
-/// Its files go with it.
+/// Dropping this value removes its files.
 pub(super) struct DiskFloor {
     above: PathBuf,
     folders: Vec<Folder>,
@@ -41,7 +41,7 @@ impl DiskFloor {
         Ok(floor)
     }
 
-    /// One round, in which each write has all open requests.
+    /// Measures one round. Each write contains all requests in flight.
     pub(super) fn measure(&self, plan: &Plan, open: u32) -> anyhow::Result<Sample> {
         let bytes =
             vec![1; (open as usize * (RECORD + plan.request as usize)).div_ceil(IN_BLOCK) * BLOCK];
@@ -73,7 +73,7 @@ impl DiskFloor {
     }
 }
 
-/// How long each write took with its sync, in nanoseconds.
+/// Returns the duration of each write and its sync, in nanoseconds.
 fn write(mut folder: Folder, bytes: &[u8], length: Duration) -> anyhow::Result<Vec<u32>> {
     let (from, mut times) = (Instant::now() + WARM, Vec::new());
     let offsets = (0..=FILE_BYTES.saturating_sub(bytes.len())).step_by(bytes.len()).cycle();

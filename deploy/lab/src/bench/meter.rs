@@ -1,8 +1,7 @@
-//! A client's run, and the CPU time that it and its servers spent meanwhile.
+//! Runs a client and measures the CPU time that it and its servers use.
 //!
-//! Clients print JSON lines on standard output: one with `"event":"begin"` when they are ready to send, and their report
-//! with `"event":"report"` when the last answer is in. The times are read at these two lines, so that neither starting up nor
-//! what the servers do between rounds is counted.
+//! A client prints a JSON line with `"event":"begin"` when it is ready to send, and one with `"event":"report"` after
+//! its last reply. CPU times are read at these two lines, which excludes startup and the servers' work between rounds.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -17,14 +16,14 @@ use serde::de::DeserializeOwned;
 use crate::ffi;
 use crate::process::Identity;
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Debug)]
 pub(super) struct Metered<R> {
-    /// What the client reports.
+    /// The client's report.
     pub(super) report: R,
     /// CPU time of all servers together.
     pub(super) servers: Duration,
-    /// CPU time of the first of them.
+    /// CPU time of the first server.
     pub(super) first: Duration,
     /// CPU time of the client.
     pub(super) client: Duration,
@@ -35,7 +34,7 @@ struct Event {
     event: String,
 }
 
-/// Runs a client to its end, its complaints in `log`.
+/// Runs a client until it exits. Its standard error goes to `log`.
 pub(super) fn meter<R: DeserializeOwned>(
     command: &mut Command,
     log: &Path,
@@ -47,7 +46,7 @@ pub(super) fn meter<R: DeserializeOwned>(
     let times = |client: u32| -> anyhow::Result<[Duration; 3]> {
         let servers = servers.iter().map(|server| ffi::cpu_time(server.pid));
         let servers: Vec<Duration> =
-            servers.collect::<Result<_, _>>().context("a server has ended")?;
+            servers.collect::<Result<_, _>>().context("a server has exited")?;
         Ok([
             servers.iter().sum(),
             servers.first().copied().unwrap_or_default(),
@@ -66,7 +65,7 @@ pub(super) fn meter<R: DeserializeOwned>(
     }
     let status = child.wait()?;
     let said = || std::fs::read_to_string(log).unwrap_or_default();
-    ensure!(status.success(), "{program} ended with {status}:\n{}", said());
+    ensure!(status.success(), "{program} exited with {status}:\n{}", said());
     let (before, (after, report)) =
         before.zip(result).with_context(|| format!("{program} reported nothing"))?;
     let [servers, first, client] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));

@@ -24,7 +24,8 @@ const FIXED_BY_CASES: [&str; 11] = [
 #[derive(Args, Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Options {
-    /// Add a row with this many clients that have one request open each: sessions, or connections with --beside.
+    /// Add a row for this many clients with one request in flight each. A client is a session, or a connection with
+    /// --beside.
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(2..=1_000))]
     pub clients: Vec<u32>,
     /// Measure packet loss, fail-over, overload, catch-up, long replies and many clients instead, and print each figure with its
@@ -64,7 +65,7 @@ impl Options {
 fn augment(command: clap::Command) -> clap::Command {
     let connections = clap::Arg::new("connections")
         .long("connections")
-        .help("Connections to etcd that share the open writes")
+        .help("Connections to etcd that share the writes in flight")
         .value_parser(clap::value_parser!(u32).range(1..));
     command.mut_subcommand(LOAD_BESIDE, |load| load.arg(connections)).mut_subcommand(
         "bench",

@@ -1,5 +1,7 @@
-//! `bench-redis`: the service `redis` beside Redis alone and Redis with `WAIT 1`, and YCSB-E on clusters of several sizes. On loopback,
-//! closed loop, one client thread; the systems take turns in each round, and the round with the median rate counts.
+//! `bench-redis`: compares the `redis` service with standalone Redis and Redis with `WAIT 1`, then runs YCSB-E.
+//!
+//! One client thread runs a closed loop on loopback. The systems alternate within each round, and the round with the
+//! median throughput is reported. YCSB-E runs on clusters of several sizes.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -23,31 +25,31 @@ mod work;
 
 use work::Work;
 
-/// Connections of YCSB-E: enough to keep seven nodes at work.
+/// The connections for YCSB-E. They are enough to saturate seven nodes.
 const SCANNERS: usize = 256;
 
-/// What is measured.
+/// The options of `bench-redis`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Arguments {
-    /// Of the cluster.
+    /// The cluster to start.
     #[command(flatten)]
     pub cluster: cli::Cluster,
-    /// Numbers of connections that write.
+    /// Numbers of writing connections to measure.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256], value_parser = clap::value_parser!(u16).range(1..=900))]
     connections: Vec<u16>,
-    /// Commands that each sends at a time, as with redis-benchmark's -P; Redis with replicas gets one WAIT behind them.
+    /// Pipeline depths to measure, as with `redis-benchmark -P`. Redis with replicas gets one WAIT per pipeline.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16], value_parser = clap::value_parser!(u16).range(1..=1_024))]
     pipeline: Vec<u16>,
-    /// Sizes of the clusters for YCSB-E; none without a value.
+    /// Cluster sizes for YCSB-E. Give no value to skip it.
     #[arg(long, value_delimiter = ',', num_args = 0..=1, default_values_t = [1, 3, 5, 7], value_parser = clap::value_parser!(u8).range(1..=9))]
     ycsb_nodes: Vec<u8>,
-    /// How often each is measured.
+    /// Rounds per row.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// For how long.
+    /// Duration of a round.
     #[arg(long, default_value_t = 1.0, value_parser = cli::parse::seconds)]
     seconds: f64,
-    /// Writes the rows, too; `cargo xtask load --redis FILE` computes from them.
+    /// Also write the rows to this file as JSON, for `cargo xtask load --redis FILE`.
     #[arg(long)]
     json: Option<PathBuf>,
 }
@@ -61,17 +63,17 @@ struct Row {
     rate: f64,
     p50_us: f64,
     p99_us: f64,
-    /// CPU time for each operation: of each member's server, of each node, of the door.
+    /// CPU time per operation of each member's server, of each node, and of the proxy.
     servers_us: Vec<f64>,
     nodes_us: Vec<f64>,
     door_us: f64,
 }
 
-/// A system that runs.
+/// A running system under test.
 struct Target {
     name: &'static str,
     address: SocketAddr,
-    /// Servers, nodes, doors.
+    /// The PIDs of servers, nodes and proxies.
     processes: [Vec<u32>; 3],
 }
 
@@ -85,7 +87,7 @@ impl Target {
         })
     }
 
-    /// Ours, for as long as `measure` takes.
+    /// Runs a HovercRaft cluster for the duration of `measure`.
     fn ours<T>(plan: &Plan, measure: impl FnOnce(&Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let mut lab = Lab::up(plan, &mut |line| eprintln!("{line}"))?;
         lab.wait_for_leader(ELECTION, &|| ffi::caught().is_some())?;
@@ -115,7 +117,7 @@ impl Target {
                 .into_iter()
                 .map(ffi::cpu_time)
                 .collect::<Result<Vec<_>, _>>()
-                .context("a server has ended")
+                .context("a server has exited")
         };
         let mut clients = client::Clients::connect(self.address, connections)?;
         clients.load(work, super::WARM)?;
@@ -144,7 +146,7 @@ impl Target {
 }
 
 impl Arguments {
-    /// A row for each.
+    /// Returns one row per system.
     fn medians(
         &self,
         turns: &mut [(&Target, Work)],
@@ -165,15 +167,15 @@ impl Arguments {
     }
 }
 
-/// Measures; the table.
+/// Runs the benchmark and returns the table.
 ///
 /// # Errors
 ///
-/// A system does not start, or answers with an error.
+/// If a system does not start, or replies with an error.
 pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
     ensure!(
         arguments.cluster.wire.is_none() && plan.faults.is_none(),
-        "bench-redis is on loopback: leave out --wire and --faults"
+        "bench-redis uses loopback: omit --wire and --faults"
     );
     stdio::can_write(&arguments.json)?;
     let (synced, mut rows) = (plan.disks != Disks::None, Vec::new());
@@ -182,7 +184,7 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
     Target::ours(plan, |ours| {
         for &pipeline in &arguments.pipeline {
             for &connections in &arguments.connections {
-                eprintln!("SET, {connections} connections, {pipeline} at a time");
+                eprintln!("SET, {connections} connections, pipeline depth {pipeline}");
                 let mut turns = [(&alone, false), (&waiting, true), (ours, false)]
                     .map(|(target, waits)| (target, Work::sets(pipeline.into(), waits)));
                 rows.extend(arguments.medians(&mut turns, connections.into())?);
@@ -191,7 +193,7 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
         Ok(())
     })?;
     drop(three);
-    // The machine's speed changes: the one server takes turns with each cluster.
+    // The machine's speed varies, so the standalone server alternates with each cluster.
     let scans = |ours: &Target| {
         let mut turns = [(&alone, Work::ycsb(alone.address)?), (ours, Work::ycsb(ours.address)?)];
         arguments.medians(&mut turns, SCANNERS)

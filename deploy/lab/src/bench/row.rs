@@ -1,4 +1,4 @@
-//! Rounds, the rows that their medians make, and the table.
+//! Benchmark rounds, the rows of their medians, and the table.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde::Serialize;
 /// One measurement.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
-    /// Answers per second.
+    /// Throughput in requests/s.
     pub(super) rate: f64,
     pub(super) p50_us: f64,
     pub(super) p99_us: f64,
@@ -17,55 +17,56 @@ pub(super) struct Sample {
     pub(super) retries: u64,
     /// CPU time of all servers together.
     pub(super) servers: Duration,
-    /// Of that, the leader's, in a cluster of ours.
+    /// The leader's share of that time, in a HovercRaft cluster.
     pub(super) leader: Duration,
     /// CPU time of the client.
     pub(super) client: Duration,
 }
 
-/// A cluster and the floor, one after the other.
+/// One measurement each of a cluster and of the floor.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Round {
     pub(super) floor: Sample,
     pub(super) cluster: Sample,
 }
 
-/// A cell: medians over its rounds. Times in microseconds from the send to the answer; CPU time, user and system, for each
-/// answered request.
+/// The medians over the rounds of one configuration.
+///
+/// Latencies are in microseconds from send to reply. CPU times are user plus system time per answered request.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Row {
     /// `namespaces` or `loopback`.
     #[serde(rename = "where")]
     pub place: String,
-    /// How the cluster replicates.
+    /// The replication mode.
     pub mode: String,
-    /// Requests open at a time.
+    /// Requests in flight.
     pub open: u32,
-    /// Requests answered per second.
+    /// Throughput in requests/s.
     pub rate: f64,
-    /// Median time.
+    /// p50 latency.
     pub p50_us: f64,
-    /// 99 % were answered within.
+    /// p99 latency.
     pub p99_us: f64,
-    /// Of all nodes together.
+    /// CPU time of all nodes together.
     pub cpu_us_per_op: f64,
-    /// Of the load generator.
+    /// CPU time of the load generator.
     pub client_cpu_us_per_op: f64,
-    /// As `rate`, of packets echoed.
+    /// The floor's throughput.
     pub floor_rate: f64,
-    /// As `p50_us`, of packets echoed.
+    /// The floor's p50 latency.
     pub floor_p50_us: f64,
-    /// As `p99_us`, of packets echoed.
+    /// The floor's p99 latency.
     pub floor_p99_us: f64,
-    /// Of the echo.
+    /// CPU time of the floor's server.
     pub floor_cpu_us_per_op: f64,
-    /// Of the echo's client.
+    /// CPU time of the floor's client.
     pub floor_client_cpu_us_per_op: f64,
-    /// Requests of all rounds.
+    /// Requests sent in all rounds.
     pub sent: u64,
-    /// Of these, answered.
+    /// Requests answered in all rounds.
     pub answered: u64,
-    /// Requests sent again, in all rounds.
+    /// Retries in all rounds.
     pub retries: u64,
 }
 
@@ -124,7 +125,7 @@ pub(super) fn leader_us_per_op(rounds: &[Round]) -> f64 {
     median(rounds.iter().map(|Round { cluster, .. }| cluster.per_op(cluster.leader)))
 }
 
-/// The middle one; of an even number the mean of the two in the middle.
+/// The median. For an even count it is the mean of the two middle values.
 pub(super) fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
@@ -152,7 +153,7 @@ const HEADINGS: [&str; 12] = [
     "client us/op",
 ];
 
-/// The rows as a table in Markdown, each figure with its ratio to the floor's behind it.
+/// Formats the rows as a Markdown table. Each figure is followed by its ratio to the floor.
 #[must_use]
 pub fn table(rows: &[Row]) -> String {
     let lines = [HEADINGS.map(str::to_owned)].into_iter().chain(rows.iter().map(Row::cells));
@@ -185,7 +186,7 @@ pub(super) fn markdown(lines: &[Vec<String>], is_right_aligned: impl Fn(usize) -
     text
 }
 
-/// The best of the rows, in words.
+/// Summarizes the highest throughput and the lowest p50 latency in one line.
 #[must_use]
 pub fn headline(rows: &[Row], nodes: u8) -> String {
     let fastest = rows.iter().max_by(|one, other| one.rate.total_cmp(&other.rate));
@@ -200,8 +201,8 @@ pub fn headline(rows: &[Row], nodes: u8) -> String {
         rate.insert(place, ',');
     }
     format!(
-        "this machine: {rate} requests a second with {} open (mode {}), half of them answered within {:.0} us with {} open (mode {}); {nodes} nodes, \
-         kernel UDP",
+        "this machine: {rate} requests/s with {} in flight (mode {}), p50 {:.0} us with {} in flight (mode {}), \
+         {nodes} nodes, kernel UDP",
         fastest.open, fastest.mode, quickest.p50_us, quickest.open, quickest.mode
     )
 }
@@ -260,8 +261,8 @@ mod tests {
         let one = Row { open: 1, p50_us: 43.7, mode: "hovercraft".into(), ..row() };
         let many = Row { open: 256, rate: 1_234_567.0, ..row() };
         let said = headline(&[one, many], 3);
-        assert!(said.contains("1,234,567 requests a second with 256 open (mode raft)"), "{said}");
-        assert!(said.contains("within 44 us with 1 open (mode hovercraft); 3 nodes"), "{said}");
+        assert!(said.contains("1,234,567 requests/s with 256 in flight (mode raft)"), "{said}");
+        assert!(said.contains("p50 44 us with 1 in flight (mode hovercraft), 3 nodes"), "{said}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A closed loop over TCP: a number of writes open at a time, the next one as soon as one has ended.
+//! A closed-loop TCP client that keeps a fixed number of writes in flight.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddrV4, TcpStream};
@@ -15,38 +15,39 @@ use super::redis::Commands;
 use crate::bench::Options;
 use crate::floor::{FloorReport, sum_up};
 
-/// Silence after which nothing is expected any more.
+/// The load fails after this much silence from the server.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// Keys that are written, in turn.
+/// The number of keys, which are written in rotation.
 const KEYS: u32 = 100_000;
 
-/// What the client is to do.
+/// The client's parameters.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// Whom it speaks to.
+    /// The system under test.
     pub system: System,
-    /// Where writes go.
+    /// The address that accepts writes.
     pub to: SocketAddrV4,
-    /// Writes open at a time.
+    /// Writes in flight.
     pub open: u32,
-    /// Bytes of a value.
+    /// Value size in bytes.
     pub value: usize,
-    /// Not measured, at the start.
+    /// Warm-up time, which is not measured.
     pub warm: Duration,
-    /// Measured.
+    /// Measurement time.
     pub length: Duration,
 }
 
 /// One connection's protocol.
 pub(super) trait Speak {
-    /// What comes before the first write.
+    /// Writes the handshake that precedes the first write.
     fn greet(&mut self, _out: &mut Vec<u8>) {}
 
-    /// One more write.
+    /// Encodes one write.
     fn write(&mut self, now: Duration, key: &[u8], value: &[u8], out: &mut Vec<u8>);
 
-    /// Takes what came; returns how much of it. Each write that ended is told to `ended`: when it began, and whether it went well.
+    /// Consumes received bytes and returns their count. Calls `ended` with the start time and success of each completed
+    /// write.
     fn take(
         &mut self,
         came: &[u8],
@@ -64,7 +65,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn open(system: System, to: SocketAddrV4) -> anyhow::Result<Self> {
-        let stream = TcpStream::connect(to).with_context(|| format!("nobody is at {to}"))?;
+        let stream = TcpStream::connect(to).with_context(|| format!("cannot connect to {to}"))?;
         stream.set_nodelay(true)?;
         let speaks: Box<dyn Speak> = match system {
             System::Redis => Box::new(Commands::default()),
@@ -85,11 +86,11 @@ impl Link {
     }
 }
 
-/// Runs a load; prints when it begins, as every client does whose time is metered.
+/// Runs a load. Prints a `begin` event first, like every client whose CPU time is measured.
 ///
 /// # Errors
 ///
-/// When a connection fails, or nothing is heard for long.
+/// If a connection fails, or the server stops answering.
 pub fn load(load: Load) -> anyhow::Result<FloorReport> {
     load_with(load, &Options::default())
 }
@@ -137,7 +138,7 @@ pub fn load_with(load: Load, options: &Options) -> anyhow::Result<FloorReport> {
         let patience =
             rustix::event::Timespec { tv_sec: SILENCE.as_secs().cast_signed(), tv_nsec: 0 };
         match epoll::wait(&epoll, spare_capacity(&mut events), Some(&patience)) {
-            Ok(0) => bail!("{} is silent, {open} writes open", load.system.word()),
+            Ok(0) => bail!("{} does not answer, {open} writes in flight", load.system.word()),
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
@@ -164,14 +165,14 @@ pub fn load_with(load: Load, options: &Options) -> anyhow::Result<FloorReport> {
     Ok(sum_up(&mut latencies, load.length, report))
 }
 
-/// Connections enough for all that is open.
+/// The number of connections needed for the writes in flight.
 fn connect(load: &Load, connections: u32) -> anyhow::Result<Vec<Link>> {
-    // `WAIT` holds up its connection; streams hold up none.
+    // `WAIT` blocks its connection. HTTP/2 streams do not.
     let count = if load.system == System::Redis { load.open } else { connections };
     (0..count).map(|_| Link::open(load.system, load.to)).collect()
 }
 
-/// Reads what is there, without waiting: the connection is readable.
+/// Reads the available bytes from a readable connection, without blocking.
 pub(super) fn read(link: &mut Link, ended: &mut Vec<(Duration, bool)>) -> anyhow::Result<()> {
     let mut buffer = [0; 1 << 14];
     let count = link.stream.read(&mut buffer)?;

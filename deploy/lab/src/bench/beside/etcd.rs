@@ -1,4 +1,4 @@
-//! etcd: three members, and as much of HTTP/2 (RFC 9113) and gRPC as a put takes.
+//! Runs three etcd members, and implements the parts of HTTP/2 (RFC 9113) and gRPC that a put needs.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddrV4;
@@ -54,7 +54,8 @@ const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const FRAME_HEAD: usize = 9;
 
-/// What a connection may send at first, and what of ours a server may (nothing is ever given back: that is enough for 30 million puts).
+/// The initial send window, and the window granted to the server. That one is never replenished, and lasts for 30
+/// million puts.
 const FIRST_WINDOW: i64 = 65_535;
 const OUR_WINDOW: u32 = 0x7fff_ffff - 65_535;
 
@@ -62,18 +63,19 @@ const OUR_WINDOW: u32 = 0x7fff_ffff - 65_535;
 #[derive(Debug)]
 pub(super) struct Streams {
     next: u32,
-    /// Bytes that may be sent.
+    /// The remaining send window in bytes.
     window: i64,
-    /// By stream: when it began, and whether an answer came.
+    /// Each stream's start time, and whether its reply has arrived.
     open: HashMap<u32, (Duration, bool)>,
-    /// Writes for which the window has no room yet.
+    /// Writes that are waiting for send window.
     held: VecDeque<(Duration, Vec<u8>)>,
     headers: Vec<u8>,
 }
 
 impl Default for Streams {
     fn default() -> Self {
-        // Places in the static table (RFC 7541, appendix A): method POST, scheme http; then names with values of our own.
+        // Indexes in the static table (RFC 7541, appendix A) for method POST and scheme http, then indexed names with
+        // literal values.
         let mut headers = vec![0x83, 0x86];
         let mut add = |name: &[u8], value: &str| {
             headers.extend_from_slice(name);
@@ -132,12 +134,12 @@ impl Speak for Streams {
             match kind {
                 SETTINGS if flags & ACK == 0 => frame(out, SETTINGS, ACK, 0, &[]),
                 PING if flags & ACK == 0 => frame(out, PING, ACK, 0, payload),
-                AWAY => bail!("etcd ends the connection: {}", String::from_utf8_lossy(payload)),
+                AWAY => bail!("etcd closed the connection: {}", String::from_utf8_lossy(payload)),
                 WINDOW if stream == 0 => {
                     let more = payload.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes));
                     self.window += i64::from(more & 0x7fff_ffff);
                 }
-                // An answer has a revision, so it is no empty message.
+                // A reply contains a revision, so it is never an empty message.
                 DATA if payload.len() > MESSAGE_HEAD => {
                     self.open.entry(stream).and_modify(|open| open.1 = true);
                 }
@@ -162,7 +164,7 @@ impl Speak for Streams {
     }
 }
 
-/// Bytes before a message of gRPC: not compressed, and its length.
+/// The size of a gRPC message's prefix: the compression flag and the length.
 const MESSAGE_HEAD: usize = 5;
 
 /// A `PutRequest`: fields 1 and 2 are key and value.
@@ -191,7 +193,7 @@ fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     out.extend_from_slice(payload);
 }
 
-/// The first whole frame: kind, flags, stream, payload.
+/// The first complete frame: kind, flags, stream and payload.
 fn first_frame(bytes: &[u8]) -> Option<(u8, u8, u32, &[u8])> {
     let &[a, b, c, kind, flags, s, t, u, v] = bytes.first_chunk::<FRAME_HEAD>()?;
     let length = usize::try_from(u32::from_be_bytes([0, a, b, c])).ok()?;

@@ -1,4 +1,4 @@
-//! Redis or Valkey: a leader and two replicas, nothing written to disk, or each write synced.
+//! Runs Redis or Valkey with a primary and two replicas, either without persistence or with every write synced.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddrV4, TcpStream};
@@ -11,7 +11,7 @@ use anyhow::bail;
 use super::client::Speak;
 use super::{Members, free};
 
-/// A write that replicas acknowledge slower than this meets some that are not ready yet.
+/// A slower acknowledgement means that a replica is not ready yet.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
 pub(super) fn start(
@@ -37,7 +37,7 @@ pub(super) fn start(
     members.until(|| Ok(follow(leader, replicas)?.then_some(leader)))
 }
 
-/// Whether both replicas acknowledge three writes at once.
+/// Whether both replicas acknowledge three writes promptly.
 fn follow(leader: SocketAddrV4, replicas: usize) -> anyhow::Result<bool> {
     let began = Instant::now();
     let mut stream = TcpStream::connect(leader)?;
@@ -58,7 +58,7 @@ fn follow(leader: SocketAddrV4, replicas: usize) -> anyhow::Result<bool> {
     Ok(began.elapsed() < AT_ONCE)
 }
 
-/// One connection, with one write open at a time: `SET`, and `WAIT` for a replica.
+/// One connection with one write in flight: `SET`, then `WAIT` for a replica.
 #[derive(Debug, Default)]
 pub(super) struct Commands {
     began: Duration,
@@ -81,14 +81,14 @@ impl Speak for Commands {
             came.split_inclusive(|&byte| byte == b'\n').filter(|line| line.ends_with(b"\n"));
         let (Some(set), Some(wait)) = (lines.next(), lines.next()) else { return Ok(0) };
         if let Some(line) = [set, wait].into_iter().find(|line| line.starts_with(b"-")) {
-            bail!("redis refuses: {}", String::from_utf8_lossy(line).trim());
+            bail!("Redis replied with an error:  {}", String::from_utf8_lossy(line).trim());
         }
         ended.push((self.began, wait.starts_with(b":") && !wait.starts_with(b":0")));
         Ok(set.len() + wait.len())
     }
 }
 
-/// A command in the form that servers read.
+/// Encodes a command in RESP.
 fn command(out: &mut Vec<u8>, words: &[&[u8]]) {
     out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
     for word in words {

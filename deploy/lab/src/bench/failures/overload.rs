@@ -21,7 +21,7 @@ const CLOSED_LOOP: &str = "--open 16";
 const WINDOW: Duration = Duration::from_millis(200);
 const WINDOWS: u32 = 50;
 
-/// The share of the capacity at which throughput is back. It leaves room for the noise of a short window.
+/// The share of the capacity at which throughput counts as recovered. It allows for the noise of a short window.
 const RECOVERED: f64 = 0.8;
 
 const FIGURES: [Figure; 6] = [

@@ -1,4 +1,4 @@
-//! Connections that each send again when all of their replies have come.
+//! A closed-loop client. Each connection sends its next pipeline when all replies have arrived.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -19,7 +19,7 @@ const SILENCE: Timespec = Timespec { tv_sec: 20, tv_nsec: 0 };
 struct Link {
     socket: TcpStream,
     came: Vec<u8>,
-    /// Replies, and elements of them, that have yet to come.
+    /// Outstanding replies and reply elements.
     missing: usize,
     sent_at: Instant,
 }
@@ -37,10 +37,10 @@ impl Link {
         self.came.extend_from_slice(&buffer[..len]);
         let (mut rest, mut taken) = (&self.came[..], 0);
         while let Some(line) = resp::line(&mut rest) {
-            // No replica has it, or a scan has found nothing.
+            // Fail if no replica acknowledged the write, or a scan found nothing.
             ensure!(
                 !matches!(line, [] | [b'-', ..] | b":0" | b"*0"),
-                "the server answers {}",
+                "unexpected reply from the server: {}",
                 line.escape_ascii()
             );
             let count =
@@ -70,7 +70,7 @@ impl Clients {
         Ok(all)
     }
 
-    /// Sends for so long, and waits for the rest. The report counts pipelines.
+    /// Sends for the given time and waits for the outstanding replies. The report counts pipelines.
     pub(super) fn load(
         &mut self,
         work: &mut Work,
@@ -85,7 +85,7 @@ impl Clients {
         while open > 0 {
             events.clear();
             match epoll::wait(&*epoll, spare_capacity(&mut events), Some(&SILENCE)) {
-                Ok(0) => bail!("the server is silent"),
+                Ok(0) => bail!("the server does not answer"),
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
                 Err(error) => return Err(error.into()),
             }

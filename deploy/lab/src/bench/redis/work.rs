@@ -1,4 +1,4 @@
-//! What the clients send.
+//! The workloads of `bench-redis`.
 
 use std::net::SocketAddr;
 
@@ -11,7 +11,7 @@ use crate::redis::Client;
 const KEYS: u32 = 100_000;
 const RECORDS: u32 = 10_000;
 
-/// A record is a hash of ten fields of 100 bytes; a sorted set has the order of the keys. Each operation is one call of a function.
+/// A record is a hash with ten fields of 100 bytes. A sorted set orders the keys. Each operation is one function call.
 const LIBRARY: &str = "#!lua name=ycsb
 redis.register_function('insert', function(keys, fields)
   redis.call('hset', keys[1], unpack(fields))
@@ -24,13 +24,13 @@ redis.register_function{function_name = 'scan', flags = {'no-writes'}, callback 
 end}";
 
 pub(super) enum Work {
-    /// Of 24 bytes.
+    /// `SET` commands with 24-byte values.
     Sets { pipeline: usize, waits: bool, key: u32 },
-    /// YCSB-E: 95 % scans of 1 to 10 records, from a key that is drawn by Zipf's law (0.99), and 5 % inserts.
+    /// YCSB-E: 95 % scans of 1 to 10 records from a Zipf-distributed key (0.99), and 5 % inserts.
     Ycsb { draw: Box<StdRng>, shares: Vec<f64>, records: u32 },
 }
 
-/// Scattered over the order.
+/// A record's key. Consecutive records are scattered over the key order.
 fn key(record: u64) -> String {
     format!("user{:016x}", record.wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
@@ -50,7 +50,7 @@ impl Work {
         Self::Sets { pipeline, waits, key: 0 }
     }
 
-    /// Gives the server its first records.
+    /// Loads the initial records into the server.
     pub(super) fn ycsb(address: SocketAddr) -> anyhow::Result<Self> {
         let mut client = Client::to(address)?;
         client.ask(&["flushall"])?;
@@ -74,12 +74,12 @@ impl Work {
         if matches!(self, Self::Sets { .. }) { "SET" } else { "YCSB-E" }
     }
 
-    /// Operations that are sent at a time.
+    /// Operations per pipeline.
     pub(super) fn pipeline(&self) -> usize {
         if let Self::Sets { pipeline, .. } = self { *pipeline } else { 1 }
     }
 
-    /// Writes them; how many replies will come.
+    /// Writes the next pipeline. Returns the number of expected replies.
     pub(super) fn next(&mut self, out: &mut Vec<u8>) -> usize {
         match self {
             Self::Sets { pipeline, waits, key } => {
