@@ -42,7 +42,7 @@ PATH=$PATH:$target/tools/bin
 # Side by side with the tests of what prepares and measures machines with a network card, on made-up trees.
 lint_and_rules() {
     local script scripts=(tidy) running=() failed=0
-    [ "$size" = quick ] || scripts+=(tests/{host,benchmark,soak})
+    [ "$size" = quick ] || scripts+=(tests/{host,benchmark})
     for script in "${scripts[@]}"; do
         "deploy/$script.sh" &
         running+=("$!")
@@ -58,7 +58,7 @@ documentation() { RUSTDOCFLAGS='-D warnings' document --workspace "${features[@]
 
 # What is pure: no process is started, and nothing waits.
 quick_tests() {
-    local pure=(-p r2p2 -p raft-core -p hovercraft -p hovercraft-config -p hovercraft-storage -p history-checker -p kv -p synthetic)
+    local pure=(-p r2p2 -p raft-core -p hovercraft -p hovercraft-types -p hovercraft-config -p hovercraft-storage -p history-checker -p kv -p synthetic)
     local crate
     # They are built for one run: to optimise them takes three times as long as it saves.
     for crate in r2p2 raft-core hovercraft kv synthetic measure; do

@@ -143,7 +143,7 @@ fn a_node_that_cannot_serves_and_says_so() {
     let lab = loaded(plan);
     let status = status_with(&lab, "node 1: not in the kernel, its log says why: ");
     let log = std::fs::read_to_string(lab.view.path.join("node-1.log")).unwrap();
-    assert!(log.contains("packets go past tc"), "{log}");
+    assert!(log.contains("packets bypass tc"), "{log}");
     let metrics = lab.view.ask(1, "GET", "/metrics").unwrap().body;
     assert!(String::from_utf8_lossy(&metrics).contains("hovercraft_in_kernel{part=\"tc\"} 0"));
     assert!(status.contains("node 1: in the kernel: af_xdp"), "{status}");

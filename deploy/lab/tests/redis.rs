@@ -83,7 +83,7 @@ fn a_cluster_begins_with_a_dump_and_its_clients_outlive_each_of_its_servers() {
             writer.ask(&["evalsha", str::from_utf8(script.bytes()).unwrap(), "0"]).unwrap();
         assert_eq!(counted.bytes(), (7 + node).to_string().as_bytes());
         until(|| lab.view.dead() == [node]);
-        assert!(lab.view.tail_of_log(node).contains("-server was ended by signal 9"));
+        assert!(lab.view.tail_of_log(node).contains("-server was killed by signal 9"));
         lab.act(&Action::Restart { node: Target::Dead }).unwrap();
         until(|| lab.view.status(node).is_ok_and(|it| takes_part(&it) && it.applied == it.last));
     }

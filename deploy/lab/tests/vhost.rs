@@ -156,7 +156,7 @@ fn a_second_switch_is_refused_and_an_asked_one_ends_tidily() {
     let second = second.unwrap();
     let said = String::from_utf8_lossy(&[second.stdout, second.stderr].concat()).into_owned();
     assert_eq!(second.status.code(), Some(1), "{said}");
-    assert!(said.contains("switch-1.sock a living process listens already"), "{said}");
+    assert!(said.contains("switch-1.sock. Stop it first"), "{said}");
     // The first one was not harmed by the look.
     at_last(&lab, &["put", "key", "value"]);
     // A thread that is stalled for a second counts as stuck until its next turn.

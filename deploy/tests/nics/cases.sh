@@ -124,7 +124,7 @@ case_nothing_received() {
 
 case_no_offloads() {
     on_dpdk 'dpdk: (offloads: false),'
-    logged 'IPv4 by software, UDP by software, groups heard: AllGroups' || fail 'offloads are in use'
+    logged 'IPv4 by software, UDP by software, multicast filter: AllGroups' || fail 'offloads are in use'
     serves
     off_dpdk
 }

@@ -62,7 +62,7 @@ fn the_last_backup_outlives_a_cluster_that_was_born_empty() {
 
     wait_for("word of the birth", || {
         let (code, health, _) = said(&ctl(&files.config, &["health"]));
-        (code == Some(0) && health.contains("was born EMPTY")).then_some(())
+        (code == Some(0) && health.contains("was bootstrapped EMPTY")).then_some(())
     });
     let (health, _) = json(&files.config, &["health", "--json"]);
     assert!(health["healthy"] == true && health["notes"].as_array().unwrap().len() == 1);

@@ -107,7 +107,7 @@ fn each_key_may_what_the_file_says_and_strangers_nothing() {
         assert_ne!(browse(&files, path, ""), "401");
     }
     let (code, _, why) = under(&files, "write", "reload");
-    assert!(code != Some(0) && why.contains("takes one that may operate"), "{why}");
+    assert!(code != Some(0) && why.contains("needs a key that may operate"), "{why}");
     for (key, args) in [("read", "status"), ("read", "compare"), ("operate", "reload")] {
         wait_for(args, || (under(&files, key, args).0 == Some(0)).then_some(()));
     }
@@ -149,11 +149,11 @@ fn a_living_cluster_is_closed_and_a_key_stays_gone_whatever_files_say() {
     assert!(why.contains("this node does not know"), "{why}");
     wait_for("word of the difference", || {
         let (_, health, _) = said(&ctl(&files.config, &["health"]));
-        health.contains("lets other clients in than").then_some(())
+        health.contains("access list differs from").then_some(())
     });
 
     std::fs::write(&files.config, files.cluster.to_ron()).unwrap();
-    assert!(said(&ctl(&files.config, &["clients", "apply"])).2.contains("say --open"));
+    assert!(said(&ctl(&files.config, &["clients", "apply"])).2.contains("Pass --open"));
     assert_eq!(said(&ctl(&files.config, &["clients", "apply", "--open"])).0, Some(0));
     assert_eq!(increment_once(&mut files.client(), b"n"), 4);
 }

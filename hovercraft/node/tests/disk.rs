@@ -105,7 +105,7 @@ fn hc15b_a_torn_write_is_cut_damage_is_named_and_a_wiped_folder_is_a_new_life() 
     let mut client = files.client();
     let life = files.status(3).unwrap().incarnation;
     assert!(
-        verify(&files, 3).1["message"].as_str().unwrap().contains("a node runs on this folder")
+        verify(&files, 3).1["message"].as_str().unwrap().contains("a running node is using this")
     );
     let found = wait_for("a log that ends within a file", || {
         increment_once(&mut client, b"n");

@@ -136,7 +136,7 @@ fn a_fourth_node_comes_votes_and_goes() {
     let rest: Vec<u64> = [1, 2, 3, 4].into_iter().filter(|&id| id != u64::from(leader)).collect();
     all_vote(config, &rest);
     let (code, list, _) = ctl(config, &["members", "list"]);
-    assert!(code == 0 && list.contains("is no member"), "{list}");
+    assert!(code == 0 && list.contains("is not a member"), "{list}");
     increment(&mut client, b"n", 200);
 }
 
@@ -182,7 +182,7 @@ fn refusals_say_what_to_do() {
     let taken = files.cluster.groups[0].members[1].data.to_string();
     let quick = ["--timeout", "2s"];
     for (args, code, words) in [
-        ([&["add", "--id", "1"], &free[..]].concat(), 1, "member already"),
+        ([&["add", "--id", "1"], &free[..]].concat(), 1, "already a member"),
         (
             vec!["add", "--id", "4", "--data", &*taken, "--admin", &*scene.place[1]],
             1,
@@ -193,9 +193,9 @@ fn refusals_say_what_to_do() {
             1,
             "data must be",
         ),
-        (vec!["promote", "--id", "2"], 1, "votes already"),
+        (vec!["promote", "--id", "2"], 1, "already a voter"),
         (vec!["promote", "--id", "9"], 1, "`members add` adds one"),
-        (vec!["remove", "--id", "9"], 1, "is no member"),
+        (vec!["remove", "--id", "9"], 1, "is not a member"),
         ([&["replace", "--id", "2"], &free[..]].concat(), 1, "stop that process"),
         (vec!["promote", "--id", "16"], 2, "1..=15"),
     ] {
@@ -282,7 +282,7 @@ fn top_draws_on_a_terminal_until_q_and_prints_one_frame_elsewhere() {
     assert!(drawn > 0);
     keys.write_all(b"q").unwrap();
     let all = read("over");
-    assert!(all.contains("left 0") && all.contains("q ends"), "{all:?}");
+    assert!(all.contains("left 0") && all.contains("q quits"), "{all:?}");
     assert!(all.contains("\x1b[?25h\x1b[?1049l"), "page and cursor are given back: {all:?}");
     assert!(all.contains("icanon") && !all.contains("-icanon"), "and the mode: {all:?}");
 }

@@ -71,7 +71,7 @@ fn in_a_browser(files: &Files, leader: u8, dead: u8) {
             }
         }
         assert!(page.contains("HovercRaft: accounts"), "{page}");
-        assert!(page.contains(&silent), "{page}");
+        assert!(page.contains(&silent) && page.contains("service kv"), "{page}");
         assert!(page.contains(&format!("node {leader}<span>leader</span>")), "{page}");
         assert_eq!(page.matches("<details>").count(), 16, "{page}");
         // The page checks itself that it does not scroll sideways at any width.

@@ -136,11 +136,11 @@ fn hc13_a_key_file_that_cannot_be_taken_changes_nothing() {
     };
     let (old, new) = ("09".repeat(32), "5a".repeat(32));
     refused("0909", "line 1: has 4 characters, must have 64 hex digits");
-    refused(&format!("{old}\n{}", "5z".repeat(32)), "line 2: character 2 is no hex digit");
+    refused(&format!("{old}\n{}", "5z".repeat(32)), "line 2: character 2 is not a hex digit");
     refused(&format!("{old}\n{new}\n{}", "33".repeat(32)), "line 3: a third key");
-    refused("# nothing\n", "holds no key");
+    refused("# nothing\n", "contains no key");
     refused(&new, "the first key, ");
-    refused(&format!("{new}\n{old}"), &format!("the first key, {}, is one that", check(NEW)));
+    refused(&format!("{new}\n{old}"), &format!("the first key, {}, is not accepted", check(NEW)));
     std::fs::remove_file(&path).unwrap();
     let process: &Process = &nodes[0];
     process.signal("-HUP");

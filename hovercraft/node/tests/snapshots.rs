@@ -80,7 +80,7 @@ fn a_backup_is_whole_or_not_there() {
     assert!(code == 1 && text.contains("WRONG"), "{code}: {text}");
     fs::write(&spoiled, &whole[..whole.len() / 2]).unwrap();
     let (code, _, why) = snapshot(&files.config, &["show", spoiled.to_str().unwrap()]);
-    assert!(code == 1 && why.contains("no whole snapshot"), "{code}: {why}");
+    assert!(code == 1 && why.contains("not a valid snapshot"), "{code}: {why}");
 
     // Without the key no data is returned, and the existing file is kept.
     let config = files.config.with_file_name("stranger.ron");

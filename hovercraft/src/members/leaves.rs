@@ -8,7 +8,7 @@
 //!   vote. Its next incarnation then has the vote.
 //! - L2. A member counts as present only if it replied to a round that this leader opened after the request to stop. So
 //!   a member that died earlier is noticed. A member that accepts permission to stop sends nothing more
-//!   (`replica/leave.rs`). Every later leader therefore notices its absence, and need not know of permissions from
+//!   (`replica/membership/leave.rs`). Every later leader therefore notices its absence, and need not know of permissions from
 //!   earlier terms.
 //! - L3. A present member has acknowledged all entries that were committed at the time of the request. Those entries
 //!   stay in a majority's memory.

@@ -119,7 +119,7 @@ fn two_volumes_that_were_not_mounted_in_turn_are_a_lost_majority() {
     put_back(&site, 1, "volume-1");
     put_back(&site, 2, "volume-2");
     site.start(&[1, 2]);
-    site.advises(1, "replaced", "see what is said of the cluster");
+    site.advises(1, "replaced", "See the cluster's findings");
     site.advises(0, "quorum", "`hovercraft-ctl snapshot save FILE`");
     site.run(Step::SaveSurvivors, 0, &[]);
     site.restore();

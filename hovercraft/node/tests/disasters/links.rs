@@ -97,7 +97,7 @@ fn an_igmp_querier_is_started(on_disk: bool) {
 }
 
 fn multicast_is_replaced_by_unicast(on_disk: bool) {
-    let Some(mut site) = lose_multicast(on_disk, "write `fan_out: unicast`") else { return };
+    let Some(mut site) = lose_multicast(on_disk, "use `fan_out: unicast`") else { return };
     site.edit("fan_out: multicast", "fan_out: unicast");
     restart_all(&mut site);
     site.assert_whole();
@@ -108,7 +108,7 @@ fn a_slow_link_is_repaired(on_disk: bool) {
     let Some(mut site) = Site::in_namespaces(on_disk, "") else { return };
     site.serve();
     site.network().drop_packets(3, "limit rate over 5 kbytes/second");
-    under_load(&site, || drop(site.advises(3, "lag", "look at its machine and network")));
+    under_load(&site, || drop(site.advises(3, "lag", "Check its machine and network")));
     site.write(3);
     site.network().stop_dropping(3);
     site.assert_whole();
@@ -127,7 +127,7 @@ fn a_short_log_is_enlarged(on_disk: bool) {
     site.network().drop_packets(3, slow);
     increment(&mut site.files.client(), b"load", 2_000);
     site.start(&[3]);
-    under_load(&site, || drop(site.advises(3, "log", "send less until it has caught up")));
+    under_load(&site, || drop(site.advises(3, "log", "Reduce the load until it has caught up")));
     site.assert_whole();
     site.edit("log_entries: 1024", "log_entries: 65536");
     restart_all(&mut site);

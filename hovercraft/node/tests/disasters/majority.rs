@@ -76,7 +76,7 @@ fn voters_with_directories_are_started_again() {
     site.start(&[1, 2, 3]);
     site.assert_whole();
     let notes = site.health()["notes"].to_string();
-    assert!(notes.contains("was born EMPTY"), "the note outlasts a restart: {notes}");
+    assert!(notes.contains("was bootstrapped EMPTY"), "the note outlasts a restart: {notes}");
 }
 
 #[test]

@@ -174,7 +174,7 @@ fn a_node_of_another_cluster_is_stopped(on_disk: bool) {
     fs::write(&other, alone.replace(".3:8200", ".3:8300").replace(".7:8200", ".8:8200")).unwrap();
     site.stop(&[3]);
     let stranger = site.spawn(3, &other);
-    site.advises(0, "cluster", "stop those that were born beside");
+    site.advises(0, "cluster", "Stop the nodes that bootstrapped a second");
     drop(stranger);
     site.start(&[3]);
     site.assert_whole();
@@ -190,7 +190,7 @@ fn a_stopping_node_ends_when_the_others_are_back() {
     site.stop(&[3]);
     site.write(3);
     site.nodes[&2].signal("-TERM");
-    site.advises(2, "stays", "wait: it ends when the others can do without it");
+    site.advises(2, "stays", "It exits when the other nodes no longer need it");
     site.start(&[3]);
     assert_eq!(site.nodes.get_mut(&2).unwrap().end(), Some(0));
     site.start(&[2]);
@@ -211,7 +211,7 @@ fn an_overloaded_cluster_gets_less_load(on_disk: bool) {
         });
         wait_for("advice for an overload", || {
             site.findings().into_iter().find(|(_, one)| {
-                one["check"] == "room" && one["remedy"].as_str().unwrap().contains("less load")
+                one["check"] == "room" && one["remedy"].as_str().unwrap().contains("Reduce the load")
             })
         });
         is_reported.store(true, Relaxed);

@@ -16,8 +16,8 @@ macro_rules! steps {
 steps! {
     EmptyDirectory = "Replace one node's directory" 0,
     StartRestored = "Restore a backup" 0,
-    SaveSurvivors = "The majority is lost" 0,
-    RecoverSurvivors = "The majority is lost" 1,
+    SaveSurvivors = "Recovering from a lost majority" 0,
+    RecoverSurvivors = "Recovering from a lost majority" 1,
     ShowInterrupted = "A request hangs or kills the service" 0,
     Skip = "A request hangs or kills the service" 1,
     UpTo = "A request hangs or kills the service" 2,
@@ -25,7 +25,7 @@ steps! {
     Compare = "States differ" 0,
     SaveTrusted = "States differ" 1,
     RecoverHistory = "A disk went back in time" 0,
-    Verify = "Files are damaged or missing" 0,
+    Verify = "Disk corruption or missing files" 0,
     RecoverCopies = "A copy of a cluster" 0,
     SaveForNewCluster = "A change that needs a new cluster" 0,
 }
