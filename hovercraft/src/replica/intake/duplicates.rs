@@ -75,7 +75,7 @@ impl Replica {
                 Some((index, Named::Retry)) => {
                     self.pool.give_back(request.body);
                     if planted::is(Plant::Hc7dEarly) && self.leads() {
-                        return self.refuse_asker(&asker, Reason::UnknownSession);
+                        return self.refuse_asker(&asker, Reason::AboveWindow);
                     }
                     return self.note_retry(index, asker);
                 }
