@@ -41,8 +41,8 @@
 //!
 //! let id = NodeId::new(0).expect("below 16");
 //! let me = Member { id, incarnation: Incarnation::from_wire(1) };
-//! let birth = Configuration { voters: vec![me], ..Configuration::<()>::default() };
-//! let mut raft = Raft::new(me, Config::default(), birth, Start::default(), 42, Instant::ZERO);
+//! let initial = Configuration { voters: vec![me], ..Configuration::<()>::default() };
+//! let mut raft = Raft::new(me, Config::default(), initial, Start::default(), 42, Instant::ZERO);
 //! let mut committed = LogIndex::ZERO;
 //!
 //! // The driver's loop: what is due, what arrived, the end of the burst, and after each the outputs.

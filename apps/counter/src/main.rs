@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 use counter::Counter;
 
+hovercraft_node::use_jemalloc!();
+
 fn main() -> ExitCode {
     hovercraft_node::run("counter", Counter::default)
 }
