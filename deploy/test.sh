@@ -54,6 +54,11 @@ lint_and_rules() {
     return "$failed"
 }
 
+# What a user's service and client build with `default-features = false`.
+lint_lean() {
+    cargo clippy --locked -p hovercraft-node -p hovercraft-client --no-default-features --lib -- -D warnings
+}
+
 documentation() { RUSTDOCFLAGS='-D warnings' document --workspace "${features[@]}"; }
 
 # What is pure: no process is started, and nothing waits.
@@ -259,6 +264,7 @@ if [ "$size" = quick ]; then
     step 'unit tests and scripts' quick_tests
 else
     step 'lint without DPDK' cargo clippy --locked --workspace -- -D warnings
+    step 'lint without default features' lint_lean
     step 'released API, and links in its documentation' deploy/api.sh
     step 'tests, built' build_tests
     step 'tests' tests
