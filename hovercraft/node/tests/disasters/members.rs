@@ -211,7 +211,8 @@ fn an_overloaded_cluster_gets_less_load(on_disk: bool) {
         });
         wait_for("advice for an overload", || {
             site.findings().into_iter().find(|(_, one)| {
-                one["check"] == "room" && one["remedy"].as_str().unwrap().contains("Reduce the load")
+                one["check"] == "room"
+                    && one["remedy"].as_str().unwrap().contains("Reduce the load")
             })
         });
         is_reported.store(true, Relaxed);
