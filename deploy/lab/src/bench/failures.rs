@@ -12,6 +12,7 @@ mod catchup;
 mod failover;
 mod loss;
 mod overload;
+mod slow_rdb;
 mod table;
 mod throughput;
 
@@ -57,6 +58,10 @@ pub enum Case {
     Replies,
     /// Throughput with 64 clients that have one request open each.
     Clients,
+    /// Throughput with one client that has 256 requests in flight.
+    Pipelined,
+    /// A Redis node returns while an RDB file takes 10 s to write.
+    Rdb,
 }
 
 /// Runs the cases, prints the table and writes the JSON file. Returns whether every figure was measured.
@@ -107,6 +112,8 @@ impl Case {
             Self::Backlog => catchup::backlog_rows(setup),
             Self::Replies => throughput::reply_rows(setup),
             Self::Clients => throughput::client_rows(setup),
+            Self::Pipelined => throughput::pipelined_rows(setup),
+            Self::Rdb => slow_rdb::rows(setup),
         }
     }
 }

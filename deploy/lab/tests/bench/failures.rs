@@ -68,6 +68,13 @@ fn a_few_cases_are_measured() {
 }
 
 #[test]
+fn a_redis_node_returns_after_a_slow_save() {
+    let rows = bench("rdb", "--cases rdb");
+    assert_eq!(cases(&rows), ["rdb"]);
+    check_measured(&rows);
+}
+
+#[test]
 fn a_failed_case_is_shown_and_the_next_one_runs() {
     let rows = bench("failed", "--cases replies,clients --node-program /nonexistent/node");
     assert_eq!(cases(&rows), ["replies", "clients"]);
@@ -92,14 +99,28 @@ fn all_cases_are_measured() {
     let arguments: Vec<String> =
         beside.iter().map(|system| format!("--beside {}", system.word())).collect();
     let rows = bench("all", &arguments.join(" "));
-    let all = ["loss", "kill", "silent", "overload", "snapshot", "backlog", "replies", "clients"];
+    let all = [
+        "loss",
+        "kill",
+        "silent",
+        "overload",
+        "snapshot",
+        "backlog",
+        "replies",
+        "clients",
+        "pipelined",
+        "rdb",
+    ];
     assert_eq!(cases(&rows), all);
     check_measured(&rows);
     for system in beside {
         let compared = rows.iter().filter(|row| row["beside"][system.word()].is_object());
         let compared: Vec<Value> = compared.cloned().collect();
-        let expected: &[&str] =
-            if system == System::Etcd { &["kill", "silent", "clients"] } else { &["clients"] };
+        let expected: &[&str] = if system == System::Etcd {
+            &["kill", "silent", "clients", "pipelined"]
+        } else {
+            &["clients", "pipelined"]
+        };
         assert_eq!(cases(&compared), expected);
     }
 }

@@ -142,7 +142,7 @@ fn fill(setup: &Setup<'_>, lab: &Lab, bytes: f64, per_write: f64) -> anyhow::Res
 }
 
 /// A follower, once all nodes are voters that have caught up.
-fn follower(setup: &Setup<'_>, lab: &mut Lab) -> anyhow::Result<u8> {
+pub(super) fn follower(setup: &Setup<'_>, lab: &mut Lab) -> anyhow::Result<u8> {
     lab.view
         .nodes()
         .try_for_each(|node| catch_up(&lab.view, node, limit(setup)).map(drop))
@@ -156,7 +156,7 @@ fn follower(setup: &Setup<'_>, lab: &mut Lab) -> anyhow::Result<u8> {
 }
 
 /// Restarts a node, and returns the seconds from the start of its process until it has caught up.
-fn restart(setup: &Setup<'_>, lab: &mut Lab, node: u8) -> anyhow::Result<f64> {
+pub(super) fn restart(setup: &Setup<'_>, lab: &mut Lab, node: u8) -> anyhow::Result<f64> {
     lab.restart(node)?;
     catch_up(&lab.view, node, limit(setup))
 }

@@ -9,8 +9,6 @@ use super::{NO_ANSWERS, Setup, interrupted, with_lab};
 use crate::bench::{self, Concurrency, Measured as _, Peers, System};
 use crate::cluster::Lab;
 
-const CLIENTS: u32 = 64;
-
 /// The sizes of the synthetic service's headers, which are also its shortest request and reply.
 const REQUEST_HEADER: u32 = 24;
 const REPLY_HEADER: u32 = 8;
@@ -22,7 +20,9 @@ const REPLIES: [Figure; 3] = [
 ];
 
 /// For each mode: its throughput, that over Redis, and that over etcd.
-const MODES: [(Mode, [Figure; 3]); 2] = [
+type Figures = [(Mode, [Figure; 3]); 2];
+
+const CLIENTS: Figures = [
     (
         Mode::Raft,
         [
@@ -36,6 +36,25 @@ const MODES: [(Mode, [Figure; 3]); 2] = [
         [
             ("hovercraft", "64 clients on loopback, hovercraft", "/s", None),
             ("hovercraft_over_redis", "hovercraft over Redis WAIT 1", "", Some(AtLeast(2.2))),
+            ("hovercraft_over_etcd", "hovercraft over etcd", "", None),
+        ],
+    ),
+];
+
+const PIPELINED: Figures = [
+    (
+        Mode::Raft,
+        [
+            ("raft", "256 in flight on loopback, raft", "/s", None),
+            ("raft_over_redis", "raft over Redis WAIT 1", "", None),
+            ("raft_over_etcd", "raft over etcd", "", None),
+        ],
+    ),
+    (
+        Mode::Hovercraft,
+        [
+            ("hovercraft", "256 in flight on loopback, hovercraft", "/s", None),
+            ("hovercraft_over_redis", "hovercraft over Redis WAIT 1", "", None),
             ("hovercraft_over_etcd", "hovercraft over etcd", "", None),
         ],
     ),
@@ -65,12 +84,20 @@ fn replies(setup: &Setup<'_>, lab: &Lab) -> anyhow::Result<[Cell; 3]> {
 }
 
 pub(super) fn client_rows(setup: &Setup<'_>) -> Vec<Row> {
-    let other = |&system: &System| (system, Cell::of(other_clients(setup, system)));
+    compared_rows(setup, Concurrency::clients(64), CLIENTS)
+}
+
+pub(super) fn pipelined_rows(setup: &Setup<'_>) -> Vec<Row> {
+    compared_rows(setup, Concurrency { open: 256, clients: 1 }, PIPELINED)
+}
+
+fn compared_rows(setup: &Setup<'_>, load: Concurrency, figures: Figures) -> Vec<Row> {
+    let other = |&system: &System| (system, Cell::of(other_throughput(setup, system, load)));
     let others: Vec<(System, Cell)> = setup.beside.iter().map(other).collect();
     let mut rows = Vec::new();
-    for (mode, [throughput, over_redis, over_etcd]) in MODES {
+    for (mode, [throughput, over_redis, over_etcd]) in figures {
         let plan = setup.on_loopback(mode, "synthetic");
-        let ours = Cell::of(with_lab(&plan, None, |lab| our_clients(setup, lab)));
+        let ours = Cell::of(with_lab(&plan, None, |lab| our_throughput(setup, lab, load)));
         rows.push(Row::new(throughput, ours.clone()).beside(&others));
         rows.extend(others.iter().map(|(system, theirs)| match system {
             System::Redis => Row::new(over_redis, ours.over(theirs)),
@@ -80,18 +107,19 @@ pub(super) fn client_rows(setup: &Setup<'_>) -> Vec<Row> {
     rows
 }
 
-fn our_clients(setup: &Setup<'_>, lab: &Lab) -> anyhow::Result<Cell> {
-    let arguments = format!("--open {CLIENTS} --sessions {CLIENTS} --workload stss_0_0_0");
+fn our_throughput(setup: &Setup<'_>, lab: &Lab, load: Concurrency) -> anyhow::Result<Cell> {
+    let arguments =
+        format!("--open {} --sessions {} --workload stss_0_0_0", load.open, load.clients);
     let round = |_| setup.run_load(lab, &arguments, setup.seconds(1.0))?.throughput();
     Ok(Cell::median(&(0..setup.rounds()).map(round).collect::<anyhow::Result<Vec<f64>>>()?))
 }
 
-fn other_clients(setup: &Setup<'_>, system: System) -> anyhow::Result<Cell> {
+fn other_throughput(setup: &Setup<'_>, system: System, load: Concurrency) -> anyhow::Result<Cell> {
     let plan = bench::Plan {
         clusters: Vec::new(),
         beside: vec![system],
         load_program: setup.load_program.to_owned(),
-        open: vec![CLIENTS],
+        open: vec![load.open],
         rounds: setup.rounds(),
         length: setup.seconds(1.0),
         request: REQUEST_HEADER,
@@ -100,7 +128,7 @@ fn other_clients(setup: &Setup<'_>, system: System) -> anyhow::Result<Cell> {
     let peers = Peers::new(&plan, system)?;
     let round = |_| {
         ensure!(!interrupted(), "interrupted");
-        let sample = peers.load(Concurrency::clients(CLIENTS))?;
+        let sample = peers.load(load)?;
         ensure!(sample.rate > 0.0, NO_ANSWERS);
         Ok(sample.rate)
     };
