@@ -41,6 +41,7 @@ mod config;
 mod congestion;
 mod contacts;
 mod fan_out;
+mod fast_path;
 mod link;
 mod loss;
 mod middleboxes;
@@ -50,7 +51,6 @@ mod retries;
 mod signing;
 mod strangers;
 mod transmit;
-mod usual;
 
 pub use config::{
     ClientConfig, ClientCounters, ConfigError, EVERY_SERVER, Event, Mode, OPEN_MAX, SubmitError,
@@ -66,7 +66,7 @@ use loss::Loss;
 use middleboxes::Way;
 use numbers::Numbers;
 use requests::{Open, Requests};
-use strangers::Strangers;
+use strangers::OtherClusters;
 
 /// A request up to this length fits into one packet in every form.
 const SHORT_MAX: usize = EXTENDED_PAYLOAD - MAC_LEN;
@@ -91,7 +91,7 @@ pub struct Client {
     preferred: usize,
     preferred_since: Instant,
     contacts: Contacts,
-    strangers: Strangers,
+    strangers: OtherClusters,
     fan_out: FanOut,
     way: Way,
     loss: Loss,
@@ -100,7 +100,7 @@ pub struct Client {
     heard_at: Instant,
     closing: bool,
     /// Whether the fast path is enabled.
-    short_way: bool,
+    fast_path: bool,
     /// Why the last attempt to open a session was refused. Cleared when a session opens.
     opening_refusal: Option<Reason>,
     /// Head of the packet being sent.
@@ -141,14 +141,14 @@ impl Client {
             preferred: 0,
             preferred_since: now,
             contacts: Contacts::new(&mut config, now),
-            strangers: Strangers::new(now),
+            strangers: OtherClusters::new(now),
             fan_out: FanOut::default(),
             way: Way::new(now),
             loss: Loss::new(config.retry_after),
             congestion: None,
             heard_at: Instant::ZERO,
             closing: false,
-            short_way: true,
+            fast_path: true,
             opening_refusal: None,
             head: Head::new(&Header::single(MessageKind::Request, Policy::Fixed, 0), None),
             asked: vec![0; EXTENDED_PAYLOAD],

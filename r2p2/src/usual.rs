@@ -50,10 +50,10 @@ impl<'a> UsualRequest<'a> {
     pub fn parse(datagram: &'a [u8]) -> Option<Self> {
         let (head, body) = datagram.split_first_chunk::<EXTENDED_LEN>()?;
         let [first, session, number, last] = words(head);
-        let is_usual = first & FIRST[1] == FIRST[0] && last & LAST[1] == LAST[0];
+        let is_fast = first & FIRST[1] == FIRST[0] && last & LAST[1] == LAST[0];
         let above_floor = last >> 32 & 0xFFFF;
         let is_named = (first >> 16 ^ number) & 0xFFFF == 0 && number > above_floor;
-        if !is_usual || !is_named || session == 0 || body.len() > EXTENDED_PAYLOAD {
+        if !is_fast || !is_named || session == 0 || body.len() > EXTENDED_PAYLOAD {
             return None;
         }
         Some(Self {
@@ -70,7 +70,7 @@ impl<'a> UsualRequest<'a> {
 
 /// An answer that is one packet.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct UsualAnswer<'a> {
+pub(crate) struct FastAnswer<'a> {
     pub(crate) session: u64,
     pub(crate) number: u64,
     pub(crate) executed: u64,
@@ -78,7 +78,7 @@ pub(crate) struct UsualAnswer<'a> {
     pub(crate) body: &'a [u8],
 }
 
-impl<'a> UsualAnswer<'a> {
+impl<'a> FastAnswer<'a> {
     /// `None` for any other packet, valid or not.
     #[inline]
     pub(crate) fn parse(datagram: &'a [u8]) -> Option<Self> {
@@ -89,9 +89,9 @@ impl<'a> UsualAnswer<'a> {
         let usual =
             u64::from_be_bytes([MAGIC, 40, 0x11, 0xC0, 0, 0, 0, 1]) | (number & 0xFFFF) << 16;
         let outcome = if last & FAILED == 0 { Outcome::Done } else { Outcome::Failed };
-        let is_usual =
+        let is_fast =
             first == usual && last & !FAILED == LAST[0] && body.len() <= EXTENDED_RESPONSE_PAYLOAD;
-        is_usual.then_some(Self {
+        is_fast.then_some(Self {
             session,
             number,
             executed: u64::from_be_bytes(*executed),

@@ -36,7 +36,7 @@ impl Client {
 
     /// Processes a packet that needs no further authentication.
     pub(super) fn take(&mut self, from: SocketAddr, datagram: &[u8]) {
-        if self.receive_usual(from, datagram).is_none() {
+        if self.receive_fast(from, datagram).is_none() {
             self.take_any(from, datagram);
         }
     }
@@ -53,7 +53,7 @@ impl Client {
             Err(error) => Err(error.into()),
         };
         match taken {
-            Ok(()) => self.way_leads_somewhere(),
+            Ok(()) => self.route_is_usable(),
             Err(reason) => {
                 if reason == DropReason::SecondAnswer && is_first_packet(datagram) {
                     self.on_second_answer();

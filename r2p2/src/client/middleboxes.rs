@@ -47,13 +47,13 @@ impl Client {
 
     /// An answer or a refusal came.
     #[inline]
-    pub(super) fn way_leads_somewhere(&mut self) {
+    pub(super) fn route_is_usable(&mut self) {
         self.way.heard_at = self.now;
     }
 
     /// Handles a timeout of a request sent at `sent_at`. If nothing else got a response for a while either, switches to
     /// the next route, or back to the first.
-    pub(super) fn check_way(&mut self, sent_at: Instant) {
+    pub(super) fn check_route(&mut self, sent_at: Instant) {
         let ways = self.config.middleboxes.len() + 1;
         let now = self.now;
         let heard = self.way.heard_at;
@@ -76,7 +76,7 @@ impl Client {
 
     /// Returns to the first middlebox when its bypass time is over.
     #[inline]
-    pub(super) fn return_to_first_way(&mut self) {
+    pub(super) fn return_to_first_route(&mut self) {
         let Way { which, since, around, .. } = self.way;
         if which > 0 && self.now >= since + around {
             self.way = Way { around, ..Way::new(self.now) };

@@ -14,7 +14,7 @@ impl Client {
         let open = self.requests.get(place);
         let (sent_to, sent_at, refused) = (open.sent_to, open.sent_at, open.refused);
         if open.give_up_at <= now {
-            self.check_way(sent_at);
+            self.check_route(sent_at);
             self.end(place, |tag, number| Event::Unknown { tag, number });
             return;
         }
@@ -35,7 +35,7 @@ impl Client {
             let repeats = has_tries && now <= open.repeat_until;
             if !refused {
                 self.try_another(sent_to, sent_at);
-                self.check_way(sent_at);
+                self.check_route(sent_at);
             }
             if repeats {
                 self.requests.repeat(place);

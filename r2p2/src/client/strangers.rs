@@ -33,7 +33,7 @@ const CHANGES: u64 = 3;
 
 /// State about other clusters that reply.
 #[derive(Clone, Debug)]
-pub(super) struct Strangers {
+pub(super) struct OtherClusters {
     /// Since when no cluster is known.
     since: Instant,
     /// The only other cluster that reported its members, while no cluster is known.
@@ -44,7 +44,7 @@ pub(super) struct Strangers {
     proven: Vec<SocketAddr>,
 }
 
-impl Strangers {
+impl OtherClusters {
     pub(super) fn new(now: Instant) -> Self {
         Self { since: now, only: None, several: false, proven: Vec::with_capacity(MEMBERS_MAX) }
     }
@@ -101,7 +101,7 @@ impl Client {
 
     /// E3: whether to accept a list although it names no configured server.
     pub(super) fn is_last_resort(&mut self, list: &MemberList, all_silent: bool) -> bool {
-        let Strangers { since, only, several, .. } = &mut self.strangers;
+        let OtherClusters { since, only, several, .. } = &mut self.strangers;
         *several |= only.is_some_and(|only| only != list.cluster);
         *only = Some(list.cluster);
         let changes = CHANGES * self.contacts.given.len() as u64;

@@ -92,7 +92,7 @@ impl Client {
     }
 
     fn next_short(&mut self) -> Option<(SocketAddr, Tail)> {
-        self.return_to_first_way();
+        self.return_to_first_route();
         if matches!(self.link, Link::Opening(_))
             && let Some(to) = self.send_opening()
         {
@@ -116,7 +116,7 @@ impl Client {
         while let Some(place) =
             self.requests.to_send(|open| ready && self.numbers.is_within(open.number, window))
         {
-            if let Some((to, len)) = self.send_usual(place).or_else(|| self.send_request(place)) {
+            if let Some((to, len)) = self.send_fast(place).or_else(|| self.send_request(place)) {
                 return Some((to, Tail::Request(place, len)));
             }
         }
@@ -140,7 +140,7 @@ impl Client {
         }
         if tries > 0 {
             self.try_another(sent_to, sent_at);
-            self.check_way(sent_at);
+            self.check_route(sent_at);
         }
         let (to, server) = self.destination(Policy::Replicated, tries);
         let pause = self.pause(tries + 1);

@@ -15,7 +15,7 @@ use crate::extension::Flags;
 use crate::fragment::Form;
 use crate::service::Outcome;
 use crate::table::Place;
-use crate::usual::UsualAnswer;
+use crate::usual::FastAnswer;
 
 /// Filled in place, because copying freshly written data stalls the processor.
 const ANSWERED: Event = Event::Answered {
@@ -30,7 +30,7 @@ const ANSWERED: Event = Event::Answered {
 impl Client {
     /// Writes the header for the first attempt of a short request, and returns its destination.
     #[inline(always)]
-    pub(super) fn send_usual(&mut self, place: Place) -> Option<(SocketAddr, usize)> {
+    pub(super) fn send_fast(&mut self, place: Place) -> Option<(SocketAddr, usize)> {
         let (to, server) = self.destination(self.requests.get(place).policy, 0);
         Some((to, self.send_first(place, to == EVERY_SERVER, server)?))
     }
@@ -65,7 +65,7 @@ impl Client {
     fn send_first(&mut self, place: Place, copies: bool, server: Option<usize>) -> Option<usize> {
         let (Link::Open(link), open) = (&self.link, self.requests.get(place)) else { return None };
         let (number, policy, len) = (open.number, open.policy, open.body.size() as usize);
-        if !self.short_way || open.tries > 0 || open.closes || len > SHORT_MAX {
+        if !self.fast_path || open.tries > 0 || open.closes || len > SHORT_MAX {
             return None;
         }
         let flags = Flags { copies, ..Flags::NONE };
@@ -81,11 +81,10 @@ impl Client {
 
     /// Returns `None` if the packet needs the general path.
     #[inline(always)]
-    pub(super) fn receive_usual(&mut self, from: SocketAddr, datagram: &[u8]) -> Option<()> {
-        let UsualAnswer { session, number, executed, outcome, body } =
-            UsualAnswer::parse(datagram)?;
+    pub(super) fn receive_fast(&mut self, from: SocketAddr, datagram: &[u8]) -> Option<()> {
+        let FastAnswer { session, number, executed, outcome, body } = FastAnswer::parse(datagram)?;
         let Link::Open(link) = &mut self.link else { return None };
-        let is_free = self.short_way && !self.closing && self.reassembly.is_empty();
+        let is_free = self.fast_path && !self.closing && self.reassembly.is_empty();
         if !is_free
             || session != link.session
             || executed == 0
@@ -119,7 +118,7 @@ impl Client {
         self.requests.discard(place);
         self.numbers.end(number);
         self.counters.answered += 1;
-        self.way_leads_somewhere();
+        self.route_is_usable();
         Some(())
     }
 }
@@ -183,7 +182,7 @@ mod tests {
                 short.enable_loss_detection();
             }
             let (mut both, mut flying) =
-                ([Client { short_way: false, ..short.clone() }, short], vec![vec![0; 40]]);
+                ([Client { fast_path: false, ..short.clone() }, short], vec![vec![0; 40]]);
             for now in (0..2_000).map(Duration::from_millis) {
                 let count = if below(6) == 0 { below(5) } else { 0 };
                 let policies = [Policy::Replicated, Policy::Replicated, Policy::Unrestricted];
