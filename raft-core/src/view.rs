@@ -73,7 +73,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// The former name of [`Self::leader_commit`].
     #[doc(hidden)]
     #[must_use]
-    pub fn word_of_commit(&self) -> Option<LogIndex> {
+    pub fn commit_notification(&self) -> Option<LogIndex> {
         self.leader_commit()
     }
 
