@@ -41,15 +41,15 @@ use siphasher::sip::SipHasher24;
 use crate::members::VOTERS_MAX;
 use crate::wire::{GroupConfig, Head, Report, configuration};
 
-mod lives;
+mod incarnations;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
 mod tests;
 
-pub use lives::LifeList;
+pub use incarnations::LifeList;
 
-use lives::Learned;
+use incarnations::Learned;
 
 /// The identity and configured members of a node that starts without state.
 #[derive(Clone, Debug)]
@@ -135,7 +135,7 @@ pub struct Birth {
     questions: VecDeque<(u64, Instant)>,
     next_round: Instant,
     /// When a member that is not in the configuration file may next be queried.
-    next_stranger: Instant,
+    next_outsider: Instant,
     /// Since when no node with memory was heard.
     quiet_since: Instant,
     /// Hash of the cluster's initial state. 0 means an empty state (B5).
@@ -149,7 +149,7 @@ pub struct Birth {
 
 /// [`Birth`] as a model checker sees it.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-pub(crate) struct BirthState {
+pub(crate) struct BootstrapState {
     standing: Standing,
     list: Vec<Member>,
     origin: u64,
@@ -183,7 +183,7 @@ impl Birth {
             agreed: [None; NodeId::MAX_NODES as usize],
             questions: VecDeque::with_capacity(4 * ROUNDS as usize),
             next_round: now,
-            next_stranger: now,
+            next_outsider: now,
             quiet_since: now,
             origin: 0,
             other_origin: None,
@@ -228,16 +228,16 @@ impl Birth {
         if now >= self.next_round {
             self.ask_all(now);
         }
-        self.try_birth(now);
+        self.try_bootstrap(now);
     }
 
     /// Handles a cluster member that is not in the configuration file. Returns the nonce for querying it, if a query is
     /// due.
     pub fn ask_stranger(&mut self, now: Instant) -> Option<u64> {
-        if matches!(self.standing, Standing::Member { .. }) || now < self.next_stranger {
+        if matches!(self.standing, Standing::Member { .. }) || now < self.next_outsider {
             return None;
         }
-        self.next_stranger = now + self.settings.election_timeout_max / ROUNDS;
+        self.next_outsider = now + self.settings.election_timeout_max / ROUNDS;
         Some(self.new_question(now))
     }
 
@@ -261,8 +261,8 @@ impl Birth {
         if report.head.memory {
             self.on_memory(now, head, report);
         } else if self.settings.members.contains(head.sender.id) {
-            self.on_life(asked_at, head, report);
-            self.try_birth(now);
+            self.on_incarnation(asked_at, head, report);
+            self.try_bootstrap(now);
         }
     }
 
@@ -304,11 +304,11 @@ impl Birth {
     }
 
     /// The state for a model checker: the status, the reported list, and which members agreed in which order.
-    pub(crate) fn protocol_state(&self) -> BirthState {
+    pub(crate) fn protocol_state(&self) -> BootstrapState {
         let agreed = self.agreed.iter().map(|at| {
             at.map(|at| self.agreed.iter().flatten().filter(|other| **other < at).count())
         });
-        BirthState {
+        BootstrapState {
             standing: self.standing,
             list: self.list.iter().collect(),
             origin: self.origin,
@@ -337,7 +337,7 @@ impl Birth {
         }
     }
 
-    fn on_life(&mut self, asked_at: Instant, head: &Head, report: &Report<'_>) {
+    fn on_incarnation(&mut self, asked_at: Instant, head: &Head, report: &Report<'_>) {
         let life = head.sender;
         let same_origin = head.state_hash == self.origin;
         if !same_origin {
@@ -362,7 +362,7 @@ impl Birth {
     }
 
     /// B3.
-    fn try_birth(&mut self, now: Instant) {
+    fn try_bootstrap(&mut self, now: Instant) {
         let unanimous = self.is_unanimous(now) || planted::is(Plant::Hc11cBirth);
         if !self.is_quiet(now) || !unanimous {
             return;

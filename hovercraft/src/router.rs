@@ -26,7 +26,7 @@ use crate::middlebox::{Routing, Sent};
 pub const SLOT_LIFE: Duration = Duration::from_secs(1);
 
 /// What was sent to a server so long ago has arrived, or never will.
-const ON_ITS_WAY: Duration = Duration::from_millis(1);
+const IN_FLIGHT: Duration = Duration::from_millis(1);
 
 /// Requests that wait, at most.
 const WAITING_MAX: u32 = 4_096;
@@ -167,7 +167,7 @@ impl Router {
         let named = (word.client_port, word.request_id);
         match server.open.iter().position(|open| (open.client_port, open.request_id) == named) {
             Some(place) => drop(server.open.drain(..=place)),
-            None if said_again => server.forget_sent_by(now.saturating_sub(ON_ITS_WAY)),
+            None if said_again => server.forget_sent_by(now.saturating_sub(IN_FLIGHT)),
             None => {} // Its slot was taken back by time.
         }
         self.serve_waiting(now, send);

@@ -30,11 +30,11 @@ use crate::entry::EntryKind;
 use crate::spare::SpareBoxes;
 use crate::totals::totals;
 
+mod fast_path;
 mod kept;
 mod origin;
 mod places;
 mod protocol_state;
-mod usual;
 
 pub use origin::{BodyKey, Origin};
 use places::Places;

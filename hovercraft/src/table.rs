@@ -279,7 +279,7 @@ impl Table {
     /// The fast path of [`Self::decide`], for writes to execute that have the session and timestamp of `first`. It
     /// returns `None` for any other entry, after doing only what `decide` would do first.
     #[inline(always)]
-    pub(crate) fn decide_usual(
+    pub(crate) fn decide_fast(
         &mut self,
         first: &Request,
         limits: &Limits,
@@ -300,7 +300,7 @@ impl Table {
         )
     }
 
-    /// Whether [`Self::decide_usual`] may be asked: the last entry was decided by these limits.
+    /// Whether [`Self::decide_fast`] may be asked: the last entry was decided by these limits.
     #[inline]
     pub(crate) fn goes_by(&self, limits: &Limits) -> bool {
         self.quiet.plain_window == limits.plain_window

@@ -10,7 +10,7 @@ use crate::pages::Pages;
 use crate::table::Slot;
 
 /// Excess capacity that is not worth freeing, in bytes.
-const ROOM_MIN: usize = 64;
+const CAPACITY_MIN: usize = 64;
 
 /// One in this many entries frees the excess capacity left by a longer reply. It is a prime, because slots are reused
 /// in cycles of the sessions' windows.
@@ -76,7 +76,7 @@ impl Kept {
     /// Whether a reply of `len` bytes replaces this one exactly, with no excess capacity to free.
     #[inline]
     pub(crate) fn is_made_for(&self, len: usize) -> bool {
-        self.bytes.len() == len && self.bytes.capacity() <= ROOM_MIN
+        self.bytes.len() == len && self.bytes.capacity() <= CAPACITY_MIN
     }
 
     /// Occasionally frees the capacity beyond `len` bytes. Otherwise every slot would grow to the longest reply. It
@@ -84,7 +84,10 @@ impl Kept {
     #[inline]
     pub(crate) fn let_go(&mut self, len: usize) {
         let room = self.bytes.capacity();
-        if room > ROOM_MIN && room / 2 > len && self.index.to_wire().is_multiple_of(LET_GO_EVERY) {
+        if room > CAPACITY_MIN
+            && room / 2 > len
+            && self.index.to_wire().is_multiple_of(LET_GO_EVERY)
+        {
             self.bytes = Vec::new();
         }
     }

@@ -217,7 +217,7 @@ impl Group {
                     self.transmit(life.id, to, &packet[..len]);
                 }
                 Output::Born { cluster_id, members } => {
-                    self.check_birth(life, cluster_id, &members);
+                    self.check_bootstrap(life, cluster_id, &members);
                     self.remember(place, cluster_id, configuration(0, &members));
                 }
                 Output::Adopted { cluster_id, configuration } => {
@@ -248,7 +248,7 @@ impl Group {
         self.nodes[place].memory = Some((cluster_id, said));
     }
 
-    fn check_birth(&mut self, life: Member, cluster_id: u64, list: &LifeList) {
+    fn check_bootstrap(&mut self, life: Member, cluster_id: u64, list: &LifeList) {
         self.trace.push(format!("{:?} {life:?} bootstraps {list:?}", self.now));
         for (other, theirs) in &self.births {
             let entangled = list.contains(other) && theirs.contains(&life);
@@ -300,7 +300,7 @@ impl Group {
     }
 
     /// After the faults stop, checks that the expected nodes came up.
-    fn check_calm(&self, births_before: usize) -> &'static str {
+    fn check_calm(&self, bootstraps_before: usize) -> &'static str {
         let memories = self.nodes.iter().filter(|node| node.memory.is_some()).count();
         let older = self.nodes.iter().any(|node| node.birth.older_lives() > 0);
         if let Some((able, _)) = self.able_to_commit() {
@@ -314,13 +314,13 @@ impl Group {
                     node.birth.standing()
                 );
             }
-            return if self.births.len() > births_before { "born" } else { "remembered" };
+            return if self.births.len() > bootstraps_before { "born" } else { "remembered" };
         }
         assert!(memories > 0 || older, "no node has state, yet no cluster bootstraps");
         if memories == 0 {
             return "a clock went back";
         }
-        assert_eq!(self.births.len(), births_before, "bootstrap beside a minority with state");
+        assert_eq!(self.births.len(), bootstraps_before, "bootstrap beside a minority with state");
         for node in self.nodes.iter().filter(|node| node.memory.is_none()) {
             assert!(matches!(node.birth.standing(), Standing::Silent { .. }), "{:?}", node.life);
         }
@@ -349,7 +349,7 @@ fn run(seed: u64) -> (Group, &'static str) {
 }
 
 #[test]
-fn births_exclude_each_other_and_everybody_comes_up_in_the_end() {
+fn bootstraps_exclude_each_other_and_all_nodes_join() {
     let pinned = env::var("SIM_SEED").ok().map(|seed| seed.parse().unwrap());
     let runs = env::var("SIM_RUNS").map_or(200, |runs| runs.parse().unwrap());
     let mut settled = Settled::new();

@@ -100,11 +100,11 @@ impl Leaves {
         self.let_go = self.let_go.filter(|&gone| votes(gone)); // L1
         let gone = self.let_go.filter(|_| !planted::is(Plant::Hc11eTwo));
         let (now, round, commit) = (at.now, at.newest, at.commit);
-        let life_of = life.incarnation;
-        let fresh = Ask { life: life_of, first: now, last: now, looked: now, round, commit };
+        let incarnation_of = life.incarnation;
+        let fresh = Ask { life: incarnation_of, first: now, last: now, looked: now, round, commit };
         let place = &mut self.asks[life.id.place()];
         let ask = place.get_or_insert(fresh);
-        if ask.life != life_of {
+        if ask.life != incarnation_of {
             *ask = fresh;
         }
         ask.last = now;

@@ -30,7 +30,7 @@ const SILENCE_MAX: Instant = Instant::from_secs(2);
 /// longer than this.
 const STALLED_MAX: Instant = Instant::from_secs(60);
 /// Number of incarnations that V3 remembers.
-const LIVES: usize = 2 * NodeId::MAX_NODES as usize;
+const INCARNATIONS: usize = 2 * NodeId::MAX_NODES as usize;
 
 /// The snapshot that is being given, if any.
 #[derive(Clone, Debug, Default)]
@@ -145,7 +145,7 @@ impl Serve {
         };
         self.stream = Some(stream);
         self.begun.retain(|(life, _)| *life != to);
-        if self.begun.len() == LIVES {
+        if self.begun.len() == INCARNATIONS {
             self.begun.pop_front();
         }
         self.begun.push_back((to, request.stream));

@@ -20,7 +20,7 @@ pub(super) struct FreeSlots {
 
 impl FreeSlots {
     /// There are `slots` slots, free or not: giving them back allocates nothing.
-    pub(super) fn make_room(&mut self, slots: usize) {
+    pub(super) fn make_space(&mut self, slots: usize) {
         let has = self.levels.first().map_or(0, |words| words.len() * BITS);
         if slots > has {
             self.grow(slots.next_power_of_two());
@@ -123,7 +123,7 @@ mod tests {
             let draw = u32::try_from(random >> 33).unwrap();
             if draw % 3 == 0 {
                 slots += 1;
-                free.make_room(usize::try_from(slots).unwrap());
+                free.make_space(usize::try_from(slots).unwrap());
             }
             if draw % 5 < 3 && slots > 0 {
                 let slot = draw / 15 % slots;

@@ -60,7 +60,7 @@ impl Slots {
         let slot = Slot(number.unwrap_or_else(|_| panic!("limits allow fewer than 2^32 slots")));
         self.indexes.push((index, fingerprint));
         // Giving slots back never allocates.
-        self.free.make_room(self.indexes.len());
+        self.free.make_space(self.indexes.len());
         slot
     }
 
@@ -97,7 +97,7 @@ impl Slots {
         let mut slots = Self::default();
         for (index, number) in indexes.zip(0..) {
             slots.indexes.push((index, 0));
-            slots.free.make_room(slots.len());
+            slots.free.make_space(slots.len());
             if index == LogIndex::ZERO {
                 slots.free.put(Slot(number));
             }

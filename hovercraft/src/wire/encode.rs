@@ -6,7 +6,8 @@ use zerocopy::IntoBytes;
 use zerocopy::byteorder::network_endian::{U16, U64};
 
 use super::layout::{
-    CONFIGURATION, DISK, GRANTED, Kind, MEMORY, PLAIN, PRE, RAFT, RawHead, TRANSFER, write_life,
+    CONFIGURATION, DISK, GRANTED, Kind, MEMORY, PLAIN, PRE, RAFT, RawHead, TRANSFER,
+    write_incarnation,
 };
 use super::{
     BodyQuestion, Chunk, FAST_VERSION, Forward, HEAD_LEN, Head, MAC_LEN, MacKey, NodeMessage,
@@ -195,7 +196,7 @@ impl Encoder {
         let mut writer = self.begin(packet);
         let mut count = 0;
         for &member in lives {
-            writer.put(&write_life(member));
+            writer.put(&write_incarnation(member));
             count += 1;
         }
         if let Some(bytes) = configuration {
@@ -339,7 +340,7 @@ impl Writer<'_> {
             state_hash: own.state_hash,
             ..raw
         };
-        self.seal(kind, by_way(raw, head.way))
+        self.seal(kind, by_path(raw, head.way))
     }
 
     /// Head and MAC.
@@ -377,7 +378,7 @@ pub(super) fn of_term(term: Term) -> RawHead {
 }
 
 /// A message through the switch has its ticket in the round field.
-fn by_way(raw: RawHead, way: Way) -> RawHead {
+fn by_path(raw: RawHead, way: Way) -> RawHead {
     match way {
         Way::Direct => raw,
         Way::Switch(Ticket { place, number, index }) => {

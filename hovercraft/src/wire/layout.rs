@@ -20,7 +20,7 @@ pub(super) const RAFT: u16 = 512;
 pub(super) const DISK: u16 = 1_024;
 
 /// Bytes of one incarnation in a report.
-pub(super) const LIFE_LEN: usize = 9;
+pub(super) const INCARNATION_LEN: usize = 9;
 /// Bytes of one voter in an order to an aggregator.
 pub(super) const SLOT_LEN: usize = size_of::<RawSlot>();
 /// Bytes of one wanted body in a request for them.
@@ -295,15 +295,15 @@ pub const SWITCH_NUMBERS: [(&str, u64); 9] = [
 ];
 
 /// Reads one member of a report. `None` for an invalid node ID.
-pub(super) fn read_life(bytes: &[u8; LIFE_LEN]) -> Option<Member> {
+pub(super) fn read_incarnation(bytes: &[u8; INCARNATION_LEN]) -> Option<Member> {
     let (id, incarnation) = bytes.split_first()?;
     let incarnation = u64::from_be_bytes(incarnation.try_into().ok()?);
     Some(Member { id: NodeId::new(*id)?, incarnation: Incarnation::from_wire(incarnation) })
 }
 
 /// Encodes a member's ID and incarnation.
-pub(super) fn write_life(member: Member) -> [u8; LIFE_LEN] {
-    let mut bytes = [0; LIFE_LEN];
+pub(super) fn write_incarnation(member: Member) -> [u8; INCARNATION_LEN] {
+    let mut bytes = [0; INCARNATION_LEN];
     bytes[0] = member.id.number();
     bytes[1..].copy_from_slice(&member.incarnation.to_wire().to_be_bytes());
     bytes

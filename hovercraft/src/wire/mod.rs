@@ -410,6 +410,6 @@ impl fmt::Display for AppliedList {
 impl Lives<'_> {
     /// Ascending by id.
     pub fn iter(&self) -> impl Iterator<Item = Member> + '_ {
-        self.bytes.as_chunks().0.iter().filter_map(layout::read_life)
+        self.bytes.as_chunks().0.iter().filter_map(layout::read_incarnation)
     }
 }

@@ -7,8 +7,8 @@ use zerocopy::FromBytes;
 
 use super::keys::are_equal;
 use super::layout::{
-    ANSWER, BODIES, CONFIGURATION, DISK, GRANTED, Kind, LAST, LIFE_LEN, MEMORY, PLAIN, PRE, RAFT,
-    RawHead, TRANSFER, read_life,
+    ANSWER, BODIES, CONFIGURATION, DISK, GRANTED, INCARNATION_LEN, Kind, LAST, MEMORY, PLAIN, PRE,
+    RAFT, RawHead, TRANSFER, read_incarnation,
 };
 use super::{
     Aggregate, AppliedList, Bodies, BodyQuestion, Chunk, Configure, Configured, Entries,
@@ -148,7 +148,7 @@ fn authentic<'a>(
 
 /// By the switch there is no round, but a ticket in its place.
 #[inline(always)]
-pub(super) fn read_way(raw: &RawHead) -> Result<Way, WireError> {
+pub(super) fn read_path(raw: &RawHead) -> Result<Way, WireError> {
     let Some(place) = raw.way.checked_sub(1) else { return Ok(Way::Direct) };
     let (number, index) = read_halves(raw.round.get());
     let number = OrderNumber::from_wire(number);
@@ -172,7 +172,7 @@ fn read_round(raw: &RawHead) -> Round {
 
 #[inline(always)]
 pub(super) fn read_head(raw: &RawHead) -> Result<Head, WireError> {
-    let way = read_way(raw)?;
+    let way = read_path(raw)?;
     let id = NodeId::new(raw.sender).ok_or(WireError::Field(Field::Sender))?;
     let incarnation = Incarnation::from_wire(raw.incarnation.get());
     Ok(Head {
@@ -357,14 +357,14 @@ fn read_aggregate(raw: &RawHead, tail: &[u8]) -> Result<Aggregate, WireError> {
 
 fn read_report<'a>(raw: &RawHead, tail: &'a [u8]) -> Result<Report<'a>, WireError> {
     let (count, flags) = (raw.count.get(), raw.flags.get());
-    let len = usize::from(count) * LIFE_LEN;
+    let len = usize::from(count) * INCARNATION_LEN;
     if count > NodeId::MAX_NODES.into() || len > tail.len() {
         return Err(WireError::Field(Field::Count));
     }
     let (bytes, rest) = tail.split_at(len);
     let mut above = None;
     for life in bytes.as_chunks().0 {
-        let member = read_life(life).filter(|member| Some(member.id) > above);
+        let member = read_incarnation(life).filter(|member| Some(member.id) > above);
         above = Some(member.ok_or(WireError::Field(Field::Lives))?.id);
     }
     let (configuration, rest) = read_configuration(flags & CONFIGURATION != 0, rest)?;

@@ -11,7 +11,7 @@ use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, Term};
 
 use super::encode::{flag, halves, of_term};
 use super::layout::{GRANTED, Kind, RawHead, RawSlot, SLOT_LEN};
-use super::parse::{open, read, read_halves, read_way};
+use super::parse::{open, read, read_halves, read_path};
 use super::{Encoder, Field, Head, MacKey, NodeMessage, Packet, Ticket, Way, WireError};
 use zerocopy::byteorder::network_endian::{U16, U64};
 use zerocopy::{FromBytes, IntoBytes};
@@ -150,7 +150,7 @@ pub fn at_switch<'a>(
         return Err(WireError::Field(Field::Number));
     }
     if matches!(kind, Kind::Append | Kind::Ack) {
-        let Way::Switch(ticket) = read_way(raw)? else { return Err(WireError::Field(Field::Way)) };
+        let Way::Switch(ticket) = read_path(raw)? else { return Err(WireError::Field(Field::Way)) };
         if (raw.epoch.get() | raw.previous_index.get()) >= super::NUMBER_MAX {
             return Err(WireError::Field(Field::Number));
         }

@@ -10,8 +10,8 @@ use raft_core::message::{Append, Message};
 use super::*;
 use crate::entry::{EntryKind, Request};
 
+mod fast_path;
 mod refusals;
-mod usual;
 
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();

@@ -41,7 +41,7 @@ impl Replica {
         // Each iteration handles a run of writes from one session and one burst.
         while let Some((first, _, arrived)) = next {
             let (before, log_time_us) = (index, table.log_time_us().max(first.stamp_us));
-            let Some(mut decide) = table.decide_usual(first, limits) else { break };
+            let Some(mut decide) = table.decide_fast(first, limits) else { break };
             while let Some((request, body, came)) = next
                 && request.id.session == first.id.session
                 && request.stamp_us == first.stamp_us

@@ -9,7 +9,7 @@ use core::hash::Hasher;
 
 use raft_core::ids::{LogIndex, Member};
 
-use crate::birth::BirthState;
+use crate::birth::BootstrapState;
 use crate::entry::Request;
 use crate::limits::Limits;
 use crate::log_meta::{MetaState, Unapplied};
@@ -24,7 +24,7 @@ use crate::wire::{GroupConfig, body_hash};
 #[derive(Debug, Eq, Hash, PartialEq)]
 pub struct ProtocolState<'a> {
     core: Option<raft_core::ProtocolState<'a, Request, GroupConfig>>,
-    birth: BirthState,
+    birth: BootstrapState,
     cluster_id: u64,
     /// The hash of an empty body, which identifies the hash key.
     hash_key: u64,

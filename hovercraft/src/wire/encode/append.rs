@@ -4,7 +4,7 @@ use raft_core::entry::Entry;
 use raft_core::message::Append;
 use zerocopy::byteorder::network_endian::{U16, U64};
 
-use super::{Encoder, Writer, by_way, flag, with_head};
+use super::{Encoder, Writer, by_path, flag, with_head};
 use crate::entry::{ENTRY_LEN, Request};
 use crate::wire::layout::{ANSWER, BODIES, CONFIGURATION, Kind, RawHead};
 use crate::wire::{Head, Packet, entries};
@@ -42,7 +42,7 @@ impl Encoder {
             round: U64::new(append.round.to_wire()),
             ..with_head(head)
         };
-        let raw = by_way(raw, head.way);
+        let raw = by_path(raw, head.way);
         let (missing, writer) = (append.count, self.begin(packet));
         AppendWriter { writer, raw, missing, bodies_at: None, present: 0 }
     }
