@@ -35,8 +35,8 @@ const BUSY: u64 = 0x200;
 const OWN: usize = 0;
 const GATE: usize = 1;
 const UNTIL: usize = 2;
-const MANDATE: usize = 6;
-const KEPT: usize = MANDATE + Mandate::WORDS;
+const OFFLOAD_STATE: usize = 6;
+const KEPT: usize = OFFLOAD_STATE + Mandate::WORDS;
 /// The size of a packet in the ring, in words. Its sender and its length precede it.
 const PACKET: usize = (HEAD_LEN + ENTRIES_MAX * ENTRY_LEN) / 8;
 const REACHED: usize = KEPT + RING * (2 + PACKET);
@@ -90,7 +90,7 @@ impl Gate {
         if shared[GATE].load(Acquire) != 0 {
             return;
         }
-        for (place, &word) in shared[MANDATE..].iter().zip(mandate.words()) {
+        for (place, &word) in shared[OFFLOAD_STATE..].iter().zip(mandate.words()) {
             place.store(word, Relaxed);
         }
         shared[UNTIL].store(nanoseconds(bpf::now() + LEASE), Relaxed);

@@ -244,19 +244,19 @@ impl Front {
             // A route may have been added since the last check.
             let is_left = self.words()[MULTICAST].load(Relaxed) != self.multicast;
             if is_left && bpf::now() > self.looked + LOOK_EVERY {
-                self.look_at_ways(servers());
+                self.refresh_routes(servers());
             }
             return;
         }
         let count = |server| old.iter().position(|&one| one == server).map_or(0, |at| finished[at]);
         self.write(FINISHED, new().map(count));
         self.write(SERVERS, new());
-        let reached = self.look_at_ways(servers());
+        let reached = self.refresh_routes(servers());
         self.out_of_reach += u64::from(!reached);
     }
 
     /// Enables admission control in the program if it can reach all servers. Returns whether it can.
-    fn look_at_ways(&mut self, mut servers: impl Iterator<Item = SocketAddr>) -> bool {
+    fn refresh_routes(&mut self, mut servers: impl Iterator<Item = SocketAddr>) -> bool {
         let reached = servers.all(|server| self.card.reaches(server));
         self.write(MULTICAST, [if reached { self.multicast } else { 0 }]);
         self.looked = bpf::now();
