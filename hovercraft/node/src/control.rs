@@ -189,9 +189,9 @@ pub(crate) struct Watch {
     told_silent: bool,
     /// Peers with another protocol version that have been logged.
     told_versions: BTreeSet<SocketAddr>,
-    told_strangers: BTreeSet<IpAddr>,
+    logged_outsiders: BTreeSet<IpAddr>,
     told_namesakes: BTreeSet<SocketAddr>,
-    told_of_birth: ToldOfBirth,
+    logged_bootstrap: LoggedBootstrap,
     groups: Groups,
     losses: Losses,
     /// Since when this incarnation is not a member of the running cluster. `None` if it is one, or after the warning.
@@ -200,7 +200,7 @@ pub(crate) struct Watch {
 
 /// Incompatible peers that have been logged. Their replies alternate, and each peer is logged only once.
 #[derive(Debug, Default)]
-struct ToldOfBirth {
+struct LoggedBootstrap {
     modes: BTreeSet<NodeId>,
     durabilities: BTreeSet<NodeId>,
     leaders: BTreeSet<NodeId>,
@@ -217,9 +217,9 @@ impl Watch {
             told_stopped: false,
             told_silent: false,
             told_versions: BTreeSet::new(),
-            told_strangers: BTreeSet::new(),
+            logged_outsiders: BTreeSet::new(),
             told_namesakes: BTreeSet::new(),
-            told_of_birth: ToldOfBirth::default(),
+            logged_bootstrap: LoggedBootstrap::default(),
             groups: Groups::default(),
             losses: Losses::new(now),
             silenced: None,
@@ -304,7 +304,7 @@ impl Watch {
                  stopped, because it cannot apply the log past this entry. Check the other nodes before you restart any"
             );
         }
-        log_birth(view, last, &mut self.told_of_birth);
+        log_bootstrap(view, last, &mut self.logged_bootstrap);
         if status.cluster_id != last.map_or(0, |last| last.status.cluster_id) {
             info!(cluster = format_args!("{:016x}", status.cluster_id), "joined a cluster");
         }
@@ -350,8 +350,8 @@ impl Watch {
             warn!("{one}; {}", Namesake::REMEDY);
         }
         if let Some(from) = view.stranger
-            && self.told_strangers.len() < TOLD_MAX
-            && self.told_strangers.insert(from.ip())
+            && self.logged_outsiders.len() < TOLD_MAX
+            && self.logged_outsiders.insert(from.ip())
         {
             warn!(
                 client = %from,
@@ -363,7 +363,7 @@ impl Watch {
 }
 
 /// Logs a cluster bootstrap, and peers whose settings or initial state prevent one.
-fn log_birth(view: &View, last: Option<&View>, told: &mut ToldOfBirth) {
+fn log_bootstrap(view: &View, last: Option<&View>, told: &mut LoggedBootstrap) {
     let cluster = format!("{:016x}", view.status.cluster_id);
     let origin = format!("{:016x}", view.origin);
     if view.counters.births > last.map_or(0, |last| last.counters.births) {

@@ -38,7 +38,7 @@ pub(crate) use port::DiskPort;
 const NOT_MOUNTED: &str = "the directory does not exist, and `require_data_dir` is set: is its volume mounted? For a new \
     node, or one whose data is lost, create the directory";
 
-const BORN_WITHOUT_KEY: &str = "its cluster has no cluster key, and a key cannot be added in place. Remove `key_file` from \
+const BOOTSTRAPPED_WITHOUT_KEY: &str = "its cluster has no cluster key, and a key cannot be added in place. Remove `key_file` from \
     cluster.ron to start it again. To add a key, save a backup and restore it into empty directories \
     (docs/operations/recovery.md)";
 
@@ -80,7 +80,7 @@ impl Disk {
 
     /// Whether a cluster can still bootstrap here from the snapshot with this hash. Fails if the directory holds a
     /// cluster that started from another state.
-    pub(crate) fn awaits_birth(&self, origin: u64) -> Result<bool, StartError> {
+    pub(crate) fn awaits_bootstrap(&self, origin: u64) -> Result<bool, StartError> {
         match &self.opened.survey.membership {
             Some(one) if one.origin != origin => {
                 let cause = StorageError::Unusable(format!(
@@ -157,7 +157,7 @@ fn replay_log<S: Service + Send + 'static>(
     let unusable = |error: FoundError| {
         let had_no_key = error == FoundError::Key(KeyCheck::of(ClusterKeys::NONE.first()));
         StorageError::Unusable(if had_no_key {
-            BORN_WITHOUT_KEY.to_owned()
+            BOOTSTRAPPED_WITHOUT_KEY.to_owned()
         } else {
             error.to_string()
         })

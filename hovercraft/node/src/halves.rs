@@ -139,7 +139,7 @@ fn beginning<S: Service + Send + 'static>(
         replica.set_first_access(plan.access.clone());
     }
     if let Some(origin) = origin
-        && disk.as_ref().map_or(Ok(true), |disk| disk.awaits_birth(origin.hash()))?
+        && disk.as_ref().map_or(Ok(true), |disk| disk.awaits_bootstrap(origin.hash()))?
     {
         replica.begin_with(origin);
     }

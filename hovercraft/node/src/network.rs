@@ -138,7 +138,7 @@ impl<Q: Queue> Network<Q> {
     }
 
     /// Sets the BPF offload program that replies for the replica between turns.
-    pub(crate) fn set_deputy(&mut self, deputy: Option<Box<Deputy>>) {
+    pub(crate) fn set_offload(&mut self, deputy: Option<Box<Deputy>>) {
         self.deputy = deputy;
     }
 

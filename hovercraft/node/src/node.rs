@@ -188,7 +188,7 @@ impl Node {
         mut kernel: Kernel,
     ) -> Result<Self, StartError> {
         let Halves { mut network, application, handle } = halves(plan, service, ends.coalescing())?;
-        network.set_deputy(kernel.deputy.take());
+        network.set_offload(kernel.deputy.take());
         handle.boards().kernel.get_or_init(|| kernel);
         let Group { node: NodeConfig { idle, .. }, limits, durability, .. } = &handle.plan().group;
         let (policy, window, durability) = (*idle, limits.plain_window, *durability);

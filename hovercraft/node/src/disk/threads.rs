@@ -137,7 +137,7 @@ impl Crew {
                 self.network.iter().for_each(Waker::wake);
                 written_at = Instant::now();
             }
-            self.look_at_room();
+            self.check_free_space();
             if flushed.is_none() {
                 thread::park_timeout(REST);
             }
@@ -150,7 +150,7 @@ impl Crew {
     }
 
     /// Logs changes of the free space. Runs on the writer, which the other threads wake after a success or a failure.
-    fn look_at_room(&self) {
+    fn check_free_space(&self) {
         if self.ledger.wants_keeper() {
             self.wake(KEEPER);
         }
