@@ -101,7 +101,7 @@ impl<'a, 'b> Placing<'a, 'b> {
                 AuditKind::Open | AuditKind::Close | AuditKind::Internal => {}
             }
         }
-        let executed = self.check_repetitions(hole, options.begin);
+        let executed = self.check_duplicates(hole, options.begin);
         self.check_answers(&executed, hole, applied);
         self.check_named_twice();
         self.settle_unknown(hole);
@@ -201,7 +201,7 @@ impl<'a, 'b> Placing<'a, 'b> {
     }
 
     /// Twice executed (HC7a), and repetitions of nothing. Returns the executed writes by id and index.
-    fn check_repetitions(&mut self, hole: Option<u64>, begin: u64) -> Vec<(Id, u64)> {
+    fn check_duplicates(&mut self, hole: Option<u64>, begin: u64) -> Vec<(Id, u64)> {
         let writes = self.audits.iter().filter(|record| record.executed_write());
         let mut executed: Vec<_> = writes.map(|record| (record.id(), record.index)).collect();
         executed.sort_unstable();
@@ -228,8 +228,8 @@ impl<'a, 'b> Placing<'a, 'b> {
         let known = |index: u64| hole.is_none_or(|hole| index < hole);
         let repeated = |record: &&AuditRecord| {
             // Of what was executed before the audits begin, nothing is known.
-            let is_repetition = record.decision == Decision::Repetition;
-            record.kind == AuditKind::Write && is_repetition && begin == 0
+            let is_duplicate = record.decision == Decision::Repetition;
+            record.kind == AuditKind::Write && is_duplicate && begin == 0
         };
         for record in self.audits.iter().filter(repeated).filter(|record| known(record.index)) {
             let (id, index) = (record.id(), record.index);
