@@ -32,9 +32,9 @@ pub fn closed(bytes: &[u8]) -> bool {
             (Some(signed), flipped @ 16..) => {
                 let mut damaged = signed.to_vec();
                 damaged[usize::from(draw.u16()) % signed.len()] ^= flipped;
-                of_stranger(&mut group, &damaged);
+                of_outsider(&mut group, &damaged);
             }
-            _ => of_stranger(&mut group, &packet[..len]),
+            _ => of_outsider(&mut group, &packet[..len]),
         }
     }
     assert_eq!(executed(&group), before.0, "a reader has written");
@@ -52,7 +52,7 @@ fn to_all(group: &mut Group, bytes: &[u8]) {
     group.run(Duration::from_millis(5));
 }
 
-fn of_stranger(group: &mut Group, bytes: &[u8]) {
+fn of_outsider(group: &mut Group, bytes: &[u8]) {
     for host in &mut group.hosts {
         let before = host.replica.counters().request_packets;
         host.receive(group.now, client(), false, bytes);

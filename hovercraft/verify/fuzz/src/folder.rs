@@ -7,7 +7,7 @@ use hovercraft_storage::{
 };
 use raft_core::ids::{Incarnation, NodeId};
 
-const LIFE: u64 = 77;
+const INCARNATION: u64 = 77;
 const FILE: usize = 2 * BLOCK;
 const SNAPSHOT_AFTER: u64 = 8 * FILE as u64;
 
@@ -28,7 +28,7 @@ fn locate(position: usize) -> (Name, usize) {
 fn play(drawn: &mut Unstructured<'_>) -> Result<bool> {
     let [cluster, group, mode, service] = ["c", "g", "raft", "kv"].map(str::to_owned);
     let owner = Owner { cluster, group, member: NodeId::default(), mode, service };
-    let identity = Identity::new(owner, Incarnation::from_wire(LIFE), SNAPSHOT_AFTER);
+    let identity = Identity::new(owner, Incarnation::from_wire(INCARNATION), SNAPSHOT_AFTER);
     let mut disk = SimulatedDisk::new(0);
     let start =
         |disk: &SimulatedDisk| must(must(open(disk.clone(), &identity)).start(SNAPSHOT_AFTER));
@@ -99,8 +99,9 @@ fn sectors(drawn: &mut Unstructured<'_>, position: u64, mut records: Vec<u8>) ->
     records.resize(8 * 496, 0);
     let mut block = Vec::new();
     for (at, piece) in (position..).step_by(512).zip(records.chunks(496)) {
-        let sum =
-            crc32fast::hash(&[&LIFE.to_be_bytes(), &at.to_be_bytes(), piece, &trailer].concat());
+        let sum = crc32fast::hash(
+            &[&INCARNATION.to_be_bytes(), &at.to_be_bytes(), piece, &trailer].concat(),
+        );
         block.append(&mut [piece, &trailer, &sum.to_be_bytes()].concat());
     }
     Ok(block)

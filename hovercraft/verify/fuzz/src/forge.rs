@@ -396,7 +396,7 @@ fn changed_limits(draw: &mut Draw<'_>) -> Limits {
 }
 
 /// The members of a group of `nodes` in the lives that they begin with.
-pub(crate) fn first_lives(nodes: u8) -> Vec<Member> {
+pub(crate) fn first_incarnations(nodes: u8) -> Vec<Member> {
     let life = |number: u8| {
         let incarnation = raft_core::ids::Incarnation::from_wire(1 + u64::from(number));
         Some(Member { id: NodeId::new(number)?, incarnation })

@@ -12,7 +12,7 @@ use r2p2::header::{MessageKind, Policy};
 use r2p2::opening::OpeningReply;
 use r2p2::packet::Packet;
 
-use crate::forge::{Forger, first_lives};
+use crate::forge::{Forger, first_incarnations};
 use crate::host::{CLUSTER_KEY, Host, Sent, Shape, address};
 
 /// Nodes and what they know of each other.
@@ -64,7 +64,7 @@ impl Group {
             encoder: host.encoder(),
             hash_key: BodyHashKey::at_birth(&cluster_key, status.cluster_id),
             cluster_id: status.cluster_id,
-            lives: &first_lives(self.shape.nodes),
+            lives: &first_incarnations(self.shape.nodes),
             term: status.term.to_wire(),
             indexes: &indexes,
             log_time_us: status.log_time_us,

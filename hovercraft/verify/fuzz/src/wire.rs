@@ -7,7 +7,7 @@ use hovercraft::wire::{
 };
 
 use crate::draw::Draw;
-use crate::forge::{Forger, first_lives};
+use crate::forge::{Forger, first_incarnations};
 use crate::host::CLUSTER_KEY;
 use crate::ordinary::Random;
 
@@ -69,7 +69,7 @@ fn configured(bytes: &[u8]) -> bool {
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut random = Random::new(3);
     let mut seeds = Vec::new();
-    let lives = first_lives(5);
+    let lives = first_incarnations(5);
     for number in 0..240_u32 {
         let keyed = number % 2 == 1;
         let encoder = Encoder::new(keyed.then(|| MacKey::derive(&CLUSTER_KEY)));
