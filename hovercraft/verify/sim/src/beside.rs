@@ -20,7 +20,7 @@ const WHOLE_EVERY: u32 = 512;
 /// Both of them.
 pub struct Beside {
     replica: Replica,
-    long_way: Option<Box<Replica>>,
+    general_path: Option<Box<Replica>>,
     bursts: u32,
     /// What was decided when they were last found equal.
     equal_to: LogIndex,
@@ -35,7 +35,13 @@ impl Beside {
         let mut other = Box::new(Replica::new(settings.clone(), now));
         other.take_no_short_way();
         let replica = Replica::new(settings, now);
-        Self { replica, long_way: Some(other), bursts: 0, equal_to: LogIndex::ZERO, kernel: None }
+        Self {
+            replica,
+            general_path: Some(other),
+            bursts: 0,
+            equal_to: LogIndex::ZERO,
+            kernel: None,
+        }
     }
 
     /// Does the same to both.
@@ -60,7 +66,7 @@ impl Beside {
 
     /// What is no input, and so no turn.
     fn each<T>(&mut self, mut act: impl FnMut(&mut Replica) -> T) -> T {
-        if let Some(other) = &mut self.long_way {
+        if let Some(other) = &mut self.general_path {
             let _ = act(other);
         }
         act(&mut self.replica)
@@ -88,7 +94,7 @@ impl Beside {
     /// When the two differ.
     pub fn end_burst(&mut self, now: Duration) {
         self.both(|replica| replica.end_burst(now));
-        let Some(other) = &self.long_way else { return };
+        let Some(other) = &self.general_path else { return };
         self.bursts = (self.bursts + 1) % WHOLE_EVERY;
         let [one, other] = [&self.replica, other].map(|replica| match self.bursts {
             0 => replica.protocol_state(),
@@ -145,7 +151,7 @@ impl Beside {
     /// When the two differ.
     pub fn poll_output(&mut self) -> Option<Output<'_>> {
         let said = self.replica.poll_output();
-        if let Some(other) = &mut self.long_way {
+        if let Some(other) = &mut self.general_path {
             let also = other.poll_output();
             let same = are_same(said.as_ref(), also.as_ref());
             assert!(same, "U2: {}, the long way {}", kind(said.as_ref()), kind(also.as_ref()));
@@ -165,7 +171,7 @@ impl Deref for Beside {
 impl DerefMut for Beside {
     fn deref_mut(&mut self) -> &mut Replica {
         self.recall();
-        self.long_way = None;
+        self.general_path = None;
         &mut self.replica
     }
 }

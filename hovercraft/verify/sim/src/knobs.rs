@@ -178,7 +178,7 @@ impl Knobs {
             closed: false,
             kernel: crate::kernel::is_in(seed),
             key: random.chance(50),
-            room: draw_room(&mut random),
+            room: draw_free_space(&mut random),
             application_delays: draw_some(&mut random, count, |random| {
                 Duration::from_micros(if random.chance(70) { 1 } else { slow })
             }),
@@ -257,7 +257,7 @@ fn draw_limits(random: &mut Random) -> Limits {
     limits
 }
 
-fn draw_room(random: &mut Random) -> Room {
+fn draw_free_space(random: &mut Random) -> Room {
     let mut small = |usual, small| if random.chance(15) { small } else { usual };
     Room {
         log_entries: small(4_096, 256),

@@ -10,7 +10,7 @@ use raft_core::ids::Member;
 use super::{Found, Property, Seen, Speaker, holds};
 
 /// What an append and the news that follows it may take on top of the time to live: two heartbeats, and the burst that reads them.
-const UNDER_WAY: Duration = Duration::from_millis(90);
+const IN_FLIGHT: Duration = Duration::from_millis(90);
 
 #[derive(Default)]
 pub(super) struct Repliers {
@@ -49,7 +49,7 @@ impl Property for Repliers {
             return Ok(());
         }
         // Clocks of plain runs are right to a fiftieth.
-        let most = knobs.limits.answer_ttl * 51 / 50 + knobs.limits.packet_life + UNDER_WAY;
+        let most = knobs.limits.answer_ttl * 51 / 50 + knobs.limits.packet_life + IN_FLIGHT;
         holds("HC3c", age <= most, || {
             format!("n{} answers plain {to:?} {age:?} after entry {index}", seen.place + 1)
         })

@@ -52,11 +52,11 @@ pub fn table(json: &str) -> serde_json::Result<String> {
             continue;
         };
         let (nodes, time) = (row.nodes_us.len(), row.busiest_us());
-        let (rate, share, by_door) =
+        let (rate, share, by_proxy) =
             (1e6 / time, alone.busiest_us() / time, alone.busiest_us() / time.max(row.door_us));
         let _ = writeln!(
             text,
-            "{workload:9} {nodes:5} {connections:12} {pipeline:9} {time:14.2} {rate:10.0} {share:15.2} {by_door:17.2}"
+            "{workload:9} {nodes:5} {connections:12} {pipeline:9} {time:14.2} {rate:10.0} {share:15.2} {by_proxy:17.2}"
         );
     }
     Ok(text)
