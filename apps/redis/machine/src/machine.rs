@@ -14,18 +14,18 @@ use crate::wire::{Ask, Head, Job, OVERHEAD, Piece, Place, Said, Task};
 use crate::{Bytes, Client, Key, chance, rules};
 
 mod blocking;
-mod doors;
 mod effects;
 mod expiry;
 mod image;
 mod jobs;
+mod proxies;
 mod reads;
 mod settings;
 mod watches;
 
 use blocking::Waiters;
-use doors::Doors;
 use expiry::Expiry;
+use proxies::Proxies;
 use reads::LongReads;
 use watches::Watches;
 
@@ -40,7 +40,7 @@ const SLOW_KEPT: usize = 32;
 /// The replicated state, apart from the server's data and the channels.
 #[derive(Debug, Default)]
 struct State {
-    doors: Doors,
+    proxies: Proxies,
     waiters: Waiters,
     watches: Watches,
     /// The fragments of long commands received so far.
@@ -50,7 +50,7 @@ struct State {
     /// Settings changed by `CONFIG SET`.
     settings: BTreeMap<Bytes, Bytes>,
 }
-coded!(State: doors, waiters, watches, parts, scripts, settings);
+coded!(State: proxies, waiters, watches, parts, scripts, settings);
 
 /// A write's reply (M3). Its bytes may differ between nodes.
 #[derive(Debug)]
@@ -125,7 +125,7 @@ pub(crate) struct Machine {
 impl Machine {
     /// The server's clock at a log time.
     pub(crate) fn time_us(&self, log_us: u64) -> u64 {
-        self.state.doors.time_us(log_us)
+        self.state.proxies.time_us(log_us)
     }
 
     /// Called for each key with an expiry in the RDB file.
@@ -199,11 +199,11 @@ impl Machine {
             Ask::Jobs if self.is_read => self.read(server, rest, None, out)?,
             _ if self.is_read => return Err(Said::AsWrite),
             Ask::Jobs => self.write(server, rest, out)?,
-            Ask::Goodbye => self.forget_door(head.door),
+            Ask::Goodbye => self.forget_proxy(head.door),
             Ask::Hello => {
-                self.forget_door(u64::take(&mut rest).ok_or(Said::Refused)?);
-                self.forget_silent_doors();
-                self.state.doors.greet(&head, self.log_us)?;
+                self.forget_proxy(u64::take(&mut rest).ok_or(Said::Refused)?);
+                self.forget_silent_proxies();
+                self.state.proxies.greet(&head, self.log_us)?;
                 if self.is_extended {
                     out.extend_from_slice(
                         self.recorded_server.as_ref().unwrap_or(&self.own_server),
@@ -219,7 +219,7 @@ impl Machine {
             return Err(Said::Refused);
         }
         // A proxy that has outlived its cluster must not bring that one's version into the next.
-        if !self.state.doors.knows(self.head.door) {
+        if !self.state.proxies.knows(self.head.door) {
             return Err(Said::Forgotten);
         }
         let recorded = self.recorded_server.get_or_insert_with(|| name.to_vec());
@@ -233,12 +233,12 @@ impl Machine {
         let Head { door, number, floor, reply_max, .. } = self.head;
         // The server has read its clock already: a step that this entry makes counts from the next one.
         let now_us = self.time_us(self.log_us);
-        self.state.doors.admit_write(&self.head, self.log_us)?;
+        self.state.proxies.admit_write(&self.head, self.log_us)?;
         self.kept.extract_if((door, 0)..(door, floor), |_, _| true).for_each(drop);
         if self.kept.contains_key(&(door, number)) {
             return self.repeat(&BTreeMap::new(), out);
         }
-        self.forget_silent_doors();
+        self.forget_silent_proxies();
         while let Some(key) = self.expiry.take_due(now_us) {
             server.look_up(&key);
             self.follow_events(server);
@@ -275,7 +275,7 @@ impl Machine {
         }
         let clients = Job::all(all).map(|job| job.client);
         let limit = if all.is_empty() { self.reply_limit() } else { usize::MAX };
-        self.state.doors.put_mail(&self.head, clients, limit, out);
+        self.state.proxies.put_mail(&self.head, clients, limit, out);
         if !postponed.is_empty() {
             // In place of `Said::Done`.
             let mut front = vec![PARTIAL];
@@ -298,16 +298,16 @@ impl Machine {
         Ok(())
     }
 
-    fn forget_silent_doors(&mut self) {
-        for door in self.state.doors.silent(self.log_us) {
-            self.forget_door(door);
+    fn forget_silent_proxies(&mut self) {
+        for door in self.state.proxies.silent(self.log_us) {
+            self.forget_proxy(door);
         }
     }
 
-    fn forget_door(&mut self, door: u64) {
-        let State { doors, waiters, watches, parts, .. } = &mut self.state;
-        doors.forget(door);
-        waiters.forget_door(door);
+    fn forget_proxy(&mut self, door: u64) {
+        let State { proxies, waiters, watches, parts, .. } = &mut self.state;
+        proxies.forget(door);
+        waiters.forget_proxy(door);
         self.kept.retain(|(of, _), _| *of != door);
         let clients: Vec<Client> = CHANNELS.with_borrow(|channels| {
             let all = channels

@@ -72,7 +72,7 @@ impl Waiters {
         Some(waiter)
     }
 
-    pub(super) fn forget_door(&mut self, door: u64) {
+    pub(super) fn forget_proxy(&mut self, door: u64) {
         self.called.remove(&door);
     }
 
@@ -198,7 +198,9 @@ impl Machine {
         if bytes.is_empty() {
             resp::put_null(&mut bytes, b'*', waiter.resp3);
         }
-        self.state.doors.send(client.0, Mail { news: News::Reply, clients: vec![client.1], bytes });
+        self.state
+            .proxies
+            .send(client.0, Mail { news: News::Reply, clients: vec![client.1], bytes });
         true
     }
 

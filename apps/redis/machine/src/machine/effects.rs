@@ -110,7 +110,7 @@ impl Machine {
         {
             let (door, others) = (group[0].0, group.iter().filter(|&&client| client != own));
             let clients = others.clone().map(|client| client.1).collect();
-            let mail = if self.state.doors.is_full(door) {
+            let mail = if self.state.proxies.is_full(door) {
                 others.for_each(|&client| {
                     CHANNELS.with_borrow_mut(|channels| channels.forget(client))
                 });
@@ -118,7 +118,7 @@ impl Machine {
             } else {
                 Mail { news: News::Message, clients, bytes: message.to_vec() }
             };
-            self.state.doors.send(door, mail);
+            self.state.proxies.send(door, mail);
         }
     }
 }

@@ -41,7 +41,7 @@ impl Machine {
             self.forget_client(client);
         }
         let (mail, mut replies) =
-            (self.state.doors.next_mail(client.0), mem::take(&mut self.replies));
+            (self.state.proxies.next_mail(client.0), mem::take(&mut self.replies));
         let end = match (self.state.parts.remove(&client), job.task) {
             (None, Task::Run | Task::Reset) => {
                 self.steps(server, job.steps, words, out.len(), &mut replies)?

@@ -53,7 +53,7 @@ impl Machine {
         let reply = match self.long_reads.take(head.door, name) {
             Some(reply) => reply,
             None => {
-                self.state.doors.admit_read(&head, self.log_us)?;
+                self.state.proxies.admit_read(&head, self.log_us)?;
                 let expires = self.expiry.is_due(self.time_us(self.log_us));
                 if expires || self.state.waiters.is_due(head.door, self.log_us) {
                     return Err(Said::AsWrite); // M2

@@ -139,7 +139,7 @@ impl Machine {
         for line in String::from_utf8_lossy(server.ask(words).bytes()).split_inclusive('\n') {
             let name = line.split(':').next().unwrap_or_default();
             let number = match name {
-                "connected_clients" => self.state.doors.clients(&self.head),
+                "connected_clients" => self.state.proxies.clients(&self.head),
                 "blocked_clients" => self.state.waiters.clients().len() as u64,
                 "number_of_cached_scripts" => self.state.scripts.len() as u64,
                 "pubsub_channels" => channels as u64,

@@ -11,7 +11,7 @@ use crate::Bytes;
 use crate::codec::{Coded, coded};
 use crate::wire::{Head, MORE_MAIL, Mail, News, Said};
 
-const DOORS_MAX: usize = 4_096;
+const PROXIES_MAX: usize = 4_096;
 /// Number of writes per proxy whose replies are kept.
 const WINDOW: u64 = 1 << 16;
 /// A proxy writes every second. After the first timeout it no longer affects the calendar, and after the second it is
@@ -32,7 +32,7 @@ const MAIL_BESIDE: usize = 32 << 10;
 struct Door {
     heard_us: u64,
     /// The bootstrap time according to this proxy's clock.
-    birth_us: u64,
+    start_us: u64,
     /// Since when that time has been later than the calendar's.
     ahead_since_us: Option<u64>,
     floor: u64,
@@ -43,7 +43,7 @@ struct Door {
     mail_bytes: usize,
     next_mail: u64,
 }
-coded!(Door: heard_us, birth_us, ahead_since_us, floor, highest, clients, mail, mail_bytes, next_mail);
+coded!(Door: heard_us, start_us, ahead_since_us, floor, highest, clients, mail, mail_bytes, next_mail);
 
 impl Door {
     /// A cluster that was restored from a backup has older state than the proxy.
@@ -57,53 +57,53 @@ impl Door {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Doors {
-    doors: BTreeMap<u64, Door>,
+pub(super) struct Proxies {
+    proxies: BTreeMap<u64, Door>,
     /// The date of log time zero.
-    birth_us: u64,
+    start_us: u64,
     /// When to check for silent proxies next.
     look_us: u64,
 }
-coded!(Doors: doors, birth_us, look_us);
+coded!(Proxies: proxies, start_us, look_us);
 
-fn birth_us(head: &Head, log_us: u64) -> u64 {
+fn start_us(head: &Head, log_us: u64) -> u64 {
     head.wall_us.min(DATE_MAX_US).saturating_sub(log_us)
 }
 
-impl Doors {
+impl Proxies {
     pub(super) fn time_us(&self, log_us: u64) -> u64 {
-        self.birth_us + log_us
+        self.start_us + log_us
     }
 
     pub(super) fn greet(&mut self, head: &Head, log_us: u64) -> Result<(), Said> {
-        if self.doors.len() >= DOORS_MAX {
+        if self.proxies.len() >= PROXIES_MAX {
             return Err(Said::Refused);
         }
-        let door = self.doors.entry(head.door).or_default();
-        (door.heard_us, door.birth_us) = (log_us, birth_us(head, log_us));
+        let door = self.proxies.entry(head.door).or_default();
+        (door.heard_us, door.start_us) = (log_us, start_us(head, log_us));
         self.set_calendar(log_us);
         Ok(())
     }
 
     pub(super) fn knows(&self, door: u64) -> bool {
-        self.doors.contains_key(&door)
+        self.proxies.contains_key(&door)
     }
 
     fn set_calendar(&mut self, log_us: u64) {
-        let heard = self.doors.values().filter(|door| door.heard_us + HEARD_US > log_us);
-        self.birth_us = self.birth_us.max(heard.map(|door| door.birth_us).min().unwrap_or(0));
+        let heard = self.proxies.values().filter(|door| door.heard_us + HEARD_US > log_us);
+        self.start_us = self.start_us.max(heard.map(|door| door.start_us).min().unwrap_or(0));
     }
 
     pub(super) fn admit_read(&self, head: &Head, log_us: u64) -> Result<(), Said> {
         let door =
-            self.doors.get(&head.door).filter(|door| door.is_as(head)).ok_or(Said::Forgotten)?;
-        let is_ahead = birth_us(head, log_us) > self.birth_us + SKEW_US;
+            self.proxies.get(&head.door).filter(|door| door.is_as(head)).ok_or(Said::Forgotten)?;
+        let is_ahead = start_us(head, log_us) > self.start_us + SKEW_US;
         if is_ahead && !door.is_outvoted(log_us) { Err(Said::AsWrite) } else { Ok(()) }
     }
 
     pub(super) fn admit_write(&mut self, head: &Head, log_us: u64) -> Result<(), Said> {
         let door = self
-            .doors
+            .proxies
             .get_mut(&head.door)
             .filter(|door| door.is_as(head))
             .ok_or(Said::Forgotten)?;
@@ -111,19 +111,19 @@ impl Doors {
         if !(door.floor..door.floor + WINDOW).contains(&head.number) {
             return Err(Said::Refused); // M3: a copy that nobody waits for.
         }
-        (door.heard_us, door.birth_us, door.clients) =
-            (log_us, birth_us(head, log_us), head.clients);
+        (door.heard_us, door.start_us, door.clients) =
+            (log_us, start_us(head, log_us), head.clients);
         door.highest = door.highest.max(head.number);
         for (_, read) in door.mail.extract_if(..head.mail, |_, _| true) {
             door.mail_bytes -= read.bytes.len();
         }
-        let ahead_us = door.birth_us.saturating_sub(self.birth_us);
+        let ahead_us = door.start_us.saturating_sub(self.start_us);
         door.ahead_since_us = (ahead_us > SKEW_US).then(|| door.ahead_since_us.unwrap_or(log_us));
-        let (waits, before) = (ahead_us > SKEW_US && !door.is_outvoted(log_us), self.birth_us);
+        let (waits, before) = (ahead_us > SKEW_US && !door.is_outvoted(log_us), self.start_us);
         if ahead_us > EXACT_US {
             self.set_calendar(log_us);
         }
-        if waits || self.birth_us > before + EXACT_US { Err(Said::Later) } else { Ok(()) }
+        if waits || self.start_us > before + EXACT_US { Err(Said::Later) } else { Ok(()) }
     }
 
     pub(super) fn silent(&mut self, log_us: u64) -> Vec<u64> {
@@ -131,7 +131,7 @@ impl Doors {
             return Vec::new();
         }
         self.look_us = log_us + 1_000_000;
-        self.doors
+        self.proxies
             .iter()
             .filter(|(_, door)| door.heard_us + SILENT_US < log_us)
             .map(|(name, _)| *name)
@@ -139,28 +139,28 @@ impl Doors {
     }
 
     pub(super) fn forget(&mut self, door: u64) {
-        self.doors.remove(&door);
+        self.proxies.remove(&door);
     }
 
     /// The number of clients over all proxies, as last reported.
     pub(super) fn clients(&self, asker: &Head) -> u64 {
-        let others = self.doors.iter().filter(|(name, _)| **name != asker.door);
+        let others = self.proxies.iter().filter(|(name, _)| **name != asker.door);
         others.fold(asker.clients, |sum, (_, door)| sum.saturating_add(door.clients))
     }
 
     pub(super) fn is_full(&self, door: u64) -> bool {
-        self.doors.get(&door).is_some_and(|door| door.mail_bytes > MAIL_MAX)
+        self.proxies.get(&door).is_some_and(|door| door.mail_bytes > MAIL_MAX)
     }
 
     pub(super) fn send(&mut self, door: u64, mail: Mail) {
-        let Some(door) = self.doors.get_mut(&door) else { return };
+        let Some(door) = self.proxies.get_mut(&door) else { return };
         door.mail_bytes += mail.bytes.len();
         door.mail.insert(door.next_mail, mail);
         door.next_mail += 1;
     }
 
     pub(super) fn next_mail(&self, door: u64) -> u64 {
-        self.doors.get(&door).map_or(0, |door| door.next_mail)
+        self.proxies.get(&door).map_or(0, |door| door.next_mail)
     }
 
     /// Appends all mail that the proxy has not acknowledged. A large amount is appended only if the request asks for
@@ -174,7 +174,7 @@ impl Doors {
         limit: usize,
         out: &mut Bytes,
     ) {
-        let Some(door) = self.doors.get(&head.door) else { return };
+        let Some(door) = self.proxies.get(&head.door) else { return };
         let unread = || door.mail.range(head.mail..);
         if unread().map(|(_, mail)| mail.bytes.len()).sum::<usize>() > MAIL_BESIDE {
             let clients: BTreeSet<u64> = clients.collect();
@@ -203,39 +203,39 @@ mod tests {
 
     const SECOND: u64 = 1_000_000;
 
-    fn two() -> Doors {
-        let mut doors = Doors::default();
+    fn two() -> Proxies {
+        let mut proxies = Proxies::default();
         for door in [1, 2] {
-            doors.greet(&Head { door, wall_us: 100 * SECOND, ..Head::default() }, 0).unwrap();
+            proxies.greet(&Head { door, wall_us: 100 * SECOND, ..Head::default() }, 0).unwrap();
         }
-        doors
+        proxies
     }
 
-    fn write(doors: &mut Doors, door: u64, wall: u64, log: u64) -> Result<u64, Said> {
-        doors
+    fn write(proxies: &mut Proxies, door: u64, wall: u64, log: u64) -> Result<u64, Said> {
+        proxies
             .admit_write(&Head { door, wall_us: wall * SECOND, ..Head::default() }, log * SECOND)?;
-        Ok(doors.time_us(log * SECOND) / SECOND)
+        Ok(proxies.time_us(log * SECOND) / SECOND)
     }
 
     #[test]
     fn after_an_outage_no_command_runs_before_the_calendar_has_caught_up() {
-        let mut doors = two();
-        assert_eq!(write(&mut doors, 1, 900, 1), Err(Said::Later));
-        assert_eq!(write(&mut doors, 2, 900, 1), Err(Said::Later));
-        assert_eq!(write(&mut doors, 1, 900, 1), Ok(900));
+        let mut proxies = two();
+        assert_eq!(write(&mut proxies, 1, 900, 1), Err(Said::Later));
+        assert_eq!(write(&mut proxies, 2, 900, 1), Err(Said::Later));
+        assert_eq!(write(&mut proxies, 1, 900, 1), Ok(900));
         // The other proxy has not come back.
-        let mut doors = two();
-        assert_eq!(write(&mut doors, 1, 900, 1), Err(Said::Later));
-        assert_eq!(write(&mut doors, 1, 904, 5), Err(Said::Later));
-        assert_eq!(write(&mut doors, 1, 904, 5), Ok(904));
+        let mut proxies = two();
+        assert_eq!(write(&mut proxies, 1, 900, 1), Err(Said::Later));
+        assert_eq!(write(&mut proxies, 1, 904, 5), Err(Said::Later));
+        assert_eq!(write(&mut proxies, 1, 904, 5), Ok(904));
     }
 
     #[test]
     fn one_wrong_clock_beside_another_moves_nothing() {
-        let mut doors = two();
-        assert_eq!(write(&mut doors, 1, 900, 1), Err(Said::Later));
-        assert_eq!(write(&mut doors, 2, 104, 4), Ok(104));
-        assert_eq!(write(&mut doors, 1, 904, 5), Ok(105));
-        assert_eq!(write(&mut doors, 1, 7, 6), Ok(106));
+        let mut proxies = two();
+        assert_eq!(write(&mut proxies, 1, 900, 1), Err(Said::Later));
+        assert_eq!(write(&mut proxies, 2, 104, 4), Ok(104));
+        assert_eq!(write(&mut proxies, 1, 904, 5), Ok(105));
+        assert_eq!(write(&mut proxies, 1, 7, 6), Ok(106));
     }
 }
