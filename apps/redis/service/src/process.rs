@@ -44,11 +44,11 @@ const SETTINGS: [(&str, &str); 9] = [
 const LAST_WORDS: usize = 3;
 
 pub(crate) fn find() -> Option<PathBuf> {
-    let folders = env::var_os("PATH")?;
+    let directories = env::var_os("PATH")?;
     let runs = |file: &PathBuf| {
         file.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
     };
-    let named = |name| env::split_paths(&folders).map(|folder| folder.join(name)).find(runs);
+    let named = |name| env::split_paths(&directories).map(|folder| folder.join(name)).find(runs);
     path::absolute(["redis-server", "valkey-server"].into_iter().find_map(named)?).ok()
 }
 
@@ -74,13 +74,13 @@ pub(crate) fn identify(program: &Path) -> Result<String, ServerError> {
 }
 
 #[derive(Debug)]
-struct Life {
+struct Running {
     child: Child,
     /// The node depends on this server.
     is_needed: bool,
 }
 
-fn lock(life: &Mutex<Life>) -> MutexGuard<'_, Life> {
+fn lock(life: &Mutex<Running>) -> MutexGuard<'_, Running> {
     life.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -88,7 +88,7 @@ fn lock(life: &Mutex<Life>) -> MutexGuard<'_, Life> {
 #[derive(Debug)]
 pub(crate) struct Process {
     program: PathBuf,
-    life: Arc<Mutex<Life>>,
+    life: Arc<Mutex<Running>>,
     ended: Receiver<ServerError>,
 }
 
@@ -138,7 +138,7 @@ impl Process {
         let _ = PARENT.send((command, to));
         let child = started.recv().map_err(io::Error::other)??;
         let (life, (to, ended)) =
-            (Arc::new(Mutex::new(Life { child, is_needed: false })), mpsc::channel());
+            (Arc::new(Mutex::new(Running { child, is_needed: false })), mpsc::channel());
         let program = program.to_owned();
         let process = Self { program: program.clone(), life: Arc::clone(&life), ended };
         thread::Builder::new().name("hc-redis-log".to_owned()).spawn(move || {
@@ -158,11 +158,11 @@ impl Process {
         let mut life = lock(&self.life);
         life.is_needed = true;
         info!(program = %self.program.display(), pid = life.child.id(), "redis-server started");
-        self.lives_for(Duration::ZERO)
+        self.survives(Duration::ZERO)
     }
 
     /// Waits for `time`, or until the server exits.
-    pub(crate) fn lives_for(&self, time: Duration) -> Result<(), ServerError> {
+    pub(crate) fn survives(&self, time: Duration) -> Result<(), ServerError> {
         self.ended.recv_timeout(time).map_or(Ok(()), Err)
     }
 
@@ -172,7 +172,7 @@ impl Process {
             return ServerError::Failed(self.program.clone(), why.to_owned());
         }
         let patience = if error.kind() == io::ErrorKind::Other { 0 } else { 5 };
-        let ended = self.lives_for(Duration::from_secs(patience)).err();
+        let ended = self.survives(Duration::from_secs(patience)).err();
         ended.unwrap_or_else(|| {
             ServerError::Failed(
                 self.program.clone(),

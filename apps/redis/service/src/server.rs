@@ -50,7 +50,7 @@ impl Server {
             match UnixStream::connect(folder.socket()) {
                 Ok(socket) => break BufReader::with_capacity(64 << 10, socket),
                 Err(error) if began.elapsed() > PATIENCE => return Err(process.blame(&error)),
-                Err(_) => process.lives_for(LOOK_EVERY)?,
+                Err(_) => process.survives(LOOK_EVERY)?,
             }
         };
         let mut server =
