@@ -99,7 +99,7 @@ impl Connection {
     pub(crate) fn work(&mut self, house: &House) {
         let talk = &self.conversation;
         if (talk.is_subscribed && talk.output.len() - self.written > MESSAGES_MAX)
-            || (talk.is_stranger(house) && self.input.waiting() > INPUT_AHEAD)
+            || (talk.is_unauthenticated(house) && self.input.waiting() > INPUT_AHEAD)
         {
             self.cut();
         }

@@ -22,7 +22,7 @@ const READ_BEFORE_WRITE_WEIGHT: usize = 4;
 pub(crate) const OUTPUT_FULL: usize = 4 << 20;
 
 /// Maximum command size before authentication.
-const STRANGERS_MAX: usize = 16 << 10;
+const UNAUTHENTICATED_MAX: usize = 16 << 10;
 
 /// The weight of a script in commands, based on its expected run time.
 const SCRIPT_WEIGHT: usize = 16;
@@ -149,7 +149,7 @@ impl Conversation {
         Self { id, ..Self::default() }
     }
 
-    pub(crate) fn is_stranger(&self, house: &House) -> bool {
+    pub(crate) fn is_unauthenticated(&self, house: &House) -> bool {
         house.password.is_some() && !self.has_password
     }
 
@@ -161,10 +161,10 @@ impl Conversation {
             && self.output.len() < OUTPUT_FULL
         {
             let rest = &input.bytes[input.at..];
-            match input
-                .scanner
-                .next(rest, if self.is_stranger(house) { STRANGERS_MAX } else { COMMAND_MAX })
-            {
+            match input.scanner.next(
+                rest,
+                if self.is_unauthenticated(house) { UNAUTHENTICATED_MAX } else { COMMAND_MAX },
+            ) {
                 Ok(Some(frame)) => {
                     let is_taken = match &frame.typed {
                         Some(typed) => self.take(typed, &mut Vec::new(), house),
@@ -255,7 +255,7 @@ impl Conversation {
             return false;
         }
         let leaves = matches!(name, "quit" | "reset");
-        if self.is_stranger(house) && !leaves && !matches!(name, "auth" | "hello") {
+        if self.is_unauthenticated(house) && !leaves && !matches!(name, "auth" | "hello") {
             self.refuse("NOAUTH Authentication required.");
         } else if only_listens && !leaves && name != "ping" && !name.ends_with("subscribe") {
             self.refuse(&format!(

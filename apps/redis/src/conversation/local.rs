@@ -143,7 +143,7 @@ impl Conversation {
                 }
             }
         }
-        if self.is_stranger(house) {
+        if self.is_unauthenticated(house) {
             Err("NOAUTH HELLO needs AUTH before it, or its option AUTH <user> <password>")?;
         }
         (self.resp3, self.name) = (resp3, name);
