@@ -70,12 +70,12 @@ impl Pace {
 }
 
 impl Turns {
-    /// The time of the request that is due at `now`, given `under_way` requests in flight. It stays the same request
+    /// The time of the request that is due at `now`, given `in_flight` requests in flight. It stays the same request
     /// until [`Self::taken`].
-    pub fn due(&mut self, now: u64, under_way: usize) -> Option<u64> {
+    pub fn due(&mut self, now: u64, in_flight: usize) -> Option<u64> {
         match self {
             Self::Open(arrivals) => arrivals.peek().copied().filter(|&at| at <= now),
-            Self::Closed { open, end } => (under_way < *open && now < *end).then_some(now),
+            Self::Closed { open, end } => (in_flight < *open && now < *end).then_some(now),
             Self::Over => None,
         }
     }
@@ -122,7 +122,7 @@ mod tests {
         let pace = Pace::Closed { open: 7, threads: 3, duration: SECOND };
         let shares = (0..3).map(|thread| {
             let mut turns = pace.of_thread(thread);
-            (0..).take_while(|&under_way| turns.due(0, under_way).is_some()).count()
+            (0..).take_while(|&in_flight| turns.due(0, in_flight).is_some()).count()
         });
         assert_eq!(shares.collect::<Vec<_>>(), [3, 2, 2]);
         assert_eq!(pace.open(), Some(7));
