@@ -45,7 +45,7 @@ pub enum Disks {
 }
 
 /// A path for a new directory on a real disk. /tmp is often a tmpfs.
-pub(crate) fn real_folder() -> io::Result<PathBuf> {
+pub(crate) fn real_directory() -> io::Result<PathBuf> {
     let above =
         std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).unwrap_or("/var/tmp".into());
     std::path::absolute(

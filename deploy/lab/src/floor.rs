@@ -170,8 +170,8 @@ impl Client {
                 Err(error) => return Err(error.into()),
             }
         }
-        let under_way = self.load.open - free.len();
-        Ok(self.finish(under_way, &mut free, start))
+        let in_flight = self.load.open - free.len();
+        Ok(self.finish(in_flight, &mut free, start))
     }
 
     /// Sends a packet for each free slot.
@@ -218,14 +218,14 @@ impl Client {
     /// Receives the last replies and computes the report.
     fn finish(
         &mut self,
-        mut under_way: usize,
+        mut in_flight: usize,
         free: &mut Vec<usize>,
         start: Instant,
     ) -> FloorReport {
-        while under_way > 0 && self.burst.receive(&self.socket).is_ok() {
+        while in_flight > 0 && self.burst.receive(&self.socket).is_ok() {
             free.clear();
             self.take(free, start.elapsed());
-            under_way -= free.len();
+            in_flight -= free.len();
         }
         sum_up(&mut self.latencies, self.load.length, self.report)
     }

@@ -58,8 +58,9 @@ impl System {
             Self::Etcd => (&["etcd"], "etcd-server"),
         };
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
-        let all = names.iter().flat_map(|name| folders.iter().map(move |folder| folder.join(name)));
+        let directories: Vec<PathBuf> = std::env::split_paths(&path).collect();
+        let all =
+            names.iter().flat_map(|name| directories.iter().map(move |folder| folder.join(name)));
         let name = names.join(" nor ");
         all.into_iter().find(|file| file.is_file()).with_context(|| {
             format!("--beside {}: no {name} is on PATH (Debian package {package})", self.word())
@@ -106,7 +107,7 @@ impl Members {
         let parent = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
         let directory =
             parent.join(format!("hovercraft-{}-{}-{replicas}", system.word(), std::process::id()));
-        let directory = if synced { crate::disks::real_folder()? } else { directory };
+        let directory = if synced { crate::disks::real_directory()? } else { directory };
         fs::create_dir_all(&directory)?;
         let nobody = SocketAddrV4::new([127, 0, 0, 1].into(), 0);
         let (endpoints, children) = (Vec::new(), Vec::new());

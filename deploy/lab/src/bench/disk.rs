@@ -23,20 +23,20 @@ const IN_BLOCK: usize = 3_968;
 /// Dropping this value removes its files.
 pub(super) struct DiskFloor {
     above: PathBuf,
-    folders: Vec<Folder>,
+    directories: Vec<Folder>,
 }
 
 impl DiskFloor {
     pub(super) fn new(nodes: u8) -> anyhow::Result<Self> {
-        let above = disks::real_folder()?;
+        let above = disks::real_directory()?;
         disks::make(&above)?;
-        let mut floor = Self { above, folders: Vec::new() };
+        let mut floor = Self { above, directories: Vec::new() };
         for node in 1..=nodes {
             let mut folder = Folder::take(&floor.above.join(node.to_string()))?;
             folder.create(FILE)?;
             folder.write(FILE, 0, &vec![0; FILE_BYTES])?;
             folder.sync(FILE)?;
-            floor.folders.push(folder);
+            floor.directories.push(folder);
         }
         Ok(floor)
     }
@@ -48,7 +48,7 @@ impl DiskFloor {
         let before = ffi::cpu_time(std::process::id())?;
         let times: anyhow::Result<Vec<_>> = thread::scope(|scope| {
             let each = self
-                .folders
+                .directories
                 .iter()
                 .map(|folder| scope.spawn(|| write(folder.clone(), &bytes, plan.length)));
             each.collect::<Vec<_>>()
@@ -58,13 +58,13 @@ impl DiskFloor {
         });
         let (mut times, cpu) =
             (times?.concat(), ffi::cpu_time(std::process::id())?.saturating_sub(before));
-        let answered = (times.len() / self.folders.len()) as u64 * u64::from(open);
+        let answered = (times.len() / self.directories.len()) as u64 * u64::from(open);
         let mut report = sum_up(
             &mut times,
             plan.length,
             FloorReport { sent: answered, answered, ..FloorReport::default() },
         );
-        report.rate *= f64::from(open) / f64::from(u8::try_from(self.folders.len())?);
+        report.rate *= f64::from(open) / f64::from(u8::try_from(self.directories.len())?);
         Ok(sample(
             report,
             cpu.mul_f64(plan.length.div_duration_f64(WARM + plan.length)),

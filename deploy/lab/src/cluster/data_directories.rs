@@ -40,7 +40,7 @@ impl Lab {
                 )),
             }
         }
-        let directory = disks::real_folder()?;
+        let directory = disks::real_directory()?;
         // Create the link first. Cleanup after a crash finds the directory through it.
         symlink(&directory, self.directory.file(DATA))?;
         disks::make(&directory)
