@@ -52,6 +52,9 @@ impl Service for Tickets {
     }
 }
 
+// With glibc's allocator, a node's memory grows with each burst of large requests.
+hovercraft_node::use_jemalloc!();
+
 fn main() -> ExitCode {
     hovercraft_node::run("tickets", Tickets::default)
 }
