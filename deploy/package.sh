@@ -1,15 +1,19 @@
 #!/usr/bin/env bash
-# Builds what others install (docs/operations/installing.md): hovercraft_VERSION_ARCHITECTURE.deb, and hovercraft-VERSION-linux-MACHINE.tar.gz with the
-# same files for every other Linux; libhovercraft-dev_VERSION_ARCHITECTURE.deb has the client for C.
+# Builds the packages that docs/operations/installing.md describes:
+#
+#   hovercraft_VERSION_ARCHITECTURE.deb          the programs, systemd units and documentation
+#   hovercraft-VERSION-linux-MACHINE.tar.gz      the same files, for other distributions
+#   libhovercraft-dev_VERSION_ARCHITECTURE.deb   the C client
 #
 #   deploy/package.sh [--output DIR] [--dpdk] [--plain]
 #
-#   --output DIR   where they go; target/package/out if not said otherwise
-#   --dpdk         hovercraft-dpdk_VERSION_ARCHITECTURE.deb as well: node and switch with DPDK, for the release of Debian that builds it
-#   --plain        an ordinary release build instead of the profile-guided one of deploy/release.sh: quicker to build, slower to run
+#   --output DIR   the output directory (default: target/package/out)
+#   --dpdk         also build hovercraft-dpdk, the node and switch with DPDK, for this machine's Debian release
+#   --plain        use an ordinary release build instead of the profile-guided one of deploy/release.sh
 #
-# Programs run where glibc is 2.31 or newer: Debian 11, Ubuntu 20.04, RHEL 9 and later ones. For that they are linked with the C library of
-# Debian 11, which apt gets from this machine's own mirror. Where there is none they take this machine's glibc, and it is said.
+# The default build takes about 90 CPU-minutes. The programs need glibc 2.31 or later (Debian 11, Ubuntu 20.04, RHEL 9).
+# They are linked against Debian 11's C library, which apt downloads from this machine's mirror. If the mirror lacks it,
+# the script prints a warning and uses this machine's glibc.
 set -euo pipefail
 
 here=$(dirname "$(readlink -f "$0")")
@@ -27,7 +31,7 @@ while [ $# -gt 0 ]; do
         ;;
     --output)
         [ $# -ge 2 ] || {
-            printf 'package.sh: --output: where? see --help\n' >&2
+            printf 'package.sh: --output needs a directory; see --help\n' >&2
             exit 2
         }
         output=$(realpath -m "$2")
@@ -42,7 +46,7 @@ while [ $# -gt 0 ]; do
         shift
         ;;
     *)
-        printf 'package.sh: %s is no option; see --help\n' "$1" >&2
+        printf 'package.sh: unknown option %s; see --help\n' "$1" >&2
         exit 2
         ;;
     esac
@@ -57,15 +61,15 @@ output=${output:-$target/out}
 version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 architecture=$(dpkg --print-architecture) machine=$(uname -m)
 oldest=2.31
-# With --plain, whoever packs the same commit gets the same files. A profile differs from run to run.
+# With --plain the packages are reproducible. A PGO profile differs from run to run.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || stat -c %Y Cargo.toml)
 export SOURCE_DATE_EPOCH
 mkdir -p "$target" "$output"
-# Where a target directory has the programs.
+# The location of the programs inside a target directory.
 built=tuned/release
 [ -z "$plain" ] || built=release
 
-# The C library of Debian 11 to link with, in a folder of its own.
+# Unpacks Debian 11's C library into a sysroot.
 get_sysroot() {
     local apt="$target/apt" root="$target/sysroot" link
     [ ! -e "$root/complete" ] || return 0
@@ -74,21 +78,21 @@ get_sysroot() {
     debian_apt bullseye "$apt" || return 1
     (cd "$apt/debs" && APT_CONFIG=$apt/apt.conf apt-get download -qq libc6 libc6-dev libcrypt1 libcrypt-dev libgcc-s1 linux-libc-dev >&2) || return 1
     for link in "$apt"/debs/*.deb; do dpkg-deb -x "$link" "$root" || return 1; done
-    # Links from the root lead out of the folder.
+    # Absolute symlinks would point outside the sysroot.
     find "$root" -type l -lname '/*' | while IFS= read -r link; do
         ln -sfn "$(realpath -m --relative-to="$(dirname "$link")" "$root$(readlink "$link")")" "$link"
     done
     touch "$root/complete"
 }
 
-# A compiler for that library, which links as well.
+# A C compiler and linker that uses the sysroot.
 cat >"$target/cc" <<WRAPPER
 #!/bin/sh
 exec cc --sysroot='$target/sysroot' -B'$target/sysroot/usr/lib/$machine-linux-gnu' -B'$target/sysroot/lib/$machine-linux-gnu' "\$@"
 WRAPPER
 chmod +x "$target/cc"
 
-# The newest glibc that one of these programs asks for.
+# Prints the newest glibc version that any of the given programs requires.
 glibc_of() { objdump -T "$@" | grep -o 'GLIBC_[0-9][0-9.]*' | sort -uV | tail -1 | cut -d_ -f2; }
 
 build() {
@@ -97,7 +101,7 @@ build() {
     if get_sysroot; then
         export CC="$target/cc" "$linker=$target/cc"
     else
-        printf 'package.sh: the C library of Debian 11 cannot be had here: these packages need a glibc as new as this machine has\n' >&2
+        printf 'package.sh: cannot download the C library of Debian 11, so the packages require the glibc version of this machine\n' >&2
         oldest=$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)
     fi
     # The profile does not cover these two.
@@ -114,10 +118,10 @@ build() {
 
 programs=(hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis lancet kvctl)
 
-# put MODE FROM TO: a file of the packages. (`install` is for packages of Debian here.)
+# put MODE FROM TO: copies a file into a package. packages.sh redefines `install`.
 put() { command install -D -m "$1" "$2" "$3"; }
 
-# What every Linux gets, below a folder.
+# stage ROOT: copies the files that the Debian package and the tarball share.
 stage() {
     local root=$1 program page manual
     manual=$target/manual
@@ -125,7 +129,7 @@ stage() {
     "$target/release/manual" "$manual"
     for program in "${programs[@]}"; do
         put 755 "$target/$built/$program" "$root/usr/bin/$program"
-        # Names of functions stay, for what a panic says.
+        # Symbols stay, for backtraces.
         strip --strip-debug "$root/usr/bin/$program"
         put 644 "$manual/bash/$program.bash" "$root/usr/share/bash-completion/completions/$program"
         put 644 "$manual/fish/$program.fish" "$root/usr/share/fish/vendor_completions.d/$program.fish"
@@ -149,7 +153,7 @@ stage() {
     done
 }
 
-# pack ROOT FIELDS: a Debian package of a folder, whose control file has these fields beside those that all have.
+# pack ROOT FIELDS: builds a Debian package from a directory. FIELDS are added to the common control fields.
 pack() {
     local root=$1 name
     name=$(sed -n 's/^Package: //p' <<<"$2")
@@ -160,7 +164,7 @@ pack() {
         printf 'Version: %s\nArchitecture: %s\nMaintainer: the HovercRaft project <hovercraft@localhost>\n' "$version" "$architecture"
         printf 'Installed-Size: %d\nSection: net\nPriority: optional\n' "$(du -sk --exclude=DEBIAN "$root" | cut -f1)"
     } >"$root/DEBIAN/control"
-    # Older releases of Debian read no other compression.
+    # Older Debian releases cannot read zstd.
     dpkg-deb --build --root-owner-group -Zxz "$root" "$output/${name}_${version}_$architecture.deb" >/dev/null
 }
 
@@ -175,35 +179,36 @@ tar -C "$target/root" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@
 
 command install -D -m 755 -t "$root/DEBIAN" deploy/package/debian/{postinst,prerm,postrm}
 echo /etc/hovercraft/cluster.ron.example >"$root/DEBIAN/conffiles"
-# Debian's zsh has a place for packages.
+# Debian's zsh has a separate directory for packaged completions.
 mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
 pack "$root" "Package: hovercraft
 Depends: libc6 (>= $needed), libgcc-s1, systemd | systemd-standalone-sysusers
 Suggests: redis-server (>= 5:7.0) | valkey-server
-Description: fault-tolerant request/response services, without changing them
+Description: low-latency replication for request/reply services
  Raft inside the R2P2 protocol (HovercRaft): clients send each request to all
- nodes, the leader orders them, and any node answers. Nodes, switches, the
- key-value store that comes with them, and tools to run and load a cluster."
+ nodes, the leader orders them, and any node replies. This package contains the
+ node with its bundled services, the software switch, the Redis proxy, the
+ operator's tools and a load generator."
 
-root=$target/root/libhovercraft-dev folder=/usr/lib/$machine-linux-gnu
+root=$target/root/libhovercraft-dev libdir=/usr/lib/$machine-linux-gnu
 rm -rf "$root"
 soname=$(objdump -p "$target/release/libhovercraft_c.so" | awk '$1 == "SONAME" { print $2 }')
-put 644 "$target/release/libhovercraft_c.so" "$root$folder/$soname"
-strip --strip-unneeded "$root$folder/$soname"
+put 644 "$target/release/libhovercraft_c.so" "$root$libdir/$soname"
+strip --strip-unneeded "$root$libdir/$soname"
 # For the linker, and for programs that were linked before the library had a soname.
-ln -s "$soname" "$root$folder/libhovercraft_c.so"
+ln -s "$soname" "$root$libdir/libhovercraft_c.so"
 mkdir -p "$root/DEBIAN"
 echo 'activate-noawait ldconfig' >"$root/DEBIAN/triggers"
 put 644 hovercraft/client/c/hovercraft.h "$root/usr/include/hovercraft.h"
 put 644 hovercraft/client/c/examples/count.c "$root/usr/share/doc/libhovercraft-dev/examples/count.c"
-mkdir -p "$root$folder/pkgconfig"
-sed "s|@LIBDIR@|$folder|; s|@VERSION@|$version|" hovercraft/client/c/hovercraft.pc.in >"$root$folder/pkgconfig/hovercraft.pc"
+mkdir -p "$root$libdir/pkgconfig"
+sed "s|@LIBDIR@|$libdir|; s|@VERSION@|$version|" hovercraft/client/c/hovercraft.pc.in >"$root$libdir/pkgconfig/hovercraft.pc"
 pack "$root" "Package: libhovercraft-dev
-Depends: libc6 (>= $(glibc_of "$root$folder/libhovercraft_c.so")), libgcc-s1
-Description: client of HovercRaft's replicated services, for C
+Depends: libc6 (>= $(glibc_of "$root$libdir/libhovercraft_c.so")), libgcc-s1
+Description: C client library for HovercRaft
  Library, header and pkg-config file: cc program.c \$(pkg-config --cflags --libs hovercraft)"
 
-# libraries PROGRAM: the Debian packages of what it loads, but the C library's.
+# libraries PROGRAM: prints the Debian packages of the program's shared libraries, except libc6.
 libraries() {
     local library
     readelf -d "$1" | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p' | while IFS= read -r library; do
@@ -232,8 +237,8 @@ if [ -n "$dpdk" ]; then
 Depends: hovercraft (= $version), libc6 (>= $(glibc_of "$root"/usr/bin/*)), $(libraries "$root/usr/bin/hovercraft-node-dpdk")
 Recommends: dpdk
 Description: HovercRaft nodes and switches on DPDK
- The same node and switch as in the package hovercraft, with the back end that
- takes a network card from the kernel: hovercraft-node-dpdk --dpdk EAL... --"
+ The node and switch of the package hovercraft, built with the DPDK back end.
+ Start a node with: hovercraft-node-dpdk --dpdk EAL... --"
 fi
 
 printf 'hovercraft needs glibc %s or newer:\n' "$needed"

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Builds the programs twice: once to see what they spend their time on, then laid out for that. Fewer instructions; no check less.
+# Builds the programs with profile-guided optimization (PGO). Overflow checks and assertions stay enabled.
 #
 #   deploy/release.sh [--native] [--dpdk | --features FEATURES]
 #
-#   --native      with all that this machine's processor can do: on an older one the programs end with "Illegal instruction"
-#   --dpdk        with DPDK in every program, so that the profile covers that back end too
-#   --features    for example hovercraft-node/dpdk,lancet-rs/dpdk
+#   --native      optimize for this processor; on an older one the programs fail with "Illegal instruction"
+#   --dpdk        enable DPDK in every program, so that the profile covers that back end too
+#   --features    Cargo features, for example hovercraft-node/dpdk,lancet-rs/dpdk
 #
-# The programs are in target/tuned/release then. Takes some twenty minutes on two cores. Needs the llvm-profdata of the compiler's LLVM:
-# $LLVM_PROFDATA, rustup's component llvm-tools, or Debian's package, which it installs when root.
+# The programs are written to target/tuned/release. The build takes about 70 CPU-minutes.
+# It needs an llvm-profdata that matches the compiler's LLVM. The script tries $LLVM_PROFDATA, then rustup's component
+# llvm-tools, then Debian's package, which it installs when run as root.
 set -euo pipefail
 
 features=()
@@ -28,14 +29,14 @@ while [ $# -gt 0 ]; do
         ;;
     --features)
         [ $# -ge 2 ] || {
-            printf 'release.sh: --features: which? see --help\n' >&2
+            printf 'release.sh: --features needs a value; see --help\n' >&2
             exit 2
         }
         features=(--features "$2")
         shift 2
         ;;
     *)
-        printf 'release.sh: %s is no option; see --help\n' "$1" >&2
+        printf 'release.sh: unknown option %s; see --help\n' "$1" >&2
         exit 2
         ;;
     esac
@@ -49,7 +50,7 @@ host=$(rustc -vV | sed -n 's/^host: //p')
 llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata}
 if ! command -v "$profdata" >/dev/null; then
-    [ -z "${LLVM_PROFDATA:-}" ] || missing "LLVM_PROFDATA: $profdata is no program"
+    [ -z "${LLVM_PROFDATA:-}" ] || missing "LLVM_PROFDATA: $profdata is not an executable"
     if command -v "llvm-profdata-$llvm" >/dev/null || ! rustup component add llvm-tools; then
         profdata=llvm-profdata-$llvm
         command -v "$profdata" >/dev/null || install "llvm-$llvm"
@@ -59,19 +60,19 @@ fi
 mkdir -p "$target"
 exec 9>"$target/lock"
 flock --nonblock 9 || {
-    printf 'release.sh: another one is at work in %s; wait for it, or set CARGO_TARGET_DIR\n' "$target" >&2
+    printf 'release.sh: another build is running in %s; wait for it, or set CARGO_TARGET_DIR\n' "$target" >&2
     exit 1
 }
 
-# What cannot read the compiler's counts is found out before the first build, not after it.
+# Detect an incompatible llvm-profdata before the long first build.
 rm -rf "$target/probe"
 echo 'fn main() {}' | rustc -Cprofile-generate="$target/probe" -o "$target/probing" -
 "$target/probing"
-"$profdata" merge --output "$target/counts.profdata" "$target/probe" || missing "$profdata does not read the profiles of LLVM $llvm"
+"$profdata" merge --output "$target/counts.profdata" "$target/probe" || missing "$profdata cannot read the profiles of LLVM $llvm"
 rm -rf "$target/probe" "$target/probing" "$target/counts"
 
-# Names of functions hold a hash of cargo's flags: the profile fits the second build only when both have the same. So what differs is
-# added behind cargo's back, to our own crates; the others are built once.
+# Symbol names contain a hash of Cargo's flags, so the profile matches only if both builds use the same flags. A wrapper
+# therefore adds the PGO flag without Cargo's knowledge. It applies to the workspace only, and dependencies are built once.
 cat >"$target/rustc.sh" <<'WRAPPER'
 #!/bin/sh
 exec "$@" "$HOVERCRAFT_PROFILE"
@@ -92,17 +93,17 @@ build() {
         -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-bench
 }
 
-printf '== 1 of 3: programs that count\n'
+printf '== 1 of 3: building instrumented programs\n'
 build "-Cprofile-generate=$target/counts"
 
-printf '== 2 of 3: what they do under load\n'
+printf '== 2 of 3: collecting a profile under load\n'
 bench=("$built/hovercraft-bench" --no-instructions --nodes 3 --reply 8 --ops 20000 --rounds 1)
 lab=("$built/hovercraft-lab" --name "tuned-$$")
 {
     "${bench[@]}" --request 24,512
     ! has hovercraft-bench/dpdk || "${bench[@]}" --request 24 --wire inproc --mode raft,hovercraft
     ! has lancet-rs/dpdk || "$built/examples/rings" --rate 500000 --duration 1s
-    # More than it can: full bursts are what counts at its limit.
+    # Overload the generator, because it sends full bursts at its limit.
     ! has lancet-rs/dpdk || "$built/examples/rings" --rate 5000000 --duration 2s 2>&1
     "${lab[@]}" bench --where loopback --modes raft,hovercraft --rounds 1 --seconds 0.5
     for mode in raft hovercraft; do
@@ -111,7 +112,7 @@ lab=("$built/hovercraft-lab" --name "tuned-$$")
 } >"$target/load.txt"
 "$profdata" merge --output "$target/counts.profdata" "$target/counts"
 
-printf '== 3 of 3: programs for that load\n'
+printf '== 3 of 3: building optimized programs\n'
 build "-Cprofile-use=$target/counts.profdata"
 mkdir -p "$target/release"
 for program in "$built"/* "$built/examples/rings"; do

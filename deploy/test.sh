@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Formats (as a check), lints, documents and tests the whole workspace. Writes nothing but the target folder.
+# Checks the formatting of the whole workspace, lints it and tests it. Writes only to the target directory.
 #
-#   deploy/test.sh            what every push runs: a fixed sample of each kind of test
-#   deploy/test.sh --quick    format, lints, unit tests and scripts: for every change of a line
-#   deploy/test.sh --long     also the long checks, with new seeds, on programs as users build them: before a release
+#   deploy/test.sh            the CI run: a fixed sample of each kind of test
+#   deploy/test.sh --quick    formatting, lints, unit tests and scripts, for use while editing
+#   deploy/test.sh --long     adds the long checks, with new seeds and release builds, for use before a release
 #
-# A failed test is never repeated. The summary lists the skipped checks, and the tests that were repeated after a missed time limit.
-# Installs what it needs from Debian when root; needs a Rust toolchain and nothing else.
+# A failed test is never retried. The summary lists skipped checks, and tests that were rerun after missing a time limit.
+# The script needs a Rust toolchain. As root, it installs everything else from Debian.
 set -euo pipefail
 
 here=$(dirname "$(readlink -f "$0")")
@@ -22,7 +22,7 @@ for argument; do
         ;;
     --quick | --long) size=${argument#--} ;;
     *)
-        printf 'test.sh: %s is no option; see --help\n' "$argument" >&2
+        printf 'test.sh: unknown option %s; see --help\n' "$argument" >&2
         exit 2
         ;;
     esac
@@ -36,10 +36,10 @@ cd "$here/.."
 features=(--features "$ALL_BACK_ENDS")
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 PATH=$PATH:$target/tools/bin
-# Only what follows every change of a line gains more from the compiler's notes than they cost.
+# Incremental compilation pays off only for repeated quick runs.
 [ "$size" = quick ] || export CARGO_INCREMENTAL=0
 
-# Side by side with the tests of what prepares and measures machines with a network card, on made-up trees.
+# Clippy runs in parallel with the tests of host.sh and benchmark.sh, which use a fake sysfs.
 lint_and_rules() {
     local script scripts=(tidy) running=() failed=0
     [ "$size" = quick ] || scripts+=(tests/{host,benchmark})
@@ -61,11 +61,11 @@ lint_lean() {
 
 documentation() { RUSTDOCFLAGS='-D warnings' document --workspace "${features[@]}"; }
 
-# What is pure: no process is started, and nothing waits.
+# Tests of the pure crates, which start no process and never sleep.
 quick_tests() {
     local pure=(-p r2p2 -p raft-core -p hovercraft -p hovercraft-types -p hovercraft-config -p hovercraft-storage -p history-checker -p kv -p synthetic)
     local crate
-    # They are built for one run: to optimise them takes three times as long as it saves.
+    # For a single run, optimizing these crates takes three times as long as it saves.
     for crate in r2p2 raft-core hovercraft kv synthetic measure; do
         pure+=(--config "profile.dev.package.$crate.opt-level=0" --config "profile.dev.package.$crate.codegen-units=256")
     done
@@ -74,15 +74,15 @@ quick_tests() {
     nextest "${pure[@]}" --lib --test '*' -E "not ($later)"
 }
 
-# Simulator and model are built once, as they are run below: optimised, so that bugs can be planted.
+# The simulator and the model are built once: optimized, and with support for planted bugs.
 proofs=(-p hovercraft-sim -p hovercraft-model --features 'hovercraft-sim/planted,hovercraft-model/planted')
 others=(--workspace --exclude hovercraft-sim --exclude hovercraft-model "${features[@]}")
 
-# Examples too: some tests start them.
+# Some tests start examples.
 build_tests() { cargo build --locked "${others[@]}" --tests --examples; }
 
-# Each takes seconds, and has a sister in every run: the same on another wire, in another mode, or as a step below.
-second_samples=(every_fault_is_what_it_says_on_{af_packet,vhost} hc12_warm_threads_allocate_nothing_{raft,unreplicated}
+# Each of these takes seconds, and a similar check always runs: on another back end, in another mode, or as a step below.
+long_only=(every_fault_is_what_it_says_on_{af_packet,vhost} hc12_warm_threads_allocate_nothing_{raft,unreplicated}
     the_leaders_packets_are_those_of_table_1_on_dpdk instructions_are_counted_and_compared cluster::raft_serves_in_both_thread_forms
     a_switch_killed_and_started_again what_is_told_of_a_cluster_is_printed_with_care
     torments_of_3_5_and_7_nodes_are_survived hc9_hc10_so_is_one_with_an_aggregator_and_a_middlebox
@@ -91,38 +91,38 @@ second_samples=(every_fault_is_what_it_says_on_{af_packet,vhost} hc12_warm_threa
 tests() {
     local name skipped=()
     if [ "$size" != long ]; then
-        for name in "${second_samples[@]}"; do
+        for name in "${long_only[@]}"; do
             skip "$name" 'runs with --long'
             skipped+=(--skip "$name")
         done
     fi
-    # Many wait for their nodes more than they compute.
+    # Many tests spend most of their time waiting for nodes.
     nextest "${others[@]}" --test-threads "$(($(nproc) * 2))" -- "${skipped[@]}"
 }
 
 sim() { "$target/proof/hovercraft-sim" "$@"; }
 
-# What an operation costs in instructions must not grow unnoticed; --json of the same run gives a new reference.
-# instructions FOLDER REFERENCE [ARGUMENT...]
+# Fails if an operation's instruction count has grown. The same command with --json writes a new reference.
+# instructions DIRECTORY REFERENCE [ARGUMENT...]
 instructions() {
-    local folder=$1 reference=$2
+    local directory=$1 reference=$2
     shift 2
-    "$target/$folder/hovercraft-bench" --nodes 3 --request 24 --reply 8 --ops 2000 --rounds 1 --against "hovercraft/bench/$reference" "$@"
+    "$target/$directory/hovercraft-bench" --nodes 3 --request 24 --reply 8 --ops 2000 --rounds 1 --against "hovercraft/bench/$reference" "$@"
 }
 
-# The model's tests plant all its bugs; here the program must say that it has found one (status 1).
+# The model's tests cover all planted bugs. This checks that the program exits with status 1 when it finds one.
 model() {
     local scope bug status
     for bug in "$@"; do
         scope=${bug#*:} status=0
         "$target/proof/hovercraft-model" --states 2000000 --scope "$scope" --plant "${bug%:*}" >"$target/model-planted.txt" || status=$?
         [ "$status" -eq 1 ] ||
-            missing "the model ended with $status, bug ${bug%:*} planted: see $target/model-planted.txt"
+            missing "the model exited with status $status for the planted bug ${bug%:*}: see $target/model-planted.txt"
     done
 }
 
-# alone FILE NAME PROGRAM...: runs a test that needs programs from no package registry, or says by name that it does not.
-alone() {
+# test_with FILE NAME PROGRAM...: runs a test that needs unpackaged programs, or reports it as skipped.
+test_with() {
     local file=$1 name=$2 program
     shift 2
     for program; do
@@ -134,22 +134,22 @@ alone() {
     nextest "${others[@]}" --run-ignored only -E "binary($file) & test(=$name)"
 }
 
-# The switch in P4, on BMv2 and for Tofino.
+# Tests the P4 switch on BMv2, and compiles it for Tofino.
 pipeline() {
     local bmv2=(p4c-bm2-ss simple_switch simple_switch_CLI)
-    alone bmv2 bmv2_passes_the_vectors_of_the_software_switch "${bmv2[@]}"
-    alone bmv2 a_hundred_thousand_random_packets_leave_both_alike "${bmv2[@]}"
-    alone bmv2 a_planted_difference_is_found "${bmv2[@]}"
-    alone labs bmv2::a_leader_dies_behind_bmv2 "${bmv2[@]}"
-    alone labs bmv2::bmv2_is_switched_off_and_on "${bmv2[@]}"
-    alone compilers what_bmv2_was_told_it_is_not_told_again "${bmv2[@]}"
-    alone compilers the_programs_fit_tofino_1_and_2 p4c-barefoot bfas
+    test_with bmv2 bmv2_passes_the_vectors_of_the_software_switch "${bmv2[@]}"
+    test_with bmv2 a_hundred_thousand_random_packets_leave_both_alike "${bmv2[@]}"
+    test_with bmv2 a_planted_difference_is_found "${bmv2[@]}"
+    test_with labs bmv2::a_leader_dies_behind_bmv2 "${bmv2[@]}"
+    test_with labs bmv2::bmv2_is_switched_off_and_on "${bmv2[@]}"
+    test_with compilers what_bmv2_was_told_it_is_not_told_again "${bmv2[@]}"
+    test_with compilers the_programs_fit_tofino_1_and_2 p4c-barefoot bfas
 }
 
-# Real processes under load, faults and changes of the members. Its arguments are the seed, the durability, and a service other than kv.
-torment() {
-    "$target/release/hovercraft-lab" --name "torment-$$" torment --minutes 10 --seed "$1" --durability "$2" --service "${3:-kv}" --wire udp \
-        --json "$target/torment-$2${3:+-$3}.json"
+# chaos SEED DURABILITY [SERVICE]: runs real processes under load, faults and membership changes.
+chaos() {
+    "$target/release/hovercraft-lab" --name "chaos-$$" chaos --minutes 10 --seed "$1" --durability "$2" --service "${3:-kv}" --wire udp \
+        --json "$target/chaos-$2${3:+-$3}.json"
 }
 
 # build_earlier COMMIT: builds a release from the history.
@@ -163,13 +163,13 @@ build_earlier() {
 }
 # upgrade_from COMMIT DURABILITY
 upgrade_from() { deploy/tests/upgrade.sh "$target/earlier/$1/release" "$target/release" "$2"; }
-# two_releases COMMIT SEED: faults in a cluster of that release and this one (design HC14).
+# two_releases COMMIT SEED: runs the chaos test on a mixed cluster of that release and this one (design HC14).
 two_releases() {
-    "$target/release/hovercraft-lab" --name "releases-$$" torment --minutes 60 --seed "$2" --wire udp \
+    "$target/release/hovercraft-lab" --name "releases-$$" chaos --minutes 60 --seed "$2" --wire udp \
         --node-program "$target/earlier/$1/release/hovercraft-node" --other-node-program "$target/release/hovercraft-node"
 }
 
-# What others install, in plain Debian.
+# Builds the packages and installs them in a minimal Debian system.
 packages() {
     command -v debootstrap >/dev/null || install debootstrap
     deploy/package.sh --dpdk --output "$target/package/out"
@@ -177,7 +177,7 @@ packages() {
 }
 
 dependencies() {
-    # Advisories need a database from the network, the rest does not.
+    # Advisories are not checked, because their database needs network access.
     cargo deny --locked check bans licenses sources
 }
 
@@ -215,13 +215,13 @@ guest_step() {
     fi
 }
 
-# What computes and never looks at a clock.
-timeless() {
-    step 'dependencies, their checker' need_cargo_deny
+# These steps do not depend on real time, so they can run at idle priority.
+cpu_bound_steps() {
+    step 'install cargo-deny' need_cargo_deny
     step 'dependencies' dependencies
-    step 'simulator and model, built' cargo build --locked --profile proof "${proofs[@]}" --bins --tests
+    step 'build simulator and model' cargo build --locked --profile proof "${proofs[@]}" --bins --tests
     step 'tests of simulator and model' cargo test --locked --profile proof "${proofs[@]}" --no-fail-fast
-    step 'model, a bug planted' model R3:figure8
+    step 'model with a planted bug' model R3:figure8
     step 'progress' sim progress
     if [ "$size" = ordinary ]; then
         step 'overload' sim load --short
@@ -232,7 +232,7 @@ timeless() {
 
 need_all
 need_dpdk
-# Tests hold bounds on instruction counts, and fail without it.
+# The tests of instruction counts need Valgrind.
 command -v valgrind >/dev/null || install valgrind
 command -v jq >/dev/null || install jq
 command -v redis-server >/dev/null || install redis-server
@@ -246,7 +246,7 @@ if [ "$size" = long ]; then
     seed=$((RANDOM * 32768 + RANDOM))
     printf '\nseeds from %d\n' "$seed"
     export FUZZ_RUNS=1000000 FUZZ_SEED=$seed HOVERCRAFT_TESTS=long
-    # For the page that nodes show.
+    # For the test of the admin page.
     command -v chromium >/dev/null || install chromium
     command -v curl >/dev/null || install curl
     command -v etcd >/dev/null || install etcd-server
@@ -254,10 +254,10 @@ if [ "$size" = long ]; then
     command -v sysctl >/dev/null || install procps
 fi
 step 'sources' cargo fetch --quiet --locked --target host-tuple
-[ "$size" = quick ] || in_background timeless
+[ "$size" = quick ] || in_background cpu_bound_steps
 step 'format' cargo fmt --all -- --check
 step 'BPF programs' deploy/bpf.sh --check
-step 'lint and house rules' lint_and_rules
+step 'lint and repository rules' lint_and_rules
 step 'Python' deploy/python.sh
 
 if [ "$size" = quick ]; then
@@ -266,7 +266,7 @@ else
     step 'lint without DPDK' cargo clippy --locked --workspace -- -D warnings
     step 'lint without default features' lint_lean
     step 'released API, and links in its documentation' deploy/api.sh
-    step 'tests, built' build_tests
+    step 'build tests' build_tests
     step 'tests' tests
     step 'test gate' deploy/tests/gate.sh
     step 'documentation tests' cargo test --locked "${others[@]}" --doc
@@ -281,18 +281,18 @@ fi
 if [ "$size" = long ]; then
     step 'documentation as HTML' documentation
     step 'overload' cargo xtask load
-    step 'programs, as users build them' cargo build --locked --release "${features[@]}" -p hovercraft-node -p lancet-rs \
+    step 'build release programs' cargo build --locked --release "${features[@]}" -p hovercraft-node -p lancet-rs \
         -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-bench
-    step 'tests of these programs' env HOVERCRAFT_PROGRAMS="$target/release" cargo test --locked -p hovercraft-lab "${features[@]}" --tests
+    step 'tests of the release programs' env HOVERCRAFT_PROGRAMS="$target/release" cargo test --locked -p hovercraft-lab "${features[@]}" --tests
     step 'quickstart' deploy/quickstart.sh --seconds 10
     guest_step 'quickstart on emulated NICs' deploy/quickstart.sh --wire pci
     guest_step 'emulated NICs' deploy/tests/nics.sh "$target/release" all
     guest_step 'DPDK of Debian 13' deploy/tests/debian13.sh
     step 'instructions, release' instructions release reference.json
     step 'benchmark, small' deploy/benchmark.sh --quick --output "$target/benchmark-quick.tar.gz"
-    root_step 'torment' torment "$seed" memory
-    root_step 'torment with power cuts' torment "$seed" disk
-    root_step 'torment of Redis' torment "$seed" disk redis
+    root_step 'chaos test' chaos "$seed" memory
+    root_step 'chaos test with power cuts' chaos "$seed" disk
+    root_step 'chaos test of Redis' chaos "$seed" disk redis
     step 'faults planted in BPF programs' deploy/tests/bpf-planted.sh
     root_step 'firewall and NAT' deploy/tests/firewall.sh "$target/release"
     root_step 'packages' packages
@@ -301,7 +301,7 @@ if [ "$size" = long ]; then
     step 'manifests' deploy/tests/manifests.sh
     step 'alerts' deploy/tests/alerts.sh "$target/release"
     for release in 799bbda 6af5a31; do
-        step "release $release, built" build_earlier "$release"
+        step "build release $release" build_earlier "$release"
         root_step "upgrade from $release" upgrade_from "$release" memory
     done
     root_step 'upgrade from 6af5a31 on disk' upgrade_from 6af5a31 disk

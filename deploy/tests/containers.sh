@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Containers of deploy/containers: what is written stays while a node is killed, one is cut off, and both come back at other addresses.
+# Tests deploy/containers. Writes must survive a killed node and a partitioned node, which both return with new addresses.
 #
-#   deploy/tests/containers.sh PROGRAMS       the folder of built programs
+#   deploy/tests/containers.sh PROGRAMS       the directory of the built programs
 #
-# Needs an engine that `docker` reaches, with `docker compose` or `docker-compose`, and Debian's image; says so where they are missing.
+# Needs a Docker engine, `docker compose` or `docker-compose`, and Debian's image. Without them the test reports a skip.
 set -euo pipefail
 # shellcheck source=deploy/testing/skip.sh
 . "$(dirname "$(readlink -f "$0")")/../testing/skip.sh"
 
 here=$(dirname "$(readlink -f "$0")")
-programs=$(realpath "${1:?the folder of built programs}")
+programs=$(realpath "${1:?the directory of the built programs}")
 cd "$here/../.."
 
 not_run() {
@@ -33,19 +33,19 @@ compose+=(-p "$project" -f deploy/containers/3.yml)
 trap '"${compose[@]}" down --timeout 1 >/dev/null 2>&1' EXIT
 "${compose[@]}" up --detach node1 node2 node3 >/dev/null 2>&1
 
-# client PROGRAM ARGUMENT...: in a container beside the nodes.
+# client PROGRAM ARGUMENT...: runs a program in a container on the nodes' network.
 client() {
     local program=$1
     shift
     docker run --rm --network "${project}_default" --volume "$PWD/deploy/containers/3.ron:/cluster.ron:ro" \
         --entrypoint "$program" hovercraft --config /cluster.ron "$@"
 }
-# until COMMAND...: at most a minute.
+# Repeats a command until it succeeds, for at most a minute.
 until_it() {
     local end=$((SECONDS + 60))
     until "$@" >/dev/null 2>&1; do
         if [ "$SECONDS" -gt "$end" ]; then
-            printf 'containers: this did not come about: %s\n' "$*" >&2
+            printf 'containers: timed out waiting for: %s\n' "$*" >&2
             "$@" >&2 || true
             exit 1
         fi
@@ -69,7 +69,7 @@ for fault in kill 'network disconnect --force'; do
     fi
     until_it client kvctl put fault "$fault"
     [ "$(client kvctl get place)" = here ]
-    # Somebody else gets its address.
+    # Another container takes the node's address.
     docker run --detach --rm --network "${project}_default" --name "$project-$node-$RANDOM" --label "$project" --entrypoint sleep hovercraft 600 >/dev/null
     if [ "$fault" != kill ]; then
         docker network connect --alias "node$node" "${project}_default" "$(container "$node")"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Clients behind a stateful firewall, and behind NAT, at a cluster without multicast: every node's answers come through, also when the leader
-# dies. A firewall lets in only what answers packets that went out to the same address before.
+# Tests clients behind a stateful firewall and behind NAT, with a cluster that does not use multicast. The replies of every
+# node must arrive, also after the leader dies. The firewall admits only packets from addresses that the client has sent to.
 #
-#   deploy/tests/firewall.sh [FOLDER]
+#   deploy/tests/firewall.sh [DIRECTORY]
 #
-# FOLDER has the programs; the release build if not given. Needs root and nft (Debian package nftables).
+# DIRECTORY has the programs (default: the release build). Needs root and nft (Debian package nftables).
 set -euo pipefail
 
 programs=$(readlink -f "${1:-target/release}") work=$(mktemp -d) tag=fw$$ pids=()
@@ -54,20 +54,20 @@ printf '(name: "firewall", groups: [(mode: hovercraft, fan_out: unicast, service
 
 # start NODE: its process is pids[NODE].
 start() {
-    # The shell's number becomes the node's.
+    # With exec, the node inherits the shell's PID.
     (exec ip netns exec "$tag-nodes" "$programs/hovercraft-node" --udp -- --config "$work/cluster.ron" --id "$1" --log warn >>"$work/$1.log" 2>&1) &
     pids[$1]=$!
 }
 for node in 1 2 3; do start "$node"; done
 
-# gate RULES...: the firewall from now on; nothing that it remembers is left.
+# gate RULES...: replaces the firewall's rules and clears its connection table.
 gate() {
     printf '%s\n' 'flush ruleset' 'table ip gate {' 'chain forward {' 'type filter hook forward priority 0; policy drop;' \
         'iifname "i1" accept' 'ct state established accept' '}' "$@" '}' >"$work/rules"
     in_ gate nft -f "$work/rules"
 }
 
-# How often the key was increased; every client asks anew, and its requests go round the nodes.
+# Increments a key and prints the result. Each call is a new client, and the replier rotates.
 count() { in_ inside "$programs/kvctl" --config "$work/cluster.ron" --timeout 20 incr "$1"; }
 
 leader() { in_ nodes "$programs/hovercraft-ctl" --config "$work/cluster.ron" status --json | jq '[.. | .leader? | numbers][0]'; }
@@ -75,18 +75,18 @@ leader() { in_ nodes "$programs/hovercraft-ctl" --config "$work/cluster.ron" sta
 try() {
     local what=$1 round answered dead
     for round in {1..20}; do
-        [ "$(count "$what")" = "$round" ] || fail "$what: increment $round was answered otherwise"
+        [ "$(count "$what")" = "$round" ] || fail "$what: increment $round got a wrong reply"
     done
-    # Many at a time, and answered by all nodes.
+    # Concurrent requests, so that all nodes reply.
     in_ inside "$programs/lancet" --config "$work/cluster.ron" --open 64 --duration 2s --workload kv --retry-after 50ms --json "$work/load.json" >"$work/load.txt" 2>&1 ||
         fail "$what: $(tail -3 "$work/load.txt")"
     answered=$(jq '.total.answered' "$work/load.json")
     [ "$answered" -eq "$(jq .operations "$work/load.json")" ] || fail "$what: $answered answered: $(tail -3 "$work/load.txt")"
-    [ "$(jq '.total.retries' "$work/load.json")" -lt $((answered / 100 + 10)) ] || fail "$what: answers are lost: $(tail -3 "$work/load.txt")"
+    [ "$(jq '.total.retries' "$work/load.json")" -lt $((answered / 100 + 10)) ] || fail "$what: replies were lost: $(tail -3 "$work/load.txt")"
     dead=$(leader)
     end "${pids[$dead]}"
     for round in {21..30}; do
-        [ "$(count "$what")" = "$round" ] || fail "$what: increment $round, leader $dead killed, was answered otherwise"
+        [ "$(count "$what")" = "$round" ] || fail "$what: increment $round, leader $dead killed, got a wrong reply"
     done
     start "$dead"
     until in_ nodes "$programs/hovercraft-ctl" --config "$work/cluster.ron" health >"$work/health"; do sleep 0.2; done
@@ -98,6 +98,6 @@ gate
 try firewall
 gate 'chain out {' 'type nat hook postrouting priority 100;' 'oifname "n1" masquerade' '}'
 try nat
-# Each way gets a port of its own, as at many carriers.
+# Symmetric NAT, which many carriers use: each destination gets its own source port.
 gate 'chain out {' 'type nat hook postrouting priority 100;' 'oifname "n1" masquerade fully-random' '}'
 try nat-with-random-ports

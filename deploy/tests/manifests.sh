@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Holds both manifests for Kubernetes against its schemas.
+# Validates both Kubernetes manifests against the Kubernetes schemas.
 set -euo pipefail
 
 here=$(dirname "$(readlink -f "$0")")
@@ -16,5 +16,5 @@ if [ ! -x "$tools/bin/kubernetes-validate" ]; then
 fi
 kubectl kustomize deploy/kubernetes >"$tools/sriov.yaml"
 grep -q hugepages-2Mi "$tools/sriov.yaml" || missing 'the variant has lost its patch'
-# Of Multus's own kind it says that it has no schema.
+# The validator has no schema for Multus's resource kind.
 "$tools/bin/kubernetes-validate" --strict deploy/kubernetes/hovercraft.yaml "$tools/sriov.yaml"

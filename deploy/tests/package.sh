@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# Installs the package of deploy/package.sh into plain Debian, starts three nodes as their units do, and upgrades and removes it: a leader
-# dies and the package is installed again under load, nothing restarts by itself, nothing is lost, and the configuration stays.
+# Installs the package of deploy/package.sh in a minimal Debian system, and starts three nodes as their units would. Under
+# load, it kills the leader and reinstalls the package. No node may restart by itself, and no write may be lost. Removing
+# the package must keep the configuration.
 #
-#   deploy/tests/package.sh [FOLDER [SUITE]]
+#   deploy/tests/package.sh [DIRECTORY [SUITE]]
 #
-# Where systemd-nspawn is installed (Debian package systemd-container) and can boot that system, its systemd does the same: units.sh.
+# If systemd-nspawn (Debian package systemd-container) can boot that system, units.sh repeats the test with systemd.
 #
-# FOLDER has the package; target/package/out if not said otherwise. SUITE is Debian's release, bullseye by default: the oldest that the
-# package is for. Needs root and debootstrap, which takes the system from this machine's own mirror.
+# DIRECTORY has the package (default: target/package/out). SUITE is a Debian release (default: bullseye, the oldest that is
+# supported). Needs root and debootstrap, which downloads the system from this machine's mirror.
 set -euo pipefail
 # shellcheck source=deploy/testing/skip.sh
 . "$(dirname "$(readlink -f "$0")")/../testing/skip.sh"
@@ -52,13 +53,13 @@ install_package() { inside dpkg -i /hovercraft.deb >"$work/dpkg.log" 2>&1 || fai
 
 install_package
 inside systemd-analyze verify hovercraft-node@1.service hovercraft-switch@1.service 2>"$work/units" || true
-! grep hovercraft "$work/units" || fail 'systemd finds fault with the units'
+! grep hovercraft "$work/units" || fail 'systemd reports problems in the units'
 for page in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis lancet kvctl; do
     inside "$page" --version >/dev/null || fail "$page does not run"
     [ -s "$root/usr/share/man/man1/$page.1.gz" ] || fail "$page has no manual"
 done
 
-# All members on loopback addresses, with nobody else there.
+# All members use loopback addresses in a private network namespace.
 ip netns add "$space"
 ip netns exec "$space" ip link set lo up
 members=
@@ -69,10 +70,10 @@ cp "$work/key" "$root/etc/hovercraft/cluster.key"
 inside chown hovercraft:hovercraft /etc/hovercraft/cluster.key
 inside chmod 600 /etc/hovercraft/cluster.key
 
-# A tool, as anybody calls it.
+# Runs a tool as a user would.
 tool() { ip netns exec "$space" chroot "$root" "$@"; }
 
-# start NODE: what its unit does, as its user and without capabilities; its process is pids[NODE].
+# start NODE: starts a node as its unit does, unprivileged, and stores the PID in pids[NODE].
 start() {
     local line words
     line=$(sed -n 's/^ExecStart=//p' "$root/usr/lib/systemd/system/hovercraft-node@.service")
@@ -82,11 +83,11 @@ start() {
     pids[$1]=$!
 }
 
-# Until all is well.
+# Waits until the cluster is healthy.
 healthy() {
     local begin=$SECONDS
     until tool hovercraft-ctl health >"$work/health" 2>&1; do
-        [ $((SECONDS - begin)) -lt 60 ] || fail "not well after a minute: $(cat "$work/health")"
+        [ $((SECONDS - begin)) -lt 60 ] || fail "not healthy after a minute: $(cat "$work/health")"
         sleep 0.2
     done
 }
@@ -96,7 +97,7 @@ for node in 1 2 3; do start "$node"; done
 healthy
 tool kvctl put greeting hello >/dev/null
 
-# Until it is told to end.
+# The load runs until it gets SIGTERM.
 (exec ip netns exec "$space" chroot "$root" lancet --rate 1000 --duration 10m --workload kv --json /tmp/load.json >"$work/load.txt" 2>&1) &
 load=$!
 pids[4]=$load
@@ -108,8 +109,8 @@ start "$dead"
 healthy
 install_package
 for node in 1 2 3; do
-    # The file of a running program that was replaced has no name any more.
-    readlink "/proc/${pids[$node]}/exe" | grep -q '(deleted)' || fail "the upgrade ended node $node, or brought no new program"
+    # A replaced executable of a running process shows as deleted.
+    readlink "/proc/${pids[$node]}/exe" | grep -q '(deleted)' || fail "the upgrade stopped node $node, or did not replace its program"
 done
 for node in 1 2 3; do
     kill "${pids[$node]}"
@@ -124,14 +125,14 @@ unset 'pids[4]'
 [ "$ended" -eq 143 ] || fail "the load ended with $ended: $(tail -3 "$work/load.txt")"
 answered=$(jq .total.answered "$root/tmp/load.json")
 [ "$answered" -eq "$(jq .operations "$root/tmp/load.json")" ] || fail "$answered answered: $(tail -3 "$work/load.txt")"
-# Clients need no key, and no rights.
-[ "$(tool setpriv --reuid nobody --regid nogroup --clear-groups kvctl get greeting)" = hello ] || fail 'what was written before is lost'
+# Clients need no key and no privileges.
+[ "$(tool setpriv --reuid nobody --regid nogroup --clear-groups kvctl get greeting)" = hello ] || fail 'an earlier write was lost'
 printf '%d requests answered, while leader %d died, the package was installed again and each node restarted\n' "$answered" "$dead"
 
 end "${pids[@]}"
 pids=()
 
-# Boots the system; its last service runs the script and switches off.
+# Boots the system. Its last service runs the script and powers off.
 by_systemd() {
     if ! command -v systemd-nspawn >/dev/null; then
         skip 'systemd units' 'systemd-nspawn is not installed'
@@ -158,7 +159,7 @@ by_systemd
 for way in --remove --purge; do
     inside dpkg "$way" hovercraft >"$work/dpkg.log" 2>&1 || fail "dpkg $way: $(tail -3 "$work/dpkg.log")"
     [ ! -e "$root/usr/bin/hovercraft-node" ] || fail "dpkg $way leaves the programs"
-    grep -q 127.0.0.3 "$root/etc/hovercraft/cluster.ron" || fail "dpkg $way takes cluster.ron"
-    cmp -s "$work/key" "$root/etc/hovercraft/cluster.key" || fail "dpkg $way takes the key"
+    grep -q 127.0.0.3 "$root/etc/hovercraft/cluster.ron" || fail "dpkg $way removed cluster.ron"
+    cmp -s "$work/key" "$root/etc/hovercraft/cluster.key" || fail "dpkg $way removed the key"
 done
 printf 'removed and purged: the configuration stays\n'

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs Redis's own test suite against a door before three nodes on loopback, and compares the nodes' digests after each file.
+# Runs Redis's own test suite against a proxy for three nodes on loopback, and compares the nodes' digests after each file.
 # Fails when a test fails that redis-suite.txt does not explain.
 #
 #   deploy/tests/redis-suite.sh SOURCE [PROGRAMS [FILE...]]

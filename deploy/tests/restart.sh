@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# How long a node takes to read its folder, beside `cp` of it: from the disk, as after a power cut, and from the page cache.
+# Compares a node's startup time with `cp` of its data directory, from disk (as after a power cut) and from the page cache.
 #
-#   deploy/tests/restart.sh [MIB OF STATE [MIB OF LOG BEHIND IT [FOLDER OF PROGRAMS]]]
+#   deploy/tests/restart.sh [STATE_MIB [LOG_MIB [PROGRAMS]]]
 #
-# 1024 and 32 if not said otherwise, with the release build and the lab's example `heavy` in it. Needs three times the room in TMPDIR.
+# The defaults are 1024, 32 and the release build, which must include the lab's example `heavy`. TMPDIR needs three times
+# that much free space.
 set -euo pipefail
 
 export HEAVY_MIB=${1:-1024}
@@ -12,7 +13,7 @@ trap '[ -z "$node" ] || stop; rm -rf "$work"' EXIT
 cd "$work"
 printf '(groups: [(mode: raft, durability: disk, data_dir: "data", members: [(id: 1, data: "%s:8000", admin: "%s:9000")])])\n' "$at" "$at" >cluster.ron
 
-# await COMMAND...: until it succeeds, for two minutes and while the node lives.
+# await COMMAND...: repeats a command until it succeeds. Fails after two minutes, or if the node exits.
 await() {
     local end=$((SECONDS + 120))
     until "$@"; do
@@ -35,14 +36,14 @@ stop() {
     node=''
 }
 ask() { "$programs/kvctl" --config cluster.ron --timeout 60 "$@"; }
-# write MIB: about so much log.
+# write MIB: writes about that much to the log.
 write() { "$programs/lancet" --config cluster.ron --workload kv --reads 0 --value 1000 --rate 20000 --duration "$(($1 * 50))ms" >load.log 2>&1; }
 has_snapshot() {
-    # What is written meanwhile would stand behind it.
+    # Writes during a snapshot would add to the log that follows it.
     [ ! -e data/snapshot.new ] || return 1
     compgen -G 'data/[0-9]*.snap*' >/dev/null || ! write 4
 }
-# from disk|cache: where the files are next.
+# from disk|cache: selects where the next read finds the files.
 from() {
     local file
     for file in data/*; do
@@ -55,7 +56,7 @@ ask put mark here >/dev/null
 await has_snapshot
 write "$log"
 stop
-printf '%d MiB in the folder\n%-6s %8s %8s\n' "$(du -sm data | cut -f1)" from 'cp ms' 'node ms'
+printf '%d MiB in the data directory\n%-6s %8s %8s\n' "$(du -sm data | cut -f1)" from 'cp ms' 'node ms'
 for where in disk disk disk cache cache cache; do
     from "$where"
     began=$(date +%s%3N)

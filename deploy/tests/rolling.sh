@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Restarts nodes of a lab one after the other under a light load, by SIGTERM alone and by /readyz, on a network with delay, and counts
-# what was acknowledged. Nothing may be lost, and no second cluster be born.
+# Tests rolling restarts under a light load, on a network with delay. One series relies only on SIGTERM, and the other waits
+# for /readyz. No acknowledged write may be lost, and no second cluster may be bootstrapped.
 #
-#   deploy/tests/rolling.sh [RESTARTS [FOLDER OF PROGRAMS]]
+#   deploy/tests/rolling.sh [RESTARTS [PROGRAMS]]
 #
-# 100 restarts of each kind if not said otherwise, with the release build. Needs root, for network namespaces.
+# The default is 100 restarts per series, with the release build. Needs root, for network namespaces.
 set -euo pipefail
 
 restarts=${1:-100} programs=$(readlink -f "${2:-target/release}") name=rolling-$$
@@ -16,11 +16,11 @@ fail() {
     exit 1
 }
 
-# One more; the sum, or nothing without an answer.
+# Increments a key and prints the sum. Prints nothing if there is no reply.
 add() { inside kvctl --config cluster.ron --json --timeout 20 incr "$1" 2>/dev/null | jq -r '.number // empty'; }
 cluster_of() { inside hovercraft-ctl --config cluster.ron status --json | jq -r '[.[].cluster_id? | select(test("[^0]"))] | unique | join(" ")'; }
 
-# Adds until it is told to stop; prints how often that was acknowledged.
+# Increments until it is stopped, and prints the number of acknowledged increments.
 load() {
     local done=0
     while [ ! -e "$1" ]; do
@@ -39,7 +39,7 @@ is_ready() {
 work=$(mktemp -d)
 trap 'touch "$work/stop"; lab down >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
 lab up --wire udp --faults >/dev/null
-born=$(cluster_of)
+cluster_id=$(cluster_of)
 [ "$(add load)" = 1 ] || fail 'the first write'
 
 for way in SIGTERM /readyz; do
@@ -63,7 +63,7 @@ for way in SIGTERM /readyz; do
     sum=$(add load)
     acknowledged=$((acknowledged + 1))
     [ "$sum" -ge "$acknowledged" ] || fail "$acknowledged writes were acknowledged, $sum are there"
-    [ "$(cluster_of)" = "$born" ] || fail "another cluster was born: $(cluster_of), not $born"
+    [ "$(cluster_of)" = "$cluster_id" ] || fail "another cluster was bootstrapped: $(cluster_of), not $cluster_id"
     printf 'by %s: %d restarts in %d s, %d writes acknowledged so far, %d there\n' \
         "$way" "$restarts" "$((SECONDS - start))" "$acknowledged" "$sum"
 done

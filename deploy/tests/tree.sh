@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by host.sh beside it: a machine with two network cards, as a tree of files, and what stands for its kernel.
+# Sourced by tests/host.sh: a fake file system of a machine with two NICs, and a mock of its kernel.
 
 # tree DIR: four cores, two NUMA nodes; 0000:03:00.0 (eth1, idle, driver ixgbe) and 0000:01:00.0 (eth0, default route and SSH).
 tree() {
@@ -41,7 +41,7 @@ tree() {
     printf '%s\n' 'Iface	Destination	Gateway 	Flags	RefCnt	Use	Metric	Mask		MTU	Window	IRTT' \
         'eth0	00000000	0101A8C0	0003	0	0	0	00000000	0	0	0' \
         'eth0	0001A8C0	00000000	0001	0	0	0	00FFFFFF	0	0	0' >"$root/proc/net/route"
-    # Every interface has these; they mean nothing.
+    # Every interface has these routes, so they do not show that it is in use.
     printf 'fe800000000000000000000000000000 40 %032d 00 %032d 00000100 00000001 00000000 00000001 eth1\n' 0 0 \
         >"$root/proc/net/ipv6_route"
     printf 'ff000000000000000000000000000000 08 %032d 00 %032d 00000100 00000001 00000000 00000001 eth1\n' 0 0 \
@@ -72,7 +72,7 @@ card() {
     ln -s "../../../../bus/pci/devices/$2" "$1/sys/kernel/iommu_groups/$5/devices/$2"
 }
 
-# The programs of the tree.
+# Mock programs inside the tree.
 services() {
     cat >"$1/bin/mount" <<'END'
 #!/bin/sh
@@ -116,8 +116,9 @@ END
     chmod +x "$1"/bin/*
 }
 
-# What the kernel does with a value that is written to one of its files. It can be told to be in the way:
-#   busy PATH       files of that name refuse; fewer N: gives no more huge pages than N
+# Emulates the kernel's reaction to a write to one of its files. These orders inject faults:
+#   busy PATH       writes to files of that name fail
+#   fewer N         at most N huge pages are granted
 #   die N           the script that writes is killed (by -9) right before the Nth write; die-after N: right after it
 kernel() {
     cat >"$1/kernel" <<'END'
@@ -168,7 +169,7 @@ END
     chmod +x "$1/kernel"
 }
 
-# fingerprint DIR: every name, kind, right, link and byte.
+# fingerprint DIR: prints all names, file types, permissions, link targets and contents.
 fingerprint() {
     (
         cd "$1" || exit

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Starts, restarts, upgrades and removes nodes by systemd. For the container that deploy/tests/package.sh boots, and nowhere else: it
-# removes the package.
+# Starts, restarts, upgrades and removes nodes with systemd. This script removes the package, so it runs only in the
+# container that deploy/tests/package.sh boots.
 set -euo pipefail
 
 [ "$(cat /run/systemd/container 2>/dev/null)" = systemd-nspawn ] || {
@@ -15,7 +15,7 @@ fail() {
 healthy() {
     local begin=$SECONDS
     until hovercraft-ctl health >/tmp/health 2>&1; do
-        [ $((SECONDS - begin)) -lt 60 ] || fail "$1: not well after a minute: $(cat /tmp/health)"
+        [ $((SECONDS - begin)) -lt 60 ] || fail "$1: not healthy after a minute: $(cat /tmp/health)"
         sleep 0.2
     done
 }
@@ -38,7 +38,7 @@ systemctl reload hovercraft-node@2 || fail 'a node does not read its keys again'
 systemctl kill --signal KILL hovercraft-node@1
 sleep 2
 healthy 'a node killed'
-[ "$(kvctl get greeting)" = hello ] || fail 'what was written is lost'
+[ "$(kvctl get greeting)" = hello ] || fail 'a write was lost'
 
 dpkg --remove hovercraft
 ! systemctl is-active 'hovercraft-node@*' || fail 'removal leaves nodes running'
