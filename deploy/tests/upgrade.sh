@@ -90,7 +90,7 @@ if [ "$new_rules" = true ]; then
     ctl upgrade >/dev/null
     # A node of the earlier release cannot follow any more. The advice is to start the new one.
     replace 3 "$earlier"
-    health_says 'start the release of the others there'
+    health_says 'Install the release of the other nodes'
     node 3 "$new"
 fi
 sleep 1

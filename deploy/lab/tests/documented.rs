@@ -182,7 +182,9 @@ fn every_documented_option_exists() {
                     if (command[0].as_str(), option) == ("hovercraft-switch", "--dpdk") {
                         command.extend([option, "--"].map(str::to_owned));
                     }
-                } else if has(&help(&mut known, &command), word) {
+                } else if word.starts_with(char::is_alphabetic)
+                    && has(&help(&mut known, &command), word)
+                {
                     command.push(word.to_owned());
                 }
             }

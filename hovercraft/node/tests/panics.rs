@@ -110,7 +110,8 @@ fn what_a_panic_has_left_is_saved_and_a_cluster_goes_on_from_it() {
     let (code, health, _) = said(&ctl(&files.config, &["health"]));
     assert_eq!(code, Some(1), "{health}");
     assert!(health.contains("snapshot save FILE --after-panic"), "{health}");
-    assert!(!health.contains("estart this node"), "that would lose everything: {health}");
+    assert_eq!(health.matches("do not restart it now").count(), 3, "{health}");
+    assert!(!health.contains("so restart this node"), "that would lose everything: {health}");
 
     // A state saved after a panic does not replace the hourly backup.
     let (code, _, why) = said(&ctl(&files.config, &["snapshot", "save", name]));

@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn who_is_not_there_is_named() {
         assert!(ways("1-4").unwrap_err().contains("no node 4"));
-        assert!(ways("1-1").unwrap_err().contains("no link"));
+        assert!(ways("1-1").unwrap_err().contains("two different ends"));
         assert!(ways("1-boss").unwrap_err().contains("\"boss\" is neither"));
         assert!(ways("").is_err());
         let none = "leader-1".parse::<Link>().unwrap().ways(&[1, 2], None).unwrap_err();

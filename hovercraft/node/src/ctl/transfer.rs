@@ -31,7 +31,7 @@ pub(super) fn run(cli: &Context<'_>, to: Option<u8>) -> u8 {
         say(&if cli.json { format!("{}\n", json!({"leader": now, "was": leader})) } else { words });
     };
     if to == Some(leader) {
-        tell(leader, format!("node {leader} is already the leader\n"));
+        tell(leader, format!("node {leader} leads already\n"));
         return 0;
     }
     match transfer_leadership(cli, leader, at, to) {

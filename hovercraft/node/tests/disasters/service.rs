@@ -143,7 +143,7 @@ fn one_hung_node_is_restarted(on_disk: bool) {
 }
 
 fn one_panicked_node_is_restarted(on_disk: bool) {
-    one_node_fails(on_disk, "panic", "service", "restart this node");
+    one_node_fails(on_disk, "panic", "service", "so restart this node");
 }
 
 #[test]
