@@ -4,7 +4,7 @@ name: hovercraft-7
 x-node: &node
   image: hovercraft
   volumes: ["./7.ron:/cluster.ron:ro"]
-  stop_grace_period: 15s
+  stop_grace_period: 18s
   attach: false
 services:
   node1: { <<: *node, hostname: node1, command: ["--udp", "--", --config, /cluster.ron, --id, "1"] }
