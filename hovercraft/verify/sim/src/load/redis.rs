@@ -38,7 +38,7 @@ impl Row {
 pub fn table(json: &str) -> serde_json::Result<String> {
     let rows: Vec<Row> = serde_json::from_str(json)?;
     let mut text = "Redis with a core for each member, computed from measured CPU times\n\
-        workload  nodes  connections  pipeline  busiest us/op      ops/s  of Redis alone  through one door\n".to_owned();
+        workload  nodes  connections  pipeline  busiest us/op      ops/s  of Redis alone    with one proxy\n".to_owned();
     for (place, row) in rows.iter().enumerate().filter(|(_, row)| row.system == "hovercraft") {
         let Row { workload, connections, pipeline, .. } = row;
         let is_alike = |other: &&Row| {

@@ -77,8 +77,8 @@ fn leader_dies(seed: u64, _: Duration) -> Study {
     // Little's law: who is let in finds at most the limit before it.
     let bound_us = u64::from(load.limit) * 1_200_000 / u64::from(CAPACITY_OF_TWO);
     Study {
-        name: "165,000 requests a second to three nodes, of which two can serve 160,000; the leader dies after a second",
-        bound: format!("p99 of what is let in at most {bound_us} us: limit / capacity + 20 %"),
+        name: "165,000 requests/s to three nodes. The leader dies after 1 s, and two nodes can serve 160,000",
+        bound: format!("p99 of admitted requests at most {bound_us} us: limit / capacity + 20 %"),
         holds: row.whole.p99_us <= bound_us,
         rows: vec![row],
     }
@@ -102,7 +102,7 @@ fn routing(seed: u64, _: Duration) -> Study {
     let rows = rows.map(|(name, routing)| Row::new(name, &run(&load(routing))));
     let holds = rows[1..].iter().all(|other| rows[0].whole.p99_us < other.whole.p99_us);
     Study {
-        name: "240,000 requests a second to three servers without a log, which can serve 300,000",
+        name: "240,000 requests/s to three servers without a log, which can serve 300,000",
         bound: "p99 by jbsq below all others".to_owned(),
         holds,
         rows: rows.into(),
@@ -118,12 +118,12 @@ fn losses(seed: u64, length: Duration) -> Study {
         length,
         ..unordered(seed)
     };
-    let rows = [("nothing", 0, 0), ("1 % of words", 1, 0), ("and of requests", 1, 1)];
+    let rows = [("no loss", 0, 0), ("1 % of feedback", 1, 0), ("and of requests", 1, 1)];
     let rows = rows.map(|(name, words, requests)| Row::new(name, &run(&load(words, requests))));
     let bound_us = 2 * rows[0].whole.p99_us;
     let parts = rows.iter().flat_map(|row| &row.parts);
     Study {
-        name: "the switch misses words of servers that they are done, or servers requests; 20,000 a second, two slots",
+        name: "20,000 requests/s with two slots, while the servers' feedback or the requests are lost",
         bound: format!("p99 at most {bound_us} us in each three seconds: twice that without loss"),
         holds: parts.into_iter().all(|part| part.p99_us <= bound_us),
         rows: rows.into(),
