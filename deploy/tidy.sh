@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# House rules that no compiler checks: length of files, place of unsafe code, words, licences, scripts. Writes nothing.
+# Checks the rules that no compiler checks: file length, unsafe code, wording, licenses and scripts. Writes nothing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=deploy/testing/skip.sh
@@ -11,7 +11,7 @@ complain() {
     failed=1
 }
 
-# Files that belong to the project, one per line, of a name pattern.
+# Prints the project's files that match a name pattern, one per line.
 files() {
     if git rev-parse --is-inside-work-tree >/dev/null 2>&1; then
         git ls-files --cached --others --exclude-standard -- "$1" | while IFS= read -r file; do
@@ -22,7 +22,7 @@ files() {
     fi
 }
 
-# over PATTERN COMMAND...: runs a command that finds faults over all files of a name pattern, and complains of each line that it says.
+# over PATTERN COMMAND...: runs a command on all matching files, and reports each line of its output as an error.
 over() {
     local pattern=$1 line
     shift
@@ -34,14 +34,14 @@ over() {
 # shellcheck disable=SC2016
 over '*.rs' awk '
     function length_of_last() {
-        if (lines > 500) print file ": " lines " lines, at most 500 fit in a head; split it"
+        if (lines > 500) print file ": " lines " lines, above the limit of 500; split the file"
     }
-    FNR == 1 { length_of_last(); file = FILENAME; door = file ~ /(^|\/)ffi\.rs$/; allowed = 0 }
+    FNR == 1 { length_of_last(); file = FILENAME; is_ffi = file ~ /(^|\/)ffi\.rs$/; allowed = 0 }
     { lines = FNR }
-    door { next }
-    # Comments may say it, lints must.
+    is_ffi { next }
+    # Comments and lint names may contain the word.
     /(^|[^_[:alnum:]"])unsafe($|[^_[:alnum:]"])/ && !/^ *\/\// { print file ":" FNR ": unsafe outside a file named ffi.rs" }
-    # A module may let its ffi.rs do it, and nobody else.
+    # Only the declaration of an ffi module may allow unsafe code.
     /(allow|expect)\(unsafe_code/ { allowed = FNR; next }
     allowed && /^#\[path/ { next }
     allowed {
@@ -50,7 +50,7 @@ over '*.rs' awk '
     }
     END { length_of_last() }'
 
-# No stubs and no marks of work left undone; this file has to name them.
+# No stubs or markers of unfinished work. The words are split so that this file does not match.
 words='TO''DO|FIX''ME|XX''X|HA''CK|unimple''mented!|to''do!|dbg''!'
 for pattern in '*.rs' '*.sh' '*.md' '*.toml' '*.ron'; do
     over "$pattern" grep -nHE "(^|[^[:alnum:]_])($words)|[[:blank:]]+$"
@@ -80,7 +80,7 @@ for script in .ci/run deploy/*.sh; do
     [ "$(head -c 2 "$script")" != '#!' ] || [ -x "$script" ] || complain "$script cannot be executed"
 done
 if command -v shellcheck >/dev/null; then
-    shellcheck -x .ci/run deploy/*.sh deploy/*/*.sh deploy/tests/nics/*.sh deploy/guest/init deploy/package/debian/* || complain "shellcheck finds fault with the scripts"
+    shellcheck -x .ci/run deploy/*.sh deploy/*/*.sh deploy/tests/nics/*.sh deploy/guest/init deploy/package/debian/* || complain "shellcheck reports problems in the scripts"
 else
     skip 'shell scripts' 'shellcheck is not installed'
 fi
