@@ -133,14 +133,13 @@ impl MacKey {
     /// The MAC of a message of this version.
     #[doc(hidden)]
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn of_version(&self, version: u8, bytes: &[u8]) -> [u8; MAC_LEN] {
         if version == FAST_VERSION { self.1.mac(bytes) } else { self.mac(bytes) }
     }
 
     /// The MAC of `bytes`.
     #[must_use]
-    #[inline]
     pub fn mac(&self, bytes: &[u8]) -> [u8; MAC_LEN] {
         wide_bytes(SipHasher24Wide::new_with_key(&self.0).hash(bytes))
     }
@@ -220,7 +219,6 @@ fn masked(bytes: &[u8; 16], cluster_key: &[u8; CLUSTER_KEY_LEN], cluster_id: u64
 
 /// The hash that, together with the request ID, identifies a body (HC6b).
 #[must_use]
-#[inline]
 pub fn body_hash(key: &BodyHashKey, body: &[u8]) -> u64 {
     SipHasher24::new_with_key(&key.0).hash(body)
 }
