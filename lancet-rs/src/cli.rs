@@ -4,11 +4,10 @@
 
 use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
-use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
 
-use clap::{CommandFactory, Parser, ValueEnum};
+use clap::{Parser, ValueEnum};
 use hovercraft::limits::Limits;
 use hovercraft_config::{Cluster, ConfigError, Mode, cluster_file, text, usual_cluster_file};
 use r2p2::client::PLAIN_IDS;
@@ -37,7 +36,7 @@ pub const RATE_MAX: f64 = 1e9;
 /// the end. On a signal it stops sending, waits for requests in flight and reports. A second signal exits at once.
 ///
 /// Exit status: 0 success; 1 the run failed, no request was answered, or replies were invalid; 2 invalid command line
-/// or configuration; 130, 143 or 129 interrupted by SIGINT, SIGTERM or SIGHUP (the report was printed).
+/// or configuration; 3 --slo or --precision was not met; 130, 143 or 129 interrupted by SIGINT, SIGTERM or SIGHUP (the report was printed).
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "lancet",
@@ -51,14 +50,15 @@ pub struct Arguments {
     /// Name of the group. Default: the first group in the file.
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,
-    /// Open loop: requests per second over all threads.
-    #[arg(long, value_name = "PER_SECOND", required_unless_present = "open")]
+    /// Open loop: requests per second over all threads, such as 2500, 100k or 1.5M.
+    #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate, required_unless_present = "open")]
     pub rate: Option<f64>,
     /// Closed loop: requests in flight over all threads. Each completed request starts the next one. Latency is not
     /// corrected for coordinated omission.
     #[arg(long, value_name = "N", conflicts_with_all = ["rate", "arrivals"])]
     pub open: Option<u32>,
-    /// Duration of the run, such as 10s, 500ms or 2m.
+    /// Duration of the run, such as 10s, 500ms or 2m. In a sweep or search, or with --precision, the initial duration
+    /// of each step (default: 3s).
     #[arg(long, value_parser = parse_duration, conflicts_with_all = ["phases", "phase_file"])]
     pub duration: Option<Duration>,
     /// Named phases instead of one duration, such as "before:10s,leader killed:5s,after:5s".
@@ -68,7 +68,8 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     pub phase_file: Option<PathBuf>,
     /// Workload: kv, `stss_<time us>_<request>_<reply>` or `stssr_<time us>_<request>_<reply>_<read ratio>`. A number
-    /// may be N, exp:MEAN, uni:LOW:HIGH or bimodal:LOW:HIGH:SHARE.
+    /// may be N, exp:MEAN, uni:LOW:HIGH or bimodal:LOW:HIGH:SHARE. Sizes exclude the headers, so `stss_1_0_0` has
+    /// 24-byte requests and 8-byte replies.
     #[arg(long, default_value = "kv")]
     pub workload: String,
     /// Distribution of inter-arrival times.
@@ -361,6 +362,21 @@ impl Plan {
         self.plain.then_some(ids / window)
     }
 
+    /// A copy of the plan with other phases. `rate` replaces the rate of an open loop.
+    pub(crate) fn with_load(&self, rate: Option<f64>, phases: Phases, seed: u64) -> Self {
+        let duration = phases.duration();
+        let pace = match self.pace {
+            Pace::Open(schedule) => Pace::Open(Schedule {
+                rate: rate.unwrap_or(schedule.rate),
+                duration,
+                seed,
+                ..schedule
+            }),
+            Pace::Closed { open, threads, .. } => Pace::Closed { open, threads, duration },
+        };
+        Self { pace, seed, phases, ..self.clone() }
+    }
+
     /// The group's replication mode.
     #[must_use]
     pub fn mode(&self) -> Mode {
@@ -381,37 +397,15 @@ fn dpdk(arguments: &Arguments) -> Result<Option<DpdkPlan>, PlanError> {
     Ok(Some(DpdkPlan { eal, port: arguments.port.clone(), from }))
 }
 
-impl Arguments {
-    /// Parses a command line, including the program name: `lancet [--xdp NIC -- | --dpdk EAL… --] …`, as for a node.
-    ///
-    /// # Errors
-    ///
-    /// The error from clap, which may be the text of `--help`.
-    pub fn of(words: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
-        let mut words: Vec<OsString> = words.into_iter().collect();
-        let (mut eal, mut xdp) = (None, None);
-        if words.get(1).is_some_and(|word| word == "--xdp") {
-            let wrong = || {
-                let text = "--xdp: expected an optional NIC name and then `--`: lancet --xdp eth0 -- --config FILE …";
-                Self::command().error(clap::error::ErrorKind::MissingRequiredArgument, text)
-            };
-            let end = words.iter().position(|word| word == "--").filter(|&end| end <= 3);
-            let taken: Vec<OsString> = words.drain(1..=end.ok_or_else(wrong)?).collect();
-            let card = taken.get(1).filter(|word| *word != "--");
-            xdp = Some(card.map_or_else(String::new, |card| card.to_string_lossy().into_owned()));
-        }
-        if words.get(1).is_some_and(|word| word == "--dpdk") {
-            let wrong = || {
-                let text = "--dpdk: the EAL arguments must end with `--`: lancet --dpdk EAL… -- --config FILE …";
-                Self::command().error(clap::error::ErrorKind::MissingRequiredArgument, text)
-            };
-            let end = words.iter().position(|word| word == "--").ok_or_else(wrong)?;
-            let taken: Vec<OsString> = words.drain(1..=end).collect();
-            let taken = &taken[1..taken.len() - 1];
-            eal = Some(taken.iter().map(|word| word.to_string_lossy().into_owned()).collect());
-        }
-        Ok(Self { dpdk: eal, xdp, ..Self::try_parse_from(words)? })
-    }
+/// Parses a rate such as `2500`, `100k` or `1.5M`. The caller checks its range.
+pub(crate) fn parse_rate(text: &str) -> Result<f64, String> {
+    let (number, factor) = match (text.strip_suffix(['k', 'K']), text.strip_suffix('M')) {
+        (Some(number), _) => (number, 1e3),
+        (_, Some(number)) => (number, 1e6),
+        _ => (text, 1.0),
+    };
+    let rate = number.parse().map(|number: f64| number * factor);
+    rate.map_err(|_| "write a rate as 2500, 100k or 1.5M".to_owned())
 }
 
 /// Request slots allocated per thread.

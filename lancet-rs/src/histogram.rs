@@ -15,7 +15,7 @@ use hdrhistogram::Histogram;
 /// The largest latency that can be recorded. Larger values are clamped.
 pub const LATENCY_MAX: Duration = Duration::from_secs(600);
 
-const LATENCY_MAX_NS: u64 = 600_000_000_000;
+pub(crate) const LATENCY_MAX_NS: u64 = 600_000_000_000;
 
 /// Significant decimal digits of a value.
 const DIGITS: u8 = 3;
@@ -29,10 +29,8 @@ pub struct Latencies {
 impl Latencies {
     /// Creates an empty histogram.
     #[must_use]
-    #[allow(clippy::expect_used, reason = "the bounds are constants that the crate accepts")]
     pub fn new() -> Self {
-        let histogram = Histogram::new_with_bounds(1, LATENCY_MAX_NS, DIGITS);
-        Self { histogram: histogram.expect("1 to 600 s at three digits is a valid histogram") }
+        Self { histogram: empty(DIGITS) }
     }
 
     /// Counts a time of `ns` nanoseconds.
@@ -41,13 +39,8 @@ impl Latencies {
     }
 
     /// Adds another thread's counts (L1).
-    ///
-    /// # Panics
-    ///
-    /// Never: both have the same bounds.
-    #[allow(clippy::expect_used, reason = "equal bounds always add")]
     pub fn merge(&mut self, other: &Self) {
-        self.histogram.add(&other.histogram).expect("histograms of the same bounds add");
+        add(&mut self.histogram, &other.histogram);
     }
 
     /// The number of samples.
@@ -68,6 +61,17 @@ impl Latencies {
     pub fn percentile_us(&self, percent: f64) -> Option<f64> {
         let value = || self.histogram.value_at_percentile(percent) as f64 / 1e3;
         (!self.is_empty()).then(value)
+    }
+
+    /// The value of the given rank in microseconds. Ranks count from 1.
+    #[allow(clippy::cast_precision_loss, reason = "values have three significant digits")]
+    pub(crate) fn at_rank_us(&self, rank: u64) -> f64 {
+        at_rank(&self.histogram, rank) as f64 / 1e3
+    }
+
+    /// The mean in microseconds. `None` without samples.
+    pub(crate) fn mean_us(&self) -> Option<f64> {
+        (!self.is_empty()).then(|| self.histogram.mean().round() / 1e3)
     }
 
     /// The greatest value, in microseconds; `None` without samples.
@@ -94,6 +98,24 @@ impl Default for Latencies {
     fn default() -> Self {
         Self::new()
     }
+}
+
+/// An empty histogram of nanoseconds with up to five significant digits.
+#[allow(clippy::expect_used, reason = "the bounds are constants that the crate accepts")]
+pub(crate) fn empty(digits: u8) -> Histogram<u64> {
+    Histogram::new_with_bounds(1, LATENCY_MAX_NS, digits).expect("1 ns to 600 s is a valid range")
+}
+
+/// Adds two histograms that [`empty`] created.
+#[allow(clippy::expect_used, reason = "equal bounds always add")]
+pub(crate) fn add(sum: &mut Histogram<u64>, other: &Histogram<u64>) {
+    sum.add(other).expect("histograms of the same bounds add");
+}
+
+/// The value of the given rank. Ranks count from 1.
+#[allow(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
+pub(crate) fn at_rank(histogram: &Histogram<u64>, rank: u64) -> u64 {
+    histogram.value_at_quantile((rank as f64 - 0.5) / histogram.len().max(1) as f64)
 }
 
 #[cfg(test)]

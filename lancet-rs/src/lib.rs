@@ -8,6 +8,10 @@
 //!                   │        ├─> live ──> progress              a line per second
 //!                   │        └─> history ──> file               every operation, for history-checker
 //!                   └─> report                                  table and JSON
+//!
+//! experiment ─> search ─> run, once per step ─> batches ─> point ─> output: text, CSV, histogram log, HTML
+//!                  ^                                         │      (percentiles, statistics, checks, slo)
+//!                  └─────────────────────────────────────────┘
 //! ```
 //!
 //! The report separates three times:
@@ -26,23 +30,36 @@
 #![forbid(unsafe_code)]
 
 pub mod arrivals;
+mod batches;
+mod checks;
 pub mod cli;
 pub mod connections;
 mod dpdk;
+mod experiment;
 pub mod histogram;
 pub mod history;
 pub mod live;
 pub mod load;
 pub mod measure;
+mod options;
+mod output;
 pub mod pace;
 pub mod pending;
+mod percentiles;
 pub mod phases;
+mod point;
 pub mod program;
 pub mod progress;
 pub mod random;
 pub mod report;
+mod results;
 pub mod run;
+mod search;
+mod slo;
+mod statistics;
 pub mod stop;
+mod table;
 pub mod timeline;
+mod watch;
 pub mod workload;
 mod xdp;

@@ -23,12 +23,13 @@ use evidence::history::{Operation, OperationKind, OperationOutcome};
 use hovercraft_client::{CallError, Completion};
 use rustix::thread::set_current_timer_slack;
 
+use crate::batches::{Batches, Recording};
 use crate::cli::{Idle, Plan};
 use crate::connections::Connections;
 use crate::history::Recorder;
 use crate::live::{Count, Gauge};
 use crate::measure::{Ending, Measures};
-use crate::pace::Turns;
+use crate::pace::{Pace, Turns};
 use crate::pending::{Pending, PendingSet};
 use crate::stop::Stop;
 use crate::workload::{Check, Kind, Requests};
@@ -83,7 +84,7 @@ struct Sender<'a> {
     drawn: Option<Drawn>,
     body: Vec<u8>,
     pending: PendingSet,
-    measures: Measures,
+    recording: Recording,
     /// When all windows were last full, in nanoseconds since the start (S2).
     full_at: Option<u64>,
     /// The addresses of the connections.
@@ -105,7 +106,15 @@ impl<'a> Load<'a> {
     /// Sends the thread's share of the load, starting at `start`. Returns when all its requests have ended.
     #[must_use]
     pub fn run(self, start: Instant) -> Measures {
+        let (load, recording) = self.record(start);
+        close(load.connections, load.recorder);
+        recording.measures
+    }
+
+    /// As [`Self::run`], but leaves the connections open for another run.
+    pub(crate) fn record(self, start: Instant) -> (Self, Recording) {
         let (plan, thread) = (self.plan, self.thread);
+        let earlier_packets = self.connections.packet_counts();
         let open_max = 1_024 * usize::try_from(plan.sessions_per_thread).unwrap_or(1);
         let mut sender = Sender {
             start,
@@ -114,7 +123,10 @@ impl<'a> Load<'a> {
             drawn: None,
             body: Vec::new(),
             pending: PendingSet::with_capacity(open_max.min(1 << 16)),
-            measures: Measures::new(&plan.phases, 2 * plan.timeout),
+            recording: Recording {
+                measures: Measures::new(&plan.phases, 2 * plan.timeout),
+                phases: plan.phases.list().iter().map(Batches::new).collect(),
+            },
             full_at: None,
             addresses: self.connections.addresses(),
             load: self,
@@ -123,8 +135,24 @@ impl<'a> Load<'a> {
         let _ = set_current_timer_slack(Some(TIMER_SLACK));
         sender.load.connections.rest_until(start);
         sender.run();
-        sender.finish()
+        let Sender { load, mut recording, .. } = sender;
+        recording.measures.packets = load.connections.packet_counts().since(earlier_packets);
+        let total = recording.measures.total().counts;
+        assert!(total.scheduled == total.ended(), "M1: {total:?}");
+        if let Pace::Open(schedule) = plan.pace {
+            let mean_gap_ns = 1e9 * f64::from(schedule.threads) / schedule.rate;
+            recording.phases.iter_mut().for_each(|phase| phase.finish(mean_gap_ns));
+        }
+        (load, recording)
     }
+}
+
+/// Ends a thread's history and its sessions.
+pub(crate) fn close(connections: Connections, recorder: Option<Recorder>) {
+    if let Some(recorder) = recorder {
+        recorder.finish();
+    }
+    connections.close(CLOSE_TIMEOUT);
 }
 
 impl Sender<'_> {
@@ -139,8 +167,8 @@ impl Sender<'_> {
     /// S3.
     fn is_done(&mut self) -> bool {
         let now = self.elapsed();
-        if self.measures.stopped_at.is_none() && self.load.stop.asked().is_some() {
-            self.measures.stopped_at = Some(now);
+        if self.recording.measures.stopped_at.is_none() && self.load.stop.asked().is_some() {
+            self.recording.measures.stopped_at = Some(now);
             self.turns.stop();
         }
         let end = self.load.plan.phases.duration() + OVERDUE;
@@ -149,7 +177,7 @@ impl Sender<'_> {
         }
         let over = self.turns.is_over(now);
         if over && let Some(drawn) = self.drawn.take() {
-            self.end_unsent(drawn);
+            self.end_unsent(drawn.scheduled, drawn.phase);
         }
         over && self.pending.is_empty()
     }
@@ -159,27 +187,17 @@ impl Sender<'_> {
         while let Turns::Open(arrivals) = &mut self.turns
             && let Some(scheduled) = arrivals.next()
         {
-            let phase = &mut self.measures.phases[self.load.plan.phases.place_of(scheduled)];
-            phase.counts.scheduled += 1;
-            phase.end(Ending::Unsent);
-            self.load.gauge.add(Count::Unsent, 1);
+            let phase = self.load.plan.phases.place_of(scheduled);
+            self.recording.measures.phases[phase].counts.scheduled += 1;
+            self.end_unsent(scheduled, phase);
         }
     }
 
-    fn end_unsent(&mut self, drawn: Drawn) {
-        self.measures.phases[drawn.phase].end(Ending::Unsent);
+    fn end_unsent(&mut self, scheduled: u64, phase: usize) {
+        self.recording.measures.phases[phase].end(Ending::Unsent);
+        self.recording.phases[phase].unanswered(scheduled);
         self.load.gauge.add(Count::Unsent, 1);
-    }
-
-    fn finish(mut self) -> Measures {
-        self.measures.packets = self.load.connections.packet_counts();
-        let total = self.measures.total().counts;
-        assert!(total.scheduled == total.ended(), "M1: {total:?}");
-        if let Some(recorder) = self.load.recorder {
-            recorder.finish();
-        }
-        self.load.connections.close(CLOSE_TIMEOUT);
-        self.measures
+        self.load.gauge.record(nanoseconds(self.load.plan.timeout));
     }
 
     fn elapsed(&self) -> u64 {
@@ -212,7 +230,7 @@ impl Sender<'_> {
                 if now.saturating_sub(scheduled) < nanoseconds(self.load.plan.timeout) {
                     return;
                 }
-                self.end_unsent(drawn);
+                self.end_unsent(scheduled, phase);
             }
             self.drawn = None;
             self.turns.taken();
@@ -222,11 +240,12 @@ impl Sender<'_> {
     /// Generates a due request and records its lateness (S2).
     fn reach(&mut self, scheduled: u64, now: u64) -> Drawn {
         let phase = self.load.plan.phases.place_of(scheduled);
-        let measures = &mut self.measures.phases[phase];
+        let measures = &mut self.recording.measures.phases[phase];
         measures.counts.scheduled += 1;
         let has_schedule = matches!(self.turns, Turns::Open(_));
         if has_schedule && self.full_at.is_none_or(|full_at| scheduled > full_at) {
             measures.pacing.record(now - scheduled);
+            self.recording.phases[phase].sent(scheduled, now);
         }
         let (kind, check) = self.requests.draw(&mut self.body);
         let drawn = Drawn { scheduled, phase, kind, check };
@@ -241,7 +260,7 @@ impl Sender<'_> {
         if ticked {
             let packets = self.load.connections.new_packets();
             let phase = self.load.plan.phases.place_of(self.elapsed());
-            let counts = &mut self.measures.phases[phase].counts;
+            let counts = &mut self.recording.measures.phases[phase].counts;
             counts.nacks += packets.nacks;
             counts.retries += packets.retries;
             self.load.gauge.add(Count::Nacks, packets.nacks);
@@ -253,14 +272,19 @@ impl Sender<'_> {
     fn take_completions(&mut self, wait: Duration) -> bool {
         let Load { plan, thread, connections, gauge, recorder, epoch_ns, .. } = &mut self.load;
         let (start, end) = (nanoseconds(self.start), nanoseconds(plan.phases.duration()));
-        let (measures, pending) = (&mut self.measures, &mut self.pending);
+        let (Recording { measures, phases }, pending) = (&mut self.recording, &mut self.pending);
         connections.turn(wait, |place, completion| {
             let Some(request) = pending.end(completion.tag) else { return };
             let at = nanoseconds(completion.at).saturating_sub(start);
             let ending = count_end(measures, gauge, request, &completion, at);
             if ending == Ending::Answered {
+                phases[request.phase]
+                    .answered(request.scheduled, at.saturating_sub(request.scheduled));
                 measures.answered_late += u64::from(at > end);
                 measures.answered_until = measures.answered_until.max(at);
+            } else {
+                phases[request.phase].unanswered(request.scheduled);
+                gauge.record(nanoseconds(plan.timeout));
             }
             // A request that was never sent or was cancelled cannot have been executed, so the history omits it.
             if ending != Ending::Unsent

@@ -104,6 +104,18 @@ impl Counts {
     }
 }
 
+impl PacketCounts {
+    /// What was added since `earlier`.
+    pub(crate) fn since(self, earlier: Self) -> Self {
+        Self {
+            lost_receiving: self.lost_receiving.saturating_sub(earlier.lost_receiving),
+            lost_sending: self.lost_sending.saturating_sub(earlier.lost_sending),
+            second_answers: self.second_answers.saturating_sub(earlier.second_answers),
+            ignored: self.ignored.saturating_sub(earlier.ignored),
+        }
+    }
+}
+
 impl AddAssign for PacketCounts {
     fn add_assign(&mut self, other: Self) {
         self.lost_receiving += other.lost_receiving;

@@ -89,6 +89,13 @@ impl Phases {
         Self { list: vec![Phase { name: name.to_owned(), start: Duration::ZERO, end: duration }] }
     }
 
+    /// A warm-up, followed by the phase that is measured.
+    pub(crate) fn after_warm_up(warm_up: Duration, name: &str, duration: Duration) -> Self {
+        let mut phases = Self::single("warm-up", warm_up);
+        phases.list.push(Phase { name: name.to_owned(), start: warm_up, end: warm_up + duration });
+        phases
+    }
+
     /// Parses `name:duration` entries, separated by commas or newlines.
     ///
     /// # Errors

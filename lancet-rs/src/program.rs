@@ -1,16 +1,23 @@
-//! Runs a plan and prints its report. The caller supplies the connections.
+//! The `lancet` program: runs what the command line asks for, and prints and writes the results.
 
 use std::fs;
+use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use hovercraft_config::Mode;
-use stdio::{eprint, print};
+use stdio::{eprint, eprintln, print, println};
 
 use crate::cli::{Arguments, Plan};
+use crate::experiment::{Experiment, Outcome};
+use crate::options::{self, Options, Task};
+use crate::output::{csv, html, text};
 use crate::progress::Progress;
-use crate::report::{Line, Origin, Report};
-use crate::run::{Connect, print_json, run};
+use crate::report::Line;
+use crate::run::{Connect, connect, with_generator};
 use crate::stop::Stop;
+
+/// The exit status if `--slo` or `--precision` was not met.
+const GOAL_MISSED: u8 = 3;
 
 /// The outcome of a run that produced a report.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -21,6 +28,48 @@ pub enum End {
     BadReplies,
     /// The run was interrupted by this signal.
     Interrupted(u8),
+}
+
+/// The definition of the complete command line, for manual pages and shell completions.
+#[must_use]
+pub fn command() -> clap::Command {
+    options::command()
+}
+
+/// Runs the program with the arguments of this process.
+#[must_use]
+pub fn main() -> ExitCode {
+    stdio::run(Task::parse(std::env::args_os().collect()), 2, |task| {
+        let result = match task {
+            Task::Load(arguments, options) => generate(&arguments, &options),
+            Task::Report(arguments) => html::write(&arguments).map(|()| 0),
+        };
+        ExitCode::from(result.unwrap_or_else(|error| {
+            eprintln!("lancet: {error:#}");
+            1
+        }))
+    })
+}
+
+/// Generates load, and returns the exit status.
+fn generate(arguments: &Arguments, options: &Options) -> anyhow::Result<u8> {
+    let plan = match Plan::new(arguments) {
+        Ok(plan) => plan,
+        Err(error) => {
+            eprintln!("lancet: {error}");
+            return Ok(2);
+        }
+    };
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let stop = Stop::on_signals();
+    let experiment = Experiment { plan: &plan, options, command: quoted(words), stop: &stop };
+    Ok(match execute(arguments, &experiment, &connect)? {
+        (End::Good, true) => 0,
+        (End::Good, false) => GOAL_MISSED,
+        (End::BadReplies, _) => 1,
+        // The shell convention: 128 plus the signal number.
+        (End::Interrupted(signal), _) => signal.saturating_add(128),
+    })
 }
 
 /// Runs the plan over the connections that `connect` creates, and prints the result. `words` is the command line, which
@@ -36,7 +85,19 @@ pub fn load(
     stop: &Stop,
     connect: &Connect<'_>,
 ) -> anyhow::Result<End> {
-    stdio::can_write(&arguments.json)?;
+    let experiment =
+        Experiment { plan, options: &Options::default(), command: quoted(words), stop };
+    Ok(execute(arguments, &experiment, connect)?.0)
+}
+
+/// Returns how the experiment ended, and whether it reached its goals.
+fn execute(
+    arguments: &Arguments,
+    experiment: &Experiment<'_>,
+    connect: &Connect<'_>,
+) -> anyhow::Result<(End, bool)> {
+    let Experiment { plan, options, stop, .. } = *experiment;
+    stdio::can_write([&arguments.json, &options.csv, &options.hdr].into_iter().flatten())?;
     let progress = match (arguments.quiet, arguments.progress) {
         (true, Progress::Text) => Progress::None,
         (_, progress) => progress,
@@ -47,44 +108,49 @@ pub fn load(
             "lancet: note: without --plain, requests carry an extension that makes the reference R2P2 server abort\n"
         );
     }
-    let measures = match run(plan, arguments.history.as_deref(), progress, stop, connect) {
-        Ok(measures) => measures,
-        Err(error) => {
-            let Some(signal) = stop.asked() else { return Err(error.into()) };
-            eprint!("lancet: interrupted before the load began\n");
-            return Ok(End::Interrupted(signal));
-        }
-    };
-    let has_writes = plan.workload.has_writes();
-    let origin = Origin {
-        has_writes,
-        open: plan.pace.open(),
-        plain_rps_max: plan.plain_rps_max(),
-        seed: plan.seed,
-        command: quoted(words),
-    };
-    let report = Report::new(&plan.phases, &measures, origin);
-    let json = report.json().context("cannot serialize the report as JSON")?;
-    let written = arguments.json.as_ref().map_or(Ok(()), |file| {
-        fs::write(file, json + "\n").with_context(|| file.display().to_string())
-    });
+    let history = arguments.history.as_deref();
+    let outcome =
+        match with_generator(plan, history, progress, stop, connect, |it| experiment.run(it)) {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                let Some(signal) = stop.asked() else { return Err(error.into()) };
+                eprint!("lancet: interrupted before the load began\n");
+                return Ok((End::Interrupted(signal), false));
+            }
+        };
+    let written = write_files(arguments, options, &outcome);
     match progress {
         Progress::Json => {
-            print_json(&report.event());
-            eprint!("{}", report.table());
+            println!("{}", outcome.event()?);
+            eprint!("{}", text::summary(&outcome));
         }
         _ if arguments.quiet => {}
-        _ => print!("{}", report.table()),
+        _ => print!("{}", text::summary(&outcome)),
     }
     written?;
-    Ok(match stop.asked() {
-        _ if report.total.bad_replies > 0 => End::BadReplies,
-        Some(signal) => End::Interrupted(signal),
-        None if report.operations > 0 && report.total.answered == 0 => {
-            bail!("{}", why_silent(plan, &report.total))
-        }
-        None => End::Good,
-    })
+    let end = match (stop.asked(), &outcome.silent) {
+        _ if outcome.has_bad_replies => End::BadReplies,
+        (Some(signal), _) => End::Interrupted(signal),
+        (None, Some(total)) => bail!("{}", why_silent(plan, total)),
+        (None, None) => End::Good,
+    };
+    Ok((end, outcome.has_reached_goals()))
+}
+
+/// Writes every requested file, even if one of them fails. Returns the first error.
+fn write_files(arguments: &Arguments, options: &Options, outcome: &Outcome) -> anyhow::Result<()> {
+    let formats: [(_, &dyn Fn() -> anyhow::Result<Vec<u8>>); 3] = [
+        (&arguments.json, &|| Ok((outcome.json()? + "\n").into_bytes())),
+        (&options.csv, &|| csv::rows(&outcome.results.points)),
+        (&options.hdr, &|| outcome.log.bytes()),
+    ];
+    let mut result = Ok(());
+    for (file, content) in formats {
+        let Some(file) = file else { continue };
+        let written = content().and_then(|content| Ok(fs::write(file, content)?));
+        result = result.and(written.with_context(|| file.display().to_string()));
+    }
+    result
 }
 
 /// The error message for a run without replies: what happened to the requests, and what to check.

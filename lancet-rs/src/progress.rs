@@ -32,7 +32,8 @@ pub struct Tick {
     pub sent_rps: f64,
     /// Replies per second.
     pub answered_rps: f64,
-    /// p50 latency from the scheduled time, in microseconds, with a precision of 1/32.
+    /// p50 latency from the scheduled time, in microseconds, with a precision of 1/32. An unanswered request counts as
+    /// the timeout. NaN in a second without replies, which is `null` in JSON.
     pub p50_us: f64,
     /// p99 latency from the scheduled time, in microseconds.
     pub p99_us: f64,
@@ -64,14 +65,17 @@ impl Tick {
         let last = now.since(earlier);
         let length = length.as_secs_f64().max(1e-3);
         let rate = |count| (last.count(count) as f64 / length).round();
+        let quantile_us = |share| {
+            if last.count(Count::Answered) == 0 { f64::NAN } else { last.quantile_us(share) }
+        };
         Self {
             event: "progress",
             seconds: (at.as_secs_f64() * 1e3).round() / 1e3,
             phase: phase.to_owned(),
             sent_rps: rate(Count::Sent),
             answered_rps: rate(Count::Answered),
-            p50_us: last.quantile_us(0.50),
-            p99_us: last.quantile_us(0.99),
+            p50_us: quantile_us(0.50),
+            p99_us: quantile_us(0.99),
             open: now.open(),
             nacks: last.count(Count::Nacks),
             retries: last.count(Count::Retries),
@@ -90,8 +94,8 @@ impl Tick {
             self.phase,
             self.sent_rps,
             self.answered_rps,
-            span(Some(self.p50_us)),
-            span(Some(self.p99_us)),
+            span(Some(self.p50_us).filter(|us| !us.is_nan())),
+            span(Some(self.p99_us).filter(|us| !us.is_nan())),
             self.open,
             self.nacks,
             self.retries,
@@ -138,5 +142,13 @@ mod tests {
         assert!(tick.text().starts_with("   2.0 s  before  1000/s sent, 990/s answered, p50 1.0"));
         let json: serde_json::Value = serde_json::from_str(&tick.json().unwrap()).unwrap();
         assert_eq!((&json["event"], &json["open"]), (&"progress".into(), &100.into()));
+    }
+
+    #[test]
+    fn a_second_without_replies_has_no_latency() {
+        let (idle, second) = (Snapshot::of([&Gauge::new()]), Duration::from_secs(1));
+        let tick = Tick::new(second, second, "outage", &idle, &idle);
+        assert!(tick.text().contains("p50 -, p99 -,"), "{}", tick.text());
+        assert!(tick.json().unwrap().contains(r#""p50_us":null,"p99_us":null"#));
     }
 }

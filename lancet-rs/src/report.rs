@@ -2,12 +2,12 @@
 //!
 //! Rates count the requests *scheduled* in a phase. `offered_rps` is the scheduled rate. `achieved_rps` is the
 //! throughput of those that were answered, in the phase or later. Percentiles measure from the scheduled time to the
-//! reply, over the answered requests of all threads (histogram.rs). Times from the first send and the generator's
-//! lateness are reported too.
+//! reply, over the requests of all threads. Unanswered requests rank above all replies (percentiles.rs). Times from the
+//! first send and the generator's lateness are reported too.
 //!
 //! Invariants:
-//! - R1. The generator reports its own problems. [`Report::warnings`] lists each phase in which it sent late, invalid
-//!   replies, and packets dropped on this machine.
+//! - R1. The generator reports its own problems. [`Report::warnings`] lists each phase in which it sent late, unanswered
+//!   requests, invalid replies, and packets dropped on this machine.
 //! - R2. A phase's `longest_write_gap_ms` is the longest time in that phase without an acknowledged write. The run's
 //!   value is computed over all phases together, so it includes a whole gap that crosses a phase boundary.
 //! - R3. [`Report::notes`] mentions a closed loop and an interrupted run. In a closed loop, rates and latencies have a
@@ -18,11 +18,18 @@ use core::time::Duration;
 
 use serde::Serialize;
 
+use crate::checks::LATE_SHARE;
 use crate::measure::{Measures, PacketCounts, PhaseMeasures};
+use crate::percentiles::Sample;
 use crate::phases::{Phase, Phases};
+use crate::statistics::rank;
+use crate::table::aligned;
 
-/// The generator does not keep up if its p99 lateness exceeds this.
+/// The generator does not keep up if its p99 lateness exceeds both this and a fifth of the p99 latency.
 pub const LATE: Duration = Duration::from_millis(1);
+
+/// The program's name and version.
+pub(crate) const VERSION: &str = concat!("lancet ", env!("CARGO_PKG_VERSION"));
 
 /// All results of a run.
 #[derive(Clone, Debug, Serialize)]
@@ -86,10 +93,11 @@ pub struct Line {
     pub seconds: f64,
     /// Scheduled requests per second.
     pub offered_rps: f64,
-    /// Throughput: answered requests per second. If the last reply arrived after the end, the time extends to that
-    /// reply.
+    /// Throughput: answered requests per second. If the service fell behind or left requests unanswered, the
+    /// time extends to the last reply.
     pub achieved_rps: f64,
-    /// p50 latency, measured from the scheduled time.
+    /// p50 latency, measured from the scheduled time. If a percentile falls on an unanswered request, its value is a
+    /// lower bound: the timeout, or the slowest reply.
     pub p50_us: Option<f64>,
     /// p99 latency.
     pub p99_us: Option<f64>,
@@ -97,11 +105,11 @@ pub struct Line {
     pub p999_us: Option<f64>,
     /// Maximum latency.
     pub max_us: Option<f64>,
-    /// As `p50_us`, counted from the first send.
+    /// p50 of the answered requests, counted from the first send.
     pub from_send_p50_us: Option<f64>,
-    /// As `p99_us`, counted from the first send.
+    /// p99 of the answered requests, counted from the first send.
     pub from_send_p99_us: Option<f64>,
-    /// As `p999_us`, counted from the first send.
+    /// p99.9 of the answered requests, counted from the first send.
     pub from_send_p999_us: Option<f64>,
     /// p50 of the generator's lateness.
     pub late_p50_us: Option<f64>,
@@ -133,27 +141,36 @@ impl Report {
     /// Aggregates the measurements of all threads.
     #[must_use]
     pub fn new(phases: &Phases, measures: &Measures, origin: Origin) -> Self {
+        Self::with_timeout(phases, measures, origin, Duration::ZERO)
+    }
+
+    /// As [`Self::new`], with the request timeout as a lower bound for the latency of unanswered requests.
+    pub(crate) fn with_timeout(
+        phases: &Phases,
+        measures: &Measures,
+        origin: Origin,
+        timeout: Duration,
+    ) -> Self {
         let stopped_at = measures.stopped_at.map(Duration::from_nanos);
         let phases = &stopped_at.map_or_else(|| phases.clone(), |at| phases.until(at));
         let gap = |start, end| {
             let gap = || milliseconds(measures.writes.longest_gap(start..end));
             origin.has_writes.then(gap)
         };
-        // Replies after the end extend the measured time, except for the last reply's own transit time.
         let (last, end) = (Duration::from_nanos(measures.answered_until), phases.duration());
-        let is_behind = last > end + end / 100;
+        let is_behind = last > end + end / 100 && !has_kept_up(measures, last);
         let until = |phase_end| if phase_end == end && is_behind { last } else { phase_end };
         let lines: Vec<Line> = phases
             .list()
             .iter()
             .zip(&measures.phases)
             .map(|(phase, measured)| {
-                Line::new(phase, measured, until(phase.end), gap(phase.start, phase.end))
+                Line::new(phase, measured, until(phase.end), gap(phase.start, phase.end), timeout)
             })
             .collect();
         let start = Duration::ZERO;
         let whole = Phase { name: "total".to_owned(), start, end };
-        let total = Line::new(&whole, &measures.total(), until(end), gap(start, end));
+        let total = Line::new(&whole, &measures.total(), until(end), gap(start, end), timeout);
         let mut warnings: Vec<String> = lines.iter().flat_map(Line::warnings).collect();
         let fastest = lines.iter().map(|line| line.achieved_rps).fold(0.0, f64::max);
         warnings.extend(origin.plain_rps_max.and_then(|most| ids_warning(fastest, most)));
@@ -173,7 +190,7 @@ impl Report {
             total,
             seed: origin.seed,
             command: origin.command,
-            version: concat!("lancet ", env!("CARGO_PKG_VERSION")).to_owned(),
+            version: VERSION.to_owned(),
         }
     }
 
@@ -228,8 +245,16 @@ const HEADINGS: [&str; 12] = [
 
 impl Line {
     /// `until` is the time of the phase's last reply if that came after its end.
-    fn new(phase: &Phase, measured: &PhaseMeasures, until: Duration, gap: Option<f64>) -> Self {
-        let PhaseMeasures { counts, from_schedule, from_send, pacing } = measured;
+    fn new(
+        phase: &Phase,
+        measured: &PhaseMeasures,
+        until: Duration,
+        gap: Option<f64>,
+        timeout: Duration,
+    ) -> Self {
+        let PhaseMeasures { counts, from_send, pacing, .. } = measured;
+        let sample = Sample::new(measured, timeout);
+        let percentile_us = |percentile| sample.percentile(percentile).map(|latency| latency.us);
         let seconds = phase.end.saturating_sub(phase.start).as_secs_f64();
         let answering = until.saturating_sub(phase.start).as_secs_f64();
         let rate = |count: u64, seconds| round(per_second(count, seconds));
@@ -238,10 +263,10 @@ impl Line {
             seconds,
             offered_rps: rate(counts.scheduled, seconds),
             achieved_rps: rate(counts.answered, answering),
-            p50_us: from_schedule.percentile_us(50.0),
-            p99_us: from_schedule.percentile_us(99.0),
-            p999_us: from_schedule.percentile_us(99.9),
-            max_us: from_schedule.max_us(),
+            p50_us: percentile_us(50.0),
+            p99_us: percentile_us(99.0),
+            p999_us: percentile_us(99.9),
+            max_us: percentile_us(100.0),
             from_send_p50_us: from_send.percentile_us(50.0),
             from_send_p99_us: from_send.percentile_us(99.0),
             from_send_p999_us: from_send.percentile_us(99.9),
@@ -260,14 +285,22 @@ impl Line {
         }
     }
 
+    pub(crate) fn unanswered(&self) -> u64 {
+        self.unknown + self.refused + self.unsent
+    }
+
     fn cells(&self) -> Vec<String> {
+        let latency = |quantile, us: Option<f64>| {
+            let is_unanswered = rank(self.answered + self.unanswered(), quantile) > self.answered;
+            format!("{}{}", if is_unanswered && us.is_some() { "> " } else { "" }, span(us))
+        };
         vec![
             self.name.clone(),
             format!("{:.0}", self.offered_rps),
             format!("{:.0}", self.achieved_rps),
-            span(self.p50_us),
-            span(self.p99_us),
-            span(self.p999_us),
+            latency(0.5, self.p50_us),
+            latency(0.99, self.p99_us),
+            latency(0.999, self.p999_us),
             self.nacks.to_string(),
             self.retries.to_string(),
             self.unknown.to_string(),
@@ -281,13 +314,29 @@ impl Line {
     fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         let name = &self.name;
-        if let Some(late) = self.late_p99_us.filter(|&late| late > LATE.as_secs_f64() * 1e6) {
+        let limit = (LATE.as_secs_f64() * 1e6).max(LATE_SHARE * self.p99_us.unwrap_or(0.0));
+        if let Some(late) = self.late_p99_us.filter(|&late| late > limit) {
             warnings.push(format!(
                 "{name}: the generator did not keep up: its p99 lateness is {}, which the latencies include. Lower \
                  --rate, or add --threads and cores",
                 span(Some(late))
             ));
         }
+        if self.unanswered() > 0 {
+            warnings.push(format!(
+                "{name}: {} of {} requests were not answered. The percentiles count them as slower than any reply",
+                self.unanswered(),
+                self.answered + self.unanswered()
+            ));
+        }
+        warnings.extend(self.reply_warnings());
+        warnings
+    }
+
+    /// R1: problems with the content of replies.
+    pub(crate) fn reply_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let name = &self.name;
         if self.bad_replies > 0 {
             warnings.push(format!(
                 "{name}: {} replies do not match their requests. Check that the group runs the workload's service",
@@ -299,6 +348,19 @@ impl Line {
         }
         warnings
     }
+}
+
+/// Whether the service answered every request without building up a backlog. `last` is the time of the last reply.
+///
+/// By Little's law, a steady service has its throughput times its mean latency in flight when the schedule ends. A
+/// growing backlog has twice as many.
+#[allow(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
+fn has_kept_up(measures: &Measures, last: Duration) -> bool {
+    let PhaseMeasures { counts, from_schedule, .. } = measures.total();
+    let mean = from_schedule.mean_us().unwrap_or(0.0) / 1e6;
+    let steady = per_second(counts.answered, last.as_secs_f64()) * mean;
+    let in_flight = measures.answered_late as f64;
+    counts.answered == counts.ended() && in_flight <= 1.3 * steady + 3.0 * steady.sqrt() + 1.0
 }
 
 /// R3.
@@ -319,7 +381,7 @@ fn notes(open: Option<u32>, stopped_at: Option<Duration>) -> Vec<String> {
 }
 
 /// R1: the generator stalls when it runs out of request IDs.
-fn ids_warning(achieved: f64, most: f64) -> Option<String> {
+pub(crate) fn ids_warning(achieved: f64, most: f64) -> Option<String> {
     (achieved > 0.9 * most).then(|| {
         format!(
             "request IDs limit standard R2P2 clients to {most:.0} requests per second, so the service may be \
@@ -339,7 +401,7 @@ fn backlog_warning(late: u64, answered: u64) -> Option<String> {
 }
 
 /// R1.
-fn packet_warnings(packets: &PacketCounts) -> Vec<String> {
+pub(crate) fn packet_warnings(packets: &PacketCounts) -> Vec<String> {
     let mut warnings = Vec::new();
     if packets.lost_receiving > 0 {
         warnings.push(format!(
@@ -366,28 +428,6 @@ pub fn span(us: Option<f64>) -> String {
         Some(us) if us < 1e6 => format!("{:.2} ms", us / 1e3),
         Some(us) => format!("{:.2} s", us / 1e6),
     }
-}
-
-fn aligned(headings: &[&str], rows: &[Vec<String>]) -> String {
-    let width = |column: usize| {
-        let cells = rows.iter().map(|row| row[column].chars().count());
-        cells.chain([headings[column].len()]).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..headings.len()).map(width).collect();
-    let mut text = String::new();
-    let mut line = |cells: &mut dyn Iterator<Item = &str>| {
-        for (column, (cell, &width)) in cells.zip(&widths).enumerate() {
-            // Names are left-aligned, numbers right-aligned.
-            let _ = match column {
-                0 => write!(text, "{cell:<width$}"),
-                _ => write!(text, "  {cell:>width$}"),
-            };
-        }
-        text.push('\n');
-    };
-    line(&mut headings.iter().copied());
-    rows.iter().for_each(|row| line(&mut row.iter().map(String::as_str)));
-    text
 }
 
 #[allow(clippy::cast_precision_loss, reason = "a rate, shown with one decimal")]

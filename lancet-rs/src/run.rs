@@ -1,9 +1,10 @@
-//! Coordinates a run: connects the threads, starts them together, reports progress, and merges their results.
+//! Coordinates the sending threads: connects them once, starts them together for each run, and merges their results.
 
 use core::time::Duration;
 use std::io;
 use std::path::Path;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use dataplane::backend::Instant;
@@ -11,20 +12,21 @@ use dataplane::clock::Clock;
 use hovercraft_client::Options;
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
-use stdio::{eprintln, println};
+use stdio::println;
 use thiserror::Error;
 
+use crate::batches::Recording;
 use crate::cli::Plan;
 use crate::connections::{Connections, ConnectionsError};
 use crate::history::{History, Recorder};
-use crate::live::{Gauge, Snapshot};
-use crate::load::{CLOSE_TIMEOUT, Load};
+use crate::live::Gauge;
+use crate::load::{Load, close};
 use crate::measure::Measures;
-use crate::phases::Phase;
-use crate::progress::{Progress, Tick};
+use crate::progress::Progress;
 use crate::stop::Stop;
+use crate::watch::{Second, Watch};
 
-/// Delay between the last thread's connection and the first request.
+/// The time that the threads get to prepare a run.
 const LEAD: Duration = Duration::from_millis(20);
 
 /// How often a thread adds up its counts of packets.
@@ -60,33 +62,6 @@ pub enum RunError {
     Stopped,
 }
 
-/// The progress event for the start of the load.
-#[derive(Debug, Serialize)]
-struct Begin<'a> {
-    event: &'static str,
-    /// The start of the schedule on `CLOCK_MONOTONIC`.
-    monotonic_us: u64,
-    seed: u64,
-    phases: Vec<BeginPhase<'a>>,
-}
-
-#[derive(Debug, Serialize)]
-struct BeginPhase<'a> {
-    name: &'a str,
-    start_seconds: f64,
-    end_seconds: f64,
-}
-
-impl<'a> From<&'a Phase> for BeginPhase<'a> {
-    fn from(phase: &'a Phase) -> Self {
-        Self {
-            name: &phase.name,
-            start_seconds: phase.start.as_secs_f64(),
-            end_seconds: phase.end.as_secs_f64(),
-        }
-    }
-}
-
 /// The parameters for opening a thread's connections.
 #[derive(Clone, Copy, Debug)]
 pub struct Opening<'a> {
@@ -119,6 +94,50 @@ pub fn run(
     stop: &Stop,
     connect: &Connect<'_>,
 ) -> Result<Measures, RunError> {
+    let measure = |generator: &mut Generator<'_>| Ok(generator.measure(plan)?.measures);
+    with_generator(plan, history, progress, stop, connect, measure)
+}
+
+/// Connected sending threads. They keep their connections between runs, because a DPDK port can be opened only once.
+pub(crate) struct Generator<'a> {
+    threads: Vec<Sender<Order>>,
+    watch: Watch<'a>,
+}
+
+/// Tells a thread to send its share of a run.
+struct Order {
+    plan: Arc<Plan>,
+    start: Instant,
+    done: Sender<Recording>,
+}
+
+impl Generator<'_> {
+    /// Runs a plan that has the same cluster, threads and client options as the one that opened the connections.
+    pub(crate) fn measure(&mut self, plan: &Plan) -> Result<Recording, RunError> {
+        let (shared, start) = (Arc::new(plan.clone()), self.watch.clock.now() + LEAD);
+        let (done, finished) = channel();
+        for thread in &self.threads {
+            report(thread, Order { plan: Arc::clone(&shared), start, done: done.clone() });
+        }
+        drop(done);
+        self.watch.until_finished(plan, start, &finished).ok_or(RunError::Stopped)
+    }
+
+    /// The progress of all runs so far.
+    pub(crate) fn take_timeline(&mut self) -> Vec<Second> {
+        core::mem::take(&mut self.watch.timeline)
+    }
+}
+
+/// Connects the threads of `plan`, calls `work`, and closes the connections and the history.
+pub(crate) fn with_generator<T>(
+    plan: &Plan,
+    history: Option<&Path>,
+    progress: Progress,
+    stop: &Stop,
+    connect: &Connect<'_>,
+    work: impl FnOnce(&mut Generator<'_>) -> Result<T, RunError>,
+) -> Result<T, RunError> {
     let history_error = |source| RunError::History {
         file: history.map_or_else(String::new, |file| file.display().to_string()),
         source,
@@ -131,32 +150,32 @@ pub fn run(
             (Some(history), recorders.into_iter().map(Some).collect())
         }
     };
-    let measures = run_threads(plan, recorders, progress, stop, connect)?;
+    let result = run_threads(plan, recorders, progress, stop, connect, work)?;
     if let Some(history) = history {
         history.finish().map_err(history_error)?;
     }
-    Ok(measures)
+    Ok(result)
 }
 
-fn run_threads(
+fn run_threads<T>(
     plan: &Plan,
     recorders: Vec<Option<Recorder>>,
     progress: Progress,
     stop: &Stop,
     connect: &Connect<'_>,
-) -> Result<Measures, RunError> {
+    work: impl FnOnce(&mut Generator<'_>) -> Result<T, RunError>,
+) -> Result<T, RunError> {
     // Catch signals from here on, so that sessions are always closed.
     stop.arm().map_err(RunError::Signals)?;
     let (clock, epoch_ns) = clock();
     let gauges: Vec<Gauge> = recorders.iter().map(|_| Gauge::new()).collect();
     thread::scope(|scope| {
         let (connected, connections) = channel();
-        let (done, finished) = channel();
-        let (mut starts, mut sending) = (Vec::new(), Vec::new());
+        let (mut threads, mut sending) = (Vec::new(), Vec::new());
         for ((thread, gauge), recorder) in (0..).zip(&gauges).zip(recorders) {
-            let (start, started) = channel::<Instant>();
-            starts.push(start);
-            let (connected, done) = (connected.clone(), done.clone());
+            let (order, orders) = channel();
+            threads.push(order);
+            let connected = connected.clone();
             sending.push(scope.spawn(move || {
                 let connections = match connect(Opening::new(plan, clock, thread, stop)) {
                     Ok(connections) => connections,
@@ -164,26 +183,31 @@ fn run_threads(
                 };
                 report(&connected, None);
                 drop(connected);
-                // No start: another thread could not connect.
-                let Ok(start) = started.recv() else { return connections.close(CLOSE_TIMEOUT) };
-                let load = Load { plan, thread, connections, stop, gauge, recorder, epoch_ns };
-                report(&done, load.run(start));
+                serve(Load { plan, thread, connections, stop, gauge, recorder, epoch_ns }, &orders);
             }));
         }
-        drop((connected, done));
+        drop(connected);
         if let Some((thread, source)) = connections.iter().flatten().next() {
             return Err(RunError::Connect { thread, source });
         }
-        let start = clock.now() + LEAD;
-        for thread in starts {
-            report(&thread, start);
-        }
-        let watch = Watch { plan, gauges: &gauges, clock, start, progress, stop };
-        watch.begin(epoch_ns);
-        let measures = watch.until_finished(&finished);
+        let watch = Watch::new(&gauges, (clock, epoch_ns), progress, stop);
+        // Dropping the generator ends the threads.
+        let result = work(&mut Generator { threads, watch });
         let stopped = sending.into_iter().filter_map(|thread| thread.join().err()).count();
-        if stopped == 0 { measures } else { Err(RunError::Stopped) }
+        if stopped == 0 { result } else { Err(RunError::Stopped) }
     })
+}
+
+/// Carries out a thread's orders, and then closes its connections.
+fn serve(load: Load<'_>, orders: &Receiver<Order>) {
+    let Load { thread, mut connections, stop, gauge, mut recorder, epoch_ns, .. } = load;
+    for Order { plan, start, done } in orders {
+        let load = Load { plan: &plan, thread, connections, stop, gauge, recorder, epoch_ns };
+        let (load, recording) = load.record(start);
+        (connections, recorder) = (load.connections, load.recorder);
+        report(&done, recording);
+    }
+    close(connections, recorder);
 }
 
 impl<'a> Opening<'a> {
@@ -234,80 +258,6 @@ fn clock() -> (Clock, u64) {
     let nanoseconds = u64::try_from(monotonic.tv_nsec).unwrap_or(0);
     let now = Duration::from_secs(seconds) + Duration::from_nanos(nanoseconds);
     (clock, u64::try_from(now.saturating_sub(since).as_nanos()).unwrap_or(0))
-}
-
-/// Samples the threads' counters once per second.
-struct Watch<'a> {
-    plan: &'a Plan,
-    gauges: &'a [Gauge],
-    clock: Clock,
-    start: Instant,
-    progress: Progress,
-    stop: &'a Stop,
-}
-
-impl Watch<'_> {
-    fn begin(&self, epoch_ns: u64) {
-        if self.progress != Progress::Json {
-            return;
-        }
-        let start = u64::try_from(self.start.as_nanos()).unwrap_or(u64::MAX);
-        print_json(&Begin {
-            event: "begin",
-            monotonic_us: (epoch_ns + start) / 1_000,
-            seed: self.plan.seed,
-            phases: self.plan.phases.list().iter().map(BeginPhase::from).collect(),
-        });
-    }
-
-    /// Prints a line per second until every thread has sent its measurements, and merges them.
-    fn until_finished(&self, finished: &Receiver<Measures>) -> Result<Measures, RunError> {
-        let mut sum = Measures::new(&self.plan.phases, 2 * self.plan.timeout);
-        let mut left = self.gauges.len();
-        let (mut seen, mut seen_at) = (Snapshot::of(self.gauges), self.start);
-        while left > 0 {
-            let next = seen_at + Duration::from_secs(1);
-            match finished.recv_timeout(next.saturating_sub(self.clock.now())) {
-                Ok(measures) => {
-                    sum.merge(&measures);
-                    left -= 1;
-                }
-                Err(RecvTimeoutError::Timeout) => (seen, seen_at) = self.show(&seen, seen_at),
-                Err(RecvTimeoutError::Disconnected) => return Err(RunError::Stopped),
-            }
-        }
-        if self.clock.now() > seen_at + Duration::from_millis(500) {
-            self.show(&seen, seen_at);
-        }
-        Ok(sum)
-    }
-
-    /// Prints the difference since `seen`. Returns the new snapshot and its time.
-    fn show(&self, seen: &Snapshot, seen_at: Instant) -> (Snapshot, Instant) {
-        let (now, now_at) = (Snapshot::of(self.gauges), self.clock.now());
-        if self.progress != Progress::None {
-            let (at, length) = (now_at.saturating_sub(self.start), now_at.saturating_sub(seen_at));
-            let tick =
-                Tick::new(at, length, self.phase_at(at.saturating_sub(length / 2)), seen, &now);
-            eprintln!("{}", tick.text());
-            if self.progress == Progress::Json {
-                print_json(&tick);
-            }
-        }
-        (now, now_at)
-    }
-
-    fn phase_at(&self, at: Duration) -> &str {
-        let phases = &self.plan.phases;
-        if self.stop.asked().is_some() {
-            return "(interrupted: waiting for the last replies)";
-        }
-        if at > phases.duration() {
-            return "(waiting for the last replies)";
-        }
-        let at = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
-        &phases.list()[phases.place_of(at)].name
-    }
 }
 
 /// One line on standard output.

@@ -73,9 +73,11 @@ pub struct Tick {
     pub sent_rps: f64,
     /// Replies received per second.
     pub answered_rps: f64,
-    /// p50 latency in microseconds.
+    /// p50 latency in microseconds. NaN in a second without replies.
+    #[serde(deserialize_with = "number_or_nan")]
     pub p50_us: f64,
-    /// p99 latency in microseconds.
+    /// p99 latency in microseconds. NaN in a second without replies.
+    #[serde(deserialize_with = "number_or_nan")]
     pub p99_us: f64,
     /// Requests in flight.
     pub open: u64,
@@ -83,6 +85,10 @@ pub struct Tick {
     pub nacks: u64,
     /// Requests retried.
     pub retries: u64,
+}
+
+fn number_or_nan<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or(f64::NAN))
 }
 
 /// The fields of `lancet`'s report that the lab uses.
@@ -405,6 +411,11 @@ mod tests {
             "p99_us":2.0,"open":3,"nacks":0,"retries":4,"unknown":0,"refused":0,"unsent":0}"#,
         );
         assert!(matches!(tick, Event::Progress(Tick { open: 3, retries: 4, .. })));
+        let outage = event(
+            r#"{"event":"progress","seconds":2.0,"phase":"before","sent_rps":9.0,"answered_rps":0.0,"p50_us":null,
+            "p99_us":null,"open":12,"nacks":0,"retries":4}"#,
+        );
+        assert!(matches!(outage, Event::Progress(tick) if tick.p99_us.is_nan()));
         assert!(matches!(event(r#"{"event":"report","phases":[]}"#), Event::Other));
     }
 

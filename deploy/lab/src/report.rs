@@ -143,8 +143,8 @@ pub fn live(tick: &Tick, total: f64) -> String {
         tick.phase,
         tick.sent_rps,
         tick.answered_rps,
-        time(Some(tick.p50_us)),
-        time(Some(tick.p99_us)),
+        time(Some(tick.p50_us).filter(|us| !us.is_nan())),
+        time(Some(tick.p99_us).filter(|us| !us.is_nan())),
         tick.open,
         tick.nacks,
         tick.retries

@@ -26,7 +26,7 @@ fn main() -> ExitCode {
 
 fn commands() -> Vec<Command> {
     let mut commands = hovercraft_node::commands();
-    commands.push(lancet_rs::cli::Arguments::command());
+    commands.push(lancet_rs::program::command());
     commands.push(hovercraft_redis::arguments::Arguments::command());
     commands.push(kvctl::arguments::Arguments::command());
     commands

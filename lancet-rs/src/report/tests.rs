@@ -57,7 +57,9 @@ fn the_json_has_the_promised_fields() {
     assert_eq!(json["command"], "lancet --rate 100");
     assert_eq!(json["seed"], 7);
     assert!(json["version"].as_str().unwrap().starts_with("lancet "));
-    assert_eq!(json["warnings"], Value::Array(Vec::new()));
+    let warnings = json["warnings"].as_array().unwrap();
+    assert_eq!(warnings.len(), 1);
+    assert!(warnings[0].as_str().unwrap().starts_with("leader killed: 3 of 53 requests were not"));
 }
 
 #[test]
@@ -75,8 +77,8 @@ fn the_table_has_a_line_for_each_phase_and_the_total() {
             "53",
             "50",
             "2.00 ms",
-            "2.00 ms",
-            "2.00 ms",
+            "> 2.00 ms",
+            "> 2.00 ms",
             "7",
             "8",
             "1",
@@ -86,13 +88,13 @@ fn the_table_has_a_line_for_each_phase_and_the_total() {
         ]
     );
     assert_eq!(lines[3][..3], ["total", "76", "75"]);
-    assert_eq!(lines.len(), 4);
+    assert_eq!(lines.len(), 5, "four rows and a warning");
 }
 
 #[test]
 fn r1_a_generator_that_does_not_keep_up_says_so() {
     let late = report(5_000_000);
-    assert_eq!(late.warnings.len(), 2);
+    assert_eq!(late.warnings.len(), 3);
     assert!(late.table().contains("warning: before: the generator did not keep up"));
     assert!(late.table().contains("p99 lateness is 5.00 ms"));
 }
@@ -124,6 +126,22 @@ fn r1_a_rate_that_is_not_the_services_is_said() {
     assert_eq!(report.total.achieved_rps, 24_800.0);
     assert!(report.warnings[0].contains("25000 requests per second"), "{:?}", report.warnings);
     assert!(report.warnings[1].contains("9000 of 31000 replies"), "{:?}", report.warnings);
+}
+
+#[test]
+fn slow_replies_lower_the_throughput_only_with_a_backlog() {
+    let achieved = |mean_ms: u64, late, until_ms: u64| {
+        let phases = Phases::single("run", Duration::from_secs(10));
+        let mut measures = Measures::new(&phases, Duration::ZERO);
+        for _ in 0..10_000 {
+            measures.phases[0].end(Ending::Answered);
+            measures.phases[0].from_schedule.record(mean_ms * 1_000_000);
+        }
+        (measures.answered_late, measures.answered_until) = (late, until_ms * 1_000_000);
+        Report::new(&phases, &measures, origin(true)).total.achieved_rps
+    };
+    assert_eq!(achieved(100, 110, 10_480), 1_000.0, "a steady service with a long tail");
+    assert_eq!(achieved(1_250, 2_000, 12_500), 800.0, "a service that manages 800 requests/s");
 }
 
 #[test]

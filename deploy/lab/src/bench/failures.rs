@@ -198,6 +198,14 @@ fn wait(load: &mut Load, until: Option<Duration>) -> anyhow::Result<()> {
 #[derive(Debug, Deserialize)]
 struct Report {
     phases: Vec<Phase>,
+    /// Empty if `lancet` is of an earlier release, whose percentiles leave out unanswered requests anyway.
+    #[serde(default)]
+    points: Vec<Point>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Point {
+    answered_p99_us: Option<f64>,
 }
 
 /// Latencies count from the scheduled time unless the name says otherwise.

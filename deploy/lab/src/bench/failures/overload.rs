@@ -55,13 +55,15 @@ fn measure(setup: &Setup<'_>, lab: &Lab) -> anyhow::Result<[Cell; 6]> {
     });
     wait(&mut overload, None)?;
     let phase = last_phase(&overload)?;
+    let total = overload.report_as::<Report>()?.points.pop();
+    let answered_p99_us = total.map_or(phase.p99_us, |total| total.answered_p99_us);
     let milliseconds =
         |us: Option<f64>| Cell::of(us.map(|us| Cell::plain(us / 1e3)).context(NO_ANSWERS));
     Ok([
         Cell::plain(capacity),
         Cell::new(phase.achieved_rps / capacity, format!("{:.0} answered/s", phase.achieved_rps)),
         milliseconds(phase.from_send_p99_us),
-        milliseconds(phase.p99_us),
+        milliseconds(answered_p99_us),
         Cell::new(100.0 * phase.unknown / phase.scheduled(), phase.outcomes()),
         Cell::of(recovery.map(|time| Cell::plain(time.as_secs_f64()))),
     ])

@@ -1,0 +1,275 @@
+//! Carries out a single run, a sweep or a search on a connected generator, and evaluates it.
+
+use core::time::Duration;
+
+use hovercraft_config::Mode;
+use serde::Serialize;
+
+use crate::batches::{Batches, Recording};
+use crate::cli::Plan;
+use crate::options::Options;
+use crate::output::hdr::Log;
+use crate::pace::Pace;
+use crate::phases::Phases;
+use crate::point::{Conditions, Kind, Point, main_percentile};
+use crate::report::{Line, Origin, Report, VERSION, ids_warning, packet_warnings};
+use crate::results::Results;
+use crate::run::{Generator, RunError};
+use crate::search::{Bracket, Goal, Steps};
+use crate::stop::Stop;
+
+/// The relative width of a search's final bracket without `--precision`.
+const BRACKET_WIDTH: f64 = 0.05;
+
+/// A step's warm-up lasts its initial duration divided by this.
+const WARM_UP_DIVISOR: u32 = 5;
+
+/// What to measure.
+pub(crate) struct Experiment<'a> {
+    /// The whole run, or the first step.
+    pub(crate) plan: &'a Plan,
+    pub(crate) options: &'a Options,
+    pub(crate) command: String,
+    pub(crate) stop: &'a Stop,
+}
+
+/// Everything that an experiment prints and writes.
+pub(crate) struct Outcome {
+    pub(crate) summary: Summary,
+    pub(crate) results: Results,
+    pub(crate) log: Log,
+    /// The total of a run in which nothing was answered, if no earlier run had a reply either.
+    pub(crate) silent: Option<Line>,
+    pub(crate) has_bad_replies: bool,
+    is_precise: bool,
+}
+
+/// The JSON fields that depend on the kind of experiment.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum Summary {
+    Run(Box<Report>),
+    Steps { warnings: Vec<String>, seed: u64, command: String, version: &'static str },
+}
+
+#[derive(Serialize)]
+struct Document<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    event: Option<&'static str>,
+    #[serde(flatten)]
+    summary: &'a Summary,
+    #[serde(flatten)]
+    results: &'a Results,
+}
+
+impl Outcome {
+    pub(crate) fn has_reached_goals(&self) -> bool {
+        self.is_precise && self.results.meets_slo()
+    }
+
+    pub(crate) fn json(&self) -> serde_json::Result<String> {
+        serde_json::to_string_pretty(&self.document(None))
+    }
+
+    /// The last line of `--progress json`.
+    pub(crate) fn event(&self) -> serde_json::Result<String> {
+        serde_json::to_string(&self.document(Some("report")))
+    }
+
+    fn document(&self, event: Option<&'static str>) -> Document<'_> {
+        Document { event, summary: &self.summary, results: &self.results }
+    }
+}
+
+impl Experiment<'_> {
+    pub(crate) fn run(&self, generator: &mut Generator<'_>) -> Result<Outcome, RunError> {
+        let mut outcome =
+            if self.options.has_steps() { self.steps(generator)? } else { self.single(generator)? };
+        outcome.results.timeline = generator.take_timeline();
+        outcome.results.slo = self.options.slo;
+
+        let (goal, points) = (self.goal(), &outcome.results.points);
+        let percentile = main_percentile(goal.slo);
+        let imprecise = points.iter().filter(|point| point.is_result() && !goal.is_precise(point));
+        let mut found: Vec<String> = imprecise.map(|it| imprecision(it, percentile)).collect();
+        outcome.is_precise = found.is_empty();
+        let fastest = points.iter().map(|point| point.achieved_rps).fold(0.0, f64::max);
+        found.extend(cluster_ids_warning(self.plan, fastest));
+        match &mut outcome.summary {
+            Summary::Run(report) => report.warnings.extend(found),
+            Summary::Steps { warnings, .. } => {
+                warnings
+                    .extend(self.plan.plain_rps_max().and_then(|most| ids_warning(fastest, most)));
+                warnings.extend(found);
+            }
+        }
+        Ok(outcome)
+    }
+
+    fn goal(&self) -> Goal {
+        let Options { slo, precision, max_duration, is_search, .. } = *self.options;
+        let precision = precision.filter(|_| !is_search);
+        let (duration, has_steps) = (self.plan.phases.duration(), self.options.has_steps());
+        let factor = match (precision, has_steps) {
+            (Some(_), _) => 32,
+            (None, true) => 4,
+            (None, false) => 1,
+        };
+        let duration_max = max_duration.unwrap_or(duration * factor);
+        Goal { slo, precision, discards_late: has_steps && slo.is_some(), duration, duration_max }
+    }
+
+    /// Measures one rate. With `--precision`, the last and longest attempt is the result.
+    fn single(&self, generator: &mut Generator<'_>) -> Result<Outcome, RunError> {
+        let (mut last, mut attempt) = (None, 0);
+        let mut steps = Steps::new(self.goal(), |_, duration| {
+            let phases = if attempt == 0 {
+                self.plan.phases.clone()
+            } else {
+                Phases::single("run", duration)
+            };
+            let plan = self.plan.with_load(None, phases, self.plan.seed.wrapping_add(attempt));
+            attempt += 1;
+            let outcome = last.insert(self.evaluate_run(&plan, &generator.measure(&plan)?));
+            let can_continue = self.stop.asked().is_none() && outcome.silent.is_none();
+            Ok(outcome.results.points.last().filter(|_| can_continue).cloned())
+        });
+        steps.settle(None)?;
+        let mut earlier = steps.points;
+        earlier.retain(|point| point.kind == Kind::Superseded);
+        let mut outcome = last.ok_or(RunError::Stopped)?;
+        outcome.results.points.splice(..0, earlier);
+        Ok(outcome)
+    }
+
+    fn evaluate_run(&self, plan: &Plan, recording: &Recording) -> Outcome {
+        let (report, conditions) = (self.report(plan, recording), self.conditions(plan));
+        let mut points = Vec::new();
+        if report.phases.len() > 1 {
+            for (index, line) in report.phases.iter().enumerate() {
+                points.push(phase_point(Kind::Phase, line, recording, index, &conditions));
+            }
+        }
+        let (total, phases) = (recording.measures.total(), &recording.phases);
+        points.push(Point::new(Kind::Total, &report.total, &total, phases, &conditions));
+        let mut log = Log::default();
+        phases.iter().for_each(|phase| self.add_to_log(&mut log, None, Duration::ZERO, phase));
+        Outcome {
+            results: Results { points, ..Results::default() },
+            log,
+            silent: silent_total(&report),
+            has_bad_replies: report.total.bad_replies > 0,
+            is_precise: true,
+            summary: Summary::Run(Box::new(report)),
+        }
+    }
+
+    /// Measures a sweep or a search.
+    fn steps(&self, generator: &mut Generator<'_>) -> Result<Outcome, RunError> {
+        let goal = self.goal();
+        let warm_up = (goal.duration / WARM_UP_DIVISOR).max(Duration::from_micros(1));
+        let (mut log, mut warnings, mut elapsed) = (Log::default(), Vec::new(), Duration::ZERO);
+        let (mut count, mut silent, mut has_bad_replies) = (0, None, false);
+        let mut steps = Steps::new(goal, |rate: Option<f64>, duration| {
+            let name = format!("{}/s", (rate.unwrap_or_default() * 1e3).round() / 1e3);
+            let phases = Phases::after_warm_up(warm_up, &name, duration);
+            let plan = self.plan.with_load(rate, phases, self.plan.seed.wrapping_add(count));
+            let recording = generator.measure(&plan)?;
+            let report = self.report(&plan, &recording);
+            has_bad_replies |= report.total.bad_replies > 0;
+            silent = silent_total(&report).filter(|_| count == 0);
+            count += 1;
+            let (Some(line), None, None) = (report.phases.get(1), self.stop.asked(), &silent)
+            else {
+                return Ok(None);
+            };
+            warnings.extend(line.reply_warnings());
+            warnings
+                .extend(packet_warnings(&report.packets).iter().map(|it| format!("{name}: {it}")));
+            self.add_to_log(&mut log, Some(&format!("step{count}")), elapsed, &recording.phases[1]);
+            elapsed += plan.phases.duration();
+            Ok(Some(phase_point(Kind::Step, line, &recording, 1, &self.conditions(&plan))))
+        });
+        match &self.options.sweep {
+            Some(sweep) => steps.sweep(sweep)?,
+            None => steps.search(self.options.precision.unwrap_or(BRACKET_WIDTH))?,
+        }
+        let points = steps.points;
+        if self.stop.asked().is_some() {
+            warnings.push("interrupted: the results cover only the completed steps".to_owned());
+        }
+        let bracket = goal.slo.map(|_| Bracket::of(&points));
+        let (seed, command) = (self.plan.seed, self.command.clone());
+        Ok(Outcome {
+            summary: Summary::Steps { warnings, seed, command, version: VERSION },
+            results: Results { points, bracket, ..Results::default() },
+            log,
+            silent,
+            has_bad_replies,
+            is_precise: true,
+        })
+    }
+
+    fn add_to_log(&self, log: &mut Log, tag: Option<&str>, offset: Duration, phase: &Batches) {
+        if self.options.hdr.is_some() {
+            log.add(tag, offset, phase);
+        }
+    }
+
+    fn report(&self, plan: &Plan, recording: &Recording) -> Report {
+        let origin = Origin {
+            has_writes: plan.workload.has_writes(),
+            open: plan.pace.open(),
+            plain_rps_max: plan.plain_rps_max(),
+            seed: self.plan.seed,
+            command: self.command.clone(),
+        };
+        Report::with_timeout(&plan.phases, &recording.measures, origin, plan.timeout)
+    }
+
+    fn conditions(&self, plan: &Plan) -> Conditions {
+        let schedule = match plan.pace {
+            Pace::Open(schedule) => Some((schedule.rate, schedule.gaps)),
+            Pace::Closed { .. } => None,
+        };
+        Conditions { schedule, timeout: plan.timeout, slo: self.options.slo }
+    }
+}
+
+fn phase_point(
+    kind: Kind,
+    line: &Line,
+    recording: &Recording,
+    index: usize,
+    conditions: &Conditions,
+) -> Point {
+    let (measured, batches) = (&recording.measures.phases[index], &recording.phases[index..=index]);
+    Point::new(kind, line, measured, batches, conditions)
+}
+
+fn silent_total(report: &Report) -> Option<Line> {
+    (report.operations > 0 && report.total.answered == 0).then(|| report.total.clone())
+}
+
+fn imprecision(point: &Point, percentile: f64) -> String {
+    let is_unanswered = point.estimate(percentile).is_some_and(|it| it.value.unanswered);
+    let reason = if is_unanswered {
+        "because too many requests were not answered. Lower the rate"
+    } else {
+        "in the longest permitted run. Raise --max-duration"
+    };
+    format!("{}: p{percentile} did not reach the requested precision {reason}", point.name)
+}
+
+/// A cluster remembers a limited number of sessionless requests, and refuses more.
+fn cluster_ids_warning(plan: &Plan, achieved_rps: f64) -> Option<String> {
+    let limits = &plan.cluster.groups[plan.group].limits;
+    let most = f64::from(limits.plain_ids_max) / limits.plain_window.as_secs_f64();
+    let is_sessionless = plan.plain || plan.mode() == Mode::Unreplicated;
+    (is_sessionless && achieved_rps > 0.9 * most).then(|| {
+        format!(
+            "HovercRaft nodes accept at most {most:.0} requests per second without a session, so the service may be \
+             faster than measured. Raise limits.plain_ids_max"
+        )
+    })
+}

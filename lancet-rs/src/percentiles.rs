@@ -1,0 +1,108 @@
+//! Percentiles over all scheduled requests.
+//!
+//! An unanswered request ranks above every reply. Leaving it out would make an outage improve the percentiles.
+
+use core::fmt;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::batches::{Batch, tails};
+use crate::histogram::Latencies;
+use crate::measure::PhaseMeasures;
+use crate::report::span;
+use crate::statistics::{interval_ranks, rank};
+
+/// The latencies of all requests in a phase.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sample<'a> {
+    answered: &'a Latencies,
+    unanswered: u64,
+    timeout: Duration,
+}
+
+/// The latency at one rank.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
+pub(crate) struct Latency {
+    pub(crate) us: f64,
+    /// The rank falls on an unanswered request. `us` is then the timeout, or the slowest reply if that is higher.
+    pub(crate) unanswered: bool,
+}
+
+/// A percentile with its 95 % confidence interval. A bound is `None` if the sample is too small for it.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
+pub(crate) struct Estimate {
+    pub(crate) percentile: f64,
+    pub(crate) value: Latency,
+    pub(crate) low: Option<Latency>,
+    pub(crate) high: Option<Latency>,
+    /// The number of batches that have a request above the percentile.
+    pub(crate) batches_in_tail: usize,
+}
+
+impl<'a> Sample<'a> {
+    pub(crate) fn new(measured: &'a PhaseMeasures, timeout: Duration) -> Self {
+        let unanswered = measured.counts.ended() - measured.counts.answered;
+        Self { answered: &measured.from_schedule, unanswered, timeout }
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.answered.len() + self.unanswered
+    }
+
+    /// `None` without requests, and if neither a reply nor a timeout gives a lower bound.
+    pub(crate) fn percentile(&self, percentile: f64) -> Option<Latency> {
+        let latency = self.at_rank(rank(self.len(), percentile / 100.0));
+        (self.len() > 0 && !(self.answered.is_empty() && self.timeout.is_zero())).then_some(latency)
+    }
+
+    /// `batches` must hold the same requests as this sample.
+    pub(crate) fn estimate(&self, percentile: f64, batches: &[&Batch]) -> Option<Estimate> {
+        let value = self.percentile(percentile)?;
+        let tails = tails(batches, percentile / 100.0);
+        let ranks = interval_ranks(&tails, percentile / 100.0);
+        let [low, high] = ranks.map(|rank| Some(self.at_rank(rank?)));
+        let batches_in_tail = tails.iter().filter(|tail| tail.above > 0).count();
+        Some(Estimate { percentile, value, low, high, batches_in_tail })
+    }
+
+    fn at_rank(&self, rank: u64) -> Latency {
+        if rank <= self.answered.len() {
+            return Latency { us: self.answered.at_rank_us(rank), unanswered: false };
+        }
+        let slowest = self.answered.max_us().unwrap_or(0.0);
+        Latency { us: slowest.max(self.timeout.as_secs_f64() * 1e6), unanswered: true }
+    }
+}
+
+impl Latency {
+    /// The latency in microseconds, which is infinite for an unanswered request.
+    pub(crate) fn or_infinity(self) -> f64 {
+        if self.unanswered { f64::INFINITY } else { self.us }
+    }
+}
+
+impl fmt::Display for Latency {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", if self.unanswered { "> " } else { "" }, span(Some(self.us)))
+    }
+}
+
+impl Estimate {
+    /// The distance of the farther bound from the value, relative to the value. `None` if a bound is missing.
+    pub(crate) fn relative_error(&self) -> Option<f64> {
+        let (low, high) = (self.low?, self.high.filter(|high| !high.unanswered)?);
+        Some((self.value.us - low.us).max(high.us - self.value.us) / self.value.us)
+    }
+
+    /// The interval as text.
+    pub(crate) fn interval(&self) -> String {
+        match (self.low, self.high) {
+            (Some(low), _) if low.unanswered => low.to_string(),
+            (Some(low), Some(high)) => format!("{low} to {high}"),
+            (Some(low), None) => format!("at least {low}"),
+            (None, Some(high)) => format!("at most {high}"),
+            (None, None) => "unknown".to_owned(),
+        }
+    }
+}

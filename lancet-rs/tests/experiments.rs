@@ -1,0 +1,194 @@
+//! Sweeps, searches, SLOs and output formats, through the program.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod support;
+
+use std::fs;
+use std::process::Command;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::Duration;
+
+use hdrhistogram::Histogram;
+use hdrhistogram::serialization::Deserializer;
+use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
+use hovercraft_client::test_server::TestServer;
+use hovercraft_config::Mode;
+use serde_json::Value;
+
+use support::{Folder, kv_server};
+
+/// A server, and a directory with its cluster.ron in which `lancet` runs.
+struct Site {
+    server: TestServer,
+    directory: Folder,
+}
+
+impl Site {
+    fn new() -> Self {
+        let site = Self { server: kv_server(Mode::Hovercraft), directory: Folder::new() };
+        site.directory.config(&site.server);
+        site
+    }
+
+    /// Asserts the exit status, and returns standard output and standard error.
+    #[track_caller]
+    fn lancet(&self, status: i32, arguments: &str) -> String {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_lancet"));
+        command.current_dir(&self.directory.0).env("HOVERCRAFT_CONFIG", "cluster.ron");
+        let output = command.args(arguments.split_whitespace()).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(status), "{arguments}: {text}");
+        text
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.directory.file(name)).unwrap()
+    }
+
+    fn json(&self, name: &str) -> Value {
+        serde_json::from_str(&self.read(name)).unwrap()
+    }
+
+    /// The tag and the histogram of each interval in a log.
+    fn histograms(&self, name: &str) -> Vec<(Option<String>, Histogram<u64>)> {
+        let log = self.read(name);
+        let decode = |entry: Result<LogEntry<'_>, _>| {
+            let LogEntry::Interval(interval) = entry.unwrap() else { return None };
+            let bytes = base64::Engine::decode(
+                &base64::engine::general_purpose::STANDARD,
+                interval.encoded_histogram(),
+            );
+            let histogram = Deserializer::new().deserialize(&mut bytes.unwrap().as_slice());
+            Some((interval.tag().map(|tag| tag.as_str().to_owned()), histogram.unwrap()))
+        };
+        IntervalLogIterator::new(log.as_bytes()).filter_map(decode).collect()
+    }
+}
+
+fn requests(point: &Value) -> u64 {
+    point["answered"].as_u64().unwrap() + point["unanswered"].as_u64().unwrap()
+}
+
+#[test]
+fn a_sweep_writes_the_same_steps_in_every_format() {
+    let site = Site::new();
+    let text = site.lancet(
+        0,
+        "--sweep 500:1k:500 --duration 500ms --arrivals fixed --threads 2 --json a.json --csv a.csv --hdr a.hlog",
+    );
+    assert!(text.contains("\n500/s ") && text.contains("\n1000/s "), "{text}");
+    let json = site.json("a.json");
+    let points = json["points"].as_array().unwrap();
+    assert_eq!(points.iter().map(requests).collect::<Vec<_>>(), [250, 500], "without warm-up");
+
+    let csv = site.read("a.csv");
+    let rows: Vec<Vec<&str>> = csv.lines().map(|line| line.split(',').collect()).collect();
+    let cell = |row: usize, name| rows[row][rows[0].iter().position(|it| *it == name).unwrap()];
+    assert_eq!((rows.len(), cell(1, "kind"), cell(2, "rate_rps")), (3, "step", "1000.0"));
+    assert_eq!(cell(2, "answered"), points[1]["answered"].to_string());
+
+    let histograms = site.histograms("a.hlog");
+    let count = |tag: &str| -> u64 {
+        histograms.iter().filter(|it| it.0.as_deref() == Some(tag)).map(|it| it.1.len()).sum()
+    };
+    assert_eq!((histograms.len(), count("step1"), count("step2")), (40, 250, 500));
+}
+
+#[test]
+fn an_slo_decides_the_exit_status_of_a_fixed_rate() {
+    let site = Site::new();
+    let met = site.lancet(0, "--rate 1k --duration 1s --timeout 60s --slo p10:60s");
+    assert!(met.contains("SLO p10 <= 60.00 s: met."), "{met}");
+    let violated = site.lancet(3, "--rate 1k --duration 300ms --slo p99:1us");
+    assert!(violated.contains("SLO p99 <= 1.0 us: violated."), "{violated}");
+}
+
+#[test]
+fn a_search_for_an_impossible_slo_fails() {
+    let site = Site::new();
+    let text = site.lancet(3, "--slo p50:1us --duration 200ms --max-duration 200ms --json a.json");
+    assert!(text.contains("not met at any measured rate"), "{text}");
+    let json = site.json("a.json");
+    assert_eq!(json["bracket"]["highest_met_rps"], Value::Null);
+    assert_eq!(json["points"].as_array().unwrap().last().unwrap()["rate_rps"], 63.0);
+}
+
+#[test]
+fn precision_doubles_the_run_and_reports_the_last() {
+    let site = Site::new();
+    let text = site
+        .lancet(3, "--rate 200 --duration 200ms --precision 1% --max-duration 800ms --json a.json");
+    assert!(text.contains("did not reach the requested precision"), "{text}");
+    let json = site.json("a.json");
+    let seconds: Vec<_> =
+        json["points"].as_array().unwrap().iter().map(|it| &it["seconds"]).collect();
+    assert_eq!(seconds, [0.2, 0.4, 0.8]);
+    assert_eq!(json["total"]["seconds"], 0.8);
+}
+
+#[test]
+fn an_outage_shows_in_every_output() {
+    let site = Site::new();
+    let text = thread::scope(|scope| {
+        scope.spawn(|| {
+            while site.server.faults().executed.load(Relaxed) < 10 {
+                thread::sleep(Duration::from_millis(1));
+            }
+            site.server.faults().silent.store(true, Relaxed);
+        });
+        site.lancet(
+            0,
+            "--rate 200 --duration 3s --timeout 1s --json a.json --csv a.csv --hdr a.hlog",
+        )
+    });
+    assert!(text.contains("> 1.00 s") && text.contains("were not answered"), "{text}");
+    assert!(text.contains("p50 -, p99 -"), "{text}");
+    let json = site.json("a.json");
+    assert!(json["total"]["p99_us"].as_f64().unwrap() >= 1e6, "{json}");
+    assert!(site.read("a.csv").contains(",inf,"));
+    let histograms = site.histograms("a.hlog");
+    let slowest = histograms.iter().map(|it| it.1.count_between(599_000_000_000, u64::MAX));
+    assert_eq!(json["points"][0]["unanswered"], slowest.sum::<u64>());
+}
+
+#[test]
+fn a_report_overlays_runs_and_keeps_their_text_inert() {
+    let site = Site::new();
+    site.lancet(0, "--sweep 500:1k:500 --duration 600ms --json sweep.json");
+    site.lancet(0, "--rate 500 --phases <script>:600ms,=1+1:600ms --json <b>.json --csv a.csv");
+    assert!(site.read("a.csv").contains("\n'=1+1,phase,"));
+    // As an editor on Windows saves it.
+    let resaved = format!("\u{feff}{}", site.read("sweep.json").replace('\n', "\r\n"));
+    fs::write(site.directory.file("sweep.json"), resaved).unwrap();
+
+    site.lancet(0, "report sweep.json <b>.json");
+    let page = site.read("lancet-report.html");
+    assert_eq!(page.matches("<svg").count(), 4);
+    assert!(page.contains("&lt;script&gt;") && page.contains("&lt;b&gt;.json"));
+    assert!(!page.contains("<script") && !page.contains("src=") && !page.contains("href="));
+    assert!(page.contains("<td>1000/s</td><td>stationarity</td>"));
+
+    let error = site.lancet(1, "report sweep.json --output ./sweep.json");
+    assert!(error.contains("is one of the reports") && site.read("sweep.json").contains("points"));
+}
+
+#[test]
+fn mistakes_are_named_before_anything_is_sent() {
+    let site = Site::new();
+    fs::write(site.directory.file("old.json"), r#"{"phases": [], "seed": 1}"#).unwrap();
+    for (status, arguments, advice) in [
+        (2, "--sweep 1:2:1 --rate 5", "cannot be used with"),
+        (2, "--slo p99:1ms --phases a:1s", "add --rate"),
+        (2, "--rate 5 --duration 1s --max-duration 5s", "needs --precision"),
+        (2, "--slo p99:1ms --max-duration 1s", "below --duration"),
+        (2, "--rate 5 --precision 0.1", "as in 10%"),
+        (1, "--slo p99:1ms --csv no/such.csv", "cannot write no/such.csv"),
+        (1, "report cluster.ron", "cluster.ron: expected a file from `lancet --json`"),
+        (1, "report old.json", "repeat the run"),
+    ] {
+        let text = site.lancet(status, arguments);
+        assert!(text.contains(advice), "{arguments}: {text}");
+    }
+    assert_eq!(site.server.faults().executed.load(Relaxed), 0);
+}
