@@ -45,17 +45,10 @@ impl Signer {
         to: SocketAddr,
         parts: [&'a [u8]; 2],
     ) -> Option<(SocketAddr, [&'a [u8]; 2])> {
-        // The address of a client with a key always has the IPv6 form.
-        if to.is_ipv6() { self.sign_if_keyed(to, parts) } else { Some((to, parts)) }
-    }
-
-    fn sign_if_keyed<'a>(
-        &'a mut self,
-        to: SocketAddr,
-        parts: [&'a [u8]; 2],
-    ) -> Option<(SocketAddr, [&'a [u8]; 2])> {
-        let client = ClientAddress::from(to);
-        let Some(id) = client.key() else { return Some((to, parts)) };
+        let client = to.is_ipv6().then(|| ClientAddress::from(to));
+        let Some((client, id)) = client.and_then(|client| Some((client, client.key()?))) else {
+            return Some((to, parts));
+        };
         let grant = self.lists.iter().flatten().find_map(|list| list.key(id))?;
         let signed = grant.key.sign(Sender::Server, parts, self.packet.as_mut()?)?;
         Some((client.without_key().socket(), [signed, &[]]))
