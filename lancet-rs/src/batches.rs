@@ -107,8 +107,8 @@ impl Batches {
         self.batch_at(scheduled).latencies.saturating_record(latency.min(LATENCY_MAX_NS));
     }
 
-    pub(crate) fn unanswered(&mut self, scheduled: u64) {
-        self.answered(scheduled, LATENCY_MAX_NS);
+    pub(crate) fn unanswered(&mut self, scheduled: u64, count: u64) {
+        self.batch_at(scheduled).latencies.saturating_record_n(LATENCY_MAX_NS, count);
     }
 
     /// Records the time at which the generator handled a request.

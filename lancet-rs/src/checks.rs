@@ -102,8 +102,14 @@ pub(crate) fn stationarity(batches: &[Batch]) -> Check {
 }
 
 /// Checks that the percentile's confidence interval has an upper bound.
-pub(crate) fn samples(estimate: &Estimate, requests: u64) -> Check {
+pub(crate) fn samples(estimate: &Estimate, batches: &[&Batch]) -> Check {
     const NAME: &str = "samples";
+    let sizes = || batches.iter().map(|batch| batch.latencies.len());
+    // An interrupted run may end within its first batch.
+    if sizes().filter(|&size| size > 0).count() < 2 {
+        return Check::undecided(NAME);
+    }
+    let requests: u64 = sizes().sum();
     let (percentile, needed) = (estimate.percentile, samples_needed(estimate.percentile / 100.0));
     if estimate.high.is_some() {
         let measured = format!("{requests} requests give p{percentile} an upper bound");

@@ -91,6 +91,8 @@ impl Experiment<'_> {
         let (goal, points) = (self.goal(), &outcome.results.points);
         let percentile = main_percentile(goal.slo);
         let imprecise = points.iter().filter(|point| point.is_result() && !goal.is_precise(point));
+        let was_cut_short = self.is_cut_short(&outcome);
+        let imprecise = imprecise.filter(|_| !was_cut_short);
         let mut found: Vec<String> = imprecise.map(|it| imprecision(it, percentile)).collect();
         outcome.is_precise = found.is_empty();
         let fastest = points.iter().map(|point| point.achieved_rps).fold(0.0, f64::max);
@@ -104,6 +106,11 @@ impl Experiment<'_> {
             }
         }
         Ok(outcome)
+    }
+
+    /// Whether a longer run would be pointless.
+    fn is_cut_short(&self, outcome: &Outcome) -> bool {
+        self.stop.asked().is_some() || outcome.silent.is_some() || outcome.has_bad_replies
     }
 
     fn goal(&self) -> Goal {
@@ -131,7 +138,7 @@ impl Experiment<'_> {
             let plan = self.plan.with_load(None, phases, self.plan.seed.wrapping_add(attempt));
             attempt += 1;
             let outcome = last.insert(self.evaluate_run(&plan, &generator.measure(&plan)?));
-            let can_continue = self.stop.asked().is_none() && outcome.silent.is_none();
+            let can_continue = !self.is_cut_short(outcome);
             Ok(outcome.results.points.last().filter(|_| can_continue).cloned())
         });
         steps.settle(None)?;
@@ -169,7 +176,7 @@ impl Experiment<'_> {
         let goal = self.goal();
         let warm_up = (goal.duration / WARM_UP_DIVISOR).max(Duration::from_micros(1));
         let (mut log, mut warnings, mut elapsed) = (Log::default(), Vec::new(), Duration::ZERO);
-        let (mut count, mut silent, mut has_bad_replies) = (0, None, false);
+        let (mut count, mut answered, mut silent, mut has_bad_replies) = (0, 0, None, false);
         let mut steps = Steps::new(goal, |rate: Option<f64>, duration| {
             let name = format!("{}/s", (rate.unwrap_or_default() * 1e3).round() / 1e3);
             let phases = Phases::after_warm_up(warm_up, &name, duration);
@@ -177,13 +184,14 @@ impl Experiment<'_> {
             let recording = generator.measure(&plan)?;
             let report = self.report(&plan, &recording);
             has_bad_replies |= report.total.bad_replies > 0;
-            silent = silent_total(&report).filter(|_| count == 0);
+            warnings.extend(report.phases.iter().flat_map(Line::reply_warnings));
+            answered += report.total.answered;
+            silent = silent_total(&report).filter(|_| answered == 0);
             count += 1;
             let (Some(line), None, None) = (report.phases.get(1), self.stop.asked(), &silent)
             else {
                 return Ok(None);
             };
-            warnings.extend(line.reply_warnings());
             warnings
                 .extend(packet_warnings(&report.packets).iter().map(|it| format!("{name}: {it}")));
             self.add_to_log(&mut log, Some(&format!("step{count}")), elapsed, &recording.phases[1]);

@@ -38,6 +38,11 @@ impl Latencies {
         self.histogram.saturating_record(ns.min(LATENCY_MAX_NS));
     }
 
+    /// Counts a time of `ns` nanoseconds `count` times.
+    pub(crate) fn record_many(&mut self, ns: u64, count: u64) {
+        self.histogram.saturating_record_n(ns.min(LATENCY_MAX_NS), count);
+    }
+
     /// Adds another thread's counts (L1).
     pub fn merge(&mut self, other: &Self) {
         add(&mut self.histogram, &other.histogram);

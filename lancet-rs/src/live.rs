@@ -75,7 +75,11 @@ impl Gauge {
 
     /// Records a latency in nanoseconds. Only the owning thread may call this.
     pub fn record(&self, latency: u64) {
-        raise(&self.latencies[bucket_of(latency)], 1);
+        self.record_many(latency, 1);
+    }
+
+    pub(crate) fn record_many(&self, latency: u64, count: u64) {
+        raise(&self.latencies[bucket_of(latency)], count);
     }
 }
 

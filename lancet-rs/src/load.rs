@@ -43,6 +43,9 @@ const QUICK_MAX: usize = 256;
 /// How long after the end of the schedule due requests are still sent (S4).
 const OVERDUE: Duration = Duration::from_millis(100);
 
+/// The resolution of the scheduled times of requests that are left out (S4).
+const GROUP_NS: u64 = 10_000;
+
 /// A wait shorter than this is not worth a system call that may last longer.
 const WAIT_MIN: Duration = Duration::from_micros(100);
 
@@ -173,31 +176,41 @@ impl Sender<'_> {
         }
         let end = self.load.plan.phases.duration() + OVERDUE;
         if self.drawn.is_none() && now > nanoseconds(end) {
-            self.leave_out_the_rest();
+            self.leave_out_the_rest(now);
         }
         let over = self.turns.is_over(now);
         if over && let Some(drawn) = self.drawn.take() {
-            self.end_unsent(drawn.scheduled, drawn.phase);
+            self.end_unsent(drawn.scheduled, drawn.phase, 1);
         }
         over && self.pending.is_empty()
     }
 
-    /// S4.
-    fn leave_out_the_rest(&mut self) {
+    /// S4. There may be millions of such requests, so those within [`GROUP_NS`] are counted together.
+    fn leave_out_the_rest(&mut self, now: u64) {
         while let Turns::Open(arrivals) = &mut self.turns
             && let Some(scheduled) = arrivals.next()
         {
-            let phase = self.load.plan.phases.place_of(scheduled);
-            self.recording.measures.phases[phase].counts.scheduled += 1;
-            self.end_unsent(scheduled, phase);
+            let phases = &self.load.plan.phases;
+            let phase = phases.place_of(scheduled);
+            let end = (scheduled + GROUP_NS).min(nanoseconds(phases.list()[phase].end));
+            let mut count = 1;
+            while arrivals.next_if(|&at| at < end).is_some() {
+                count += 1;
+            }
+            let measures = &mut self.recording.measures.phases[phase];
+            measures.counts.scheduled += count;
+            if self.full_at.is_none_or(|full_at| scheduled > full_at) {
+                measures.pacing.record_many(now - scheduled, count);
+            }
+            self.end_unsent(scheduled, phase, count);
         }
     }
 
-    fn end_unsent(&mut self, scheduled: u64, phase: usize) {
-        self.recording.measures.phases[phase].end(Ending::Unsent);
-        self.recording.phases[phase].unanswered(scheduled);
-        self.load.gauge.add(Count::Unsent, 1);
-        self.load.gauge.record(nanoseconds(self.load.plan.timeout));
+    fn end_unsent(&mut self, scheduled: u64, phase: usize, count: u64) {
+        self.recording.measures.phases[phase].counts.unsent += count;
+        self.recording.phases[phase].unanswered(scheduled, count);
+        self.load.gauge.add(Count::Unsent, count);
+        self.load.gauge.record_many(nanoseconds(self.load.plan.timeout), count);
     }
 
     fn elapsed(&self) -> u64 {
@@ -230,7 +243,7 @@ impl Sender<'_> {
                 if now.saturating_sub(scheduled) < nanoseconds(self.load.plan.timeout) {
                     return;
                 }
-                self.end_unsent(scheduled, phase);
+                self.end_unsent(scheduled, phase, 1);
             }
             self.drawn = None;
             self.turns.taken();
@@ -283,7 +296,7 @@ impl Sender<'_> {
                 measures.answered_late += u64::from(at > end);
                 measures.answered_until = measures.answered_until.max(at);
             } else {
-                phases[request.phase].unanswered(request.scheduled);
+                phases[request.phase].unanswered(request.scheduled, 1);
                 gauge.record(nanoseconds(plan.timeout));
             }
             // A request that was never sent or was cancelled cannot have been executed, so the history omits it.

@@ -44,7 +44,8 @@ pub(crate) struct Options {
         conflicts_with_all = ["phases", "phase_file", "history"]
     )]
     pub(crate) precision: Option<f64>,
-    /// The longest duration to which a step is doubled. Default: 32 times --duration with --precision, otherwise 4 times.
+    /// The longest duration to which a step is doubled. Default: 32 times --duration to reach --precision, and 4 times
+    /// to reach a verdict in a sweep or search.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) max_duration: Option<Duration>,
     /// Write a row for each phase or step to this file, as CSV.

@@ -75,6 +75,22 @@ impl<'a> Sample<'a> {
     }
 }
 
+/// The latency with which the generator's lateness is compared.
+///
+/// A slow generator leaves requests unsent, which raises the percentile to the timeout. That must not excuse it.
+pub(crate) fn lateness_reference_us(
+    measured: &PhaseMeasures,
+    percentile: f64,
+    timeout: Duration,
+) -> f64 {
+    let us = if measured.counts.unsent > 0 {
+        measured.from_schedule.percentile_us(percentile)
+    } else {
+        Sample::new(measured, timeout).percentile(percentile).map(|latency| latency.us)
+    };
+    us.unwrap_or(0.0)
+}
+
 impl Latency {
     /// The latency in microseconds, which is infinite for an unanswered request.
     pub(crate) fn or_infinity(self) -> f64 {

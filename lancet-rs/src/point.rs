@@ -8,7 +8,7 @@ use crate::arrivals::Gaps;
 use crate::batches::{Batch, Batches, Sends};
 use crate::checks::{self, Check};
 use crate::measure::PhaseMeasures;
-use crate::percentiles::{Estimate, Latency, Sample};
+use crate::percentiles::{Estimate, Latency, Sample, lateness_reference_us};
 use crate::report::Line;
 use crate::slo::{Slo, Verdict};
 
@@ -112,7 +112,8 @@ impl Point {
         let Some(estimate) = estimate else { return point };
         if let Some((_, gaps)) = conditions.schedule {
             // Lateness matters only in relation to the figure that is reported, or to a higher limit.
-            let reference = estimate.value.us.max(conditions.slo.map_or(0.0, |slo| slo.limit_us));
+            let reference = lateness_reference_us(measured, main, conditions.timeout)
+                .max(conditions.slo.map_or(0.0, |slo| slo.limit_us));
             point.checks.push(checks::generator(&measured.pacing, main, reference));
             let mut sends = Sends::default();
             phases.iter().for_each(|phase| sends.extend(&phase.sends));
@@ -122,7 +123,7 @@ impl Point {
         if let [phase] = phases {
             point.checks.push(checks::stationarity(&phase.list));
         }
-        point.checks.push(checks::samples(&estimate, sample.len()));
+        point.checks.push(checks::samples(&estimate, &batches));
         point
     }
 

@@ -20,7 +20,7 @@ use serde::Serialize;
 
 use crate::checks::LATE_SHARE;
 use crate::measure::{Measures, PacketCounts, PhaseMeasures};
-use crate::percentiles::Sample;
+use crate::percentiles::{Sample, lateness_reference_us};
 use crate::phases::{Phase, Phases};
 use crate::statistics::rank;
 use crate::table::aligned;
@@ -158,7 +158,9 @@ impl Report {
             origin.has_writes.then(gap)
         };
         let (last, end) = (Duration::from_nanos(measures.answered_until), phases.duration());
-        let is_behind = last > end + end / 100 && !has_kept_up(measures, last);
+        // The requests in flight at the end of a closed loop are always a backlog.
+        let is_behind =
+            last > end + end / 100 && (origin.open.is_some() || !has_kept_up(measures, last));
         let until = |phase_end| if phase_end == end && is_behind { last } else { phase_end };
         let lines: Vec<Line> = phases
             .list()
@@ -171,7 +173,10 @@ impl Report {
         let start = Duration::ZERO;
         let whole = Phase { name: "total".to_owned(), start, end };
         let total = Line::new(&whole, &measures.total(), until(end), gap(start, end), timeout);
-        let mut warnings: Vec<String> = lines.iter().flat_map(Line::warnings).collect();
+        let mut warnings = Vec::new();
+        for (line, measured) in lines.iter().zip(&measures.phases) {
+            warnings.extend(line.warnings(lateness_reference_us(measured, 99.0, timeout)));
+        }
         let fastest = lines.iter().map(|line| line.achieved_rps).fold(0.0, f64::max);
         warnings.extend(origin.plain_rps_max.and_then(|most| ids_warning(fastest, most)));
         let late = measures.answered_late;
@@ -310,11 +315,11 @@ impl Line {
         ]
     }
 
-    /// R1.
-    fn warnings(&self) -> Vec<String> {
+    /// R1. Lateness is compared with `reference_us`.
+    fn warnings(&self, reference_us: f64) -> Vec<String> {
         let mut warnings = Vec::new();
         let name = &self.name;
-        let limit = (LATE.as_secs_f64() * 1e6).max(LATE_SHARE * self.p99_us.unwrap_or(0.0));
+        let limit = (LATE.as_secs_f64() * 1e6).max(LATE_SHARE * reference_us);
         if let Some(late) = self.late_p99_us.filter(|&late| late > limit) {
             warnings.push(format!(
                 "{name}: the generator did not keep up: its p99 lateness is {}, which the latencies include. Lower \

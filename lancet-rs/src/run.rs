@@ -26,8 +26,9 @@ use crate::progress::Progress;
 use crate::stop::Stop;
 use crate::watch::{Second, Watch};
 
-/// The time that the threads get to prepare a run.
+/// The time that the threads get to prepare a run, and to allocate the histograms of each phase.
 const LEAD: Duration = Duration::from_millis(20);
+const LEAD_PER_PHASE: Duration = Duration::from_millis(2);
 
 /// How often a thread adds up its counts of packets.
 const TICK: Duration = Duration::from_millis(1);
@@ -114,7 +115,8 @@ struct Order {
 impl Generator<'_> {
     /// Runs a plan that has the same cluster, threads and client options as the one that opened the connections.
     pub(crate) fn measure(&mut self, plan: &Plan) -> Result<Recording, RunError> {
-        let (shared, start) = (Arc::new(plan.clone()), self.watch.clock.now() + LEAD);
+        let lead: Duration = plan.phases.list().iter().map(|_| LEAD_PER_PHASE).sum();
+        let (shared, start) = (Arc::new(plan.clone()), self.watch.clock.now() + LEAD + lead);
         let (done, finished) = channel();
         for thread in &self.threads {
             report(thread, Order { plan: Arc::clone(&shared), start, done: done.clone() });

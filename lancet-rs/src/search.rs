@@ -37,7 +37,7 @@ pub(crate) struct Goal {
     pub(crate) slo: Option<Slo>,
     /// A step runs until the relative error of its main percentile is at most this.
     pub(crate) precision: Option<f64>,
-    /// A step with a late generator is discarded, and repeated once.
+    /// A step that misses the SLO with a late generator is discarded, and repeated once.
     pub(crate) discards_late: bool,
     pub(crate) duration: Duration,
     pub(crate) duration_max: Duration,
@@ -55,8 +55,8 @@ pub(crate) struct Steps<F> {
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[allow(clippy::struct_field_names, reason = "JSON keys carry their unit")]
 pub(crate) struct Bracket {
-    /// The highest rate that met the SLO, below the lowest one that violated it.
     pub(crate) highest_met_rps: Option<f64>,
+    /// The lowest rate above that one which violated the SLO.
     pub(crate) lowest_violated_rps: Option<f64>,
     /// The lowest rate between those two that the generator could not send in time.
     pub(crate) generator_limit_rps: Option<f64>,
@@ -124,7 +124,9 @@ where
         let (mut duration, mut was_late) = (self.goal.duration, false);
         loop {
             let Some(mut point) = (self.measure)(rate, duration)? else { return Ok(false) };
-            let is_final = if self.goal.discards_late && point.is_generator_late() {
+            // Latency includes lateness, so a late generator cannot cause a false pass.
+            let is_late = point.is_generator_late() && !point.slo.is_some_and(|slo| slo.met);
+            let is_final = if self.goal.discards_late && is_late {
                 point.kind = Kind::Late;
                 core::mem::replace(&mut was_late, true)
             } else if self.goal.needs_more_time(&point) && duration * 2 <= self.goal.duration_max {
@@ -167,10 +169,10 @@ impl Bracket {
             };
             points.iter().filter(matches).filter_map(|point| point.rate_rps)
         };
-        let violated = rates(Kind::Step, Some(false)).reduce(f64::min);
-        let is_below = |rate: &f64| violated.is_none_or(|violated| *rate < violated);
-        let met = rates(Kind::Step, Some(true)).filter(is_below).reduce(f64::max);
+        let met = rates(Kind::Step, Some(true)).reduce(f64::max);
         let is_above = |rate: &f64| met.is_none_or(|met| *rate > met);
+        let violated = rates(Kind::Step, Some(false)).filter(is_above).reduce(f64::min);
+        let is_below = |rate: &f64| violated.is_none_or(|violated| *rate < violated);
         let late = rates(Kind::Late, None).filter(is_below).filter(is_above).reduce(f64::min);
         Self { highest_met_rps: met, lowest_violated_rps: violated, generator_limit_rps: late }
     }

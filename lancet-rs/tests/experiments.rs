@@ -7,7 +7,7 @@ use std::fs;
 use std::process::Command;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
@@ -75,12 +75,12 @@ fn a_sweep_writes_the_same_steps_in_every_format() {
     let site = Site::new();
     let text = site.lancet(
         0,
-        "--sweep 500:1k:500 --duration 500ms --arrivals fixed --threads 2 --json a.json --csv a.csv --hdr a.hlog",
+        "--sweep 500:1k:500 --duration 1s --arrivals fixed --threads 2 --json a.json --csv a.csv --hdr a.hlog",
     );
     assert!(text.contains("\n500/s ") && text.contains("\n1000/s "), "{text}");
     let json = site.json("a.json");
     let points = json["points"].as_array().unwrap();
-    assert_eq!(points.iter().map(requests).collect::<Vec<_>>(), [250, 500], "without warm-up");
+    assert_eq!(points.iter().map(requests).collect::<Vec<_>>(), [500, 1_000], "without warm-up");
 
     let csv = site.read("a.csv");
     let rows: Vec<Vec<&str>> = csv.lines().map(|line| line.split(',').collect()).collect();
@@ -92,22 +92,22 @@ fn a_sweep_writes_the_same_steps_in_every_format() {
     let count = |tag: &str| -> u64 {
         histograms.iter().filter(|it| it.0.as_deref() == Some(tag)).map(|it| it.1.len()).sum()
     };
-    assert_eq!((histograms.len(), count("step1"), count("step2")), (40, 250, 500));
+    assert_eq!((histograms.len(), count("step1"), count("step2")), (40, 500, 1_000));
 }
 
 #[test]
 fn an_slo_decides_the_exit_status_of_a_fixed_rate() {
     let site = Site::new();
-    let met = site.lancet(0, "--rate 1k --duration 1s --timeout 60s --slo p10:60s");
+    let met = site.lancet(0, "--rate 1k --duration 2s --timeout 60s --slo p10:60s");
     assert!(met.contains("SLO p10 <= 60.00 s: met."), "{met}");
-    let violated = site.lancet(3, "--rate 1k --duration 300ms --slo p99:1us");
+    let violated = site.lancet(3, "--rate 1k --duration 1s --slo p99:1us");
     assert!(violated.contains("SLO p99 <= 1.0 us: violated."), "{violated}");
 }
 
 #[test]
 fn a_search_for_an_impossible_slo_fails() {
     let site = Site::new();
-    let text = site.lancet(3, "--slo p50:1us --duration 200ms --max-duration 200ms --json a.json");
+    let text = site.lancet(3, "--slo p50:1us --duration 1s --max-duration 1s --json a.json");
     assert!(text.contains("not met at any measured rate"), "{text}");
     let json = site.json("a.json");
     assert_eq!(json["bracket"]["highest_met_rps"], Value::Null);
@@ -118,7 +118,7 @@ fn a_search_for_an_impossible_slo_fails() {
 fn precision_doubles_the_run_and_reports_the_last() {
     let site = Site::new();
     let text = site
-        .lancet(3, "--rate 200 --duration 200ms --precision 1% --max-duration 800ms --json a.json");
+        .lancet(3, "--open 1 --timeout 60s --duration 200ms --precision 0.1% --max-duration 800ms --json a.json");
     assert!(text.contains("did not reach the requested precision"), "{text}");
     let json = site.json("a.json");
     let seconds: Vec<_> =
@@ -132,20 +132,24 @@ fn an_outage_shows_in_every_output() {
     let site = Site::new();
     let text = thread::scope(|scope| {
         scope.spawn(|| {
+            let deadline = Instant::now() + Duration::from_secs(30);
             while site.server.faults().executed.load(Relaxed) < 10 {
+                assert!(Instant::now() < deadline, "lancet sent nothing");
                 thread::sleep(Duration::from_millis(1));
             }
             site.server.faults().silent.store(true, Relaxed);
         });
         site.lancet(
             0,
-            "--rate 200 --duration 3s --timeout 1s --json a.json --csv a.csv --hdr a.hlog",
+            "--rate 200 --duration 3s --timeout 3s --json a.json --csv a.csv --hdr a.hlog",
         )
     });
-    assert!(text.contains("> 1.00 s") && text.contains("were not answered"), "{text}");
     assert!(text.contains("p50 -, p99 -"), "{text}");
     let json = site.json("a.json");
-    assert!(json["total"]["p99_us"].as_f64().unwrap() >= 1e6, "{json}");
+    let p99_us = json["total"]["p99_us"].as_f64();
+    assert!(p99_us >= Some(3e6), "{json}");
+    let lower_bound = format!("> {}", lancet_rs::report::span(p99_us));
+    assert!(text.contains(&lower_bound) && text.contains("were not answered"), "{text}");
     assert!(site.read("a.csv").contains(",inf,"));
     let histograms = site.histograms("a.hlog");
     let slowest = histograms.iter().map(|it| it.1.count_between(599_000_000_000, u64::MAX));
@@ -155,7 +159,7 @@ fn an_outage_shows_in_every_output() {
 #[test]
 fn a_report_overlays_runs_and_keeps_their_text_inert() {
     let site = Site::new();
-    site.lancet(0, "--sweep 500:1k:500 --duration 600ms --json sweep.json");
+    site.lancet(0, "--sweep 500:1k:500 --duration 1s --json sweep.json");
     site.lancet(0, "--rate 500 --phases <script>:600ms,=1+1:600ms --json <b>.json --csv a.csv");
     assert!(site.read("a.csv").contains("\n'=1+1,phase,"));
     // As an editor on Windows saves it.
@@ -168,6 +172,12 @@ fn a_report_overlays_runs_and_keeps_their_text_inert() {
     assert!(page.contains("&lt;script&gt;") && page.contains("&lt;b&gt;.json"));
     assert!(!page.contains("<script") && !page.contains("src=") && !page.contains("href="));
     assert!(page.contains("<td>1000/s</td><td>stationarity</td>"));
+
+    let mut odd = site.json("<b>.json");
+    odd["points"][0]["offered_rps"] = 1e20.into();
+    odd["timeline"][0]["answered_rps"] = (-1e12).into();
+    fs::write(site.directory.file("odd.json"), odd.to_string()).unwrap();
+    site.lancet(0, "report odd.json");
 
     let error = site.lancet(1, "report sweep.json --output ./sweep.json");
     assert!(error.contains("is one of the reports") && site.read("sweep.json").contains("points"));

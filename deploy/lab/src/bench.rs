@@ -294,7 +294,8 @@ impl Measured for Cluster<'_> {
             meter::<LoadReport>(&mut command, &log, &nodes)?;
         let (sent, answered) = (report.operations, report.total.answered);
         let run = report.phases.get(1).context("no measured phase in the report")?;
-        let (Some(p50_us), Some(p99_us)) = (run.p50_us, run.p99_us) else {
+        let Some((p50_us, p99_us)) = run.p50_us.zip(run.p99_us).filter(|_| run.achieved_rps > 0.0)
+        else {
             bail!("no request was answered within {:?}", plan.length)
         };
         let (rate, retries) = (run.achieved_rps, report.total.retries);

@@ -106,7 +106,8 @@ pub struct Report {
 
 /// The result of one phase.
 ///
-/// Latencies are in microseconds, from a request's scheduled time to its reply. They are `None` if no reply arrived.
+/// Latencies are in microseconds, from a request's scheduled time to its reply. An unanswered request counts as the
+/// timeout. They are `None` if the phase has no requests.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Phase {
     /// The phase's name.

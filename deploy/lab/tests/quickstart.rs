@@ -79,7 +79,7 @@ fn kills_leader_and_loses_nothing(test: &str, wire: &str, arguments: &str) {
         let (offered, achieved) = (&phase["offered_rps"], &phase["achieved_rps"]);
         let share = achieved.as_f64().unwrap() / offered.as_f64().unwrap();
         timely!(share > 0.9, "{arguments}: {json}");
-        // There is no median when all requests of a phase time out.
+        // There is no median if a stall left the phase without requests.
         let median = phase["p50_us"].as_f64();
         timely!(median.is_some(), "{arguments}: {json}");
         assert!(median.is_none_or(|median| median > 0.0), "{arguments}: {json}");

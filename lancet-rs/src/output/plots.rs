@@ -7,6 +7,8 @@ use plotters::prelude::*;
 
 const SIZE: (u32, u32) = (900, 380);
 
+const VALUE_MAX: f64 = 1e12;
+
 /// The Okabe-Ito palette, whose colors differ for color-blind readers too.
 pub(super) const COLORS: [(u8, u8, u8); 7] = [
     (0, 114, 178),
@@ -50,7 +52,9 @@ pub(super) struct Plot<'a> {
 }
 
 impl Mark {
+    /// The coordinates are clamped, so that any numbers from a file can be drawn.
     pub(super) fn at(x: f64, y: f64) -> Self {
+        let [x, y] = [x, y].map(|value| value.clamp(0.0, VALUE_MAX));
         Self { x, y, is_lower_bound: false, interval: None }
     }
 }
@@ -66,8 +70,8 @@ impl Plot<'_> {
         };
         // The clamps keep the axes drawable, whatever numbers a file has.
         let [low, high] = [f64::min, f64::max]
-            .map(|pick| heights().reduce(pick).unwrap_or(1.0).clamp(1e-3, 1e12));
-        let x = 0.0..x_max.clamp(1e-3, 1e12) * 1.04;
+            .map(|pick| heights().reduce(pick).unwrap_or(1.0).clamp(1e-3, VALUE_MAX));
+        let x = 0.0..x_max.clamp(1e-3, VALUE_MAX) * 1.04;
         let mut svg = String::new();
         if self.is_logarithmic {
             let decades = 10_f64.powf(low.log10().floor())..10_f64.powf(high.log10().floor() + 1.0);

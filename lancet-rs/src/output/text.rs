@@ -33,12 +33,12 @@ fn intervals(points: &[Point]) -> String {
     let row = |point: &Point| {
         let interval =
             |percentile| point.estimate(percentile).map_or("-".into(), |it| it.interval());
-        [point.name.clone(), span(point.late_p99_us)]
+        [format!("95 % for {}", point.name), span(point.late_p99_us)]
             .into_iter()
             .chain(PERCENTILES.map(interval))
             .collect()
     };
-    let headings = ["95 % intervals", "p99 lateness", "p50", "p99", "p99.9"];
+    let headings = ["confidence intervals", "p99 lateness", "p50", "p99", "p99.9"];
     let mut text = aligned(&headings, &points().map(row).collect::<Vec<_>>());
     // The total of several phases would only repeat their checks.
     let has_phases = points().any(|point| point.kind == Kind::Phase);

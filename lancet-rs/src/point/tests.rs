@@ -41,7 +41,7 @@ pub(crate) fn simulate(
             batches.answered(scheduled, latency);
         } else {
             phase.end(Ending::Unknown);
-            batches.unanswered(scheduled);
+            batches.unanswered(scheduled, 1);
         }
     }
     batches.finish(1e9 / rate);
@@ -132,6 +132,17 @@ fn lateness_is_judged_against_the_latency() {
     };
     assert!(is_late(100_000, None));
     assert!(!is_late(1_000_000, None) && !is_late(100_000, Some("p99:500us")));
+}
+
+#[test]
+fn unsent_requests_do_not_excuse_a_late_generator() {
+    let mut measured = PhaseMeasures::default();
+    measured.end(Ending::Answered);
+    measured.from_schedule.record(1_000);
+    measured.end(Ending::Unknown);
+    assert_eq!(lateness_reference_us(&measured, 99.0, TIMEOUT), 2e6);
+    measured.end(Ending::Unsent);
+    assert_eq!(lateness_reference_us(&measured, 99.0, TIMEOUT), 1.0);
 }
 
 #[test]

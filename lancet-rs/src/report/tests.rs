@@ -130,7 +130,7 @@ fn r1_a_rate_that_is_not_the_services_is_said() {
 
 #[test]
 fn slow_replies_lower_the_throughput_only_with_a_backlog() {
-    let achieved = |mean_ms: u64, late, until_ms: u64| {
+    let achieved = |mean_ms: u64, late, until_ms: u64, open| {
         let phases = Phases::single("run", Duration::from_secs(10));
         let mut measures = Measures::new(&phases, Duration::ZERO);
         for _ in 0..10_000 {
@@ -138,10 +138,15 @@ fn slow_replies_lower_the_throughput_only_with_a_backlog() {
             measures.phases[0].from_schedule.record(mean_ms * 1_000_000);
         }
         (measures.answered_late, measures.answered_until) = (late, until_ms * 1_000_000);
-        Report::new(&phases, &measures, origin(true)).total.achieved_rps
+        Report::new(&phases, &measures, Origin { open, ..origin(true) }).total.achieved_rps
     };
-    assert_eq!(achieved(100, 110, 10_480), 1_000.0, "a steady service with a long tail");
-    assert_eq!(achieved(1_250, 2_000, 12_500), 800.0, "a service that manages 800 requests/s");
+    assert_eq!(achieved(100, 110, 10_480, None), 1_000.0, "a steady service with a long tail");
+    assert_eq!(
+        achieved(1_250, 2_000, 12_500, None),
+        800.0,
+        "a service that manages 800 requests/s"
+    );
+    assert_eq!(achieved(2_500, 2_000, 12_500, Some(2_000)), 800.0, "the same in a closed loop");
 }
 
 #[test]

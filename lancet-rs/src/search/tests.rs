@@ -68,6 +68,23 @@ fn a_step_that_was_late_once_is_repeated() {
 }
 
 #[test]
+fn a_step_that_meets_the_slo_despite_lateness_counts() {
+    let mut steps = steps(goal("p99:10ms"), |_, _| 5_000_000);
+    assert!(steps.settle(Some(2_000.0)).unwrap());
+    assert!(steps.points[0].is_generator_late());
+    assert_eq!(kinds(&steps.points), [Kind::Step]);
+}
+
+#[test]
+fn a_violation_at_a_low_rate_does_not_hide_a_higher_rate_that_passes() {
+    let point =
+        |rate, latency| simulate((rate, SECOND), 1, goal("p99:1ms").slo, |at| (at, Some(latency)));
+    let points = [point(500.0, 2_000_000), point(1_000.0, 500_000), point(1_500.0, 2_000_000)];
+    let bracket = Bracket::of(&points);
+    assert_eq!((bracket.highest_met_rps, bracket.lowest_violated_rps), (Some(1e3), Some(1.5e3)));
+}
+
+#[test]
 fn precision_doubles_the_duration_up_to_the_limit() {
     let durations = |precision, rate| {
         let goal = Goal { precision: Some(precision), duration: SECOND / 2, ..goal("") };
