@@ -86,7 +86,8 @@ long_only=(every_fault_is_what_it_says_on_{af_packet,vhost} hc12_warm_threads_al
     the_leaders_packets_are_those_of_table_1_on_dpdk instructions_are_counted_and_compared cluster::raft_serves_in_both_thread_forms
     a_switch_killed_and_started_again what_is_told_of_a_cluster_is_printed_with_care
     torments_of_3_5_and_7_nodes_are_survived hc9_hc10_so_is_one_with_an_aggregator_and_a_middlebox
-    disasters::links::{a_link_is_plugged,an_igmp_querier,multicast_is_replaced,a_slow_link,unused_xdp_rings})
+    disasters::links::{a_link_is_plugged,an_igmp_querier,multicast_is_replaced,a_slow_link,unused_xdp_rings}
+    disasters::links::{a_short_log_is_enlarged,a_small_mtu_is_configured}::in_memory every_shape_runs)
 
 tests() {
     local name skipped=()
