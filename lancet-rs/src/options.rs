@@ -91,6 +91,9 @@ impl Task {
         let mut arguments = Arguments { dpdk, xdp, ..Arguments::from_arg_matches(&matches)? };
         let mut options = Options::from_arg_matches(&matches)?;
         let conflict = |text| Err(command().error(ErrorKind::ArgumentConflict, text));
+        if options.shares_a_file_with(&arguments) {
+            return conflict("--csv and --hdr each need a file that no other option writes");
+        }
         if let Some(sweep) = &options.sweep {
             arguments.rate = Some(sweep.first());
         } else if arguments.rate.is_none() && arguments.open.is_none() {
@@ -117,6 +120,13 @@ impl Task {
 }
 
 impl Options {
+    /// Whether one output would overwrite another.
+    fn shares_a_file_with(&self, arguments: &Arguments) -> bool {
+        let files = [&self.csv, &self.hdr, &arguments.json, &arguments.history]
+            .map(|file| std::path::absolute(file.as_ref()?).ok());
+        (0..2).any(|index| files[index].is_some() && files[index + 1..].contains(&files[index]))
+    }
+
     /// Whether several rates are measured.
     pub(crate) fn has_steps(&self) -> bool {
         self.sweep.is_some() || self.is_search

@@ -193,6 +193,7 @@ fn mistakes_are_named_before_anything_is_sent() {
         (2, "--rate 5 --duration 1s --max-duration 5s", "needs --precision"),
         (2, "--slo p99:1ms --max-duration 1s", "below --duration"),
         (2, "--rate 5 --precision 0.1", "as in 10%"),
+        (2, "--slo p99:1ms --json out --csv ./out", "no other option writes"),
         (1, "--slo p99:1ms --csv no/such.csv", "cannot write no/such.csv"),
         (1, "report cluster.ron", "cluster.ron: expected a file from `lancet --json`"),
         (1, "report old.json", "repeat the run"),
