@@ -150,7 +150,7 @@ pipeline() {
 # chaos SEED DURABILITY [SERVICE]: runs real processes under load, faults and membership changes.
 chaos() {
     "$target/release/hovercraft-lab" --name "chaos-$$" chaos --minutes 10 --seed "$1" --durability "$2" --service "${3:-kv}" --wire udp \
-        --json "$target/chaos-$2${3:+-$3}.json"
+        --json "$target/torment-$2${3:+-$3}.json"
 }
 
 # build_earlier COMMIT: builds a release from the history.
