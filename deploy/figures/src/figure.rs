@@ -1,6 +1,6 @@
-//! The figures, with their experiments and published numbers.
+//! A figure, its series and its published numbers.
 
-use crate::experiment::{Experiment, Point, Setting};
+use crate::experiment::{Experiment, Point};
 
 /// A figure of a paper, in one setting.
 #[derive(Clone, Debug, PartialEq)]
@@ -10,6 +10,8 @@ pub struct Figure {
     pub name: &'static str,
     /// What the figure shows.
     pub title: &'static str,
+    /// The paper's result in words, including the numbers that have no place on the axes.
+    pub claim: &'static str,
     /// The horizontal axis.
     pub x: Quantity,
     /// The vertical axis of each panel.
@@ -87,10 +89,4 @@ impl Quantity {
             Self::FollowerCpu => point.follower_cpu_percent,
         }
     }
-}
-
-/// All figures in one setting.
-#[must_use]
-pub fn all(_setting: Setting) -> Vec<Figure> {
-    Vec::new()
 }

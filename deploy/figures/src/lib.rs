@@ -4,10 +4,14 @@
 //! simulator or on real processes, and gets [`Point`]s. The simulator reads and writes these types as JSON.
 #![forbid(unsafe_code)]
 
+mod catalogue;
 mod experiment;
 mod figure;
+mod rates;
 
+pub use catalogue::all;
 pub use experiment::{
     Backend, Experiment, KernelPart, Load, Mode, Point, Replier, Setting, System, Workload,
 };
-pub use figure::{Figure, Published, Quantity, Series, all};
+pub use figure::{Figure, Published, Quantity, Series};
+pub use rates::{LEADER_KILLED_P99_US, curve_rates};
