@@ -83,13 +83,14 @@ fn balanced(setting: Setting, nodes: u8, bound: Option<u32>) -> System {
     }
 }
 
-/// Electrode's testbed and workload.
+/// Electrode's testbed and workload. The mode is `hovercraft`, because only that mode has fast acknowledgements.
+/// Without multicast, a client sends a copy of each request to each node.
 fn electrode(setting: Setting, nodes: u8, parts: &[KernelPart], load: Load) -> Experiment {
     let system = System {
         backend: Backend::Kernel,
         in_kernel: parts.to_vec(),
         link_mbit: 25_000,
-        ..leader_replies(setting, Mode::Raft, nodes)
+        ..leader_replies(setting, Mode::Hovercraft, nodes)
     };
     experiment(system, writes(0.0, 24, 8), load)
 }
