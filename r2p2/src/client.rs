@@ -12,7 +12,7 @@
 //! - C2. A request keeps its number across retries. It is never sent again after its outcome was reported, and only
 //!   then does the session's floor move past it (HC7b).
 //! - C3. A refusal for overload is not a reply. The request backs off and is retried (HC10) or cancelled (HC20c),
-//!   except as C5 says.
+//!   except as C5 says, or after [`Client::set_retry_refused`].
 //! - C4. A request is only ever sent in the session in which it was numbered.
 //! - C5. A standard R2P2 request is sent once, unless `tries_max` allows more. The reference server does not detect
 //!   duplicates, and ours also treats a duplicate as a new request. Without a session, no request is retried later than
@@ -49,7 +49,9 @@ mod numbers;
 mod requests;
 mod retries;
 mod signing;
+mod stale;
 mod strangers;
+mod switches;
 mod transmit;
 
 pub use config::{
@@ -66,6 +68,7 @@ use loss::Loss;
 use middleboxes::Way;
 use numbers::Numbers;
 use requests::{Open, Requests};
+use stale::StaleReads;
 use strangers::OtherClusters;
 
 /// A request up to this length fits into one packet in every form.
@@ -96,6 +99,11 @@ pub struct Client {
     way: Way,
     loss: Loss,
     congestion: Option<Congestion>,
+    stale: StaleReads,
+    /// Whether packets may share a datagram.
+    batches: bool,
+    /// Whether a request is retried after a refusal for overload or for lack of a leader.
+    retries_refused: bool,
     /// When a server last replied to a unicast request.
     heard_at: Instant,
     closing: bool,
@@ -146,6 +154,9 @@ impl Client {
             way: Way::new(now),
             loss: Loss::new(config.retry_after),
             congestion: None,
+            stale: StaleReads::default(),
+            batches: true,
+            retries_refused: true,
             heard_at: Instant::ZERO,
             closing: false,
             fast_path: true,
@@ -174,24 +185,48 @@ impl Client {
         body: &[u8],
         tag: u64,
     ) -> Result<u64, SubmitError> {
+        self.check_room(now, body.len())?;
+        match &self.link {
+            Link::Open(session)
+                if self.requests.len() == self.stale.open && session.is_stale(now) =>
+            {
+                self.open_session();
+            }
+            Link::Opening(_) => self.start_session(now),
+            _ => {}
+        }
+        let number = self.next_number().ok_or(SubmitError::Full)?;
+        self.add_request(now, number, policy, body, tag)?;
+        self.numbers.take(now);
+        Ok(number)
+    }
+
+    /// Checks that a request of `len` bytes can be accepted.
+    #[inline(always)]
+    fn check_room(&mut self, now: Instant, len: usize) -> Result<(), SubmitError> {
         self.set_now(now);
         if self.closing {
             return Err(SubmitError::Closed);
         }
         let max = self.body_max();
-        if body.len() > max {
-            return Err(SubmitError::TooLong { len: body.len(), max });
+        if len > max {
+            return Err(SubmitError::TooLong { len, max });
         }
         if self.requests.len() + self.events.len() >= self.config.open_max {
             return Err(SubmitError::Full); // C6
         }
-        if let Link::Open(session) = &self.link
-            && self.requests.len() == 0
-            && session.is_stale(now)
-        {
-            self.open_session();
-        }
-        let number = self.next_number().ok_or(SubmitError::Full)?;
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn add_request(
+        &mut self,
+        now: Instant,
+        number: u64,
+        policy: Policy,
+        body: &[u8],
+        tag: u64,
+    ) -> Result<Place, SubmitError> {
         let give_up_at = now + self.config.give_up_after;
         let place =
             self.requests.add(number, || Open::new(number, tag, policy, Body::EMPTY, give_up_at));
@@ -202,9 +237,8 @@ impl Client {
             self.requests.remove(place);
             return Err(SubmitError::Full);
         }
-        self.numbers.take(now);
         self.counters.submitted += 1;
-        Ok(number)
+        Ok(place)
     }
 
     /// Runs the timers that are due. Calling it early is harmless.
@@ -232,7 +266,7 @@ impl Client {
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let opening = match &self.link {
-            Link::Opening(opening) => Some(opening.due),
+            Link::Opening(opening) if opening.due != Instant::MAX => Some(opening.due),
             _ => None,
         };
         let question = self.contacts.due().filter(|_| !matches!(self.link, Link::Closed));
@@ -347,14 +381,21 @@ impl Client {
     fn end_only(&mut self, place: Place, event: impl FnOnce(u64, u64) -> Event) {
         self.stop_sending(place);
         let open = self.requests.remove(place);
-        self.numbers.end(open.number);
+        if open.stale_attempt.is_some() {
+            self.stale.open -= 1;
+        } else {
+            self.numbers.end(open.number);
+        }
         self.pool.give_back(open.body);
         if open.closes {
             return;
         }
         let event = event(open.tag, open.number);
         match &event {
-            Event::Answered { .. } => self.counters.answered += 1,
+            Event::Answered { .. } => {
+                self.counters.answered += 1;
+                self.stale.answered += u64::from(open.stale_attempt.is_some());
+            }
             Event::Refused { .. } => self.counters.refused += 1,
             Event::Unknown { .. } => self.counters.unknown += 1,
             Event::NotSent { .. } => self.counters.not_sent += 1,

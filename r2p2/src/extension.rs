@@ -57,6 +57,12 @@ pub(crate) struct RawExtension {
 /// Where a packet with the extension has its flags.
 pub(crate) const FLAGS_AT: usize = HEADER_LEN + core::mem::offset_of!(RawExtension, flags);
 
+/// The number in a packet with the extension, without validation. Unlike a full parse, this accepts a signed packet.
+pub(crate) fn number_of(datagram: &[u8]) -> Option<u64> {
+    let (raw, _) = RawExtension::ref_from_prefix(datagram.get(HEADER_LEN..)?).ok()?;
+    Some(raw.number.get())
+}
+
 const _: () = assert!(EXTENDED_LEN == 32 && EXTENDED_RESPONSE_LEN == 40);
 
 /// The fields that the session extension adds to standard R2P2.

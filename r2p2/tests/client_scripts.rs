@@ -21,6 +21,48 @@ fn scripts_print_what_they_say() {
     crate::support::script::run_all("client", Conversation::default, Conversation::command);
 }
 
+#[test]
+fn without_batching_each_packet_is_polled_alone() {
+    for (batches, expected) in [(true, (1, 4)), (false, (5, 0))] {
+        let mut conversation = Conversation::default();
+        conversation.command(&["client", "session"]);
+        conversation.command(&["opened", "s1", "session=7"]);
+        let client = conversation.client();
+        client.set_batching(batches);
+        for tag in 0..5 {
+            client.submit(Instant::ZERO, Policy::Replicated, b"x", tag).unwrap();
+        }
+        let (mut polled, mut in_runs) = (0, 0);
+        while client.poll_transmit().is_some() {
+            polled += 1;
+            client.transmit_run(|_, _, _| in_runs += 1);
+        }
+        assert_eq!(((polled, in_runs), client.is_batching()), (expected, batches));
+    }
+}
+
+#[test]
+fn a_reply_leads_to_the_time_of_its_submission() {
+    for (mode, kind) in [("session", "write"), ("session", "stale"), ("plain", "write")] {
+        let mut conversation = Conversation::default();
+        conversation.command(&["client", mode]);
+        conversation.command(&["opened", "s1", "session=7"]);
+        conversation.command(&["wait", "3ms"]);
+        conversation.command(&["submit", kind, "1", "x"]);
+        conversation.command(&["wait", "100ms"]);
+        let reply = |number| {
+            let form = match mode {
+                "plain" => AnswerForm::Plain { request_id: low_16(number) },
+                _ => AnswerForm::Extended { session: if kind == "stale" { 0 } else { 7 }, number },
+            };
+            part(form, &[], 0, b"ok")
+        };
+        let number = conversation.numbers[&1];
+        let times = [number, number + 1].map(|it| conversation.client().submitted_at(&reply(it)));
+        assert_eq!(times, [Some(Duration::from_millis(3)), None], "{mode} {kind}");
+    }
+}
+
 /// A client, and what the script remembers of it.
 #[derive(Default)]
 struct Conversation {
@@ -45,7 +87,11 @@ impl Conversation {
             "submit" => {
                 let tag = words[2].parse().unwrap();
                 let (body, now) = (bytes(&words[3..]), self.now);
-                match self.client().submit(now, policy(words[1]), &body, tag) {
+                let submitted = match words[1] {
+                    "stale" => self.client().submit_stale_read(now, &body, tag),
+                    word => self.client().submit(now, policy(word), &body, tag),
+                };
+                match submitted {
                     Ok(number) => drop(self.numbers.insert(tag, number)),
                     Err(error) => writeln!(printed, "not taken: {error}").unwrap(),
                 }
@@ -90,6 +136,10 @@ impl Conversation {
         };
         self.mode = Some(mode);
         self.client = Some(Client::new(config, 1, self.now).unwrap());
+        self.client().set_retry_refused(!words.contains(&"no-retry-refused"));
+        if words.contains(&"deferred") {
+            self.client().defer_session();
+        }
     }
 
     /// Who the members are: `members <from> <member>… epoch=N`.
@@ -115,7 +165,9 @@ impl Conversation {
             }
             None => 0,
         };
-        let session = value(words, "session", self.session);
+        // A stale read has no session, and its attempt is part of its number.
+        let number = number | value(words, "attempt", 0u64) << 48;
+        let session = value(words, "session", if number >> 56 == 0xFF { 0 } else { self.session });
         let form = match self.mode.unwrap() {
             Mode::Plain => AnswerForm::Plain { request_id: low_16(number) },
             _ if words[2] == "opening" => AnswerForm::Extended { session: 0, number },

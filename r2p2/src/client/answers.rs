@@ -6,9 +6,9 @@ use core::time::Duration;
 use crate::Instant;
 use crate::ack::{ACK_PAYLOAD, Wanted};
 use crate::drops::DropReason;
-use crate::extension::Extension;
+use crate::extension::{Extension, number_of};
 use crate::fragment::low_16;
-use crate::header::MessageKind;
+use crate::header::{Header, MessageKind};
 use crate::opening::OpeningReply;
 use crate::packet::Packet;
 use crate::random::Random;
@@ -21,6 +21,7 @@ use super::Client;
 use super::config::{Event, Mode};
 use super::link::{Link, Session};
 use super::numbers::Numbers;
+use super::requests::Open;
 
 impl Client {
     /// Processes a datagram from `from`. Arbitrary contents are safe (HC13).
@@ -34,6 +35,20 @@ impl Client {
         }
     }
 
+    /// When the request in flight that `datagram` refers to was submitted. Call it before [`Self::receive`], which may
+    /// end the request. It does not authenticate the datagram.
+    #[must_use]
+    pub fn submitted_at(&self, datagram: &[u8]) -> Option<Instant> {
+        let place = match self.config.mode {
+            Mode::Plain => self.requests.find(Header::parse(datagram).ok()?.request_id.into()),
+            Mode::Session | Mode::Sessionless => {
+                let number = number_of(datagram)?;
+                self.requests.find(number).or_else(|| self.find_stale_read(0, number))
+            }
+        };
+        Some(self.requests.get(place?).give_up_at.saturating_sub(self.config.give_up_after))
+    }
+
     /// Processes a packet that needs no further authentication.
     pub(super) fn take(&mut self, from: SocketAddr, datagram: &[u8]) {
         if self.receive_fast(from, datagram).is_none() {
@@ -44,6 +59,7 @@ impl Client {
     #[inline(never)]
     fn take_any(&mut self, from: SocketAddr, datagram: &[u8]) {
         let taken = match Packet::parse(datagram) {
+            Ok(packet) if self.stale.are_used() && self.take_stale(from, &packet) => return,
             Ok(packet) => match packet.header.kind {
                 MessageKind::Response => self.on_response(from, &packet),
                 MessageKind::Ack => self.on_ack(from, &packet),
@@ -133,6 +149,11 @@ impl Client {
         }
         self.heard_from(from, place);
         self.prove(from);
+        self.end_answered(from, place, response);
+    }
+
+    #[inline(always)]
+    pub(super) fn end_answered(&mut self, from: SocketAddr, place: Place, response: Response) {
         // The event has a clone: the buffer is used again once that is gone.
         let body = response.body.clone();
         self.pool.give_back(response.body);
@@ -147,7 +168,11 @@ impl Client {
         });
     }
 
-    fn on_ack(&mut self, from: SocketAddr, packet: &Packet<'_>) -> Result<(), DropReason> {
+    pub(super) fn on_ack(
+        &mut self,
+        from: SocketAddr,
+        packet: &Packet<'_>,
+    ) -> Result<(), DropReason> {
         let Some(extension) = packet.extension else {
             return self.on_plain_ack(from, packet);
         };
@@ -158,11 +183,13 @@ impl Client {
             return Err(DropReason::Unexpected);
         }
         let wanted = Wanted::parse(packet.payload)?;
-        self.addressed(packet)?;
+        let (session, number) = (extension.session, extension.number);
+        if self.find_stale_read(session, number).is_none() {
+            self.addressed(packet)?;
+        }
         if !self.is_member(from) {
             return Err(DropReason::Stranger);
         }
-        let (session, number) = (extension.session, extension.number);
         if !self.long.wanted(self.now, from, session, number, wanted) {
             return Err(DropReason::NotHeld);
         }
@@ -186,17 +213,25 @@ impl Client {
         Ok(())
     }
 
-    fn on_refusal(&mut self, from: SocketAddr, packet: &Packet<'_>) -> Result<(), DropReason> {
-        let refusal = match packet.extension {
+    pub(super) fn parse_refusal(
+        &mut self,
+        from: SocketAddr,
+        packet: &Packet<'_>,
+    ) -> Result<Refusal, DropReason> {
+        match packet.extension {
             Some(_) if !self.is_member(from) => {
                 // The sender may be a member that the cluster has not announced yet.
                 self.contacts.hurry(self.now, self.config.retry_max);
-                return Err(DropReason::Stranger);
+                Err(DropReason::Stranger)
             }
-            Some(_) => Refusal::parse(packet.payload)?,
-            None if packet.payload == PLAIN_DROP => Refusal::new(Reason::Overload),
-            None => return Err(DropReason::Payload),
-        };
+            Some(_) => Ok(Refusal::parse(packet.payload)?),
+            None if packet.payload == PLAIN_DROP => Ok(Refusal::new(Reason::Overload)),
+            None => Err(DropReason::Payload),
+        }
+    }
+
+    fn on_refusal(&mut self, from: SocketAddr, packet: &Packet<'_>) -> Result<(), DropReason> {
+        let refusal = self.parse_refusal(from, packet)?;
         if let Some(Extension { session, number: 0, .. }) = packet.extension
             && refusal == Refusal::NEW_LEADER
         {
@@ -231,6 +266,14 @@ impl Client {
         match refusal.reason {
             Reason::Overload if refusal == Refusal::NOT_EXECUTED && open.cancellation.is_some() => {
                 self.end(place, |tag, number| Event::NotSent { tag, number });
+            }
+            reason @ (Reason::Overload | Reason::NoLeader)
+                if !self.retries_refused && !open.closes =>
+            {
+                if reason == Reason::NoLeader {
+                    self.try_another(open.sent_to, open.sent_at);
+                }
+                self.end(place, |tag, number| Event::Refused { tag, number, reason });
             }
             Reason::Overload | Reason::NoLeader if !ends => self.back_off(place, refusal),
             // A retry crossed the reply in flight. That reply is complete, or its missing packets will be requested.
@@ -310,8 +353,9 @@ impl Client {
     /// Ends sent but unanswered requests with an unknown outcome. They are never sent in another session.
     pub(super) fn session_is_gone(&mut self) {
         let session = self.link.session().unwrap_or(0);
-        let mut list = 0;
-        while let Some(place) = self.requests.any(&mut list) {
+        let (mut list, closing) = (0, self.closing);
+        let ends = |open: &Open| closing || open.stale_attempt.is_none();
+        while let Some(place) = self.requests.any(&mut list, ends) {
             let sent = self.requests.get(place).tries > 0;
             self.end_only(place, |tag, number| match sent {
                 true => Event::Unknown { tag, number },
@@ -332,8 +376,9 @@ impl Client {
     pub fn separate(&mut self, now: Instant, seed: u64) {
         self.set_now(now);
         self.random = Random::new(seed);
+        self.stale.restart();
         let mut list = 0;
-        while let Some(place) = self.requests.any(&mut list) {
+        while let Some(place) = self.requests.any(&mut list, |_| true) {
             // The original also sends those that have not left yet.
             self.end_only(place, |tag, number| Event::Unknown { tag, number });
         }

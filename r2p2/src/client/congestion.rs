@@ -65,7 +65,7 @@ impl Client {
         if !matches!(self.link, Link::Open(_)) {
             return;
         }
-        let (now, answered) = (self.now, self.counters.answered);
+        let (now, answered) = (self.now, self.ordered_answers());
         let congestion = self.congestion.get_or_insert(Congestion {
             window: u64::MAX,
             pause,
@@ -119,7 +119,7 @@ impl Client {
     /// into the window.
     #[inline(never)]
     pub(super) fn follow_congestion(&mut self) {
-        let (now, answered, reserve) = (self.now, self.counters.answered, self.reserve());
+        let (now, answered, reserve) = (self.now, self.ordered_answers(), self.reserve());
         if let Some(congestion) = self.congestion.as_mut().filter(|it| it.latest.1 < answered) {
             // An outage says nothing about the rate that follows it.
             if now > congestion.latest.0 + reserve / 2 {
@@ -139,11 +139,11 @@ impl Client {
         let Some(congestion) = &mut self.congestion else { return };
         let quiet = congestion.pause * QUIET;
         let is_quiet = self.now >= congestion.shrunk_at + quiet;
-        if self.counters.answered - congestion.answered >= congestion.window {
-            congestion.answered = self.counters.answered;
+        if answered - congestion.answered >= congestion.window {
+            congestion.answered = answered;
             congestion.window += if is_quiet { congestion.window } else { 1 };
         }
-        let is_over = is_quiet && self.requests.len() == 0;
+        let is_over = is_quiet && self.requests.len() == self.stale.open;
         let is_open = congestion.window >= self.link.window();
         self.release_held();
         let holds = self.congestion.as_ref().is_some_and(|one| one.released != u64::MAX);
@@ -169,7 +169,7 @@ impl Client {
         }
         let (began, latest) = (congestion.began, congestion.latest);
         let (elapsed, answered) = (latest.0.saturating_sub(began.0), latest.1 - began.1);
-        let needed = self.requests.len() as u128 * elapsed.as_micros();
+        let needed = (self.requests.len() - self.stale.open) as u128 * elapsed.as_micros();
         elapsed >= self.reserve() && needed > u128::from(answered) * timeout.as_micros()
     }
 

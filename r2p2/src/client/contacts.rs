@@ -157,6 +157,7 @@ impl Client {
         self.preferred = kept.or_else(leader).unwrap_or(0);
         // Places in the old list, which open requests remember, mean nothing from now on.
         self.preferred_since = self.now;
+        self.stale.servers.clear();
         self.config.servers.clear();
         self.config.servers.extend(members.iter().map(|member| member.data));
         self.contacts.known = Some((list.cluster, list.epoch));

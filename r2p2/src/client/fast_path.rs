@@ -9,7 +9,7 @@
 use core::net::SocketAddr;
 
 use super::link::Link;
-use super::{Client, EVERY_SERVER, Event, SHORT_MAX};
+use super::{Client, EVERY_SERVER, Event, SHORT_MAX, stale};
 use crate::buffer::Body;
 use crate::extension::Flags;
 use crate::fragment::Form;
@@ -42,7 +42,7 @@ impl Client {
         let window = self.send_window();
         let next =
             |all: &Self| all.requests.to_send(|open| all.numbers.is_within(open.number, window));
-        let is_free = self.signing.is_none() && self.reassembly.is_empty();
+        let is_free = self.batches && self.signing.is_none() && self.reassembly.is_empty();
         let Some(first) =
             self.requests.oldest_fresh().filter(|_| is_free && matches!(self.link, Link::Open(_)))
         else {
@@ -65,7 +65,8 @@ impl Client {
     fn send_first(&mut self, place: Place, copies: bool, server: Option<usize>) -> Option<usize> {
         let (Link::Open(link), open) = (&self.link, self.requests.get(place)) else { return None };
         let (number, policy, len) = (open.number, open.policy, open.body.size() as usize);
-        if !self.fast_path || open.tries > 0 || open.closes || len > SHORT_MAX {
+        let is_special = open.closes || open.stale_attempt.is_some();
+        if !self.fast_path || open.tries > 0 || is_special || len > SHORT_MAX {
             return None;
         }
         let flags = Flags { copies, ..Flags::NONE };
@@ -92,7 +93,7 @@ impl Client {
         {
             return None;
         }
-        let place = self.requests.find(number)?;
+        let place = self.requests.find(number).filter(|_| number < stale::MARK)?;
         let tag = self.requests.get(place).tag;
         if let Event::Answered {
             tag: t,

@@ -30,7 +30,7 @@ pub(super) struct Opening {
     pub(super) tries: u32,
     pub(super) sent_to: Option<usize>,
     pub(super) sent_at: Instant,
-    /// When it is to be sent (again).
+    /// When it is to be sent (again). `Instant::MAX` while the session is deferred.
     pub(super) due: Instant,
     /// A reply came from a sender that was not known to be a member.
     pub(super) passed_over: bool,

@@ -200,6 +200,7 @@ impl Client {
     }
 
     fn measure(&mut self, Answer { sent, tries }: Answer) {
+        let answered = self.ordered_answers();
         let loss = &mut self.loss;
         let took = loss.answered_at.saturating_sub(sent.0);
         if tries == 1 {
@@ -218,8 +219,8 @@ impl Client {
         if !loss.is_enabled {
             return;
         }
-        let answers = self.counters.answered - loss.counted;
-        loss.counted = self.counters.answered;
+        let answers = answered - loss.counted;
+        loss.counted = answered;
         loss.credit = loss.credit.saturating_add_unsigned(answers).min(CREDIT_MAX);
         let decay = loss.margin * answers.min(MARGIN_DECAY / 2) / MARGIN_DECAY;
         loss.margin = (loss.margin - decay).max(MARGIN_MIN);

@@ -14,7 +14,7 @@ use crate::table::{Key, Mix, Place, Table};
 
 /// Not yet sent, in the order of submission.
 const FRESH: usize = 0;
-/// To be sent again.
+/// To be sent again, and stale reads that are not yet sent.
 const REPEAT: usize = 1;
 /// Found due by a tick.
 const DUE: usize = 2;
@@ -41,6 +41,8 @@ pub(super) struct Open {
     pub(super) policy: Policy,
     /// Closes the session: the client's own, not reported.
     pub(super) closes: bool,
+    /// For a stale read: its current attempt, modulo 256.
+    pub(super) stale_attempt: Option<u8>,
     pub(super) body: Body,
     /// How often it was sent.
     pub(super) tries: u32,
@@ -109,6 +111,7 @@ impl Open {
             tag,
             policy,
             closes: false,
+            stale_attempt: None,
             body,
             tries: 0,
             early: 0,
@@ -184,10 +187,12 @@ impl Requests {
         self.table.discard(place);
     }
 
-    /// Any request, for taking all of them out; `list` is 0 at first.
-    pub(super) fn any(&self, list: &mut usize) -> Option<Place> {
+    /// Any request that is `wanted`, for taking all of them out; `list` is 0 at first.
+    pub(super) fn any(&self, list: &mut usize, wanted: impl Fn(&Open) -> bool) -> Option<Place> {
         while *list < LISTS {
-            if let Some(place) = self.table.first(*list) {
+            let mut places =
+                core::iter::successors(self.table.first(*list), |&at| self.table.next(at));
+            if let Some(place) = places.find(|&place| wanted(self.get(place))) {
                 return Some(place);
             }
             *list += 1;

@@ -13,8 +13,11 @@ impl Client {
         let form = self.form(place);
         let open = self.requests.get(place);
         let (sent_to, sent_at, refused) = (open.sent_to, open.sent_at, open.refused);
+        let is_stale_read = open.stale_attempt.is_some();
         if open.give_up_at <= now {
-            self.check_route(sent_at);
+            if !is_stale_read {
+                self.check_route(sent_at);
+            }
             self.end(place, |tag, number| Event::Unknown { tag, number });
             return;
         }
@@ -30,6 +33,8 @@ impl Client {
             self.requests.wait_until(place, until);
         } else if sending {
             self.requests.wait_until(place, now + self.config.retry_after);
+        } else if is_stale_read {
+            self.retry_stale_read(place);
         } else {
             let has_tries = tries < self.config.tries_max && open.cancellation.is_none();
             let repeats = has_tries && now <= open.repeat_until;

@@ -10,9 +10,9 @@ use crate::header::Policy;
 use crate::members::QUESTION_PAYLOAD;
 use crate::table::Place;
 
-use super::Client;
 use super::config::{EVERY_SERVER, Mode};
 use super::link::{Link, Opening};
+use super::{Client, stale};
 
 /// A packet to send, in two parts to be gathered.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -83,6 +83,11 @@ impl Client {
         let (number, policy) = (open.number, open.policy);
         if self.config.mode == Mode::Plain {
             return Form::PlainRequest { request_id: low_16(number), policy };
+        }
+        if let Some(attempt) = open.stale_attempt {
+            let flags = Flags { repeats: open.tries > 0, ..Flags::NONE };
+            let number = stale::wire_number(number, attempt);
+            return Form::Request { session: 0, number, above_floor: 0, policy, flags };
         }
         let session = self.link.session().unwrap_or(0);
         let copies = to == EVERY_SERVER;
@@ -157,7 +162,8 @@ impl Client {
     fn send_asks(&mut self) -> Option<(SocketAddr, usize)> {
         while let Some(ask) = self.reassembly.poll_wanted(self.now, &mut self.asked) {
             let current = self.link.session() == Some(ask.session);
-            if current && self.requests.find(ask.number).is_some() {
+            let is_open = current && self.requests.find(ask.number).is_some();
+            if is_open || self.find_stale_read(ask.session, ask.number).is_some() {
                 self.head = answer::wanted(ask.session, ask.number);
                 self.counters.asks += 1;
                 return Some((ask.to.socket(), ask.len));
@@ -171,12 +177,16 @@ impl Client {
     #[inline(never)]
     fn send_request(&mut self, place: Place) -> Option<(SocketAddr, usize)> {
         let open = self.requests.get(place);
-        let (to, server) = self.destination(open.policy, open.silent_tries());
+        let (timed_tries, (to, server)) = match open.stale_attempt {
+            None => (open.timed_tries(), self.destination(open.policy, open.silent_tries())),
+            Some(_) => (self.stale_rounds(open), self.stale_destination(place)),
+        };
+        let open = self.requests.get(place);
         let form = self.form_to(place, to);
         let (long, len, tries) = (open.is_long(&form, self.trailer()), open.body.len(), open.tries);
         let repeat_within = self.config.plain_window.saturating_sub(self.config.packet_life);
         let (now, plain) = (self.now, self.config.mode == Mode::Plain);
-        let pause = self.pause(open.timed_tries() + 1);
+        let pause = self.pause(timed_tries + 1);
         let open = self.requests.get_mut(place);
         let keeps_timer = open.is_early && !open.refused;
         open.early += u32::from(open.is_early);
