@@ -59,7 +59,8 @@ type Ended = oneshot::Sender<Result<Answer, CallError>>;
 /// A call that is queued for the thread.
 #[derive(Debug)]
 struct Call {
-    kind: Kind,
+    /// `None` for a stale read.
+    kind: Option<Kind>,
     body: Vec<u8>,
     ended: Ended,
 }
@@ -89,9 +90,29 @@ impl AsyncClient {
     ///
     /// [`ConnectError`]
     pub async fn connect(cluster: &Cluster, options: &Options) -> Result<Self, ConnectError> {
+        Self::start(cluster, options, false).await
+    }
+
+    /// Connects as [`Client::connect_lazily`] does, on a thread of its own.
+    ///
+    /// # Errors
+    ///
+    /// [`ConnectError`]
+    pub async fn connect_lazily(
+        cluster: &Cluster,
+        options: &Options,
+    ) -> Result<Self, ConnectError> {
+        Self::start(cluster, options, true).await
+    }
+
+    async fn start(
+        cluster: &Cluster,
+        options: &Options,
+        is_lazy: bool,
+    ) -> Result<Self, ConnectError> {
         let (connected, outcome) = oneshot::channel();
         let (cluster, options) = (cluster.clone(), *options);
-        let body = move || match connect(&cluster, &options) {
+        let body = move || match connect(&cluster, &options, is_lazy) {
             Ok((client, waker)) => {
                 let inbox = Arc::new(Inbox {
                     calls: Mutex::default(),
@@ -121,13 +142,27 @@ impl AsyncClient {
     ///
     /// [`CallError`]. Use [`CallError::may_have_been_executed`] to decide whether it is safe to send the request again.
     pub async fn call(&self, kind: Kind, body: &[u8]) -> Result<Answer, CallError> {
+        self.request(Some(kind), body).await
+    }
+
+    /// Sends a read that one node answers from its own state. See [`Client::read_stale`] for its guarantees.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError`]. A request that would change state is refused.
+    pub async fn read_stale(&self, body: &[u8]) -> Result<Answer, CallError> {
+        self.request(None, body).await
+    }
+
+    async fn request(&self, kind: Option<Kind>, body: &[u8]) -> Result<Answer, CallError> {
         let (ended, end) = oneshot::channel();
         let mut inbox = &self.inbox;
         while inbox.process.has_forked() {
             if inbox.child.get().is_none() {
                 let (cluster, options) = &inbox.settings;
-                let connected =
-                    Self::connect(cluster, options).await.map_err(|_| CallError::NotSent)?;
+                let connected = Self::start(cluster, options, kind.is_none())
+                    .await
+                    .map_err(|_| CallError::NotSent)?;
                 // If two tasks connect at once, one of them closes its session again.
                 let _ = inbox.child.set(connected);
             }
@@ -155,10 +190,15 @@ fn no_thread(cause: io::Error) -> ConnectError {
     })
 }
 
-fn connect(cluster: &Cluster, options: &Options) -> Result<(Client, Waker), ConnectError> {
+fn connect(
+    cluster: &Cluster,
+    options: &Options,
+    is_lazy: bool,
+) -> Result<(Client, Waker), ConnectError> {
     let socket = Client::socket(cluster, options)?;
     let (address, waker) = (socket.own(), socket.waker());
-    Ok((Client::on(socket, address, cluster, options)?, waker))
+    let open = if is_lazy { Client::new } else { Client::on };
+    Ok((open(socket, address, cluster, options)?, waker))
 }
 
 /// The state of the background thread.
@@ -171,34 +211,50 @@ struct Worker {
     free: Vec<u64>,
     /// Calls that wait for space in the window, with their deadlines.
     waiting: VecDeque<(Call, Instant)>,
+    /// The same for stale reads, which must not wait behind calls that need the session.
+    waiting_stale: VecDeque<(Call, Instant)>,
     /// Swapped with the inbox's vector, so that both allocations are reused.
     taken: Vec<Call>,
 }
 
 impl Worker {
     fn new(client: Client, inbox: Weak<Inbox>, timeout: Duration) -> Self {
-        let (waiting, taken) = (VecDeque::new(), Vec::new());
-        Self { client, inbox, timeout, ends: Vec::new(), free: Vec::new(), waiting, taken }
+        let (waiting, waiting_stale, taken) = (VecDeque::new(), VecDeque::new(), Vec::new());
+        Self {
+            client,
+            inbox,
+            timeout,
+            ends: Vec::new(),
+            free: Vec::new(),
+            waiting,
+            waiting_stale,
+            taken,
+        }
     }
 
     /// Runs until all clones are dropped and every call has ended (F3).
     fn run(mut self) {
         loop {
             let is_alone = !self.take_calls();
-            let has_submitted = self.submit();
+            let has_submitted =
+                self.submit(|all| &mut all.waiting) | self.submit(|all| &mut all.waiting_stale);
+            let session = self.client.session();
             self.client.turn();
             let mut has_ended = false;
             while let Some(completion) = self.client.next_completion() {
                 self.end(completion);
                 has_ended = true;
             }
-            if is_alone && self.waiting.is_empty() && self.client.open() == 0 {
+            let fronts =
+                [&self.waiting, &self.waiting_stale].into_iter().filter_map(VecDeque::front);
+            let queued_deadline = fronts.map(|(_, until)| *until).min();
+            if is_alone && queued_deadline.is_none() && self.client.open() == 0 {
                 self.client.close(CLOSE_TIMEOUT);
                 return;
             }
-            if !has_submitted && !has_ended {
+            // A new session has room for the calls that wait.
+            if !has_submitted && !has_ended && session == self.client.session() {
                 let now = self.client.now();
-                let queued_deadline = self.waiting.front().map(|(_, until)| *until);
                 let due = self.client.deadline().into_iter().chain(queued_deadline).min();
                 let wait = due.map_or(WAIT_MAX, |due| due.saturating_sub(now).min(WAIT_MAX));
                 self.client.wait(wait);
@@ -213,25 +269,33 @@ impl Worker {
         core::mem::swap(&mut *calls, &mut self.taken);
         drop(calls);
         let until = self.client.now() + self.timeout;
-        self.waiting.extend(self.taken.drain(..).map(|call| (call, until)));
+        for call in self.taken.drain(..) {
+            let queue =
+                if call.kind.is_some() { &mut self.waiting } else { &mut self.waiting_stale };
+            queue.push_back((call, until));
+        }
         true
     }
 
     /// Submits calls in order while the window has space. Returns whether it submitted any.
-    fn submit(&mut self) -> bool {
+    fn submit(&mut self, queue: fn(&mut Self) -> &mut VecDeque<(Call, Instant)>) -> bool {
         let mut submitted = false;
-        while let Some((call, until)) = self.waiting.pop_front() {
+        while let Some((call, until)) = queue(self).pop_front() {
             if call.ended.is_canceled() {
                 continue; // F1
             }
             let tag = self.free.last().copied().unwrap_or(self.ends.len() as u64);
-            match self.client.submit(call.kind, &call.body, tag) {
+            let accepted = match call.kind {
+                Some(kind) => self.client.submit(kind, &call.body, tag),
+                None => self.client.submit_stale_read(&call.body, tag),
+            };
+            match accepted {
                 Ok(_) => {
                     self.keep(tag, call.ended);
                     submitted = true;
                 }
                 Err(SubmitError::Full) if self.client.now() < until => {
-                    self.waiting.push_front((call, until));
+                    queue(self).push_front((call, until));
                     break;
                 }
                 Err(SubmitError::Full) => drop(call.ended.send(Err(CallError::NotSent))),

@@ -9,12 +9,10 @@ use dataplane::backend::{BackendCounters, Instant, Queue};
 use dataplane::coalesce::Coalescing;
 use dataplane::udp::Udp;
 use hovercraft_config::{Cluster, Group, Mode};
-use r2p2::buffer::Body;
 use r2p2::client::{Client as Endpoint, ClientCounters, Event};
 use r2p2::client::{Mode as Numbering, SubmitError as EndpointFull};
 use r2p2::drops::DropCounters;
 use r2p2::header::Policy;
-use r2p2::service::Outcome;
 
 use crate::error::{CallError, ConnectError, SubmitError};
 use crate::ffi::Process;
@@ -23,6 +21,11 @@ use crate::setup::{endpoint_config, group, open_socket, own_key};
 
 mod fork;
 mod opening;
+mod stale;
+mod switches;
+mod types;
+
+pub use types::{Answer, Completion, Kind};
 
 use fork::{Reopen, system_seed};
 
@@ -31,52 +34,6 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The maximum number of bursts that one turn reads, so that a flood of replies does not block sending.
 const BURSTS: usize = 4;
-
-/// Whether a request may change state.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Kind {
-    /// The request may change state. Every node executes it.
-    Write,
-    /// The request only reads. It is ordered like a write, but only the replying node executes it.
-    Read,
-}
-
-/// A reply.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Answer {
-    /// The service's reply.
-    pub body: Body,
-    /// The log index at which the request was executed. 0 if it bypassed the log, or with standard R2P2.
-    pub index: u64,
-    /// The service's result. [`Outcome::Failed`] means an application-level error, which `body` describes. Standard
-    /// R2P2 does not carry this field, so there it is always [`Outcome::Done`].
-    pub outcome: Outcome,
-    /// The node that replied.
-    pub from: SocketAddr,
-}
-
-impl Answer {
-    /// Whether the service reported a failure.
-    #[must_use]
-    pub fn is_failed(&self) -> bool {
-        self.outcome == Outcome::Failed
-    }
-}
-
-/// The result of a submitted request.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Completion {
-    /// The tag that was passed to [`Client::submit`].
-    pub tag: u64,
-    /// The session in which the request was sent, or 0 without a session.
-    pub session: u64,
-    /// The request's sequence number, or its ID with standard R2P2.
-    pub number: u64,
-    /// The reply, or the reason that there is none.
-    pub result: Result<Answer, CallError>,
-    /// The completion time. The clock is read after the reply is read from the socket.
-    pub at: Instant,
-}
 
 /// A client of one group. It uses kernel UDP unless it is given another queue. See the [crate documentation](crate).
 #[derive(Debug)]
@@ -95,6 +52,8 @@ pub struct Client<Q = Udp> {
     timeout: Duration,
     /// Requests carry no policy tag, because standard R2P2 servers and routers exit when they receive one.
     untagged: bool,
+    /// Whether the group has a log. Only then can a read bypass it.
+    is_replicated: bool,
     /// The session that the next events belong to.
     session: u64,
     closed: bool,
@@ -112,9 +71,23 @@ impl Client {
     ///
     /// [`ConnectError`]. Without a session, success does not prove that a server is reachable.
     pub fn connect(cluster: &Cluster, options: &Options) -> Result<Self, ConnectError> {
+        let mut client = Self::connect_lazily(cluster, options)?;
+        client.open_session(options.connect_timeout, group(cluster, options)?, &|| false)?;
+        Ok(client)
+    }
+
+    /// Like [`Self::connect`], but opens the session only when a request needs it.
+    ///
+    /// [Stale reads](Self::read_stale) need no session, so they work even if the cluster has no majority. Until the
+    /// session is open, [`Self::call`] waits for it and [`Self::submit`] returns [`SubmitError::Full`].
+    ///
+    /// # Errors
+    ///
+    /// [`ConnectError`]. Success does not prove that a server is reachable.
+    pub fn connect_lazily(cluster: &Cluster, options: &Options) -> Result<Self, ConnectError> {
         let queue = Self::socket(cluster, options)?;
         let address = queue.own();
-        let mut client = Self::on(queue, address, cluster, options)?;
+        let mut client = Self::new(queue, address, cluster, options)?;
         let open = |group: &Group, options: &Options| {
             open_socket(group, options)
                 .map(|socket| (socket.own(), socket))
@@ -166,6 +139,18 @@ impl<Q: Queue> Client<Q> {
         options: &Options,
         stopped: &dyn Fn() -> bool,
     ) -> Result<Self, ConnectError> {
+        let mut client = Self::new(queue, address, cluster, options)?;
+        client.open_session(options.connect_timeout, group(cluster, options)?, stopped)?;
+        Ok(client)
+    }
+
+    /// Creates a client that has not sent anything yet, and whose session is deferred.
+    pub(crate) fn new(
+        queue: Q,
+        address: SocketAddr,
+        cluster: &Cluster,
+        options: &Options,
+    ) -> Result<Self, ConnectError> {
         let group = group(cluster, options)?;
         let config = endpoint_config(group, options);
         let opens = config.mode == Numbering::Session;
@@ -173,6 +158,7 @@ impl<Q: Queue> Client<Q> {
         let untagged = options.plain && group.mode == Mode::Unreplicated;
         let seed = system_seed() ^ options.seed.unwrap_or(0);
         let mut endpoint = Endpoint::new(config, seed, queue.now())?;
+        endpoint.defer_session();
         if options.retry_after == Options::RETRY_AUTO {
             endpoint.enable_loss_detection();
         }
@@ -183,7 +169,7 @@ impl<Q: Queue> Client<Q> {
         let request_max = request_max.min(endpoint.body_max());
         let timeout = options.request_timeout;
         let (session, closed, ready) = (0, false, VecDeque::with_capacity(options.open_max));
-        let mut client = Self {
+        Ok(Self {
             endpoint,
             queue: Coalescing::new(queue),
             group: all_nodes,
@@ -192,16 +178,13 @@ impl<Q: Queue> Client<Q> {
             request_max,
             timeout,
             untagged,
+            is_replicated: group.mode != Mode::Unreplicated,
             session,
             closed,
             ready,
             process: Process::current(),
             reopen: None,
-        };
-        if opens {
-            client.open_session(options.connect_timeout, group, stopped)?;
-        }
-        Ok(client)
+        })
     }
 
     /// Sends a request and waits for its reply.
@@ -213,8 +196,16 @@ impl<Q: Queue> Client<Q> {
     ///
     /// [`CallError`]. Use [`CallError::may_have_been_executed`] to decide whether it is safe to send the request again.
     pub fn call(&mut self, kind: Kind, body: &[u8]) -> Result<Answer, CallError> {
+        self.call_with(|client| client.submit(kind, body, 0))
+    }
+
+    /// Submits a request with `submit`, and waits for its reply.
+    fn call_with(
+        &mut self,
+        submit: impl Fn(&mut Self) -> Result<u64, SubmitError>,
+    ) -> Result<Answer, CallError> {
         self.follow_fork();
-        let number = self.submit_within(self.timeout, kind, body)?;
+        let number = self.submit_within(self.timeout, submit)?;
         self.flush();
         let mut before = self.ready.len();
         loop {
@@ -253,11 +244,9 @@ impl<Q: Queue> Client<Q> {
         tag: u64,
     ) -> Result<u64, SubmitError> {
         self.follow_fork();
-        let (len, max) = (body.len(), self.request_max);
-        if len > max {
-            return Err(SubmitError::TooLarge { len, max });
-        }
+        self.check_length(body)?;
         if self.endpoint.session().is_none() {
+            self.endpoint.start_session(now);
             return Err(SubmitError::Full);
         }
         let policy = match kind {
@@ -265,19 +254,23 @@ impl<Q: Queue> Client<Q> {
             Kind::Write => Policy::Replicated,
             Kind::Read => Policy::ReplicatedRead,
         };
-        self.endpoint.submit(now, policy, body, tag).map_err(|error| match error {
-            EndpointFull::TooLong { len, max } => SubmitError::TooLarge { len, max },
-            EndpointFull::Full | EndpointFull::Closed => SubmitError::Full,
-        })
+        self.endpoint.submit(now, policy, body, tag).map_err(submit_error)
+    }
+
+    #[inline(always)]
+    fn check_length(&self, body: &[u8]) -> Result<(), SubmitError> {
+        let (len, max) = (body.len(), self.request_max);
+        if len > max { Err(SubmitError::TooLarge { len, max }) } else { Ok(()) }
     }
 
     /// Sends submitted requests and due retries. Does not block.
     pub fn flush(&mut self) {
         self.follow_fork();
+        let batches = self.endpoint.is_batching();
         while let Some(packet) = self.endpoint.poll_transmit() {
             // A packet that cannot be sent is counted and then treated as lost.
             let to = if packet.copies.is_empty() { &[packet.to] } else { packet.copies };
-            if packet.repeats() {
+            if !batches || packet.repeats() {
                 self.queue.send_alone(to, packet.head, packet.tail);
             } else {
                 self.queue.send_all(to, packet.head, packet.tail);
@@ -314,7 +307,7 @@ impl<Q: Queue> Client<Q> {
         // Read the clock after the packets, so that no completion is timestamped too early.
         let now = queue.now();
         endpoint.tick(now);
-        if self.shares && endpoint.open() > 1 {
+        if self.shares && endpoint.open() > 1 && endpoint.is_batching() {
             queue.ask(now, self.group, endpoint.servers());
         }
         self.flush();
@@ -425,12 +418,11 @@ impl<Q: Queue> Client<Q> {
     fn submit_within(
         &mut self,
         timeout: Duration,
-        kind: Kind,
-        body: &[u8],
+        submit: impl Fn(&mut Self) -> Result<u64, SubmitError>,
     ) -> Result<u64, CallError> {
         let until = self.queue.now() + timeout;
         loop {
-            match self.submit(kind, body, 0) {
+            match submit(self) {
                 Err(SubmitError::Full) if self.queue.now() < until => self.turn_or_wait(WAIT_MAX),
                 Err(SubmitError::Full) => return Err(CallError::NotSent),
                 other => return Ok(other?),
@@ -472,6 +464,14 @@ impl<Q: Queue> Client<Q> {
         };
         let session = self.session;
         take(Completion { tag, session, number, result, at });
+    }
+}
+
+#[inline]
+fn submit_error(error: EndpointFull) -> SubmitError {
+    match error {
+        EndpointFull::TooLong { len, max } => SubmitError::TooLarge { len, max },
+        EndpointFull::Full | EndpointFull::Closed => SubmitError::Full,
     }
 }
 

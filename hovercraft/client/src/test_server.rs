@@ -281,14 +281,16 @@ impl Serving {
             return;
         }
         let lost = every(&self.faults.lose_answer_every);
-        self.index += 1;
+        // A stale read is answered outside the log.
+        let is_stale = request.policy == Policy::Fixed && self.mode != Mode::Unreplicated;
+        self.index += u64::from(!is_stale);
         self.faults.executed.fetch_add(1, Relaxed);
         let since = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
         let log_time_us = since.saturating_add(self.ahead_us.load(Relaxed)).max(self.log_time_us);
         self.log_time_us = log_time_us;
         let context = Context { index: self.index, log_time_us };
         let mut reply = Reply::new(&mut self.reply, REPLY_MAX);
-        let outcome = if request.policy == Policy::ReplicatedRead {
+        let outcome = if is_stale || request.policy == Policy::ReplicatedRead {
             let Ok(outcome) = self.service.query(&context, &request.body, &mut reply) else {
                 self.server.refuse(to, form, Refusal::new(Reason::ChangesState));
                 return;
@@ -301,7 +303,8 @@ impl Serving {
             self.server.refuse(to, form, Refusal::new(Reason::ReplyTooLong));
             return;
         }
-        let reported_index = if self.mode == Mode::Unreplicated { 0 } else { self.index };
+        let reported_index =
+            if is_stale || self.mode == Mode::Unreplicated { 0 } else { self.index };
         self.kept.insert(request.id, (reported_index, outcome, self.reply.clone()));
         if !lost {
             self.server.send(now, to, form.response_of(reported_index, outcome), &self.reply);

@@ -1,6 +1,9 @@
 //! The client against a server on loopback, under network and cluster faults.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "loopback/measuring.rs"]
+mod measuring;
+
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::Ordering::Relaxed;

@@ -9,12 +9,17 @@ use super::Client;
 use crate::error::ConnectError;
 
 impl<Q: Queue> Client<Q> {
+    /// Returns at once for a client without sessions.
     pub(super) fn open_session(
         &mut self,
         timeout: Duration,
         group: &Group,
         stopped: &dyn Fn() -> bool,
     ) -> Result<(), ConnectError> {
+        if self.endpoint.session().is_some() {
+            return Ok(());
+        }
+        self.endpoint.start_session(self.queue.now());
         let until = self.queue.now() + timeout;
         self.turn();
         while self.session == 0 {
