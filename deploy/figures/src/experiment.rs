@@ -100,7 +100,8 @@ pub enum KernelPart {
 pub enum Setting {
     /// The product's defaults.
     Shipped,
-    /// One request per datagram, and no retry after a refusal. With [`Backend::Kernel`], also one entry per append.
+    /// One request per datagram, and no retry after a refusal. With [`Backend::Kernel`], also one entry per append,
+    /// and a thread that sleeps as soon as it is idle.
     Paper,
 }
 

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod catalogue;
+pub mod costs;
 mod experiment;
 mod figure;
 mod rates;
