@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod costs;
 mod machine;
 mod measurement;
 mod network;
@@ -89,10 +90,33 @@ struct Options {
     /// Allowed increase for --against, in percent.
     #[arg(long, default_value_t = 10.0)]
     margin: f64,
+    /// Print no rows. Measure this machine's costs for `hovercraft-lab figures --simulated`, and write them to this
+    /// file as JSON.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ROW_OPTIONS)]
+    costs: Option<PathBuf>,
     /// The workload of a child process under callgrind.
     #[arg(long, hide = true)]
     counted: Option<Counted>,
 }
+
+/// The options that have no effect with `--costs`.
+const ROW_OPTIONS: [&str; 15] = [
+    "mode",
+    "nodes",
+    "request",
+    "reply",
+    "batch",
+    "replier",
+    "wire",
+    "no_key",
+    "client_key",
+    "ops",
+    "no_instructions",
+    "split",
+    "json",
+    "against",
+    "margin",
+];
 
 /// Requests fit one packet, as in the paper. `hovercraft-lab bench` measures larger ones.
 const REQUEST_MAX: usize = 1_024;
@@ -114,6 +138,9 @@ fn program(options: Options) -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<()> {
+    if let Some(file) = &options.costs {
+        return costs::write(file, options.rounds);
+    }
     let shapes = options.shapes()?;
     if let Some(what) = options.counted {
         return measurement::run_counted(shapes[0], what);

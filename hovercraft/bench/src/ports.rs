@@ -366,6 +366,29 @@ impl Ports {
     }
 }
 
+/// A node's queue, the client's queue, and a function that carries the frames between them. The node has resolved the
+/// client's address.
+pub(crate) fn pair() -> Result<(Dpdk, Dpdk, impl FnMut())> {
+    let eal = eal()?;
+    let pool = Pool::new(&eal, BUFFERS, ROOM, None)?;
+    let mut wire = cable::Wire::new(pool.clone());
+    let (mut node, _) = queue(&eal, &mut wire, &pool, address(0), &[])?;
+    let (mut client, _) = queue(&eal, &mut wire, &pool, CLIENT, &[])?;
+    for _ in 0..MEETINGS {
+        node.send(CLIENT, b"here", &[]);
+        node.flush();
+        let mut heard = 0;
+        for _ in 0..MEETING {
+            wire.settle();
+            heard += client.receive(&mut |_| ()) + node.receive(&mut |_| ());
+        }
+        if heard > 0 {
+            return Ok((node, client, move || _ = wire.settle()));
+        }
+    }
+    Err(anyhow!("address resolution between two DPDK ports failed"))
+}
+
 /// EAL starts once in a process.
 fn eal() -> Result<Eal> {
     static STARTED: OnceLock<Eal> = OnceLock::new();

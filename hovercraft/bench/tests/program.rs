@@ -204,3 +204,20 @@ fn what_cannot_be_is_refused_with_its_bound() {
         assert!(!output.status.success() && said.contains(bound), "{args:?}: {said}");
     }
 }
+
+#[test]
+fn the_costs_file_has_a_cost_for_each_part_of_the_model() {
+    let file = file("costs.json");
+    let output = bench(&["--costs", file.to_str().unwrap(), "--rounds", "1"]);
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{warnings}");
+    let text = std::fs::read_to_string(&file).unwrap();
+    let costs: figures::costs::Costs = serde_json::from_str(&text).unwrap();
+    for half in [costs.leader, costs.follower, costs.application] {
+        assert_ne!(half, figures::costs::Half::default(), "{text}");
+    }
+    assert!(costs.dpdk.send.datagram_ns > 0 && costs.loopback.send.datagram_ns > 0, "{text}");
+    let falls_back = !cfg!(feature = "dpdk");
+    assert_eq!(warnings.contains("built without DPDK"), falls_back, "{warnings}");
+    assert_eq!(costs.machine.contains("reference machine's DPDK costs"), falls_back, "{text}");
+}

@@ -9,7 +9,8 @@
 //!
 //! [`run::run`] runs one seed; [`shrink`] makes the faults of a failing one fewer; [`plants`] sees that planted bugs are found.
 //! [`load`] is no search for faults: it measures what queues do to clients. [`timed`] checks progress where links and CPUs have
-//! their costs. The binary is `cargo xtask sim`, `plant`, `load` and `progress`.
+//! their costs, and [`experiment`] runs the papers' experiments on it. The binary is `cargo xtask sim`, `plant`, `load` and
+//! `progress`, and `hovercraft-sim experiment`.
 #![forbid(unsafe_code)]
 #![allow(
     clippy::expect_used,
@@ -27,6 +28,7 @@ pub mod cluster;
 pub mod courier;
 pub mod coverage;
 pub mod disk;
+pub mod experiment;
 pub mod faults;
 mod hints;
 pub mod history;

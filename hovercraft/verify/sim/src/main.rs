@@ -1,4 +1,4 @@
-//! `cargo xtask sim`, `cargo xtask plant` and `cargo xtask load`.
+//! `cargo xtask sim`, `plant`, `load` and `progress`, and the experiments of `hovercraft-lab figures --simulated`.
 #![forbid(unsafe_code)]
 
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ use clap::{Parser, Subcommand};
 use hovercraft::replica::Mode;
 use hovercraft_sim::batch::{Extent, Totals, run_all, run_those};
 use hovercraft_sim::coverage::APPLIED_TWICE;
+use hovercraft_sim::experiment::{self, Effort};
 use hovercraft_sim::knobs::Knobs;
 use hovercraft_sim::load::Span;
 use hovercraft_sim::load::{redis, studies};
@@ -41,6 +42,19 @@ enum What {
     Load(LoadArguments),
     /// Check latency, throughput and catch-up under loss, overload and slow links, in virtual time
     Progress(ProgressArguments),
+    /// Run one experiment of the papers' figures in virtual time. Reads it as JSON from standard input, and prints its
+    /// points as JSON
+    Experiment(ExperimentArguments),
+}
+
+#[derive(Debug, Parser)]
+struct ExperimentArguments {
+    /// CPU costs that `hovercraft-bench --costs FILE` wrote [default: those of the reference machine]
+    #[arg(long, value_name = "FILE")]
+    costs: Option<PathBuf>,
+    /// Run fewer and shorter steps, for coarse results
+    #[arg(long)]
+    quick: bool,
 }
 
 #[derive(Debug, Parser)]
@@ -144,6 +158,7 @@ fn program(arguments: Arguments) -> ExitCode {
         What::Plant(arguments) => plant(&arguments),
         What::Load(arguments) => load(&arguments),
         What::Progress(arguments) => Ok(progress(&arguments)),
+        What::Experiment(arguments) => run_experiment(&arguments),
     };
     match ended {
         Ok(true) => ExitCode::SUCCESS,
@@ -337,4 +352,25 @@ fn progress(arguments: &ProgressArguments) -> bool {
         }
     }
     holds
+}
+
+fn run_experiment(arguments: &ExperimentArguments) -> Result<bool> {
+    let costs = match &arguments.costs {
+        Some(path) => {
+            let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
+            serde_json::from_str(&text).with_context(|| {
+                format!(
+                    "{} is not a costs file. Create one with `hovercraft-bench --costs FILE`",
+                    path.display()
+                )
+            })?
+        }
+        None => experiment::reference_costs(),
+    };
+    let wanted = serde_json::from_reader(std::io::stdin().lock()).context(
+        "standard input is not an experiment in JSON. docs/internals/benchmarks.md has an example",
+    )?;
+    let effort = if arguments.quick { Effort::Quick } else { Effort::Full };
+    println!("{}", serde_json::to_string(&experiment::run(&wanted, &costs, effort)?)?);
+    Ok(true)
 }

@@ -28,6 +28,11 @@ impl Random {
         self.below(100) < percent
     }
 
+    /// Uniformly distributed above 0, up to and including 1.
+    pub fn fraction(&mut self) -> f64 {
+        f64::from(u32::try_from(self.below(1 << 30) + 1).expect("30 bits")) / 2_f64.powi(30)
+    }
+
     /// One of them.
     ///
     /// # Panics

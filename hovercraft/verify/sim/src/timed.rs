@@ -8,33 +8,42 @@
 //! ```
 
 use core::time::Duration;
-use std::collections::BTreeSet;
 
-use hovercraft::replica::{Mode, Role, Standing};
+use figures::costs::{Half, Stack};
+use hovercraft::replica::{Mode, Standing};
 use hovercraft::replier::ReplierPolicy;
 
 pub mod cases;
 mod clients;
+mod kernel;
 mod network;
+mod port;
 mod server;
 mod service;
+mod worker;
+mod workload;
 
 use clients::Clients;
-pub use clients::{Outcomes, Workload};
+pub use clients::Outcomes;
+pub use kernel::KernelSetup;
 pub use network::Link;
 use network::Network;
 use server::Server;
+use service::Executed;
+pub use workload::{Mix, Workload};
 
-/// The CPU time of a node's network thread.
-#[derive(Clone, Copy, Debug)]
+/// The CPU costs of a node.
+#[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Costs {
-    /// Of one turn, whatever it finds.
-    pub turn: Duration,
-    /// Of each packet that is received or sent.
-    pub packet: Duration,
-    /// Of each 1,000 bytes in those packets.
-    pub kilobyte: Duration,
+    /// The network half of a leader or of an unreplicated server.
+    pub leader: Half,
+    /// The network half of any other node.
+    pub follower: Half,
+    /// The application half, without the service time.
+    pub application: Half,
+    /// The back end, which each half pays for its own datagrams.
+    pub stack: Stack,
 }
 
 /// What is simulated.
@@ -43,12 +52,26 @@ pub struct Costs {
 pub struct Setup {
     /// Decides arrivals and losses.
     pub seed: u64,
-    /// `Raft` or `Hovercraft`.
+    /// The replication mode.
     pub mode: Mode,
     /// Voters.
     pub nodes: u8,
     /// Who answers.
     pub replier: ReplierPolicy,
+    /// The limit on a replier's queue.
+    pub bound: u32,
+    /// Whether the switch aggregates acknowledgements, as in mode `hovercraft++`.
+    pub has_aggregator: bool,
+    /// The limit of the switch's middlebox, if clients send through one.
+    pub middlebox: Option<u32>,
+    /// The kernel of each host, for one sleeping thread on kernel UDP. Without it, each half polls on its own core.
+    pub kernel: Option<KernelSetup>,
+    /// The maximum number of entries per append.
+    pub append_entries_max: u16,
+    /// Whether requests and replies may share datagrams.
+    pub coalesces: bool,
+    /// Whether clients retry after a refusal.
+    pub retries_refused: bool,
     /// Entries of the log, a power of two.
     pub log_entries: u32,
     /// Each node's link, in each direction. Those of clients have a hundred times its rate.
@@ -66,20 +89,31 @@ pub struct Setup {
 impl Default for Setup {
     /// Three nodes on 10 Gbit/s, at roughly the costs of kernel UDP.
     fn default() -> Self {
-        let ns = Duration::from_nanos;
+        let mut costs = Costs::default();
+        let Stack { receive, send, .. } = &mut costs.stack;
+        (send.datagram_ns, send.kilobyte_ns) = (2_000, 1_000);
+        *receive = *send;
+        receive.call_ns = 3_000;
         Self {
             seed: 1,
             mode: Mode::Hovercraft,
             nodes: 3,
             replier: ReplierPolicy::Jbsq,
+            bound: 1_024,
+            has_aggregator: false,
+            middlebox: None,
+            kernel: None,
+            append_entries_max: u16::try_from(hovercraft::wire::ENTRIES_MAX).expect("one packet"),
+            coalesces: false,
+            retries_refused: true,
             log_entries: 1 << 15,
             link: Link {
                 bits_per_s: 10_000_000_000,
                 queue_bytes: 400_000,
-                delay: ns(15_000),
+                delay: Duration::from_micros(15),
                 loss_per_mille: 0,
             },
-            costs: Costs { turn: ns(3_000), packet: ns(2_000), kilobyte: ns(1_000) },
+            costs,
             clients: 4,
             state_bytes: 0,
             snapshot_delay: Duration::ZERO,
@@ -93,8 +127,7 @@ pub struct World {
     network: Network,
     servers: Vec<Server>,
     clients: Clients,
-    /// The tags of the requests that any node has executed.
-    executed: BTreeSet<u64>,
+    executed: Executed,
     now: Duration,
 }
 
@@ -106,18 +139,23 @@ impl World {
     /// If that takes ten seconds.
     #[must_use]
     pub fn new(setup: Setup) -> Self {
+        Self::start(setup).expect("the cluster serves")
+    }
+
+    /// As [`Self::new`], but returns `None` instead of panicking.
+    #[must_use]
+    pub fn start(setup: Setup) -> Option<Self> {
         let servers = (0..setup.nodes).map(|place| Server::new(&setup, place, 0, Duration::ZERO));
         let mut world = Self {
             network: Network::new(&setup),
             servers: servers.collect(),
             clients: Clients::new(&setup),
-            executed: BTreeSet::new(),
+            executed: Executed::default(),
             now: Duration::ZERO,
             setup,
         };
         let is_up = |world: &Self| world.leader().is_some() && world.clients.are_connected();
-        assert!(world.run_until(Duration::from_secs(10), is_up).is_some(), "the cluster serves");
-        world
+        world.run_until(Duration::from_secs(10), is_up).map(|_| world)
     }
 
     /// Offers this load from now on.
@@ -139,10 +177,10 @@ impl World {
             while let Some(packet) = self.network.pop(self.now) {
                 match self.servers.get_mut(packet.to) {
                     Some(server) => server.enqueue(self.now, packet),
-                    None => self.clients.receive(self.now, &packet),
+                    None => self.clients.receive(self.now, packet),
                 }
             }
-            for server in &mut self.servers {
+            for server in self.servers.iter_mut().filter(|server| server.next_event() <= self.now) {
                 server.step(self.now, &mut self.network, &mut self.executed);
             }
             self.clients.step(self.now, &mut self.network);
@@ -171,7 +209,7 @@ impl World {
     ///
     /// If a request that was reported as not executed has been executed (HC20c).
     pub fn take_outcomes(&mut self) -> Outcomes {
-        let wrong = self.clients.not_executed().iter().find(|tag| self.executed.contains(tag));
+        let wrong = self.clients.not_executed().iter().find(|tag| self.executed.contains(**tag));
         assert!(
             wrong.is_none(),
             "HC20c: request {wrong:?} was executed, and reported as not executed"
@@ -179,11 +217,34 @@ impl World {
         self.clients.take_outcomes()
     }
 
+    /// The virtual time.
+    #[must_use]
+    pub fn now(&self) -> Duration {
+        self.now
+    }
+
+    /// The number of replies since the last [`Self::take_outcomes`].
+    #[must_use]
+    pub fn answered(&self) -> usize {
+        self.clients.answered()
+    }
+
+    /// The number of requests that have not ended.
+    #[must_use]
+    pub fn in_flight(&self) -> usize {
+        self.clients.in_flight()
+    }
+
+    /// Each node's CPU time so far.
+    #[must_use]
+    pub fn cpu_times(&self) -> Vec<Duration> {
+        self.servers.iter().map(Server::cpu_time).collect()
+    }
+
     /// The leader of the highest term.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
-        let all = self.servers.iter().enumerate().filter(|(_, server)| server.is_alive);
-        let leading = all.filter(|(_, server)| server.replica.gauges().role == Role::Leader as u64);
+        let leading = self.servers.iter().enumerate().filter(|(_, server)| server.leads());
         leading.max_by_key(|(_, server)| server.replica.gauges().term).map(|(place, _)| place)
     }
 

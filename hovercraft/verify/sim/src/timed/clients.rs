@@ -1,48 +1,25 @@
-//! Clients with sessions and loss detection, in an open or a closed loop. They cost no CPU time.
+//! Clients with sessions and loss detection, in an open or a closed loop.
+//!
+//! Their CPUs are never a bottleneck. On kernel UDP, the kernel's work still delays each request and reply.
 
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use dataplane::backend::Queue as _;
+use figures::costs::Stack;
 use hovercraft::replica::Mode;
-use r2p2::client::{Client, ClientConfig, Event, Mode as ClientMode};
-use r2p2::header::Policy;
+use r2p2::client::{Client, ClientConfig, EVERY_SERVER, Event, Mode as ClientMode};
 
-use super::Setup;
 use super::network::{Network, Packet};
-use super::service::Request;
+use super::port::Port;
+use super::service::place_of;
+use super::{Setup, Workload};
 use crate::cluster::{address, group};
 use crate::random::Random;
+use crate::switch;
 
 /// The timeout of a request.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The writes that clients send.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct Workload {
-    /// Poisson arrivals per second; zero for a closed loop.
-    pub rate: u32,
-    /// Requests that each client has open, at most. A closed loop keeps that many open.
-    pub open: usize,
-    /// The application thread's time for each.
-    pub service_time: Duration,
-    /// Bytes of each, at least 24.
-    pub request_bytes: usize,
-    /// Bytes of each reply.
-    pub reply_bytes: usize,
-}
-
-impl Default for Workload {
-    fn default() -> Self {
-        Self {
-            rate: 0,
-            open: 4_096,
-            service_time: Duration::from_micros(1),
-            request_bytes: 24,
-            reply_bytes: 8,
-        }
-    }
-}
 
 /// What has become of requests.
 #[derive(Clone, Debug, Default)]
@@ -54,6 +31,8 @@ pub struct Outcomes {
     pub not_executed: u64,
     /// All others that have ended.
     pub unknown: u64,
+    /// Those among `unknown` that ended with a refusal.
+    pub refused: u64,
     /// Retries sent.
     pub retries: u64,
     /// The longest time between two answers.
@@ -69,17 +48,26 @@ impl Outcomes {
     }
 }
 
+struct Host {
+    client: Client,
+    port: Port,
+    /// The time of its next turn, which `Clients::due` has too.
+    due_at: Duration,
+}
+
 pub(super) struct Clients {
     /// The place of the first one among all hosts.
     first: usize,
-    /// Each with its deadline, which `due` has too.
-    clients: Vec<(Duration, Client)>,
+    hosts: Vec<Host>,
     due: BTreeSet<(Duration, usize)>,
+    config: ClientConfig,
+    coalesces: bool,
+    /// The time from a reply's arrival until its client has it.
+    receive_delay: Duration,
     workload: Option<Workload>,
     next_arrival: Duration,
-    /// When each open request was submitted, by its tag.
-    open: BTreeMap<u64, Duration>,
-    tags: u64,
+    /// When each request was submitted, by its tag. `None` once it has ended.
+    submitted: Vec<Option<Duration>>,
     not_executed: Vec<u64>,
     outcomes: Outcomes,
     answered_at: Option<Duration>,
@@ -89,28 +77,42 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) fn new(setup: &Setup) -> Self {
+        let is_replicated = setup.mode != Mode::Unreplicated;
+        let mode = if is_replicated { ClientMode::Session } else { ClientMode::Sessionless };
+        let all_nodes = if setup.kernel.is_some() { EVERY_SERVER } else { group() };
         let config = ClientConfig {
-            group: (setup.mode == Mode::Hovercraft).then(group),
+            group: (setup.mode == Mode::Hovercraft).then_some(all_nodes),
+            middleboxes: setup.middlebox.map(|_| switch::address()).into_iter().collect(),
             open_max: 4_096.min(65_536 / usize::from(setup.clients)),
             retry_after: Duration::from_millis(50),
             give_up_after: TIMEOUT,
-            ..ClientConfig::new(ClientMode::Session, (1..=setup.nodes).map(address).collect())
+            ..ClientConfig::new(mode, (1..=setup.nodes).map(address).collect())
         };
-        let mut random = Random::new(setup.seed ^ 0xC11E);
-        let client = |_| {
+        let (first, mut random) = (setup.nodes.into(), Random::new(setup.seed ^ 0xC11E));
+        let stack = if setup.kernel.is_some() { setup.costs.stack } else { Stack::default() };
+        let kernel = setup.kernel.unwrap_or_default();
+        let host = |at| {
             let client = Client::new(config.clone(), random.draw(), Duration::ZERO);
             let mut client = client.expect("a configuration that makes a client");
-            client.enable_loss_detection();
-            (Duration::ZERO, client)
+            if is_replicated {
+                client.enable_loss_detection();
+            }
+            client.set_batching(setup.coalesces);
+            client.set_retry_refused(setup.retries_refused);
+            let port = Port::new(first + at, stack, kernel.tc_copy());
+            Host { client, port, due_at: Duration::ZERO }
         };
+        let receive = stack.receive.call() + stack.receive.datagram(0);
         Self {
-            first: setup.nodes.into(),
-            clients: (0..setup.clients).map(client).collect(),
+            first,
+            hosts: (0..setup.clients.into()).map(host).collect(),
             due: (0..setup.clients.into()).map(|at| (Duration::ZERO, at)).collect(),
+            config,
+            coalesces: setup.coalesces,
+            receive_delay: kernel.interrupt + kernel.wake_up + receive,
             workload: None,
             next_arrival: Duration::MAX,
-            open: BTreeMap::new(),
-            tags: 0,
+            submitted: Vec::new(),
             not_executed: Vec::new(),
             outcomes: Outcomes::default(),
             answered_at: None,
@@ -120,14 +122,22 @@ impl Clients {
     }
 
     pub(super) fn are_connected(&self) -> bool {
-        self.clients.iter().all(|(_, client)| client.session().is_some())
+        self.hosts.iter().all(|host| host.client.session().is_some())
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.hosts.iter().map(|host| host.client.open()).sum()
+    }
+
+    pub(super) fn answered(&self) -> usize {
+        self.outcomes.latencies.len()
     }
 
     pub(super) fn offer(&mut self, now: Duration, workload: Option<Workload>) {
         self.workload = workload;
         self.next_arrival =
             if workload.is_some_and(|it| it.rate > 0) { now } else { Duration::MAX };
-        (0..self.clients.len()).for_each(|at| self.wake(at, now));
+        (0..self.hosts.len()).for_each(|at| self.wake(at, now));
     }
 
     pub(super) fn not_executed(&self) -> &[u64] {
@@ -135,7 +145,7 @@ impl Clients {
     }
 
     pub(super) fn take_outcomes(&mut self) -> Outcomes {
-        let retries: u64 = self.clients.iter().map(|(_, client)| client.counters().repeated).sum();
+        let retries: u64 = self.hosts.iter().map(|host| host.client.counters().repeated).sum();
         let mut outcomes = core::mem::take(&mut self.outcomes);
         outcomes.retries = retries - core::mem::replace(&mut self.retries_taken, retries);
         outcomes.latencies.sort_unstable();
@@ -147,76 +157,92 @@ impl Clients {
         self.due.first().map_or(Duration::MAX, |(due, _)| *due).min(self.next_arrival)
     }
 
-    pub(super) fn receive(&mut self, now: Duration, packet: &Packet) {
+    pub(super) fn receive(&mut self, now: Duration, packet: Packet) {
         let at = packet.to - self.first;
-        self.clients[at].1.receive(now, packet.from, &packet.bytes);
-        self.wake(at, now);
+        self.hosts[at].port.enqueue(now, packet);
+        self.wake(at, self.hosts[at].due_at.min(now + self.receive_delay));
     }
 
     fn wake(&mut self, at: usize, due: Duration) {
-        let before = core::mem::replace(&mut self.clients[at].0, due);
+        let before = core::mem::replace(&mut self.hosts[at].due_at, due);
         self.due.remove(&(before, at));
         self.due.insert((due, at));
     }
 
     pub(super) fn step(&mut self, now: Duration, network: &mut Network) {
         while let Some(workload) = self.workload.filter(|_| self.next_arrival <= now) {
-            let even = f64::from(u32::try_from(self.random.below(1 << 30) + 1).expect("30 bits"))
-                / 2_f64.powi(30);
-            self.next_arrival += Duration::from_secs_f64(-even.ln() / f64::from(workload.rate));
-            let at =
-                usize::try_from(self.random.below(self.clients.len() as u64)).expect("a client");
+            self.next_arrival += workload.draw_gap(&mut self.random);
+            let at = usize::try_from(self.random.below(self.hosts.len() as u64)).expect("a client");
             self.outcomes.not_executed += u64::from(!self.submit(now, at, &workload));
             self.wake(at, now);
         }
         while let Some(&(_, at)) = self.due.first().filter(|(due, _)| *due <= now) {
-            self.clients[at].1.tick(now);
+            let Host { client, port, .. } = &mut self.hosts[at];
+            port.set_time(now);
+            while port.has_packets() {
+                port.receive(|arrival| client.receive(now, arrival.from, arrival.bytes));
+            }
+            client.tick(now);
             self.take_events(now, at);
             while let Some(workload) = self.workload.filter(|workload| workload.rate == 0)
                 && self.submit(now, at, &workload)
             {}
-            let client = &mut self.clients[at].1;
-            while let Some(packet) = client.poll_transmit() {
-                network.send(now, self.first + at, packet.to, [packet.head, packet.tail].concat());
-            }
-            let due = client.deadline().unwrap_or(Duration::MAX);
+            self.transmit(now, at, network);
+            let due = self.hosts[at].client.deadline().unwrap_or(Duration::MAX);
             self.take_events(now, at);
             self.wake(at, due.max(now + Duration::from_micros(1)));
         }
     }
 
+    fn transmit(&mut self, now: Duration, at: usize, network: &mut Network) {
+        let Host { client, port, .. } = &mut self.hosts[at];
+        if self.coalesces && client.open() > 1 {
+            port.queue.ask(now, self.config.group, &self.config.servers);
+        }
+        while let Some(packet) = client.poll_transmit() {
+            let to = if packet.copies.is_empty() { &[packet.to] } else { packet.copies };
+            if packet.repeats() {
+                port.queue.send_alone(to, packet.head, packet.tail);
+            } else {
+                port.queue.send_all(to, packet.head, packet.tail);
+            }
+        }
+        port.flush(now, network);
+    }
+
     fn submit(&mut self, now: Duration, at: usize, workload: &Workload) -> bool {
-        let Workload { service_time, reply_bytes, request_bytes, open, .. } = *workload;
-        let (client, tag) = (&mut self.clients[at].1, self.tags);
-        let body = || Request { tag, service_time, reply_bytes }.encode(request_bytes);
-        let is_taken =
-            client.open() < open && client.submit(now, Policy::Replicated, &body(), tag).is_ok();
+        let (client, tag) = (&mut self.hosts[at].client, self.submitted.len() as u64);
+        if client.open() >= workload.open {
+            return false;
+        }
+        let (policy, body) = workload.draw_request(tag, &mut self.random);
+        let is_taken = client.submit(now, policy, &body, tag).is_ok();
         if is_taken {
-            self.open.insert(tag, now);
-            self.tags += 1;
+            self.submitted.push(Some(now));
         }
         is_taken
     }
 
     fn take_events(&mut self, now: Duration, at: usize) {
         let outcomes = &mut self.outcomes;
-        while let Some(event) = self.clients[at].1.poll_event() {
+        let mut end =
+            |tag| self.submitted[place_of(tag)].take().expect("C1: one outcome for each request");
+        while let Some(event) = self.hosts[at].client.poll_event() {
             match event {
                 Event::Answered { tag, .. } => {
-                    let submitted =
-                        self.open.remove(&tag).expect("C1: one outcome for each request");
-                    outcomes.latencies.push(now.saturating_sub(submitted));
+                    outcomes.latencies.push(now.saturating_sub(end(tag)));
                     let before = self.answered_at.replace(now).unwrap_or(now);
                     outcomes.longest_gap = outcomes.longest_gap.max(now.saturating_sub(before));
                 }
                 Event::NotSent { tag, .. } => {
-                    self.open.remove(&tag);
+                    end(tag);
                     self.not_executed.push(tag);
                     outcomes.not_executed += 1;
                 }
                 Event::Refused { tag, .. } | Event::Unknown { tag, .. } => {
-                    self.open.remove(&tag);
+                    end(tag);
                     outcomes.unknown += 1;
+                    outcomes.refused += u64::from(matches!(event, Event::Refused { .. }));
                 }
                 Event::SessionOpened { .. } | Event::SessionLost { .. } | Event::Closed => {}
             }

@@ -1,12 +1,25 @@
 //! Hosts on one switch. Each has a link with a rate and a drop-tail queue in each direction.
+//!
+//! The switch runs the real aggregator and middlebox. They cost no time, as on a programmable switch.
 
-use core::net::SocketAddr;
+use core::cmp::Reverse;
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::BinaryHeap;
+use std::sync::Arc;
+
+use hovercraft::limits::Limits;
+use hovercraft::middlebox::{Routing, Sent, Settings};
+use hovercraft::switch::Switch;
 
 use super::Setup;
 use crate::cluster::{address, group};
 use crate::random::Random;
+use crate::switch;
+
+/// The address of all clients, and the first one's port.
+const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 2, 1));
+const FIRST_PORT: u16 = 4_000;
 
 /// Bytes around each UDP payload on an Ethernet.
 const FRAMING: usize = 66;
@@ -25,13 +38,13 @@ pub struct Link {
     pub loss_per_mille: u64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Packet {
     pub(super) from: SocketAddr,
     /// The place of a host: nodes first, then clients.
     pub(super) to: usize,
     pub(super) is_multicast: bool,
-    pub(super) bytes: Vec<u8>,
+    pub(super) bytes: Arc<[u8]>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,21 +64,28 @@ struct Host {
 }
 
 /// Where a packet will be next.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
 enum Hop {
     /// At the start of its sender's link, once the CPU is done with it.
-    Egress(usize, SocketAddr, Vec<u8>),
-    Switch(Packet),
+    Egress(usize, SocketAddr, Arc<[u8]>),
+    /// At the switch, with its source and its destination.
+    Switch(SocketAddr, SocketAddr, Arc<[u8]>),
     Host(Packet),
 }
 
 pub(super) struct Network {
     hosts: Vec<Host>,
-    places: BTreeMap<SocketAddr, usize>,
     nodes: usize,
+    group: SocketAddr,
+    switch: Option<Box<Switch>>,
     /// By time, then in the order in which they were added.
-    hops: BTreeMap<(Duration, u64), Hop>,
+    hops: BinaryHeap<Reverse<(Duration, u64, Box<Hop>)>>,
     added: u64,
     random: Random,
+}
+
+pub(super) fn is_client(address: SocketAddr) -> bool {
+    address.ip() == CLIENTS
 }
 
 impl Queue {
@@ -92,63 +112,93 @@ impl Network {
         };
         let fast = Link { bits_per_s: 100 * setup.link.bits_per_s, ..setup.link };
         let nodes = (1..=setup.nodes).map(|id| host(address(id), setup.link));
-        let clients = (0..setup.clients).map(|at| host(([10, 0, 2, 1], 4_000 + at).into(), fast));
-        let hosts: Vec<_> = nodes.chain(clients).collect();
+        let clients = (0..setup.clients).map(|at| host((CLIENTS, FIRST_PORT + at).into(), fast));
+        let middlebox = setup.middlebox.map(|limit| Settings {
+            group: Some(group()),
+            limit,
+            resync: switch::RESYNC,
+            expiry: Limits::default().unordered_expiry,
+            servers: (1..=setup.nodes).map(address).collect(),
+            routing: Routing::default(),
+            slots: 8,
+        });
         Self {
-            places: hosts.iter().map(|host| host.address).zip(0..).collect(),
-            hosts,
+            hosts: nodes.chain(clients).collect(),
             nodes: setup.nodes.into(),
-            hops: BTreeMap::new(),
+            group: group(),
+            switch: Some(Box::new(Switch::new(None, middlebox))),
+            hops: BinaryHeap::new(),
             added: 0,
             random: Random::new(setup.seed ^ 0x11E7),
         }
     }
 
     /// A host hands a packet to its link at a time that is not past.
-    pub(super) fn send(&mut self, at: Duration, from: usize, to: SocketAddr, bytes: Vec<u8>) {
+    pub(super) fn send(&mut self, at: Duration, from: usize, to: SocketAddr, bytes: Arc<[u8]>) {
         self.add(at, Hop::Egress(from, to, bytes));
     }
 
     pub(super) fn next_event(&self) -> Duration {
-        self.hops.first_key_value().map_or(Duration::MAX, |((at, _), _)| *at)
+        self.hops.peek().map_or(Duration::MAX, |Reverse((at, ..))| *at)
     }
 
     /// The next packet that has reached its host.
     pub(super) fn pop(&mut self, now: Duration) -> Option<Packet> {
         while self.next_event() <= now {
-            let ((at, _), hop) = self.hops.pop_first()?;
-            match hop {
-                Hop::Egress(from, to, bytes) => self.leave(at, from, to, &bytes),
-                Hop::Switch(packet) => {
-                    let host = &mut self.hosts[packet.to];
-                    let passed =
-                        (!host.is_unplugged).then(|| host.ingress.pass(at, packet.bytes.len()));
-                    let is_lost = self.random.below(1_000) < host.ingress.link.loss_per_mille;
-                    if let Some(at) = passed.flatten().filter(|_| !is_lost) {
-                        self.add(at, Hop::Host(packet));
+            let Reverse((at, _, hop)) = self.hops.pop()?;
+            match *hop {
+                Hop::Egress(from, to, bytes) => {
+                    let host = &mut self.hosts[from];
+                    let passed = host.egress.pass(at, bytes.len()).filter(|_| !host.is_unplugged);
+                    if let (Some(at), from) = (passed, host.address) {
+                        self.add(at, Hop::Switch(from, to, bytes));
                     }
                 }
+                Hop::Switch(from, to, bytes) if to == switch::address() => {
+                    self.process(at, from, &bytes)
+                }
+                Hop::Switch(from, to, bytes) => self.forward(at, from, to, &bytes),
                 Hop::Host(packet) => return Some(packet),
             }
         }
         None
     }
 
-    fn leave(&mut self, now: Duration, from: usize, to: SocketAddr, bytes: &[u8]) {
-        let host = &mut self.hosts[from];
-        let Some(at) = host.egress.pass(now, bytes.len()).filter(|_| !host.is_unplugged) else {
-            return;
+    /// Passes a packet to the aggregator or the middlebox. Only unordered requests need the middlebox's timers, and
+    /// the clients send none.
+    fn process(&mut self, now: Duration, from: SocketAddr, bytes: &[u8]) {
+        let mut core = self.switch.take().expect("the switch does not send to itself");
+        core.receive(now, from, bytes, &mut |sent: Sent<'_>| {
+            let (from, bytes) = (sent.from.unwrap_or_else(switch::address), sent.bytes.into());
+            sent.to.iter().for_each(|&to| self.forward(now, from, to, &bytes));
+        });
+        self.switch = Some(core);
+    }
+
+    /// Queues a packet at the switch's ports towards its destinations.
+    fn forward(&mut self, now: Duration, from: SocketAddr, to: SocketAddr, bytes: &Arc<[u8]>) {
+        let is_multicast = to == self.group;
+        let place = if is_client(to) {
+            Some(self.nodes + usize::from(to.port() - FIRST_PORT))
+        } else {
+            self.hosts[..self.nodes].iter().position(|host| host.address == to)
         };
-        let (from, is_multicast) = (host.address, to == group());
-        let places = self.places.get(&to).map_or(0..0, |&place| place..place + 1);
-        for to in if is_multicast { 0..self.nodes } else { places } {
-            self.add(at, Hop::Switch(Packet { from, to, is_multicast, bytes: bytes.to_vec() }));
+        for to in if is_multicast { 0..self.nodes } else { place.map_or(0..0, |at| at..at + 1) } {
+            let host = &mut self.hosts[to];
+            let passed = (!host.is_unplugged).then(|| host.ingress.pass(now, bytes.len()));
+            let is_lost = self.random.below(1_000) < host.ingress.link.loss_per_mille;
+            if let Some(at) = passed.flatten().filter(|_| !is_lost) {
+                self.add(
+                    at,
+                    Hop::Host(Packet { from, to, is_multicast, bytes: Arc::clone(bytes) }),
+                );
+            }
         }
     }
 
     fn add(&mut self, at: Duration, hop: Hop) {
         self.added += 1;
-        self.hops.insert((at, self.added), hop);
+        self.hops.push(Reverse((at, self.added, Box::new(hop))));
     }
 
     pub(super) fn bytes_to(&self, place: usize) -> u64 {

@@ -1,27 +1,30 @@
-//! A node: a network thread and an application thread, each busy for as long as its work costs.
+//! A node: a network half and an application half, each busy for as long as its work costs.
+//!
+//! Each half has its own thread, except on kernel UDP. There one thread alternates between them (`threads: inline`).
 
 use core::net::SocketAddr;
 use core::time::Duration;
-use std::collections::{BTreeSet, VecDeque};
 
+use dataplane::backend::{ArrivedAt, Queue as _};
+use figures::costs::Work;
 use hovercraft::application::{Application, ApplicationSettings};
-use hovercraft::command::{Command, Completion};
+use hovercraft::command::Completion;
 use hovercraft::outbox::Output;
-use hovercraft::replica::{Arrival, Replica, Settings};
+use hovercraft::replica::{Arrival, Mode, Replica, Settings};
 use hovercraft::snapshot::{self, BLOCK_LEN, Taken};
 use r2p2::service::{Snapshot, SnapshotBytes};
+use raft_core::election::Role;
 use raft_core::ids::NodeId;
 
 use super::Setup;
-use super::network::{Network, Packet};
-use super::service::{Ballast, Request};
+use super::kernel::Kernel;
+use super::network::{Network, Packet, is_client};
+use super::port::Port;
+use super::service::{Ballast, Executed};
+use super::worker::Worker;
 use crate::cluster::address;
 use crate::knobs::Knobs;
-use crate::node;
-
-/// Packets that may wait for the network thread, and how many of them one turn takes.
-const RECEIVE_QUEUE: usize = 4_096;
-const BURST: usize = 64;
+use crate::{node, switch};
 
 pub(super) struct Server {
     pub(super) place: u8,
@@ -29,171 +32,257 @@ pub(super) struct Server {
     pub(super) is_alive: bool,
     pub(super) replica: Replica,
     setup: Setup,
-    application: Application<Ballast>,
-    received: VecDeque<(Duration, Packet)>,
-    /// When the network thread can take its next turn, and whether it has a reason to besides packets and time.
+    port: Port,
+    worker: Worker,
+    kernel: Option<Box<Kernel>>,
+    /// When the network half can take its next turn, and when a timer or an event other than a packet needs one.
     free_at: Duration,
-    is_woken: bool,
-    commands: VecDeque<Command>,
-    /// When the application thread will have finished what.
-    executing: Option<(Duration, Completion)>,
+    due_at: Duration,
+    /// The next steps of the network half and the application half.
+    next: (Duration, Duration),
+    /// Whether the only thread is with the application half.
+    is_workers_turn: bool,
+    /// The application half's progress since the last turn.
+    completed: Option<Completion>,
+    busy: Duration,
+    destinations: Vec<SocketAddr>,
     /// The snapshot that it gives, and when that can be read.
     giving: Option<(Duration, Taken)>,
     /// The stream that it gets, and the bytes so far.
     getting: (u64, Vec<u8>),
 }
 
+/// The halves with a node's default settings, but with a smaller log.
+fn halves(setup: &Setup, place: u8, lives: u64, now: Duration) -> (Replica, Application<Ballast>) {
+    let mut knobs = Knobs::usual(setup.seed, setup.nodes, setup.mode);
+    (knobs.replier, knobs.bound, knobs.key) = (setup.replier, setup.bound, false);
+    knobs.switch = setup.has_aggregator;
+    let room = &mut knobs.room;
+    (room.log_entries, room.unordered_max, room.in_system_max) =
+        (setup.log_entries, 16_384, 16_384);
+    (room.parked_max, room.wants_max) = (256, 2_048);
+    room.commands_max = if setup.mode == Mode::Unreplicated { room.in_system_max } else { 512 };
+    let raft = raft_core::config::Settings {
+        heartbeat_interval: Duration::from_millis(40),
+        log_capacity: setup.log_entries,
+        append_entries_max: setup.append_entries_max,
+        ..raft_core::config::Settings::default()
+    };
+    let id = NodeId::new(place + 1).expect("from 1 on");
+    let settings = Settings {
+        audit_max: 0,
+        body_bytes: 384 << 20,
+        raft: raft.try_into().expect("valid Raft settings"),
+        ..node::settings(id, &knobs, lives)
+    };
+    let mut replica = Replica::new(settings, now);
+    let settings =
+        ApplicationSettings { long_answer_bytes: 64 << 20, ..node::application_settings(&knobs) };
+    let mut application = Application::new(Ballast(setup.state_bytes), settings);
+    if setup.middlebox.is_some() {
+        replica.set_middleboxes(vec![switch::address()], switch::RESYNC);
+        application.set_middleboxes(vec![switch::address()]);
+    }
+    if setup.kernel.is_some() {
+        replica.expect_no_multicast();
+    }
+    (replica, application)
+}
+
 impl Server {
     pub(super) fn new(setup: &Setup, place: u8, lives: u64, now: Duration) -> Self {
-        let mut knobs = Knobs::usual(setup.seed, setup.nodes, setup.mode);
-        // As a node's defaults have it, but without a key: a MAC is part of the costs, and slow to compute.
-        (knobs.replier, knobs.bound, knobs.key) = (setup.replier, 1_024, false);
-        let room = &mut knobs.room;
-        (room.log_entries, room.unordered_max, room.in_system_max) =
-            (setup.log_entries, 16_384, 16_384);
-        (room.parked_max, room.wants_max, room.commands_max) = (256, 2_048, 512);
-        let id = NodeId::new(place + 1).expect("from 1 on");
-        let settings =
-            Settings { audit_max: 0, body_bytes: 384 << 20, ..node::settings(id, &knobs, lives) };
-        let application = ApplicationSettings {
-            long_answer_bytes: 64 << 20,
-            ..node::application_settings(&knobs)
-        };
+        let (replica, application) = halves(setup, place, lives, now);
+        let tc_copy = setup.kernel.and_then(|kernel| kernel.tc_copy());
+        let port = Port::new(place.into(), setup.costs.stack, tc_copy);
         Self {
             place,
             lives,
             is_alive: true,
-            replica: Replica::new(settings, now),
+            replica,
             setup: *setup,
-            application: Application::new(Ballast(setup.state_bytes), application),
-            received: VecDeque::new(),
+            worker: Worker::new(application, setup.costs.application, port.sibling()),
+            port,
+            kernel: setup.kernel.map(|kernel| Box::new(Kernel::new(kernel, now))),
             free_at: now,
-            is_woken: true,
-            commands: VecDeque::new(),
-            executing: None,
+            due_at: now,
+            next: (now, Duration::MAX),
+            is_workers_turn: false,
+            completed: None,
+            busy: Duration::ZERO,
+            destinations: Vec::new(),
             giving: None,
             getting: (0, Vec::new()),
         }
     }
 
+    pub(super) fn leads(&self) -> bool {
+        let leads = || self.replica.core().is_some_and(|core| core.role() == Role::Leader);
+        self.is_alive && (self.setup.mode == Mode::Unreplicated || leads())
+    }
+
+    /// The CPU time of all threads and of the kernel. A thread that never sleeps counts only with its work.
+    pub(super) fn cpu_time(&self) -> Duration {
+        let kernel = self.kernel.as_ref().map_or(Duration::ZERO, |kernel| kernel.busy);
+        self.busy + self.worker.busy + kernel
+    }
+
     pub(super) fn enqueue(&mut self, now: Duration, packet: Packet) {
-        if self.is_alive && self.received.len() < RECEIVE_QUEUE {
-            self.received.push_back((now, packet));
+        match &mut self.kernel {
+            _ if !self.is_alive => {}
+            Some(kernel) => kernel.enqueue(now, packet),
+            None => {
+                self.port.enqueue(now, packet);
+                self.next.0 = self.free_at;
+            }
         }
     }
 
     pub(super) fn suspect_leader(&mut self, now: Duration) {
+        if let Some(kernel) = &mut self.kernel {
+            kernel.recall(|kept| self.replica.receive_kept(now, kept));
+        }
         self.replica.suspect_leader(now, self.replica.status().term);
-        self.is_woken = true;
+        self.due_at = now;
+        self.schedule();
     }
 
     pub(super) fn next_event(&self) -> Duration {
-        if !self.is_alive {
-            return Duration::MAX;
-        }
-        let application = match self.executing {
-            Some((until, _)) => until,
-            None if self.commands.is_empty() => {
-                self.application.deadline().unwrap_or(Duration::MAX)
-            }
-            None => Duration::ZERO,
+        let interrupt = self.kernel.as_ref().map_or(Duration::MAX, |kernel| kernel.next_event());
+        if self.is_alive { self.next.0.min(self.next.1).min(interrupt) } else { Duration::MAX }
+    }
+
+    fn schedule(&mut self) {
+        let due = if self.port.has_packets() { Duration::ZERO } else { self.due_at };
+        let free_at = self.free_at.max(self.worker.free_at);
+        self.next = match self.kernel {
+            None => (due.max(self.free_at), self.worker.next_event()),
+            Some(_) if self.is_workers_turn => (Duration::MAX, free_at),
+            Some(_) => (due.min(self.worker.next_event()).max(free_at), Duration::MAX),
         };
-        self.next_turn().min(application)
     }
 
-    fn next_turn(&self) -> Duration {
-        let is_due = self.is_woken || !self.received.is_empty();
-        let wants_block = self.replica.giving().is_some_and(|(_, has_room)| has_room);
-        let block =
-            self.giving.as_ref().filter(|_| wants_block).map_or(Duration::MAX, |(ready, _)| *ready);
-        self.free_at.max(if is_due { Duration::ZERO } else { self.replica.deadline().min(block) })
-    }
-
-    pub(super) fn step(
-        &mut self,
-        now: Duration,
-        network: &mut Network,
-        executed: &mut BTreeSet<u64>,
-    ) {
-        if !self.is_alive {
-            return;
+    /// Does the work that is due.
+    pub(super) fn step(&mut self, now: Duration, network: &mut Network, executed: &mut Executed) {
+        if let Some(kernel) = &mut self.kernel {
+            if kernel.deliver(now, &mut self.port, network) {
+                self.due_at = now;
+            }
+            self.schedule();
         }
-        if let Some((_, completion)) = self.executing.take_if(|(until, _)| *until <= now) {
-            self.replica.completed(now, completion);
-            self.replica.set_short_replies(self.application.replies_are_short());
-            self.replica.set_long_reply_bytes(self.application.long_reply_bytes());
-            self.is_woken = true;
-        }
-        if self.next_turn() <= now {
-            self.turn(now, network);
-        }
-        if self.executing.is_none() {
+        if self.next.1 <= now {
             self.execute(now, network, executed);
+            self.schedule();
+        }
+        if self.next.0 <= now {
+            match self.kernel.as_mut().and_then(|kernel| kernel.wake(now)) {
+                Some(awake) => (self.free_at, self.due_at) = (awake, awake),
+                None => self.turn(now, network),
+            }
+            self.schedule();
         }
     }
 
-    fn cost_of(&self, bytes: &[u8]) -> Duration {
-        let costs = &self.setup.costs;
-        costs.packet + costs.kilobyte * u32::try_from(bytes.len()).expect("a packet") / 1_000
-    }
-
+    /// One turn of the network half, in the order of `hovercraft/node/src/network.rs`.
     fn turn(&mut self, now: Duration, network: &mut Network) {
-        let mut until = now + self.setup.costs.turn;
-        for _ in 0..BURST {
-            let Some((not_before, packet)) = self.received.pop_front() else { break };
-            until += self.cost_of(&packet.bytes);
-            let Packet { from, is_multicast: group, ref bytes, .. } = packet;
-            self.replica.receive(now, &Arrival { from, group, not_before, bytes });
+        let (mut work, traffic) = (Work::default(), self.replica.traffic());
+        work.turns = 1;
+        let receive_time = self.receive(now, &mut work);
+        if let Some(completion) = self.completed.take() {
+            self.replica.completed(now, completion);
+            let long_bytes = self.worker.application.long_reply_bytes();
+            self.replica.set_long_reply_bytes(long_bytes);
+            self.replica.set_short_replies(long_bytes == 0);
+            self.replica.set_answers_hold_up(long_bytes > 0 && self.kernel.is_some());
         }
-        self.is_woken = self.carry_snapshots(now);
+        let has_carried = self.carry_snapshots(now);
         self.replica.end_burst(now);
         if self.replica.deadline() <= now {
             self.replica.tick(now);
         }
-        let mut packets: Vec<(SocketAddr, Vec<u8>)> = Vec::new();
-        while let Some(output) = self.replica.poll_output() {
-            match output {
-                Output::ToNodes { nodes, packet, .. } => {
-                    packets.extend(nodes.iter().map(|to| (address(to.number()), packet.to_vec())));
-                }
-                Output::ToClient { to, packet } => packets.push((to, packet.to_vec())),
-                Output::Command(command) => self.commands.push_back(command),
-            }
+        let earlier = self.worker.commands.len();
+        self.perform(&mut work);
+        let costs = &self.setup.costs;
+        let half = if self.leads() { &costs.leader } else { &costs.follower };
+        let performed = now + receive_time + half.time(&work);
+        self.worker.commands.range_mut(earlier..).for_each(|(ready, _)| *ready = performed);
+        // Time advances even if the costs are zero.
+        self.free_at = self.port.flush(performed, network).max(now + Duration::from_nanos(1));
+        self.busy += self.free_at.saturating_sub(now);
+        self.due_at =
+            if has_carried { now } else { self.replica.deadline().min(self.next_block()) };
+        if let Some(kernel) = &mut self.kernel {
+            kernel.lend(performed, &self.replica);
+            kernel.works(now, self.free_at, traffic != self.replica.traffic());
+            self.is_workers_turn = self.worker.next_event() <= self.free_at;
         }
-        for (to, bytes) in packets {
-            until += self.cost_of(&bytes);
-            network.send(until, self.place.into(), to, bytes);
-        }
-        self.free_at = until;
     }
 
-    fn execute(&mut self, now: Duration, network: &mut Network, executed: &mut BTreeSet<u64>) {
-        let command = self.commands.pop_front();
-        if command.is_none() && self.application.deadline().is_none_or(|due| due > now) {
-            return;
+    /// Feeds a burst to the replica. Returns the back end's CPU time.
+    fn receive(&mut self, now: Duration, work: &mut Work) -> Duration {
+        let mut count = |from, bytes: &[u8]| {
+            *(if is_client(from) { &mut work.requests } else { &mut work.messages }) += 1;
+            work.add_bytes(bytes.len());
+        };
+        if let Some(kernel) = &mut self.kernel {
+            kernel.recall(|kept| {
+                count(kept.from, kept.bytes);
+                self.replica.receive_kept(now, kept);
+            });
         }
-        let mut until = now;
-        if let Some(Command::Execute(execute)) = &command
-            && let Some(request) = Request::parse(&execute.body)
+        self.port.set_time(now);
+        self.port.receive(|arrival| {
+            let (from, not_before, bytes) = (arrival.from, arrival.not_before, arrival.bytes);
+            count(from, bytes);
+            let group = arrival.to != ArrivedAt::Own;
+            self.replica.receive(now, &Arrival { from, group, not_before, bytes });
+        })
+    }
+
+    fn perform(&mut self, work: &mut Work) {
+        while let Some(output) = self.replica.poll_output() {
+            self.destinations.clear();
+            let packet = match output {
+                Output::ToNodes { nodes, packet, .. } => {
+                    self.destinations.extend(nodes.iter().map(|to| address(to.number())));
+                    packet
+                }
+                Output::ToClient { to, packet } => {
+                    self.destinations.push(to);
+                    packet
+                }
+                Output::Command(command) => {
+                    work.commands += 1;
+                    self.worker.commands.push_back((Duration::MAX, command));
+                    continue;
+                }
+            };
+            work.packets += 1;
+            work.add_bytes(packet.len());
+            self.port.queue.send_all(&self.destinations, packet, &[]);
+        }
+    }
+
+    fn execute(&mut self, now: Duration, network: &mut Network, executed: &mut Executed) {
+        if let Some(finished) = self.worker.step((now, self.replica.heard_us()), network, executed)
         {
-            until += request.service_time;
-            executed.insert(request.tag);
+            let earlier = self.completed.map_or(0, |earlier| earlier.commands);
+            self.completed = Some(Completion { commands: earlier + finished.commands, ..finished });
+            self.due_at = now;
         }
-        let (heard, mut packets) = (self.replica.heard_us(), Vec::new());
-        let mut transmit = |to, head: &[u8], tail: &[u8]| packets.push((to, [head, tail].concat()));
-        match command {
-            Some(command) => self.application.handle(now, heard, command, &mut transmit),
-            None => self.application.tick(now, heard, &mut transmit),
-        }
-        for (to, bytes) in packets {
-            until += self.cost_of(&bytes);
-            network.send(until, self.place.into(), to, bytes);
-        }
-        self.executing = Some((until, self.application.take_completion()));
-        drop(self.application.take_replaced());
-        if let Some(taken) = self.application.take_snapshot() {
+        drop(self.worker.application.take_replaced());
+        if let Some(taken) = self.worker.application.take_snapshot() {
             self.giving = Some((now + self.setup.snapshot_delay, taken));
         }
+        if let Some(kernel) = &mut self.kernel {
+            kernel.works(now, self.worker.free_at, true);
+            self.is_workers_turn = self.worker.is_in_turn();
+        }
+    }
+
+    /// When the replica can get the next block of the snapshot that it gives.
+    fn next_block(&self) -> Duration {
+        let wants_block = |_: &_| self.replica.giving().is_some_and(|(_, has_room)| has_room);
+        self.giving.as_ref().filter(wants_block).map_or(Duration::MAX, |(ready, _)| *ready)
     }
 
     /// Does what a node's snapshot threads do, at no cost; whether anything moved.

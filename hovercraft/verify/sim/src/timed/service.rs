@@ -2,7 +2,9 @@
 
 use core::time::Duration;
 
-use r2p2::service::{Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes};
+use r2p2::service::{
+    ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes,
+};
 
 /// The front of a request. The rest is padding.
 #[derive(Clone, Copy, Debug)]
@@ -31,13 +33,41 @@ impl Request {
     }
 }
 
+/// The tags of the requests that any node has executed. Tags count from 0.
+#[derive(Debug, Default)]
+pub(super) struct Executed(Vec<bool>);
+
+impl Executed {
+    pub(super) fn insert(&mut self, tag: u64) {
+        self.0.resize(self.0.len().max(place_of(tag) + 1), false);
+        self.0[place_of(tag)] = true;
+    }
+
+    pub(super) fn contains(&self, tag: u64) -> bool {
+        self.0.get(place_of(tag)) == Some(&true)
+    }
+}
+
+pub(super) fn place_of(tag: u64) -> usize {
+    usize::try_from(tag).expect("a tag counts requests that are in memory")
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ballast(pub(super) usize);
 
 impl Service for Ballast {
-    fn execute(&mut self, _: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+    fn execute(&mut self, context: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        self.query(context, request, reply).unwrap_or(Outcome::Failed)
+    }
+
+    fn query(
+        &self,
+        _: &Context,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<Outcome, ChangesState> {
         reply.fill(0, Request::parse(request).map_or(0, |request| request.reply_bytes));
-        Outcome::Done
+        Ok(Outcome::Done)
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot> {

@@ -1,0 +1,181 @@
+//! Times each turn of a node's two halves, by replaying the packets that the node received.
+
+use std::collections::VecDeque;
+use std::hint::black_box;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use dataplane::clock::Clock;
+use figures::costs::Work;
+use hovercraft::command::Command;
+use hovercraft::outbox::Output;
+use hovercraft::trace::Trace;
+use r2p2::Instant;
+use raft_core::ids::NodeId;
+
+use super::Sample;
+use crate::machine::{Datagram, Machine};
+use crate::network::{Memory, Rerun};
+use crate::tape::Tape;
+use crate::world::{CLIENT, Shape, World};
+
+/// Batches for the warm-up, and again for the measurement.
+const BATCHES: u32 = 400;
+
+/// A node's default for `trace.events`.
+const TRACE_EVENTS: usize = 16_384;
+
+/// The node that is measured.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Role {
+    Leader,
+    Follower,
+}
+
+/// The turns of one node.
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    pub network: Vec<Sample>,
+    pub application: Vec<Sample>,
+    /// The requests that the cluster served meanwhile.
+    pub requests: u32,
+}
+
+/// Measures one node of a cluster. Each turn counts with its fastest of `rounds` replays.
+pub(super) fn measure(shape: Shape, role: Role, rounds: u32) -> Result<Turns> {
+    let mut world = World::<Memory>::start(shape)?;
+    world.run(BATCHES.into(), None)?;
+    if let Role::Follower = role {
+        // The world records the node in this field.
+        world.leader = (world.leader + 1) % world.machines.len();
+    }
+    let first = world.machines[world.leader].clone();
+    let (mut warm, mut measured) = (Tape::default(), Tape::default());
+    world.run(BATCHES.into(), Some(&mut warm))?;
+    world.run(BATCHES.into(), Some(&mut measured))?;
+    let executed = world.machines[world.leader].application.counters.executed;
+    drop(world);
+    let rerun = Rerun { first: &first, warm: &warm, measured: &measured };
+    let mut best = Turns { requests: BATCHES * u32::try_from(shape.batch)?, ..Turns::default() };
+    for _ in 0..rounds {
+        let mut replay = Replay::new(rerun.machine(), shape);
+        replay.run(rerun.warm);
+        let turns = replay.run(rerun.measured);
+        let again = replay.machine.application.counters.executed;
+        ensure!(again == executed, "a replay executed {again} writes instead of {executed}");
+        keep_fastest(&mut best.network, turns.network);
+        keep_fastest(&mut best.application, turns.application);
+    }
+    Ok(best)
+}
+
+fn keep_fastest(best: &mut Vec<Sample>, samples: Vec<Sample>) {
+    if best.is_empty() {
+        return *best = samples;
+    }
+    for ((_, best), (_, time)) in best.iter_mut().zip(samples) {
+        *best = time.min(*best);
+    }
+}
+
+/// A copy of a node, with tracing enabled as in a real one.
+struct Replay {
+    machine: Machine,
+    commands: VecDeque<Command>,
+    reply_bytes: usize,
+    clock: Clock,
+}
+
+impl Replay {
+    fn new(mut machine: Machine, shape: Shape) -> Self {
+        if let Some(id) = NodeId::new(1) {
+            machine.replica.set_trace(Trace::new(TRACE_EVENTS, id, 0));
+            machine.application.set_trace(Trace::new(TRACE_EVENTS, id, 1));
+        }
+        let commands = VecDeque::with_capacity(1 << 12);
+        Self { machine, commands, reply_bytes: shape.reply, clock: Clock::start() }
+    }
+
+    /// Each interval includes one reading of the clock, as each turn of a real node does.
+    fn run(&mut self, tape: &Tape) -> Turns {
+        let mut turns = Turns::default();
+        for (now, packets) in tape.turns() {
+            let begin = self.clock.now();
+            let network = self.network_turn(now, packets);
+            let handed_over = self.clock.now();
+            let application = self.application_turn(now);
+            let executed = self.clock.now();
+            let mut time = handed_over.saturating_sub(begin);
+            if let Some(work) = application {
+                let completion = self.machine.application.take_completion();
+                self.machine.replica.completed(now, completion);
+                time += self.clock.now().saturating_sub(executed);
+                turns.application.push((work, executed.saturating_sub(handed_over)));
+            }
+            turns.network.push((network, time.max(Duration::from_nanos(1))));
+        }
+        turns
+    }
+
+    fn network_turn<'a>(
+        &mut self,
+        now: Instant,
+        packets: impl Iterator<Item = Datagram<'a>>,
+    ) -> Work {
+        let mut work = Work::default();
+        work.turns = 1;
+        for datagram in packets {
+            *(if datagram.from == CLIENT { &mut work.requests } else { &mut work.messages }) += 1;
+            work.add_bytes(datagram.bytes.len());
+            self.machine.take(now, datagram);
+        }
+        let replica = &mut self.machine.replica;
+        replica.end_burst(now);
+        if replica.deadline() <= now {
+            replica.tick(now);
+        }
+        replica.take_commands(&mut self.commands);
+        while let Some(output) = replica.poll_output() {
+            match output {
+                Output::ToNodes { packet, .. } | Output::ToClient { packet, .. } => {
+                    work.packets += 1;
+                    work.add_bytes(packet.len());
+                }
+                Output::Command(command) => self.commands.push_back(command),
+            }
+        }
+        work.commands = u32::try_from(self.commands.len()).unwrap_or(u32::MAX);
+        work
+    }
+
+    /// Times each execution separately, as a node does for a service that takes a microsecond or more.
+    fn application_turn(&mut self, now: Instant) -> Option<Work> {
+        let (heard, application) = (self.machine.replica.heard_us(), &mut self.machine.application);
+        if self.commands.is_empty() && application.deadline().is_none() {
+            return None;
+        }
+        let (mut work, mut packets) = (Work::default(), 0);
+        let mut transmit = |_, head: &[u8], payload: &[u8]| {
+            packets += 1;
+            black_box((head, payload));
+        };
+        for command in &self.commands {
+            match command {
+                Command::Execute(execute) => {
+                    work.add_bytes(self.reply_bytes);
+                    application.handle_execute(now, heard, execute, &mut transmit);
+                }
+                other => application.handle(now, heard, other.clone(), &mut transmit),
+            }
+            work.commands += 1;
+            black_box(self.clock.now());
+            application.handled(now);
+        }
+        self.commands.clear();
+        if application.deadline().is_some_and(|deadline| deadline <= now) {
+            application.tick(now, heard, &mut transmit);
+        }
+        (work.turns, work.packets) = (1, packets);
+        Some(work)
+    }
+}

@@ -1,0 +1,97 @@
+//! A node's application half. Like the real one, it executes commands in turns and flushes its replies after each turn.
+
+use core::time::Duration;
+use std::collections::VecDeque;
+
+use dataplane::backend::Queue as _;
+use figures::costs::{Half, Work};
+use hovercraft::application::Application;
+use hovercraft::command::{Command, Completion};
+
+use super::network::Network;
+use super::port::Port;
+use super::service::{Ballast, Executed, Request};
+
+/// The limits of a turn in `hovercraft/node/src/application.rs`.
+const BURST: usize = 32;
+const TURN_MAX: Duration = Duration::from_micros(50);
+
+pub(super) struct Worker {
+    pub(super) application: Application<Ballast>,
+    /// Each command with the time at which the network half has written it.
+    pub(super) commands: VecDeque<(Duration, Command)>,
+    pub(super) free_at: Duration,
+    pub(super) busy: Duration,
+    costs: Half,
+    port: Port,
+    /// When the current turn began, and the commands that it has started.
+    turn: Option<(Duration, usize)>,
+    /// The report that is due at `free_at`.
+    executing: Option<Completion>,
+}
+
+impl Worker {
+    pub(super) fn new(application: Application<Ballast>, costs: Half, port: Port) -> Self {
+        let (commands, free_at, busy) = Default::default();
+        Self { application, commands, free_at, busy, costs, port, turn: None, executing: None }
+    }
+
+    pub(super) fn is_in_turn(&self) -> bool {
+        self.turn.is_some()
+    }
+
+    pub(super) fn next_event(&self) -> Duration {
+        if self.is_in_turn() {
+            return self.free_at;
+        }
+        let command = self.commands.front().map(|(ready, _)| *ready);
+        let due = command.into_iter().chain(self.application.deadline()).min();
+        due.unwrap_or(Duration::MAX).max(self.free_at)
+    }
+
+    /// Starts the next command, or ends the turn. Returns the report of the command that has just finished.
+    pub(super) fn step(
+        &mut self,
+        (now, heard_us): (Duration, u64),
+        network: &mut Network,
+        executed: &mut Executed,
+    ) -> Option<Completion> {
+        let finished = self.executing.take();
+        let (mut work, mut packets, mut until) = (Work::default(), 0, now);
+        work.turns = self.turn.is_none().into();
+        let (begin, started) = self.turn.take().unwrap_or((now, 0));
+        let goes_on = started < BURST && now <= begin + TURN_MAX;
+        self.port.set_time(now);
+        let mut transmit = |to, head: &[u8], tail: &[u8]| {
+            packets += 1;
+            self.port.queue.send(to, head, tail);
+        };
+        if let Some((_, command)) = self.commands.pop_front_if(|(at, _)| goes_on && *at <= now) {
+            if let Command::Execute(execute) = &command
+                && let Some(request) = Request::parse(&execute.body)
+            {
+                until += request.service_time;
+                work.add_bytes(request.reply_bytes);
+                executed.insert(request.tag);
+            }
+            work.commands = 1;
+            self.application.handle(now, heard_us, command, &mut transmit);
+            self.executing = Some(self.application.take_completion());
+            self.turn = Some((begin, started + 1));
+        } else {
+            if self.application.deadline().is_some_and(|due| due <= now) {
+                self.application.tick(now, heard_us, &mut transmit);
+            }
+            self.application.end_turn(now, &mut transmit);
+        }
+        work.packets = packets;
+        until += self.costs.time(&work);
+        if !self.is_in_turn() || self.port.is_full() {
+            until = self.port.flush(until, network);
+        }
+        self.busy += until.saturating_sub(now);
+        // Time advances even if the costs are zero.
+        self.free_at = until.max(now + Duration::from_nanos(1));
+        finished
+    }
+}

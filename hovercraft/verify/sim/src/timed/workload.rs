@@ -1,0 +1,105 @@
+//! What clients send, and when.
+
+use core::time::Duration;
+
+use r2p2::header::Policy;
+
+use super::service::Request;
+use crate::random::Random;
+
+/// A YCSB record as Redis sends it: ten fields of 100 bytes, with their names and framing.
+const RECORD_BYTES: usize = 1_205;
+
+/// A call of the scan function, and what a call of the insert function adds to its record.
+const CALL_BYTES: usize = 70;
+
+/// The requests that clients send.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Workload {
+    /// Arrivals per second; zero for a closed loop.
+    pub rate: u32,
+    /// Whether arrivals are evenly spaced. Otherwise they are a Poisson process.
+    pub is_paced: bool,
+    /// Requests that each client has open, at most. A closed loop keeps that many open.
+    pub open: usize,
+    /// The application thread's time for each.
+    pub service_time: Duration,
+    /// Bytes of each, at least 24.
+    pub request_bytes: usize,
+    /// Bytes of each reply.
+    pub reply_bytes: usize,
+    /// How requests differ from each other.
+    pub mix: Mix,
+}
+
+/// How the requests of a [`Workload`] differ.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Mix {
+    /// Equal writes.
+    Writes,
+    /// Reads and writes of equal size.
+    Bimodal {
+        /// The fraction of requests that take ten times the service time.
+        slow_share: f64,
+        /// The fraction of requests that are reads.
+        reads: f64,
+    },
+    /// YCSB-E: 95 % scans of 1 to 10 records, and 5 % inserts. It replaces the workload's sizes and service time.
+    YcsbE {
+        /// The time of a scan without its records.
+        scan: Duration,
+        /// The time of each record in a scan.
+        record: Duration,
+        /// The time of an insert.
+        insert: Duration,
+    },
+}
+
+impl Default for Workload {
+    fn default() -> Self {
+        Self {
+            rate: 0,
+            is_paced: false,
+            open: 4_096,
+            service_time: Duration::from_micros(1),
+            request_bytes: 24,
+            reply_bytes: 8,
+            mix: Mix::Writes,
+        }
+    }
+}
+
+impl Workload {
+    /// The time until the next arrival of an open loop.
+    pub(super) fn draw_gap(&self, random: &mut Random) -> Duration {
+        let in_means = if self.is_paced { 1.0 } else { -random.fraction().ln() };
+        Duration::from_secs_f64(in_means / f64::from(self.rate))
+    }
+
+    /// The next request's policy and body.
+    pub(super) fn draw_request(&self, tag: u64, random: &mut Random) -> (Policy, Vec<u8>) {
+        let (is_read, service_time, request_bytes, reply_bytes) = match self.mix {
+            Mix::Writes => (false, self.service_time, self.request_bytes, self.reply_bytes),
+            Mix::Bimodal { slow_share, reads } => {
+                let time = self.service_time * if random.fraction() <= slow_share { 10 } else { 1 };
+                (random.fraction() <= reads, time, self.request_bytes, self.reply_bytes)
+            }
+            Mix::YcsbE { insert, .. } if random.chance(5) => {
+                (false, insert, CALL_BYTES + RECORD_BYTES, 4)
+            }
+            Mix::YcsbE { scan, record, .. } => {
+                let records = u8::try_from(random.below(10) + 1).expect("at most ten");
+                (
+                    true,
+                    scan + record * records.into(),
+                    CALL_BYTES,
+                    RECORD_BYTES * usize::from(records),
+                )
+            }
+        };
+        let policy = if is_read { Policy::ReplicatedRead } else { Policy::Replicated };
+        (policy, Request { tag, service_time, reply_bytes }.encode(request_bytes))
+    }
+}
