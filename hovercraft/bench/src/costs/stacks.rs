@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dataplane::backend::Queue;
+use dataplane::clock::Clock;
 use dataplane::udp::{Udp, UdpConfig};
 use figures::costs::{Stack, Transfer};
 
@@ -49,28 +50,27 @@ pub(super) fn measure<Q: Queue>(
     (receiver, to): (&mut Q, SocketAddr),
     carry: &mut dyn FnMut(),
 ) -> Result<Stack> {
+    let timer = Clock::start();
+    let since = |begin| timer.now().saturating_sub(begin);
     let bursts = [(1, SHORT), (BURST, SHORT), (BURST, LONG)];
     let payload = [0; LONG as usize + BURST as usize];
     let (mut sends, mut receives, mut clock) = <([Vec<_>; 3], [Vec<_>; 3], Vec<_>)>::default();
     for (at, (count, bytes)) in bursts.into_iter().enumerate().cycle().take(3 * SAMPLES) {
-        let begin = Instant::now();
+        let begin = timer.now();
         for extra in 0..usize::from(count) {
             // Datagrams of equal length would pass through the kernel as one.
             sender.send(to, &payload[..usize::from(bytes) + extra], &[]);
         }
         sender.flush();
-        sends[at].push(begin.elapsed());
+        sends[at].push(since(begin));
         carry();
-        let (begin, mut received) = (Instant::now(), 0);
+        let (begin, mut received) = (timer.now(), 0);
         while received < count.into() {
             received += receiver.receive(&mut |_| ());
-            ensure!(
-                received >= count.into() || begin.elapsed() < PATIENCE,
-                "{to} receives nothing"
-            );
+            ensure!(received >= count.into() || since(begin) < PATIENCE, "{to} receives nothing");
         }
-        receives[at].push(begin.elapsed());
-        clock.push(Instant::now().elapsed());
+        receives[at].push(since(begin));
+        clock.push(since(timer.now()));
     }
     let clock = median_ns(clock);
     let mut stack = Stack::default();
@@ -94,6 +94,8 @@ fn solve([one, short, long]: [f64; 3]) -> Transfer {
 pub(super) fn wake_up(stack: &Stack) -> Result<u32> {
     let (mut near, mut far) = (socket()?, socket()?);
     let (to_near, to_far, is_over) = (near.own(), far.own(), AtomicBool::new(false));
+    let timer = Clock::start();
+    let since = |begin| timer.now().saturating_sub(begin);
     let times = thread::scope(|scope| {
         scope.spawn(|| {
             while !is_over.load(Relaxed) {
@@ -103,11 +105,11 @@ pub(super) fn wake_up(stack: &Stack) -> Result<u32> {
             }
         });
         let sample = |_| {
-            let (begin, cpu) = (Instant::now(), measure::thread_cpu());
+            let (begin, cpu) = (timer.now(), measure::thread_cpu());
             for _ in 0..ROUND_TRIPS {
                 send_short(&mut near, to_far);
                 while !sleep_and_receive(&mut near) {
-                    ensure!(begin.elapsed() < PATIENCE, "{to_far} does not answer");
+                    ensure!(since(begin) < PATIENCE, "{to_far} does not answer");
                 }
             }
             Ok(measure::thread_cpu().saturating_sub(cpu) / ROUND_TRIPS)
