@@ -11,6 +11,7 @@
 #   --hosts A,B,C --admin A,B,C --port PCI [--cores 2-3]
 #                     run no benchmark. Write a cluster.ron for DPDK nodes on these machines to the current directory,
 #                     and print the commands to run on each machine. The script does not start remote nodes.
+#                     `hovercraft-lab figures --hosts` runs the papers' experiments over ssh (docs/guide/papers.md).
 #
 # Needs a Rust toolchain, jq and perl. Instruction counts need valgrind, and the DPDK step needs libdpdk-dev.
 # HOVERCRAFT_PROGRAMS=DIRECTORY works like --built, with the programs in that directory.

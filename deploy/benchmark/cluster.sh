@@ -78,5 +78,8 @@ Do the same with mode raft, and unreplicated with the first member alone. Then, 
   deploy/host.sh undo
 
 Core $network and the next must be on the NIC's NUMA node. \`doctor\` and \`host.sh\` warn if they are not.
+
+To run the papers' experiments on these machines with one command, see \`hovercraft-lab figures --hosts\` in
+docs/guide/papers.md.
 END
 }

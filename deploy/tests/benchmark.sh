@@ -141,6 +141,7 @@ said 'no archive written: these names or addresses of this machine remain in the
     "$here/../benchmark.sh" $hosts --cores 4-5 >"$work/said" 2>&1 || fail 'no commands'
     said '10.0.0.3:        target/release/hovercraft-node --dpdk -l 4-5 -a 0000:05:00.0 -- --config cluster.ron --id 3'
     said 'deploy/host.sh apply --device 0000:05:00.0 --cores 4-5'
+    said 'hovercraft-lab figures --hosts'
     grep -qF '(id: 2, data: "10.0.0.2:8000", admin: "10.1.0.2:9000"),' cluster.ron || fail cluster.ron
     # shellcheck disable=SC2086
     ! "$here/../benchmark.sh" $hosts >"$work/said" 2>&1 || fail 'a file was written over'

@@ -5,6 +5,7 @@
 //!      ├> chaos ───> draw, change (with hovercraft-ctl), load, evidence, memory, summary
 //!      ├> soak ────> load, action, network (packet loss and link failures in the kernel)
 //!      ├> bench ───> floor (a UDP echo as the baseline)
+//!      ├> figures ─> papers (the simulator, or processes in namespaces or over ssh)
 //!      ├> action ──> faults (packet faults in the switch), disks (simulated power cuts)
 //!      └──────────> cluster ──> network (namespaces or loopback), state (files), admin (HTTP requests to nodes)
 //!                    ├────────────> process, ffi (system calls)
@@ -35,6 +36,7 @@ pub mod inproc;
 pub mod kernel;
 pub mod load;
 pub mod network;
+pub mod papers;
 pub mod process;
 pub mod redis;
 pub mod report;

@@ -20,7 +20,7 @@ use hovercraft_lab::state::MARK;
 use hovercraft_lab::torment;
 use hovercraft_lab::torment::draw::{ALL, OF_DISKS};
 use hovercraft_lab::{
-    bench, disks, ffi, floor, inproc, network, redis, run, slowdown, soak, status,
+    bench, disks, ffi, floor, inproc, network, papers, redis, run, slowdown, soak, status,
 };
 #[cfg(feature = "dpdk")]
 use hovercraft_node::Services;
@@ -31,9 +31,10 @@ use crate::plan::{SWITCH, load_program, plan, sibling_program};
 const EXIT_STATUS: &str = "\
 Exit status:
   0      success
-  1      the command failed, or a check of `run`, `chaos`, `soak` or `bench --failures` did not pass
+  1      the command failed, or a check of `run`, `chaos`, `soak` or `bench --failures` did not pass,
+         or an experiment of `figures` failed
   2      usage error
-  128+N  `run` was interrupted by signal N (an interrupted `soak` exits with 130)
+  128+N  `run` or `figures` was interrupted by signal N (an interrupted `soak` exits with 130)
 `exec` exits with the status of its command.";
 
 /// Start, test and benchmark HovercRaft clusters on this machine.
@@ -55,6 +56,7 @@ enum AnyCommand {
     #[command(flatten)]
     Released(Box<Command>),
     Soak(soak::Options),
+    Figures(papers::Options),
 }
 
 fn main() -> ExitCode {
@@ -80,6 +82,7 @@ fn dispatch(
     let command = match command {
         AnyCommand::Released(command) => *command,
         AnyCommand::Soak(options) => return soak(&name, &options),
+        AnyCommand::Figures(options) => return papers::run(&options),
     };
     match command {
         Command::Up(options) => up(&name, &options)?,

@@ -8,6 +8,7 @@ mod documented;
 mod faults;
 mod kernel;
 mod output;
+mod papers;
 mod quickstart;
 mod redis;
 mod signals;

@@ -87,6 +87,19 @@ impl Namespaces {
         self.run_in(CLIENTS + usize::from(host), Command::new("tc").args(["-batch", "-"]), &qdisc)
     }
 
+    /// Makes a host's link behave like an Ethernet link of this rate, in both directions.
+    ///
+    /// The overhead is the preamble, the checksum and the gap between frames. The queue holds 400 kB.
+    pub(crate) fn emulate_link(&self, host: u8, megabits: u32) -> anyhow::Result<()> {
+        let ends =
+            [(OUTER, format!("{UPLINK}{host}")), (CLIENTS + usize::from(host), "eth0".to_owned())];
+        ends.into_iter().try_for_each(|(index, device)| {
+            let shape = format!("rate {megabits}mbit burst 6000 limit 400000 overhead 24 mpu 84");
+            let qdisc = format!("qdisc add dev {device} root tbf {shape}\n");
+            self.run_in(index, Command::new("tc").args(["-batch", "-"]), &qdisc)
+        })
+    }
+
     /// Installs a rule at each hook, all in one transaction.
     fn filter(&self, index: usize, table: &str, rules: &[(&str, &str)]) -> anyhow::Result<()> {
         let chain = |(hook, rule): &(&str, &str)| {
