@@ -12,6 +12,8 @@
 use core::net::SocketAddr;
 use core::time::Duration;
 
+use crate::timestamps::{Timestamp, Timestamps};
+
 /// A monotonic point in time, measured from the start of the back end's clock.
 pub type Instant = Duration;
 
@@ -93,6 +95,20 @@ pub trait Queue: Send {
     /// may return to its default after a few seconds.
     fn stamp_arrivals(&mut self) {}
 
+    /// Enables receive timestamps for [`Self::receive_timestamped`], and returns the best source that is in use. This
+    /// may block for a moment.
+    fn enable_timestamps(&mut self) -> Timestamps {
+        Timestamps::User
+    }
+
+    /// Like [`Self::receive`], and passes each packet's receive timestamp if it has one.
+    fn receive_timestamped(
+        &mut self,
+        take: &mut dyn FnMut(Arrival<'_>, Option<Timestamp>),
+    ) -> usize {
+        self.receive(&mut |arrival| take(arrival, None))
+    }
+
     /// The packet counts. This may make system calls, so do not call it in every loop iteration.
     fn counters(&self) -> BackendCounters;
 
@@ -131,6 +147,17 @@ impl<Q: Queue + ?Sized> Queue for Box<Q> {
 
     fn stamp_arrivals(&mut self) {
         (**self).stamp_arrivals();
+    }
+
+    fn enable_timestamps(&mut self) -> Timestamps {
+        (**self).enable_timestamps()
+    }
+
+    fn receive_timestamped(
+        &mut self,
+        take: &mut dyn FnMut(Arrival<'_>, Option<Timestamp>),
+    ) -> usize {
+        (**self).receive_timestamped(take)
     }
 
     fn counters(&self) -> BackendCounters {

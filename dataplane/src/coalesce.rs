@@ -28,12 +28,14 @@
 //! - S3. Long packets, and packets that a standard R2P2 program may receive, are never coalesced.
 //! - S4. The reply to a probe is never longer than the probe. A peer is probed at most ten times per second.
 
+use core::cell::Cell;
 use core::net::SocketAddr;
 use core::time::Duration;
 
 use crate::backend::{Arrival, ArrivedAt, BackendCounters, Instant, Queue};
 use crate::peer_cache::PeerCache;
 use crate::pieces::is_standard_r2p2;
+use crate::timestamps::{Timestamp, Timestamps};
 
 mod probes;
 mod shared;
@@ -235,37 +237,16 @@ impl<Q: Queue> Coalescing<Q> {
         }
     }
 
-    /// Handles the probes of a burst.
-    #[cold]
-    fn answer(&mut self) {
-        while let Some((from, probe)) = self.came.pop() {
-            let (said, answer) = self.probes.take(from, probe);
-            if let (true, SocketAddr::V4(from)) = (said, from) {
-                self.takes.set(self.queue.now(), from, true);
-                self.asking.look_at = Instant::ZERO;
-            }
-            if let Some(answer) = answer {
-                self.queue.send(from, answer, &[]);
-            }
-        }
-        self.queue.flush();
-    }
-}
-
-impl<Q: Queue> Queue for Coalescing<Q> {
-    fn now(&self) -> Instant {
-        self.queue.now()
-    }
-
-    fn receive(&mut self, take: &mut dyn FnMut(Arrival<'_>)) -> usize {
-        self.receive_each(|arrival| take(*arrival))
-    }
-
-    #[inline]
-    fn receive_each(&mut self, mut take: impl FnMut(&Arrival<'_>)) -> usize {
+    /// Reads a burst with `read`, and passes the packets of each datagram to `take`.
+    #[inline(always)]
+    fn unpack(
+        &mut self,
+        read: impl FnOnce(&mut Q, &mut dyn FnMut(Arrival<'_>)) -> usize,
+        mut take: impl FnMut(&Arrival<'_>),
+    ) -> usize {
         let Self { queue, came, more_received, .. } = self;
         let mut handed_up = 0;
-        queue.receive(&mut |mut arrival| {
+        read(queue, &mut |mut arrival| {
             if !is_shared(arrival.bytes) {
                 handed_up += 1;
                 return take(&arrival);
@@ -296,6 +277,37 @@ impl<Q: Queue> Queue for Coalescing<Q> {
         }
         self.received += handed_up as u64;
         handed_up
+    }
+
+    /// Handles the probes of a burst.
+    #[cold]
+    fn answer(&mut self) {
+        while let Some((from, probe)) = self.came.pop() {
+            let (said, answer) = self.probes.take(from, probe);
+            if let (true, SocketAddr::V4(from)) = (said, from) {
+                self.takes.set(self.queue.now(), from, true);
+                self.asking.look_at = Instant::ZERO;
+            }
+            if let Some(answer) = answer {
+                self.queue.send(from, answer, &[]);
+            }
+        }
+        self.queue.flush();
+    }
+}
+
+impl<Q: Queue> Queue for Coalescing<Q> {
+    fn now(&self) -> Instant {
+        self.queue.now()
+    }
+
+    fn receive(&mut self, take: &mut dyn FnMut(Arrival<'_>)) -> usize {
+        self.receive_each(|arrival| take(*arrival))
+    }
+
+    #[inline]
+    fn receive_each(&mut self, take: impl FnMut(&Arrival<'_>)) -> usize {
+        self.unpack(|queue, take| queue.receive(take), take)
     }
 
     #[inline]
@@ -330,6 +342,27 @@ impl<Q: Queue> Queue for Coalescing<Q> {
 
     fn stamp_arrivals(&mut self) {
         self.queue.stamp_arrivals();
+    }
+
+    fn enable_timestamps(&mut self) -> Timestamps {
+        self.queue.enable_timestamps()
+    }
+
+    /// All packets of a datagram have its timestamp.
+    fn receive_timestamped(
+        &mut self,
+        take: &mut dyn FnMut(Arrival<'_>, Option<Timestamp>),
+    ) -> usize {
+        let current = Cell::new(None);
+        self.unpack(
+            |queue, unpack| {
+                queue.receive_timestamped(&mut |arrival, stamp| {
+                    current.set(stamp);
+                    unpack(arrival);
+                })
+            },
+            |arrival| take(*arrival, current.get()),
+        )
     }
 
     /// A lost datagram counts as one dropped packet, however many packets it contained.

@@ -43,6 +43,12 @@ pub fn interface_towards(to: IpAddr) -> Option<String> {
     interface_of(source_towards(SocketAddr::new(to, DISCARD)).ok()?)
 }
 
+/// The index of the interface's PTP hardware clock, if the interface already takes a timestamp of every received packet.
+pub(crate) fn hardware_clock(socket: BorrowedFd<'_>, name: &str) -> Option<u32> {
+    ffi::stamps_all_packets(socket, name).ok().filter(|&all| all)?;
+    ffi::clock_index(socket, name).ok()?.try_into().ok()
+}
+
 /// Any port works, because nothing is sent.
 const DISCARD: u16 = 9;
 

@@ -36,6 +36,7 @@ pub mod pieces;
 pub mod processors;
 pub mod sim;
 mod sync;
+pub mod timestamps;
 pub mod udp;
 #[cfg(feature = "xdp")]
 pub mod xdp;

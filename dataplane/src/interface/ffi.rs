@@ -113,6 +113,37 @@ pub(super) fn driver(socket: BorrowedFd<'_>, name: &str) -> io::Result<(String, 
     Ok((text(&info.driver), text(&info.bus)))
 }
 
+/// Whether an interface is configured to take a hardware timestamp of every received packet. This changes nothing.
+pub(super) fn stamps_all_packets(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
+    let mut config = libc::hwtstamp_config { flags: 0, tx_type: 0, rx_filter: 0 };
+    let mut request = request_for(name);
+    request.ifr_ifru.ifru_data = (&raw mut config).cast();
+    // SAFETY: the kernel reads the name, and writes a `hwtstamp_config` to `config`. Both outlive the call.
+    if unsafe { libc::ioctl(socket.as_raw_fd(), SIOCGHWTSTAMP, &raw mut request) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(config.rx_filter.cast_unsigned() == libc::HWTSTAMP_FILTER_ALL)
+}
+
+/// The index of an interface's PTP hardware clock, or -1 if it has none.
+pub(super) fn clock_index(socket: BorrowedFd<'_>, name: &str) -> io::Result<i32> {
+    let mut info = [0_i32; 11];
+    info[0] = ETHTOOL_GET_TS_INFO;
+    let mut request = request_for(name);
+    request.ifr_ifru.ifru_data = info.as_mut_ptr().cast();
+    // SAFETY: the kernel reads the name, and writes at most a `struct ethtool_ts_info` (eleven integers) to `info`.
+    // Both outlive the call.
+    if unsafe { libc::ioctl(socket.as_raw_fd(), SIOCETHTOOL, &raw mut request) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // `phc_index`.
+    Ok(info[2])
+}
+
+/// include/uapi/linux/sockios.h and ethtool.h.
+const SIOCGHWTSTAMP: libc::Ioctl = 0x89b1;
+const ETHTOOL_GET_TS_INFO: i32 = 0x41;
+
 /// The Ethernet address of an interface, by its name.
 #[cfg(feature = "xdp")]
 pub(super) fn mac(socket: BorrowedFd<'_>, name: &str) -> io::Result<[u8; 6]> {

@@ -37,6 +37,8 @@ pub(super) struct Received {
     pub(super) each: usize,
     /// The kernel's wall-clock receive timestamp, if timestamps are enabled.
     pub(super) stamp: Option<Duration>,
+    /// The NIC's receive timestamp on its own clock, if timestamps are enabled and the NIC takes them.
+    pub(super) hardware_stamp: Option<Duration>,
 }
 
 /// The payload of `SCM_TIMESTAMPING`: the software timestamp, an unused one, and the hardware timestamp.
@@ -133,9 +135,10 @@ impl Inbox {
             let address = Ipv4Addr::from(u32::from_be(name.sin_addr.s_addr));
             let len = usize::try_from(message.msg_len).unwrap_or(BATCH_MAX).min(BATCH_MAX);
             // SAFETY: the kernel has written `msg_controllen` bytes to the control buffer, whose pointer `new` set.
-            let (each, stamp) = unsafe { metadata_of(&message.msg_hdr) };
+            let (each, [stamp, hardware_stamp]) = unsafe { metadata_of(&message.msg_hdr) };
             let from = SocketAddrV4::new(address, u16::from_be(name.sin_port)).into();
-            *received = Received { from, len, each: each.unwrap_or(BATCH_MAX), stamp };
+            *received =
+                Received { from, len, each: each.unwrap_or(BATCH_MAX), stamp, hardware_stamp };
             message.msg_hdr.msg_namelen = length_of::<libc::sockaddr_in>();
             message.msg_hdr.msg_controllen = CONTROL;
         }
@@ -157,13 +160,13 @@ impl Drop for Inbox {
     }
 }
 
-/// Reads the GRO segment size and the timestamp from the control messages, if present.
+/// Reads the GRO segment size and the software and hardware timestamps from the control messages, if present.
 ///
 /// # Safety
 ///
 /// `header` must have a control buffer of `msg_controllen` bytes that the kernel has written.
-unsafe fn metadata_of(header: &libc::msghdr) -> (Option<usize>, Option<Duration>) {
-    let (mut each, mut stamp) = (None, None);
+unsafe fn metadata_of(header: &libc::msghdr) -> (Option<usize>, [Option<Duration>; 2]) {
+    let (mut each, mut stamps) = (None, [None; 2]);
     // SAFETY: the caller guarantees a complete and aligned buffer. Each message is read only within its own length.
     unsafe {
         let mut next = libc::CMSG_FIRSTHDR(header);
@@ -179,18 +182,21 @@ unsafe fn metadata_of(header: &libc::msghdr) -> (Option<usize>, Option<Duration>
                     each = usize::try_from(length).ok().filter(|&length| length > 0);
                 }
                 (libc::SOL_SOCKET, libc::SCM_TIMESTAMPING) if has(size_of::<Times>()) => {
-                    let [software, ..] = data.cast::<Times>().read_unaligned();
-                    let seconds =
-                        u64::try_from(software.tv_sec).ok().filter(|&seconds| seconds > 0);
-                    let nanoseconds = u32::try_from(software.tv_nsec).ok();
-                    stamp = seconds.zip(nanoseconds).map(|(s, ns)| Duration::new(s, ns));
+                    let [software, _, hardware] = data.cast::<Times>().read_unaligned();
+                    stamps = [stamp_of(software), stamp_of(hardware)];
                 }
                 _ => {}
             }
             next = libc::CMSG_NXTHDR(header, next);
         }
     }
-    (each, stamp)
+    (each, stamps)
+}
+
+/// The kernel writes zero for a timestamp that it does not have.
+fn stamp_of(time: libc::timespec) -> Option<Duration> {
+    let seconds = u64::try_from(time.tv_sec).ok().filter(|&seconds| seconds > 0)?;
+    Some(Duration::new(seconds, time.tv_nsec.try_into().ok()?))
 }
 
 /// Enables or disables UDP GRO (Linux 5.0). It delivers consecutive packets of one sender and one length as a batch.
@@ -219,8 +225,11 @@ fn set(
 
 /// Enables software receive timestamps. `SO_TIMESTAMPING` omits the timestamp if the kernel has none, whereas
 /// `SO_TIMESTAMP` would substitute the time of the read.
+///
+/// Hardware timestamps are reported too if the NIC takes them. The option does not configure the NIC.
 pub(super) fn stamp(socket: BorrowedFd<'_>) -> io::Result<()> {
-    let flags = libc::SOF_TIMESTAMPING_RX_SOFTWARE | libc::SOF_TIMESTAMPING_SOFTWARE;
+    let software = libc::SOF_TIMESTAMPING_RX_SOFTWARE | libc::SOF_TIMESTAMPING_SOFTWARE;
+    let flags = software | libc::SOF_TIMESTAMPING_RX_HARDWARE | libc::SOF_TIMESTAMPING_RAW_HARDWARE;
     set(socket, (libc::SOL_SOCKET, libc::SO_TIMESTAMPING), flags.cast_signed())
 }
 

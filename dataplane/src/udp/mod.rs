@@ -44,9 +44,11 @@ mod open;
 mod passing;
 mod receive;
 mod stamps;
+mod timestamping;
 mod transmit;
 mod waker;
 
+use core::cell::Cell;
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -61,16 +63,18 @@ pub use open::{BufferSizes, UdpConfig};
 pub use passing::Passing;
 pub use waker::Waker;
 
-use self::ffi::Readiness;
+use self::ffi::{Readiness, Received};
 use self::long::Long;
 use self::receive::{Inbox, Receiver};
 use self::stamps::Times;
+use self::timestamping::Timestamping;
 use self::transmit::Outbox;
 use crate::backend::{Arrival, BackendCounters, Instant, Queue};
 use crate::clock::Clock;
 use crate::error::BackendError;
 pub use crate::interface::{interface_of, interface_towards, link_is_up, path_mtu, source_towards};
 pub use crate::limits::GROUPS_MAX;
+use crate::timestamps::{Timestamp, Timestamps};
 
 /// The maximum number of bursts that are read from a group's socket before the node's own socket.
 const GROUP_BURSTS: usize = 4;
@@ -90,6 +94,7 @@ pub struct Udp {
     waker: Waker,
     buffers: BufferSizes,
     stamped: bool,
+    timestamping: Option<Box<Timestamping>>,
 }
 
 impl Udp {
@@ -196,6 +201,34 @@ impl Udp {
         self.long.peers.clone()
     }
 
+    /// Reads the groups first, because a unicast packet may refer to an earlier multicast. For example, an append
+    /// refers to requests.
+    ///
+    /// `announce` is called as in [`Receiver::receive`], for the node's own socket.
+    #[inline(always)]
+    fn receive_announced(
+        &mut self,
+        take: &mut dyn FnMut(Arrival<'_>),
+        announce: impl FnMut(&[Received], usize),
+    ) -> usize {
+        let (clock, inbox) = (self.clock, &mut self.inbox);
+        let Some((own, groups)) = self.receivers.split_first_mut() else { return 0 };
+        let mut received = 0;
+        for group in groups {
+            for _ in 0..GROUP_BURSTS {
+                received += group.receive(clock, inbox, take, unannounced);
+                if !group.was_full {
+                    break;
+                }
+            }
+        }
+        received += own.receive(clock, inbox, take, announce);
+        if !inbox.answers.is_empty() {
+            self.answer();
+        }
+        received
+    }
+
     /// Replies to probes for fragment support.
     #[cold]
     fn answer(&mut self) {
@@ -205,6 +238,8 @@ impl Udp {
         self.flush();
     }
 }
+
+fn unannounced(_burst: &[Received], _place: usize) {}
 
 /// Shortens a descriptor's lifetime, so that it can be chained with others.
 fn for_now<'a, 'b: 'a>(other: BorrowedFd<'b>) -> BorrowedFd<'a> {
@@ -223,25 +258,8 @@ impl Queue for Udp {
         self.clock.now()
     }
 
-    /// Reads the groups first, because a unicast packet may refer to an earlier multicast. For example, an append
-    /// refers to requests.
     fn receive(&mut self, take: &mut dyn FnMut(Arrival<'_>)) -> usize {
-        let (clock, inbox) = (self.clock, &mut self.inbox);
-        let Some((own, groups)) = self.receivers.split_first_mut() else { return 0 };
-        let mut received = 0;
-        for group in groups {
-            for _ in 0..GROUP_BURSTS {
-                received += group.receive(clock, inbox, take);
-                if !group.was_full {
-                    break;
-                }
-            }
-        }
-        received += own.receive(clock, inbox, take);
-        if !inbox.answers.is_empty() {
-            self.answer();
-        }
-        received
+        self.receive_announced(take, unannounced)
     }
 
     fn send(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
@@ -276,6 +294,35 @@ impl Queue for Udp {
             self.stamped = true;
             self.receivers.iter_mut().for_each(Receiver::stamp_arrivals);
         }
+    }
+
+    /// Packets to the queue's own address get timestamps, and packets to a group do not.
+    fn enable_timestamps(&mut self) -> Timestamps {
+        self.stamp_arrivals();
+        if !self.receivers.first().is_some_and(Receiver::is_stamped) {
+            return Timestamps::User;
+        }
+        let Self { clock, socket, own, inbox, .. } = self;
+        let start = || Box::new(Timestamping::start(*clock, socket.as_fd(), own.ip(), inbox));
+        let best = self.timestamping.get_or_insert_with(start).best;
+        if best == Timestamps::Nic {
+            // A GRO batch has only the hardware timestamp of its first packet.
+            self.take_no_runs();
+        }
+        best
+    }
+
+    fn receive_timestamped(
+        &mut self,
+        take: &mut dyn FnMut(Arrival<'_>, Option<Timestamp>),
+    ) -> usize {
+        let (mut timestamping, current) = (self.timestamping.take(), Cell::new(None));
+        let received =
+            self.receive_announced(&mut |arrival| take(arrival, current.get()), |burst, place| {
+                current.set(timestamping.as_mut().and_then(|it| it.of(burst, place)));
+            });
+        self.timestamping = timestamping;
+        received
     }
 
     /// Reads each socket's drop count with a system call, so do not call this in every loop iteration.

@@ -104,6 +104,7 @@ pub(super) fn open(config: UdpConfig) -> Result<Udp, BackendError> {
         waker: Waker::new().map_err(refuse(own, "create an eventfd", FILES))?,
         buffers: BufferSizes { receive: smallest, send },
         stamped: false,
+        timestamping: None,
     })
 }
 
@@ -119,6 +120,7 @@ pub(super) fn transmit_queue(udp: &Udp) -> Result<Udp, BackendError> {
         waker: Waker::new().map_err(refuse(udp.own, "create an eventfd", FILES))?,
         buffers: udp.buffers,
         stamped: false,
+        timestamping: None,
     })
 }
 

@@ -90,6 +90,11 @@ impl Receiver {
         self.stamps = ffi::stamp(self.socket.as_fd()).ok().map(|()| Stamps::new());
     }
 
+    /// Whether the kernel has accepted [`Self::stamp_arrivals`].
+    pub(super) fn is_stamped(&self) -> bool {
+        self.stamps.is_some()
+    }
+
     /// Records a wait that began at `before`, and that an event ended after `length`. `readable` states whether this
     /// socket was ready. If timestamps are enabled, `times` holds both clocks at `before`.
     pub(super) fn waited(
@@ -110,11 +115,14 @@ impl Receiver {
     }
 
     /// Reads and delivers one burst, unless the socket is known to be empty. Returns the number of delivered packets.
+    ///
+    /// `announce` gets the burst and a place in it, before the packets of that place are delivered.
     pub(super) fn receive(
         &mut self,
         clock: Clock,
         inbox: &mut Inbox,
         take: &mut dyn FnMut(Arrival<'_>),
+        mut announce: impl FnMut(&[Received], usize),
     ) -> usize {
         self.was_full = false;
         if !self.expect.asks() {
@@ -142,6 +150,7 @@ impl Receiver {
         self.expect.gave(!self.was_full);
         let mut handed_up = 0;
         for (place, described) in inbox.described.iter().enumerate().take(count) {
+            announce(&inbox.described[..count.min(BURST)], place);
             let stamped =
                 self.stamps.map_or(Instant::ZERO, |stamps| stamps.moment(described.stamp));
             let not_before = not_before.max(stamped);
@@ -177,7 +186,7 @@ impl Receiver {
 impl Inbox {
     pub(super) fn new(peers: Peers) -> Self {
         let nobody = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0));
-        let nothing = Received { from: nobody, len: 0, each: 0, stamp: None };
+        let nothing = Received { from: nobody, len: 0, each: 0, stamp: None, hardware_stamp: None };
         Self {
             memory: ffi::Inbox::new(),
             reassembler: Reassembler::new(peers),
@@ -186,6 +195,12 @@ impl Inbox {
             received: 0,
             too_long: 0,
         }
+    }
+
+    /// Reads one burst from a socket without delivering it, and describes it.
+    pub(super) fn discard(&mut self, socket: BorrowedFd<'_>) -> io::Result<&[Received]> {
+        let count = self.memory.receive(socket, &mut self.described)?;
+        Ok(&self.described[..count])
     }
 
     /// The number of delivered packets.

@@ -23,11 +23,13 @@ mod fork;
 mod opening;
 mod stale;
 mod switches;
+mod timestamps;
 mod types;
 
 pub use types::{Answer, Completion, Kind};
 
 use fork::{Reopen, system_seed};
+use timestamps::Timestamped;
 
 /// The longest single wait. It bounds the delay if a deadline was miscalculated.
 const WAIT_MAX: Duration = Duration::from_millis(100);
@@ -59,6 +61,8 @@ pub struct Client<Q = Udp> {
     closed: bool,
     /// Completions that the caller has not yet received.
     ready: VecDeque<Completion>,
+    /// Set once timestamps are enabled.
+    timestamped: Option<Box<Timestamped>>,
     process: Process,
     /// None for a queue that the caller opened.
     reopen: Option<Box<Reopen<Q>>>,
@@ -182,6 +186,7 @@ impl<Q: Queue> Client<Q> {
             session,
             closed,
             ready,
+            timestamped: None,
             process: Process::current(),
             reopen: None,
         })
@@ -293,9 +298,15 @@ impl<Q: Queue> Client<Q> {
     #[inline]
     pub fn turn_with(&mut self, mut take: impl FnMut(Completion)) {
         self.follow_fork();
+        let bursts = if self.timestamped.is_some() {
+            self.receive_timestamped();
+            0
+        } else {
+            BURSTS
+        };
         self.ready.drain(..).for_each(&mut take);
         let Self { endpoint, queue, .. } = self;
-        for _ in 0..BURSTS {
+        for _ in 0..bursts {
             let now = queue.now();
             let received =
                 queue.receive_each(|packet| endpoint.receive(now, packet.from, packet.bytes));

@@ -76,6 +76,7 @@ pub mod test_server;
 
 pub use asynchronous::AsyncClient;
 pub use client::{Answer, Client, Completion, Kind};
+pub use dataplane::timestamps::{TimestampCounts, Timestamps};
 pub use error::{CallError, ConnectError, SubmitError, reason_text};
 pub use options::Options;
 pub use r2p2::refusal::Reason;

@@ -49,6 +49,9 @@ impl<Q: Queue> Client<Q> {
         let opened = self.reopen.as_ref().map(|it| (it.open)(&it.group, &it.options));
         if let Some(Ok((queue, address))) = opened {
             (self.queue, self.address) = (Coalescing::new(queue), address);
+            if self.timestamped.is_some() {
+                self.queue.enable_timestamps();
+            }
         }
         self.endpoint.separate(self.queue.now(), system_seed());
     }

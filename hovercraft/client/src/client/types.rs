@@ -50,6 +50,7 @@ pub struct Completion {
     pub number: u64,
     /// The reply, or the reason that there is none.
     pub result: Result<Answer, CallError>,
-    /// The completion time. The clock is read after the reply is read from the socket.
+    /// The completion time. The clock is read after the reply is read from the socket, unless
+    /// [timestamps](crate::Client::enable_timestamps) are enabled.
     pub at: Instant,
 }
