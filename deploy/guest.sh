@@ -85,7 +85,9 @@ modules=$(unpacked_kernel "$kernel" "$target/guest")
 mapfile -t qemu < <(qemu_command "$target/debian13" "${nics[@]}")
 [ "${#qemu[@]}" -gt 0 ] || exit 125
 
-qemu+=(-machine q35 -accel 'tcg,thread=multi' -smp 4 -m 4G -nodefaults -display none -no-reboot)
+# One thread emulates all processors. With a thread each, QEMU 7.2 can keep running kernel code that the guest has patched, and the
+# kernel then hangs or panics. Linux patches its code when it loads a module or attaches a BPF program.
+qemu+=(-machine q35 -accel 'tcg,thread=single' -smp 4 -m 4G -nodefaults -display none -no-reboot)
 # Emulated string instructions are slow, and five-level page tables are too.
 qemu+=(-cpu 'max,la57=off,erms=off,fsrm=off')
 # Native PCI Express hot plugging, as on servers.
@@ -137,27 +139,35 @@ printf 'cd %q\n%s\n' "$PWD" "$(printf '%q ' "$@")" >"$work/control/command.sh"
 [ ! -t 1 ] || touch "$work/control/terminal"
 make_initramfs "$modules" "$work" "$init"
 arguments="console=ttyS0 loglevel=1 panic=-1 net.ifnames=0 ${iommu:+intel_iommu=on iommu=pt}"
+# The kernel panics if its timer misses a few ticks during a check at boot, which happens on a busy host.
+arguments+=' no_timer_check'
 # These make emulation faster.
 arguments+=' mitigations=off tsc=reliable init_on_alloc=0 norandmaps transparent_hugepage=never'
 qemu+=(-kernel "$modules/vmlinuz" -initrd "$work/initramfs" -append "$arguments" -serial stdio)
 qemu+=(-monitor 'tcp:10.1.0.254:4444,server=on,wait=off')
 
-# An emulated processor sometimes gets no timer, and the boot hangs. That is before the command starts, so it can be repeated.
+# A failed boot says nothing about the command, which has not started yet. So it can be repeated.
 for attempt in 1 2 3; do
+    status=0
     # shellcheck disable=SC2016
     timeout "$seconds" unshare --net bash -c 'ip -batch - <<<"$0" && exec "$@"' "$network" "${qemu[@]}" </dev/null &
     qemu_pid=$! deadline=$((SECONDS + 120 * attempt))
     until [ -e "$work/control/booted" ] || ! kill -0 "$qemu_pid" 2>/dev/null || ((SECONDS > deadline)); do sleep 0.5; done
-    if [ -e "$work/control/booted" ] || ! kill "$qemu_pid" 2>/dev/null; then break; fi
-    printf 'guest.sh: boot %d of 3 hung\n' "$attempt" >&2
-    wait "$qemu_pid" || true
+    [ ! -e "$work/control/booted" ] || break
+    kill "$qemu_pid" 2>/dev/null || true
+    wait "$qemu_pid" || status=$?
     qemu_pid=''
+    [ "$status" -ne 124 ] || break
+    printf 'guest.sh: boot %d of 3 failed\n' "$attempt" >&2
 done
-status=0
 [ -z "$qemu_pid" ] || wait "$qemu_pid" || status=$?
 qemu_pid=''
 if [ "$status" -eq 124 ]; then
     printf 'guest.sh: the guest timed out after %d s\n' "$seconds" >&2
     exit 124
 fi
-exit "$(cat "$work/control/status" 2>/dev/null || echo 125)"
+if [ ! -s "$work/control/status" ]; then
+    printf 'guest.sh: the guest ended before the command did (QEMU exited with status %d)\n' "$status" >&2
+    exit 125
+fi
+exit "$(<"$work/control/status")"

@@ -65,9 +65,12 @@ print_section() { [ -z "$2" ] || printf '\n%s\n%s\n' "$1" "$2"; }
 summary() {
     local status=$? unexpected
     [ -z "$background_group" ] || kill -- "-$background_group" 2>/dev/null || true
-    print_section 'Steps:' "$(reported time)"
-    print_section 'Repeated after a missed time limit:' "$(reported late | sed 's/^/  /')"
-    print_section 'Skipped:' "$(reported skipped | sort -u | sed 's/^/  /')"
+    # After a failure, the log ends with the output of the failed step. A CI service may show only the last lines.
+    if [ "$status" -eq 0 ]; then
+        print_section 'Steps:' "$(reported time)"
+        print_section 'Repeated after a missed time limit:' "$(reported late | sed 's/^/  /')"
+        print_section 'Skipped:' "$(reported skipped | sort -u | sed 's/^/  /')"
+    fi
     unexpected=$(reported skipped | sort -u | grep -vEf <(grep -v '^#' "$testing/expected-skips.txt") | sed 's/^/  /' || true)
     rm -f "$HOVERCRAFT_TEST_REPORT" "$background_log"
     if [ "$status" -ne 0 ]; then
