@@ -237,6 +237,10 @@ need_dpdk
 command -v valgrind >/dev/null || install valgrind
 command -v jq >/dev/null || install jq
 command -v redis-server >/dev/null || install redis-server
+command -v memcached >/dev/null || install memcached
+# The tests of `hovercraft-lab figures --hosts` start their own sshd.
+[ "$(id -u)" -ne 0 ] || [ -x /usr/sbin/sshd ] || install openssh-server
+[ "$(id -u)" -ne 0 ] || command -v ssh >/dev/null || install openssh-client
 [ "$(id -u)" -ne 0 ] || command -v nft >/dev/null || install nftables
 if ! command -v shellcheck >/dev/null && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
     install shellcheck
@@ -277,6 +281,9 @@ else
     step 'benchmark, small' env HOVERCRAFT_PROGRAMS="$target/debug" deploy/benchmark.sh --quick --steps operations,end-to-end \
         --output "$target/benchmark-quick.tar.gz"
     step 'waiting for the background steps' join_background
+    step 'simulated figures, small' "$target/debug/hovercraft-lab" figures --simulated --quick --setting paper \
+        --only hovercraft-11,hovercraft-12 --simulator "$target/proof/hovercraft-sim" \
+        --costs deploy/figures/src/reference-costs.json --output "$target/tmp/figures"
 fi
 
 if [ "$size" = long ]; then

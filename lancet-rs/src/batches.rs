@@ -11,8 +11,11 @@
 use core::time::Duration;
 
 use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
 
-use crate::histogram::{self, LATENCY_MAX_NS};
+use crate::details::{Details, Timestamps};
+use crate::histogram::{self, LATENCY_MAX_NS, Latencies};
+use crate::job::Job;
 use crate::measure::Measures;
 use crate::phases::Phase;
 use crate::statistics::{BATCHES, Tail, rank};
@@ -32,6 +35,7 @@ pub(crate) struct Recording {
     pub(crate) measures: Measures,
     /// In the order of the phases.
     pub(crate) phases: Vec<Batches>,
+    pub(crate) details: Details,
 }
 
 /// The batches of one phase.
@@ -55,7 +59,7 @@ pub(crate) struct Batch {
 }
 
 /// A sample of the actual arrival process. Each thread is measured on its own.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Sends {
     /// Times between consecutive sends, divided by the scheduled mean.
     pub(crate) gaps: Vec<f64>,
@@ -64,9 +68,28 @@ pub(crate) struct Sends {
 }
 
 impl Recording {
+    pub(crate) fn new(job: &Job) -> Self {
+        Self {
+            measures: Measures::new(&job.phases, 2 * job.timeout),
+            phases: job.phases.list().iter().map(Batches::new).collect(),
+            details: Details::default(),
+        }
+    }
+
+    /// Removes the latencies of a throughput agent. Its counts and its lateness remain.
+    pub(crate) fn forget_latencies(&mut self) {
+        for phase in &mut self.measures.phases {
+            (phase.from_schedule, phase.from_send) = (Latencies::new(), Latencies::new());
+        }
+        let batches = self.phases.iter_mut().flat_map(|phase| &mut phase.list);
+        batches.for_each(|batch| batch.latencies.reset());
+        self.details.timestamps = Timestamps::default();
+    }
+
     /// Adds another thread's recording of the same run.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.measures.merge(&other.measures);
+        self.details.merge(&other.details);
         for (ours, theirs) in self.phases.iter_mut().zip(&other.phases) {
             for (batch, other) in ours.list.iter_mut().zip(&theirs.list) {
                 histogram::add(&mut batch.latencies, &other.latencies);

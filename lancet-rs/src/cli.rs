@@ -67,9 +67,10 @@ pub struct Arguments {
     /// Read the phases from a file, one per line, such as "before:10s".
     #[arg(long, value_name = "FILE")]
     pub phase_file: Option<PathBuf>,
-    /// Workload: kv, `stss_<time us>_<request>_<reply>` or `stssr_<time us>_<request>_<reply>_<read ratio>`. A number
-    /// may be N, exp:MEAN, uni:LOW:HIGH or bimodal:LOW:HIGH:SHARE. Sizes exclude the headers, so `stss_1_0_0` has
-    /// 24-byte requests and 8-byte replies.
+    /// Workload: kv, ycsb-a to ycsb-f, `stss_<time us>_<request>_<reply>`, `stssr_<time us>_<request>_<reply>_<read
+    /// ratio>`, or the original Lancet's echo:BYTES, synthetic:TIME and redis-ycsber. A number may be N, exp:MEAN, uni:N,
+    /// uni:LOW:HIGH, bimodal:LOW:HIGH:SHARE, lognorm:MU:SIGMA, pareto:LOCATION:SCALE:SHAPE, gev:LOCATION:SCALE:SHAPE,
+    /// gamma:SHAPE:SCALE or rr:N. Sizes exclude the headers, so `stss_1_0_0` has 24-byte requests and 8-byte replies.
     #[arg(long, default_value = "kv")]
     pub workload: String,
     /// Distribution of inter-arrival times.
@@ -78,7 +79,7 @@ pub struct Arguments {
     /// Number of sending threads. Each has its own socket.
     #[arg(long, default_value_t = 1)]
     pub threads: u32,
-    /// Number of sessions over all threads (ports with --plain). Default: 4 per thread.
+    /// Number of sessions over all threads (ports with --plain, connections with TCP). Default: 4 per thread.
     #[arg(long, value_name = "N")]
     pub sessions: Option<u32>,
     /// Seed for the schedule and the requests. Default: a new seed for each run.
@@ -103,10 +104,10 @@ pub struct Arguments {
     /// How a thread waits when no request is due.
     #[arg(long, value_enum, default_value_t = Idle::Wait)]
     pub idle: Idle,
-    /// kv: number of keys.
+    /// kv and YCSB: number of keys.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
     pub keys: u32,
-    /// kv: value size in bytes.
+    /// kv and YCSB: value size in bytes. The default for YCSB is 1000.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     pub value: u32,
     /// kv: fraction of requests that are reads, 0 to 1.
@@ -299,24 +300,14 @@ impl Plan {
     ///
     /// The first [`PlanError`] found.
     pub fn new(arguments: &Arguments) -> Result<Self, PlanError> {
-        let cluster = Cluster::load(&cluster_file(Some(&arguments.config))?)?;
+        Self::of_cluster(arguments, Cluster::load(&cluster_file(Some(&arguments.config))?)?)
+    }
+
+    pub(crate) fn of_cluster(arguments: &Arguments, cluster: Cluster) -> Result<Self, PlanError> {
         let group = place_of_group(&cluster, arguments)?;
-        let phases = phases(arguments)?;
-        let threads = arguments.threads;
-        if threads == 0 || threads > THREADS_MAX {
-            return Err(PlanError::Threads(threads));
-        }
+        let (phases, threads) = (phases(arguments)?, arguments.threads);
+        let sessions_per_thread = sessions_per_thread(arguments)?;
         let dpdk = dpdk(arguments)?;
-        let is_many = threads != 1 || arguments.sessions.is_some_and(|sessions| sessions != 1);
-        if arguments.xdp.is_some() && is_many {
-            return Err(PlanError::XdpIsOne);
-        }
-        let is_one = dpdk.is_some() || arguments.xdp.is_some();
-        let default = if is_one { 1 } else { 4 * threads };
-        let sessions = arguments.sessions.unwrap_or(default);
-        if sessions < threads || sessions > SESSIONS_MAX {
-            return Err(PlanError::Sessions { sessions, threads });
-        }
         let Arguments { keys, value, reads, scans, .. } = *arguments;
         // Without a log, the checker searches for an order key by key. A scan spans many keys.
         let has_log = cluster.groups[group].mode != Mode::Unreplicated;
@@ -324,9 +315,8 @@ impl Plan {
         let shape = KvShape { keys, value, reads, scans };
         let workload = Workload::parse(&arguments.workload, shape)
             .map_err(|source| PlanError::Workload { text: arguments.workload.clone(), source })?;
-        check_sizes(&workload, &cluster.groups[group].limits)?;
+        check_sizes((workload.request_max(), workload.reply_max()), &cluster.groups[group].limits)?;
         let seed = arguments.seed.unwrap_or_else(rand::random);
-        let sessions_per_thread = sessions.div_ceil(threads);
         let window = open_per_session(&cluster.groups[group].limits, sessions_per_thread);
         let most = u64::from(window) * u64::from(sessions_per_thread) * u64::from(threads);
         Ok(Self {
@@ -362,21 +352,6 @@ impl Plan {
         self.plain.then_some(ids / window)
     }
 
-    /// A copy of the plan with other phases. `rate` replaces the rate of an open loop.
-    pub(crate) fn with_load(&self, rate: Option<f64>, phases: Phases, seed: u64) -> Self {
-        let duration = phases.duration();
-        let pace = match self.pace {
-            Pace::Open(schedule) => Pace::Open(Schedule {
-                rate: rate.unwrap_or(schedule.rate),
-                duration,
-                seed,
-                ..schedule
-            }),
-            Pace::Closed { open, threads, .. } => Pace::Closed { open, threads, duration },
-        };
-        Self { pace, seed, phases, ..self.clone() }
-    }
-
     /// The group's replication mode.
     #[must_use]
     pub fn mode(&self) -> Mode {
@@ -384,14 +359,31 @@ impl Plan {
     }
 }
 
+/// Validates `--threads` and `--sessions`.
+pub(crate) fn sessions_per_thread(arguments: &Arguments) -> Result<u32, PlanError> {
+    let threads = arguments.threads;
+    if threads == 0 || threads > THREADS_MAX {
+        return Err(PlanError::Threads(threads));
+    }
+    let is_many = threads != 1 || arguments.sessions.is_some_and(|sessions| sessions != 1);
+    let default = match (&arguments.dpdk, &arguments.xdp) {
+        (Some(_), _) if is_many => return Err(PlanError::DpdkIsOne),
+        (_, Some(_)) if is_many => return Err(PlanError::XdpIsOne),
+        (None, None) => 4 * threads,
+        _ => 1,
+    };
+    let sessions = arguments.sessions.unwrap_or(default);
+    if sessions < threads || sessions > SESSIONS_MAX {
+        return Err(PlanError::Sessions { sessions, threads });
+    }
+    Ok(sessions.div_ceil(threads))
+}
+
 /// Any of these UDP ports will do, because the source address is not shared.
 const DPDK_PORTS: core::ops::Range<u16> = 32_768..60_999;
 
 fn dpdk(arguments: &Arguments) -> Result<Option<DpdkPlan>, PlanError> {
     let Some(eal) = arguments.dpdk.clone() else { return Ok(None) };
-    if arguments.threads != 1 || arguments.sessions.is_some_and(|sessions| sessions != 1) {
-        return Err(PlanError::DpdkIsOne);
-    }
     let from = arguments.from.ok_or(PlanError::DpdkFrom)?;
     let from = SocketAddr::new(from, rand::random_range(DPDK_PORTS));
     Ok(Some(DpdkPlan { eal, port: arguments.port.clone(), from }))
@@ -421,7 +413,7 @@ fn open_per_session(limits: &Limits, sessions_per_thread: u32) -> u32 {
 }
 
 /// `most` is the limit on requests in flight over all sessions.
-fn pace(
+pub(crate) fn pace(
     arguments: &Arguments,
     duration: Duration,
     seed: u64,
@@ -445,12 +437,12 @@ fn pace(
     Ok(Pace::Open(Schedule { gaps: arguments.arrivals, rate, duration, seed, threads }))
 }
 
-fn check_sizes(workload: &Workload, limits: &Limits) -> Result<(), PlanError> {
-    let (longest, limit) = (workload.request_max(), u64::from(limits.request_max));
+pub(crate) fn check_sizes((request, reply): (u64, u64), limits: &Limits) -> Result<(), PlanError> {
+    let (longest, limit) = (request, u64::from(limits.request_max));
     if longest > limit {
         return Err(PlanError::RequestTooLong { longest, limit });
     }
-    let (longest, limit) = (workload.reply_max(), u64::from(limits.reply_max));
+    let (longest, limit) = (reply, u64::from(limits.reply_max));
     if longest > limit {
         return Err(PlanError::ReplyTooLong { longest, limit });
     }
@@ -472,7 +464,7 @@ fn place_of_group(cluster: &Cluster, arguments: &Arguments) -> Result<usize, Pla
     })
 }
 
-fn phases(arguments: &Arguments) -> Result<Phases, PlanError> {
+pub(crate) fn phases(arguments: &Arguments) -> Result<Phases, PlanError> {
     if let Some(text) = &arguments.phases {
         return Ok(Phases::parse(text)?);
     }

@@ -22,10 +22,12 @@ use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use thiserror::Error;
 
+use crate::details::Timestamps;
 use crate::load::CLOSE_TIMEOUT;
 use crate::measure::PacketCounts;
 use crate::random::{Purpose, stream_seed};
 use crate::stop::Stop;
+use crate::transport::ClientSettings;
 use crate::workload::Kind;
 
 /// Maximum number of ready sockets per poll. The next poll finds the rest.
@@ -75,6 +77,9 @@ pub struct Connections {
     ticked_at: Instant,
     /// The totals over all clients at the last query.
     seen: Packets,
+    seen_timestamps: Timestamps,
+    /// Whether reads bypass the log.
+    has_stale_reads: bool,
 }
 
 /// Total NACKs and retries of the clients.
@@ -191,10 +196,46 @@ impl Connections {
             tick,
             ticked_at: Instant::ZERO,
             seen: Packets::default(),
+            seen_timestamps: Timestamps::default(),
+            has_stale_reads: false,
         };
         // Packets for opening the sessions are not part of the load.
         let _opening = connections.new_packets();
         connections
+    }
+
+    /// Applies the settings before the first request.
+    pub(crate) fn with_settings(mut self, settings: ClientSettings) -> anyhow::Result<Self> {
+        if settings.stale_reads && !self.clients[0].has_stale_reads() {
+            self.close(CLOSE_TIMEOUT);
+            anyhow::bail!(
+                "--stale-reads needs a replicated group and a client without a key: omit the option"
+            );
+        }
+        self.has_stale_reads = settings.stale_reads;
+        for client in &mut self.clients {
+            client.set_batching(!settings.no_batching);
+            client.set_retry_refused(!settings.no_retry_refused);
+            if settings.timestamps {
+                // The report names the sources that were really used.
+                let _offered = client.enable_timestamps();
+            }
+        }
+        Ok(self)
+    }
+
+    /// The sources of the receive times since the previous call.
+    pub(crate) fn new_timestamps(&mut self) -> Timestamps {
+        let mut total = Timestamps::default();
+        for counts in self.clients.iter().map(AnyClient::timestamp_counts) {
+            total += Timestamps { nic: counts.nic, kernel: counts.kernel, user: counts.user };
+        }
+        let seen = core::mem::replace(&mut self.seen_timestamps, total);
+        Timestamps {
+            nic: total.nic - seen.nic,
+            kernel: total.kernel - seen.kernel,
+            user: total.user - seen.user,
+        }
     }
 
     /// Submits a request on the next connection with free capacity (X2), without flushing. Returns that connection's
@@ -215,6 +256,7 @@ impl Connections {
         body: &[u8],
         tag: u64,
     ) -> Option<usize> {
+        let is_stale = self.has_stale_reads && kind == Kind::Read;
         let kind = match kind {
             Kind::Write => hovercraft_client::Kind::Write,
             Kind::Read => hovercraft_client::Kind::Read,
@@ -222,7 +264,13 @@ impl Connections {
         for _ in 0..self.clients.len() {
             let place = self.next;
             self.next = if place + 1 < self.clients.len() { place + 1 } else { 0 };
-            match self.clients[place].submit_at(now, kind, body, tag) {
+            let client = &mut self.clients[place];
+            let submitted = if is_stale {
+                client.submit_stale_read_at(now, body, tag)
+            } else {
+                client.submit_at(now, kind, body, tag)
+            };
+            match submitted {
                 Ok(_) => {
                     if self.unflushed.last() != Some(&place) {
                         self.unflushed.push(place);

@@ -7,6 +7,8 @@ use serde::Serialize;
 
 use crate::batches::{Batches, Recording};
 use crate::cli::Plan;
+use crate::details::Details;
+use crate::job::{Job, Setup};
 use crate::options::Options;
 use crate::output::hdr::Log;
 use crate::pace::Pace;
@@ -14,9 +16,10 @@ use crate::phases::Phases;
 use crate::point::{Conditions, Kind, Point, main_percentile};
 use crate::report::{Line, Origin, Report, VERSION, ids_warning, packet_warnings};
 use crate::results::Results;
-use crate::run::{Generator, RunError};
+use crate::run::RunError;
 use crate::search::{Bracket, Goal, Steps};
 use crate::stop::Stop;
+use crate::watch::Generator;
 
 /// The relative width of a search's final bracket without `--precision`.
 const BRACKET_WIDTH: f64 = 0.05;
@@ -26,8 +29,7 @@ const WARM_UP_DIVISOR: u32 = 5;
 
 /// What to measure.
 pub(crate) struct Experiment<'a> {
-    /// The whole run, or the first step.
-    pub(crate) plan: &'a Plan,
+    pub(crate) setup: &'a Setup,
     pub(crate) options: &'a Options,
     pub(crate) command: String,
     pub(crate) stop: &'a Stop,
@@ -41,6 +43,8 @@ pub(crate) struct Outcome {
     /// The total of a run in which nothing was answered, if no earlier run had a reply either.
     pub(crate) silent: Option<Line>,
     pub(crate) has_bad_replies: bool,
+    /// The error that ended a sweep or search after its first step.
+    pub(crate) failure: Option<anyhow::Error>,
     is_precise: bool,
 }
 
@@ -82,10 +86,14 @@ impl Outcome {
 }
 
 impl Experiment<'_> {
-    pub(crate) fn run(&self, generator: &mut Generator<'_>) -> Result<Outcome, RunError> {
+    pub(crate) fn run(&self, generator: &mut dyn Generator) -> anyhow::Result<Outcome> {
+        if self.options.traffic.preload {
+            generator.preload(&self.setup.job)?;
+            anyhow::ensure!(self.stop.asked().is_none(), "interrupted");
+        }
         let mut outcome =
             if self.options.has_steps() { self.steps(generator)? } else { self.single(generator)? };
-        outcome.results.timeline = generator.take_timeline();
+        generator.complete(&mut outcome.results);
         outcome.results.slo = self.options.slo;
 
         let (goal, points) = (self.goal(), &outcome.results.points);
@@ -96,12 +104,11 @@ impl Experiment<'_> {
         let mut found: Vec<String> = imprecise.map(|it| imprecision(it, percentile)).collect();
         outcome.is_precise = found.is_empty();
         let fastest = points.iter().map(|point| point.achieved_rps).fold(0.0, f64::max);
-        found.extend(cluster_ids_warning(self.plan, fastest));
+        found.extend(self.setup.plan().and_then(|plan| cluster_ids_warning(plan, fastest)));
         match &mut outcome.summary {
             Summary::Run(report) => report.warnings.extend(found),
             Summary::Steps { warnings, .. } => {
-                warnings
-                    .extend(self.plan.plain_rps_max().and_then(|most| ids_warning(fastest, most)));
+                warnings.extend(self.plain_rps_max().and_then(|most| ids_warning(fastest, most)));
                 warnings.extend(found);
             }
         }
@@ -113,10 +120,15 @@ impl Experiment<'_> {
         self.stop.asked().is_some() || outcome.silent.is_some() || outcome.has_bad_replies
     }
 
+    /// With agents, the limit depends on their sessions, which the coordinator does not know.
+    fn plain_rps_max(&self) -> Option<f64> {
+        self.setup.plan().filter(|_| self.options.agents.list.is_empty())?.plain_rps_max()
+    }
+
     fn goal(&self) -> Goal {
         let Options { slo, precision, max_duration, is_search, .. } = *self.options;
         let precision = precision.filter(|_| !is_search);
-        let (duration, has_steps) = (self.plan.phases.duration(), self.options.has_steps());
+        let (duration, has_steps) = (self.setup.job.phases.duration(), self.options.has_steps());
         let factor = match (precision, has_steps) {
             (Some(_), _) => 32,
             (None, true) => 4,
@@ -127,19 +139,20 @@ impl Experiment<'_> {
     }
 
     /// Measures one rate. With `--precision`, the last and longest attempt is the result.
-    fn single(&self, generator: &mut Generator<'_>) -> Result<Outcome, RunError> {
+    fn single(&self, generator: &mut dyn Generator) -> anyhow::Result<Outcome> {
         let (mut last, mut attempt) = (None, 0);
         let mut steps = Steps::new(self.goal(), |_, duration| {
             let phases = if attempt == 0 {
-                self.plan.phases.clone()
+                self.setup.job.phases.clone()
             } else {
                 Phases::single("run", duration)
             };
-            let plan = self.plan.with_load(None, phases, self.plan.seed.wrapping_add(attempt));
+            let job =
+                self.setup.job.with_load(None, phases, self.setup.job.seed.wrapping_add(attempt));
             attempt += 1;
-            let outcome = last.insert(self.evaluate_run(&plan, &generator.measure(&plan)?));
+            let outcome = last.insert(self.evaluate_run(&job, &generator.measure(&job)?));
             let can_continue = !self.is_cut_short(outcome);
-            Ok(outcome.results.points.last().filter(|_| can_continue).cloned())
+            anyhow::Ok(outcome.results.points.last().filter(|_| can_continue).cloned())
         });
         steps.settle(None)?;
         let mut earlier = steps.points;
@@ -149,8 +162,10 @@ impl Experiment<'_> {
         Ok(outcome)
     }
 
-    fn evaluate_run(&self, plan: &Plan, recording: &Recording) -> Outcome {
-        let (report, conditions) = (self.report(plan, recording), self.conditions(plan));
+    fn evaluate_run(&self, job: &Job, recording: &Recording) -> Outcome {
+        let (mut report, conditions) = (self.report(job, recording), self.conditions(job));
+        let details = &recording.details;
+        report.warnings.extend(details.warnings(report.total.answered, job.mix.expected_misses()));
         let mut points = Vec::new();
         if report.phases.len() > 1 {
             for (index, line) in report.phases.iter().enumerate() {
@@ -162,27 +177,31 @@ impl Experiment<'_> {
         let mut log = Log::default();
         phases.iter().for_each(|phase| self.add_to_log(&mut log, None, Duration::ZERO, phase));
         Outcome {
-            results: Results { points, ..Results::default() },
+            results: Results { points, timestamps: details.timestamps, ..Results::default() },
             log,
             silent: silent_total(&report),
             has_bad_replies: report.total.bad_replies > 0,
+            failure: None,
             is_precise: true,
             summary: Summary::Run(Box::new(report)),
         }
     }
 
     /// Measures a sweep or a search.
-    fn steps(&self, generator: &mut Generator<'_>) -> Result<Outcome, RunError> {
+    fn steps(&self, generator: &mut dyn Generator) -> anyhow::Result<Outcome> {
         let goal = self.goal();
         let warm_up = (goal.duration / WARM_UP_DIVISOR).max(Duration::from_micros(1));
         let (mut log, mut warnings, mut elapsed) = (Log::default(), Vec::new(), Duration::ZERO);
         let (mut count, mut answered, mut silent, mut has_bad_replies) = (0, 0, None, false);
+        let mut details = Details::default();
         let mut steps = Steps::new(goal, |rate: Option<f64>, duration| {
             let name = format!("{}/s", (rate.unwrap_or_default() * 1e3).round() / 1e3);
             let phases = Phases::after_warm_up(warm_up, &name, duration);
-            let plan = self.plan.with_load(rate, phases, self.plan.seed.wrapping_add(count));
-            let recording = generator.measure(&plan)?;
-            let report = self.report(&plan, &recording);
+            let job =
+                self.setup.job.with_load(rate, phases, self.setup.job.seed.wrapping_add(count));
+            let recording = generator.measure(&job)?;
+            let report = self.report(&job, &recording);
+            details.merge(&recording.details);
             has_bad_replies |= report.total.bad_replies > 0;
             warnings.extend(report.phases.iter().flat_map(Line::reply_warnings));
             answered += report.total.answered;
@@ -195,25 +214,40 @@ impl Experiment<'_> {
             warnings
                 .extend(packet_warnings(&report.packets).iter().map(|it| format!("{name}: {it}")));
             self.add_to_log(&mut log, Some(&format!("step{count}")), elapsed, &recording.phases[1]);
-            elapsed += plan.phases.duration();
-            Ok(Some(phase_point(Kind::Step, line, &recording, 1, &self.conditions(&plan))))
+            elapsed += job.phases.duration();
+            Ok(Some(phase_point(Kind::Step, line, &recording, 1, &self.conditions(&job))))
         });
-        match &self.options.sweep {
-            Some(sweep) => steps.sweep(sweep)?,
-            None => steps.search(self.options.precision.unwrap_or(BRACKET_WIDTH))?,
-        }
+        let result: anyhow::Result<()> = match &self.options.sweep {
+            Some(sweep) => steps.sweep(sweep),
+            None => steps.search(self.options.precision.unwrap_or(BRACKET_WIDTH)),
+        };
         let points = steps.points;
+        let failure = match result {
+            Err(error) if points.is_empty() => return Err(error),
+            result => result.err(),
+        };
+        warnings.extend(details.warnings(answered, self.setup.job.mix.expected_misses()));
+        if let Some(error) = &failure {
+            warnings
+                .push(format!("failed, so the results cover only the completed steps: {error:#}"));
+        }
         if self.stop.asked().is_some() {
             warnings.push("interrupted: the results cover only the completed steps".to_owned());
         }
         let bracket = goal.slo.map(|_| Bracket::of(&points));
-        let (seed, command) = (self.plan.seed, self.command.clone());
+        let (seed, command) = (self.setup.job.seed, self.command.clone());
         Ok(Outcome {
             summary: Summary::Steps { warnings, seed, command, version: VERSION },
-            results: Results { points, bracket, ..Results::default() },
+            results: Results {
+                points,
+                bracket,
+                timestamps: details.timestamps,
+                ..Results::default()
+            },
             log,
             silent,
             has_bad_replies,
+            failure,
             is_precise: true,
         })
     }
@@ -224,23 +258,23 @@ impl Experiment<'_> {
         }
     }
 
-    fn report(&self, plan: &Plan, recording: &Recording) -> Report {
+    fn report(&self, job: &Job, recording: &Recording) -> Report {
         let origin = Origin {
-            has_writes: plan.workload.has_writes(),
-            open: plan.pace.open(),
-            plain_rps_max: plan.plain_rps_max(),
-            seed: self.plan.seed,
+            has_writes: job.mix.has_writes(),
+            open: job.pace.open(),
+            plain_rps_max: self.plain_rps_max(),
+            seed: self.setup.job.seed,
             command: self.command.clone(),
         };
-        Report::with_timeout(&plan.phases, &recording.measures, origin, plan.timeout)
+        Report::with_timeout(&job.phases, &recording.measures, origin, job.timeout)
     }
 
-    fn conditions(&self, plan: &Plan) -> Conditions {
-        let schedule = match plan.pace {
+    fn conditions(&self, job: &Job) -> Conditions {
+        let schedule = match job.pace {
             Pace::Open(schedule) => Some((schedule.rate, schedule.gaps)),
             Pace::Closed { .. } => None,
         };
-        Conditions { schedule, timeout: plan.timeout, slo: self.options.slo }
+        Conditions { schedule, timeout: job.timeout, slo: self.options.slo }
     }
 }
 

@@ -23,7 +23,7 @@ const DIGITS: u8 = 3;
 /// A distribution of times, kept in nanoseconds.
 #[derive(Clone, Debug)]
 pub struct Latencies {
-    histogram: Histogram<u64>,
+    pub(crate) histogram: Histogram<u64>,
 }
 
 impl Latencies {
@@ -115,6 +115,20 @@ pub(crate) fn empty(digits: u8) -> Histogram<u64> {
 #[allow(clippy::expect_used, reason = "equal bounds always add")]
 pub(crate) fn add(sum: &mut Histogram<u64>, other: &Histogram<u64>) {
     sum.add(other).expect("histograms of the same bounds add");
+}
+
+/// A value and the count of each bucket that is not empty.
+pub(crate) type Buckets = Vec<(u64, u64)>;
+
+pub(crate) fn buckets(histogram: &Histogram<u64>) -> Buckets {
+    histogram.iter_recorded().map(|it| (it.value_iterated_to(), it.count_at_value())).collect()
+}
+
+/// Adds the [`buckets`] of a histogram with the same number of digits.
+pub(crate) fn add_buckets(sum: &mut Histogram<u64>, buckets: &Buckets) {
+    for &(value, count) in buckets {
+        sum.saturating_record_n(value.min(LATENCY_MAX_NS), count);
+    }
 }
 
 /// The value of the given rank. Ranks count from 1.

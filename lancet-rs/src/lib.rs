@@ -1,13 +1,13 @@
-//! A load generator for any R2P2 service that accounts for coordinated omission (after Lancet, USENIX ATC 2019).
+//! A load generator for R2P2 services, Redis and Memcached that accounts for coordinated omission (after Lancet, USENIX ATC 2019).
 //!
 //! ```text
-//! cli ─> Plan ─┬─> pace       when to send: a seeded schedule (arrivals) or a closed loop
-//!              ├─> workload   what to send, and which reply to expect
-//!              └─> run ──> load (a thread) ──> connections ──> hovercraft-client, a socket and a session each
-//!                   │        ├─> measure: histogram, timeline   counts and latencies by phase
-//!                   │        ├─> live ──> progress              a line per second
-//!                   │        └─> history ──> file               every operation, for history-checker
-//!                   └─> report                                  table and JSON
+//! cli ─> job ─┬─> pace       when to send: a seeded schedule (arrivals) or a closed loop
+//!             ├─> workload   what to send, and which reply to expect
+//!             ├─> threads ──> sender (a thread) ──> transport: connections (R2P2), or tcp
+//!             │      ^          ├─> measure: histogram, timeline   counts and latencies by phase
+//!             │      │          ├─> live ──> progress              a line per second
+//!             ├─> agent         └─> history ──> file               every operation, for history-checker
+//!             └─> report                                           table and JSON
 //!
 //! experiment ─> search ─> run, once per step ─> batches ─> point ─> output: text, CSV, histogram log, HTML
 //!                  ^                                         │      (percentiles, statistics, checks, slo)
@@ -29,15 +29,18 @@
 //! against a server.
 #![forbid(unsafe_code)]
 
+mod agent;
 pub mod arrivals;
 mod batches;
 mod checks;
 pub mod cli;
 pub mod connections;
+mod details;
 mod dpdk;
 mod experiment;
 pub mod histogram;
 pub mod history;
+mod job;
 pub mod live;
 pub mod load;
 pub mod measure;
@@ -48,6 +51,7 @@ pub mod pending;
 mod percentiles;
 pub mod phases;
 mod point;
+mod preload;
 pub mod program;
 pub mod progress;
 pub mod random;
@@ -55,11 +59,16 @@ pub mod report;
 mod results;
 pub mod run;
 mod search;
+mod sender;
 mod slo;
 mod statistics;
 pub mod stop;
 mod table;
+mod tcp;
+mod threads;
 pub mod timeline;
+mod traffic;
+mod transport;
 mod watch;
 pub mod workload;
 mod xdp;

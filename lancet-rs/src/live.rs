@@ -8,6 +8,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use serde::{Deserialize, Serialize};
+
 /// Parts that each power of two is divided into.
 const PARTS: usize = 32;
 const PART_BITS: u32 = PARTS.trailing_zeros();
@@ -52,6 +54,14 @@ pub struct Snapshot {
     latencies: Vec<u64>,
 }
 
+/// A [`Snapshot`] without its empty buckets, as an agent sends it.
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct Sample {
+    counts: [u64; COUNTS],
+    open: u64,
+    latencies: Vec<(usize, u64)>,
+}
+
 impl Gauge {
     /// All zero.
     #[must_use]
@@ -78,6 +88,15 @@ impl Gauge {
         self.record_many(latency, 1);
     }
 
+    /// Takes over an agent's counters, with or without its latencies.
+    pub(crate) fn store(&self, sample: &Sample, has_latencies: bool) {
+        self.counts.iter().zip(sample.counts).for_each(|(ours, count)| ours.store(count, Relaxed));
+        self.open.store(sample.open, Relaxed);
+        for &(bucket, count) in sample.latencies.iter().filter(|_| has_latencies) {
+            self.latencies[bucket.min(BUCKETS - 1)].store(count, Relaxed);
+        }
+    }
+
     pub(crate) fn record_many(&self, latency: u64, count: u64) {
         raise(&self.latencies[bucket_of(latency)], count);
     }
@@ -100,6 +119,11 @@ impl Snapshot {
             counts.chain(latencies).for_each(|(sum, count)| *sum += count.load(Relaxed));
         }
         sum
+    }
+
+    pub(crate) fn into_sample(self) -> Sample {
+        let latencies = self.latencies.into_iter().enumerate().filter(|&(_, count)| count > 0);
+        Sample { counts: self.counts, open: self.open, latencies: latencies.collect() }
     }
 
     /// What was added since `earlier`.

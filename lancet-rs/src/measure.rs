@@ -9,7 +9,7 @@
 use core::ops::AddAssign;
 use core::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::histogram::Latencies;
 use crate::phases::Phases;
@@ -29,7 +29,7 @@ pub enum Ending {
 }
 
 /// Counts of requests, NACKs and retries.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Counts {
     /// Requests scheduled.
     pub scheduled: u64,
@@ -84,7 +84,7 @@ pub struct Measures {
 }
 
 /// Totals of the lost and unusable packets of a run.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct PacketCounts {
     /// Dropped at the generator's sockets, because it did not read them in time.
     pub lost_receiving: u64,

@@ -7,18 +7,28 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{Args, Command, CommandFactory, FromArgMatches, Parser};
 
+use crate::agent::listener::AgentArguments;
+use crate::agent::roles::Agents;
 use crate::cli::Arguments;
 use crate::output::html::ReportArguments;
 use crate::phases::parse_duration;
 use crate::search::{FIRST_RATE, Sweep};
 use crate::slo::Slo;
+use crate::traffic::Traffic;
+use crate::workload::mix::{is_papers_ycsb, is_ycsb};
 
 /// The duration of a step without `--duration`.
 const STEP_DURATION: Duration = Duration::from_secs(3);
 
+/// YCSB's record size in bytes, and the number of records in the HovercRaft paper.
+const YCSB_VALUE: u32 = 1_000;
+const PAPERS_KEYS: u32 = 1_000_000;
+
 const USAGE: &str = "lancet [--xdp NIC -- | --dpdk EAL… --] [--config <FILE>] [OPTIONS]
+       lancet [--xdp NIC -- | --dpdk EAL… --] agent --listen <ADDRESS:PORT> --key-file <FILE> [OPTIONS]
        lancet report [--output <FILE>] <JSON>...";
 
 // A doc comment here would replace the program's description in the help.
@@ -54,13 +64,18 @@ pub(crate) struct Options {
     /// Write the latencies to this file, as an HDR histogram interval log in nanoseconds.
     #[arg(long, value_name = "FILE")]
     pub(crate) hdr: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) traffic: Traffic,
+    #[command(flatten)]
+    pub(crate) agents: Agents,
     #[arg(skip)]
     pub(crate) is_search: bool,
 }
 
 /// What the command line asks for.
 pub(crate) enum Task {
-    Load(Box<Arguments>, Options),
+    Load(Box<Arguments>, Box<Options>),
+    Agent(AgentArguments),
     Report(ReportArguments),
 }
 
@@ -74,6 +89,7 @@ pub(crate) fn command() -> Command {
     Options::augment_args(Arguments::command())
         .mut_arg("rate", |rate| rate.required_unless_present_any(["sweep", "slo"]))
         .override_usage(USAGE)
+        .subcommand(AgentArguments::command())
         .subcommand(ReportArguments::command())
         .subcommand_negates_reqs(true)
         .args_conflicts_with_subcommands(true)
@@ -85,11 +101,26 @@ impl Task {
     pub(crate) fn parse(mut words: Vec<OsString>) -> Result<Self, clap::Error> {
         let BackEnd { dpdk, xdp } = take_back_end(&mut words)?;
         let matches = command().try_get_matches_from(words)?;
-        if let Some((_, report)) = matches.subcommand() {
-            return ReportArguments::from_arg_matches(report).map(Self::Report);
+        match matches.subcommand() {
+            Some(("agent", agent)) => {
+                let mut agent = AgentArguments::from_arg_matches(agent)?;
+                (agent.dpdk, agent.xdp) = (dpdk, xdp);
+                return Ok(Self::Agent(agent));
+            }
+            Some((_, report)) => {
+                return ReportArguments::from_arg_matches(report).map(Self::Report);
+            }
+            None => {}
         }
         let mut arguments = Arguments { dpdk, xdp, ..Arguments::from_arg_matches(&matches)? };
         let mut options = Options::from_arg_matches(&matches)?;
+        let is_default = |name| matches.value_source(name) == Some(ValueSource::DefaultValue);
+        if is_ycsb(&arguments.workload) && is_default("value") {
+            arguments.value = YCSB_VALUE;
+        }
+        if is_papers_ycsb(&arguments.workload) && is_default("keys") {
+            arguments.keys = PAPERS_KEYS;
+        }
         let conflict = |text| Err(command().error(ErrorKind::ArgumentConflict, text));
         if options.shares_a_file_with(&arguments) {
             return conflict("--csv and --hdr each need a file that no other option writes");
@@ -115,7 +146,7 @@ impl Task {
         } else if options.max_duration.is_some() {
             return conflict("--max-duration needs --precision, --sweep or a search");
         }
-        Ok(Self::Load(Box::new(arguments), options))
+        Ok(Self::Load(Box::new(arguments), Box::new(options)))
     }
 }
 

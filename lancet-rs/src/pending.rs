@@ -66,6 +66,13 @@ impl PendingSet {
         }
     }
 
+    /// The request in flight with this tag.
+    #[inline(always)]
+    pub(crate) fn get_mut(&mut self, tag: u64) -> Option<&mut Pending> {
+        let slot = self.slots.get_mut(usize::try_from(tag).ok()?)?;
+        slot.is_open.then_some(&mut slot.pending)
+    }
+
     /// Ends the request with this tag in place. `None` if there is no such request.
     #[inline(always)]
     pub(crate) fn end(&mut self, tag: u64) -> Option<&mut Pending> {

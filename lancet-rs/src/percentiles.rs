@@ -42,7 +42,13 @@ pub(crate) struct Estimate {
 
 impl<'a> Sample<'a> {
     pub(crate) fn new(measured: &'a PhaseMeasures, timeout: Duration) -> Self {
-        let unanswered = measured.counts.ended() - measured.counts.answered;
+        let (answered, sampled) = (measured.counts.answered, measured.from_schedule.len());
+        let mut unanswered = measured.counts.ended() - answered;
+        // Throughput agents add counts without latencies. The sample keeps the unanswered share of all agents.
+        if (1..answered).contains(&sampled) {
+            let scaled = u128::from(unanswered) * u128::from(sampled);
+            unanswered = u64::try_from(scaled.div_ceil(answered.into())).unwrap_or(unanswered);
+        }
         Self { answered: &measured.from_schedule, unanswered, timeout }
     }
 

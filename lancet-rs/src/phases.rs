@@ -96,6 +96,23 @@ impl Phases {
         phases
     }
 
+    /// The name and the length of each phase.
+    pub(crate) fn lengths(&self) -> Vec<(String, Duration)> {
+        self.list.iter().map(|it| (it.name.clone(), it.end.saturating_sub(it.start))).collect()
+    }
+
+    /// The inverse of [`Self::lengths`]. `None` without phases.
+    pub(crate) fn of_lengths(lengths: Vec<(String, Duration)>) -> Option<Self> {
+        let mut end = Duration::ZERO;
+        let phase = |(name, length)| {
+            let start = end;
+            end += length;
+            Phase { name, start, end }
+        };
+        let list: Vec<Phase> = lengths.into_iter().map(phase).collect();
+        (!list.is_empty()).then_some(Self { list })
+    }
+
     /// Parses `name:duration` entries, separated by commas or newlines.
     ///
     /// # Errors

@@ -4,17 +4,21 @@ use std::fs;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use hovercraft_config::Mode;
+use hovercraft_config::{Cluster, ConfigError, Mode, cluster_file};
 use stdio::{eprint, eprintln, print, println};
 
-use crate::cli::{Arguments, Plan};
+use crate::agent::coordinator::with_agents;
+use crate::agent::listener;
+use crate::cli::{Arguments, Plan, PlanError};
 use crate::experiment::{Experiment, Outcome};
+use crate::job::{Setup, Target};
 use crate::options::{self, Options, Task};
 use crate::output::{csv, html, text};
 use crate::progress::Progress;
 use crate::report::Line;
-use crate::run::{Connect, connect, with_generator};
+use crate::run::{Connect, connect};
 use crate::stop::Stop;
+use crate::threads::with_threads;
 
 /// The exit status if `--slo` or `--precision` was not met.
 const GOAL_MISSED: u8 = 3;
@@ -42,6 +46,7 @@ pub fn main() -> ExitCode {
     stdio::run(Task::parse(std::env::args_os().collect()), 2, |task| {
         let result = match task {
             Task::Load(arguments, options) => generate(&arguments, &options),
+            Task::Agent(arguments) => listener::run(&arguments),
             Task::Report(arguments) => html::write(&arguments).map(|()| 0),
         };
         ExitCode::from(result.unwrap_or_else(|error| {
@@ -53,23 +58,38 @@ pub fn main() -> ExitCode {
 
 /// Generates load, and returns the exit status.
 fn generate(arguments: &Arguments, options: &Options) -> anyhow::Result<u8> {
-    let plan = match Plan::new(arguments) {
-        Ok(plan) => plan,
+    let cluster = || Ok(Cluster::load(&cluster_file(Some(&arguments.config))?)?);
+    let setup = options
+        .agents
+        .check(arguments)
+        .and_then(|()| Setup::new(arguments, &options.traffic, cluster));
+    let setup = match setup {
+        Ok(setup) => setup,
         Err(error) => {
-            eprintln!("lancet: {error}");
+            eprintln!("lancet: {}", usage_error(&error));
             return Ok(2);
         }
     };
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    let stop = Stop::on_signals();
-    let experiment = Experiment { plan: &plan, options, command: quoted(words), stop: &stop };
-    Ok(match execute(arguments, &experiment, &connect)? {
+    let words: Vec<String> =
+        std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let (stop, command) = (Stop::on_signals(), quoted(words.iter().cloned()));
+    let experiment = Experiment { setup: &setup, options, command, stop: &stop };
+    Ok(match execute((arguments, &words), &experiment, &connect)? {
         (End::Good, true) => 0,
         (End::Good, false) => GOAL_MISSED,
         (End::BadReplies, _) => 1,
         // The shell convention: 128 plus the signal number.
         (End::Interrupted(signal), _) => signal.saturating_add(128),
     })
+}
+
+/// The errors of a plan and of a configuration already include their causes.
+fn usage_error(error: &anyhow::Error) -> String {
+    if error.is::<PlanError>() || error.is::<ConfigError>() {
+        error.to_string()
+    } else {
+        format!("{error:#}")
+    }
 }
 
 /// Runs the plan over the connections that `connect` creates, and prints the result. `words` is the command line, which
@@ -85,39 +105,43 @@ pub fn load(
     stop: &Stop,
     connect: &Connect<'_>,
 ) -> anyhow::Result<End> {
-    let experiment =
-        Experiment { plan, options: &Options::default(), command: quoted(words), stop };
-    Ok(execute(arguments, &experiment, connect)?.0)
+    let (setup, options) = (&Setup::of(plan), &Options::default());
+    let experiment = Experiment { setup, options, command: quoted(words), stop };
+    Ok(execute((arguments, &[]), &experiment, connect)?.0)
 }
 
-/// Returns how the experiment ended, and whether it reached its goals.
+/// Returns how the experiment ended, and whether it reached its goals. Agents get the command line `words`.
 fn execute(
-    arguments: &Arguments,
+    (arguments, words): (&Arguments, &[String]),
     experiment: &Experiment<'_>,
     connect: &Connect<'_>,
 ) -> anyhow::Result<(End, bool)> {
-    let Experiment { plan, options, stop, .. } = *experiment;
+    let Experiment { setup, options, stop, .. } = *experiment;
     stdio::can_write([&arguments.json, &options.csv, &options.hdr].into_iter().flatten())?;
     let progress = match (arguments.quiet, arguments.progress) {
         (true, Progress::Text) => Progress::None,
         (_, progress) => progress,
     };
-    let is_unreplicated = plan.cluster.groups[plan.group].mode == Mode::Unreplicated;
-    if is_unreplicated && !plan.plain && progress == Progress::Text {
+    let has_extension = |plan: &Plan| plan.mode() == Mode::Unreplicated && !plan.plain;
+    if setup.plan().is_some_and(has_extension) && progress == Progress::Text {
         eprint!(
             "lancet: note: without --plain, requests carry an extension that makes the reference R2P2 server abort\n"
         );
     }
     let history = arguments.history.as_deref();
-    let outcome =
-        match with_generator(plan, history, progress, stop, connect, |it| experiment.run(it)) {
-            Ok(outcome) => outcome,
-            Err(error) => {
-                let Some(signal) = stop.asked() else { return Err(error.into()) };
-                eprint!("lancet: interrupted before the load began\n");
-                return Ok((End::Interrupted(signal), false));
-            }
-        };
+    let outcome = if options.agents.list.is_empty() {
+        with_threads(setup, history, progress, stop, connect, |it| experiment.run(it))
+    } else {
+        with_agents((setup, words), &options.agents, progress, stop, |it| experiment.run(it))
+    };
+    let outcome = match (outcome, stop.asked()) {
+        (Ok(outcome), _) => outcome,
+        (Err(error), None) => return Err(error),
+        (Err(_), Some(signal)) => {
+            eprint!("lancet: interrupted before the load began\n");
+            return Ok((End::Interrupted(signal), false));
+        }
+    };
     let written = write_files(arguments, options, &outcome);
     match progress {
         Progress::Json => {
@@ -128,10 +152,13 @@ fn execute(
         _ => print!("{}", text::summary(&outcome)),
     }
     written?;
+    if let Some(error) = outcome.failure {
+        return Err(error);
+    }
     let end = match (stop.asked(), &outcome.silent) {
         _ if outcome.has_bad_replies => End::BadReplies,
         (Some(signal), _) => End::Interrupted(signal),
-        (None, Some(total)) => bail!("{}", why_silent(plan, total)),
+        (None, Some(total)) => bail!("{}", why_silent(setup, total)),
         (None, None) => End::Good,
     };
     Ok((end, outcome.has_reached_goals()))
@@ -154,15 +181,19 @@ fn write_files(arguments: &Arguments, options: &Options, outcome: &Outcome) -> a
 }
 
 /// The error message for a run without replies: what happened to the requests, and what to check.
-fn why_silent(plan: &Plan, total: &Line) -> String {
+fn why_silent(setup: &Setup, total: &Line) -> String {
     let Line { unknown, refused, unsent, .. } = total;
+    let fate = format!(
+        "nothing was answered: {unknown} requests timed out after {:?}, {refused} refused, {unsent} never sent",
+        setup.job.timeout
+    );
+    let plan = match &setup.target {
+        Target::Cluster(plan, _) => plan,
+        Target::Tcp(servers) => return format!("{fate}. {}", servers.advice()),
+    };
     let group = &plan.cluster.groups[plan.group];
     let servers: Vec<String> = group.members.iter().map(|one| one.data.to_string()).collect();
     let servers = servers.join(", ");
-    let fate = format!(
-        "nothing was answered: {unknown} requests timed out after {:?}, {refused} refused, {unsent} never sent",
-        plan.timeout
-    );
     if refused > unknown {
         return format!(
             "{fate}. The servers ({servers}) are reachable but refuse requests, and may be overloaded. Lower \

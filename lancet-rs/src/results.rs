@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::agent::coordinator::Contribution;
+use crate::details::Timestamps;
 use crate::point::Point;
+use crate::report::span;
 use crate::search::Bracket;
 use crate::slo::Slo;
 use crate::watch::Second;
@@ -15,6 +18,12 @@ pub(crate) struct Results {
     pub(crate) slo: Option<Slo>,
     /// The result of a sweep or search with an SLO.
     pub(crate) bracket: Option<Bracket>,
+    /// Where the arrival of the measured replies was timed.
+    #[serde(default)]
+    pub(crate) timestamps: Timestamps,
+    /// Empty without `--agent`.
+    #[serde(default)]
+    pub(crate) agents: Vec<Contribution>,
 }
 
 impl Results {
@@ -24,6 +33,35 @@ impl Results {
             Some(bracket) => bracket.highest_met_rps.is_some(),
             None => self.points.last().and_then(|total| total.slo).is_none_or(|slo| slo.met),
         }
+    }
+
+    /// The headings and the rows of a table with one row per agent.
+    pub(crate) fn agent_table(&self) -> ([&'static str; 9], Vec<Vec<String>>) {
+        let headings = [
+            "agent",
+            "role",
+            "back end",
+            "threads",
+            "scheduled",
+            "answered",
+            "p99 of replies",
+            "p99 lateness",
+            "timestamps",
+        ];
+        let row = |it: &Contribution| {
+            vec![
+                it.address.clone(),
+                it.role.to_string(),
+                it.back_end.clone(),
+                it.threads.to_string(),
+                it.scheduled.to_string(),
+                it.answered.to_string(),
+                span(it.answered_p99_us),
+                span(it.late_p99_us),
+                it.timestamps.to_string(),
+            ]
+        };
+        (headings, self.agents.iter().map(row).collect())
     }
 
     /// The result for the SLO, in one or more sentences.

@@ -21,7 +21,7 @@ const SLOT_NS: u64 = 100_000;
 /// Slots of time since the start of the run in which a write was acknowledged.
 #[derive(Clone, Debug)]
 pub struct Timeline {
-    words: Vec<u64>,
+    pub(crate) words: Vec<u64>,
 }
 
 impl Timeline {

@@ -1,7 +1,6 @@
 //! Shows the progress of a run once per second, and waits for the results of its threads.
 
 use core::time::Duration;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
 
 use dataplane::backend::Instant;
 use dataplane::clock::Clock;
@@ -9,12 +8,25 @@ use serde::{Deserialize, Serialize};
 use stdio::eprintln;
 
 use crate::batches::Recording;
-use crate::cli::Plan;
+use crate::job::Job;
 use crate::live::{Gauge, Snapshot};
 use crate::phases::Phase;
 use crate::progress::{Progress, Tick};
+use crate::results::Results;
 use crate::run::print_json;
 use crate::stop::Stop;
+
+/// Sends load: this machine's threads, or agents.
+pub(crate) trait Generator {
+    /// Writes the workload's initial records.
+    fn preload(&mut self, job: &Job) -> anyhow::Result<()>;
+
+    /// Runs a job that differs from the first one only in its load, phases and seed.
+    fn measure(&mut self, job: &Job) -> anyhow::Result<Recording>;
+
+    /// Adds what the generator knows about all runs.
+    fn complete(&mut self, results: &mut Results);
+}
 
 /// The progress event for the start of the load.
 #[derive(Debug, Serialize)]
@@ -62,6 +74,8 @@ pub(crate) struct Watch<'a> {
     epoch_ns: u64,
     progress: Progress,
     stop: &'a Stop,
+    /// How far the gauges are behind the clock.
+    lag: Duration,
     first_start: Option<Instant>,
     /// The counters at the last sample, and its time.
     seen: (Snapshot, Instant),
@@ -82,33 +96,56 @@ impl<'a> Watch<'a> {
             epoch_ns,
             progress,
             stop,
+            lag: Duration::ZERO,
             first_start: None,
             seen,
             timeline: Vec::new(),
         }
     }
 
-    /// Shows a line per second until every thread has sent its recording, and merges them. `None` if a thread panicked.
+    pub(crate) fn with_lag(self, lag: Duration) -> Self {
+        Self { lag, ..self }
+    }
+
+    /// Shows a line per second until there is a recording for each gauge, and merges them. `receive` waits up to the
+    /// given time for a recording.
     pub(crate) fn until_finished(
         &mut self,
-        plan: &Plan,
+        job: &Job,
         start: Instant,
-        finished: &Receiver<Recording>,
-    ) -> Option<Recording> {
-        self.begin(plan, start);
-        let mut sum = self.next_recording(plan, start, finished)?;
-        for _ in 1..self.gauges.len() {
-            sum.merge(&self.next_recording(plan, start, finished)?);
+        mut receive: impl FnMut(Duration) -> anyhow::Result<Option<Recording>>,
+    ) -> anyhow::Result<Recording> {
+        self.begin(job, start);
+        let (mut sum, mut left) = (None::<Recording>, self.gauges.len());
+        while left > 0 {
+            let next = start + Duration::from_secs(self.seen.1.saturating_sub(start).as_secs() + 1);
+            match receive(next.saturating_sub(self.now()))? {
+                Some(recording) => {
+                    match &mut sum {
+                        Some(sum) => sum.merge(&recording),
+                        None => sum = Some(recording),
+                    }
+                    left -= 1;
+                }
+                None if self.now() >= next => self.show(job, start, self.now()),
+                None => {}
+            }
         }
+        // The gauges are final, so they no longer lag.
         if self.clock.now() > self.seen.1 + Duration::from_millis(500) {
-            self.show(plan, start);
+            self.show(job, start, self.clock.now());
         }
         // The next run does not inherit the rest of this one.
         self.seen.0 = Snapshot::of(self.gauges);
-        Some(sum)
+        Ok(sum.unwrap_or_else(|| Recording::new(job)))
     }
 
-    fn begin(&mut self, plan: &Plan, start: Instant) {
+    /// The time that the gauges have reached.
+    fn now(&self) -> Instant {
+        self.clock.now().saturating_sub(self.lag)
+    }
+
+    fn begin(&mut self, job: &Job, start: Instant) {
         self.seen.1 = start;
         self.first_start.get_or_insert(start);
         if self.progress != Progress::Json {
@@ -118,32 +155,16 @@ impl<'a> Watch<'a> {
         print_json(&Begin {
             event: "begin",
             monotonic_us: (self.epoch_ns + start) / 1_000,
-            seed: plan.seed,
-            phases: plan.phases.list().iter().map(BeginPhase::from).collect(),
+            seed: job.seed,
+            phases: job.phases.list().iter().map(BeginPhase::from).collect(),
         });
     }
 
-    fn next_recording(
-        &mut self,
-        plan: &Plan,
-        start: Instant,
-        finished: &Receiver<Recording>,
-    ) -> Option<Recording> {
-        loop {
-            let next = self.seen.1 + Duration::from_secs(1);
-            match finished.recv_timeout(next.saturating_sub(self.clock.now())) {
-                Ok(recording) => return Some(recording),
-                Err(RecvTimeoutError::Timeout) => self.show(plan, start),
-                Err(RecvTimeoutError::Disconnected) => return None,
-            }
-        }
-    }
-
     /// Shows the difference since the last sample, and adds it to the timeline.
-    fn show(&mut self, plan: &Plan, start: Instant) {
-        let (now, now_at) = (Snapshot::of(self.gauges), self.clock.now());
+    fn show(&mut self, job: &Job, start: Instant, now_at: Instant) {
+        let now = Snapshot::of(self.gauges);
         let (at, length) = (now_at.saturating_sub(start), now_at.saturating_sub(self.seen.1));
-        let phase = self.phase_at(plan, at.saturating_sub(length / 2));
+        let phase = self.phase_at(job, at.saturating_sub(length / 2));
         let tick = Tick::new(at, length, phase, &self.seen.0, &now);
         if self.progress != Progress::None {
             eprintln!("{}", tick.text());
@@ -159,14 +180,14 @@ impl<'a> Watch<'a> {
         self.seen = (now, now_at);
     }
 
-    fn phase_at<'p>(&self, plan: &'p Plan, at: Duration) -> &'p str {
+    fn phase_at<'p>(&self, job: &'p Job, at: Duration) -> &'p str {
         if self.stop.asked().is_some() {
             return "(interrupted: waiting for the last replies)";
         }
-        if at > plan.phases.duration() {
+        if at > job.phases.duration() {
             return "(waiting for the last replies)";
         }
         let at = u64::try_from(at.as_nanos()).unwrap_or(u64::MAX);
-        &plan.phases.list()[plan.phases.place_of(at)].name
+        &job.phases.list()[job.phases.place_of(at)].name
     }
 }

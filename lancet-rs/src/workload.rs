@@ -3,10 +3,14 @@
 //! A [`Workload`] describes the requests of a run. Each thread draws from its own [`Requests`]. The requests depend
 //! only on the seed and the thread, never on a reply, so a run is reproducible request by request.
 
+mod distribution;
+pub(crate) mod encoding;
 pub mod keys;
 pub mod kv;
+pub(crate) mod mix;
 pub mod quantity;
 pub mod synthetic;
+pub(crate) mod ycsb;
 
 use thiserror::Error;
 

@@ -1,10 +1,15 @@
-//! Sweeps, searches, SLOs and output formats, through the program.
+//! Sweeps, searches, SLOs, output formats, agents and protocols, through the program.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "experiments/agents.rs"]
+mod agents;
 mod support;
+#[path = "experiments/tcp.rs"]
+mod tcp;
+#[path = "experiments/traffic.rs"]
+mod traffic;
 
 use std::fs;
-use std::process::Command;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,44 +17,11 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
-use hovercraft_client::test_server::TestServer;
-use hovercraft_config::Mode;
 use serde_json::Value;
 
-use support::{Folder, kv_server};
-
-/// A server, and a directory with its cluster.ron in which `lancet` runs.
-struct Site {
-    server: TestServer,
-    directory: Folder,
-}
+use support::site::Site;
 
 impl Site {
-    fn new() -> Self {
-        let site = Self { server: kv_server(Mode::Hovercraft), directory: Folder::new() };
-        site.directory.config(&site.server);
-        site
-    }
-
-    /// Asserts the exit status, and returns standard output and standard error.
-    #[track_caller]
-    fn lancet(&self, status: i32, arguments: &str) -> String {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_lancet"));
-        command.current_dir(&self.directory.0).env("HOVERCRAFT_CONFIG", "cluster.ron");
-        let output = command.args(arguments.split_whitespace()).output().unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert_eq!(output.status.code(), Some(status), "{arguments}: {text}");
-        text
-    }
-
-    fn read(&self, name: &str) -> String {
-        fs::read_to_string(self.directory.file(name)).unwrap()
-    }
-
-    fn json(&self, name: &str) -> Value {
-        serde_json::from_str(&self.read(name)).unwrap()
-    }
-
     /// The tag and the histogram of each interval in a log.
     fn histograms(&self, name: &str) -> Vec<(Option<String>, Histogram<u64>)> {
         let log = self.read(name);

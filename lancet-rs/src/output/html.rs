@@ -121,15 +121,20 @@ fn page(runs: &[Run]) -> anyhow::Result<String> {
     for (index, run) in runs.iter().enumerate() {
         writeln!(
             html,
-            "<h2>{}</h2>\n<p>Measured with {}.</p>",
+            "<h2>{}</h2>\n<p>Measured with {}. Timestamps: {}.</p>",
             key(index, run),
-            escape(&run.version)
+            escape(&run.version),
+            run.results.timestamps
         )?;
         for warning in &run.warnings {
             writeln!(html, "<p><b>Warning:</b> {}.</p>", escape(warning))?;
         }
         let (headings, rows) = text::steps(&run.results);
         html += &table("", &headings, &rows);
+        if !run.results.agents.is_empty() {
+            let (headings, rows) = run.results.agent_table();
+            html += &table("", &headings.map(str::to_owned), &rows);
+        }
         let checks = run.results.points.iter().flat_map(|point| {
             let checks = point.checks.iter();
             checks.map(|it| {

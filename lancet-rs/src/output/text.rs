@@ -21,6 +21,11 @@ pub(crate) fn summary(outcome: &Outcome) -> String {
             text + &failed_checks_of_steps(&results.points)
         }
     };
+    let _ = writeln!(text, "timestamps: {}", results.timestamps);
+    if !results.agents.is_empty() {
+        let (headings, rows) = results.agent_table();
+        text += &format!("\n{}", aligned(&headings, &rows));
+    }
     if let Some(conclusion) = results.conclusion() {
         let _ = writeln!(text, "{conclusion}");
     }

@@ -82,11 +82,7 @@ impl Synthetic {
         let kind = if random.random::<f64>() < self.reads { Kind::Read } else { Kind::Write };
         let service_time_us = self.service_us.draw(random);
         let (request, reply_size) = (self.request.draw(random), self.reply.draw(random));
-        let len = usize::try_from(request).unwrap_or(usize::MAX);
-        if filler.len() < len {
-            filler.resize(len, FILL);
-        }
-        Request { service_time_us, reply_size, body: &filler[..len] }.encode(body);
+        encode((service_time_us, request, reply_size), filler, body);
         (kind, reply_size)
     }
 
@@ -101,6 +97,20 @@ impl Synthetic {
     pub fn reply_max(&self) -> u64 {
         self.reply.max() + REPLY_HEAD as u64
     }
+}
+
+/// Replaces `body` with a request. `filler` is reused between calls.
+#[inline]
+pub(super) fn encode(
+    (service_time_us, request, reply_size): (u64, u64, u64),
+    filler: &mut Vec<u8>,
+    body: &mut Vec<u8>,
+) {
+    let len = usize::try_from(request).unwrap_or(usize::MAX);
+    if filler.len() < len {
+        filler.resize(len, FILL);
+    }
+    Request { service_time_us, reply_size, body: &filler[..len] }.encode(body);
 }
 
 /// Whether `reply` has a body of `size` bytes and a matching size field.

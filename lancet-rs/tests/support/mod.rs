@@ -1,6 +1,8 @@
 //! A server on loopback, and plans of runs against it.
 #![allow(dead_code, reason = "each test file uses its part")]
 
+pub(crate) mod site;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

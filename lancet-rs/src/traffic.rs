@@ -1,0 +1,108 @@
+//! Options that select the protocol, and how requests are generated, sent and timed.
+
+use core::net::SocketAddr;
+use std::net::ToSocketAddrs as _;
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{Args, ValueEnum};
+
+use crate::cli::Arguments;
+
+/// The protocol of the servers.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
+pub(crate) enum Protocol {
+    /// R2P2 over UDP, to the cluster in --config.
+    #[default]
+    R2p2,
+    /// The Redis protocol over TCP. The password, if any, is taken from REDISCLI_AUTH.
+    Resp,
+    /// Memcached's text protocol over TCP.
+    Memcached,
+}
+
+/// Where the arrival of a reply is timed.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
+pub(crate) enum TimestampChoice {
+    /// In the NIC or the kernel where they offer it. A closed loop uses `user`.
+    #[default]
+    Auto,
+    /// In lancet, when it reads the reply.
+    User,
+}
+
+// A doc comment here would replace the program's description in the help.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct Traffic {
+    /// The protocol of the servers.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) protocol: Protocol,
+    /// A TCP server. Repeat the option to spread the connections (--sessions) over several.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["plain", "group", "history"])]
+    pub(crate) server: Vec<String>,
+    /// resp: follow each write with WAIT for this many replicas.
+    #[arg(long, value_name = "REPLICAS", value_parser = clap::value_parser!(u8).range(1..))]
+    pub(crate) wait: Option<u8>,
+    /// YCSB and TCP: the Zipf exponent of the keys' popularity, from 0 (uniform) to 10. Default: 0.99 for ycsb-a to
+    /// ycsb-f, otherwise 0.
+    #[arg(long, value_name = "EXPONENT", value_parser = parse_exponent)]
+    pub(crate) zipf: Option<f64>,
+    /// YCSB: the longest scan in records. Default: 100 for ycsb-e, and 10 for redis-ycsber.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub(crate) scan_max: Option<u32>,
+    /// YCSB and TCP: write all --keys records before the measurement.
+    #[arg(long)]
+    pub(crate) preload: bool,
+    /// Send each request in its own datagram, or with its own write to a TCP connection.
+    #[arg(long)]
+    pub(crate) no_batching: bool,
+    /// Do not retry a request that the cluster refuses.
+    #[arg(long, conflicts_with = "server")]
+    pub(crate) no_retry_refused: bool,
+    /// Send reads outside the log. Any node answers them, and its state may be stale.
+    #[arg(long, conflicts_with_all = ["server", "history"])]
+    pub(crate) stale_reads: bool,
+    /// Where the arrival of a reply is timed. The report says which timestamps were used.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) timestamps: TimestampChoice,
+}
+
+impl Traffic {
+    /// Checks that the options fit the protocol.
+    pub(crate) fn check(&self, arguments: &Arguments) -> anyhow::Result<()> {
+        let is_tcp = self.protocol != Protocol::R2p2;
+        match (is_tcp, self.server.is_empty()) {
+            (true, true) => bail!("this --protocol needs a server: add --server HOST:PORT"),
+            (false, false) => bail!("--server needs --protocol resp or --protocol memcached"),
+            _ => {}
+        }
+        let bypasses_kernel = arguments.dpdk.is_some() || arguments.xdp.is_some();
+        ensure!(
+            !(is_tcp && bypasses_kernel),
+            "TCP uses the kernel's sockets: omit --dpdk and --xdp"
+        );
+        ensure!(
+            self.wait.is_none() || self.protocol == Protocol::Resp,
+            "--wait needs --protocol resp"
+        );
+        Ok(())
+    }
+
+    /// The address of each `--server`.
+    pub(crate) fn servers(&self) -> anyhow::Result<Vec<SocketAddr>> {
+        self.server.iter().map(|name| resolve(name).context("--server")).collect()
+    }
+}
+
+/// Looks up `HOST:PORT`. An IPv4 address is preferred, because many servers do not listen on IPv6.
+pub(crate) fn resolve(name: &str) -> anyhow::Result<SocketAddr> {
+    let advice = || format!("{name:?} is not a known HOST:PORT");
+    name.to_socket_addrs()
+        .with_context(advice)?
+        .min_by_key(SocketAddr::is_ipv6)
+        .with_context(advice)
+}
+
+fn parse_exponent(text: &str) -> Result<f64, &'static str> {
+    let exponent = text.parse().ok().filter(|exponent| (0.0..=10.0).contains(exponent));
+    exponent.ok_or("write a number from 0 to 10, such as 0.99")
+}
