@@ -104,6 +104,14 @@ hovercraft_taken hovercraft_submit(hovercraft_client *client, hovercraft_kind ki
                                    uint64_t tag);
 
 /*
+ * Like hovercraft_call and hovercraft_submit, for a read that one node answers outside the log. The reply may miss any
+ * number of completed writes, including this client's own.
+ */
+hovercraft_end hovercraft_read_stale(hovercraft_client *client, const void *body, size_t length,
+                                     hovercraft_outcome *outcome);
+hovercraft_taken hovercraft_submit_stale_read(hovercraft_client *client, const void *body, size_t length, uint64_t tag);
+
+/*
  * Sends submitted requests, reads replies, and waits up to `timeout_ms` for an outcome. Stores up to `max` outcomes
  * and returns their number. The next call returns any that did not fit.
  */

@@ -11,6 +11,13 @@ use hovercraft_config::Cluster;
 
 use crate::options::Settings;
 
+/// How a request is executed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Route {
+    Log(Kind),
+    StaleRead,
+}
+
 /// The timeout for closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -64,15 +71,22 @@ impl Calls {
         self.client.close(CLOSE_TIMEOUT);
     }
 
-    pub(crate) fn call(&mut self, kind: Kind, body: &[u8]) -> &Ended {
-        let result = self.client.call(kind, body);
+    pub(crate) fn call(&mut self, route: Route, body: &[u8]) -> &Ended {
+        let result = match route {
+            Route::Log(kind) => self.client.call(kind, body),
+            Route::StaleRead => self.client.read_stale(body),
+        };
         self.given.clear();
         self.given.push(Ended::new(0, result));
         &self.given[0]
     }
 
-    pub(crate) fn submit(&mut self, kind: Kind, body: &[u8], tag: u64) -> Submitted {
-        match self.client.submit(kind, body, tag) {
+    pub(crate) fn submit(&mut self, route: Route, body: &[u8], tag: u64) -> Submitted {
+        let submitted = match route {
+            Route::Log(kind) => self.client.submit(kind, body, tag),
+            Route::StaleRead => self.client.submit_stale_read(body, tag),
+        };
+        match submitted {
             Ok(_) => Submitted::Taken,
             Err(SubmitError::Full) => Submitted::Full,
             Err(SubmitError::TooLarge { .. }) => Submitted::TooLong,

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use hovercraft_client::{Kind, Reason, reason_text};
 
-use crate::calls::{Calls, End, Ended, Submitted};
+use crate::calls::{Calls, End, Ended, Route, Submitted};
 use crate::options::{RawOptions, Settings};
 
 /// `hovercraft_option`
@@ -67,8 +67,8 @@ unsafe fn bytes<'a>(body: *const u8, length: usize) -> &'a [u8] {
     unsafe { slice::from_raw_parts(body, length) }
 }
 
-fn kind_of(kind: c_int) -> Kind {
-    if kind == 1 { Kind::Read } else { Kind::Write }
+fn route_of(kind: c_int) -> Route {
+    Route::Log(if kind == 1 { Kind::Read } else { Kind::Write })
 }
 
 /// See `hovercraft.h`.
@@ -186,8 +186,38 @@ pub(crate) unsafe extern "C" fn hovercraft_call(
     outcome: *mut RawOutcome,
 ) -> End {
     // SAFETY: guaranteed by the caller.
+    unsafe { call(client, route_of(kind), body, length, outcome) }
+}
+
+/// See `hovercraft.h`.
+///
+/// # Safety
+///
+/// As for [`hovercraft_call`].
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn hovercraft_read_stale(
+    client: *mut Calls,
+    body: *const u8,
+    length: usize,
+    outcome: *mut RawOutcome,
+) -> End {
+    // SAFETY: guaranteed by the caller.
+    unsafe { call(client, Route::StaleRead, body, length, outcome) }
+}
+
+/// # Safety
+///
+/// As for [`hovercraft_call`].
+unsafe fn call(
+    client: *mut Calls,
+    route: Route,
+    body: *const u8,
+    length: usize,
+    outcome: *mut RawOutcome,
+) -> End {
+    // SAFETY: guaranteed by the caller.
     let (client, body) = unsafe { (client.as_mut(), bytes(body, length)) };
-    let raw = client.map_or(NO_CLIENT, |client| RawOutcome::new(client.call(kind_of(kind), body)));
+    let raw = client.map_or(NO_CLIENT, |client| RawOutcome::new(client.call(route, body)));
     let end = raw.end;
     if !outcome.is_null() {
         // SAFETY: there is space for one.
@@ -211,7 +241,24 @@ pub(crate) unsafe extern "C" fn hovercraft_submit(
 ) -> Submitted {
     // SAFETY: guaranteed by the caller.
     let (client, body) = unsafe { (client.as_mut(), bytes(body, length)) };
-    client.map_or(Submitted::Full, |client| client.submit(kind_of(kind), body, tag))
+    client.map_or(Submitted::Full, |client| client.submit(route_of(kind), body, tag))
+}
+
+/// See `hovercraft.h`.
+///
+/// # Safety
+///
+/// As for [`hovercraft_submit`].
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn hovercraft_submit_stale_read(
+    client: *mut Calls,
+    body: *const u8,
+    length: usize,
+    tag: u64,
+) -> Submitted {
+    // SAFETY: guaranteed by the caller.
+    let (client, body) = unsafe { (client.as_mut(), bytes(body, length)) };
+    client.map_or(Submitted::Full, |client| client.submit(Route::StaleRead, body, tag))
 }
 
 /// See `hovercraft.h`.

@@ -170,6 +170,10 @@ class Client(_Connecting):
         """Sends a read-only request. One node executes it."""
         return self._call(_library.READ, body)
 
+    def read_stale(self, body: _Body) -> Answer:
+        """Sends a read that one node answers outside the log. The reply may miss any number of completed writes."""
+        return self._call(_library.STALE_READ, body)
+
     def close(self) -> None:
         session = self._session
         # The lock of an inherited session may be held by a thread that the child does not have.
@@ -186,10 +190,14 @@ class Client(_Connecting):
         outcome = _library.Outcome()
         # After a fork, another thread may replace the session meanwhile.
         session = self._session
+        _check_kind(session, kind)
         session.opened()  # A closed session of the parent may be locked for good.
         with session.one_at_a_time:
             client = session.opened()
-            session.library.hovercraft_call(client, kind, body, len(body), ctypes.byref(outcome))
+            if kind == _library.STALE_READ:
+                session.library.hovercraft_read_stale(client, body, len(body), ctypes.byref(outcome))
+            else:
+                session.library.hovercraft_call(client, kind, body, len(body), ctypes.byref(outcome))
             # The outcome's pointers are valid only until the next call.
             ended = _ended(outcome)
         if isinstance(ended, Exception):
@@ -201,6 +209,11 @@ class Client(_Connecting):
 
     def __exit__(self, *_: Any) -> None:
         self.close()
+
+
+def _check_kind(session: _Session, kind: int) -> None:
+    if kind == _library.STALE_READ and not hasattr(session.library, "hovercraft_read_stale"):
+        raise NotExecuted("stale reads need libhovercraft_c 0.2.0 or later")
 
 
 def _weakly(method: Callable[[], None]) -> Callable[[], None]:
@@ -278,6 +291,10 @@ class AsyncClient(_Connecting):
         """Sends a read-only request. One node executes it."""
         return await self._call(_library.READ, body)
 
+    async def read_stale(self, body: _Body) -> Answer:
+        """Sends a read that one node answers outside the log. The reply may miss any number of completed writes."""
+        return await self._call(_library.STALE_READ, body)
+
     async def close(self) -> None:
         """Closes the session. Calls in flight raise `Unknown`."""
         session, self._session, self._reopening = self._session, None, None
@@ -301,6 +318,7 @@ class AsyncClient(_Connecting):
             await self._reopened(self._reopening)
         if self._session is None:
             raise NotExecuted("the client is closed")
+        _check_kind(self._session, kind)
         self._tag += 1
         tag, future = self._tag, self._loop.create_future()
         self._open[tag] = _Call(future, deadline)
@@ -360,7 +378,10 @@ class AsyncClient(_Connecting):
             tag, kind, body = self._waiting[0]
             call = self._open.get(tag)
             if call is not None and not call.future.cancelled():
-                taken = session.library.hovercraft_submit(session.client, kind, body, len(body), tag)
+                if kind == _library.STALE_READ:
+                    taken = session.library.hovercraft_submit_stale_read(session.client, body, len(body), tag)
+                else:
+                    taken = session.library.hovercraft_submit(session.client, kind, body, len(body), tag)
                 if taken == _library.FULL:
                     return
                 call.submitted = True

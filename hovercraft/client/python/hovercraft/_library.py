@@ -27,6 +27,7 @@ class Outcome(ctypes.Structure):
 
 
 WRITE, READ = 0, 1
+STALE_READ = -1  # Not a kind of the C API, which has separate functions for it.
 DONE, FAILED, NOT_EXECUTED, UNKNOWN = range(4)
 TAKEN, FULL, TOO_LONG = range(3)
 
@@ -45,6 +46,10 @@ def load() -> ctypes.CDLL:
         "fd": (c_int, [c_void_p]),
         "due_ms": (c_uint32, [c_void_p]),
     }
+    # An older library lacks these, and still serves the other calls.
+    if hasattr(library, "hovercraft_read_stale"):
+        functions["read_stale"] = (c_int, [c_void_p, c_char_p, c_size_t, POINTER(Outcome)])
+        functions["submit_stale_read"] = (c_int, [c_void_p, c_char_p, c_size_t, c_uint64])
     for name, (result, arguments) in functions.items():
         function = getattr(library, f"hovercraft_{name}")
         function.restype, function.argtypes = result, arguments

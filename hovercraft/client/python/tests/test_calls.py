@@ -74,6 +74,18 @@ class Forked(unittest.TestCase):
 
 
 class Blocking(unittest.TestCase):
+    def test_stale_reads_bypass_the_log_and_change_nothing(self) -> None:
+        async def read_stale() -> hovercraft.Answer:
+            async with hovercraft.AsyncClient(CONFIG, connect_timeout=30, request_timeout=30) as client:
+                return await client.read_stale(b"read")
+
+        with hovercraft.Client(CONFIG, connect_timeout=30, request_timeout=30) as client:
+            with self.assertRaises(hovercraft.NotExecuted):
+                client.read_stale(b"add 1")
+            for answer in client.read_stale(b"read"), asyncio.run(read_stale()):
+                self.assertEqual(answer.index, 0)
+                self.assertLessEqual(int(answer.body), int(client.read(b"read").body))
+
     def test_each_end_has_its_type(self) -> None:
         with hovercraft.Client(CONFIG, connect_timeout=30, request_timeout=30) as client:
             before = int(client.read(b"read").body)
