@@ -118,7 +118,10 @@ impl Setup {
             no_retry_refused: traffic.no_retry_refused,
             stale_reads: traffic.stale_reads,
             // A closed loop sends when lancet has read a reply. An earlier timestamp would hide part of the cycle.
-            timestamps: traffic.timestamps == TimestampChoice::Auto && arguments.open.is_none(),
+            // In a history, an error in converting between clocks could make a correct order look wrong.
+            timestamps: traffic.timestamps == TimestampChoice::Auto
+                && arguments.open.is_none()
+                && arguments.history.is_none(),
         };
         Ok(Self { job, target: Target::Cluster(Box::new(plan), settings) })
     }

@@ -23,7 +23,7 @@ pub(crate) enum Protocol {
 /// Where the arrival of a reply is timed.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, ValueEnum)]
 pub(crate) enum TimestampChoice {
-    /// In the NIC or the kernel where they offer it. A closed loop uses `user`.
+    /// In the NIC or the kernel where they offer it. A closed loop and --history use `user`.
     #[default]
     Auto,
     /// In lancet, when it reads the reply.
