@@ -144,7 +144,8 @@ fn workload_options(experiment: &Experiment, records: u32) -> anyhow::Result<Str
     match experiment.workload {
         Workload::Synthetic { service_us, slow_share, request_bytes, reply_bytes, reads } => {
             let time = if slow_share > 0.0 {
-                format!("bimodal:{service_us:.3}:{:.3}:{slow_share}", service_us * 10.0)
+                // The last number is the share of the first time.
+                format!("bimodal:{service_us:.3}:{:.3}:{}", service_us * 10.0, 1.0 - slow_share)
             } else {
                 service_us.to_string()
             };
@@ -406,7 +407,7 @@ mod tests {
         };
         let expected = "--config cluster.ron --workload stssr_1_0_5992_0";
         assert_eq!(options(Setting::Shipped, "hovercraft-10"), expected);
-        let expected = "stssr_bimodal:5.263:52.632:0.1_0_0_0.75 --no-batching --no-retry-refused";
+        let expected = "stssr_bimodal:5.263:52.632:0.9_0_0_0.75 --no-batching --no-retry-refused";
         assert!(options(Setting::Paper, "hovercraft-11").ends_with(expected));
     }
 
