@@ -40,14 +40,19 @@ pub(crate) struct Estimate {
     pub(crate) batches_in_tail: usize,
 }
 
+/// `value * numerator / denominator`, rounded up.
+fn scaled(value: u64, numerator: u64, denominator: u64) -> u64 {
+    let product = u128::from(value) * u128::from(numerator);
+    u64::try_from(product.div_ceil(denominator.max(1).into())).unwrap_or(u64::MAX)
+}
+
 impl<'a> Sample<'a> {
     pub(crate) fn new(measured: &'a PhaseMeasures, timeout: Duration) -> Self {
         let (answered, sampled) = (measured.counts.answered, measured.from_schedule.len());
         let mut unanswered = measured.counts.ended() - answered;
         // Throughput agents add counts without latencies. The sample keeps the unanswered share of all agents.
         if (1..answered).contains(&sampled) {
-            let scaled = u128::from(unanswered) * u128::from(sampled);
-            unanswered = u64::try_from(scaled.div_ceil(answered.into())).unwrap_or(unanswered);
+            unanswered = scaled(unanswered, sampled, answered);
         }
         Self { answered: &measured.from_schedule, unanswered, timeout }
     }
@@ -62,12 +67,14 @@ impl<'a> Sample<'a> {
         (self.len() > 0 && !(self.answered.is_empty() && self.timeout.is_zero())).then_some(latency)
     }
 
-    /// `batches` must hold the same requests as this sample.
+    /// `batches` must hold the same replies as this sample.
     pub(crate) fn estimate(&self, percentile: f64, batches: &[&Batch]) -> Option<Estimate> {
         let value = self.percentile(percentile)?;
         let tails = tails(batches, percentile / 100.0);
         let ranks = interval_ranks(&tails, percentile / 100.0);
-        let [low, high] = ranks.map(|rank| Some(self.at_rank(rank?)));
+        // The batches lack the unanswered requests of throughput agents.
+        let count = tails.iter().map(|tail| tail.count).sum();
+        let [low, high] = ranks.map(|rank| Some(self.at_rank(scaled(rank?, self.len(), count))));
         let batches_in_tail = tails.iter().filter(|tail| tail.above > 0).count();
         Some(Estimate { percentile, value, low, high, batches_in_tail })
     }

@@ -154,3 +154,19 @@ fn a_small_sample_says_what_it_cannot_show() {
     let empty = simulate((1e-3, SECOND), 1, "p99:1s".parse().ok(), queue(1));
     assert!(empty.estimates.is_empty() && !empty.slo.unwrap().met);
 }
+
+#[test]
+fn the_unanswered_share_of_throughput_agents_counts_in_percentiles_and_intervals() {
+    let phases = Phases::single("run", Duration::from_millis(1));
+    let (mut measured, mut batches) = (PhaseMeasures::default(), Batches::new(&phases.list()[0]));
+    for scheduled in (0..1_000_000).step_by(500) {
+        measured.from_schedule.record(1_000 + scheduled % 7_000);
+        batches.answered(scheduled, 1_000 + scheduled % 7_000);
+    }
+    (measured.counts.answered, measured.counts.unknown) = (95_000, 5_000);
+    let (sample, batches): (_, Vec<_>) =
+        (Sample::new(&measured, TIMEOUT), batches.list.iter().collect());
+    assert!(!sample.percentile(94.0).unwrap().unanswered);
+    let p99 = sample.estimate(99.0, &batches).unwrap();
+    assert!(p99.value.unanswered && p99.low.unwrap().unanswered, "{p99:?}");
+}

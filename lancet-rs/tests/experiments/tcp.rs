@@ -102,11 +102,11 @@ fn p1_a_late_reply_is_not_taken_for_the_next_and_a_lost_connection_is_replaced()
                 Some("set") => Some("STORED\r\n"),
                 _ => None,
             });
-            for (index, reply) in
-                replies.enumerate().take(if connection == 0 { 150 } else { usize::MAX })
-            {
-                if (connection, index) == (0, 10) {
-                    thread::sleep(Duration::from_millis(1_200));
+            for (index, reply) in replies.enumerate() {
+                match (connection, index) {
+                    (0, 10) => thread::sleep(Duration::from_millis(1_200)),
+                    (0, 150) => break,
+                    _ => {}
                 }
                 let _ = (&stream).write_all(reply.as_bytes());
             }
