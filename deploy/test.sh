@@ -198,6 +198,12 @@ need_cargo_deny() {
     need_cargo_tool cargo-deny "$version"
 }
 
+# install_server PACKAGE UNIT: tests start their own servers, so the one that Debian starts is stopped.
+install_server() {
+    install "$1"
+    [ ! -d /run/systemd/system ] || systemctl disable --now "$2"
+}
+
 # root_step NAME COMMAND...: a step that needs root, for network namespaces.
 root_step() {
     if [ "$(id -u)" -eq 0 ]; then
@@ -237,9 +243,9 @@ need_dpdk
 command -v valgrind >/dev/null || install valgrind
 command -v jq >/dev/null || install jq
 command -v redis-server >/dev/null || install redis-server
-command -v memcached >/dev/null || install memcached
+command -v memcached >/dev/null || install_server memcached memcached
 # The tests of `hovercraft-lab figures --hosts` start their own sshd.
-[ "$(id -u)" -ne 0 ] || [ -x /usr/sbin/sshd ] || install openssh-server
+[ "$(id -u)" -ne 0 ] || [ -x /usr/sbin/sshd ] || install_server openssh-server ssh
 [ "$(id -u)" -ne 0 ] || command -v ssh >/dev/null || install openssh-client
 [ "$(id -u)" -ne 0 ] || command -v nft >/dev/null || install nftables
 if ! command -v shellcheck >/dev/null && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then

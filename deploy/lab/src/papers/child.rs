@@ -138,7 +138,8 @@ impl Process {
     /// Fails if the process has exited.
     pub(super) fn check_alive(&mut self) -> anyhow::Result<()> {
         let Some(status) = self.child.try_wait()? else { return Ok(()) };
-        while let Ok(line) = self.lines.recv_timeout(POLL) {
+        // The loop ends at once when the pipes are closed. A descendant may keep them open.
+        while let Ok(line) = self.lines.recv_timeout(Duration::from_secs(2)) {
             self.remember(&line);
         }
         bail!(self.failure(status))

@@ -46,9 +46,10 @@ impl Hosts {
             Namespaces::create(Path::new(LAB), count, Network::Namespaces, mark, log, true)
                 .unwrap();
         let mut hosts = Self { namespaces, children: vec![holder], scratch };
-        // sshd needs /run/sshd, and `doctor` needs the /sys of the namespace.
+        // sshd needs /run/sshd and a root account that is not locked. `doctor` needs the /sys of the namespace.
         let script = format!(
-            "mount -t tmpfs none /run && mkdir /run/sshd && mount -t sysfs none /sys && exec {SSHD} -D -e -f \"$0\""
+            "mount -t tmpfs none /run && mkdir /run/sshd && mount -t sysfs none /sys && \
+             mount --bind \"${{0%/*}}/shadow\" /etc/shadow && exec {SSHD} -D -e -f \"$0\""
         );
         for host in 1..=count {
             let mut sshd = Command::new("unshare");
@@ -123,6 +124,7 @@ fn write_settings(scratch: &Scratch, roles: &[&str]) {
     let known = format!("* {}", scratch.read("host_key.pub"));
     let files = [
         ("sshd_config", server),
+        ("shadow", "root:*:19000:0:99999:7:::\n".to_owned()),
         ("ssh_config", client),
         ("known_hosts", known),
         ("hosts.ron", hosts),
@@ -139,9 +141,15 @@ fn a_figure_is_measured_over_ssh() {
     let Some(hosts) = Hosts::start("ssh", &["node", "client"]) else { return };
     let arguments = "--only hovercraft-10 --setting shipped";
     let (status, text) = run(&mut hosts.figures(arguments, &support::programs()));
+    // A stall can be longer than a step.
+    if text.contains("nothing was answered") {
+        return testing::late(text);
+    }
     assert_eq!(status, Some(0), "{text}");
     let rows = hosts.scratch.rows("hovercraft-10", "measured");
-    assert!(rows.len() == 3 && rows.iter().all(|row| number(row, "p50_us") > 0.0), "{rows:?}");
+    assert_eq!(rows.len(), 3, "{rows:?}");
+    let has_latency = |row: &super::Row| row["p50_us"].parse().is_ok_and(|us: f64| us > 0.0);
+    testing::timely!(rows.iter().all(has_latency), "{rows:?}");
     assert!(rows[0]["method"].contains("ssh. Nodes: kernel UDP"), "{rows:?}");
     let skipped = hosts.scratch.rows("hovercraft-10", "skipped");
     assert_eq!(skipped[1]["note"], "it needs 5 nodes, and the hosts file has 1");

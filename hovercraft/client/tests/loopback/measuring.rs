@@ -70,7 +70,9 @@ fn a_reply_that_waits_in_the_socket_has_the_time_of_its_arrival() {
         (Mode::Raft, false, false, false),
     ] {
         let server = kv_server(mode);
-        let (cluster, options) = (server.cluster(&[]), Options { plain, ..options() });
+        // A retry could leave a duplicate reply in the socket before timestamps are enabled.
+        let (cluster, options) =
+            (server.cluster(&[]), Options { plain, retry_after: SOON, ..options() });
         let socket = Client::socket(&cluster, &options).unwrap();
         let address = socket.own();
         let queue: Box<dyn Queue> = Box::new(socket);
