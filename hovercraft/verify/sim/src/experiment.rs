@@ -1,4 +1,4 @@
-//! Runs an experiment of the papers' figures on the [`timed`](crate::timed) cluster, with the costs of a real machine.
+//! Runs an experiment of the papers' figures on the [`timed`] cluster, with the costs of a real machine.
 //!
 //! This module turns the experiment into a cluster and a workload, and `loads.rs` measures them. The same input always
 //! gives the same points. docs/internals/benchmarks.md describes the cost model and its errors.
