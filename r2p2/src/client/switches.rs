@@ -21,7 +21,8 @@ impl Client {
 
     /// Sets whether a request is retried after a refusal for overload or for lack of a leader, which is the default.
     ///
-    /// With `false` the first such refusal ends the request with [`Event::Refused`], and starts no congestion window.
+    /// With `false` the first such refusal ends the request with [`Event::Refused`](super::Event::Refused), and starts
+    /// no congestion window.
     /// The request is not cancelled, so it may still be executed (HC10). Lost requests are still retried, and so are
     /// the requests that open and close the session.
     pub fn set_retry_refused(&mut self, retries: bool) {
