@@ -37,13 +37,14 @@ pub struct Load<'a> {
     pub epoch_ns: u64,
 }
 
-impl Load<'_> {
+impl<'a> Load<'a> {
     /// Sends the thread's share of the load, starting at `start`. Returns when all its requests have ended.
     #[must_use]
     pub fn run(self, start: Instant) -> Measures {
         let Self { plan, thread: index, connections: transport, stop, gauge, recorder, epoch_ns } =
             self;
-        let thread = Thread { index, transport, stop, gauge, recorder, epoch_ns, inserted: 0 };
+        let thread: Thread<'a, _> =
+            Thread { index, transport, stop, gauge, recorder, epoch_ns, inserted: 0 };
         let (thread, recording) = thread.record(&Job::of(plan), start);
         thread.close();
         recording.measures
