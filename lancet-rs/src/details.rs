@@ -37,7 +37,7 @@ impl Details {
     pub(crate) fn warnings(&self, answered: u64, expected_misses: f64) -> Vec<String> {
         let Self { misses, disconnects, first_error, .. } = self;
         let misses = (*misses as f64 > expected_misses * answered as f64).then(|| {
-            format!("{misses} reads found no record. Add --preload, or give the server more memory")
+            format!("{misses} reads found no record. Add --preload. If you did, the server lost or evicted records")
         });
         let disconnects = (*disconnects > 0).then(|| {
             format!(
