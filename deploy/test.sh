@@ -5,7 +5,7 @@
 #   deploy/test.sh --quick    formatting, lints, unit tests and scripts, for use while editing
 #   deploy/test.sh --long     adds the long checks, with new seeds and release builds, for use before a release
 #
-# A failed test is never retried. The summary lists skipped checks, and tests that were rerun after missing a time limit.
+# A failed test is never retried. A passing run lists skipped checks, and tests that were rerun after missing a time limit.
 # The script needs a Rust toolchain. As root, it installs everything else from Debian.
 set -euo pipefail
 
