@@ -14,7 +14,7 @@ use core::ops::Range;
 use core::time::Duration;
 
 use clap::ValueEnum;
-use rand::RngExt;
+use rand_distr::{Distribution as _, Exp1};
 
 use crate::random::{Purpose, Stream, stream};
 
@@ -52,7 +52,7 @@ pub struct Arrivals {
     at_ns: f64,
     end_ns: f64,
     random: Stream,
-    /// Times drawn in advance. Computing the logarithms in a batch lets the CPU overlap them.
+    /// Times drawn in advance. A batch keeps the generator's state in registers.
     drawn: [u64; AHEAD],
     /// The indexes in `drawn` that are not consumed yet.
     left: Range<usize>,
@@ -88,9 +88,7 @@ impl Arrivals {
     fn draw(&mut self) {
         let mut gaps = [1.0; AHEAD];
         if self.gaps == Gaps::Exponential {
-            // 1 - u lies in (0, 1]: its logarithm is finite.
-            gaps.fill_with(|| 1.0 - self.random.random::<f64>());
-            gaps.iter_mut().for_each(|one| *one = -one.ln());
+            gaps.fill_with(|| Exp1.sample(&mut self.random));
         }
         let (mut at_ns, mut count) = (self.at_ns, 0);
         for (moment, gap) in self.drawn.iter_mut().zip(gaps) {

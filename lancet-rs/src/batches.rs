@@ -42,7 +42,8 @@ pub(crate) struct Recording {
 #[derive(Clone, Debug)]
 pub(crate) struct Batches {
     start_ns: u64,
-    batches_per_ns: f64,
+    /// Batches per nanosecond, times 2^64. A multiplication is faster than a division or a float conversion.
+    batches_per_ns: u64,
     pub(crate) list: Vec<Batch>,
     pub(crate) sends: Sends,
 }
@@ -118,7 +119,10 @@ impl Batches {
         };
         Self {
             start_ns: phase.start.as_nanos() as u64,
-            batches_per_ns: BATCHES as f64 / duration.as_nanos() as f64,
+            batches_per_ns: u64::try_from(
+                ((BATCHES as u128) << 64).div_ceil(duration.as_nanos().max(1)),
+            )
+            .unwrap_or(u64::MAX),
             list: (0..BATCHES as u32).map(batch).collect(),
             sends: Sends::default(),
         }
@@ -163,9 +167,8 @@ impl Batches {
 
     #[inline]
     fn batch_at(&mut self, scheduled: u64) -> &mut Batch {
-        // Signed conversions are single instructions.
-        let since = scheduled.saturating_sub(self.start_ns).cast_signed() as f64;
-        let index = (since * self.batches_per_ns) as i32 as usize;
+        let since = u128::from(scheduled.saturating_sub(self.start_ns));
+        let index = ((since * u128::from(self.batches_per_ns)) >> 64) as usize;
         &mut self.list[index.min(BATCHES - 1)]
     }
 }

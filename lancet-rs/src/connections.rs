@@ -249,6 +249,7 @@ impl Connections {
     }
 
     /// Submits a request, using a timestamp that the caller has already read.
+    #[inline(always)]
     pub(crate) fn submit_at(
         &mut self,
         now: Instant,

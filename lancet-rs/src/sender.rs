@@ -193,6 +193,7 @@ impl<T: Transport> Sender<'_, '_, T> {
     }
 
     /// S4. There may be millions of such requests, so those within [`GROUP_NS`] are counted together.
+    #[cold]
     fn leave_out_the_rest(&mut self, now: u64) {
         while let Turns::Open(arrivals) = &mut self.turns
             && let Some(scheduled) = arrivals.next()
@@ -313,33 +314,37 @@ impl<T: Transport> Sender<'_, '_, T> {
         let Self { job, source, recording, pending, updates, addresses, .. } = self;
         let Thread { index, transport, gauge, recorder, epoch_ns, .. } = &mut self.thread;
         let (start, end) = (nanoseconds(self.start), nanoseconds(job.phases.duration()));
-        transport.turn(wait, |ended| {
-            let Some(request) = pending.get_mut(ended.tag) else { return };
-            let at = nanoseconds(ended.at).saturating_sub(start);
-            match ended.result {
-                Ok(reply) => {
-                    judge(recording, source, request, reply);
-                    if !request.body.is_empty() && recorder.is_none() {
-                        return updates.push_back(ended.tag);
+        transport.turn(
+            wait,
+            #[inline(always)]
+            |ended| {
+                let Some(request) = pending.get_mut(ended.tag) else { return };
+                let at = nanoseconds(ended.at).saturating_sub(start);
+                match ended.result {
+                    Ok(reply) => {
+                        judge(recording, source, request, reply);
+                        if !request.body.is_empty() && recorder.is_none() {
+                            return updates.push_back(ended.tag);
+                        }
+                        count_reply(recording, gauge, request, at);
+                        recording.measures.answered_late += u64::from(at > end);
                     }
-                    count_reply(recording, gauge, request, at);
-                    recording.measures.answered_late += u64::from(at > end);
+                    Err(ending) => count_failure(recording, gauge, request, ending, job.timeout),
                 }
-                Err(ending) => count_failure(recording, gauge, request, ending, job.timeout),
-            }
-            // A request that was never sent or was cancelled cannot have been executed, so the history omits it.
-            if let (Some(recorder), Some((place, completion))) = (&mut *recorder, ended.origin)
-                && !matches!(ended.result, Err(Ending::Unsent))
-            {
-                recorder.record(|operation| {
-                    operation.client =
-                        u64::from(*index) * u64::from(job.sessions_per_thread) + place as u64;
-                    operation.address = (completion.session == 0).then_some(addresses[place]);
-                    describe(operation, request, completion, *epoch_ns + start, at);
-                });
-            }
-            pending.end(ended.tag);
-        })
+                // A request that was never sent or was cancelled cannot have been executed, so the history omits it.
+                if let (Some(recorder), Some((place, completion))) = (&mut *recorder, ended.origin)
+                    && !matches!(ended.result, Err(Ending::Unsent))
+                {
+                    recorder.record(|operation| {
+                        operation.client =
+                            u64::from(*index) * u64::from(job.sessions_per_thread) + place as u64;
+                        operation.address = (completion.session == 0).then_some(addresses[place]);
+                        describe(operation, request, completion, *epoch_ns + start, at);
+                    });
+                }
+                pending.end(ended.tag);
+            },
+        )
     }
 
     /// How long nothing needs to be sent.
@@ -361,7 +366,7 @@ impl<T: Transport> Sender<'_, '_, T> {
 }
 
 /// Counts what is wrong with a reply.
-#[inline]
+#[inline(always)]
 fn judge(recording: &mut Recording, source: &Source, request: &Pending, reply: Reply<'_>) {
     let counts = &mut recording.measures.phases[request.phase].counts;
     counts.failed += u64::from(reply.is_failed);
@@ -373,7 +378,7 @@ fn judge(recording: &mut Recording, source: &Source, request: &Pending, reply: R
 }
 
 /// Counts a request that was answered `at` nanoseconds after the start.
-#[inline]
+#[inline(always)]
 fn count_reply(recording: &mut Recording, gauge: &Gauge, request: &Pending, at: u64) {
     let Recording { measures, phases, .. } = recording;
     let (phase, latency) =
@@ -392,6 +397,7 @@ fn count_reply(recording: &mut Recording, gauge: &Gauge, request: &Pending, at: 
 }
 
 /// Counts a request that ended without a reply.
+#[cold]
 fn count_failure(
     recording: &mut Recording,
     gauge: &Gauge,
@@ -412,6 +418,7 @@ fn count_failure(
 
 /// Records an operation. `start` is the start of the schedule on the system's monotonic clock, in nanoseconds. Times
 /// are rounded outwards, so that no operation appears shorter than it was.
+#[inline(never)]
 fn describe(
     operation: &mut Operation,
     request: &Pending,

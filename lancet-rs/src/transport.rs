@@ -91,18 +91,22 @@ impl Transport for Connections {
         self.flush();
     }
 
-    #[inline]
+    #[inline(always)]
     fn turn(&mut self, wait: Duration, mut take: impl FnMut(Ended<'_>)) -> bool {
-        self.turn(wait, |place, completion| {
-            let result = match &completion.result {
-                Ok(answer) => Ok(Reply { body: &answer.body, is_failed: answer.is_failed() }),
-                Err(CallError::Refused(_)) => Err(Ending::Refused),
-                Err(CallError::Unknown) => Err(Ending::Unknown),
-                Err(CallError::NotSent | CallError::Submit(_)) => Err(Ending::Unsent),
-            };
-            let Completion { tag, at, .. } = completion;
-            take(Ended { tag, at, result, origin: Some((place, &completion)) });
-        })
+        self.turn(
+            wait,
+            #[inline(always)]
+            |place, completion| {
+                let result = match &completion.result {
+                    Ok(answer) => Ok(Reply { body: &answer.body, is_failed: answer.is_failed() }),
+                    Err(CallError::Refused(_)) => Err(Ending::Refused),
+                    Err(CallError::Unknown) => Err(Ending::Unknown),
+                    Err(CallError::NotSent | CallError::Submit(_)) => Err(Ending::Unsent),
+                };
+                let Completion { tag, at, .. } = completion;
+                take(Ended { tag, at, result, origin: Some((place, &completion)) });
+            },
+        )
     }
 
     fn rest_until(&mut self, moment: Instant) {

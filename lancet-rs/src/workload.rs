@@ -148,6 +148,7 @@ impl Workload {
 
 impl Requests {
     /// Draws the next request into `body`.
+    #[inline(always)]
     pub fn draw(&mut self, body: &mut Vec<u8>) -> (Kind, Check) {
         match &mut self.source {
             Source::Kv(drawing) => {

@@ -197,7 +197,7 @@ impl Source {
     }
 
     /// Draws a request into `body`. If a write must follow its reply, that write is left in `update`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn draw(&mut self, body: &mut Vec<u8>, update: &mut Vec<u8>) -> (Kind, Check) {
         match self {
             Self::Basic(requests) => requests.draw(body),

@@ -100,7 +100,7 @@ impl Synthetic {
 }
 
 /// Replaces `body` with a request. `filler` is reused between calls.
-#[inline]
+#[inline(always)]
 pub(super) fn encode(
     (service_time_us, request, reply_size): (u64, u64, u64),
     filler: &mut Vec<u8>,
