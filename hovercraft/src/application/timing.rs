@@ -28,9 +28,10 @@ pub(super) enum Begun {
 /// Executions between two readings of the clock, at most.
 const RUN_MAX: usize = 8;
 
-/// Runs begin after so many readings in a row at which an execution took no longer than this in the mean.
+/// Runs begin after so many readings in a row at which an execution took no longer than this in the mean. Above that
+/// time, a reading costs less than 3 % of an execution.
 const QUICK_FOR: u32 = 64;
-const QUICK_NS: u64 = 1_000;
+const QUICK_NS: u64 = 2_000;
 
 /// Executions since the last reading, but for the last one.
 #[derive(Clone, Debug, Default)]
