@@ -123,9 +123,9 @@ impl Default for Assumed {
             interrupt_percent: 40,
             bpf_send_ns: 300,
             bpf_receive_ns: 150,
-            scan_ns: 12_000,
-            scan_record_ns: 16_500,
-            insert_ns: 30_000,
+            scan_ns: 12_400,
+            scan_record_ns: 4_900,
+            insert_ns: 15_000,
         }
     }
 }

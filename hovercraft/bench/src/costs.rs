@@ -2,6 +2,9 @@
 //!
 //! [`halves`] times the turns of real nodes, and [`fit`] derives a cost for each kind of work from them. [`stacks`]
 //! times the back ends. The program then predicts clusters that it did not fit, and prints the errors.
+//!
+//! A shared host's speed changes by a factor of two within seconds. Each pass therefore measures everything briefly,
+//! and each time is the minimum over the passes. All costs then describe the same, undisturbed machine.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +19,8 @@ mod fit;
 mod halves;
 mod stacks;
 
-use halves::{Role, Turns};
+use halves::{Recording, Role, Turns};
+use stacks::Times;
 
 /// A turn's work, and the time that it took.
 type Sample = (Work, Duration);
@@ -49,44 +53,60 @@ const CHECKED: [Shape; 5] = [
     shape(Mode::HovercraftPlusPlus, 9, 4, 24, 8),
 ];
 
-/// Measures the costs and writes them to `file`. Each turn counts with its fastest of `rounds` replays.
+/// The passes in each of `--rounds` after the first.
+const PASSES_PER_ROUND: u32 = 10;
+
+/// The leader and a follower of each cluster.
+fn record(shapes: &[Shape]) -> Result<Vec<[Recording; 2]>> {
+    let both =
+        |&shape| Ok([Recording::new(shape, Role::Leader)?, Recording::new(shape, Role::Follower)?]);
+    shapes.iter().map(both).collect()
+}
+
+/// Measures the costs and writes them to `file`.
 ///
 /// # Errors
 ///
 /// A cluster does not answer, a back end does not start, or the file cannot be written.
 pub(crate) fn write(file: &Path, rounds: u32) -> Result<()> {
     stdio::can_write(&Some(file.to_owned()))?;
-    let (mut leader, mut follower, mut application) = (Vec::new(), Vec::new(), Vec::new());
-    for shape in FITTED {
-        for (role, network) in [(Role::Leader, &mut leader), (Role::Follower, &mut follower)] {
-            let turns = halves::measure(shape, role, rounds)?;
-            network.extend(turns.network);
-            application.extend(turns.application);
-        }
+    let (mut fitted, mut checked) = (record(&FITTED)?, record(&CHECKED)?);
+    let (mut loopback, mut round_trip) = (Times::NONE, Duration::MAX);
+    #[cfg(feature = "dpdk")]
+    // A tuple drops its fields in order, so the ports are gone before their link.
+    let (mut dpdk, (sender, receiver, carry)) = (Times::NONE, &mut crate::ports::pair()?);
+    for _ in 0..=(rounds - 1) * PASSES_PER_ROUND {
+        fitted.iter_mut().chain(&mut checked).flatten().try_for_each(Recording::replay)?;
+        loopback.keep_fastest(stacks::loopback()?);
+        round_trip = round_trip.min(stacks::round_trip()?);
+        #[cfg(feature = "dpdk")]
+        dpdk.keep_fastest(stacks::measure(sender, (receiver, crate::world::CLIENT), carry)?);
     }
+    let network =
+        |role: usize| fitted.iter().flat_map(|it| &it[role].best.network).copied().collect();
+    let application =
+        fitted.iter().flatten().flat_map(|it| &it.best.application).copied().collect();
     let mut costs = Costs::default();
     costs.machine = machine();
     [costs.leader, costs.follower, costs.application] =
-        [leader, follower, application].map(|samples| fit::fit(&samples));
-    costs.loopback = stacks::loopback()?;
-    costs.wake_up_ns = stacks::wake_up(&costs.loopback)?;
-    add_dpdk(&mut costs)?;
+        [network(0), network(1), application].map(|samples: Vec<_>| fit::fit(&samples));
+    costs.loopback = loopback.costs();
+    costs.wake_up_ns = stacks::wake_up_ns(round_trip, &costs.loopback);
+    #[cfg(feature = "dpdk")]
+    {
+        costs.dpdk = dpdk.costs();
+    }
+    #[cfg(not(feature = "dpdk"))]
+    copy_reference_dpdk(&mut costs)?;
     let text = serde_json::to_string_pretty(&costs)? + "\n";
     std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
     println!("Wrote the costs of {} to {}.", costs.machine, file.display());
-    check(&costs, rounds)
-}
-
-#[cfg(feature = "dpdk")]
-fn add_dpdk(costs: &mut Costs) -> Result<()> {
-    // A tuple drops its fields in order, so the ports are gone before their link.
-    let (sender, receiver, carry) = &mut crate::ports::pair()?;
-    costs.dpdk = stacks::measure(sender, (receiver, crate::world::CLIENT), carry)?;
+    check(&costs, &checked);
     Ok(())
 }
 
 #[cfg(not(feature = "dpdk"))]
-fn add_dpdk(costs: &mut Costs) -> Result<()> {
+fn copy_reference_dpdk(costs: &mut Costs) -> Result<()> {
     stdio::eprintln!(
         "hovercraft-bench: this program was built without DPDK, so the file has the DPDK costs of the reference \
          machine. To measure them here, build it with the feature `dpdk`"
@@ -108,20 +128,19 @@ fn machine() -> String {
 }
 
 /// Prints the model's errors for [`CHECKED`].
-fn check(costs: &Costs, rounds: u32) -> Result<()> {
+fn check(costs: &Costs, recordings: &[[Recording; 2]]) {
     println!("CPU ns per request in clusters that were not fitted:");
     println!("mode          nodes batch request reply  thread       measured    model    error");
-    for shape @ Shape { mode, nodes, batch, request, reply, .. } in CHECKED {
-        let Turns { network, application, requests } =
-            halves::measure(shape, Role::Leader, rounds)?;
-        let follower = halves::measure(shape, Role::Follower, rounds)?.network;
+    for (shape, [leader, follower]) in CHECKED.into_iter().zip(recordings) {
+        let Shape { mode, nodes, batch, request, reply, .. } = shape;
+        let Turns { network, application, requests } = &leader.best;
         let rows: [(_, _, &Half); 3] = [
             ("leader", network, &costs.leader),
-            ("follower", follower, &costs.follower),
+            ("follower", &follower.best.network, &costs.follower),
             ("application", application, &costs.application),
         ];
         for (thread, samples, half) in rows {
-            let mean = |sum: Duration| sum.as_secs_f64() * 1e9 / f64::from(requests);
+            let mean = |sum: Duration| sum.as_secs_f64() * 1e9 / f64::from(*requests);
             let measured = mean(samples.iter().map(|(_, time)| time).sum());
             let model = mean(samples.iter().map(|(work, _)| half.time(work)).sum());
             let (mode, error) = (word(mode), 100.0 * (model / measured - 1.0));
@@ -131,5 +150,4 @@ fn check(costs: &Costs, rounds: u32) -> Result<()> {
             );
         }
     }
-    Ok(())
 }

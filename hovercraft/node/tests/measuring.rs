@@ -33,7 +33,8 @@ fn stale_reads_continue_without_a_majority() {
 
 /// Sends [`BURST`] writes at once, and returns the number of datagrams that left the socket.
 fn datagrams_of_a_burst(client: &mut Client) -> u64 {
-    let (request, before) = (encode(Request::Put { key: b"k", value: b"v" }), client.packets().sent);
+    let (request, before) =
+        (encode(Request::Put { key: b"k", value: b"v" }), client.packets().sent);
     for tag in 0..BURST {
         client.submit(Kind::Write, &request, tag).unwrap();
     }

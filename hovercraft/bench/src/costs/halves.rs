@@ -41,32 +41,45 @@ pub(super) struct Turns {
     pub requests: u32,
 }
 
-/// Measures one node of a cluster. Each turn counts with its fastest of `rounds` replays.
-pub(super) fn measure(shape: Shape, role: Role, rounds: u32) -> Result<Turns> {
-    let mut world = World::<Memory>::start(shape)?;
-    world.run(BATCHES.into(), None)?;
-    if let Role::Follower = role {
-        // The world records the node in this field.
-        world.leader = (world.leader + 1) % world.machines.len();
+/// The packets that one node of a cluster received, and the fastest time of each of its turns so far.
+pub(super) struct Recording {
+    shape: Shape,
+    first: Machine,
+    warm: Tape,
+    measured: Tape,
+    executed: u64,
+    pub best: Turns,
+}
+
+impl Recording {
+    pub(super) fn new(shape: Shape, role: Role) -> Result<Self> {
+        let mut world = World::<Memory>::start(shape)?;
+        world.run(BATCHES.into(), None)?;
+        if let Role::Follower = role {
+            // The world records the node in this field.
+            world.leader = (world.leader + 1) % world.machines.len();
+        }
+        let first = world.machines[world.leader].clone();
+        let (mut warm, mut measured) = (Tape::default(), Tape::default());
+        world.run(BATCHES.into(), Some(&mut warm))?;
+        world.run(BATCHES.into(), Some(&mut measured))?;
+        let executed = world.machines[world.leader].application.counters.executed;
+        let best = Turns { requests: BATCHES * u32::try_from(shape.batch)?, ..Turns::default() };
+        Ok(Self { shape, first, warm, measured, executed, best })
     }
-    let first = world.machines[world.leader].clone();
-    let (mut warm, mut measured) = (Tape::default(), Tape::default());
-    world.run(BATCHES.into(), Some(&mut warm))?;
-    world.run(BATCHES.into(), Some(&mut measured))?;
-    let executed = world.machines[world.leader].application.counters.executed;
-    drop(world);
-    let rerun = Rerun { first: &first, warm: &warm, measured: &measured };
-    let mut best = Turns { requests: BATCHES * u32::try_from(shape.batch)?, ..Turns::default() };
-    for _ in 0..rounds {
-        let mut replay = Replay::new(rerun.machine(), shape);
+
+    /// Times each turn once more.
+    pub(super) fn replay(&mut self) -> Result<()> {
+        let rerun = Rerun { first: &self.first, warm: &self.warm, measured: &self.measured };
+        let mut replay = Replay::new(rerun.machine(), self.shape);
         replay.run(rerun.warm);
         let turns = replay.run(rerun.measured);
-        let again = replay.machine.application.counters.executed;
+        let (again, executed) = (replay.machine.application.counters.executed, self.executed);
         ensure!(again == executed, "a replay executed {again} writes instead of {executed}");
-        keep_fastest(&mut best.network, turns.network);
-        keep_fastest(&mut best.application, turns.application);
+        keep_fastest(&mut self.best.network, turns.network);
+        keep_fastest(&mut self.best.application, turns.application);
+        Ok(())
     }
-    Ok(best)
 }
 
 fn keep_fastest(best: &mut Vec<Sample>, samples: Vec<Sample>) {
@@ -92,6 +105,8 @@ impl Replay {
             machine.replica.set_trace(Trace::new(TRACE_EVENTS, id, 0));
             machine.application.set_trace(Trace::new(TRACE_EVENTS, id, 1));
         }
+        // A node keeps a copy of each long reply.
+        machine.application.set_limits(&machine.replica.limits());
         let commands = VecDeque::with_capacity(1 << 12);
         Self { machine, commands, reply_bytes: shape.reply, clock: Clock::start() }
     }
@@ -148,7 +163,7 @@ impl Replay {
         work
     }
 
-    /// Times each execution separately, as a node does for a service that takes a microsecond or more.
+    /// Reads the clock after each run of executions, as a node does for a service that takes about a microsecond.
     fn application_turn(&mut self, now: Instant) -> Option<Work> {
         let (heard, application) = (self.machine.replica.heard_us(), &mut self.machine.application);
         if self.commands.is_empty() && application.deadline().is_none() {
@@ -159,7 +174,7 @@ impl Replay {
             packets += 1;
             black_box((head, payload));
         };
-        for command in &self.commands {
+        for (at, command) in self.commands.iter().enumerate() {
             match command {
                 Command::Execute(execute) => {
                     work.add_bytes(self.reply_bytes);
@@ -168,8 +183,10 @@ impl Replay {
                 other => application.handle(now, heard, other.clone(), &mut transmit),
             }
             work.commands += 1;
-            black_box(self.clock.now());
-            application.handled(now);
+            if !self.commands.get(at + 1).is_some_and(|next| application.runs_on(next)) {
+                black_box(self.clock.now());
+                application.handled(now);
+            }
         }
         self.commands.clear();
         if application.deadline().is_some_and(|deadline| deadline <= now) {

@@ -1,4 +1,4 @@
-//! Times the back ends. All times are medians, so that preemption does not distort them.
+//! Times the back ends. The times of a pass are medians, so that preemption does not distort them.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -18,38 +18,59 @@ const BURST: u8 = 8;
 const SHORT: u16 = 64;
 const LONG: u16 = 1_400;
 
-/// Samples of each burst.
-const SAMPLES: usize = 3_000;
+/// Samples of each burst in a pass.
+const SAMPLES: usize = 200;
 
 /// Samples of the wake-up cost, and the round trips in each.
-const WAKE_UP_SAMPLES: usize = 21;
+const WAKE_UP_SAMPLES: usize = 5;
 const ROUND_TRIPS: u32 = 50;
 
 /// How long a datagram may take to reach another queue of this process.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-fn median_ns(mut times: Vec<Duration>) -> f64 {
+/// The times to send, and then to receive, one short datagram, a burst of short ones and a burst of long ones.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Times([[Duration; 3]; 2]);
+
+impl Times {
+    pub(super) const NONE: Self = Self([[Duration::MAX; 3]; 2]);
+
+    pub(super) fn keep_fastest(&mut self, other: Self) {
+        for (best, time) in self.0.as_flattened_mut().iter_mut().zip(other.0.as_flattened()) {
+            *best = *time.min(best);
+        }
+    }
+
+    pub(super) fn costs(self) -> Stack {
+        let mut stack = Stack::default();
+        [stack.send, stack.receive] =
+            self.0.map(|times| solve(times.map(|it| it.as_secs_f64() * 1e9)));
+        stack
+    }
+}
+
+fn median(mut times: Vec<Duration>) -> Duration {
     times.sort_unstable();
-    times[times.len() / 2].as_secs_f64() * 1e9
+    times[times.len() / 2]
 }
 
 fn socket() -> Result<Udp> {
     Udp::open(UdpConfig::new(([127, 0, 0, 1], 0).into())).context("cannot open a loopback socket")
 }
 
-/// The costs of kernel UDP.
-pub(super) fn loopback() -> Result<Stack> {
+/// Times kernel UDP.
+pub(super) fn loopback() -> Result<Times> {
     let (mut sender, mut receiver) = (socket()?, socket()?);
     let to = receiver.own();
     measure(&mut sender, (&mut receiver, to), &mut || ())
 }
 
-/// The costs of a back end. `carry` moves the sent datagrams to the receiver, and is not timed.
+/// Times a back end. `carry` moves the sent datagrams to the receiver, and is not timed.
 pub(super) fn measure<Q: Queue>(
     sender: &mut Q,
     (receiver, to): (&mut Q, SocketAddr),
     carry: &mut dyn FnMut(),
-) -> Result<Stack> {
+) -> Result<Times> {
     let timer = Clock::start();
     let since = |begin| timer.now().saturating_sub(begin);
     let bursts = [(1, SHORT), (BURST, SHORT), (BURST, LONG)];
@@ -72,11 +93,8 @@ pub(super) fn measure<Q: Queue>(
         receives[at].push(since(begin));
         clock.push(since(timer.now()));
     }
-    let clock = median_ns(clock);
-    let mut stack = Stack::default();
-    [stack.send, stack.receive] =
-        [sends, receives].map(|times| solve(times.map(|times| median_ns(times) - clock)));
-    Ok(stack)
+    let clock = median(clock);
+    Ok(Times([sends, receives].map(|times| times.map(|times| median(times).saturating_sub(clock)))))
 }
 
 /// Derives the three costs from the times of one short datagram, a burst of short ones and a burst of long ones.
@@ -90,8 +108,8 @@ fn solve([one, short, long]: [f64; 3]) -> Transfer {
     transfer
 }
 
-/// The CPU time of a thread that sleeps until a datagram arrives and answers it, minus the cost of the datagrams.
-pub(super) fn wake_up(stack: &Stack) -> Result<u32> {
+/// The CPU time of a thread that sleeps until a datagram arrives and answers it.
+pub(super) fn round_trip() -> Result<Duration> {
     let (mut near, mut far) = (socket()?, socket()?);
     let (to_near, to_far, is_over) = (near.own(), far.own(), AtomicBool::new(false));
     let timer = Clock::start();
@@ -118,8 +136,13 @@ pub(super) fn wake_up(stack: &Stack) -> Result<u32> {
         is_over.store(true, Relaxed);
         times
     })?;
+    Ok(median(times))
+}
+
+/// A [`round_trip`] without the cost of its datagrams.
+pub(super) fn wake_up_ns(round_trip: Duration, stack: &Stack) -> u32 {
     let of = |transfer: Transfer| transfer.call() + transfer.datagram(SHORT.into());
-    Ok(whole(median_ns(times) - (of(stack.send) + of(stack.receive)).as_secs_f64() * 1e9))
+    whole(round_trip.saturating_sub(of(stack.send) + of(stack.receive)).as_secs_f64() * 1e9)
 }
 
 fn send_short(queue: &mut Udp, to: SocketAddr) {

@@ -7,11 +7,11 @@ use r2p2::header::Policy;
 use super::service::Request;
 use crate::random::Random;
 
-/// A YCSB record as Redis sends it: ten fields of 100 bytes, with their names and framing.
-const RECORD_BYTES: usize = 1_205;
+/// A YCSB record of 1,000 bytes, with the framing of Redis.
+const RECORD_BYTES: usize = 1_009;
 
-/// A call of the scan function, and what a call of the insert function adds to its record.
-const CALL_BYTES: usize = 70;
+/// A call of `lancet`'s scan script, and about what a call of its insert script adds to the record.
+const CALL_BYTES: usize = 210;
 
 /// The requests that clients send.
 #[derive(Clone, Copy, Debug)]
