@@ -153,9 +153,9 @@ impl Numbers {
         }
     }
 
-    /// Whether a number lies within `window` above the floor.
+    /// Whether a number lies within `window` above the floor. Without a session, the floor stays at the first number.
     pub(super) fn is_within(&self, number: u64, window: u64) -> bool {
-        self.mode != Mode::Session || number - self.floor < window
+        self.mode == Mode::Plain || number - self.floor < window
     }
 
     /// The last number given out whose low 16 bits are `request_id`.

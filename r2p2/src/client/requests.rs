@@ -200,6 +200,13 @@ impl Requests {
         None
     }
 
+    /// The number of requests that are `wanted`. This visits all of them.
+    pub(super) fn count(&self, wanted: impl Fn(&Open) -> bool) -> usize {
+        let places =
+            |list| core::iter::successors(self.table.first(list), |&at| self.table.next(at));
+        (0..LISTS).flat_map(places).filter(|&place| wanted(self.get(place))).count()
+    }
+
     /// The next to send: again, or if `fresh` allows that one, for the first time.
     pub(super) fn to_send(&self, fresh: impl FnOnce(&Open) -> bool) -> Option<Place> {
         let first = || self.table.first(FRESH).filter(|&place| fresh(self.get(place)));
