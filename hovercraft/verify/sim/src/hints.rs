@@ -10,6 +10,11 @@ use crate::random::Random;
 /// How often a node repeats a hint. The pauses double from a millisecond.
 const REPEATS: u32 = 7;
 
+/// The times of a hint and its repetitions, as in `hovercraft/node/src/leader_watch.rs`.
+pub(crate) fn times(first: Duration) -> impl Iterator<Item = Duration> {
+    (0..REPEATS).map(move |repeat| first + Duration::from_millis((1 << repeat) - 1))
+}
+
 /// The hints that have yet to arrive.
 #[derive(Clone, Debug)]
 pub(crate) struct Hints {
@@ -35,8 +40,7 @@ impl Cluster {
     /// After `delay`, a node is told that the leader of its present term is dead, whether that is true or not.
     pub fn hint(&mut self, node: u8, delay: Duration) {
         let term = self.status(node).term;
-        let times = (0..REPEATS).map(|repeat| Duration::from_millis((1 << repeat) - 1));
-        self.hints.due.extend(times.map(|after| (self.now + delay + after, node, term)));
+        self.hints.due.extend(times(self.now + delay).map(|at| (at, node, term)));
     }
 
     /// Follows a fault, before which `leader` led.

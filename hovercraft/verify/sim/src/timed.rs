@@ -8,10 +8,12 @@
 //! ```
 
 use core::time::Duration;
+use std::collections::VecDeque;
 
 use figures::costs::{Half, Stack};
 use hovercraft::replica::{Mode, Standing};
 use hovercraft::replier::ReplierPolicy;
+use raft_core::ids::Term;
 
 pub mod cases;
 mod clients;
@@ -128,6 +130,8 @@ pub struct World {
     servers: Vec<Server>,
     clients: Clients,
     executed: Executed,
+    /// When the nodes get the hint that the leader of a term is dead.
+    hints: VecDeque<(Duration, Term)>,
     now: Duration,
 }
 
@@ -151,6 +155,7 @@ impl World {
             servers: servers.collect(),
             clients: Clients::new(&setup),
             executed: Executed::default(),
+            hints: VecDeque::new(),
             now: Duration::ZERO,
             setup,
         };
@@ -169,11 +174,17 @@ impl World {
         loop {
             let servers = self.servers.iter().map(Server::next_event);
             let next = servers
+                .chain(self.hints.front().map(|&(at, _)| at))
                 .fold(self.network.next_event().min(self.clients.next_event()), Duration::min);
             if next > end {
                 return self.now = end;
             }
             self.now = self.now.max(next);
+            if let Some((_, term)) = self.hints.pop_front_if(|(at, _)| *at <= self.now) {
+                for server in self.servers.iter_mut().filter(|server| server.is_alive) {
+                    server.suspect_leader(self.now, term);
+                }
+            }
             while let Some(packet) = self.network.pop(self.now) {
                 match self.servers.get_mut(packet.to) {
                     Some(server) => server.enqueue(self.now, packet),
@@ -285,13 +296,14 @@ impl World {
         self.network.set_unplugged(place, is_unplugged);
     }
 
-    /// Ends a node's process. The others get the hint that its closed connections give (HC19).
+    /// Ends a node's process. The others get the hint that its closed connections give (HC19). They repeat it, because
+    /// an append that is still in flight cancels a hint.
     pub fn kill(&mut self, place: usize) {
-        let led = self.leader() == Some(place);
-        self.servers[place].is_alive = false;
-        for server in self.servers.iter_mut().filter(|server| led && server.is_alive) {
-            server.suspect_leader(self.now);
+        if self.leader() == Some(place) {
+            let term = self.servers[place].replica.status().term;
+            self.hints = crate::hints::times(self.now).map(|at| (at, term)).collect();
         }
+        self.servers[place].is_alive = false;
     }
 
     /// Starts a node again, with an empty memory.

@@ -12,6 +12,9 @@ use crate::timed::{KernelSetup, Outcomes, Setup, Workload, World};
 /// Idle time after the start, in which the leader finds its aggregator.
 const SETTLE: Duration = Duration::from_millis(100);
 
+/// The same with a middlebox. Clients that start before the first election bypass it for a second.
+const SETTLE_WITH_MIDDLEBOX: Duration = Duration::from_millis(1_100);
+
 /// The longest time that a closed loop may take, and that the last requests of a step may take.
 const CLOSED_MAX: Duration = Duration::from_secs(600);
 const DRAIN_MAX: Duration = Duration::from_secs(3);
@@ -101,7 +104,7 @@ impl Testbed {
         let mut world = World::start(self.setup).context(
             "the simulated cluster did not start within ten seconds. Use faster links or lower costs",
         )?;
-        world.run(SETTLE);
+        world.run(if self.setup.middlebox.is_some() { SETTLE_WITH_MIDDLEBOX } else { SETTLE });
         Ok(world)
     }
 

@@ -94,9 +94,7 @@ impl Clients {
         let host = |at| {
             let client = Client::new(config.clone(), random.draw(), Duration::ZERO);
             let mut client = client.expect("a configuration that makes a client");
-            if is_replicated {
-                client.enable_loss_detection();
-            }
+            client.enable_loss_detection();
             client.set_batching(setup.coalesces);
             client.set_retry_refused(setup.retries_refused);
             let port = Port::new(first + at, stack, kernel.tc_copy());

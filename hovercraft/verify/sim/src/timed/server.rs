@@ -14,7 +14,7 @@ use hovercraft::replica::{Arrival, Mode, Replica, Settings};
 use hovercraft::snapshot::{self, BLOCK_LEN, Taken};
 use r2p2::service::{Snapshot, SnapshotBytes};
 use raft_core::election::Role;
-use raft_core::ids::NodeId;
+use raft_core::ids::{NodeId, Term};
 
 use super::Setup;
 use super::kernel::Kernel;
@@ -79,6 +79,7 @@ fn halves(setup: &Setup, place: u8, lives: u64, now: Duration) -> (Replica, Appl
     let settings =
         ApplicationSettings { long_answer_bytes: 64 << 20, ..node::application_settings(&knobs) };
     let mut application = Application::new(Ballast(setup.state_bytes), settings);
+    application.set_limits(&knobs.limits);
     if setup.middlebox.is_some() {
         replica.set_middleboxes(vec![switch::address()], switch::RESYNC);
         application.set_middleboxes(vec![switch::address()]);
@@ -137,11 +138,11 @@ impl Server {
         }
     }
 
-    pub(super) fn suspect_leader(&mut self, now: Duration) {
+    pub(super) fn suspect_leader(&mut self, now: Duration, term: Term) {
         if let Some(kernel) = &mut self.kernel {
             kernel.recall(|kept| self.replica.receive_kept(now, kept));
         }
-        self.replica.suspect_leader(now, self.replica.status().term);
+        self.replica.suspect_leader(now, term);
         self.due_at = now;
         self.schedule();
     }
