@@ -46,6 +46,7 @@ mod link;
 mod loss;
 mod middleboxes;
 mod numbers;
+mod reply_window;
 mod requests;
 mod retries;
 mod signing;
@@ -67,6 +68,7 @@ use link::{Link, Opening};
 use loss::Loss;
 use middleboxes::Way;
 use numbers::Numbers;
+use reply_window::ReplyWindow;
 use requests::{Open, Requests};
 use stale::StaleReads;
 use strangers::OtherClusters;
@@ -99,6 +101,7 @@ pub struct Client {
     way: Way,
     loss: Loss,
     congestion: Option<Congestion>,
+    reply_window: Option<ReplyWindow>,
     stale: StaleReads,
     /// Whether packets may share a datagram.
     batches: bool,
@@ -154,6 +157,7 @@ impl Client {
             way: Way::new(now),
             loss: Loss::new(config.retry_after),
             congestion: None,
+            reply_window: None,
             stale: StaleReads::default(),
             batches: true,
             retries_refused: true,
@@ -252,6 +256,9 @@ impl Client {
                 break;
             }
             self.end(place, |tag, number| Event::NotSent { tag, number });
+        }
+        if self.reply_window.is_some() {
+            self.advance_reply_window();
         }
         while let Some(place) = self.requests.poll_due(now) {
             self.on_due(place);
@@ -363,7 +370,7 @@ impl Client {
 
     fn open_session(&mut self) {
         self.numbers.restart();
-        self.congestion = None;
+        (self.congestion, self.reply_window) = (None, None);
         self.link = Link::Opening(Opening::new(self.random.next_nonzero(), self.now));
     }
 

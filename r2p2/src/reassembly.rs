@@ -183,6 +183,12 @@ impl Reassembly {
         Some(Ask { key, to: key.from, session: key.session, number: key.number, len })
     }
 
+    /// How often [`Self::poll_wanted`] has returned this message since its last new packet.
+    pub(crate) fn asks(&self, key: &MessageKey) -> u8 {
+        let left = self.table.find(key).map(|place| self.table.value(place).tries_left);
+        left.map_or(0, |left| self.settings.ask_tries - left)
+    }
+
     /// When [`Self::poll_wanted`] next has something to give.
     #[must_use]
     pub fn ask_deadline(&self) -> Option<Instant> {

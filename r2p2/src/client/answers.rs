@@ -292,7 +292,7 @@ impl Client {
     }
 
     /// The refusal does not decide the request's outcome (HC10). The request keeps its ID and is retried later.
-    fn back_off(&mut self, place: Place, refusal: Refusal) {
+    fn back_off(&mut self, place: Place, mut refusal: Refusal) {
         self.counters.backed_off += 1;
         let open = self.requests.get_mut(place);
         open.refusals = open.refusals.saturating_add(1);
@@ -301,9 +301,10 @@ impl Client {
         if refusal.reason == Reason::NoLeader {
             self.try_another(sent_to, sent_at);
         }
-        if let (Reason::Overload, Some(pause)) = (refusal.reason, refusal.retry_after()) {
-            self.requests.get_mut(place).turned_away += u32::from(is_first);
-            self.on_congestion(place, pause);
+        if refusal.reason == Reason::Overload {
+            refusal = self.on_overload(place, refusal);
+            let is_turned_away = is_first && refusal.retry_after().is_some();
+            self.requests.get_mut(place).turned_away += u32::from(is_turned_away);
         }
         self.stop_sending(place);
         let mut pause = self.pause_after(refusal, refusals);

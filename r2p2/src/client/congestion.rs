@@ -4,6 +4,8 @@
 //! sent, shrinks by a quarter per round trip with refusals, and grows by one per window of answers. So the excess waits
 //! at the client, where it costs the cluster nothing and where its outcome is certain.
 //!
+//! A middlebox cannot name a retry time. A client that measures round trips derives one from them.
+//!
 //! Invariants:
 //! - G1. While there is a window, a request is not sent if too little of its timeout is left. It ends as not sent.
 //! - G2. The cluster counts as unable to serve the load in time when a request has ended as in G1, or when requests
@@ -20,6 +22,7 @@ use crate::Instant;
 use crate::extension::Flags;
 use crate::fragment::Form;
 use crate::header::Policy;
+use crate::refusal::Refusal;
 use crate::table::Place;
 
 /// In units of the retry time that refusals name: without a refusal for so long, the window doubles and G2 ends.
@@ -28,6 +31,8 @@ const QUIET: u32 = 50;
 const BRIEFLY: u32 = 4;
 /// In the same units: the time that G1 and G3 keep in reserve.
 const RESERVE: u32 = 20;
+/// The retry time after a middlebox's refusal, in microseconds: from the timer's resolution to a leader's default.
+const DERIVED_US: (u32, u32) = (1_000, 10_000);
 
 /// The state while the cluster refuses requests, and for a while after.
 #[derive(Clone, Debug)]
@@ -55,12 +60,33 @@ impl Client {
     /// Numbers above the floor that may be sent.
     #[inline]
     pub(super) fn send_window(&self) -> u64 {
+        let window = self.admission_window();
+        self.reply_window.as_ref().map_or(window, |it| window.min(self.numbers_allowed_by(it)))
+    }
+
+    /// Numbers above the floor that the cluster admits.
+    #[inline]
+    fn admission_window(&self) -> u64 {
         let window = self.link.window();
         self.congestion.as_ref().map_or(window, |congestion| congestion.window.min(window))
     }
 
-    /// The request at `place` was refused for overload, with this retry time.
-    pub(super) fn on_congestion(&mut self, place: Place, pause: Duration) {
+    /// The request at `place` was refused for overload. Returns the refusal with its retry time, if there is one.
+    pub(super) fn on_overload(&mut self, place: Place, mut refusal: Refusal) -> Refusal {
+        let (is_named, round_trip) = (refusal.retry_after().is_some(), self.loss.round_trip());
+        let has_middlebox = self.middlebox(self.requests.get(place).policy).is_some();
+        if !is_named && has_middlebox && !round_trip.is_zero() && matches!(self.link, Link::Open(_))
+        {
+            let half = u32::try_from(round_trip.as_micros() / 2).unwrap_or(u32::MAX);
+            refusal.retry_after_us = half.clamp(DERIVED_US.0, DERIVED_US.1);
+        }
+        if let Some(pause) = refusal.retry_after() {
+            self.on_congestion(place, pause);
+        }
+        refusal
+    }
+
+    fn on_congestion(&mut self, place: Place, pause: Duration) {
         let open = self.requests.get(place);
         if !matches!(self.link, Link::Open(_)) {
             return;
@@ -143,6 +169,10 @@ impl Client {
             congestion.answered = answered;
             congestion.window += if is_quiet { congestion.window } else { 1 };
         }
+        if is_quiet && self.reply_window.is_some() {
+            // The other window takes over. Requests that wait for it must not prolong G2.
+            congestion.window = self.link.window();
+        }
         let is_over = is_quiet && self.requests.len() == self.stale.open;
         let is_open = congestion.window >= self.link.window();
         self.release_held();
@@ -173,12 +203,13 @@ impl Client {
         elapsed >= self.reserve() && needed > u128::from(answered) * timeout.as_micros()
     }
 
-    /// When [`Self::follow_congestion`] has to be called at the latest. It is late on purpose, so that one wake-up
+    /// When a window next needs a tick. For [`Self::follow_congestion`] that is late on purpose, so that one wake-up
     /// drops many requests.
     #[inline]
     pub(super) fn congestion_deadline(&self) -> Option<Instant> {
-        let pause = self.congestion.as_ref()?.pause;
-        Some(self.shed_deadline()? + pause)
+        let period_end = self.reply_window.as_ref().map(|window| window.ends_at);
+        let Some(congestion) = &self.congestion else { return period_end };
+        self.shed_deadline().map(|due| due + congestion.pause).into_iter().chain(period_end).min()
     }
 
     /// From when the oldest unsent request is dropped (G1, G2).
@@ -209,7 +240,7 @@ impl Client {
     }
 
     fn release_held(&mut self) {
-        let end = self.numbers.floor().saturating_add(self.send_window());
+        let end = self.numbers.floor().saturating_add(self.admission_window());
         while let Some(congestion) = &mut self.congestion {
             let Some(number) = self.numbers.open_from(congestion.released) else {
                 return congestion.released = u64::MAX;

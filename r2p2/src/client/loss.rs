@@ -2,7 +2,7 @@
 //!
 //! A request is retried early in two cases. *Gap*: a request that was sent later has been answered. *Probe*: nothing
 //! has been answered for a probe timeout, and it is the oldest open request. The retry timer in `requests.rs` remains
-//! as the fallback.
+//! as the fallback. It follows the round trips too. A client without a session has only that timer.
 //!
 //! Invariants:
 //! - D1. During a silence only one request is probed, at doubling intervals. So early retries do not feed an overload.
@@ -11,6 +11,8 @@
 //! - D3. Each needless retry widens the margin, and each answer narrows it a little. That settles below 1 % of needless
 //!   retries.
 //! - D4. Early retries do not count as timeouts: they do not make a client leave the multicast group or a middlebox.
+//! - D5. The fallback timer does not retry a request whose reply may be queued behind replies that are still arriving
+//!   (RFC 6298, 5.3).
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -46,7 +48,10 @@ type Sent = (Instant, u64);
 /// The state of the detector.
 #[derive(Clone, Debug)]
 pub(super) struct Loss {
-    is_enabled: bool,
+    /// Whether timers follow the round trips.
+    is_adaptive: bool,
+    /// Whether requests are retried early. That needs a session's floor.
+    retries_early: bool,
     pub(super) rtt: Rtt,
     /// How much later than usual an answer may come, in nanoseconds.
     margin: u64,
@@ -62,6 +67,8 @@ pub(super) struct Loss {
     /// When an answer last came, and the latest transmission that was answered.
     answered_at: Instant,
     newest: Sent,
+    /// When a reply of several packets last came.
+    long_reply_at: Option<Instant>,
     /// At this time, whatever was sent before this transmission counts as lost.
     gap: Option<(Instant, Sent)>,
     /// The transmission of the last such gap.
@@ -72,12 +79,14 @@ pub(super) struct Loss {
 struct Answer {
     sent: Sent,
     tries: u32,
+    is_long: bool,
 }
 
 impl Loss {
     pub(super) fn new(retry_after: Duration) -> Self {
         Self {
-            is_enabled: false,
+            is_adaptive: false,
+            retries_early: false,
             rtt: Rtt::default(),
             margin: MARGIN_FIRST,
             backoff: 0,
@@ -87,6 +96,7 @@ impl Loss {
             answer: None,
             answered_at: Instant::ZERO,
             newest: (Instant::ZERO, 0),
+            long_reply_at: None,
             gap: None,
             handled: (Instant::ZERO, 0),
         }
@@ -96,14 +106,31 @@ impl Loss {
     #[inline]
     pub(super) fn probe_timeout(&self, probes: u32) -> Option<Duration> {
         let doublings = self.backoff.saturating_add(probes).min(BACKOFF_MAX);
-        let is_on = self.is_enabled && self.rtt.is_known();
+        let is_on = self.is_adaptive && self.rtt.is_known();
         is_on.then(|| Duration::from_nanos(self.rtt.timeout_ns(self.margin) << doublings))
     }
 
     #[inline(always)]
     pub(super) fn answered(&mut self, now: Instant, open: &Open) {
-        self.answer = Some(Answer { sent: (open.sent_at, open.number), tries: open.tries });
+        let (sent, is_long) = ((open.sent_at, open.number), open.heard_at.is_some());
+        self.answer = Some(Answer { sent, tries: open.tries, is_long });
         self.answered_at = now;
+    }
+
+    /// The time after which a reply is overdue, without backoff. Zero for a fixed timer.
+    pub(super) fn overdue_after(&self) -> Duration {
+        let is_on = self.is_adaptive && self.rtt.is_known();
+        Duration::from_nanos(if is_on { self.rtt.timeout_ns(self.margin) } else { 0 })
+    }
+
+    /// The expected round trip. Zero for a fixed timer.
+    pub(super) fn round_trip(&self) -> Duration {
+        if self.is_adaptive { self.rtt.smoothed() } else { Duration::ZERO }
+    }
+
+    /// Whether a reply of several packets came within the last round trip.
+    pub(super) fn has_long_replies(&self, now: Instant) -> bool {
+        self.long_reply_at.is_some_and(|at| now < at + self.overdue_after())
     }
 
     /// D3.
@@ -116,10 +143,25 @@ impl Loss {
 impl Client {
     /// Derives retry times from measured round trips from now on, so that a lost packet costs about two of them.
     /// [`ClientConfig::retry_after`](super::ClientConfig::retry_after) becomes the least value of the fallback timer.
-    /// Long requests are paced by feedback. Without a session this has no effect on retries.
+    /// Long requests are paced by feedback. Without a session, only the fallback timer adapts. Retries of standard
+    /// R2P2 requests are not affected.
     pub fn enable_loss_detection(&mut self) {
-        self.loss.is_enabled = self.config.mode == Mode::Session;
+        self.loss.is_adaptive = self.config.mode != Mode::Plain;
+        self.loss.retries_early = self.config.mode == Mode::Session;
         self.long.enable_feedback();
+    }
+
+    /// D5: until when the fallback timer of this request has to wait, if that is in the future.
+    pub(super) fn reply_expected_until(&self, open: &Open) -> Option<Instant> {
+        let Loss { is_adaptive, answered_at, newest, .. } = self.loss;
+        let overdue_after = self.loss.overdue_after().min(self.config.retry_max);
+        let is_in_line = (open.sent_at, open.number) > newest && answered_at > open.sent_at;
+        let until = if is_adaptive && is_in_line {
+            answered_at + overdue_after.max(self.config.retry_after)
+        } else {
+            open.sent_at + overdue_after
+        };
+        (until > self.now).then_some(until)
     }
 
     /// Takes the last answer into account, and retries what counts as lost.
@@ -128,7 +170,7 @@ impl Client {
         if let Some(answer) = self.loss.answer.take() {
             self.measure(answer);
         }
-        if !self.loss.is_enabled || self.requests.len() == 0 {
+        if !self.loss.retries_early || self.requests.len() == 0 {
             self.loss.gap = None;
             return;
         }
@@ -141,8 +183,11 @@ impl Client {
         if self.loss.gap.is_none()
             && (open.sent_at, open.number).max(self.loss.handled) < self.loss.newest
         {
-            // Answers come from several nodes, so they overtake each other.
-            let wait = Duration::from_nanos(self.loss.margin / 2).max(self.loss.rtt.smoothed() / 4);
+            // Answers come from several nodes, so they overtake each other. The more the round trips vary, the further.
+            let Loss { rtt, margin, .. } = self.loss;
+            let spread =
+                rtt.timeout(Duration::from_nanos(margin / 2)).saturating_sub(rtt.smoothed());
+            let wait = spread.max(rtt.smoothed() / 4);
             self.loss.gap = Some((self.now + wait, self.loss.newest));
         }
         if self.probe_due(open).is_some_and(|due| due <= self.now) {
@@ -157,13 +202,14 @@ impl Client {
     /// When [`Self::detect_losses`] next has something to do.
     #[inline]
     pub(super) fn loss_deadline(&self) -> Option<Instant> {
-        if !self.loss.is_enabled || self.requests.len() == 0 {
+        if !self.loss.is_adaptive || self.requests.len() == 0 {
             return None;
         }
         if self.loss.answer.is_some() {
             return Some(self.now);
         }
-        let probe = self.oldest_sent().and_then(|place| self.probe_due(self.requests.get(place)));
+        let oldest = self.oldest_sent().filter(|_| self.loss.retries_early);
+        let probe = oldest.and_then(|place| self.probe_due(self.requests.get(place)));
         probe.into_iter().chain(self.loss.gap.map(|(due, _)| due)).min()
     }
 
@@ -186,7 +232,7 @@ impl Client {
         }
         (self.preferred, self.preferred_since) = (server, self.now);
         // An explicit `retry_after` keeps its meaning.
-        let mut next = self.numbers.open_from(0).filter(|_| self.loss.is_enabled);
+        let mut next = self.numbers.open_from(0).filter(|_| self.loss.retries_early);
         while let Some(number) = next {
             next = self.numbers.open_from(number + 1);
             let Some(place) = self.requests.find(number) else { continue };
@@ -199,7 +245,7 @@ impl Client {
         Ok(())
     }
 
-    fn measure(&mut self, Answer { sent, tries }: Answer) {
+    fn measure(&mut self, Answer { sent, tries, is_long }: Answer) {
         let answered = self.ordered_answers();
         let loss = &mut self.loss;
         let took = loss.answered_at.saturating_sub(sent.0);
@@ -216,8 +262,11 @@ impl Client {
         if tries == 1 || took >= loss.rtt.least() {
             loss.newest = loss.newest.max(sent);
         }
-        if !loss.is_enabled {
+        if !loss.is_adaptive {
             return;
+        }
+        if is_long {
+            loss.long_reply_at = Some(loss.answered_at);
         }
         let answers = answered - loss.counted;
         loss.counted = answered;
@@ -264,6 +313,9 @@ impl Client {
             let waited = |timeout| open.sent_at + timeout <= self.now;
             let is_due = open.early == 0 || self.loss.probe_timeout(open.early).is_some_and(waited);
             if is_overtaken && is_due && self.may_retry_early(open) {
+                if self.delay_retry().is_some() {
+                    return;
+                }
                 self.loss.credit -= RETRY_COST;
                 self.retry_early(place);
             }

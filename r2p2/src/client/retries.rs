@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use super::{Client, Event};
 use crate::Instant;
+use crate::reassembly::{self, MessageKey};
 use crate::table::Place;
 
 impl Client {
@@ -24,6 +25,7 @@ impl Client {
         if refused && self.holds_back(place) {
             return;
         }
+        self.consider_reply_window();
         let open = self.requests.get(place);
         let (give_up_at, tries) = (open.give_up_at, open.tries);
         let to = self.destination(open.policy, open.silent_tries()).0;
@@ -35,6 +37,9 @@ impl Client {
             self.requests.wait_until(place, now + self.config.retry_after);
         } else if is_stale_read {
             self.retry_stale_read(place);
+        } else if let Some(until) = self.reply_expected_until(open).filter(|_| !refused) {
+            // A later request may be answered in the meantime.
+            self.requests.wait_until(place, until.min(now + self.config.retry_after));
         } else {
             let has_tries = tries < self.config.tries_max && open.cancellation.is_none();
             let repeats = has_tries && now <= open.repeat_until;
@@ -42,10 +47,9 @@ impl Client {
                 self.try_another(sent_to, sent_at);
                 self.check_route(sent_at);
             }
-            if repeats {
-                self.requests.repeat(place);
-            } else {
-                self.requests.wait_until(place, give_up_at);
+            match if repeats { self.delay_retry() } else { Some(give_up_at) } {
+                None => self.requests.repeat(place),
+                Some(until) => self.requests.wait_until(place, until),
             }
         }
     }
@@ -58,7 +62,17 @@ impl Client {
 
     /// How long to wait for and request the missing packets of a reply before retrying the request.
     fn patience(&self) -> Duration {
-        self.config.reassembly.ask_after * u32::from(self.config.reassembly.ask_tries)
+        let reassembly::Settings { ask_after, ask_tries, .. } = self.config.reassembly;
+        (ask_after * u32::from(ask_tries)).max(self.loss.overdue_after().min(self.config.retry_max))
+    }
+
+    /// Whether to send the retransmission request that is due for this reply. The packets take a round trip to come, so
+    /// an earlier repetition would only have them sent twice.
+    pub(super) fn may_ask(&mut self, reply: &MessageKey) -> bool {
+        self.consider_reply_window();
+        let ask_after = self.config.reassembly.ask_after.as_micros().max(1);
+        let every = self.loss.round_trip().as_micros().div_ceil(ask_after).max(1);
+        u128::from(self.reassembly.asks(reply).saturating_sub(1)).is_multiple_of(every)
     }
 
     /// Time to the next try after `tries` of them.

@@ -164,6 +164,9 @@ impl Client {
             let current = self.link.session() == Some(ask.session);
             let is_open = current && self.requests.find(ask.number).is_some();
             if is_open || self.find_stale_read(ask.session, ask.number).is_some() {
+                if !self.may_ask(&ask.key) {
+                    continue;
+                }
                 self.head = answer::wanted(ask.session, ask.number);
                 self.counters.asks += 1;
                 return Some((ask.to.socket(), ask.len));

@@ -1,0 +1,90 @@
+//! Throughput of the timed cluster when a link, a middlebox or a failover is the bottleneck.
+
+use core::time::Duration;
+
+use hovercraft::replica::Mode;
+use hovercraft_sim::timed::{Outcomes, Setup, Workload, World};
+
+/// The replies of 6,000 bytes that 10 Mbit/s carry in a second, with all headers.
+const LINK_CAPACITY: usize = 191;
+
+const fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+fn measure(world: &mut World, time: Duration) -> Outcomes {
+    world.take_outcomes();
+    world.run(time);
+    world.take_outcomes()
+}
+
+/// Replies of 6,000 bytes on links of 10 Mbit/s, whose queues hold about 60 of them. A rate of 0 is a closed loop.
+fn slow_links(mode: Mode, clients: u16, open: usize, rate: u32) -> World {
+    let (mut setup, mut workload) = (Setup::default(), Workload::default());
+    (setup.mode, setup.clients, setup.link.bits_per_s) = (mode, clients, 10_000_000);
+    setup.nodes = if mode == Mode::Unreplicated { 1 } else { 3 };
+    (workload.open, workload.rate, workload.reply_bytes) = (open, rate, 6_000);
+    let mut world = World::new(setup);
+    world.offer(Some(workload));
+    world
+}
+
+#[test]
+fn long_replies_fill_a_slow_link_without_duplicates() {
+    for (clients, open) in [(1, 16), (16, 1), (1, 160), (4, 40)] {
+        let mut world = slow_links(Mode::Unreplicated, clients, open, 0);
+        let first = measure(&mut world, ms(3_000));
+        let later = measure(&mut world, ms(3_000));
+        let rates = [&first, &later].map(|outcomes| outcomes.latencies.len() / 3);
+        assert!(
+            rates.iter().all(|&rate| rate > LINK_CAPACITY * 9 / 10),
+            "{clients} x {open}: {rates:?}"
+        );
+        assert_eq!((later.retries, later.unknown), (0, 0), "{clients} x {open}");
+    }
+}
+
+#[test]
+fn an_overload_of_slow_links_waits_at_the_client() {
+    // The leader's link also carries the appends.
+    for (mode, offered, least) in [(Mode::Unreplicated, 300, 180), (Mode::Hovercraft, 720, 450)] {
+        let mut world = slow_links(mode, 1, 4_096, offered);
+        world.run(ms(6_000));
+        let outcomes = measure(&mut world, ms(3_000));
+        let rate = outcomes.latencies.len() / 3;
+        assert!(rate >= least && outcomes.not_executed > 0, "{mode:?}: {rate}");
+        assert_eq!(outcomes.unknown, 0, "{mode:?}");
+    }
+}
+
+#[test]
+fn a_middlebox_that_refuses_requests_does_not_idle_the_cluster() {
+    let (mut setup, mut workload) = (Setup::default(), Workload::default());
+    (setup.middlebox, setup.clients) = (Some(100), 1);
+    (workload.rate, workload.service_time) = (60_000, Duration::from_micros(20));
+    let mut world = World::new(setup);
+    // A client that starts before the first election bypasses the middlebox for a second.
+    world.run(ms(1_100));
+    world.offer(Some(workload));
+    let outcomes = measure(&mut world, ms(500));
+    // The service allows 25,000 replies in this time, and sending them takes a part of it.
+    assert!(outcomes.latencies.len() > 22_000, "{}", outcomes.latencies.len());
+    assert!(outcomes.retries > 0 && outcomes.longest_gap < ms(5), "{:?}", outcomes.longest_gap);
+}
+
+#[test]
+fn appends_that_arrive_after_the_hint_do_not_delay_the_failover() {
+    let mut workload = Workload::default();
+    workload.open = 8;
+    for seed in 1..=4 {
+        let mut setup = Setup::default();
+        (setup.seed, setup.link.delay) = (seed, Duration::from_micros(100));
+        let mut world = World::new(setup);
+        world.offer(Some(workload));
+        world.run(ms(10));
+        let term = world.term();
+        world.kill(world.leader().expect("a leader"));
+        world.run(ms(10));
+        assert!(world.term() == term + 1 && world.leader().is_some(), "seed {seed}");
+    }
+}
