@@ -8,13 +8,9 @@ use hovercraft_sim::timed::{Outcomes, Setup, Workload, World};
 /// The replies of 6,000 bytes that 10 Mbit/s carry in a second, with all headers.
 const LINK_CAPACITY: usize = 191;
 
-const fn ms(count: u64) -> Duration {
-    Duration::from_millis(count)
-}
-
-fn measure(world: &mut World, time: Duration) -> Outcomes {
+fn measure(world: &mut World, millis: u64) -> Outcomes {
     world.take_outcomes();
-    world.run(time);
+    world.run(Duration::from_millis(millis));
     world.take_outcomes()
 }
 
@@ -33,8 +29,8 @@ fn slow_links(mode: Mode, clients: u16, open: usize, rate: u32) -> World {
 fn long_replies_fill_a_slow_link_without_duplicates() {
     for (clients, open) in [(1, 16), (16, 1), (1, 160), (4, 40)] {
         let mut world = slow_links(Mode::Unreplicated, clients, open, 0);
-        let first = measure(&mut world, ms(3_000));
-        let later = measure(&mut world, ms(3_000));
+        let first = measure(&mut world, 3_000);
+        let later = measure(&mut world, 3_000);
         let rates = [&first, &later].map(|outcomes| outcomes.latencies.len() / 3);
         assert!(
             rates.iter().all(|&rate| rate > LINK_CAPACITY * 9 / 10),
@@ -49,8 +45,8 @@ fn an_overload_of_slow_links_waits_at_the_client() {
     // The leader's link also carries the appends.
     for (mode, offered, least) in [(Mode::Unreplicated, 300, 180), (Mode::Hovercraft, 720, 450)] {
         let mut world = slow_links(mode, 1, 4_096, offered);
-        world.run(ms(6_000));
-        let outcomes = measure(&mut world, ms(3_000));
+        world.run(Duration::from_millis(6_000));
+        let outcomes = measure(&mut world, 3_000);
         let rate = outcomes.latencies.len() / 3;
         assert!(rate >= least && outcomes.not_executed > 0, "{mode:?}: {rate}");
         assert_eq!(outcomes.unknown, 0, "{mode:?}");
@@ -64,12 +60,16 @@ fn a_middlebox_that_refuses_requests_does_not_idle_the_cluster() {
     (workload.rate, workload.service_time) = (60_000, Duration::from_micros(20));
     let mut world = World::new(setup);
     // A client that starts before the first election bypasses the middlebox for a second.
-    world.run(ms(1_100));
+    world.run(Duration::from_millis(1_100));
     world.offer(Some(workload));
-    let outcomes = measure(&mut world, ms(500));
+    let outcomes = measure(&mut world, 500);
     // The service allows 25,000 replies in this time, and sending them takes a part of it.
     assert!(outcomes.latencies.len() > 22_000, "{}", outcomes.latencies.len());
-    assert!(outcomes.retries > 0 && outcomes.longest_gap < ms(5), "{:?}", outcomes.longest_gap);
+    assert!(
+        outcomes.retries > 0 && outcomes.longest_gap < Duration::from_millis(5),
+        "{:?}",
+        outcomes.longest_gap
+    );
 }
 
 #[test]
@@ -81,10 +81,10 @@ fn appends_that_arrive_after_the_hint_do_not_delay_the_failover() {
         (setup.seed, setup.link.delay) = (seed, Duration::from_micros(100));
         let mut world = World::new(setup);
         world.offer(Some(workload));
-        world.run(ms(10));
+        world.run(Duration::from_millis(10));
         let term = world.term();
         world.kill(world.leader().expect("a leader"));
-        world.run(ms(10));
+        world.run(Duration::from_millis(10));
         assert!(world.term() == term + 1 && world.leader().is_some(), "seed {seed}");
     }
 }
