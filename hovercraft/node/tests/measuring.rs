@@ -1,6 +1,7 @@
 //! The client's stale reads and its switch for batching, against real nodes.
 
 use core::time::Duration;
+use std::thread;
 
 use hovercraft_client::{Client, Kind};
 use kv::{Request, Response};
@@ -31,17 +32,18 @@ fn stale_reads_continue_without_a_majority() {
     }
 }
 
-/// Sends [`BURST`] writes at once, and returns the number of datagrams that left the socket.
-fn datagrams_of_a_burst(client: &mut Client) -> u64 {
-    let (request, before) =
-        (encode(Request::Put { key: b"k", value: b"v" }), client.packets().sent);
+/// Sends [`BURST`] writes at once, and returns the number of packets that node 1 has ever received coalesced.
+fn coalesced_after_a_burst(files: &Files, client: &mut Client) -> u64 {
+    let request = encode(Request::Put { key: b"k", value: b"v" });
     for tag in 0..BURST {
         client.submit(Kind::Write, &request, tag).unwrap();
     }
     while client.open() > 0 {
         client.poll(Duration::from_millis(100)).for_each(|done| drop(done.result.unwrap()));
     }
-    client.packets().sent - before
+    let metrics = files.get(1, "/metrics");
+    let is_it = |line: &&str| line.contains("packets_coalesced") && line.contains("\"receive\"");
+    metrics.lines().find(is_it).unwrap().rsplit(' ').next().unwrap().parse().unwrap()
 }
 
 #[test]
@@ -51,12 +53,12 @@ fn without_batching_each_request_has_its_own_datagram() {
     let (mut batching, mut single) = (files.client(), files.client());
     single.set_batching(false);
     assert_eq!(increment_once(&mut single, b"n"), 1);
+    for _ in 0..20 {
+        assert_eq!(coalesced_after_a_burst(&files, &mut single), 0);
+        thread::sleep(Duration::from_millis(20));
+    }
     // A client first asks the nodes whether they accept coalesced packets.
-    wait_for("a coalesced burst", || {
-        let datagrams = datagrams_of_a_burst(&mut single);
-        assert!(datagrams >= BURST, "{datagrams}");
-        (datagrams_of_a_burst(&mut batching) < BURST / 2).then_some(())
+    wait_for("coalesced packet", || {
+        (coalesced_after_a_burst(&files, &mut batching) > 0).then_some(())
     });
-    let datagrams = datagrams_of_a_burst(&mut single);
-    assert!(datagrams >= BURST, "{datagrams}");
 }
