@@ -19,8 +19,9 @@ const SETTLE_WITH_MIDDLEBOX: Duration = Duration::from_millis(1_100);
 const CLOSED_MAX: Duration = Duration::from_secs(600);
 const DRAIN_MAX: Duration = Duration::from_secs(3);
 
-/// Each client's requests in flight in the closed loop that measures the capacity.
-const SATURATING: usize = 64;
+/// Each client's requests in flight in the closed loops that measure the capacity. More is not always faster: above the
+/// queue bound the leader replies to the excess, and long replies then fill its link.
+const SATURATING: [usize; 2] = [16, 64];
 
 /// The clients of the closed loop whose throughput is the scale of a paced load.
 const PACED_CLIENTS: u16 = 32;
@@ -125,6 +126,13 @@ impl Testbed {
         Ok(point)
     }
 
+    /// The highest throughput of the saturating closed loops.
+    fn capacity(&self) -> Result<f64> {
+        SATURATING
+            .iter()
+            .try_fold(0.0, |best, &open| Ok(self.saturate(open)?.achieved_rps.max(best)))
+    }
+
     /// A closed loop with one request in flight per client.
     pub(super) fn closed(&self, clients: u16) -> Result<Point> {
         let mut point = Self { setup: Setup { clients, ..self.setup }, ..*self }.saturate(1)?;
@@ -153,7 +161,7 @@ impl Testbed {
     }
 
     pub(super) fn curve(&self) -> Result<Vec<Point>> {
-        let capacity = self.saturate(SATURATING)?.achieved_rps;
+        let capacity = self.capacity()?;
         let step = |rate: f64| {
             // Queues are short at low load, so fewer requests give the same precision.
             let is_low = rate < 0.75 * capacity;
@@ -164,7 +172,7 @@ impl Testbed {
 
     /// Brackets the highest rate whose p99 is within the limit, and bisects. Returns the last step that met the limit.
     pub(super) fn under_slo(&self, p99_us: u32) -> Result<Point> {
-        let capacity = self.saturate(SATURATING)?.achieved_rps;
+        let capacity = self.capacity()?;
         let precision = if self.is_quick() { 1.05 } else { 1.011 };
         let (mut passed, mut failed) = (None::<(f64, Point)>, None::<f64>);
         let (mut rate, mut stride) = (capacity, 1.04);
