@@ -7,6 +7,9 @@ use r2p2::request_id::{ClientAddress, RequestId};
 use raft_core::entry::Command;
 use raft_core::ids::NodeId;
 
+use crate::access::CLUSTER;
+use crate::wire::{NEWEST_RULES, ORDERED_SESSIONS};
+
 /// Bytes of an entry on the wire (design, section 5: at most 64).
 pub const ENTRY_LEN: usize = 64;
 
@@ -40,7 +43,8 @@ pub struct Request {
     pub len: u32,
     /// The client's floor is `id.number - above_floor`, the lowest number that is neither answered nor abandoned
     /// (wire.md 6). For a standard R2P2 write, the field instead bounds how late duplicates may have arrived (HC7c,
-    /// `copies.rs`). It is 0 if clients retry such requests.
+    /// `copies.rs`). It is 0 if clients retry such requests. An opening has the session's options here, and an upgrade
+    /// entry its protocol level (HC14).
     pub above_floor: u16,
     /// Log time of this entry in microseconds (HC7e).
     pub stamp_us: u64,
@@ -61,6 +65,15 @@ impl Request {
     #[must_use]
     pub fn is_write(&self) -> bool {
         self.kind != EntryKind::Read
+    }
+
+    /// The protocol level that this entry puts in force, if it is an upgrade entry (HC14). Such an entry is an opening
+    /// whose client is the cluster. On the wire it has a kind of its own, which earlier releases reject.
+    #[inline]
+    pub(crate) fn upgrade_level(&self) -> Option<u16> {
+        let is_own = self.kind == EntryKind::Open && self.client == CLUSTER;
+        (is_own && (ORDERED_SESSIONS..=NEWEST_RULES).contains(&self.above_floor))
+            .then_some(self.above_floor)
     }
 }
 

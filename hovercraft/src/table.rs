@@ -16,6 +16,7 @@
 //! - T3. A plain ID expires only by log time, never because the window is full.
 //! - T4. A slot belongs to one number or ID, or is free.
 //! - T5. Two tables that were given the same entries have the same [`Table::image`], whatever their seeds.
+//! - T6. An ordered session executes its writes in the order of their numbers (`ordered.rs`).
 //!
 //! An entry costs one lookup, plus one step for each number, ID or session that it releases. A plain ID takes at most
 //! 64 bytes, and a session's number at most 24. Their memory is committed on first use.
@@ -40,6 +41,7 @@ pub mod image;
 mod index;
 #[cfg(test)]
 mod model;
+mod ordered;
 mod plain;
 mod plain_ring;
 mod sessions;
@@ -64,6 +66,8 @@ pub struct Table {
     slots: Slots,
     /// The sealed access list (HC16). `None` until an entry sets it.
     pub(crate) access: Option<Arc<[u8]>>,
+    /// The protocol level of the last upgrade entry (HC14), or 0.
+    level: u16,
 }
 
 /// Until when nothing expires, under which limits.
@@ -109,6 +113,7 @@ impl Table {
             sessions: Sessions::new(limits.sessions_max, seed),
             slots: Slots::default(),
             access: None,
+            level: 0,
         }
     }
 
@@ -128,7 +133,10 @@ impl Table {
         self.expire(request.stamp_us, limits);
         let asked = Asked::from(request);
         match (request.kind, request.id.session) {
-            (EntryKind::Open, _) if request.client == CLUSTER => Decision::Dropped,
+            (EntryKind::Open, _) if request.client == CLUSTER => {
+                self.raise_level(request.upgrade_level().unwrap_or(0));
+                Decision::Dropped
+            }
             (EntryKind::Open, _) => {
                 self.open(index, &asked, limits, cluster_id ^ request.client.session_mask())
             }
@@ -248,6 +256,7 @@ impl Table {
             sessions: self.sessions.freeze(),
             slots: self.slots.freeze(),
             access: self.access.clone(),
+            level: self.level,
         })
     }
 
@@ -343,7 +352,8 @@ impl Table {
         }
         let slot = self.slots.take(index, 0);
         self.keep_plain(asked, slot, session);
-        self.sessions.open(session, self.log_time_us);
+        let place = self.sessions.open(session, self.log_time_us);
+        self.grant_options(place, asked.above_floor);
         Decision::Opened { session, slot }
     }
 
@@ -408,6 +418,9 @@ impl Table {
         if number - session.floor() >= limits.session_window.into() {
             return Decision::Refused(Reason::AboveWindow);
         }
+        if !session.accept_in_order(number, asked.kind) {
+            return Decision::Dropped;
+        }
         match asked.kind {
             EntryKind::Read if !planted::is(Plant::Hc5Table) => Decision::ExecuteRead,
             EntryKind::Close => {
@@ -460,26 +473,6 @@ enum Compared {
     Copy,
     /// Another request.
     Another,
-}
-
-impl Asked {
-    /// HC7c: whether only the network can duplicate this request. That holds for a standard R2P2 write if such clients
-    /// do not retry.
-    #[must_use]
-    pub fn is_copied_only(&self, limits: &Limits) -> bool {
-        self.plain && self.kind == EntryKind::Write && !limits.copies_within.is_zero()
-    }
-
-    fn floor(&self) -> u64 {
-        self.id.number.saturating_sub(self.above_floor.into())
-    }
-}
-
-impl From<&Request> for Asked {
-    fn from(request: &Request) -> Self {
-        let Request { id, kind, hash, above_floor, plain, .. } = *request;
-        Self { id, kind, hash, above_floor, plain }
-    }
 }
 
 fn places(limit: u32) -> usize {

@@ -138,7 +138,7 @@ pub fn wanted(session: u64, number: u64) -> Head {
 }
 
 impl Short {
-    fn new(head: &Head, payload: &[u8]) -> Self {
+    pub(crate) fn new(head: &Head, payload: &[u8]) -> Self {
         let mut bytes = [0; SHORT_MAX];
         let len = head.len() + payload.len();
         bytes[..head.len()].copy_from_slice(head);

@@ -57,6 +57,7 @@ pub mod header;
 pub mod index;
 pub mod members;
 pub mod opening;
+pub mod ordered;
 pub mod pacing;
 pub mod packet;
 mod random;

@@ -132,6 +132,7 @@ fn beginning<S: Service + Send + 'static>(
     let origin =
         plan.restore.as_ref().map(|file| snapshots::origin(file, plan, make())).transpose()?;
     let mut replica = Replica::new(plan.replica.clone(), now());
+    replica.bootstrap_with_newest_rules();
     if plan.group.multicast.is_none() {
         replica.expect_no_multicast();
     }

@@ -173,6 +173,14 @@ pub enum Bug {
     HintInPartition,
     /// A cancelled request is reported as not executed, though it was.
     RefusalOfExecuted,
+    /// A request of an ordered session is executed in the order of arrival.
+    OutOfOrder,
+    /// A snapshot does not record that a session is ordered.
+    OrderNotInSnapshot,
+    /// A client of an ordered session sends a write while an earlier read may still be retried.
+    WritePassesRead,
+    /// A client of an ordered session accepts the reply to a read that was executed before an earlier read.
+    ReadPassesRead,
 }
 
 impl Bug {

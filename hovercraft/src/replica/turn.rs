@@ -13,6 +13,7 @@ impl Replica {
         if self.is_silenced() {
             return;
         }
+        self.service_sequencer(now);
         self.end_recovery_burst(now);
         if self.membership.stage() == Stage::Member {
             self.order(now);

@@ -5,7 +5,8 @@ use r2p2::request_id::RequestId;
 use raft_core::ids::LogIndex;
 
 use super::Slot;
-use crate::entry::EntryKind;
+use crate::entry::{EntryKind, Request};
+use crate::limits::Limits;
 
 /// The decision about an entry, which is the same on every node.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -30,8 +31,8 @@ pub enum Decision {
     Repetition(Kept),
     /// Not executed; the client is told why.
     Refused(Reason),
-    /// The request is below the client's floor, or is a network duplicate of a standard R2P2 request. It is neither
-    /// executed nor answered.
+    /// The request is below the client's floor, is out of order in an ordered session, or is a network duplicate of a
+    /// standard R2P2 request. It is neither executed nor answered.
     Dropped,
 }
 
@@ -77,4 +78,24 @@ pub enum Known {
     UnknownSession,
     /// Its number is above the window, as far as was applied.
     AboveWindow,
+}
+
+impl Asked {
+    /// HC7c: whether only the network can duplicate this request. That holds for a standard R2P2 write if such clients
+    /// do not retry.
+    #[must_use]
+    pub fn is_copied_only(&self, limits: &Limits) -> bool {
+        self.plain && self.kind == EntryKind::Write && !limits.copies_within.is_zero()
+    }
+
+    pub(super) fn floor(&self) -> u64 {
+        self.id.number.saturating_sub(self.above_floor.into())
+    }
+}
+
+impl From<&Request> for Asked {
+    fn from(request: &Request) -> Self {
+        let Request { id, kind, hash, above_floor, plain, .. } = *request;
+        Self { id, kind, hash, above_floor, plain }
+    }
 }

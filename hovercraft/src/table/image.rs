@@ -10,7 +10,11 @@
 //! count of slots, for each the log index of its entry, 0 = free
 //! only where the log has said who may do what: count of bytes, and that sealed list, filled up with zeros
 //! ```
+//!
+//! After an upgrade entry (HC14), the image begins with "HCTABLE2" and the protocol level. Each session then has one
+//! more word after its stamp: the expected number if the session is ordered, and otherwise 0.
 
+use planted::Bug;
 use r2p2::request_id::ClientAddress;
 use raft_core::ids::LogIndex;
 use thiserror::Error;
@@ -21,8 +25,10 @@ use super::slots::{Slot, Slots};
 use super::{Quiet, Table};
 use crate::access::SEALED_MAX;
 use crate::limits::Limits;
+use crate::wire::{NEWEST_RULES, ORDERED_SESSIONS};
 
 const MAGIC: u64 = u64::from_be_bytes(*b"HCTABLE1");
+const MAGIC_UPGRADED: u64 = u64::from_be_bytes(*b"HCTABLE2");
 
 /// Numbers of a session are kept at most this far above its floor, whatever its window was.
 const ABOVE_MAX: u64 = 1 << 16;
@@ -53,8 +59,8 @@ impl Table {
     pub fn image_len_max(limits: &Limits) -> u64 {
         let (ids, sessions) = (u64::from(limits.plain_ids_max), u64::from(limits.sessions_max));
         let numbers = sessions * u64::from(limits.session_window);
-        // Magic, log time and three counts; each id and number has a slot besides.
-        8 * (5 + 9 * ids + 4 * sessions + 2 * numbers) + to_u64(SEALED_MAX) + 16
+        // Magic, level, log time and three counts; each id and number has a slot besides.
+        8 * (6 + 9 * ids + 5 * sessions + 2 * numbers) + to_u64(SEALED_MAX) + 16
     }
 
     /// The table of an image. `limits` and `seed` as in [`Self::new`].
@@ -71,7 +77,13 @@ impl Table {
 
 /// Hands every word of the image to `put`; `time` turns stamps into what is wanted of them.
 pub(super) fn walk(table: &Table, time: impl Fn(u64) -> u64, put: &mut impl FnMut(u64)) {
-    put(MAGIC);
+    let is_upgraded = table.level != 0;
+    if is_upgraded {
+        put(MAGIC_UPGRADED);
+        put(table.level.into());
+    } else {
+        put(MAGIC);
+    }
     put(time(table.log_time_us));
     put(to_u64(table.plain.len()));
     for id in table.plain.iter() {
@@ -87,6 +99,9 @@ pub(super) fn walk(table: &Table, time: impl Fn(u64) -> u64, put: &mut impl FnMu
         put(session.number());
         put(session.floor());
         put(time(session.touched_us()));
+        if is_upgraded {
+            put(session.expected().filter(|_| !Bug::OrderNotInSnapshot.is_planted()).unwrap_or(0));
+        }
         put(to_u64(session.kept()));
         for (above, slot) in session.iter() {
             put(above << 32 | u64::from(slot.to_u32()));
@@ -111,16 +126,19 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn table(&mut self, limits: &Limits, seed: u64) -> Option<Table> {
-        if self.word()? != MAGIC {
-            return None;
-        }
+        let is_known = |level: &u16| (ORDERED_SESSIONS..=NEWEST_RULES).contains(level);
+        let level = match self.word()? {
+            MAGIC => 0,
+            MAGIC_UPGRADED => u16::try_from(self.word()?).ok().filter(is_known)?,
+            _ => return None,
+        };
         let log_time_us = self.word()?;
         let plain = self.plain(log_time_us, limits, seed)?;
-        let sessions = self.sessions(log_time_us, limits, seed)?;
+        let sessions = self.sessions(level, log_time_us, limits, seed)?;
         let slots = self.slots()?;
         let access =
             if self.offset == self.bytes.len() { None } else { Some(self.access()?.into()) };
-        Some(Table { log_time_us, quiet: Quiet::default(), plain, sessions, slots, access })
+        Some(Table { log_time_us, quiet: Quiet::default(), plain, sessions, slots, access, level })
     }
 
     /// All that is left.
@@ -156,7 +174,13 @@ impl Reader<'_> {
         Some(plain)
     }
 
-    fn sessions(&mut self, log_time_us: u64, limits: &Limits, seed: u64) -> Option<Sessions> {
+    fn sessions(
+        &mut self,
+        level: u16,
+        log_time_us: u64,
+        limits: &Limits,
+        seed: u64,
+    ) -> Option<Sessions> {
         let mut sessions = Sessions::new(limits.sessions_max, seed);
         let windows = u64::from(limits.sessions_max) * u64::from(limits.session_window);
         // A ring has up to twice as many places as its window.
@@ -175,6 +199,12 @@ impl Reader<'_> {
             }
             // Nothing is kept yet: raising the floor gives no slot back.
             sessions.at(place).raise_floor(floor, &mut Slots::default());
+            let expected = if level == 0 { 0 } else { self.word()? };
+            if expected >= floor {
+                sessions.set_ordered(place, expected);
+            } else if expected != 0 {
+                return None;
+            }
             let mut lowest = 0;
             for _ in 0..self.count()? {
                 let word = self.word()?;

@@ -5,14 +5,17 @@
 use super::index::{Index, hash_words};
 use super::places;
 use super::slots::{Slot, Slots};
+use crate::entry::EntryKind;
 use crate::pages::Pages;
-use planted::Plant;
+use planted::{Bug, Plant};
 
 /// One session.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
     number: u64,
     floor: u64,
+    /// In an ordered session, one above the last number that took effect. 0 in other sessions.
+    next: u64,
     /// Stamp of its last applied entry.
     touched_us: u64,
     /// Slot + 1 of number `n` at `n` modulo the length, a power of two, for numbers in `floor .. floor + length`; 0 =
@@ -34,6 +37,8 @@ pub(super) struct Sessions {
     newest: Option<u32>,
     /// The number of that one, if there is one.
     newest_number: u64,
+    /// How many of the open sessions are ordered.
+    ordered: usize,
     seed: u64,
 }
 
@@ -61,6 +66,25 @@ impl Session {
 
     pub(super) fn kept(&self) -> usize {
         self.kept
+    }
+
+    /// The expected number, if the session is ordered. The floor skips the numbers that the client abandoned.
+    #[inline(always)]
+    pub(super) fn expected(&self) -> Option<u64> {
+        (self.next != 0).then(|| self.next.max(self.floor))
+    }
+
+    /// Whether a request without a slot may take effect now (T6). The expected number then advances. A read
+    /// below that number may be executed again, because its reply is not kept.
+    #[inline(always)]
+    pub(super) fn accept_in_order(&mut self, number: u64, kind: EntryKind) -> bool {
+        let Some(expected) = self.expected() else { return true };
+        if number == expected {
+            self.next = number.saturating_add(1);
+        }
+        number == expected
+            || (number < expected && kind == EntryKind::Read)
+            || Bug::OutOfOrder.is_planted()
     }
 
     /// Lets go of the numbers below `floor`; a lower floor than before changes nothing (T2).
@@ -110,7 +134,7 @@ impl Session {
         self.kept += 1;
     }
 
-    /// Keeps a slot for a number that has none, within ring and window; else nothing.
+    /// Keeps a slot for a number that has none, within ring and window and in order; else nothing.
     #[inline(always)]
     pub(super) fn keep_new(
         &mut self,
@@ -123,6 +147,12 @@ impl Session {
         }
         let place = self.place(number);
         let kept = self.ring.get_mut(place).filter(|kept| **kept == 0)?;
+        if self.next != 0 {
+            if number != self.next.max(self.floor) {
+                return None;
+            }
+            self.next = number.saturating_add(1);
+        }
         let slot = take();
         *kept = slot.to_u32() + 1;
         self.kept += 1;
@@ -159,6 +189,7 @@ impl Sessions {
             oldest: None,
             newest: None,
             newest_number: 0,
+            ordered: 0,
             seed,
         }
     }
@@ -176,6 +207,7 @@ impl Sessions {
             self.all.push(Session {
                 number: 0,
                 floor: 0,
+                next: 0,
                 touched_us: 0,
                 ring: Vec::new(),
                 kept: 0,
@@ -193,6 +225,17 @@ impl Sessions {
         place
     }
 
+    /// Makes the session at `place`, which was just opened, an ordered one that expects the number `next`.
+    pub(super) fn set_ordered(&mut self, place: u32, next: u64) {
+        self.at(place).next = next;
+        self.ordered += 1;
+    }
+
+    #[inline]
+    pub(super) fn has_ordered(&self) -> bool {
+        self.ordered > 0
+    }
+
     /// Forgets the session at `place` and all its slots.
     pub(super) fn close(&mut self, place: u32, slots: &mut Slots) {
         self.unlink(place);
@@ -200,6 +243,7 @@ impl Sessions {
         session.release(u64::MAX, slots);
         assert_eq!(session.kept, 0, "T4: a closed session holds slots");
         let number = session.number;
+        self.ordered -= usize::from(core::mem::take(&mut self.at(place).next) != 0);
         let Self { all, index, seed, .. } = self;
         let hash_of = |place: u32| hash_words(*seed, [all.get(to_place(place.into())).number]);
         index.remove(hash_words(*seed, [number]), place, hash_of);
@@ -286,10 +330,10 @@ impl Sessions {
 
     /// The sessions as they are now, to be read in order: none is found there.
     pub(super) fn freeze(&mut self) -> Self {
-        let Self { oldest, newest, newest_number, seed, .. } = *self;
+        let Self { oldest, newest, newest_number, ordered, seed, .. } = *self;
         // How many are open is told by those that are free.
         let (all, free) = (self.all.share(), self.free.clone());
-        Self { all, free, index: Index::new(0), oldest, newest, newest_number, seed }
+        Self { all, free, index: Index::new(0), oldest, newest, newest_number, ordered, seed }
     }
 
     #[inline(always)]
@@ -350,7 +394,7 @@ impl Sessions {
 }
 
 /// Numbers in a session count from here (wire.md 6).
-const FIRST_NUMBER: u64 = 1;
+pub(super) const FIRST_NUMBER: u64 = 1;
 
 fn to_u64(len: usize) -> u64 {
     u64::try_from(len).unwrap_or(u64::MAX)

@@ -8,6 +8,7 @@ use raft_core::ids::{LogIndex, NodeId};
 
 use super::*;
 
+mod ordered;
 mod published;
 
 const CLUSTER: u64 = 0xC000_0000_0000_0000;

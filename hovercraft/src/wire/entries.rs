@@ -17,6 +17,8 @@ pub const BODY_LEN_MAX: u32 = (1 << 24) - 1;
 
 const NO_OP: u8 = 0;
 const CONFIGURATION: u8 = 1;
+/// See [`Request::upgrade_level`].
+const UPGRADE: u8 = 7;
 const PLAIN_FORM: u8 = 8;
 
 /// The entries of an append, checked.
@@ -144,7 +146,7 @@ pub fn read(bytes: &[u8; ENTRY_LEN]) -> Option<Entry<Request>> {
         }
         2 => EntryKind::Write,
         3 => EntryKind::Read,
-        4 => EntryKind::Open,
+        4 | UPGRADE => EntryKind::Open,
         5 => EntryKind::Close,
         _ => return None,
     };
@@ -172,6 +174,12 @@ pub fn read(bytes: &[u8; ENTRY_LEN]) -> Option<Entry<Request>> {
         replier: NodeId::new(replier)?,
         inline: false,
     };
+    // HC14: a level that this release does not know is unreadable, so the node never applies entries under it.
+    if kind == EntryKind::Open
+        && request.upgrade_level().is_some() != (raw.kind_replier >> 4 == UPGRADE)
+    {
+        return None;
+    }
     Some(Entry { term, payload: Payload::Command(request) })
 }
 
@@ -200,6 +208,7 @@ pub(super) fn write_into(raw: &mut RawEntry, entry: &Entry<Request>) {
             let kind = match request.kind {
                 EntryKind::Write => 2,
                 EntryKind::Read => 3,
+                EntryKind::Open if request.upgrade_level().is_some() => UPGRADE,
                 EntryKind::Open => 4,
                 EntryKind::Close => 5,
             };

@@ -71,7 +71,14 @@ pub const VERSION: u8 = 1;
 /// - 2 adds messages 24 and 25, and configurations that bound the delay of duplicate packets.
 /// - 3 adds access list entries and [`FAST_VERSION`].
 /// - 4 adds [`Notice`].
-pub const PROTOCOL: u16 = 4;
+/// - 5 adds upgrade entries and ordered sessions.
+pub const PROTOCOL: u16 = 5;
+
+/// The protocol level that introduced ordered sessions (design HC22). It is the lowest level of an upgrade entry.
+pub(crate) const ORDERED_SESSIONS: u16 = 5;
+
+/// The level to which this release upgrades a cluster: the last one that changed how entries are applied.
+pub(crate) const NEWEST_RULES: u16 = ORDERED_SESSIONS;
 
 /// Bytes before the entries.
 pub const HEAD_LEN: usize = 112;

@@ -50,7 +50,7 @@ pub(super) fn run(cli: &Context<'_>, json: bool) -> u8 {
         );
     } else {
         say(
-            "nothing to do: the cluster already follows the rules that its leader's file asks for\n",
+            "nothing to do: the cluster already follows the rules of its leader's release and file\n",
         );
     }
     0

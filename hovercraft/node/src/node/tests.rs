@@ -197,8 +197,11 @@ fn spans_are_those_of_virtual_time() {
             let round_trips = NodeId::all().map(|id| read(Span::RoundTrip(id)));
             let round_trips: Vec<_> = round_trips.filter(|one| one.count() > 0).collect();
             if leads(node) {
-                assert_eq!(read(Span::Ordered).count(), committed.count());
-                assert_eq!(mean(committed), Some(THERE_AND_BACK), "{mode}");
+                // The upgrade entry of a new cluster is committed, and came from no client.
+                assert_eq!(read(Span::Ordered).count() + 1, committed.count());
+                // That entry may also wait for the round trip of the leader's first append.
+                let each = THERE_AND_BACK * u32::try_from(committed.count()).unwrap();
+                assert!((each..=each + THERE_AND_BACK).contains(&committed.sum), "{mode}");
                 assert!(round_trips.len() == 2 && round_trips[0].count() >= 2, "{mode}");
                 for round_trip in round_trips {
                     assert_eq!(mean(round_trip), Some(THERE_AND_BACK), "{mode}");

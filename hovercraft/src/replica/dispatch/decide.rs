@@ -121,11 +121,13 @@ impl Replica {
             Decision::Execute { slot } => (Some(slot), false),
             Decision::ExecuteRead if cancels => return,
             Decision::ExecuteRead if answer.is_some() || asked_again.is_some() => (None, true),
+            Decision::Dropped if request.upgrade_level().is_some() => return,
             Decision::Dropped if request.client == CLUSTER => {
                 self.dispatch.table.access = body.map(|body| self.store.body(body)[..].into());
                 return self.follow_access();
             }
             Decision::Dropped if request.plain => return self.intake.count_network_duplicate(),
+            Decision::Dropped if !cancels => return self.count_if_early(request),
             Decision::ExecuteRead | Decision::Dropped => return,
             decision => {
                 let what = self.tell_of(decision, request);
@@ -147,14 +149,24 @@ impl Replica {
         self.give(index, Command::Execute(execute), asked_again);
     }
 
+    /// Counts a dropped entry if it came before a predecessor in an ordered session (HC22a).
+    #[cold]
+    fn count_if_early(&mut self, request: &Request) {
+        let expected = self.dispatch.table.expected_number(request.id.session);
+        self.dispatch.early_entries +=
+            u64::from(expected.is_some_and(|number| number < request.id.number));
+    }
+
     /// The message to the application half for a decision that executes nothing.
-    fn tell_of(&mut self, decision: Decision, request: &Request) -> Told {
+    pub(super) fn tell_of(&mut self, decision: Decision, request: &Request) -> Told {
         match decision {
             Decision::Opened { session, slot } => {
                 let expiry = self.dispatch.limits.session_expiry.as_millis();
+                let window = self.dispatch.limits.session_window;
+                let is_ordered = self.dispatch.table.expected_number(session).is_some();
                 Told::Opened {
                     session,
-                    window: self.dispatch.limits.session_window,
+                    window: if is_ordered { r2p2::ordered::grant(window) } else { window },
                     expiry_ms: u32::try_from(expiry).unwrap_or(u32::MAX),
                     keep: slot,
                 }

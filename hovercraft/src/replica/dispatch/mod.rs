@@ -7,6 +7,7 @@
 //! | `snapshots.rs` | commands that take or install a snapshot |
 //! | `stall.rs` | an application that lags or stalls (HC12) |
 //! | `unreplicated.rs` | mode `unreplicated`, which dispatches without a log |
+//! | `unreplicated_sessions.rs` | ordered sessions in that mode (HC22e) |
 
 use std::collections::VecDeque;
 
@@ -26,6 +27,7 @@ mod stall;
 #[cfg(test)]
 pub(super) mod test_hooks;
 mod unreplicated;
+mod unreplicated_sessions;
 
 use stall::Stall;
 
@@ -45,6 +47,7 @@ pub(super) struct Dispatch {
     stall: Stall,
     audit: VecDeque<AuditEntry>,
     shared_sessions: u64,
+    early_entries: u64,
 }
 
 impl Dispatch {
@@ -62,6 +65,7 @@ impl Dispatch {
             stall: Stall::default(),
             audit: VecDeque::new(),
             shared_sessions: 0,
+            early_entries: 0,
         }
     }
 
@@ -117,6 +121,12 @@ impl Dispatch {
     #[inline]
     pub(super) fn shared_sessions(&self) -> u64 {
         self.shared_sessions
+    }
+
+    /// The number of entries that were skipped because they came before a predecessor in an ordered session (HC22a).
+    #[inline]
+    pub(super) fn early_entries(&self) -> u64 {
+        self.early_entries
     }
 
     /// Sets the log time of the empty tables, for a cluster that starts from a snapshot.

@@ -28,17 +28,22 @@ impl Replica {
         asker: AnswerTo,
     ) {
         let session = request.id.session != 0 || request.flags.opens || request.flags.closes;
-        if session
+        let ordered_kind = if session { self.kind_in_ordered_session(&request) } else { None };
+        let is_unknown = session && ordered_kind.is_none();
+        if is_unknown
             || self.dispatch.stopped
             || self.dispatch.outstanding >= self.settings.commands_max
         {
-            let reason = match session {
+            let reason = match is_unknown {
                 true => Reason::UnknownSession,
                 false if self.dispatch.stopped => Reason::Failed,
                 false => Reason::Overload,
             };
             self.pool.give_back(request.body);
             return self.refuse_asker(&asker, reason);
+        }
+        if let Some(kind) = ordered_kind {
+            return self.admit_in_ordered_session(now, request, kind, &asker);
         }
         if self.refuses_for_delay(now, &asker, &request.body) {
             return self.pool.give_back(request.body);
@@ -83,7 +88,7 @@ impl Replica {
         }
     }
 
-    fn dispatch_unreplicated(
+    pub(super) fn dispatch_unreplicated(
         &mut self,
         now: Instant,
         index: LogIndex,

@@ -235,7 +235,8 @@ impl Replica {
     pub(in crate::replica) fn find_newest_access(&mut self) {
         let is_list = |&index: &LogIndex| {
             let payload = self.core.entry(index).map(|entry| &entry.payload);
-            matches!(payload, Some(Payload::Command(request)) if request.client == CLUSTER)
+            matches!(payload, Some(Payload::Command(request))
+                if request.client == CLUSTER && request.upgrade_level().is_none())
         };
         let undispatched =
             self.dispatch.dispatched().next().to_wire()..=self.core.last_index().to_wire();
@@ -257,14 +258,29 @@ impl Replica {
         }
     }
 
-    /// Appends an access list, as an `Open` entry whose client is the cluster. Followers recover its body like any
-    /// other.
+    /// Appends an access list.
     #[cold]
     fn append_access(&mut self, now: Instant, list: &AccessList) -> Result<(), NotNewer> {
         // Every member that joined after the first list supports lists, even if this node has not heard from it.
         if !self.has_lists() {
             self.all_understand(LISTS)?;
         }
+        let (term, index) = (self.core.term(), self.core.last_index().next());
+        let nonce = u128::from(term.to_wire()) << 64 | u128::from(index.to_wire());
+        let sealed = list.seal(&self.keys.hash_key().for_sealing(), nonce);
+        self.intake.access.newest = self.append_own(now, &sealed, 0)?;
+        Ok(())
+    }
+
+    /// Appends an `Open` entry whose client is the cluster: an access list with `level` 0, or an upgrade entry (HC14).
+    /// Followers recover a list like any other body.
+    #[cold]
+    pub(in crate::replica) fn append_own(
+        &mut self,
+        now: Instant,
+        body: &[u8],
+        level: u16,
+    ) -> Result<LogIndex, NotNewer> {
         if !self.are_limits_in_force(&self.core)
             || self.core.is_transferring()
             || self.keys.sealed_under().is_some()
@@ -272,16 +288,14 @@ impl Replica {
             return Err(NotNewer::Busy);
         }
         let (term, index) = (self.core.term(), self.core.last_index().next());
-        let nonce = u128::from(term.to_wire()) << 64 | u128::from(index.to_wire());
-        let sealed = list.seal(&self.keys.hash_key().for_sealing(), nonce);
         let id = RequestId::new(CLUSTER, 0, index.to_wire());
-        let key = BodyKey { id, hash: body_hash(self.keys.hash_key(), &sealed) };
+        let key = BodyKey { id, hash: body_hash(self.keys.hash_key(), body) };
         if self.store.find(&key).is_none() {
-            let body = self.pool.copy(&sealed).ok_or(NotNewer::Busy)?;
+            let body = self.pool.copy(body).ok_or(NotNewer::Busy)?;
             self.take_body(now, key, body);
         }
         let at = self.store.find(&key).ok_or(NotNewer::Busy)?;
-        let len = u32::try_from(sealed.len()).unwrap_or(u32::MAX);
+        let len = u32::try_from(body.len()).unwrap_or(u32::MAX);
         let request = Request {
             id,
             client: CLUSTER,
@@ -289,14 +303,14 @@ impl Replica {
             kind: EntryKind::Open,
             hash: key.hash,
             len,
-            above_floor: 0,
+            above_floor: level,
             stamp_us: self.log_time_us(now),
             replier: self.settings.me,
             inline: self.settings.mode == Mode::Raft && is_inline(len),
         };
-        self.intake.access.newest = self.core.propose(now, request).map_err(|_| NotNewer::Busy)?;
+        self.core.propose(now, request).map_err(|_| NotNewer::Busy)?;
         self.bind_own(index, &request, at, term, now);
         self.ordering.appended(Work::Write);
-        Ok(())
+        Ok(index)
     }
 }

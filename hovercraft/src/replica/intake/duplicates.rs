@@ -274,7 +274,7 @@ impl Replica {
 
 /// `None` if the flags contradict each other or the session. No entry can encode that, and followers would reject the
 /// append (HC13).
-fn kind_of(request: &Incoming) -> Option<EntryKind> {
+pub(in crate::replica) fn kind_of(request: &Incoming) -> Option<EntryKind> {
     let in_session = request.id.session != 0;
     match (request.flags.opens, request.flags.closes) {
         (false, false) if request.policy == Policy::ReplicatedRead => Some(EntryKind::Read),

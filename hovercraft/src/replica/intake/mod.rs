@@ -41,6 +41,7 @@ pub use access::AccessError;
 pub(super) use access::LISTS;
 use access::{AccessControl, AccessCounters};
 use deaf_leader::DeafLeader;
+pub(super) use duplicates::kind_of;
 use middleboxes::Middleboxes;
 use overload::Overload;
 pub use packets::Arrival;

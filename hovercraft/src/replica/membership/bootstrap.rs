@@ -7,6 +7,7 @@ use raft_core::entry::Configuration;
 use raft_core::ids::{LogIndex, Member, NodeId, NodeSet, Seq};
 use raft_core::raft::Start;
 
+use super::releases::FirstUpgrade;
 use crate::birth::{self, Birth, Output, Standing};
 use crate::entry::Request;
 use crate::replica::{Arrival, Core, Mode, Replica, Settings, Stage, is_leader};
@@ -255,6 +256,9 @@ impl Replica {
         };
         let appended = core.propose_configuration(now, configuration);
         debug_assert!(appended.is_ok(), "the first configuration: {appended:?}");
+        if self.membership.first_upgrade != FirstUpgrade::Off {
+            self.membership.first_upgrade = FirstUpgrade::Due(self.core.term());
+        }
     }
 
     /// A node that runs in another mode. The two nodes never form a cluster.

@@ -43,6 +43,7 @@ pub(super) use changes::answered_recently;
 use leave::Leavers;
 pub use leave::Leaving;
 pub use reconfigure::ReconfigureError;
+use releases::FirstUpgrade;
 pub use releases::{NotNewer, Rules};
 use suspects::Suspects;
 pub use suspects::{Conflict, Suspicions};
@@ -65,6 +66,7 @@ pub(super) struct Membership {
     cluster_id: u64,
     bootstrap: Birth,
     is_founder: bool,
+    first_upgrade: FirstUpgrade,
     /// Which members are alive, and the change that the operator has requested.
     roster: Roster,
     leavers: Leavers,
@@ -95,6 +97,7 @@ impl Membership {
             cluster_id: 0,
             bootstrap: bootstrap::undiscovered(settings, now),
             is_founder: false,
+            first_upgrade: FirstUpgrade::Off,
             roster: Roster::new(settings.seed),
             leavers: Leavers::default(),
             senders: Senders::default(),
@@ -115,6 +118,12 @@ impl Membership {
     #[inline]
     pub(super) fn cluster_id(&self) -> u64 {
         self.cluster_id
+    }
+
+    /// Whether this leader has bootstrapped the cluster, and has yet to put the newest rules in force (HC14).
+    #[inline]
+    pub(super) fn wants_first_upgrade(&self) -> bool {
+        matches!(self.first_upgrade, FirstUpgrade::Due(_))
     }
 
     /// The state of cluster discovery.

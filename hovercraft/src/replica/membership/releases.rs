@@ -3,18 +3,20 @@
 //! Invariants:
 //! - Y1. A member gets no message that it does not support. A member that has sent nothing yet is assumed to support
 //!   everything except newer rules and the faster MAC.
-//! - Y2. Rules that affect how entries are applied change with a configuration, and only after every member, learners
-//!   included, has advertised support. The first configuration has the rules that all nodes heard so far support.
+//! - Y2. Rules that affect how entries are applied change with a log entry, and only after every member, learners
+//!   included, has advertised support. That entry is a configuration for level 2, and an upgrade entry from level 5 on.
+//!   The first configuration has the rules that all nodes heard so far support.
 //! - Y3. An incarnation that does not support the rules in force cannot join, because it could not apply this log.
 
 use r2p2::Instant;
-use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet};
+use raft_core::entry::Payload;
+use raft_core::ids::{Incarnation, LogIndex, Member, NodeId, NodeSet, Term};
 use thiserror::Error;
 
 use crate::limits::Limits;
 use crate::replica::intake::LISTS;
 use crate::replica::{Core, Replica, Stage, is_leader};
-use crate::wire::{Head, NOTICES, PROTOCOL, configuration};
+use crate::wire::{Head, NEWEST_RULES, NOTICES, PROTOCOL, configuration};
 
 const NODES: usize = NodeId::MAX_NODES as usize;
 
@@ -27,6 +29,15 @@ pub(super) struct Protocols {
     said: [Option<(Incarnation, u16)>; NODES],
     /// The nodes whose last message advertised the faster MAC.
     fast: NodeSet,
+}
+
+/// Whether a cluster that this node bootstraps gets an upgrade entry without an operator.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum FirstUpgrade {
+    Off,
+    Enabled,
+    /// This node appended the first configuration in this term.
+    Due(Term),
 }
 
 /// Why the cluster keeps its current rules.
@@ -51,7 +62,7 @@ pub enum NotNewer {
 pub struct Rules {
     /// The rules in force.
     pub in_force: u16,
-    /// The rules that this node's configuration file asks for.
+    /// The rules that this node's release and configuration file ask for.
     pub wanted: u16,
 }
 
@@ -103,13 +114,21 @@ impl Replica {
     #[must_use]
     pub fn rules(&self) -> Option<Rules> {
         let core = Some(&self.core).filter(|_| self.membership.stage == Stage::Member)?;
-        let in_force = configuration::protocol_of(&core.committed_configuration().data.limits);
-        let wanted = configuration::protocol_of(&self.settings.group.limits).max(in_force);
-        Some(Rules { in_force, wanted })
+        let of_limits = configuration::protocol_of(&core.committed_configuration().data.limits);
+        // A level counts as in force only if the file asks for nothing below it that is still missing.
+        let is_behind = of_limits < configuration::protocol_of(&self.settings.group.limits);
+        let level = if is_behind { 0 } else { self.dispatch.table().level() };
+        Some(Rules { in_force: of_limits.max(level), wanted: NEWEST_RULES })
     }
 
-    /// Switches the cluster to the newer rules of this node's configuration file. Earlier releases cannot be members
-    /// afterwards. Returns false if the log already has these rules.
+    /// Makes a cluster that this node bootstraps start with the rules of this release, if all its members support them.
+    /// Otherwise those rules wait for [`Self::take_newer_rules`]. Call it before the first input.
+    pub fn bootstrap_with_newest_rules(&mut self) {
+        self.membership.first_upgrade = FirstUpgrade::Enabled;
+    }
+
+    /// Switches the cluster to the rules of this release and of this node's configuration file. Earlier releases cannot
+    /// be members afterwards. Returns false if the log already has these rules.
     ///
     /// # Errors
     ///
@@ -121,15 +140,48 @@ impl Replica {
         }
         let newest = core.configuration();
         let limits = newer(&newest.data.limits, &self.settings.group.limits);
-        if limits == newest.data.limits {
+        let (has_limits, has_level) =
+            (limits == newest.data.limits, self.level_in_log() >= NEWEST_RULES);
+        if has_limits && has_level {
             return Ok(false);
         }
         if newest.epoch > core.commit() || newest.is_joint() || core.is_transferring() {
             return Err(NotNewer::Busy);
         }
-        self.all_understand(configuration::protocol_of(&limits))?;
-        self.reconfigure(now, |data| data.limits = limits).map_err(|_| NotNewer::Busy)?;
+        self.all_understand(NEWEST_RULES)?;
+        if !has_level {
+            self.append_own(now, &[], NEWEST_RULES)?;
+            self.core.end_burst(now);
+            self.drain_core(now, now);
+        }
+        if !has_limits {
+            self.reconfigure(now, |data| data.limits = limits).map_err(|_| NotNewer::Busy)?;
+        }
         Ok(true)
+    }
+
+    /// Appends the upgrade entry that follows a new cluster's first configuration. While the log cannot take it, the
+    /// next burst tries again.
+    #[cold]
+    pub(in crate::replica) fn append_first_upgrade(&mut self, now: Instant) {
+        let is_due = self.membership.first_upgrade == FirstUpgrade::Due(self.core.term())
+            && self.membership.senders.protocols.least() >= NEWEST_RULES
+            && self.all_understand(NEWEST_RULES).is_ok();
+        if !is_due || self.append_own(now, &[], NEWEST_RULES).is_ok() {
+            self.membership.first_upgrade = FirstUpgrade::Enabled;
+        }
+    }
+
+    /// The level of the last upgrade entry in this node's log, decided or not. It is 0 without one.
+    fn level_in_log(&self) -> u16 {
+        let undecided = self.dispatch.dispatched().next();
+        let indexes = core::iter::successors(Some(undecided), |index| Some(index.next()));
+        let entries = indexes.map_while(|index| self.core.entry(index));
+        let levels = entries.filter_map(|entry| match &entry.payload {
+            Payload::Command(request) => request.upgrade_level(),
+            Payload::NoOp | Payload::Configuration => None,
+        });
+        levels.fold(self.dispatch.table().level(), u16::max)
     }
 
     /// Y2.
@@ -158,6 +210,7 @@ impl Replica {
     pub(super) fn understands_rules(&self, member: Member) -> bool {
         let needed = configuration::protocol_of(&self.core.configuration().data.limits);
         let needed = if self.has_lists() { needed.max(LISTS) } else { needed };
+        let needed = needed.max(self.level_in_log());
         self.membership.senders.protocols.of(member).is_none_or(|said| said >= needed)
     }
 

@@ -22,6 +22,9 @@ impl Replica {
         if !self.are_limits_in_force(&self.core) || !self.is_access_in_force(now) {
             return;
         }
+        if self.membership.wants_first_upgrade() {
+            self.append_first_upgrade(now);
+        }
         let expiry = self.dispatch.limits().unordered_expiry;
         self.store.expire(now, self.heard.passed_us(), expiry, &mut self.pool);
         let eligible = self.eligible();
@@ -35,6 +38,19 @@ impl Replica {
         // Entries that are appended at the same moment share one timestamp.
         let stamp_us = self.note_own_time(now);
         self.order_fast(now, eligible, stamp_us);
+        // A request of an ordered session may release the requests that were held for it.
+        while self.store.unordered() > 0
+            && self.order_waiting(now, eligible, stamp_us)
+            && self.requeue_released()
+        {}
+        self.defer_commit_notification(now, before);
+    }
+
+    /// The general path. Returns false if it stopped for lack of capacity.
+    #[inline(never)]
+    fn order_waiting(&mut self, now: Instant, eligible: NodeSet, stamp_us: u64) -> bool {
+        let expiry = self.dispatch.limits().unordered_expiry;
+        let has_ordered = self.dispatch.table().has_ordered_sessions();
         let mut next = self.store.next_waiting(None);
         while let Some(at) = next {
             next = self.store.next_waiting(Some(at));
@@ -43,14 +59,17 @@ impl Replica {
             if !self.store.is_orderable(at) || is_old || !self.is_admitted(now, at) {
                 continue;
             }
+            if has_ordered && self.hold_if_early(at) {
+                continue;
+            }
             let is_judged = self.intake.checks_access() || origin.client.key().is_some();
             let kind = if is_judged { self.permitted(now, at) } else { Some(origin.kind) };
             let Some(kind) = kind else { continue };
             if !self.may_append(now) || !self.append_entry(now, at, kind, eligible, stamp_us) {
-                break;
+                return false;
             }
         }
-        self.defer_commit_notification(now, before);
+        true
     }
 
     /// Appends one request. Returns false if the log or every replier's queue is full.
@@ -103,6 +122,9 @@ impl Replica {
         self.bind_own(index, &request, at, term, now);
         if is_copied {
             self.intake.expect_copies_until(now + Reach::longest(self.dispatch.limits()));
+        }
+        if self.dispatch.table().has_ordered_sessions() {
+            self.ordering.sequencer.pass(&request);
         }
         self.counters.ordered += 1;
         self.record_span(Span::Ordered, origin.age_from);

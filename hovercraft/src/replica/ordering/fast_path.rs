@@ -2,6 +2,7 @@
 
 use planted::Plant;
 use r2p2::Instant;
+use r2p2::request_id::RequestId;
 use raft_core::ids::NodeSet;
 
 use super::repliers::work_of;
@@ -17,8 +18,18 @@ use crate::trace::Phase;
 impl Replica {
     /// Appends this burst's session requests, up to the first waiting request of another kind. The general path
     /// continues from there.
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn order_fast(&mut self, now: Instant, eligible: NodeSet, stamp_us: u64) {
+        if self.dispatch.table().has_ordered_sessions() {
+            self.order_run::<true>(now, eligible, stamp_us);
+        } else {
+            self.order_run::<false>(now, eligible, stamp_us);
+        }
+    }
+
+    /// `ORDERED` is whether any session is ordered. Without one, the loop has no code for them.
+    #[inline(never)]
+    fn order_run<const ORDERED: bool>(&mut self, now: Instant, eligible: NodeSet, stamp_us: u64) {
         let (room, reserve) = self.core.room();
         // A failed random choice of a replier advances the generator, which would violate U1.
         let draws = self.settings.replier_policy() == ReplierPolicy::Random;
@@ -41,6 +52,14 @@ impl Replica {
             if key.id.session == 0 || !is_young || origin.plain || origin.client.key().is_some() {
                 return;
             }
+            let RequestId { session, number, .. } = key.id;
+            let expected =
+                if ORDERED { self.dispatch.table().expected_number(session) } else { None };
+            if expected
+                .is_some_and(|it| !self.ordering.sequencer.is_next_and_alone(session, number, it))
+            {
+                return;
+            }
             let Some(replier) = self.ordering.repliers.choose_for(origin.kind, eligible, me) else {
                 return;
             };
@@ -61,6 +80,9 @@ impl Replica {
                 .propose_with(request)
                 .expect("this node is the leader, and its log has capacity");
             self.ordering.repliers.appended(work_of(&request()));
+            if expected.is_some() {
+                self.ordering.sequencer.pass(&request());
+            }
             self.trace.record_more(Phase::Ordered, index, &key.id, replier, 0);
             self.spans.took(Span::Ordered, origin.age_from, self.trace.now_ns());
             self.store.pin(at, index);

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `append.rs` | the general path: which waiting requests are appended (HC4, HC6a) |
 //! | `fast_path.rs` | runs of session requests |
+//! | `ordered_sessions.rs` | requests that must wait for a predecessor (HC22b) |
+//! | `sequencer.rs` | the queues that hold them |
 //! | `repliers.rs` | eligible repliers and their applied indexes (HC3a, HC4) |
 //! | `light_load.rs` | replies by the leader under a light load (HC4b) |
 //! | `log_time.rs` | timestamps of entries (HC7e) |
@@ -12,13 +14,19 @@ use r2p2::Instant;
 use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
 
 use super::Settings;
+use crate::entry::Request;
 use crate::replier::{Repliers, Work};
 
 mod append;
 mod fast_path;
 mod light_load;
 mod log_time;
+mod ordered_sessions;
 mod repliers;
+mod sequencer;
+
+pub(super) use sequencer::{Held, LaneState};
+use sequencer::{Sequencer, SequencerCounters};
 
 /// The state of ordering.
 #[derive(Clone, Debug)]
@@ -31,6 +39,10 @@ pub(super) struct Ordering {
     /// The log time that this node last computed as leader, cached by local time and term.
     own_time: Option<((Instant, Term), u64)>,
     elected_at: Instant,
+    sequencer: Sequencer,
+    /// The term for which the sequencer's lanes hold, and when its requests are next checked for expiry.
+    sequenced_in: Term,
+    sweep_at: Instant,
 }
 
 impl Ordering {
@@ -41,7 +53,30 @@ impl Ordering {
             may_be_light: false,
             own_time: None,
             elected_at: now,
+            sequencer: Sequencer::default(),
+            sequenced_in: Term::ZERO,
+            sweep_at: now,
         }
+    }
+
+    /// Accounts for a request of an ordered session that was decided without a log.
+    pub(super) fn advance_sequence(&mut self, entry: &Request) {
+        self.sequencer.pass(entry);
+    }
+
+    /// The oldest held request that was released.
+    pub(super) fn pop_released(&mut self) -> Option<Held> {
+        self.sequencer.pop_released(|_| true)
+    }
+
+    /// The counters of held requests.
+    pub(super) fn sequencer_counters(&self) -> &SequencerCounters {
+        &self.sequencer.counters
+    }
+
+    /// The expected numbers and held requests of ordered sessions, for a model checker.
+    pub(super) fn sequencer_state(&self) -> Vec<LaneState> {
+        self.sequencer.protocol_state()
     }
 
     /// The leader's view of each member's queue and applied index.

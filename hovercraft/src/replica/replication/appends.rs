@@ -53,7 +53,14 @@ impl Replica {
             self.want_missing(now, from, append.previous_index, &entries);
             return entries;
         }
-        let present = self.present(append.previous_index, &entries);
+        let mut present = self.present(append.previous_index, &entries);
+        if let Some(Payload::Command(request)) = entries.get(present).map(|entry| &entry.payload)
+            && request.upgrade_level().is_some()
+        {
+            // No client sent its body, but that is empty and needs no recovery.
+            self.take_inline_body(now, BodyKey { id: request.id, hash: request.hash }, &[]);
+            present = self.present(append.previous_index, &entries);
+        }
         let cut = Append { count: u16::try_from(present).unwrap_or(u16::MAX), ..append };
         let whole = present == entries.len();
         let carried = if whole { configuration.as_ref() } else { None };

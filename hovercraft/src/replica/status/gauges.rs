@@ -121,7 +121,7 @@ impl Replica {
         let parts = own
             .chain(self.replication.recovery().counters.iter())
             .chain(self.store.counters.iter());
-        parts.chain(intake.access.iter()).chain([
+        parts.chain(intake.access.iter()).chain(self.ordering.sequencer_counters().iter()).chain([
             ("acks_sent", core.acks_sent),
             ("rejects_sent", core.rejects_sent),
             ("rejects_received", core.rejects_received),
@@ -134,6 +134,7 @@ impl Replica {
             ("stale_messages", core.stale),
             ("copies_dropped", intake.copies_dropped),
             ("shared_sessions", self.dispatch.shared_sessions()),
+            ("early_entries_skipped", self.dispatch.early_entries()),
             ("log_conflicts", membership.has_conflict.into()),
             ("rollbacks", membership.rollbacks),
             ("wrong_address", membership.wrong_address_packets),

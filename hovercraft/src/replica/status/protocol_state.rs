@@ -15,6 +15,7 @@ use crate::limits::Limits;
 use crate::log_meta::{MetaState, Unapplied};
 use crate::parked::ParkedState;
 use crate::recovery::{LostBody, WantState};
+use crate::replica::ordering::LaneState;
 use crate::replica::replication::AggregationState;
 use crate::replica::{Replica, Stage};
 use crate::store::{BodyKey, BodyState};
@@ -38,6 +39,7 @@ pub struct ProtocolState<'a> {
     parked: Vec<ParkedState>,
     aggregation: AggregationState,
     repliers: (Vec<u64>, Vec<Option<LogIndex>>, u8, u64),
+    sequencer: Vec<LaneState>,
     meta: Vec<MetaState>,
     heard: (u64, raft_core::ids::Term, u64),
     place: Place,
@@ -130,6 +132,7 @@ impl Replica {
             parked: self.replication.parked().protocol_state(),
             aggregation: self.replication.aggregation_state(self.settings.aggregators.len()),
             repliers: self.ordering.repliers().protocol_state(),
+            sequencer: self.ordering.sequencer_state(),
             meta: self.meta.protocol_state(),
             heard: self.heard.protocol_state(),
             place: Place {

@@ -152,3 +152,22 @@ fn chunks_and_forwards_say_nothing_impossible() {
     assert_eq!(last("01000000", 256), bad(Field::Chunk));
     assert_eq!(chunks_of((1 << 24) - 1), 0x3333 + 1);
 }
+
+/// HC14: kind 7, from the address `ff00::`, with the level in bytes 54 and 55.
+#[test]
+fn an_upgrade_entry_has_its_own_kind_and_a_known_level() {
+    use crate::wire::entries::{read, write};
+    let entry = |kind: u8, address: u8, level: u8| {
+        let mut bytes = [0; 64];
+        (bytes[7], bytes[24], bytes[50], bytes[55]) = (1, address, kind << 4 | 1, level);
+        bytes
+    };
+    let good = read(&entry(7, 0xFF, 5)).unwrap();
+    assert!(matches!(good.payload, Payload::Command(it) if it.upgrade_level() == Some(5)));
+    assert_eq!(write(&good), entry(7, 0xFF, 5));
+    for (kind, address, level) in
+        [(7, 0xFF, 6), (7, 0xFF, 0), (7, 0, 5), (4, 0xFF, 5), (15, 0xFF, 5)]
+    {
+        assert_eq!(read(&entry(kind, address, level)), None, "{kind} {address} {level}");
+    }
+}

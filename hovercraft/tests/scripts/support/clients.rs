@@ -14,7 +14,7 @@ pub(crate) struct Asked {
     pub(crate) packets: Vec<Vec<u8>>,
 }
 
-/// `c1 [plain] write|read|close NUMBER BODY`, `c1 open NONCE`, or `c1 query NUMBER BODY`, with options: `floor=`, `session=c2|none|unknown|foreign`,
+/// `c1 [plain] write|read|close NUMBER BODY`, `c1 open NONCE [ordered]`, or `c1 query NUMBER BODY`, with options: `floor=`, `session=c2|none|unknown|foreign`,
 /// `packets=1,3` (only these leave), `opens`,
 /// `closes`, `repeats` (these flags are set). Or `c1 packet HEAD [BODY]`: one packet as wire.md 1 has it, from no encoder of ours, its eight bytes of
 /// header as three hexadecimal words.
@@ -44,7 +44,8 @@ pub(crate) fn request(words: &[&str], names: &Names) -> Asked {
         };
         let above = number - value(words, "floor", 1).min(number);
         let session = if kind == "open" { 0 } else { session(words, &client, names) };
-        let above_floor = if session == 0 { 0 } else { u16::try_from(above).unwrap() };
+        let options = if words.contains(&"ordered") { r2p2::ordered::OPTION } else { 0 };
+        let above_floor = if session == 0 { options } else { u16::try_from(above).unwrap() };
         Form::Request { session, number, above_floor, policy, flags }
     };
     let mut packets: Vec<_> = form
@@ -76,8 +77,11 @@ fn session(words: &[&str], client: &str, names: &Names) -> u64 {
     }
 }
 
-/// `x*2000` is a run, runs are joined by commas, anything else is itself.
+/// `x*2000` is a run, runs are joined by commas, `CANCEL` is a cancellation, anything else is itself.
 pub(crate) fn bytes(text: &str) -> Vec<u8> {
+    if text == "CANCEL" {
+        return r2p2::cancel::BODY.to_vec();
+    }
     let run = |part: &str| match part.split_once('*') {
         Some((letter, times)) => letter.repeat(times.parse().unwrap()).into_bytes(),
         None => part.as_bytes().to_vec(),

@@ -19,6 +19,7 @@
 //! hold n2 | apply n2 [1] | go n2    the application half stands still | takes so many commands | works again
 //! cut n3 | heal n3 | cut switch | restart switch | crash n3 | restart n3 | transfer n1 n2
 //! end n1                            its operator wants it to end
+//! upgrade n1                        its operator puts the newest rules in force
 //! show n1 [..] | counters n1 name [..] | audit n1 | state | session c1
 //! ```
 
@@ -156,8 +157,15 @@ fn obey(cluster: &mut Cluster, words: &[&str]) {
             cluster.node(from).replica.end_burst(now);
             cluster.drain(from);
         }
+        ["upgrade", id] => upgrade(cluster, node(id)),
         _ => look(cluster, words),
     }
+}
+
+fn upgrade(cluster: &mut Cluster, id: u8) {
+    let now = cluster.clock(id);
+    assert_eq!(cluster.node(id).replica.take_newer_rules(now), Ok(true));
+    cluster.drain(id);
 }
 
 /// Commands for what is under way.

@@ -5,6 +5,8 @@ use core::net::SocketAddr;
 use hovercraft::entry::{EntryKind, Request};
 use hovercraft::wire::{self, Chunk, Entries, Head, MacKey, NodeMessage, Word};
 use r2p2::header::{MessageKind, Place};
+use r2p2::opening::OpeningReply;
+use r2p2::ordered;
 use r2p2::packet::Packet;
 use r2p2::refusal::Refusal;
 use raft_core::entry::{Entry, Payload};
@@ -178,6 +180,10 @@ fn entry_words(index: LogIndex, entry: &Entry<Request>, names: &mut Names) -> St
             let kind = match request.kind {
                 EntryKind::Write => "write",
                 EntryKind::Read => "read",
+                EntryKind::Open if request.client.ip[0] == 0xFF => {
+                    return format!("{index} {term} upgrade to level {}", request.above_floor);
+                }
+                EntryKind::Open if request.above_floor != 0 => "open ordered",
                 EntryKind::Open => "open",
                 EntryKind::Close => "close",
             };
@@ -224,16 +230,21 @@ pub(crate) fn client_packet(to: SocketAddr, bytes: &[u8], names: &mut Names) -> 
     if packet.header.kind == MessageKind::Response && names.is_nonce(to, extension.number) {
         names.opened(extension.session, to);
         let session = names.session(extension.session);
-        return format!("{kind} opened {session} at={}", extension.executed);
+        let granted = ordered::granted(OpeningReply::parse(packet.payload).unwrap());
+        let ordered = if granted.is_some() { "ordered " } else { "" };
+        return format!("{kind} opened {ordered}{session} at={}", extension.executed);
     }
     let id = match extension.session {
         0 => format!("#{}", extension.number),
         session => format!("{}#{}", names.session(session), extension.number),
     };
     match packet.header.kind {
-        MessageKind::Drop => {
-            let reason = Refusal::parse(packet.payload).unwrap().reason;
-            format!("{kind} {id} {reason:?}")
+        MessageKind::Drop => match Refusal::parse(packet.payload).unwrap() {
+            Refusal::NOT_EXECUTED => format!("{kind} {id} not executed"),
+            Refusal { reason, .. } => format!("{kind} {id} {reason:?}"),
+        },
+        MessageKind::Ack if !extension.flags.wanted => {
+            format!("gap of {} from {id}", ordered::parse_gap(packet.payload).unwrap())
         }
         MessageKind::Ack => format!("packets wanted {id} {:?}", packet.payload),
         _ => {

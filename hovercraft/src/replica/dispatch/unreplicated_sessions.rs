@@ -1,0 +1,117 @@
+//! Ordered sessions in mode `unreplicated` (design HC22e). That mode has no other sessions.
+//!
+//! The tables and the sequencer work as in the replicated modes, but a request is decided right after its predecessor.
+
+use r2p2::Instant;
+use r2p2::ordered::OPTION;
+use r2p2::reassembly::Request as Incoming;
+
+use crate::command::{AnswerTo, Command, Tell};
+use crate::entry::{EntryKind, Request};
+use crate::log_time::micros;
+use crate::replica::Replica;
+use crate::replica::intake::kind_of;
+use crate::replica::ordering::Held;
+use crate::store::{BodyKey, Origin};
+use crate::table::Decision;
+use crate::wire::{NEWEST_RULES, body_hash};
+
+impl Replica {
+    /// The kind of a request that opens an ordered session or belongs to one.
+    #[inline(never)]
+    pub(super) fn kind_in_ordered_session(&self, request: &Incoming) -> Option<EntryKind> {
+        kind_of(request).filter(|&kind| match kind {
+            EntryKind::Open => request.above_floor & OPTION != 0,
+            _ => self.dispatch.table.expected_number(request.id.session).is_some(),
+        })
+    }
+
+    /// Decides such a request, or holds it for a predecessor. The ring to the application half has a free slot.
+    #[inline(never)]
+    pub(super) fn admit_in_ordered_session(
+        &mut self,
+        now: Instant,
+        request: Incoming,
+        kind: EntryKind,
+        asker: &AnswerTo,
+    ) {
+        let Incoming { id, client, above_floor, age_from, body, .. } = request;
+        let costs = matches!(kind, EntryKind::Write | EntryKind::Read);
+        if costs && self.refuses_for_delay(now, asker, &body) {
+            return self.pool.give_back(body);
+        }
+        let key = BodyKey { id, hash: body_hash(self.keys.hash_key(), &body) };
+        let origin = Origin { client, plain: false, kind, above_floor, age_from, age_log_us: 0 };
+        self.decide_or_hold(now, Held { key, origin, body });
+        self.dispatch_released(now);
+    }
+
+    /// Decides the held requests that were released, while the ring to the application half has a free slot.
+    pub(in crate::replica) fn dispatch_released(&mut self, now: Instant) {
+        while !self.dispatch.stopped && self.dispatch.outstanding < self.settings.commands_max {
+            let Some(request) = self.ordering.pop_released() else { return };
+            self.decide_or_hold(now, request);
+        }
+    }
+
+    fn decide_or_hold(&mut self, now: Instant, request: Held) {
+        let Held { key, origin, .. } = request;
+        if origin.age(now, 0) >= self.dispatch.limits.unordered_expiry {
+            self.store.counters.unordered_expired += 1;
+            return self.pool.give_back(request.body);
+        }
+        let cancels = request.is_cancellation();
+        if !cancels && self.is_early(&key, &origin) {
+            return self.hold(request);
+        }
+        let entry = Request {
+            id: key.id,
+            client: origin.client,
+            plain: false,
+            kind: origin.kind,
+            hash: key.hash,
+            len: request.body.size(),
+            above_floor: origin.above_floor,
+            stamp_us: micros(now),
+            replier: self.settings.me,
+            inline: false,
+        };
+        let asker = AnswerTo {
+            client: origin.client,
+            plain: false,
+            session: key.id.session,
+            number: key.id.number,
+            asked: origin.age_from,
+        };
+        if cancels {
+            self.confirm_cancellation(&entry, &asker);
+        }
+        // The server is the only member, so its rules are always in force.
+        self.dispatch.table.raise_level(NEWEST_RULES);
+        let (index, id) = (self.dispatch.dispatched.next(), self.process_id());
+        let body = request.body.clone();
+        self.pool.give_back(request.body);
+        match self.dispatch.table.decide(index, &entry, &self.dispatch.limits, id) {
+            Decision::Execute { slot } => {
+                self.dispatch_unreplicated(now, index, entry, body, Some(slot), asker);
+            }
+            Decision::ExecuteRead if !cancels => {
+                self.dispatch_unreplicated(now, index, entry, body, None, asker);
+            }
+            Decision::ExecuteRead | Decision::Dropped => {}
+            decision => {
+                let what = self.tell_of(decision, &entry);
+                self.dispatch.dispatched = index;
+                self.dispatch.pending.push_back(index);
+                let tell = Tell { index, stamp_us: entry.stamp_us, what, answer: Some(asker) };
+                self.command(Command::Tell(tell));
+            }
+        }
+        self.ordering.advance_sequence(&entry);
+    }
+
+    /// Takes the place of the cluster ID in session IDs, so that a restarted server knows no earlier session.
+    fn process_id(&self) -> u64 {
+        body_hash(self.keys.hash_key(), &self.settings.incarnation.to_wire().to_be_bytes())
+    }
+}
