@@ -46,6 +46,7 @@ mod link;
 mod loss;
 mod middleboxes;
 mod numbers;
+mod order;
 mod reply_window;
 mod requests;
 mod retries;
@@ -68,6 +69,7 @@ use link::{Link, Opening};
 use loss::Loss;
 use middleboxes::Way;
 use numbers::Numbers;
+use order::Order;
 use reply_window::ReplyWindow;
 use requests::{Open, Requests};
 use stale::StaleReads;
@@ -103,6 +105,8 @@ pub struct Client {
     congestion: Option<Congestion>,
     reply_window: Option<ReplyWindow>,
     stale: StaleReads,
+    /// Set if sessions are ordered.
+    order: Option<Box<Order>>,
     /// Whether packets may share a datagram.
     batches: bool,
     /// Whether a request is retried after a refusal for overload or for lack of a leader.
@@ -159,6 +163,7 @@ impl Client {
             congestion: None,
             reply_window: None,
             stale: StaleReads::default(),
+            order: None,
             batches: true,
             retries_refused: true,
             heard_at: Instant::ZERO,
@@ -192,7 +197,9 @@ impl Client {
         self.check_room(now, body.len())?;
         match &self.link {
             Link::Open(session)
-                if self.requests.len() == self.stale.open && session.is_stale(now) =>
+                if self.requests.len() == self.stale.open
+                    && session.is_stale(now)
+                    && !self.order.as_ref().is_some_and(|order| order.has_unsettled_write()) =>
             {
                 self.open_session();
             }
@@ -263,6 +270,7 @@ impl Client {
         while let Some(place) = self.requests.poll_due(now) {
             self.on_due(place);
         }
+        self.settle_reads();
         self.detect_losses();
         if self.congestion.is_some() {
             self.follow_congestion();
@@ -371,6 +379,7 @@ impl Client {
     fn open_session(&mut self) {
         self.numbers.restart();
         (self.congestion, self.reply_window) = (None, None);
+        self.order.iter_mut().for_each(|order| order.restart());
         self.link = Link::Opening(Opening::new(self.random.next_nonzero(), self.now));
     }
 
@@ -393,11 +402,14 @@ impl Client {
         } else {
             self.numbers.end(open.number);
         }
+        let event = event(open.tag, open.number);
+        if let Some(order) = self.order.as_mut().filter(|_| open.stale_attempt.is_none()) {
+            order.ended(&open, matches!(event, Event::Answered { .. }), &mut self.pool);
+        }
         self.pool.give_back(open.body);
         if open.closes {
             return;
         }
-        let event = event(open.tag, open.number);
         match &event {
             Event::Answered { .. } => {
                 self.counters.answered += 1;

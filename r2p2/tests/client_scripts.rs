@@ -104,6 +104,7 @@ impl Conversation {
                 }
             }
             "counters" => writeln!(printed, "{:?}", self.client().counters()).unwrap(),
+            "denied" => writeln!(printed, "{}", self.client().is_order_denied()).unwrap(),
             "servers" => {
                 let servers: Vec<_> = self.client().servers().iter().map(|&at| name(at)).collect();
                 writeln!(printed, "{}", servers.join(" ")).unwrap();
@@ -137,6 +138,9 @@ impl Conversation {
         self.mode = Some(mode);
         self.client = Some(Client::new(config, 1, self.now).unwrap());
         self.client().set_retry_refused(!words.contains(&"no-retry-refused"));
+        if words.contains(&"ordered") {
+            self.client().set_ordered();
+        }
         if words.contains(&"deferred") {
             self.client().defer_session();
         }
@@ -176,8 +180,9 @@ impl Conversation {
         let datagram = match words[0] {
             "opened" => {
                 self.session = value(words, "session", 7);
-                let reply =
-                    OpeningReply { window: value(words, "window", 4_096), expiry_ms: 60_000 };
+                let granted = if words.contains(&"ordered") { 1 << 16 } else { 0 };
+                let window = value(words, "window", 4_096) | granted;
+                let reply = OpeningReply { window, expiry_ms: 60_000 };
                 // HC7b: the session is the index of its opening XOR the cluster's id.
                 let executed = self.session ^ value(words, "cluster", 1);
                 answer::opened(self.session, self.nonce, executed, reply).to_vec()
@@ -191,6 +196,7 @@ impl Conversation {
             "drop" => AnswerForm::Plain { request_id: low_16(number) }
                 .refusal(Refusal::new(Reason::Overload))
                 .to_vec(),
+            "gap" => r2p2::ordered::gap_report(session, number, value(words, "count", 1)).to_vec(),
             "ack" => answer::ack(low_16(number)).to_vec(),
             "wanted" => {
                 let ranges = words[3..].iter().map(|word| {

@@ -10,6 +10,7 @@ use crate::extension::{Extension, number_of};
 use crate::fragment::low_16;
 use crate::header::{Header, MessageKind};
 use crate::opening::OpeningReply;
+use crate::ordered;
 use crate::packet::Packet;
 use crate::random::Random;
 use crate::reassembly::{Arrived, Progress, Response};
@@ -77,6 +78,7 @@ impl Client {
                 self.drops.count(reason);
             }
         }
+        self.settle_reads();
     }
 
     fn on_response(&mut self, from: SocketAddr, packet: &Packet<'_>) -> Result<(), DropReason> {
@@ -107,6 +109,8 @@ impl Client {
         payload: &[u8],
     ) -> Result<(), DropReason> {
         let reply = OpeningReply::parse(payload)?;
+        let granted = ordered::granted(reply).filter(|_| self.order.is_some());
+        let reply = granted.unwrap_or(reply);
         if extension.session == 0 || reply.window == 0 {
             return Err(DropReason::Number);
         }
@@ -126,6 +130,13 @@ impl Client {
         if let Link::Opening(opening) = &self.link {
             self.everybody_answered(opening.tries, opening.sent_at);
         }
+        if let Some(order) = &mut self.order {
+            order.is_denied = false;
+            if granted.is_none() {
+                self.deny_order(Some(extension.session));
+                return Ok(());
+            }
+        }
         let session = Session::new(extension.session, cluster, reply, self.now);
         self.counters.sessions += 1;
         self.opening_refusal = None;
@@ -140,6 +151,9 @@ impl Client {
     }
 
     fn on_answer(&mut self, from: SocketAddr, place: Place, response: Response) {
+        if self.order.is_some() {
+            return self.on_ordered_answer(from, place, response);
+        }
         let now = self.now;
         // A request that was answered outside the log does not keep the session alive.
         if let Link::Open(session) = &mut self.link
@@ -180,7 +194,7 @@ impl Client {
             return self.on_challenge(from, extension.number, packet.payload);
         }
         if !extension.flags.wanted {
-            return Err(DropReason::Unexpected);
+            return self.on_gap_report(from, packet, extension);
         }
         let wanted = Wanted::parse(packet.payload)?;
         let (session, number) = (extension.session, extension.number);
@@ -316,6 +330,10 @@ impl Client {
     }
 
     fn opening_refused(&mut self, refusal: Refusal) {
+        // An unreplicated server of an earlier release has no sessions at all.
+        if self.order.is_some() && refusal.reason == Reason::UnknownSession {
+            return self.deny_order(None);
+        }
         self.counters.backed_off += 1;
         self.opening_refusal = Some(refusal.reason);
         let Link::Opening(opening) = &self.link else { return };

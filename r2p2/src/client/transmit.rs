@@ -38,6 +38,7 @@ impl Transmit<'_> {
 /// Where the tail of the packet is whose head stands in [`Client::head`].
 enum Tail {
     Opening,
+    Empty,
     Question,
     Cancellation,
     Asked(usize),
@@ -50,7 +51,7 @@ impl Client {
         let (to, tail) = if let Some((to, tail)) = self.next_short() {
             let tail = match tail {
                 Tail::Opening if self.key.is_some() => &self.challenge[..],
-                Tail::Opening => &[],
+                Tail::Opening | Tail::Empty => &[],
                 Tail::Question => &QUESTION_PAYLOAD,
                 Tail::Cancellation => &crate::cancel::BODY,
                 Tail::Asked(len) => &self.asked[..len],
@@ -98,10 +99,13 @@ impl Client {
 
     fn next_short(&mut self) -> Option<(SocketAddr, Tail)> {
         self.return_to_first_route();
-        if matches!(self.link, Link::Opening(_))
-            && let Some(to) = self.send_opening()
-        {
-            return Some((to, Tail::Opening));
+        if matches!(self.link, Link::Opening(_)) {
+            if let Some(to) = self.send_unwanted_close() {
+                return Some((to, Tail::Empty));
+            }
+            if let Some(to) = self.send_opening() {
+                return Some((to, Tail::Opening));
+            }
         }
         if let Some(to) = self.send_question() {
             return Some((to, Tail::Question));
@@ -118,9 +122,11 @@ impl Client {
             }
         }
         let (window, ready) = (self.send_window(), self.link.session().is_some());
-        while let Some(place) =
-            self.requests.to_send(|open| ready && self.numbers.is_within(open.number, window))
-        {
+        while let Some(place) = self.requests.to_send(|open| {
+            ready
+                && self.numbers.is_within(open.number, window)
+                && self.order.as_ref().is_none_or(|it| it.may_send(open, self.numbers.floor()))
+        }) {
             if let Some((to, len)) = self.send_fast(place).or_else(|| self.send_request(place)) {
                 return Some((to, Tail::Request(place, len)));
             }
@@ -151,7 +157,11 @@ impl Client {
         let pause = self.pause(tries + 1);
         let now = self.now;
         let Link::Opening(opening) = &mut self.link else { return None };
-        self.head = opening.form(to == EVERY_SERVER).fragment(0, 0)?.head;
+        let mut form = opening.form(to == EVERY_SERVER);
+        if let (Form::Request { above_floor: options, .. }, Some(_)) = (&mut form, &self.order) {
+            *options = crate::ordered::OPTION;
+        }
+        self.head = form.fragment(0, 0)?.head;
         opening.first_sent = opening.first_sent.or(Some(now));
         opening.tries += 1;
         (opening.sent_to, opening.sent_at, opening.due) = (server, now, now + pause);
@@ -208,6 +218,9 @@ impl Client {
             self.requests.wait_on(place);
         } else {
             self.requests.wait_until(place, now + pause);
+        }
+        if tries == 0 && self.order.is_some() {
+            self.note_first_attempt(place);
         }
         if long && !plain {
             let body = self.requests.get(place).body.clone();

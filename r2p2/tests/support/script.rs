@@ -122,6 +122,9 @@ pub(crate) fn describe(datagram: &[u8]) -> String {
         if header.kind == MessageKind::Request && extension.session != 0 {
             id += &format!(" floor={:x}", extension.floor());
         }
+        if extension.flags.opens && extension.above_floor != 0 {
+            id += &format!(" options={}", extension.above_floor);
+        }
         if header.kind == MessageKind::Response {
             id += &format!(" executed={}", extension.executed);
         }
