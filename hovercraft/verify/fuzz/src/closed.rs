@@ -76,11 +76,12 @@ fn with_reader(which: usize, key: &ClientKey) -> Group {
     let head =
         Form::Request { session: 0, number: 5, above_floor: 0, policy: Policy::Replicated, flags }
             .single();
+    let before = group.sessions.len();
     let challenge = (status.log_time_us ^ status.cluster_id).to_be_bytes();
     to_all(
         &mut group,
         key.sign(Sender::Client, [&head, &challenge], &mut [0; PACKET_MAX]).unwrap_or_default(),
     );
-    assert_eq!(group.sessions.len(), 2, "one from before, and the reader's");
+    assert_eq!(group.sessions.len(), before + 1, "the reader has no session");
     group
 }

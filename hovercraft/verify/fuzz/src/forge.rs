@@ -59,6 +59,7 @@ fn body(which: usize) -> Vec<u8> {
         2 => put(b"a", &[b'v'; 1_270]),
         3 => put(b"b", &[b'w'; 3_000]),
         4 => put(b"c", &[b'x'; 9_000]),
+        5 => r2p2::cancel::BODY.to_vec(),
         _ => vec![0xEE; 17],
     }
 }
@@ -119,7 +120,7 @@ impl Forger<'_> {
         let plain = session == 0 && ordered && draw.one_in(2);
         let number = if plain { u64::from(draw.u8() % 24) } else { draw.number(&[1, 4, 8]) };
         let above_floor = if plain { 0 } else { u16::from(draw.u8() % 8) };
-        let which = draw.below(6);
+        let which = draw.below(7);
         Named {
             id: RequestId::new(client, session, number),
             client,
@@ -135,7 +136,14 @@ impl Forger<'_> {
         if draw.one_in(8) {
             return (Entry { term, payload: Payload::NoOp }, Vec::new());
         }
-        let named = self.named(draw);
+        let mut named = self.named(draw);
+        if named.kind == EntryKind::Open && draw.one_in(2) {
+            // An upgrade entry: its client is the cluster.
+            let mut ip = [0; 16];
+            ip[0] = 0xFF;
+            (named.client, named.above_floor) = (ClientAddress { ip, port: 0 }, 5);
+            named.id = RequestId::new(named.client, 0, named.id.number);
+        }
         let len = if draw.one_in(32) {
             draw.number(&[20_000]) & 0xFF_FFFF
         } else {

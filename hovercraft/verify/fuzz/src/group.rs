@@ -131,6 +131,22 @@ impl Group {
         }
     }
 
+    /// Upgrades the group, and opens an ordered session whose first two requests are executed.
+    fn open_ordered_session(&mut self, body: &[u8]) {
+        if let Some(leader) = self.leader().filter(|_| self.shape.mode != Mode::Unreplicated) {
+            assert_eq!(self.hosts[leader].replica.take_newer_rules(self.now), Ok(true));
+        }
+        let (policy, before) = (Policy::Replicated, self.sessions.len());
+        let (above_floor, flags) = (r2p2::ordered::OPTION, Flags { opens: true, ..Flags::NONE });
+        self.ask(Form::Request { session: 0, number: 78, above_floor, policy, flags }, b"");
+        let (session, flags) = (self.sessions[before], Flags::NONE);
+        for (number, above_floor) in [(2, 1), (1, 0)] {
+            self.ask(Form::Request { session, number, above_floor, policy, flags }, body);
+        }
+        let mut totals = self.hosts.iter().flat_map(|host| host.replica.totals());
+        assert!(totals.any(|total| total == ("early_requests_held", 1)), "{:?}", self.shape);
+    }
+
     /// A request to every node, as a client's multicast brings it; in mode `raft` the leader gets it.
     fn ask(&mut self, form: Form, body: &[u8]) {
         let client = SocketAddr::from(([10, 0, 2, 1], 4_000));
@@ -171,6 +187,10 @@ fn begun(shape: Shape) -> Group {
         for number in 1..4 {
             group.ask(Form::Request { session, number, above_floor: 1, policy, flags }, &put);
         }
+    }
+    // One shape keeps the earlier rules, so that forged upgrade entries change something.
+    if shape.mode != Mode::Raft || shape.key {
+        group.open_ordered_session(&put);
     }
     let applied: Vec<u64> = group.hosts.iter().map(|host| host.gauges().applied).collect();
     assert!(applied.iter().all(|&applied| applied >= 3), "{shape:?}: {applied:?}");

@@ -4,6 +4,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 
 use r2p2::ack::Wanted;
+use r2p2::answer::{AnswerForm, opened};
 use r2p2::buffer::Pool;
 use r2p2::client::{Client, ClientConfig, Event, Mode};
 use r2p2::extension::{EXTENDED_RESPONSE_LEN, HEAD_MAX};
@@ -11,6 +12,7 @@ use r2p2::feedback::Feedback;
 use r2p2::header::{MessageKind, Policy};
 use r2p2::members::{Contact, MemberList, question};
 use r2p2::opening::OpeningReply;
+use r2p2::ordered;
 use r2p2::packet::{Packet, emit_head};
 use r2p2::reassembly::{Arrived, Progress, Reassembly, Settings};
 use r2p2::refusal::Refusal;
@@ -114,8 +116,12 @@ pub fn reassembly(bytes: &[u8]) -> bool {
 #[must_use]
 pub fn endpoints(bytes: &[u8]) -> bool {
     let mut draw = Draw::new(bytes);
-    let mode = MODES[usize::from(draw.u8() % 3)];
-    let Ok(mut client) = Client::new(config(mode), SEED, Duration::ZERO) else { return false };
+    let mode = MODES.get(usize::from(draw.u8() % 4)).copied();
+    let config = config(mode.unwrap_or(Mode::Session));
+    let Ok(mut client) = Client::new(config, SEED, Duration::ZERO) else { return false };
+    if mode.is_none() {
+        client.set_ordered();
+    }
     let mut server = Server::new(ServerConfig::default(), SEED);
     let from = SocketAddr::from(([10, 9, 9, 9], 1));
     let (mut now, mut taken, mut ended) = (Duration::ZERO, 0_u64, 0);
@@ -129,7 +135,8 @@ pub fn endpoints(bytes: &[u8]) -> bool {
         if what.is_multiple_of(8) {
             let body = [1; 3_000];
             let len = usize::from(draw.u16()) % body.len();
-            taken += u64::from(client.submit(now, Policy::Replicated, &body[..len], tag).is_ok());
+            let policy = if what & 16 == 0 { Policy::Replicated } else { Policy::ReplicatedRead };
+            taken += u64::from(client.submit(now, policy, &body[..len], tag).is_ok());
         } else {
             let datagram = draw.framed(DATAGRAM_MAX);
             client.receive(now, server_address(), datagram);
@@ -203,7 +210,28 @@ pub fn conversations() -> Vec<Vec<u8>> {
         bytes.extend(framed(&conversation(mode), [1, 1]));
         bytes
     };
-    (0..).zip(MODES).map(begun).collect()
+    (0..).zip(MODES).map(begun).chain([ordered_conversation()]).collect()
+}
+
+/// An ordered session as [`endpoints`] reads it: a write and three reads, a gap report, and replies out of order.
+fn ordered_conversation() -> Vec<u8> {
+    let Ok(mut client) = Client::new(config(Mode::Session), SEED, Duration::ZERO) else {
+        return Vec::new();
+    };
+    let nonce =
+        client.poll_transmit().and_then(|it| Some(Packet::parse(it.head).ok()?.extension?.number));
+    let reply = OpeningReply { window: ordered::grant(16), expiry_ms: 60_000 };
+    let answer = |(number, index)| {
+        let form = AnswerForm::Extended { session: 7, number }.response(index);
+        form.fragment(0, 0).map(|it| it.head.to_vec()).unwrap_or_default()
+    };
+    let mut packets = vec![
+        opened(7, nonce.unwrap_or(0), 4, reply).to_vec(),
+        ordered::gap_report(7, 1, 2).to_vec(),
+    ];
+    packets.extend([(1, 5), (4, 8), (3, 7), (2, 9), (3, 10), (4, 11)].map(answer));
+    let requests = [0, 16, 16, 16].map(|what| [what, 1, 5, 0]);
+    [&[3], requests.as_flattened(), &framed(&packets, [1, 1])].concat()
 }
 
 /// Packets one after the other, two bytes and a length before each.
@@ -215,4 +243,12 @@ fn framed(packets: &[Vec<u8>], before: [u8; 2]) -> Vec<u8> {
         bytes.extend(packet);
     }
     bytes
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_ordered_conversation_gets_its_session_and_replies() {
+        assert!(super::endpoints(&super::ordered_conversation()));
+    }
 }

@@ -12,7 +12,7 @@ use hovercraft::replica::{Role, Status};
 
 use crate::node::{Incoming, Node, SWITCH, Sent, Shape, address};
 use crate::packets::{PacketId, Packets};
-use crate::scope::{Begin, Request, Scope};
+use crate::scope::{self, Begin, Request, Scope};
 use crate::switch;
 
 /// Asked before a scope begins.
@@ -72,6 +72,9 @@ pub fn begin(scope: &Scope) -> Beginning {
         Begin::Switched => stage.ask(EARLIER, true),
         Begin::Deposed => stage.depose(),
         Begin::Figure8 => stage.figure8(),
+    }
+    if scope.is_ordered() {
+        stage.open_ordered_session();
     }
     if scope.waiting {
         let leads = |id: &u8| stage.node(*id).replica.status().role == Role::Leader;
@@ -136,6 +139,20 @@ impl Stage {
         self.awake = vec![old, others[1]];
         self.elect(old);
         self.late.extend(self.flying.drain(..));
+    }
+
+    /// The cluster is upgraded, and every node has decided the opening of an ordered session.
+    fn open_ordered_session(&mut self) {
+        self.act(self.sides().0, |node, now| {
+            assert_eq!(node.replica.take_newer_rules(now), Ok(true))
+        });
+        for id in self.awake.clone() {
+            self.act(id, |node, now| node.receive(now, &scope::opening()));
+        }
+        self.deliver();
+        while self.nodes.iter().any(|it| it.replica.status().applied.to_wire() < scope::OPENED_AT) {
+            self.wait();
+        }
     }
 
     /// Who leads, and the others.

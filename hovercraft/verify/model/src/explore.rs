@@ -154,7 +154,8 @@ impl Explorer {
         packets.extend_from_slice(&self.switches.say(all, &heard).packets);
         for request in self.scope.requests {
             for to in 1..=self.scope.shape.nodes {
-                let incoming = Scope::incoming(*request);
+                let incoming =
+                    self.scope.incoming_at(*request, nodes[0].replica.status().cluster_id);
                 packets.push(self.machine.packets.of_client(to, incoming));
             }
         }

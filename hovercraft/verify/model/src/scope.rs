@@ -3,6 +3,7 @@
 use core::net::SocketAddr;
 
 use hovercraft::replica::Mode;
+use r2p2::extension::Flags;
 use r2p2::fragment::Form;
 use r2p2::header::Policy;
 
@@ -61,6 +62,9 @@ const A: Request = Request { id: 1, body: "a" };
 const B: Request = Request { id: 2, body: "b" };
 /// The same id with another body.
 const OTHER_A: Request = Request { id: 1, body: "z" };
+
+/// In an ordered session, [`B`] after the client has abandoned [`A`]. The high byte of the id is the floor.
+const B_ALONE: Request = Request { id: 0x0202, body: "b" };
 
 const MANY: Shape =
     Shape { mode: Mode::Hovercraft, append_entries_max: 8, nodes: 3, switch: false };
@@ -236,6 +240,13 @@ pub const ALL: &[Scope] = &[
         terms: 1,
         ..LED
     },
+    Scope {
+        name: "ordered",
+        what: "an ordered session: two writes, of which the client may abandon the first, and a change of leader",
+        requests: &[A, B, B_ALONE],
+        terms: 1,
+        ..LED
+    },
 ];
 
 /// Address of the client.
@@ -261,13 +272,48 @@ impl Scope {
         self.name == "hint"
     }
 
+    /// Whether the requests belong to an ordered session (HC22), in which the low byte of the id is the number.
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.name == "ordered"
+    }
+
     /// The packet of a request.
     #[must_use]
     pub fn incoming(request: Request) -> Incoming {
         let form = Form::PlainRequest { request_id: request.id, policy: Policy::Replicated };
-        let fragments = form.fragments(request.body.len()).into_iter().flatten();
-        let body = request.body.as_bytes();
-        let bytes = fragments.flat_map(|one| [&one.head[..], &body[one.range]].concat()).collect();
-        Incoming { from: client(), group: true, asks_for_vote: false, elects: false, bytes }
+        packet(form, request.body)
     }
+
+    /// The packet of one of this scope's requests, in the cluster with this id.
+    pub(crate) fn incoming_at(&self, request: Request, cluster_id: u64) -> Incoming {
+        if !self.is_ordered() {
+            return Self::incoming(request);
+        }
+        let [floor, number] = request.id.to_be_bytes();
+        let form = Form::Request {
+            session: OPENED_AT ^ cluster_id,
+            number: number.into(),
+            above_floor: (number - floor.max(1)).into(),
+            policy: Policy::Replicated,
+            flags: Flags::NONE,
+        };
+        packet(form, request.body)
+    }
+}
+
+/// The index that opens the ordered session: after the no-op, the configuration and the upgrade entry.
+pub(crate) const OPENED_AT: u64 = 4;
+
+/// The packet that opens the ordered session.
+pub(crate) fn opening() -> Incoming {
+    let (policy, flags) = (Policy::Replicated, Flags { opens: true, ..Flags::NONE });
+    let above_floor = r2p2::ordered::OPTION;
+    packet(Form::Request { session: 0, number: 99, above_floor, policy, flags }, "")
+}
+
+fn packet(form: Form, body: &str) -> Incoming {
+    let fragments = form.fragments(body.len()).into_iter().flatten();
+    let body = body.as_bytes();
+    let bytes = fragments.flat_map(|one| [&one.head[..], &body[one.range]].concat()).collect();
+    Incoming { from: client(), group: true, asks_for_vote: false, elects: false, bytes }
 }

@@ -114,14 +114,16 @@ fn planted_bugs_are_found_and_seen_again() {
 
 #[cfg(feature = "planted")]
 #[test]
-fn planted_bugs_in_the_handling_of_hints_are_found_and_seen_again() {
+fn planted_bugs_in_hints_and_ordered_sessions_are_found_and_seen_again() {
     use planted::Bug;
 
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let scope = Scope::find("hint").unwrap();
-    for (bug, rule) in
-        [(Bug::FalseHint, "election safety"), (Bug::HintInPartition, "leader completeness")]
-    {
+    for (bug, scope, rule) in [
+        (Bug::FalseHint, "hint", "election safety"),
+        (Bug::HintInPartition, "hint", "leader completeness"),
+        (Bug::OutOfOrder, "ordered", "HC22 an ordered session executes in order"),
+    ] {
+        let scope = Scope::find(scope).unwrap();
         bug.plant();
         let mut explorer = Explorer::new(scope, bounds(1_500_000));
         let end = explorer.run();

@@ -12,6 +12,7 @@ use r2p2::header::Policy;
 use r2p2::refusal::Reason;
 use r2p2::signed::ClientKey;
 
+use crate::ordered::Submitted;
 use crate::random::{Random, micros};
 
 /// What a client does all day.
@@ -92,9 +93,12 @@ pub struct SimClient {
     burst: u16,
     /// It stands still until then.
     pub paused_until: Duration,
+    /// If its sessions are ordered: the requests that have ended, by tag.
+    pub(crate) ordered: Option<BTreeMap<u64, Submitted>>,
 }
 
 struct Open {
+    tag: u64,
     body: Vec<u8>,
     kind: OperationKind,
     invoked: Duration,
@@ -150,6 +154,7 @@ impl SimClient {
             lives: Vec::new(),
             burst: 0,
             paused_until: Duration::ZERO,
+            ordered: None,
         })
     }
 
@@ -157,6 +162,18 @@ impl SimClient {
     pub(crate) fn set_key(&mut self, key: ClientKey) {
         self.client.set_key(key.clone());
         self.key = Some(key);
+    }
+
+    /// All its processes ask for ordered sessions.
+    pub(crate) fn set_ordered(&mut self) {
+        self.client.set_ordered();
+        self.ordered = Some(BTreeMap::new());
+    }
+
+    /// Whether the cluster has declined its ordered session.
+    #[must_use]
+    pub fn is_order_denied(&self) -> bool {
+        self.client.is_order_denied()
     }
 
     /// Whether nothing that it asked is open.
@@ -266,6 +283,9 @@ impl SimClient {
         if let Some(key) = self.key.clone() {
             self.client.set_key(key);
         }
+        if self.ordered.is_some() {
+            self.client.set_ordered();
+        }
         let forgotten = now + 2 * (self.config.plain_window + self.config.packet_life);
         self.next_at = if self.habits.mode == Mode::Session { now } else { forgotten };
         self.lives.push(self.next_at);
@@ -352,7 +372,7 @@ impl SimClient {
         let tag = self.next_tag;
         if let Ok(number) = self.client.submit(now, policy, &body, tag) {
             let session = self.client.session().unwrap_or(0);
-            self.open.insert(tag, Open { body, kind, invoked: now, session, number });
+            self.open.insert(tag, Open { tag, body, kind, invoked: now, session, number });
             self.fresh.push(tag);
             self.next_tag += 1;
         }
@@ -421,6 +441,10 @@ impl SimClient {
         reply: &[u8],
     ) {
         let plain = self.habits.mode != Mode::Session;
+        if let Some(ordered) = &mut self.ordered {
+            let (process, session) = (self.name, open.session);
+            ordered.insert(open.tag, Submitted { process, session, number, index });
+        }
         self.history.push(Operation {
             client: self.name,
             session: if plain { 0 } else { open.session },

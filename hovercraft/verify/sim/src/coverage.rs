@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use hovercraft::command::{Command, Tell, Told};
-use hovercraft::replica::Role;
+use hovercraft::replica::{Mode, Role};
+use r2p2::client::Mode as ClientMode;
 
 use crate::checks::book::{Mirror, News};
+use crate::cluster::Cluster;
 use crate::node::Node;
+use crate::switch::Switch;
 
 /// How often each named state occurred.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +66,11 @@ const STATES: &[(&str, Option<&str>)] = &[
     ("repetition_not_kept", Some("replies_without_room")),
     ("session_opened", None),
     ("session_unknown_at_apply", None),
+    ("upgrades", None),
+    ("ordered_requests", None),
+    ("ordered_without_reply", None),
+    ("early_requests_held", Some("early_requests_held")),
+    ("early_requests_dropped", Some("early_requests_dropped")),
     ("answered_too_late", Some("too_late")),
     ("reads_executed", Some("reads")),
     ("crashes", None),
@@ -175,4 +183,24 @@ impl Coverage {
             _ => {}
         }
     }
+}
+
+/// Counts what a run was made of.
+pub(crate) fn note_shape(cluster: &mut Cluster) {
+    let (nodes, mode) = (cluster.knobs.nodes, cluster.knobs.mode);
+    let has = |mode| cluster.knobs.clients.iter().any(|client| client.mode == mode);
+    let (plain, sessions) = (has(ClientMode::Plain), has(ClientMode::Session));
+    let wrapped = cluster.clients.iter().filter(|client| client.wrapped()).count() as u64;
+    let (admitted, refused) = cluster.switch.as_ref().map(Switch::admitted).unwrap_or_default();
+    let coverage = &mut cluster.checks.coverage;
+    coverage.add("middlebox_admitted", admitted);
+    coverage.add("middlebox_refused", refused);
+    coverage.add("plain_clients", plain.into());
+    coverage.add("session_clients", sessions.into());
+    coverage.add("plain_ids_wrapped", wrapped);
+    coverage.add("single_node", (nodes == 1).into());
+    coverage.add("even_cluster", nodes.is_multiple_of(2).into());
+    coverage.add("nine_nodes", (nodes == 9).into());
+    coverage.add("unreplicated", (mode == Mode::Unreplicated).into());
+    coverage.add("mode_raft", (mode == Mode::Raft).into());
 }

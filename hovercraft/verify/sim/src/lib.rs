@@ -36,6 +36,7 @@ pub mod kernel;
 pub mod knobs;
 pub mod load;
 pub mod node;
+pub mod ordered;
 pub mod plants;
 pub mod random;
 mod replicas;

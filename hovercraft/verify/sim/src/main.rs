@@ -87,6 +87,9 @@ struct RunArguments {
     /// Run only the seeds whose clients have keys (one eighth)
     #[arg(long)]
     closed: bool,
+    /// Run only the seeds with ordered sessions (one seventh)
+    #[arg(long)]
+    ordered: bool,
     /// Stop after this many failures
     #[arg(long, default_value_t = 1)]
     failures: usize,
@@ -192,6 +195,7 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         (!arguments.disks || knobs.disk.is_some())
             && (!arguments.closed || knobs.closed)
             && (!arguments.kernel || knobs.kernel)
+            && (!arguments.ordered || hovercraft_sim::ordered::is_in(seed))
     };
     let totals = run_those(&extent, wanted, |totals| {
         eprint!("\r{} seeds, {} failed ", totals.seeds, totals.failures.len());

@@ -10,20 +10,20 @@ use history_checker::Truth;
 use hovercraft::members::MemberChange;
 use hovercraft::replica::Mode;
 use hovercraft::wire::MemberAddress;
-use r2p2::client::Mode as ClientMode;
 use raft_core::ids::NodeId;
 
 use crate::checks::{Found, Violation};
 use crate::client::SimClient;
 use crate::cluster::{Cluster, address};
-use crate::coverage::Coverage;
+use crate::coverage::{Coverage, note_shape};
 use crate::faults::{Fault, MemberFault, Plan, Target, Ways};
 use crate::history;
 use crate::knobs::Knobs;
 use crate::node::ELECTION_TIMEOUT;
+use crate::ordered;
 use crate::random::micros;
 use crate::stops::{has_quorum, stays};
-use crate::switch::{RESYNC, Switch};
+use crate::switch::RESYNC;
 
 /// In a calm network everything comes to an end within so many of the longest election timeouts.
 const CALM_TIMEOUTS: u32 = 20;
@@ -116,7 +116,10 @@ impl Run {
         let leader = self.cluster.settle()?;
         self.tell(&format!("n{leader} leads"));
         for habits in self.cluster.knobs.clients.clone() {
-            self.cluster.add_client(habits);
+            self.cluster.add_drawn_client(habits);
+        }
+        if !ordered::upgrades_late(self.cluster.knobs.seed) {
+            self.upgrade()?;
         }
         if let Some(weather) = plan.weather {
             self.cluster.network.set_weather(weather);
@@ -128,6 +131,7 @@ impl Run {
             if let Fault::Crash(Target::Node(node)) = planned.fault {
                 self.cluster.aim_at_kernel(node)?;
             }
+            self.upgrade()?;
             let leader = self.cluster.leader();
             self.strike(planned.fault);
             self.cluster.draw_hints(leader);
@@ -141,8 +145,12 @@ impl Run {
                 self.end_without_quorum()
             }
             Err(stuck) => Err(stuck),
-            Ok(()) => self.judge(),
+            Ok(()) => self.cluster.check_order().and_then(|()| self.judge()),
         }
+    }
+
+    fn upgrade(&mut self) -> Found {
+        if ordered::is_in(self.cluster.knobs.seed) { self.cluster.upgrade() } else { Ok(()) }
     }
 
     fn tell(&mut self, what: &str) {
@@ -375,6 +383,7 @@ impl Run {
         let asks_from = self.cluster.clients[place].asks_from();
         self.cluster.run_until(self.cluster.now.max(asks_from))?;
         for probe in 0..PROBES {
+            self.upgrade()?;
             let cluster = &mut self.cluster;
             let before = cluster.clients[place].answered();
             let value = format!("{place}.{probe}");
@@ -467,23 +476,4 @@ fn members_agree(cluster: &Cluster) -> bool {
             };
             stands && status.applied == last && status.commit == last
         })
-}
-
-fn note_shape(cluster: &mut Cluster) {
-    let (nodes, mode) = (cluster.knobs.nodes, cluster.knobs.mode);
-    let has = |mode| cluster.knobs.clients.iter().any(|client| client.mode == mode);
-    let (plain, sessions) = (has(ClientMode::Plain), has(ClientMode::Session));
-    let wrapped = cluster.clients.iter().filter(|client| client.wrapped()).count() as u64;
-    let (admitted, refused) = cluster.switch.as_ref().map(Switch::admitted).unwrap_or_default();
-    let coverage = &mut cluster.checks.coverage;
-    coverage.add("middlebox_admitted", admitted);
-    coverage.add("middlebox_refused", refused);
-    coverage.add("plain_clients", plain.into());
-    coverage.add("session_clients", sessions.into());
-    coverage.add("plain_ids_wrapped", wrapped);
-    coverage.add("single_node", (nodes == 1).into());
-    coverage.add("even_cluster", nodes.is_multiple_of(2).into());
-    coverage.add("nine_nodes", (nodes == 9).into());
-    coverage.add("unreplicated", (mode == Mode::Unreplicated).into());
-    coverage.add("mode_raft", (mode == Mode::Raft).into());
 }

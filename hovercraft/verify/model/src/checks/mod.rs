@@ -6,6 +6,7 @@ mod agreement;
 mod commits;
 mod leaders;
 mod once;
+mod ordered;
 mod promises;
 mod switch;
 
@@ -66,6 +67,7 @@ const STEPS: &[(&str, StepCheck)] = &[
     ("HC2b commit never falls", commits::hc2b_never_falls),
     ("HC6c a body has the hash of its entry", promises::hc6c_bodies),
     ("HC7 never executed twice", once::hc7_never_twice),
+    ("HC22 an ordered session executes in order", ordered::hc22_in_order),
     ("HC9b a switch's word answers no round", switch::hc9b_no_answer),
     ("HC11a a fresh life neither votes nor counts", promises::hc11a_fresh_lives),
 ];

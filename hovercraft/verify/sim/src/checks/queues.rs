@@ -15,7 +15,8 @@ impl Property for Queues {
         }
         let mirror = view.mirror();
         let own = view.new_requests().filter(|(_, term, _)| *term == mirror.term);
-        for (index, _, request) in own {
+        // The cluster's own entries, such as an upgrade, have no client and get no reply.
+        for (index, _, request) in own.filter(|(_, _, request)| request.client.port != 0) {
             let replier = view.core.configuration().incarnation_of(request.replier);
             holds("HC4", replier.is_some(), || {
                 format!("the replier of entry {index} is {:?}, who is no voter", request.replier)

@@ -9,6 +9,7 @@ mod hints;
 mod keys;
 mod laggards;
 mod light;
+mod ordered;
 mod power;
 mod replays;
 mod returns;
