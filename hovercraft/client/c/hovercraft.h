@@ -20,7 +20,8 @@ extern "C" {
 #endif
 
 /*
- * A client with one session. Requests that are in flight at the same time may be executed in any order.
+ * A client with one session. Requests that are in flight at the same time may be executed in any order, unless the
+ * client was connected with the option "ordered".
  *
  * After fork, the client opens a new session in the child. Requests that were in flight complete there as
  * HOVERCRAFT_UNKNOWN, and hovercraft_fd returns a different descriptor.
@@ -80,6 +81,12 @@ typedef struct {
  *
  *     "group", "connect_timeout_ms", "request_timeout_ms", "open_max"   decimal numbers, as in hovercraft_options
  *     "key"   the client key: a name from clients.keys in the cluster file, or the path of a key file
+ *     "ordered"   "1" for an ordered session, or "0" (the default)
+ *
+ * In an ordered session, requests take effect in the order of hovercraft_submit and hovercraft_call. A request that
+ * ends as HOVERCRAFT_UNKNOWN is executed before its successor, or never. A read sees all earlier writes of the client
+ * and no later one. Stale reads are outside this order, and outcomes may arrive in any order. Connecting fails if the
+ * cluster still needs `hovercraft-ctl upgrade`.
  */
 hovercraft_client *hovercraft_connect_with(const char *config, const hovercraft_option *options, size_t count, char *why,
                                            size_t size);

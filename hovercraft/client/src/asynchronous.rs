@@ -15,17 +15,18 @@
 //! of tasks can each have a call in flight.
 //!
 //! Invariants:
-//! - F1. A call is never sent if its future was never polled, or is dropped while the session's window is full. A call
-//!   that was sent may be executed even if its future is dropped.
-//! - F2. Every call ends. It waits at most [`Options::request_timeout`] from its first poll for space in the window,
-//!   and at most as long from its submission for the reply.
+//! - F1. A call is queued when its future is first polled, or by [`AsyncClient::submit`]. It is never sent if its future
+//!   is dropped while it is queued. A call that was sent may be executed even if its future is dropped.
+//! - F2. Every call ends. It is queued for at most [`Options::request_timeout`], and then waits at most as long for the
+//!   reply.
 //! - F3. When the last clone is dropped and the last call has ended, the session is closed and the thread exits.
+//! - F4. Calls are submitted in the order in which they were queued.
 
 use core::net::SocketAddr;
 use core::time::Duration;
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak, mpsc};
 use std::thread;
 
 use dataplane::backend::Instant;
@@ -37,7 +38,7 @@ use hovercraft_config::Cluster;
 use crate::client::{Answer, Client, Completion, Kind};
 use crate::error::{CallError, ConnectError, SubmitError};
 use crate::ffi::Process;
-use crate::options::Options;
+use crate::options::{Options, SessionOptions};
 
 /// How long the thread waits for packets and calls when nothing else is due.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -56,6 +57,8 @@ pub struct AsyncClient {
 
 type Ended = oneshot::Sender<Result<Answer, CallError>>;
 
+type Settings = (Cluster, Options, SessionOptions);
+
 /// A call that is queued for the thread.
 #[derive(Debug)]
 struct Call {
@@ -72,7 +75,7 @@ struct Inbox {
     waker: Waker,
     process: Process,
     /// The thread does not exist after `fork`. A child process reconnects with these settings.
-    settings: (Cluster, Options),
+    settings: Settings,
     child: OnceLock<AsyncClient>,
 }
 
@@ -90,7 +93,22 @@ impl AsyncClient {
     ///
     /// [`ConnectError`]
     pub async fn connect(cluster: &Cluster, options: &Options) -> Result<Self, ConnectError> {
-        Self::start(cluster, options, false).await
+        Self::connect_with(cluster, options, SessionOptions::default()).await
+    }
+
+    /// Connects as [`Client::connect_with`] does, on a thread of its own.
+    ///
+    /// In an [ordered](SessionOptions::ordered) session, use [`Self::submit`] to fix the order of concurrent requests.
+    ///
+    /// # Errors
+    ///
+    /// [`ConnectError`]
+    pub async fn connect_with(
+        cluster: &Cluster,
+        options: &Options,
+        session: SessionOptions,
+    ) -> Result<Self, ConnectError> {
+        Self::start((cluster.clone(), *options, session), false).await
     }
 
     /// Connects as [`Client::connect_lazily`] does, on a thread of its own.
@@ -102,35 +120,39 @@ impl AsyncClient {
         cluster: &Cluster,
         options: &Options,
     ) -> Result<Self, ConnectError> {
-        Self::start(cluster, options, true).await
+        Self::start((cluster.clone(), *options, SessionOptions::default()), true).await
     }
 
-    async fn start(
-        cluster: &Cluster,
-        options: &Options,
-        is_lazy: bool,
-    ) -> Result<Self, ConnectError> {
+    async fn start(settings: Settings, is_lazy: bool) -> Result<Self, ConnectError> {
         let (connected, outcome) = oneshot::channel();
-        let (cluster, options) = (cluster.clone(), *options);
-        let body = move || match connect(&cluster, &options, is_lazy) {
+        Self::spawn(settings, is_lazy, move |result| drop(connected.send(result)))?;
+        outcome.await.unwrap_or_else(|_| Err(no_thread(io::ErrorKind::BrokenPipe.into())))
+    }
+
+    /// Starts the thread, which connects and passes the result to `report`.
+    fn spawn(
+        settings: Settings,
+        is_lazy: bool,
+        report: impl FnOnce(Result<Self, ConnectError>) + Send + 'static,
+    ) -> Result<(), ConnectError> {
+        let body = move || match connect(&settings, is_lazy) {
             Ok((client, waker)) => {
+                let timeout = settings.1.request_timeout;
                 let inbox = Arc::new(Inbox {
                     calls: Mutex::default(),
                     waker,
                     process: Process::current(),
-                    settings: (cluster, options),
+                    settings,
                     child: OnceLock::new(),
                 });
-                let worker = Worker::new(client, Arc::downgrade(&inbox), options.request_timeout);
+                let worker = Worker::new(client, Arc::downgrade(&inbox), timeout);
                 // If the caller has stopped waiting, the last clone is dropped with the message.
-                let _ = connected.send(Ok(Self { inbox }));
+                report(Ok(Self { inbox }));
                 worker.run();
             }
-            Err(error) => drop(connected.send(Err(error))),
+            Err(error) => report(Err(error)),
         };
-        let started = thread::Builder::new().name("hc-client".to_owned()).spawn(body);
-        started.map_err(no_thread)?;
-        outcome.await.unwrap_or_else(|_| Err(no_thread(io::ErrorKind::BrokenPipe.into())))
+        thread::Builder::new().name("hc-client".to_owned()).spawn(body).map(drop).map_err(no_thread)
     }
 
     /// Sends a request and waits for its reply.
@@ -145,6 +167,22 @@ impl AsyncClient {
         self.request(Some(kind), body).await
     }
 
+    /// Like [`Self::call`], but queues the request now and not when the future is first polled. So the requests of an
+    /// [ordered](SessionOptions::ordered) session take effect in the order of these calls, whichever tasks await them.
+    ///
+    /// If the future is dropped, the request may or may not be sent.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::call`].
+    pub fn submit(
+        &self,
+        kind: Kind,
+        body: &[u8],
+    ) -> impl Future<Output = Result<Answer, CallError>> + Send + use<> {
+        self.request(Some(kind), body)
+    }
+
     /// Sends a read that one node answers from its own state. See [`Client::read_stale`] for its guarantees.
     ///
     /// # Errors
@@ -154,23 +192,41 @@ impl AsyncClient {
         self.request(None, body).await
     }
 
-    async fn request(&self, kind: Option<Kind>, body: &[u8]) -> Result<Answer, CallError> {
+    fn request(
+        &self,
+        kind: Option<Kind>,
+        body: &[u8],
+    ) -> impl Future<Output = Result<Answer, CallError>> + Send + use<> {
         let (ended, end) = oneshot::channel();
+        match self.own_inbox() {
+            Some(inbox) => inbox.take(Call { kind, body: body.to_vec(), ended }),
+            None => drop(ended.send(Err(CallError::NotSent))),
+        }
+        // The queue lasts as long as a clone does.
+        let client = self.clone();
+        async move {
+            // The thread exits with calls in flight only if it panics.
+            let result = end.await.unwrap_or(Err(CallError::Unknown));
+            drop(client);
+            result
+        }
+    }
+
+    /// The queue of this process. After `fork` it starts a thread, and waits until that has a socket. The session opens
+    /// later, so calls keep their order (F4).
+    fn own_inbox(&self) -> Option<&Inbox> {
         let mut inbox = &self.inbox;
         while inbox.process.has_forked() {
             if inbox.child.get().is_none() {
-                let (cluster, options) = &inbox.settings;
-                let connected = Self::start(cluster, options, kind.is_none())
-                    .await
-                    .map_err(|_| CallError::NotSent)?;
-                // If two tasks connect at once, one of them closes its session again.
-                let _ = inbox.child.set(connected);
+                let (connected, outcome) = mpsc::channel();
+                let report = move |result| drop(connected.send(result));
+                Self::spawn(inbox.settings.clone(), true, report).ok()?;
+                // If two tasks connect at once, one of the threads ends again.
+                let _ = inbox.child.set(outcome.recv().ok()?.ok()?);
             }
-            inbox = &inbox.child.get().ok_or(CallError::NotSent)?.inbox;
+            inbox = &inbox.child.get()?.inbox;
         }
-        inbox.take(Call { kind, body: body.to_vec(), ended });
-        // The thread exits with calls in flight only if it panics.
-        end.await.unwrap_or(Err(CallError::Unknown))
+        Some(inbox)
     }
 }
 
@@ -191,14 +247,13 @@ fn no_thread(cause: io::Error) -> ConnectError {
 }
 
 fn connect(
-    cluster: &Cluster,
-    options: &Options,
+    (cluster, options, session): &Settings,
     is_lazy: bool,
 ) -> Result<(Client, Waker), ConnectError> {
     let socket = Client::socket(cluster, options)?;
     let (address, waker) = (socket.own(), socket.waker());
-    let open = if is_lazy { Client::new } else { Client::on };
-    Ok((open(socket, address, cluster, options)?, waker))
+    let open = if is_lazy { Client::new } else { Client::on_with };
+    Ok((open(socket, address, cluster, options, *session)?, waker))
 }
 
 /// The state of the background thread.

@@ -8,7 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use dataplane::backend::{BackendCounters, Instant, Queue};
 use dataplane::coalesce::Coalescing;
 use dataplane::udp::Udp;
-use hovercraft_config::{Cluster, Group, Mode};
+use hovercraft_config::{Cluster, Mode};
 use r2p2::client::{Client as Endpoint, ClientCounters, Event};
 use r2p2::client::{Mode as Numbering, SubmitError as EndpointFull};
 use r2p2::drops::DropCounters;
@@ -16,8 +16,8 @@ use r2p2::header::Policy;
 
 use crate::error::{CallError, ConnectError, SubmitError};
 use crate::ffi::Process;
-use crate::options::Options;
-use crate::setup::{endpoint_config, group, open_socket, own_key};
+use crate::options::{Options, SessionOptions};
+use crate::setup::{check_session, endpoint_config, group, own_key};
 
 mod fork;
 mod opening;
@@ -68,96 +68,19 @@ pub struct Client<Q = Udp> {
     reopen: Option<Box<Reopen<Q>>>,
 }
 
-impl Client {
-    /// Binds a socket and, in the replicated modes, opens a session.
-    ///
-    /// # Errors
-    ///
-    /// [`ConnectError`]. Without a session, success does not prove that a server is reachable.
-    pub fn connect(cluster: &Cluster, options: &Options) -> Result<Self, ConnectError> {
-        let mut client = Self::connect_lazily(cluster, options)?;
-        client.open_session(options.connect_timeout, group(cluster, options)?, &|| false)?;
-        Ok(client)
-    }
-
-    /// Like [`Self::connect`], but opens the session only when a request needs it.
-    ///
-    /// [Stale reads](Self::read_stale) need no session, so they work even if the cluster has no majority. Until the
-    /// session is open, [`Self::call`] waits for it and [`Self::submit`] returns [`SubmitError::Full`].
-    ///
-    /// # Errors
-    ///
-    /// [`ConnectError`]. Success does not prove that a server is reachable.
-    pub fn connect_lazily(cluster: &Cluster, options: &Options) -> Result<Self, ConnectError> {
-        let queue = Self::socket(cluster, options)?;
-        let address = queue.own();
-        let mut client = Self::new(queue, address, cluster, options)?;
-        let open = |group: &Group, options: &Options| {
-            open_socket(group, options)
-                .map(|socket| (socket.own(), socket))
-                .map(|(own, socket)| (socket, own))
-        };
-        client.reopen = Some(Box::new(Reopen {
-            open,
-            group: group(cluster, options)?.clone(),
-            options: *options,
-        }));
-        Ok(client)
-    }
-
-    /// Opens the socket that [`Self::connect`] would use.
-    ///
-    /// # Errors
-    ///
-    /// [`ConnectError`]
-    pub fn socket(cluster: &Cluster, options: &Options) -> Result<Udp, ConnectError> {
-        open_socket(group(cluster, options)?, options)
-    }
-}
-
 impl<Q: Queue> Client<Q> {
-    /// Connects through a queue that sends from and receives at `address`. Opens a session in the replicated modes. The
-    /// socket and clock options are ignored, because the queue has its own.
-    ///
-    /// # Errors
-    ///
-    /// [`ConnectError`]. Without a session, success does not prove that a server is reachable.
-    pub fn on(
-        queue: Q,
-        address: SocketAddr,
-        cluster: &Cluster,
-        options: &Options,
-    ) -> Result<Self, ConnectError> {
-        Self::on_unless(queue, address, cluster, options, &|| false)
-    }
-
-    /// Like [`Self::on`], but gives up with [`ConnectError::NoAnswer`] as soon as `stopped` returns true.
-    ///
-    /// # Errors
-    ///
-    /// As [`Self::on`].
-    pub fn on_unless(
-        queue: Q,
-        address: SocketAddr,
-        cluster: &Cluster,
-        options: &Options,
-        stopped: &dyn Fn() -> bool,
-    ) -> Result<Self, ConnectError> {
-        let mut client = Self::new(queue, address, cluster, options)?;
-        client.open_session(options.connect_timeout, group(cluster, options)?, stopped)?;
-        Ok(client)
-    }
-
     /// Creates a client that has not sent anything yet, and whose session is deferred.
     pub(crate) fn new(
         queue: Q,
         address: SocketAddr,
         cluster: &Cluster,
         options: &Options,
+        session: SessionOptions,
     ) -> Result<Self, ConnectError> {
         let group = group(cluster, options)?;
-        let config = endpoint_config(group, options);
-        let opens = config.mode == Numbering::Session;
+        check_session(group, options, session)?;
+        let config = endpoint_config(group, options, session);
+        let signs = config.mode == Numbering::Session && group.mode != Mode::Unreplicated;
         let (all_nodes, shares) = (config.group, config.mode != Numbering::Plain);
         let untagged = options.plain && group.mode == Mode::Unreplicated;
         let seed = system_seed() ^ options.seed.unwrap_or(0);
@@ -166,7 +89,10 @@ impl<Q: Queue> Client<Q> {
         if options.retry_after == Options::RETRY_AUTO {
             endpoint.enable_loss_detection();
         }
-        if opens && let Some(key) = own_key(cluster, group)? {
+        if session.ordered {
+            endpoint.set_ordered();
+        }
+        if signs && let Some(key) = own_key(cluster, group)? {
             endpoint.set_key(key);
         }
         let request_max = usize::try_from(group.limits.request_max).unwrap_or(usize::MAX);
@@ -378,6 +304,15 @@ impl<Q: Queue> Client<Q> {
     #[must_use]
     pub fn session(&self) -> u64 {
         self.session
+    }
+
+    /// Whether the cluster declined this client's last request for an [ordered](SessionOptions::ordered) session.
+    ///
+    /// That can happen after connecting if the cluster is bootstrapped again with an earlier release. Calls then end as
+    /// [`CallError::NotSent`] until the cluster is upgraded.
+    #[must_use]
+    pub fn needs_upgrade(&self) -> bool {
+        self.endpoint.is_order_denied()
     }
 
     /// The source address of requests.

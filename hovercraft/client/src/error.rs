@@ -33,7 +33,7 @@ pub enum ConnectError {
     /// The options are invalid.
     #[error(transparent)]
     Options(#[from] ConfigError),
-    /// The socket could not be set up.
+    /// The socket could not be set up, or the session cannot be ordered. See [`Self::needs_upgrade`].
     #[error(transparent)]
     Backend(#[from] BackendError),
     /// No node replied to the request for a session before the timeout.
@@ -67,6 +67,36 @@ pub enum ConnectError {
         /// The addresses that replies come from.
         members: Vec<SocketAddr>,
     },
+}
+
+/// The operation of the errors about ordered sessions.
+const OPEN_ORDERED: &str = "open an ordered session";
+
+impl ConnectError {
+    /// Whether the cluster declined an [ordered](crate::SessionOptions::ordered) session, because it runs an earlier
+    /// release or `hovercraft-ctl upgrade` has not been run.
+    #[must_use]
+    pub fn needs_upgrade(&self) -> bool {
+        matches!(self, Self::Backend(error)
+            if error.operation == OPEN_ORDERED && error.cause.kind() == io::ErrorKind::Unsupported)
+    }
+
+    pub(crate) fn not_upgraded(address: SocketAddr) -> Self {
+        let cause = "the cluster follows the rules of an earlier release";
+        let remedy = "install this release on every node, then run `hovercraft-ctl upgrade`. An unreplicated server \
+                      needs only the release";
+        Self::not_ordered(address, io::ErrorKind::Unsupported, cause, remedy)
+    }
+
+    pub(crate) fn not_ordered(
+        address: SocketAddr,
+        kind: io::ErrorKind,
+        cause: &str,
+        remedy: &'static str,
+    ) -> Self {
+        let cause = io::Error::new(kind, cause);
+        Self::Backend(BackendError { address, operation: OPEN_ORDERED, cause, remedy })
+    }
 }
 
 /// Describes why a session was refused.

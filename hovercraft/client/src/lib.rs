@@ -46,6 +46,9 @@
 //! the duplicates. A write is executed at most once, and exactly once if it gets a reply (HC7b). [`Client::connect`]
 //! opens the session, and the client opens a new one if it is lost.
 //!
+//! Requests that are in flight at the same time may be executed in any order, unless the session is
+//! [ordered](SessionOptions::ordered).
+//!
 //! With [`Options::plain`] the client uses standard R2P2 and never retries. It then also works with standard R2P2
 //! servers.
 //!
@@ -78,6 +81,6 @@ pub use asynchronous::AsyncClient;
 pub use client::{Answer, Client, Completion, Kind};
 pub use dataplane::timestamps::{TimestampCounts, Timestamps};
 pub use error::{CallError, ConnectError, SubmitError, reason_text};
-pub use options::Options;
+pub use options::{Options, SessionOptions};
 pub use r2p2::refusal::Reason;
 pub use r2p2::service::Outcome;

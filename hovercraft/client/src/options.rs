@@ -64,3 +64,25 @@ impl Default for Options {
         }
     }
 }
+
+/// Properties of a client's session, for [`Client::connect_with`](crate::Client::connect_with). Later releases may add
+/// fields.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct SessionOptions {
+    /// Requests take effect in the order of submission, also after packet loss and a leader change.
+    ///
+    /// - A request that ends with an error is executed before its successor, or never. The successor is still executed.
+    /// - A read sees all earlier writes of the client and no later one. So a write is sent only when the earlier reads
+    ///   are answered.
+    /// - [Stale reads](crate::Client::read_stale) are outside this order.
+    /// - Completions may arrive in any order.
+    ///
+    /// A cluster that was bootstrapped by an earlier release needs `hovercraft-ctl upgrade` first.
+    pub ordered: bool,
+}
+
+impl SessionOptions {
+    /// The defaults, with [`ordered`](Self::ordered) set.
+    pub const ORDERED: Self = Self { ordered: true };
+}

@@ -10,7 +10,7 @@ use r2p2::client::{ClientConfig, EVERY_SERVER, Mode as Numbering};
 use r2p2::signed::ClientKey;
 
 use crate::error::ConnectError;
-use crate::options::Options;
+use crate::options::{Options, SessionOptions};
 
 /// The interval at which the member list is refreshed.
 const MEMBERS_EVERY: Duration = Duration::from_secs(5);
@@ -23,7 +23,7 @@ pub(crate) fn group<'a>(
     cluster.group(place).ok_or(ConnectError::NoGroup { place, groups })
 }
 
-fn first_member(group: &Group) -> SocketAddr {
+pub(crate) fn first_member(group: &Group) -> SocketAddr {
     let first = group.members.first().map(|member| member.data);
     first.or(group.multicast).unwrap_or(SocketAddr::from(([0; 4], 0)))
 }
@@ -64,9 +64,34 @@ fn with_tc(mut socket: Udp, group: &Group) -> Udp {
     socket
 }
 
-pub(crate) fn endpoint_config(group: &Group, options: &Options) -> ClientConfig {
+/// Fails if no server of this group can give the client such a session.
+pub(crate) fn check_session(
+    group: &Group,
+    options: &Options,
+    session: SessionOptions,
+) -> Result<(), ConnectError> {
+    let (cause, remedy) = if options.plain {
+        ("standard R2P2 has no sessions", "do not set `plain`")
+    } else if group.mode == Mode::Unreplicated && group.members.len() > 1 {
+        (
+            "the servers of an unreplicated group share no state",
+            "use one server, or a replicated mode",
+        )
+    } else {
+        return Ok(());
+    };
+    let error =
+        ConnectError::not_ordered(first_member(group), io::ErrorKind::InvalidInput, cause, remedy);
+    if session.ordered { Err(error) } else { Ok(()) }
+}
+
+pub(crate) fn endpoint_config(
+    group: &Group,
+    options: &Options,
+    session: SessionOptions,
+) -> ClientConfig {
     let replicated = group.mode != Mode::Unreplicated;
-    let mode = match (options.plain, replicated) {
+    let mode = match (options.plain, replicated || session.ordered) {
         (true, _) => Numbering::Plain,
         (false, true) => Numbering::Session,
         (false, false) => Numbering::Sessionless,
@@ -75,7 +100,7 @@ pub(crate) fn endpoint_config(group: &Group, options: &Options) -> ClientConfig 
     let defaults = ClientConfig::new(mode, members.collect());
     let retry_max = options.retry_max.max(options.retry_after);
     ClientConfig {
-        members_every: Some(MEMBERS_EVERY.max(retry_max)),
+        members_every: replicated.then(|| MEMBERS_EVERY.max(retry_max)),
         group: all_nodes(group, mode),
         or_copies: matches!(group.fan_out, FanOut::Auto | FanOut::Tc) && mode == Numbering::Session,
         middleboxes: group.middleboxes().to_vec(),

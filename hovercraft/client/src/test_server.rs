@@ -3,7 +3,8 @@
 //!
 //! It runs a service on its own thread, behind r2p2's server endpoint on a loopback socket. To a client it looks like a
 //! group that orders every request at once. Each executed request gets its own log index, except in mode
-//! `unreplicated`. A duplicate gets the cached reply, and an unknown session is refused.
+//! `unreplicated`. A duplicate gets the cached reply, and an unknown session is refused. An ordered session's
+//! requests are executed in the order of their numbers.
 //!
 //! Log time starts at 0 and advances as in a cluster. [`TestServer::let_pass`] lets a lease expire without waiting.
 //!
@@ -21,8 +22,10 @@ use dataplane::backend::Queue;
 use dataplane::udp::{Udp, UdpConfig};
 use hovercraft_config::{Cluster, Mode};
 use r2p2::answer::AnswerForm;
+use r2p2::buffer::Pool;
 use r2p2::header::Policy;
 use r2p2::opening::OpeningReply;
+use r2p2::ordered;
 use r2p2::reassembly::Request;
 use r2p2::refusal::{Reason, Refusal};
 use r2p2::request_id::RequestId;
@@ -34,6 +37,9 @@ const WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// Longest reply.
 const REPLY_MAX: usize = 1 << 20;
+
+/// The largest window that a cluster allows.
+const ORDERED_WINDOW_MAX: u32 = 32_768;
 
 /// The multicast port in mode `hovercraft`. Each server has its own multicast address.
 const GROUP_PORT: u16 = 17_800;
@@ -73,8 +79,15 @@ pub struct TestServer {
     group: SocketAddr,
     faults: Arc<Faults>,
     ahead_us: Arc<AtomicU64>,
+    upgraded: Arc<AtomicBool>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
+}
+
+/// The next number to execute, and the requests that came before a predecessor.
+struct OrderedSession {
+    expected: u64,
+    early: BTreeMap<u64, Request>,
 }
 
 struct Serving {
@@ -88,6 +101,9 @@ struct Serving {
     window: u32,
     mode: Mode,
     sessions: BTreeSet<u64>,
+    upgraded: Arc<AtomicBool>,
+    /// The ordered ones among the sessions.
+    ordered: BTreeMap<u64, OrderedSession>,
     /// Index, outcome and reply of everything executed.
     kept: BTreeMap<RequestId, (u64, Outcome, Vec<u8>)>,
     index: u64,
@@ -114,6 +130,7 @@ impl TestServer {
         let queue = Udp::open(UdpConfig { groups, ..config }).expect("a socket on loopback");
         let (address, stop) = (queue.own(), Arc::new(AtomicBool::new(false)));
         let (faults, ahead_us) = (Arc::new(Faults::default()), Arc::new(AtomicU64::new(0)));
+        let upgraded = Arc::new(AtomicBool::new(true));
         let mut serving = Serving {
             server: Server::new(ServerConfig::default(), 1),
             service,
@@ -123,6 +140,8 @@ impl TestServer {
             window,
             mode,
             sessions: BTreeSet::new(),
+            upgraded: Arc::clone(&upgraded),
+            ordered: BTreeMap::new(),
             kept: BTreeMap::new(),
             index: 0,
             fault_candidates: 0,
@@ -130,7 +149,7 @@ impl TestServer {
         };
         let stopping = Arc::clone(&stop);
         let thread = thread::spawn(move || serving.run(queue, &stopping));
-        Self { mode, address, group, faults, ahead_us, stop, thread: Some(thread) }
+        Self { mode, address, group, faults, ahead_us, upgraded, stop, thread: Some(thread) }
     }
 
     /// The faults to inject, and the counters.
@@ -142,6 +161,12 @@ impl TestServer {
     /// Advances log time by `time`, starting with the next request.
     pub fn let_pass(&self, time: Duration) {
         self.ahead_us.fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Relaxed);
+    }
+
+    /// Sets whether the server opens ordered sessions, which is the default. With `false` it replies to a request for
+    /// one like a cluster that needs `hovercraft-ctl upgrade`.
+    pub fn set_upgraded(&self, is_upgraded: bool) {
+        self.upgraded.store(is_upgraded, Relaxed);
     }
 
     /// The address that the server listens on.
@@ -235,6 +260,7 @@ impl Serving {
         let session = request.id.session;
         if self.faults.forget_sessions.swap(false, Relaxed) {
             self.sessions.clear();
+            self.ordered.clear();
         }
         if request.flags.opens {
             self.open(request);
@@ -242,12 +268,40 @@ impl Serving {
             self.server.refuse(to, form, Refusal::UNKNOWN_SESSION_IN_LOG);
         } else if request.flags.closes {
             self.sessions.remove(&session);
+            self.ordered.remove(&session);
             self.faults.closed.fetch_add(1, Relaxed);
             self.server.answer(now, to, form, self.index, &[]);
         } else if let Some((index, outcome, reply)) = self.kept.get(&request.id) {
             self.server.send(now, to, form.response_of(*index, *outcome), reply);
+        } else if self.ordered.contains_key(&session) {
+            self.serve_in_order(now, request);
         } else {
             self.serve(now, request, form);
+        }
+    }
+
+    /// Serves a request if it is the next one, and then those that waited for it.
+    fn serve_in_order(&mut self, now: Duration, request: &Request) {
+        let RequestId { session, number, .. } = request.id;
+        let Some(order) = self.ordered.get_mut(&session) else { return };
+        order.expected = order.expected.max(number.saturating_sub(request.above_floor.into()));
+        // A copy, because the pool takes the request's buffer back.
+        let body = Pool::new(usize::MAX).copy(&request.body).unwrap_or_default();
+        order.early.insert(number, Request { body, ..request.clone() });
+        while let Some(order) = self.ordered.get_mut(&session)
+            && let Some(next) =
+                order.early.first_entry().filter(|next| *next.key() <= order.expected)
+        {
+            let (number, next) = next.remove_entry();
+            let is_expected = number == order.expected;
+            let form = AnswerForm::new(&next.id, next.plain);
+            if (is_expected || next.policy == Policy::ReplicatedRead)
+                && self.serve(now, &next, form)
+            {
+                self.ordered
+                    .entry(session)
+                    .and_modify(|order| order.expected += u64::from(is_expected));
+            }
         }
     }
 
@@ -262,23 +316,29 @@ impl Serving {
         let (nonce, session) = (request.id.number, self.index ^ (0xC1 << 56));
         self.sessions.insert(session);
         self.faults.opened.fetch_add(1, Relaxed);
-        let reply = OpeningReply { window: self.window, expiry_ms: 60_000 };
+        let mut window = self.window;
+        if request.above_floor & ordered::OPTION != 0 && self.upgraded.load(Relaxed) {
+            self.ordered.insert(session, OrderedSession { expected: 1, early: BTreeMap::new() });
+            window = ordered::grant(window.min(ORDERED_WINDOW_MAX));
+        }
+        let reply = OpeningReply { window, expiry_ms: 60_000 };
         self.server.opened(request.client.socket(), nonce, session, self.index, reply);
     }
 
-    fn serve(&mut self, now: Duration, request: &Request, form: AnswerForm) {
+    /// Returns false if a fault kept the request from the service.
+    fn serve(&mut self, now: Duration, request: &Request, form: AnswerForm) -> bool {
         self.fault_candidates += 1;
         let every = |fault: &AtomicU64| {
             let every = fault.load(Relaxed);
             every != 0 && self.fault_candidates.is_multiple_of(every)
         };
         if every(&self.faults.lose_request_every) {
-            return;
+            return false;
         }
         let to = request.client.socket();
         if every(&self.faults.refuse_every) {
             self.server.refuse(to, form, Refusal::new(Reason::Overload));
-            return;
+            return false;
         }
         let lost = every(&self.faults.lose_answer_every);
         // A stale read is answered outside the log.
@@ -293,7 +353,7 @@ impl Serving {
         let outcome = if is_stale || request.policy == Policy::ReplicatedRead {
             let Ok(outcome) = self.service.query(&context, &request.body, &mut reply) else {
                 self.server.refuse(to, form, Refusal::new(Reason::ChangesState));
-                return;
+                return true;
             };
             outcome
         } else {
@@ -301,13 +361,19 @@ impl Serving {
         };
         if reply.overflowed() {
             self.server.refuse(to, form, Refusal::new(Reason::ReplyTooLong));
-            return;
+            return true;
         }
         let reported_index =
             if is_stale || self.mode == Mode::Unreplicated { 0 } else { self.index };
-        self.kept.insert(request.id, (reported_index, outcome, self.reply.clone()));
+        // As in a cluster, a retried read of an ordered session is executed again.
+        if request.policy != Policy::ReplicatedRead
+            || !self.ordered.contains_key(&request.id.session)
+        {
+            self.kept.insert(request.id, (reported_index, outcome, self.reply.clone()));
+        }
         if !lost {
             self.server.send(now, to, form.response_of(reported_index, outcome), &self.reply);
         }
+        true
     }
 }

@@ -3,6 +3,8 @@
 
 #[path = "loopback/measuring.rs"]
 mod measuring;
+#[path = "loopback/ordered.rs"]
+mod ordered;
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};

@@ -19,6 +19,7 @@ mod first_release;
 mod measuring;
 mod members;
 mod middlebox;
+mod ordered;
 mod page;
 mod panics;
 mod processes;

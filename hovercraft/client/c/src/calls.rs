@@ -62,7 +62,7 @@ impl Calls {
     pub(crate) fn connect(config: &Path, settings: Settings) -> Result<Self, String> {
         let mut cluster = Cluster::load(config).map_err(|error| error.to_string())?;
         cluster.own_key = settings.key;
-        let client = Client::connect(&cluster, &settings.numbers.options())
+        let client = Client::connect_with(&cluster, &settings.numbers.options(), settings.session)
             .map_err(|error| error.to_string())?;
         Ok(Self { client, waiting: VecDeque::new(), given: Vec::new() })
     }

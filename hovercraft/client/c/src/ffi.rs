@@ -86,7 +86,7 @@ pub(crate) unsafe extern "C" fn hovercraft_connect(
     // SAFETY: guaranteed by the caller.
     unsafe {
         let numbers = options.as_ref().copied().unwrap_or_default();
-        connect(config, Ok(Settings { numbers, key: None }), why, size)
+        connect(config, Ok(Settings { numbers, ..Settings::default() }), why, size)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use hovercraft_client::Options;
+use hovercraft_client::{Options, SessionOptions};
 
 /// `hovercraft_options`. Its layout is part of the ABI.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,6 +19,7 @@ pub(crate) struct RawOptions {
 pub(crate) struct Settings {
     pub(crate) numbers: RawOptions,
     pub(crate) key: Option<String>,
+    pub(crate) session: SessionOptions,
 }
 
 impl Settings {
@@ -30,6 +31,14 @@ impl Settings {
             "open_max" => &mut self.numbers.open_max,
             "key" => {
                 self.key = Some(value.to_owned());
+                return Ok(());
+            }
+            "ordered" => {
+                self.session.ordered = match value {
+                    "0" => false,
+                    "1" => true,
+                    _ => return Err(format!("option ordered: {value:?} is neither 0 nor 1")),
+                };
                 return Ok(());
             }
             _ => {

@@ -41,12 +41,30 @@ int main(int count, char **arguments)
     is_refused(arguments[1], "open_max", "-1", "not a number");
     is_refused(arguments[1], "open_max", NULL, "NULL");
     is_refused(arguments[1], "key", "/no/such.key", "path of a key");
+    is_refused(arguments[1], "ordered", "yes", "neither 0 nor 1");
 
     hovercraft_option options[] = {{"connect_timeout_ms", "60000"}, {"open_max", "1"}};
     hovercraft_client *client = hovercraft_connect_with(arguments[1], options, 2, NULL, 0);
     assert(client);
     assert(hovercraft_submit(client, HOVERCRAFT_WRITE, "add 1", 5, 1) == HOVERCRAFT_TAKEN);
     assert(hovercraft_submit(client, HOVERCRAFT_WRITE, "add 1", 5, 2) == HOVERCRAFT_FULL);
+    hovercraft_close(client);
+
+    /* A read of an ordered session sees the write before it, and not the one after it. */
+    hovercraft_option ordered[] = {{"connect_timeout_ms", "60000"}, {"request_timeout_ms", "60000"}, {"ordered", "1"}};
+    client = hovercraft_connect_with(arguments[1], ordered, 3, NULL, 0);
+    assert(client);
+    uint64_t indexes[3] = {0};
+    assert(hovercraft_submit(client, HOVERCRAFT_WRITE, "add 1", 5, 0) == HOVERCRAFT_TAKEN);
+    assert(hovercraft_submit(client, HOVERCRAFT_READ, "read", 4, 1) == HOVERCRAFT_TAKEN);
+    assert(hovercraft_submit(client, HOVERCRAFT_WRITE, "add 1", 5, 2) == HOVERCRAFT_TAKEN);
+    for (int left = 3; left > 0; left--) {
+        hovercraft_outcome outcome;
+        assert(hovercraft_poll(client, 60000, &outcome, 1) == 1 && outcome.end == HOVERCRAFT_DONE);
+        assert(outcome.tag != 2 || indexes[1] != 0);
+        indexes[outcome.tag] = outcome.index;
+    }
+    assert(indexes[0] < indexes[1] && indexes[1] < indexes[2]);
     hovercraft_close(client);
     puts(hovercraft_version());
     return 0;

@@ -12,7 +12,8 @@ A call that does not succeed raises one of these exceptions:
 - `Unknown`: it may have been executed, or may still be. The subclass `ReplyLost` means that it was executed.
 - `Failed`: it was executed, and the service reported a failure.
 
-Concurrent calls may be executed in any order. After `fork`, a client opens a new session in the child.
+Concurrent calls may be executed in any order, unless the client was created with `ordered=True`.
+After `fork`, a client opens a new session in the child.
 """
 
 from __future__ import annotations
@@ -101,6 +102,7 @@ class _Session:
         group: int,
         connect_timeout: float,
         request_timeout: float,
+        ordered: bool,
     ) -> None:
         self.client: int | None = None
         self.pid = os.getpid()
@@ -109,9 +111,16 @@ class _Session:
         milliseconds = (max(1, round(1000 * seconds)) for seconds in (connect_timeout, request_timeout))
         options = _library.Options(group, *milliseconds, 0)
         why = ctypes.create_string_buffer(1024)
-        self.client = self.library.hovercraft_connect(
-            os.fsencode(config), ctypes.byref(options), why, len(why)
-        )
+        path = os.fsencode(config)
+        if not ordered:
+            self.client = self.library.hovercraft_connect(path, ctypes.byref(options), why, len(why))
+        elif hasattr(self.library, "hovercraft_connect_with"):
+            named = [(name.encode(), b"%d" % getattr(options, name)) for name, *_ in options._fields_]
+            named.append((b"ordered", b"1"))
+            array = (_library.Option * len(named))(*(_library.Option(*one) for one in named))
+            self.client = self.library.hovercraft_connect_with(path, array, len(named), why, len(why))
+        else:
+            raise ConnectError("ordered sessions need a libhovercraft_c later than 0.2.0")
         if not self.client:
             raise ConnectError(why.value.decode(errors="replace"))
 
@@ -137,7 +146,12 @@ class _Session:
 
 
 class _Connecting:
-    """The constructor of both clients. Timeouts are in seconds, and `group` is an index from 0."""
+    """The constructor of both clients. Timeouts are in seconds, and `group` is an index from 0.
+
+    With `ordered`, requests take effect in the order in which they were submitted. A request that raises `Unknown` is
+    executed before its successor, or never. A read sees all earlier writes of the client and no later one. Stale reads
+    are outside this order. Connecting raises `ConnectError` if the cluster still needs `hovercraft-ctl upgrade`.
+    """
 
     def __init__(
         self,
@@ -146,8 +160,9 @@ class _Connecting:
         group: int = 0,
         connect_timeout: float = 5.0,
         request_timeout: float = 5.0,
+        ordered: bool = False,
     ) -> None:
-        self._arguments = (config, group, connect_timeout, request_timeout)
+        self._arguments = (config, group, connect_timeout, request_timeout, ordered)
         self._begin()
 
     def _begin(self) -> None:
@@ -252,7 +267,8 @@ class _Call:
 class AsyncClient(_Connecting):
     """An asyncio client for thousands of concurrent calls in one session.
 
-    Use it only in the event loop in which it was entered.
+    Use it only in the event loop in which it was entered. A call is submitted when its coroutine starts to run. Tasks
+    start in the order of `asyncio.create_task`, or of the arguments of `asyncio.gather`.
     """
 
     def _begin(self) -> None:

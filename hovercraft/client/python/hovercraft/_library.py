@@ -15,6 +15,10 @@ class Options(ctypes.Structure):
     ]
 
 
+class Option(ctypes.Structure):
+    _fields_ = [("name", c_char_p), ("value", c_char_p)]
+
+
 class Outcome(ctypes.Structure):
     _fields_ = [
         ("tag", c_uint64),
@@ -50,6 +54,8 @@ def load() -> ctypes.CDLL:
     if hasattr(library, "hovercraft_read_stale"):
         functions["read_stale"] = (c_int, [c_void_p, c_char_p, c_size_t, POINTER(Outcome)])
         functions["submit_stale_read"] = (c_int, [c_void_p, c_char_p, c_size_t, c_uint64])
+    if hasattr(library, "hovercraft_connect_with"):
+        functions["connect_with"] = (c_void_p, [c_char_p, POINTER(Option), c_size_t, c_char_p, c_size_t])
     for name, (result, arguments) in functions.items():
         function = getattr(library, f"hovercraft_{name}")
         function.restype, function.argtypes = result, arguments

@@ -139,6 +139,15 @@ class Asynchronous(unittest.IsolatedAsyncioTestCase):
         with self.assertRaisesRegex(hovercraft.NotExecuted, "closed"):
             await client.write(b"add 1")
 
+    async def test_an_ordered_read_sees_the_earlier_writes_and_no_later_one(self) -> None:
+        async with hovercraft.AsyncClient(CONFIG, connect_timeout=30, request_timeout=30, ordered=True) as client:
+            before = int((await client.read(b"read")).body)
+            calls = [client.read(b"read") if place % 2 else client.write(b"add 1") for place in range(400)]
+            sums = [int(answer.body) - before for answer in await asyncio.gather(*calls)]
+            self.assertEqual(sums, [place // 2 + 1 for place in range(400)])
+        with self.assertRaisesRegex(hovercraft.ConnectError, "no group at index 7"):
+            hovercraft.Client(CONFIG, group=7, ordered=True)
+
     async def test_any_bytes_are_taken_and_other_types_reach_the_caller(self) -> None:
         async with hovercraft.AsyncClient(CONFIG, connect_timeout=30, request_timeout=30) as client:
             with self.assertRaisesRegex(TypeError, "not str"):

@@ -1,16 +1,150 @@
-//! Waiting for the first session.
+//! Connecting, and waiting for the first session.
 
+use core::net::SocketAddr;
 use core::time::Duration;
 
 use dataplane::backend::Queue;
-use hovercraft_config::{Group, Mode};
+use dataplane::udp::Udp;
+use hovercraft_config::{Cluster, Group, Mode};
 
 use super::Client;
+use super::fork::Reopen;
 use crate::error::ConnectError;
+use crate::options::{Options, SessionOptions};
+use crate::setup::{first_member, group, open_socket};
+
+impl Client {
+    /// Binds a socket and, in the replicated modes, opens a session.
+    ///
+    /// # Errors
+    ///
+    /// [`ConnectError`]. Without a session, success does not prove that a server is reachable.
+    pub fn connect(cluster: &Cluster, options: &Options) -> Result<Self, ConnectError> {
+        Self::connect_with(cluster, options, SessionOptions::default())
+    }
+
+    /// Like [`Self::connect`], for a session with these properties.
+    ///
+    /// ```no_run
+    /// # fn example(cluster: hovercraft_config::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// use hovercraft_client::{Client, Kind, Options, SessionOptions};
+    ///
+    /// let mut client = Client::connect_with(&cluster, &Options::default(), SessionOptions::ORDERED)?;
+    /// client.submit(Kind::Write, b"place order 7", 1)?;
+    /// client.submit(Kind::Write, b"cancel order 7", 2)?; // never executed before the order
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ConnectError`]. The client never falls back to a session without these properties.
+    pub fn connect_with(
+        cluster: &Cluster,
+        options: &Options,
+        session: SessionOptions,
+    ) -> Result<Self, ConnectError> {
+        let mut client = Self::bind(cluster, options, session)?;
+        client.open_session(options.connect_timeout, group(cluster, options)?, &|| false)?;
+        Ok(client)
+    }
+
+    /// Like [`Self::connect`], but opens the session only when a request needs it.
+    ///
+    /// [Stale reads](Self::read_stale) need no session, so they work even if the cluster has no majority. Until the
+    /// session is open, [`Self::call`] waits for it and [`Self::submit`] returns
+    /// [`SubmitError::Full`](crate::SubmitError::Full).
+    ///
+    /// # Errors
+    ///
+    /// [`ConnectError`]. Success does not prove that a server is reachable.
+    pub fn connect_lazily(cluster: &Cluster, options: &Options) -> Result<Self, ConnectError> {
+        Self::bind(cluster, options, SessionOptions::default())
+    }
+
+    fn bind(
+        cluster: &Cluster,
+        options: &Options,
+        session: SessionOptions,
+    ) -> Result<Self, ConnectError> {
+        let queue = Self::socket(cluster, options)?;
+        let address = queue.own();
+        let mut client = Self::new(queue, address, cluster, options, session)?;
+        let open = |group: &Group, options: &Options| {
+            open_socket(group, options)
+                .map(|socket| (socket.own(), socket))
+                .map(|(own, socket)| (socket, own))
+        };
+        client.reopen = Some(Box::new(Reopen {
+            open,
+            group: group(cluster, options)?.clone(),
+            options: *options,
+        }));
+        Ok(client)
+    }
+
+    /// Opens the socket that [`Self::connect`] would use.
+    ///
+    /// # Errors
+    ///
+    /// [`ConnectError`]
+    pub fn socket(cluster: &Cluster, options: &Options) -> Result<Udp, ConnectError> {
+        open_socket(group(cluster, options)?, options)
+    }
+}
 
 impl<Q: Queue> Client<Q> {
+    /// Connects through a queue that sends from and receives at `address`. Opens a session in the replicated modes. The
+    /// socket and clock options are ignored, because the queue has its own.
+    ///
+    /// # Errors
+    ///
+    /// [`ConnectError`]. Without a session, success does not prove that a server is reachable.
+    pub fn on(
+        queue: Q,
+        address: SocketAddr,
+        cluster: &Cluster,
+        options: &Options,
+    ) -> Result<Self, ConnectError> {
+        Self::on_unless(queue, address, cluster, options, &|| false)
+    }
+
+    /// Like [`Self::on`], for a session with these properties.
+    ///
+    /// # Errors
+    ///
+    /// As [`Client::connect_with`].
+    pub fn on_with(
+        queue: Q,
+        address: SocketAddr,
+        cluster: &Cluster,
+        options: &Options,
+        session: SessionOptions,
+    ) -> Result<Self, ConnectError> {
+        let mut client = Self::new(queue, address, cluster, options, session)?;
+        client.open_session(options.connect_timeout, group(cluster, options)?, &|| false)?;
+        Ok(client)
+    }
+
+    /// Like [`Self::on`], but gives up with [`ConnectError::NoAnswer`] as soon as `stopped` returns true.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::on`].
+    pub fn on_unless(
+        queue: Q,
+        address: SocketAddr,
+        cluster: &Cluster,
+        options: &Options,
+        stopped: &dyn Fn() -> bool,
+    ) -> Result<Self, ConnectError> {
+        let mut client = Self::new(queue, address, cluster, options, SessionOptions::default())?;
+        client.open_session(options.connect_timeout, group(cluster, options)?, stopped)?;
+        Ok(client)
+    }
+
     /// Returns at once for a client without sessions.
-    pub(super) fn open_session(
+    fn open_session(
         &mut self,
         timeout: Duration,
         group: &Group,
@@ -23,6 +157,9 @@ impl<Q: Queue> Client<Q> {
         let until = self.queue.now() + timeout;
         self.turn();
         while self.session == 0 {
+            if self.needs_upgrade() {
+                return Err(ConnectError::not_upgraded(first_member(group)));
+            }
             let left = until.saturating_sub(self.queue.now());
             if left.is_zero() || stopped() {
                 return Err(match self.endpoint.opening_refusal() {
