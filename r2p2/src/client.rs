@@ -404,7 +404,11 @@ impl Client {
         }
         let event = event(open.tag, open.number);
         if let Some(order) = self.order.as_mut().filter(|_| open.stale_attempt.is_none()) {
-            order.ended(&open, matches!(event, Event::Answered { .. }), &mut self.pool);
+            let was_executed = matches!(
+                event,
+                Event::Answered { .. } | Event::Refused { reason: Reason::NotKept, .. }
+            );
+            order.ended(&open, was_executed, &mut self.pool);
         }
         self.pool.give_back(open.body);
         if open.closes {

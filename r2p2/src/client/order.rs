@@ -84,7 +84,7 @@ impl Order {
     }
 
     /// Notes the end of a request of the session.
-    pub(super) fn ended(&mut self, open: &Open, is_answered: bool, pool: &mut Pool) {
+    pub(super) fn ended(&mut self, open: &Open, was_executed: bool, pool: &mut Pool) {
         let read = self.place_of_read(open.number).and_then(|at| self.reads.remove(at));
         if let Some((_, reply)) = read.and_then(|read| read.reply) {
             pool.give_back(reply.body);
@@ -92,7 +92,7 @@ impl Order {
         if !open.policy.is_replicated() {
             return;
         }
-        if is_answered {
+        if was_executed {
             self.answered = self.answered.max(open.number);
             return;
         }
@@ -208,9 +208,12 @@ impl Client {
         let (Some(order), open) = (&mut self.order, self.requests.get_mut(place)) else { return };
         if open.tries > 1 {
             order.repaired_at = order.repaired_at.max(open.sent_at);
-        } else {
-            open.sent_at = open.sent_at.max(order.repaired_at).max(retried_at.unwrap_or_default());
+            return;
         }
+        // A reply that comes sooner than a round trip after a retry has not waited for it.
+        let has_waited_for = |&retry: &Instant| retry + self.loss.rtt.least() <= self.now;
+        let retries = retried_at.into_iter().chain([order.repaired_at]);
+        open.sent_at = retries.filter(has_waited_for).fold(open.sent_at, Instant::max);
     }
 
     /// Ends the oldest reads that have their replies (O3). Call it after any request may have ended.
