@@ -18,8 +18,8 @@
 //!   `limits.plain_window` (2 s in total by default), so that leases do not all expire at once.
 //! - It stops while all nodes are down. A lease therefore lasts at least its nominal duration, and sometimes longer.
 //!   Never use another clock to decide that a lease has expired.
-//! - A service sees it only when a request arrives. There are no timers, and no callbacks beyond the methods of
-//!   [`Service`]. Do timed work in the first request after it is due, or have a client send a request at that time.
+//! - A [`Service`] sees it only when a request arrives. For timers, implement `Machine` of the crate
+//!   `hovercraft-machine` instead.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -27,6 +27,10 @@ use core::hash::Hasher;
 
 use siphasher::sip::SipHasher13;
 use thiserror::Error;
+
+pub mod events;
+
+use events::{Event, MachineInfo};
 
 /// A request's position in the log, and the only clock that a service may read.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -139,6 +143,61 @@ pub trait Service {
     /// Batch boundaries differ between nodes, and some requests arrive outside any batch. No result may depend on
     /// either. A panic in this method terminates the node.
     fn begin_batch(&mut self, _batch: &mut dyn Iterator<Item = Upcoming<'_>>) {}
+
+    /// Reports the service's own metrics, which the node adds to `/metrics`. It must report the same names every time,
+    /// also for the empty state. It runs on the service's thread, so it must be quick.
+    fn export_metrics(&self, _report: &mut dyn FnMut(Metric)) {}
+
+    /// The versions and timers of a state machine, or `None` for an ordinary service. Only the `Runtime` of the crate
+    /// `hovercraft-machine` implements this. A wrapper of another service must pass the call on.
+    #[inline(always)]
+    fn machine_info(&self) -> Option<&dyn MachineInfo> {
+        None
+    }
+
+    /// Handles an input that is not a request. It is implemented and passed on like [`Self::machine_info`].
+    ///
+    /// # Panics
+    ///
+    /// By default, at [`Event::Configure`]. The cluster then runs a state machine, and this program would diverge.
+    fn handle_event(&mut self, context: &Context, event: Event<'_>) {
+        assert!(
+            !matches!(event, Event::Configure { .. }),
+            "log entry {} sets the service's version or settings, but this program's service has neither. Start the \
+             program that the other members run",
+            context.index
+        );
+    }
+}
+
+/// A value that a service exports. See [`Service::export_metrics`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Metric {
+    /// Lowercase letters, digits and underscores. The node puts `hovercraft_service_` before it, and `_total` after the
+    /// name of a counter.
+    pub name: &'static str,
+    /// A description in one line.
+    pub help: &'static str,
+    /// Whether the value only rises.
+    pub is_counter: bool,
+    /// The current value.
+    pub value: f64,
+}
+
+impl Metric {
+    /// A value that rises and falls.
+    #[must_use]
+    pub fn gauge(name: &'static str, help: &'static str, value: f64) -> Self {
+        Self { name, help, is_counter: false, value }
+    }
+
+    /// A total that only rises.
+    #[must_use]
+    #[expect(clippy::cast_precision_loss, reason = "Prometheus stores all values as floats")]
+    pub fn counter(name: &'static str, help: &'static str, value: u64) -> Self {
+        Self { name, help, is_counter: true, value: value as f64 }
+    }
 }
 
 /// A reader of a service's state that is independent of the running service.

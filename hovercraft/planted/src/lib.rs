@@ -181,6 +181,14 @@ pub enum Bug {
     WritePassesRead,
     /// A client of an ordered session accepts the reply to a read that was executed before an earlier read.
     ReadPassesRead,
+    /// The replier of a read fires the timers that are due.
+    ReadFiresTimers,
+    /// A snapshot omits the pending timers.
+    SnapshotWithoutTimers,
+    /// Cancelling a timer has no effect.
+    CancelledTimerFires,
+    /// The leader raises the service's version although a member lacks it.
+    VersionRaisedEarly,
 }
 
 impl Bug {

@@ -1,0 +1,101 @@
+//! What a machine can see and do during a call.
+
+use core::cell::Cell;
+
+use r2p2::service::Context;
+use r2p2::service::events::Caller;
+use thiserror::Error;
+
+use crate::timers::Timers;
+
+/// The default limit on pending timers. Each takes about 100 bytes.
+pub const TIMERS_MAX: u32 = 1 << 22;
+
+/// A machine's environment: the log position, the version and settings, the caller and the timers.
+#[derive(Clone, Debug)]
+pub struct Env<S = ()> {
+    pub(crate) context: Cell<Context>,
+    pub(crate) caller: Cell<Option<Caller>>,
+    pub(crate) version: u16,
+    pub(crate) settings: S,
+    pub(crate) timers: Timers,
+}
+
+/// The limit on pending timers is reached. Every node gets this error at the same call.
+#[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
+#[error("too many timers")]
+#[non_exhaustive]
+pub struct TooManyTimers;
+
+impl<S: Default> Env<S> {
+    pub(crate) fn new() -> Self {
+        let (context, caller, settings) = Default::default();
+        Self { context, caller, version: 0, settings, timers: Timers::new(TIMERS_MAX) }
+    }
+}
+
+impl<S> Env<S> {
+    /// The log index of the current entry. For a stale read, it is that of the last applied entry.
+    #[must_use]
+    pub fn index(&self) -> u64 {
+        self.context.get().index
+    }
+
+    /// The [log time](r2p2::service#log-time) of the current entry, in microseconds.
+    #[must_use]
+    pub fn log_time_us(&self) -> u64 {
+        self.context.get().log_time_us
+    }
+
+    /// The version in force at this index.
+    #[must_use]
+    pub fn version(&self) -> u16 {
+        self.version
+    }
+
+    /// The settings in force at this index.
+    #[must_use]
+    pub fn settings(&self) -> &S {
+        &self.settings
+    }
+
+    /// The client whose request is being executed. It is `None` in the other callbacks, for an operator's query, and
+    /// before [`Machine::TRACKS_CLIENTS_FROM`](crate::Machine::TRACKS_CLIENTS_FROM).
+    #[must_use]
+    pub fn caller(&self) -> Option<Caller> {
+        self.caller.get()
+    }
+
+    /// Sets a timer for the log time `due_us`, or moves the pending timer with this ID.
+    ///
+    /// The timer fires once, on every node at the same index, and never early. It fires before any write with a log
+    /// time at or after `due_us`. Timers fire in the order of their times, and then of their setting. A timer that is
+    /// already due fires at the next log entry.
+    ///
+    /// # Errors
+    ///
+    /// [`TooManyTimers`] at the limit, and always in version 0. Moving a timer never fails.
+    pub fn set_timer(&mut self, id: u64, due_us: u64) -> Result<(), TooManyTimers> {
+        let is_set = self.version > 0 && self.timers.set(id, due_us);
+        if is_set { Ok(()) } else { Err(TooManyTimers) }
+    }
+
+    /// Cancels a timer, which then never fires. Returns whether it was pending.
+    pub fn cancel_timer(&mut self, id: u64) -> bool {
+        self.timers.cancel(id)
+    }
+
+    /// The time of the pending timer with this ID.
+    #[must_use]
+    pub fn timer(&self, id: u64) -> Option<u64> {
+        self.timers.due_us(id)
+    }
+
+    /// Replaces the limit [`TIMERS_MAX`], for example from the settings in `on_configure`. The limit is replicated
+    /// state. Pending timers are kept. In version 0 the call has no effect.
+    pub fn set_timers_max(&mut self, max: u32) {
+        if self.version > 0 {
+            self.timers.max = max;
+        }
+    }
+}

@@ -1,0 +1,369 @@
+//! Tests a service for determinism, without a network or a clock.
+//!
+//! A [`Harness`] runs three replicas of a [`Service`] or [`Runtime`](crate::Runtime) on one log. After each entry it
+//! compares their replies and their snapshots, and reports the first entry at which they differ. The replicas take
+//! different paths to the same state:
+//!
+//! | replica | path | finds |
+//! |---|---|---|
+//! | 1 | It executes the writes, and is never restored. | |
+//! | 2 | It also executes the reads. | clocks, randomness, the order of a `HashMap`, and reads that change state |
+//! | 3 | It executes reads, and is replaced at random points by a new instance. That restores a snapshot which replica 1 took some entries earlier, and replays them. | state that a snapshot omits, and snapshots that later writes change |
+//!
+//! Each comparison reads the whole state, so keep the state small.
+
+use core::time::Duration;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use r2p2::request_id::ClientAddress;
+use r2p2::service::events::{Caller, Event};
+use r2p2::service::{Context, Outcome, Reply, Service, Snapshot, state_hash};
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
+use thiserror::Error;
+
+const CLUSTER: u64 = 1;
+
+/// The default of `limits.reply_max`.
+const REPLY_MAX: usize = 1 << 20;
+
+/// The mean number of entries until a snapshot is taken, and then until it is restored.
+const SNAPSHOT_EVERY: u32 = 3;
+
+/// The log time between two entries, in microseconds.
+const STEP_US: u64 = 1;
+
+type Make = Box<dyn Fn() -> Box<dyn Service>>;
+
+/// Three replicas of a service. See the [module](self).
+pub struct Harness {
+    replicas: [Box<dyn Service>; 3],
+    /// Creates an instance of replica 3.
+    make: Make,
+    /// A snapshot of replica 1, and the entries since.
+    held: Option<(Box<dyn Snapshot>, Vec<Entry>)>,
+    context: Context,
+    random: Xoshiro256PlusPlus,
+}
+
+/// A client's session.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Session(Caller);
+
+/// The reply on which the replicas agree.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Answer {
+    /// The bytes of the reply.
+    pub body: Vec<u8>,
+    /// `None` if the client would get a refusal: the service panicked, rejected a read, or exceeded the reply limit.
+    pub outcome: Option<Outcome>,
+}
+
+/// The first log entry at which the service misbehaved.
+#[derive(Clone, Eq, Error, PartialEq)]
+#[error("log entry {index}, {entry}: {problem}")]
+#[non_exhaustive]
+pub struct Failure {
+    /// The entry's index.
+    pub index: u64,
+    /// A description of the entry.
+    pub entry: String,
+    /// What went wrong, with its usual cause.
+    pub problem: String,
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    context: Context,
+    input: Input,
+}
+
+#[derive(Clone, Debug)]
+enum Input {
+    Write(Caller, Vec<u8>),
+    Read(Caller, Vec<u8>),
+    Configure(u16, String),
+    Event(Event<'static>),
+}
+
+impl Answer {
+    /// Whether the outcome is anything but [`Outcome::Done`].
+    #[must_use]
+    pub fn is_failed(&self) -> bool {
+        self.outcome != Some(Outcome::Done)
+    }
+}
+
+impl Session {
+    /// The client as the service sees it.
+    #[must_use]
+    pub fn caller(self) -> Caller {
+        self.0
+    }
+}
+
+impl Harness {
+    /// Creates the replicas. `seed` chooses the points at which snapshots are taken and restored.
+    pub fn new<S: Service + 'static>(make: impl Fn() -> S + 'static, seed: u64) -> Self {
+        Self::of(Box::new(make()), Box::new(move || Box::new(make())), seed)
+    }
+
+    /// Like [`Self::new`], for a rolling upgrade. Replica 1 runs the `old` release, and the others run the `new` one.
+    pub fn with_releases<S: Service + 'static>(
+        old: impl Service + 'static,
+        new: impl Fn() -> S + 'static,
+        seed: u64,
+    ) -> Self {
+        Self::of(Box::new(old), Box::new(move || Box::new(new())), seed)
+    }
+
+    fn of(first: Box<dyn Service>, make: Make, seed: u64) -> Self {
+        let (replicas, random) = ([first, make(), make()], Xoshiro256PlusPlus::seed_from_u64(seed));
+        Self { replicas, make, held: None, context: Context::default(), random }
+    }
+
+    /// The log time of the last entry, in microseconds. Each entry takes one.
+    #[must_use]
+    pub fn log_time_us(&self) -> u64 {
+        self.context.log_time_us
+    }
+
+    /// Sets a machine's version and settings. A machine without version 0 needs this before any request.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`], also if the machine rejects the settings.
+    pub fn configure(&mut self, version: u16, settings: &str) -> Result<(), Failure> {
+        let entry = self.next_entry(Input::Configure(version, settings.to_owned()));
+        if let Some(machine) = self.replicas[0].machine_info() {
+            let checked = machine.check_settings(version, settings);
+            checked
+                .map_err(|reason| entry.failure(format!("the settings are invalid: {reason}")))?;
+        }
+        self.apply(entry).map(drop)
+    }
+
+    /// Opens a session.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`].
+    pub fn open_session(&mut self) -> Result<Session, Failure> {
+        let client = ClientAddress::from(core::net::SocketAddr::from(([192, 0, 2, 1], 4_000)));
+        self.open_session_from(client)
+    }
+
+    /// Opens a session for this address. Add a key to it with [`ClientAddress::with_key`].
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`].
+    pub fn open_session_from(&mut self, client: ClientAddress) -> Result<Session, Failure> {
+        let caller = Caller::new(self.context.index + 1, client);
+        self.event(Event::Opened { cluster: CLUSTER, caller }).map(|()| Session(caller))
+    }
+
+    /// Closes a session, as its client would.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`].
+    pub fn close_session(&mut self, session: Session) -> Result<(), Failure> {
+        self.event(Event::Closed { session: session.0.session().unwrap_or_default() })
+    }
+
+    /// Ends a session whose client has gone. Sessions do not expire by themselves here.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`].
+    pub fn expire_session(&mut self, session: Session) -> Result<(), Failure> {
+        self.event(Event::Expired { session: session.0.session().unwrap_or_default() })
+    }
+
+    /// Executes a write.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`].
+    pub fn write(&mut self, session: Session, request: &[u8]) -> Result<Answer, Failure> {
+        let entry = self.next_entry(Input::Write(session.0, request.to_vec()));
+        self.apply(entry)
+    }
+
+    /// Executes a read.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`].
+    pub fn read(&mut self, session: Session, request: &[u8]) -> Result<Answer, Failure> {
+        let entry = self.next_entry(Input::Read(session.0, request.to_vec()));
+        self.apply(entry)
+    }
+
+    /// Lets log time pass. Each timer fires when it is due.
+    ///
+    /// # Errors
+    ///
+    /// [`Failure`].
+    pub fn advance(&mut self, time: Duration) -> Result<(), Failure> {
+        let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let end_us = self.log_time_us().saturating_add(time_us);
+        while self.log_time_us() < end_us
+            && let Some(machine) = self.replicas[0].machine_info()
+            && let Some(due_us) = machine.status().next_timer_us.filter(|&due_us| due_us <= end_us)
+        {
+            self.context.log_time_us = self.log_time_us().max(due_us.saturating_sub(STEP_US));
+            self.event(Event::Tick { cluster: CLUSTER })?;
+        }
+        self.context.log_time_us = end_us;
+        Ok(())
+    }
+
+    fn event(&mut self, event: Event<'static>) -> Result<(), Failure> {
+        let entry = self.next_entry(Input::Event(event));
+        self.apply(entry).map(drop)
+    }
+
+    fn next_entry(&mut self, input: Input) -> Entry {
+        self.context.index += 1;
+        self.context.log_time_us = self.context.log_time_us.saturating_add(STEP_US);
+        Entry { context: self.context, input }
+    }
+
+    fn apply(&mut self, entry: Entry) -> Result<Answer, Failure> {
+        let is_read = matches!(entry.input, Input::Read(..));
+        let [first, second, third] = &mut self.replicas;
+        let answer = entry.run(&mut **second)?;
+        let first_answer = if is_read { answer.clone() } else { entry.run(&mut **first)? };
+        let state = state_hash(&**first);
+        let cause = if is_read { "The read changes the state" } else { NOT_DETERMINISTIC };
+        entry.compare((&first_answer, state), (&answer, state_hash(&**second)), cause)?;
+        let third_answer = entry.run(&mut **third)?;
+        entry.compare((&answer, state), (&third_answer, state_hash(&**third)), NOT_RESTORED)?;
+        if let Some((_, entries)) = self.held.as_mut().filter(|_| !is_read) {
+            entries.push(entry.clone());
+        }
+        if self.random.random_ratio(1, SNAPSHOT_EVERY) {
+            self.take_or_restore(&entry, state)?;
+        }
+        Ok(answer)
+    }
+
+    /// Takes a snapshot of replica 1, or replaces replica 3 with the one that was taken. `state` is their hash.
+    fn take_or_restore(&mut self, last: &Entry, state: u64) -> Result<(), Failure> {
+        let Some((mut snapshot, entries)) = self.held.take() else {
+            self.held = Some((self.replicas[0].snapshot(), Vec::new()));
+            return Ok(());
+        };
+        let mut restored = (self.make)();
+        if let Err(error) = restored.restore(&mut *snapshot) {
+            let reason = restored.machine_info().and_then(|machine| machine.restore_error());
+            let reason = reason.map_or_else(|| error.to_string(), str::to_owned);
+            return Err(last.failure(format!("a snapshot cannot be restored: {reason}")));
+        }
+        entries.iter().try_for_each(|entry| entry.run(&mut *restored).map(drop))?;
+        if state_hash(&*restored) != state {
+            return Err(last.failure(format!(
+                "a replica that restored a snapshot and replayed {} entries has another state. Either the snapshot or \
+                 `restore` omits state, or later writes change a snapshot that is not yet read",
+                entries.len()
+            )));
+        }
+        self.replicas[2] = restored;
+        Ok(())
+    }
+}
+
+const NOT_DETERMINISTIC: &str = "The service is not deterministic, an earlier read has changed it, or two releases \
+     differ. Look for clocks, random numbers and iteration over a HashMap";
+const NOT_RESTORED: &str =
+    "Only the replica that was restored differs, so the snapshot or `restore` probably omits state";
+
+impl Entry {
+    /// Applies the entry to one replica, as a node does.
+    fn run(&self, service: &mut dyn Service) -> Result<Answer, Failure> {
+        let (context, mut body) = (&self.context, Vec::new());
+        let mut reply = Reply::new(&mut body, REPLY_MAX);
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            let event = match self.input {
+                Input::Write(caller, _) | Input::Read(caller, _) => {
+                    Event::Caller { cluster: CLUSTER, caller }
+                }
+                Input::Configure(version, ref settings) => {
+                    Event::Configure { version, settings: Some(settings) }
+                }
+                Input::Event(event) => event,
+            };
+            service.handle_event(context, event);
+            match &self.input {
+                Input::Write(_, request) => Some(service.execute(context, request, &mut reply)),
+                Input::Read(_, request) => service.query(context, request, &mut reply).ok(),
+                Input::Configure(..) | Input::Event(_) => None,
+            }
+        }));
+        let survives = match self.input {
+            _ if result.is_ok() => true,
+            Input::Read(..) => true,
+            Input::Write(..) => service.undo_panicked(),
+            Input::Configure(..) | Input::Event(_) => false,
+        };
+        if !survives {
+            return Err(self.failure("the service panicked, and a node would stop".to_owned()));
+        }
+        let outcome = result.ok().flatten().filter(|_| !reply.overflowed());
+        Ok(outcome.map_or_else(Answer::default, |_| Answer { body, outcome }))
+    }
+
+    /// Compares the replies and state hashes of two replicas.
+    fn compare(
+        &self,
+        one: (&Answer, u64),
+        other: (&Answer, u64),
+        cause: &str,
+    ) -> Result<(), Failure> {
+        let describe = |answer: &Answer| format!("{:?} {}", answer.outcome, quote(&answer.body));
+        if one.0 != other.0 {
+            let (one, other) = (describe(one.0), describe(other.0));
+            return Err(self.failure(format!("the replies differ: {one} and {other}. {cause}")));
+        }
+        if one.1 != other.1 {
+            return Err(self.failure(format!("the states differ. {cause}")));
+        }
+        Ok(())
+    }
+
+    fn failure(&self, problem: String) -> Failure {
+        let entry = match &self.input {
+            Input::Write(_, request) => format!("the write {}", quote(request)),
+            Input::Read(_, request) => format!("the read {}", quote(request)),
+            Input::Configure(version, _) => format!("the configuration for version {version}"),
+            Input::Event(Event::Tick { .. }) => {
+                format!("the timers at {} us", self.context.log_time_us)
+            }
+            Input::Event(Event::Opened { .. }) => "the opening of a session".to_owned(),
+            Input::Event(_) => "the end of a session".to_owned(),
+        };
+        Failure { index: self.context.index, entry, problem }
+    }
+}
+
+/// The first 100 bytes, as an escaped string.
+fn quote(bytes: &[u8]) -> String {
+    let (shown, rest) = bytes.split_at(bytes.len().min(100));
+    format!("\"{}\"{}", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
+}
+
+/// A test that returns or unwraps the failure prints its message.
+impl core::fmt::Debug for Failure {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        core::fmt::Display::fmt(self, f)
+    }
+}
+
+impl core::fmt::Debug for Harness {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Harness").field("context", &self.context).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,126 @@
+//! The traits that a state machine implements.
+
+use core::ops::RangeInclusive;
+
+use r2p2::service::events::Caller;
+use r2p2::service::{ChangesState, Metric, Outcome, Reply, RestoreError, Snapshot};
+
+use crate::Env;
+
+/// A deterministic state machine that handles requests, timers and session events.
+///
+/// Every method that takes `&mut self` runs on every node, at the same log index and in the same order. The rules of
+/// [`r2p2::service`] apply to all of them. Timers that are due fire before any other call at an index.
+pub trait Machine {
+    /// The parsed form of `settings` in cluster.ron. Use `()` for a machine without settings.
+    type Settings: Settings;
+
+    /// The versions that this program can run and restore.
+    ///
+    /// A new cluster starts with the highest version that all members support, and `hovercraft-ctl upgrade` raises it.
+    /// For each version, all releases of the program must produce the same replies, state and snapshot bytes.
+    ///
+    /// Version 0 is the behavior of an earlier program that implemented [`Service`](r2p2::service::Service). It has no
+    /// timers, callers or settings, and its snapshots are those of that service.
+    const VERSIONS: RangeInclusive<u16> = 1..=1;
+
+    /// The first version that gets [`Env::caller`] and session events. With `None` the machine gets neither, and its
+    /// requests take the node's fast path.
+    const TRACKS_CLIENTS_FROM: Option<u16> = Some(1);
+
+    /// Executes a request that may change state, and writes its reply.
+    fn execute(
+        &mut self,
+        env: &mut Env<Self::Settings>,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Outcome;
+
+    /// Executes a read-only request on one node, and writes its reply.
+    ///
+    /// A read fires no timers. It can therefore see a state in which a timer is due and has not fired yet. Compare the
+    /// deadline with [`Env::log_time_us`] if that matters.
+    ///
+    /// # Errors
+    ///
+    /// [`ChangesState`] if the request is not read-only.
+    fn query(
+        &self,
+        _env: &Env<Self::Settings>,
+        _request: &[u8],
+        _reply: &mut Reply<'_>,
+    ) -> Result<Outcome, ChangesState> {
+        Err(ChangesState)
+    }
+
+    /// The timer with this ID is due. See [`Env::set_timer`].
+    fn on_timer(&mut self, _env: &mut Env<Self::Settings>, _id: u64) {}
+
+    /// A session has opened. This is called once, before the session's first write.
+    fn on_session_open(&mut self, _env: &mut Env<Self::Settings>, _caller: Caller) {}
+
+    /// A session has ended. This is called once, after the session's last request.
+    fn on_session_close(
+        &mut self,
+        _env: &mut Env<Self::Settings>,
+        _caller: Caller,
+        _reason: CloseReason,
+    ) {
+    }
+
+    /// The version or the settings have changed, or were set for the first time. Migrate the state here if
+    /// [`Env::version`] is above `previous_version`.
+    fn on_configure(&mut self, _env: &mut Env<Self::Settings>, _previous_version: u16) {}
+
+    /// Captures the state in the format of `version`, like [`Service::snapshot`](r2p2::service::Service::snapshot).
+    /// The runtime adds the version, the settings, the timers and the sessions.
+    fn snapshot(&self, version: u16) -> Box<dyn Snapshot>;
+
+    /// Replaces the state with that of a snapshot which was taken under `version`.
+    ///
+    /// # Errors
+    ///
+    /// [`RestoreError`] if the bytes are not such a snapshot.
+    fn restore(&mut self, version: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError>;
+
+    /// Called after a panic in a method that takes `&mut self`. Returns whether the state is consistent, after rolling
+    /// back whatever is necessary. The result must be the same on every node.
+    ///
+    /// The runtime has taken back the call's changes to timers. With `true` the request counts as failed, or the timer
+    /// or event as handled. With `false` the service stops on all nodes.
+    fn undo_panicked(&mut self) -> bool {
+        false
+    }
+
+    /// Reports metrics, like [`Service::export_metrics`](r2p2::service::Service::export_metrics).
+    fn export_metrics(&self, _report: &mut dyn FnMut(Metric)) {}
+}
+
+/// A machine's settings. The log carries their text, so every node applies an entry under the same settings.
+pub trait Settings: Default {
+    /// Parses the text under this version. The result may depend on nothing else. The text is empty if cluster.ron has
+    /// no `settings`.
+    ///
+    /// # Errors
+    ///
+    /// A message for the operator.
+    fn parse(version: u16, text: &str) -> Result<Self, String>;
+}
+
+impl Settings for () {
+    fn parse(_version: u16, text: &str) -> Result<Self, String> {
+        if text.trim().is_empty() { Ok(()) } else { Err("this service has no settings".to_owned()) }
+    }
+}
+
+/// Why a session has ended.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[non_exhaustive]
+pub enum CloseReason {
+    /// The client closed it.
+    Client,
+    /// It had no request for `limits.session_expiry`.
+    Expired,
+    /// It belonged to the cluster from whose backup this one was bootstrapped.
+    Restored,
+}

@@ -1,0 +1,391 @@
+//! Runs a [`Machine`] as a [`Service`] (design HC23).
+//!
+//! Invariants:
+//! - R1. The first call at a log index that may change state fires the timers that are due. No later call at that
+//!   index fires any.
+//! - R2. A read, and an event that the version in force does not track, change nothing. Other releases of the program
+//!   may not get that event.
+//! - R3. `sessions` holds exactly the sessions whose opening the machine has seen, and whose end it has not.
+//! - R4. In version 0 there are no timers, sessions or settings.
+
+use core::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+use planted::Bug;
+use r2p2::request_id::ClientAddress;
+use r2p2::service::events::{Caller, Event, MachineInfo, MachineStatus, Support};
+use r2p2::service::{
+    ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot,
+};
+
+use crate::cow_map::CowMap;
+use crate::snapshot::{self, Header};
+use crate::{CloseReason, Env, Machine, Settings};
+
+/// A [`Machine`] with its version, settings, timers and sessions. It implements [`Service`].
+pub struct Runtime<M: Machine> {
+    machine: M,
+    env: Env<M::Settings>,
+    settings: String,
+    sessions: CowMap<ClientAddress>,
+    /// The cluster that `sessions` belong to.
+    cluster: u64,
+    /// The last [`Event::Caller`] and its index, until its request takes it. An operator's query can come in between.
+    next_caller: Cell<Option<(u64, Caller)>>,
+    /// The cluster of that event.
+    callers_cluster: u64,
+    /// The last index at which timers could fire (R1).
+    began: u64,
+    /// Whether the last panic left the machine consistent.
+    has_survived: bool,
+    restore_error: Option<String>,
+    timers_fired: u64,
+    callback_panics: u64,
+    settings_rejected: u64,
+}
+
+impl<M: Machine> Runtime<M> {
+    /// Wraps a machine in its initial state.
+    ///
+    /// # Panics
+    ///
+    /// If [`Machine::VERSIONS`] has no version above 0.
+    #[must_use]
+    pub fn new(machine: M) -> Self {
+        assert!(
+            !M::VERSIONS.is_empty() && *M::VERSIONS.end() > 0,
+            "Machine::VERSIONS must include a version above 0"
+        );
+        Self {
+            machine,
+            env: Env::new(),
+            settings: String::new(),
+            sessions: CowMap::new(),
+            cluster: 0,
+            next_caller: Cell::new(None),
+            callers_cluster: 0,
+            began: 0,
+            has_survived: false,
+            restore_error: None,
+            timers_fired: 0,
+            callback_panics: 0,
+            settings_rejected: 0,
+        }
+    }
+
+    /// Read-only access to the machine.
+    pub fn machine(&self) -> &M {
+        &self.machine
+    }
+
+    fn tracks_clients(&self) -> bool {
+        M::TRACKS_CLIENTS_FROM.is_some_and(|first| self.env.version >= first.max(1))
+    }
+
+    #[inline]
+    fn take_caller(&self, context: &Context) -> Option<Caller> {
+        let (_, caller) = self.next_caller.get().filter(|&(index, _)| index == context.index)?;
+        self.next_caller.set(None);
+        Some(caller)
+    }
+
+    /// Calls the machine. After a panic, it takes back the call's changes to timers and returns the payload.
+    #[inline]
+    fn call<T>(
+        &mut self,
+        call: impl FnOnce(&mut M, &mut Env<M::Settings>) -> T,
+    ) -> std::thread::Result<T> {
+        let (max, machine, env) = (self.env.timers.max, &mut self.machine, &mut self.env);
+        let result = catch_unwind(AssertUnwindSafe(|| call(machine, env)));
+        if result.is_err() {
+            env.timers.roll_back();
+            env.timers.max = max;
+            self.has_survived =
+                catch_unwind(AssertUnwindSafe(|| machine.undo_panicked())).unwrap_or(false);
+        }
+        env.timers.commit();
+        result
+    }
+
+    /// Calls a callback. Only a panic that the machine does not survive reaches the node.
+    fn notify(&mut self, call: impl FnOnce(&mut M, &mut Env<M::Settings>)) {
+        match self.call(call) {
+            Ok(()) => {}
+            Err(_) if self.has_survived => self.callback_panics += 1,
+            Err(panic) => resume_unwind(panic),
+        }
+    }
+
+    /// Stops the service, because this program cannot continue the log.
+    #[cold]
+    fn stop_at(&mut self, context: &Context, version: u16) -> ! {
+        self.has_survived = false;
+        panic!("log entry {} {}", context.index, needs(version, &self.support()));
+    }
+
+    /// R1.
+    #[inline]
+    fn begin(&mut self, context: &Context) {
+        self.env.context.set(*context);
+        let is_first = core::mem::replace(&mut self.began, context.index) != context.index;
+        if is_first && self.env.timers.next_us().is_some_and(|due| due <= context.log_time_us) {
+            self.fire_timers(context.log_time_us);
+        }
+    }
+
+    #[inline(never)]
+    fn fire_timers(&mut self, now_us: u64) {
+        let mut round = self.env.timers.begin_round(now_us);
+        while let Some(id) = self.env.timers.pop(&mut round) {
+            self.timers_fired += 1;
+            self.notify(|machine, env| machine.on_timer(env, id));
+        }
+    }
+
+    /// Ends the sessions of an earlier cluster.
+    #[inline]
+    fn enter_cluster(&mut self, cluster: u64) {
+        if core::mem::replace(&mut self.cluster, cluster) != cluster {
+            for (session, _) in self.sessions.sorted_by(|&(session, _)| session) {
+                self.close(session, CloseReason::Restored);
+            }
+        }
+    }
+
+    /// R3. A session that is older than the tracking of clients opens at its first write.
+    fn open(&mut self, cluster: u64, caller: Caller) {
+        self.enter_cluster(cluster);
+        if let Some(session) = caller.session().filter(|&it| self.sessions.get(it).is_none()) {
+            self.sessions.insert(session, caller.client());
+            self.notify(|machine, env| machine.on_session_open(env, caller));
+        }
+    }
+
+    fn close(&mut self, session: u64, reason: CloseReason) {
+        if let Some(client) = self.sessions.remove(session) {
+            let caller = Caller::new(session, client);
+            self.notify(|machine, env| machine.on_session_close(env, caller, reason));
+        }
+    }
+
+    fn configure(&mut self, context: &Context, version: u16, text: Option<&str>) {
+        let (previous, version) = (self.env.version, version.max(self.env.version));
+        if !M::VERSIONS.contains(&version) {
+            self.stop_at(context, version);
+        }
+        self.begin(context);
+        let text = text.unwrap_or(&self.settings).to_owned();
+        if version == 0 || (version == previous && text == self.settings) {
+            return;
+        }
+        let Ok(settings) = parse(version, &text) else { return self.settings_rejected += 1 };
+        (self.env.version, self.env.settings, self.settings) = (version, settings, text);
+        self.notify(|machine, env| machine.on_configure(env, previous));
+    }
+
+    fn restore_parts(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        let (header, mut rest) = snapshot::read(snapshot)?;
+        let (mut env, offset) = (Env::new(), rest.offset());
+        let mut reject = |reason| {
+            self.restore_error = Some(reason);
+            RestoreError { offset }
+        };
+        // A machine without version 0 is empty until it is configured.
+        let is_empty = header.as_ref().is_some_and(|it| it.version == 0);
+        let Header { version, cluster, settings, sessions, timers } = header.unwrap_or_default();
+        if !M::VERSIONS.contains(&version) && !is_empty {
+            let support = Support::new(M::VERSIONS, false);
+            return Err(reject(format!("the snapshot {}", needs(version, &support))));
+        }
+        if version > 0 {
+            env.settings = parse(version, &settings).map_err(|reason| {
+                reject(format!("the service rejects the snapshot's settings: {reason}"))
+            })?;
+        }
+        (env.version, env.timers) = (version, timers);
+        (self.env, self.settings, self.sessions) = (env, settings, sessions);
+        (self.cluster, self.began) = (cluster, 0);
+        self.next_caller.set(None);
+        if is_empty {
+            return r2p2::service::SnapshotReader::new(&mut rest).end();
+        }
+        let restored = self.machine.restore(version, &mut rest);
+        restored.map_err(|error| RestoreError { offset: offset.saturating_add(error.offset) })
+    }
+}
+
+/// A panic of the parser rejects the settings. It happens on every node alike.
+fn parse<S: Settings>(version: u16, text: &str) -> Result<S, String> {
+    catch_unwind(|| S::parse(version, text))
+        .unwrap_or_else(|_| Err("the service panicked while parsing them".to_owned()))
+}
+
+/// Describes a version that the program lacks.
+fn needs(version: u16, support: &Support) -> String {
+    let (first, last) = (support.versions.start(), support.versions.end());
+    format!(
+        "needs version {version} of the service, but this program supports versions {first} to {last}. Start a \
+         program that supports version {version}"
+    )
+}
+
+impl<M: Machine> Service for Runtime<M> {
+    #[inline]
+    fn execute(&mut self, context: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        if self.env.version < *M::VERSIONS.start() {
+            self.stop_at(context, self.env.version);
+        }
+        let caller = self.take_caller(context);
+        self.begin(context);
+        if let Some(caller) = caller {
+            self.open(self.callers_cluster, caller);
+        }
+        self.env.caller.set(caller);
+        let result = self.call(|machine, env| machine.execute(env, request, reply));
+        self.env.caller.set(None);
+        result.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    fn query(
+        &self,
+        context: &Context,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<Outcome, ChangesState> {
+        if self.env.version < *M::VERSIONS.start() {
+            // Only a stale read can arrive before the first version.
+            return Ok(Outcome::Failed);
+        }
+        self.env.context.set(*context);
+        self.env.caller.set(self.take_caller(context));
+        let result =
+            catch_unwind(AssertUnwindSafe(|| self.machine.query(&self.env, request, reply)));
+        self.env.caller.set(None);
+        result.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    fn snapshot(&self) -> Box<dyn Snapshot> {
+        let version = self.env.version;
+        let machine = M::VERSIONS.contains(&version).then(|| self.machine.snapshot(version));
+        match machine {
+            Some(machine) if version == 0 => machine, // R4
+            machine => {
+                let front = (version, self.cluster, &*self.settings);
+                snapshot::write(front, &self.sessions, &self.env.timers, machine)
+            }
+        }
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        self.restore_error = None;
+        self.restore_parts(snapshot)
+    }
+
+    fn undo_panicked(&mut self) -> bool {
+        self.has_survived
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
+    fn export_metrics(&self, report: &mut dyn FnMut(Metric)) {
+        let (timers, panics) = (self.env.timers.by_id.len() as f64, self.callback_panics);
+        report(Metric::gauge("version", "The version in force", self.env.version.into()));
+        report(Metric::gauge("timers", "Pending timers", timers));
+        report(Metric::counter("timers_fired", "Timers that fired", self.timers_fired));
+        report(Metric::counter("callback_panics", "Panics in callbacks that it survived", panics));
+        let help =
+            "Changes of version or settings that it ignored, because it rejects the settings";
+        report(Metric::counter("settings_rejected", help, self.settings_rejected));
+        self.machine.export_metrics(report);
+    }
+
+    #[inline(always)]
+    fn machine_info(&self) -> Option<&dyn MachineInfo> {
+        Some(self)
+    }
+
+    fn handle_event(&mut self, context: &Context, event: Event<'_>) {
+        match event {
+            Event::Configure { version, settings } => self.configure(context, version, settings),
+            Event::Tick { cluster } => {
+                self.begin(context);
+                if self.tracks_clients() {
+                    self.enter_cluster(cluster);
+                }
+            }
+            _ if !self.tracks_clients() => {} // R2
+            Event::Caller { cluster, caller } => {
+                if Bug::ReadFiresTimers.is_planted() {
+                    self.begin(context);
+                }
+                self.callers_cluster = cluster;
+                self.next_caller.set(Some((context.index, caller)));
+            }
+            Event::Opened { cluster, caller } => {
+                self.begin(context);
+                self.open(cluster, caller);
+            }
+            Event::Closed { session } => {
+                self.begin(context);
+                self.close(session, CloseReason::Client);
+            }
+            Event::Expired { session } => {
+                self.begin(context);
+                self.close(session, CloseReason::Expired);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl<M: Machine> MachineInfo for Runtime<M> {
+    fn support(&self) -> Support {
+        Support::new(M::VERSIONS, M::TRACKS_CLIENTS_FROM.is_some())
+    }
+
+    #[inline]
+    fn status(&self) -> MachineStatus {
+        let mut status = MachineStatus::default();
+        status.version = self.env.version;
+        status.next_timer_us = self.env.timers.next_us();
+        status.has_sessions = self.sessions.len() > 0;
+        status
+    }
+
+    fn settings(&self) -> &str {
+        &self.settings
+    }
+
+    fn check_settings(&self, version: u16, settings: &str) -> Result<(), String> {
+        parse::<M::Settings>(version, settings).map(drop)
+    }
+
+    fn restore_error(&self) -> Option<&str> {
+        self.restore_error.as_deref()
+    }
+}
+
+impl<M: Machine + Default> Default for Runtime<M> {
+    fn default() -> Self {
+        Self::new(M::default())
+    }
+}
+
+impl<M: Machine<Settings: Clone> + Clone> Clone for Runtime<M> {
+    fn clone(&self) -> Self {
+        Self {
+            machine: self.machine.clone(),
+            env: self.env.clone(),
+            settings: self.settings.clone(),
+            sessions: self.sessions.clone(),
+            next_caller: self.next_caller.clone(),
+            restore_error: self.restore_error.clone(),
+            ..*self
+        }
+    }
+}
+
+impl<M: Machine> core::fmt::Debug for Runtime<M> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Runtime").field("status", &self.status()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,179 @@
+//! The runtime's part of a snapshot, which precedes the machine's bytes (docs/internals/storage-format.md).
+//!
+//! ```text
+//! magic 16 · format 2 · version 2 · cluster ID 8 · timer limit 4
+//! settings: length 4, then UTF-8
+//! sessions: count 8, then for each in ascending order: session 8 · address 16 · port 2
+//! timers:   count 8, then for each in the order of firing: time 8 · ID 8
+//! ```
+//!
+//! All numbers are big endian. A snapshot without the magic is that of version 0, and belongs to the machine alone.
+
+use planted::Bug;
+use r2p2::request_id::ClientAddress;
+use r2p2::service::events::SETTINGS_MAX;
+use r2p2::service::{NextPiece, Pieces, RestoreError, Snapshot, SnapshotBytes, SnapshotReader};
+
+use crate::TIMERS_MAX;
+use crate::cow_map::CowMap;
+use crate::timers::{Position, Timers};
+
+/// The second half is random, so that no service's own snapshot begins with these bytes.
+const MAGIC: [u8; 16] = *b"HCMACHIN\x9d\x41\xe7\x0c\xb2\x58\xfa\x36";
+const FORMAT: u16 = 1;
+
+/// The number of timers that are serialized at a time.
+const TIMERS_PER_PIECE: usize = 4_096;
+
+/// The runtime's state.
+pub(crate) struct Header {
+    pub(crate) version: u16,
+    pub(crate) cluster: u64,
+    pub(crate) settings: String,
+    pub(crate) sessions: CowMap<ClientAddress>,
+    pub(crate) timers: Timers,
+}
+
+impl Default for Header {
+    fn default() -> Self {
+        let (version, cluster, settings) = Default::default();
+        let (sessions, timers) = (CowMap::new(), Timers::new(TIMERS_MAX));
+        Self { version, cluster, settings, sessions, timers }
+    }
+}
+
+/// Captures the runtime's state. The reader's thread sorts and serializes it.
+pub(crate) fn write(
+    (version, cluster, settings): (u16, u64, &str),
+    sessions: &CowMap<ClientAddress>,
+    timers: &Timers,
+    machine: Option<Box<dyn Snapshot>>,
+) -> Box<dyn Snapshot> {
+    let mut front = MAGIC.to_vec();
+    front.extend(FORMAT.to_be_bytes());
+    front.extend(version.to_be_bytes());
+    front.extend(cluster.to_be_bytes());
+    front.extend(timers.max.to_be_bytes());
+    front.extend(u32::try_from(settings.len()).unwrap_or(u32::MAX).to_be_bytes());
+    front.extend(settings.as_bytes());
+    let is_left_out = Bug::SnapshotWithoutTimers.is_planted();
+    let timers = if is_left_out { CowMap::new() } else { timers.by_id.clone() };
+    let parts = Parts { unread: Some((front, sessions.clone(), timers)), timers: Vec::new() };
+    let machine = machine.unwrap_or_else(|| Box::new(SnapshotBytes::default()));
+    Box::new(Whole { header: Pieces::new(parts), machine })
+}
+
+struct Parts {
+    unread: Option<(Vec<u8>, CowMap<ClientAddress>, CowMap<Position>)>,
+    /// The timers that are left to write, with the next one at the end.
+    timers: Vec<(u64, Position)>,
+}
+
+impl NextPiece for Parts {
+    fn next_piece(&mut self, piece: &mut Vec<u8>) -> bool {
+        if let Some((front, sessions, timers)) = self.unread.take() {
+            piece.extend(front);
+            piece.extend((sessions.len() as u64).to_be_bytes());
+            for (session, client) in sessions.sorted_by(|&(session, _)| session) {
+                piece.extend(session.to_be_bytes());
+                piece.extend(client.ip);
+                piece.extend(client.port.to_be_bytes());
+            }
+            piece.extend((timers.len() as u64).to_be_bytes());
+            self.timers = timers.sorted_by(|&(_, position)| core::cmp::Reverse(position));
+        }
+        let rest = self.timers.len().saturating_sub(TIMERS_PER_PIECE);
+        for (id, (due_us, _)) in self.timers.drain(rest..).rev() {
+            piece.extend(due_us.to_be_bytes());
+            piece.extend(id.to_be_bytes());
+        }
+        !piece.is_empty()
+    }
+}
+
+struct Whole {
+    header: Pieces<Parts>,
+    machine: Box<dyn Snapshot>,
+}
+
+impl Snapshot for Whole {
+    fn read(&mut self, buffer: &mut [u8]) -> usize {
+        match self.header.read(buffer) {
+            0 => self.machine.read(buffer),
+            len => len,
+        }
+    }
+
+    fn only_compared(&mut self) {
+        self.machine.only_compared();
+    }
+}
+
+/// A snapshot from which the runtime has read its part, or to which it has returned bytes that were no magic.
+pub(crate) struct Rest<'a> {
+    returned: SnapshotBytes,
+    snapshot: &'a mut dyn Snapshot,
+    offset: u64,
+}
+
+impl Rest<'_> {
+    /// The number of bytes that were consumed.
+    pub(crate) fn offset(&self) -> u64 {
+        self.offset
+    }
+}
+
+impl Snapshot for Rest<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> usize {
+        let len = match self.returned.read(buffer) {
+            0 => self.snapshot.read(buffer),
+            len => len,
+        };
+        self.offset += len as u64;
+        len
+    }
+}
+
+/// Reads the runtime's part, if the snapshot has one. Memory grows only with the bytes that were read.
+pub(crate) fn read(
+    snapshot: &mut dyn Snapshot,
+) -> Result<(Option<Header>, Rest<'_>), RestoreError> {
+    let (mut first, mut len) = ([0; MAGIC.len()], 0);
+    while len < first.len()
+        && let more @ 1.. = snapshot.read(&mut first[len..])
+    {
+        len += more;
+    }
+    let mut rest =
+        Rest { returned: SnapshotBytes::new(first[..len].to_vec()), snapshot, offset: 0 };
+    let header = (first == MAGIC).then(|| read_header(&mut SnapshotReader::new(&mut rest)));
+    Ok((header.transpose()?, rest))
+}
+
+fn read_header(reader: &mut SnapshotReader<'_>) -> Result<Header, RestoreError> {
+    let is_known = reader.array()? == MAGIC && reader.array()? == FORMAT.to_be_bytes();
+    reader.check(is_known)?;
+    let version = u16::from_be_bytes(reader.array()?);
+    let cluster = u64::from_be_bytes(reader.array()?);
+    let mut timers = Timers::new(u32::from_be_bytes(reader.array()?));
+    let len = u32::from_be_bytes(reader.array()?) as usize;
+    reader.check(len <= SETTINGS_MAX)?;
+    let mut text = vec![0; len];
+    reader.fill(&mut text)?;
+    let settings = String::from_utf8(text);
+    reader.check(settings.is_ok())?;
+    let mut sessions = CowMap::new();
+    for _ in 0..u64::from_be_bytes(reader.array()?) {
+        let session = u64::from_be_bytes(reader.array()?);
+        let client =
+            ClientAddress { ip: reader.array()?, port: u16::from_be_bytes(reader.array()?) };
+        reader.check(session != 0 && sessions.insert(session, client).is_none())?;
+    }
+    for _ in 0..u64::from_be_bytes(reader.array()?) {
+        let due_us = u64::from_be_bytes(reader.array()?);
+        let id = u64::from_be_bytes(reader.array()?);
+        reader.check(timers.append(id, due_us).is_none())?;
+    }
+    reader.check(version > 0 || len + sessions.len() + timers.by_id.len() == 0)?;
+    Ok(Header { version, cluster, settings: settings.unwrap_or_default(), sessions, timers })
+}

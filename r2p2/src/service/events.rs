@@ -1,0 +1,148 @@
+//! The interface between a node and the runtime of a state machine (design HC23).
+//!
+//! Services do not use this module. They implement `Machine` of the crate `hovercraft-machine`, whose `Runtime` keeps
+//! the version, the settings, the timers and the open sessions as part of the service's state. The node only passes on
+//! what the log says, and asks when the next timer is due.
+
+use alloc::string::String;
+use core::net::SocketAddr;
+use core::ops::RangeInclusive;
+
+use crate::request_id::ClientAddress;
+use crate::signed::KeyId;
+
+/// The longest settings text, in bytes.
+pub const SETTINGS_MAX: usize = 4 << 10;
+
+/// An input other than a request. Except for [`Self::Caller`], every node handles it at the same log index.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Event<'a> {
+    /// The next request comes from this client. This changes no replicated state.
+    Caller {
+        /// The ID of the cluster. It changes when a backup is restored, which ends all sessions.
+        cluster: u64,
+        /// The client.
+        caller: Caller,
+    },
+    /// A client has opened a session.
+    Opened {
+        /// The ID of the cluster.
+        cluster: u64,
+        /// The client.
+        caller: Caller,
+    },
+    /// A client has closed its session.
+    Closed {
+        /// The session.
+        session: u64,
+    },
+    /// A session has had no request for `limits.session_expiry`.
+    Expired {
+        /// The session.
+        session: u64,
+    },
+    /// Log time has advanced.
+    Tick {
+        /// The ID of the cluster.
+        cluster: u64,
+    },
+    /// The version or the settings change, unless the service rejects the result.
+    Configure {
+        /// The new version. One below the version in force keeps that version.
+        version: u16,
+        /// The new settings, or `None` to keep those in force.
+        settings: Option<&'a str>,
+    },
+}
+
+/// The client that sent a request.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Caller {
+    session: u64,
+    client: ClientAddress,
+}
+
+impl Caller {
+    /// A client with this session, or with none if `session` is 0.
+    #[must_use]
+    pub fn new(session: u64, client: ClientAddress) -> Self {
+        Self { session, client }
+    }
+
+    /// The client's session. Standard R2P2 clients, stale reads and mode `unreplicated` have none.
+    #[must_use]
+    pub fn session(&self) -> Option<u64> {
+        Some(self.session).filter(|&session| session != 0)
+    }
+
+    /// The key that authenticated the client, in a cluster with client keys. Only this proves an identity.
+    #[must_use]
+    pub fn key(&self) -> Option<KeyId> {
+        self.client.key()
+    }
+
+    /// The source address that the leader saw. It is not authenticated, and it can change within a session.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.key().map_or(self.client, |_| self.client.without_key()).socket()
+    }
+
+    /// Address and key in the form that log entries carry.
+    #[must_use]
+    pub fn client(&self) -> ClientAddress {
+        self.client
+    }
+}
+
+/// What a program's state machine supports. It is constant.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Support {
+    /// The versions that the program can run.
+    pub versions: RangeInclusive<u16>,
+    /// Whether any of them needs callers and session events.
+    pub tracks_clients: bool,
+}
+
+impl Support {
+    /// Creates the value from its fields.
+    #[must_use]
+    pub fn new(versions: RangeInclusive<u16>, tracks_clients: bool) -> Self {
+        Self { versions, tracks_clients }
+    }
+}
+
+/// What the leader needs to know about the applied state.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+#[non_exhaustive]
+pub struct MachineStatus {
+    /// The version in force. It is 0 until the first [`Event::Configure`].
+    pub version: u16,
+    /// The log time at which the earliest timer is due, in microseconds.
+    pub next_timer_us: Option<u64>,
+    /// Whether the machine awaits the end of a session.
+    pub has_sessions: bool,
+}
+
+/// The parts of a state machine that a node can inspect.
+pub trait MachineInfo {
+    /// What the program supports.
+    fn support(&self) -> Support;
+
+    /// The status of the applied state. The node asks after every command.
+    fn status(&self) -> MachineStatus;
+
+    /// The settings in force.
+    fn settings(&self) -> &str;
+
+    /// Checks whether this version accepts these settings.
+    ///
+    /// # Errors
+    ///
+    /// The service's reason for rejecting them.
+    fn check_settings(&self, version: u16, settings: &str) -> Result<(), String>;
+
+    /// Why the last `restore` failed, if the runtime knows more than the offset.
+    fn restore_error(&self) -> Option<&str>;
+}
