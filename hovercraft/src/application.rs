@@ -25,6 +25,7 @@ use r2p2::service::{ChangesState, Context, Outcome, Reply, Service};
 use raft_core::ids::LogIndex;
 
 use crate::command::{AnswerTo, Command, Completion, Execute, Install, Tell, Told};
+use crate::event_command::EventCommand;
 use crate::limits::Limits;
 use crate::spans::Spans;
 use crate::table::Slot;
@@ -34,6 +35,7 @@ use crate::trace::{Phase, Trace};
 mod answers;
 mod batches;
 mod counters;
+mod events;
 mod finished;
 pub(crate) mod kept;
 mod leaving;
@@ -87,6 +89,8 @@ pub struct Application<S> {
     long: LongSends,
     leaving: Leaving,
     applied: LogIndex,
+    /// The last entry at which an event may have changed the state.
+    started: LogIndex,
     /// From here on the last long answer is forgotten.
     short_from: LogIndex,
     /// Its length.
@@ -128,6 +132,7 @@ impl<S: Service + 'static> Application<S> {
             long,
             leaving: Leaving::default(),
             applied: LogIndex::ZERO,
+            started: LogIndex::ZERO,
             short_from: LogIndex::ZERO,
             long_reply_bytes: 0,
             log_time_us: 0,
@@ -169,7 +174,10 @@ impl<S: Service + 'static> Application<S> {
                     self.answer_kept(now, slot, index, &to, self.until(&to), transmit);
                 }
             }
-            Command::Query { body, to, refuse } => self.query(now, &body, &to, refuse, transmit),
+            Command::Query { body, to, refuse } => match EventCommand::decode(&body, &to) {
+                Some(events) => self.handle_events(&events),
+                None => self.query(now, &body, &to, refuse, transmit),
+            },
             Command::Wanted { client, session, number, ranges } => {
                 let mut payload = [0; 4 * crate::command::WANTED_MAX];
                 let holes = ranges.iter().take_while(|range| range.1 > 0);
@@ -317,6 +325,9 @@ impl<S: Service + 'static> Application<S> {
     /// Runs the service; its reply is in the buffer.
     fn run(&mut self, execute: &Execute) -> Ended {
         let context = Context { index: execute.index.to_wire(), log_time_us: execute.stamp_us };
+        if let Some(to) = execute.answer.as_ref().filter(|_| !execute.replicated) {
+            self.name_caller(&context, to);
+        }
         if execute.read {
             self.counters.reads += 1;
             return self.read(&context, &execute.body, execute.reply_max);
@@ -427,6 +438,7 @@ impl<S: Service + 'static> Application<S> {
         let ended = if self.stopped {
             Ended::Refused(Reason::Failed)
         } else {
+            self.name_caller(&context, to);
             self.read(&context, body, self.settings.reply_max)
         };
         if refuse || ended != Ended::Refused(Reason::ChangesState) {

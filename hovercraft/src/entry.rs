@@ -26,6 +26,13 @@ pub enum EntryKind {
     Close,
 }
 
+/// An entry that the leader appends for a state machine (HC23). The value is that of [`Request::above_floor`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum ServiceEntry {
+    Tick = 1,
+    Configure = 2,
+}
+
 /// A client's request as the leader ordered it.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Request {
@@ -74,6 +81,20 @@ impl Request {
         let is_own = self.kind == EntryKind::Open && self.client == CLUSTER;
         (is_own && (ORDERED_SESSIONS..=NEWEST_RULES).contains(&self.above_floor))
             .then_some(self.above_floor)
+    }
+
+    /// What this entry does for a state machine, if it is such an entry. It has the form of an upgrade entry, and its
+    /// own kind on the wire.
+    #[inline]
+    pub(crate) fn service_entry(&self) -> Option<ServiceEntry> {
+        let is_own = self.kind == EntryKind::Open && self.client == CLUSTER;
+        let is_it = |what: &ServiceEntry| is_own && *what as u16 == self.above_floor;
+        [ServiceEntry::Tick, ServiceEntry::Configure].into_iter().find(is_it)
+    }
+
+    /// Whether the body of this entry is a client access list (HC16d).
+    pub(crate) fn is_access_list(&self) -> bool {
+        self.client == CLUSTER && self.upgrade_level().is_none() && self.service_entry().is_none()
     }
 }
 

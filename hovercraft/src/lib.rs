@@ -18,6 +18,7 @@ mod copies;
 pub mod deputy;
 pub mod disk;
 pub mod entry;
+mod event_command;
 mod forwards;
 mod log_meta;
 mod log_time;

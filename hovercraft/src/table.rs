@@ -36,6 +36,7 @@ use crate::limits::Limits;
 use crate::log_time::micros;
 
 mod decision;
+mod expiry;
 mod free_slots;
 pub mod image;
 mod index;

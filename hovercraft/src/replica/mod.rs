@@ -21,6 +21,7 @@
 //! | `replication` | drives the Raft core, and recovers missing bodies |
 //! | `dispatch` | decides committed entries, and sends them to the application half |
 //! | `membership` | bootstrap, joining, membership changes, addresses and mixed releases |
+//! | `machine` | ticks, session events, versions and settings of a state machine |
 //! | `catch_up` | snapshot transfer and installation |
 //! | `storage` | the log on disk |
 //! | `status` | read-only reports |
@@ -56,6 +57,7 @@ mod fixtures;
 mod intake;
 mod keys;
 mod log;
+mod machine;
 mod membership;
 mod multicast_watch;
 mod ordering;
@@ -73,6 +75,8 @@ use intake::Intake;
 pub use intake::{AccessError, Arrival};
 use keys::Keys;
 pub use keys::KeysStatus;
+pub use machine::ConfigureError;
+use machine::Machine;
 pub use membership::{
     AddressesVersion, Conflict, Leaving, NotNewer, ReconfigureError, Rules, Suspicions,
 };
@@ -100,6 +104,7 @@ pub struct Replica {
     replication: Replication,
     dispatch: Dispatch,
     membership: Membership,
+    machine: Machine,
     catch_up: CatchUp,
     storage: Storage,
     keys: Keys,
@@ -139,6 +144,7 @@ impl Replica {
             replication: Replication::new(&settings, now),
             dispatch: Dispatch::new(&settings),
             membership: Membership::new(&settings, now),
+            machine: Machine::new(),
             catch_up: CatchUp::new(settings.seed, now),
             storage: Storage::default(),
             keys: Keys::new(&settings),
@@ -224,7 +230,7 @@ impl Replica {
             cluster_id: self.membership.cluster_id(),
             log_time_us: self.log_time_us(now),
             applied: self.dispatch.applied(),
-            state_hash: PROTOCOL.into(),
+            state_hash: u64::from(PROTOCOL) | self.machine.advertised(),
         }
     }
 }

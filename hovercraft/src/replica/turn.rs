@@ -15,8 +15,14 @@ impl Replica {
         }
         self.service_sequencer(now);
         self.end_recovery_burst(now);
-        if self.membership.stage() == Stage::Member {
+        let is_member = self.membership.stage() == Stage::Member;
+        if is_member {
             self.order(now);
+        }
+        if self.machine.exists() {
+            self.tick_service(now);
+        }
+        if is_member {
             self.send_ordered(now);
             self.drain_core(now, now);
             if self.leads() {
@@ -87,7 +93,7 @@ impl Replica {
         if self.is_silenced() {
             return Instant::MAX;
         }
-        let mut first = self.keys.rewrap_at();
+        let mut first = self.keys.rewrap_at().min(self.machine.deadline());
         let mut or = |other: Option<Instant>| first = other.map_or(first, |other| first.min(other));
         or((self.membership.stage() == Stage::Member).then(|| self.core.deadline()));
         self.membership_deadlines(&mut or);

@@ -17,6 +17,8 @@ pub const BODY_LEN_MAX: u32 = (1 << 24) - 1;
 
 const NO_OP: u8 = 0;
 const CONFIGURATION: u8 = 1;
+/// See [`Request::service_entry`].
+const SERVICE: u8 = 6;
 /// See [`Request::upgrade_level`].
 const UPGRADE: u8 = 7;
 const PLAIN_FORM: u8 = 8;
@@ -146,7 +148,7 @@ pub fn read(bytes: &[u8; ENTRY_LEN]) -> Option<Entry<Request>> {
         }
         2 => EntryKind::Write,
         3 => EntryKind::Read,
-        4 | UPGRADE => EntryKind::Open,
+        4 | SERVICE | UPGRADE => EntryKind::Open,
         5 => EntryKind::Close,
         _ => return None,
     };
@@ -175,12 +177,20 @@ pub fn read(bytes: &[u8; ENTRY_LEN]) -> Option<Entry<Request>> {
         inline: false,
     };
     // HC14: a level that this release does not know is unreadable, so the node never applies entries under it.
-    if kind == EntryKind::Open
-        && request.upgrade_level().is_some() != (raw.kind_replier >> 4 == UPGRADE)
-    {
+    if kind == EntryKind::Open && kind_of_opening(&request) != raw.kind_replier >> 4 {
         return None;
     }
     Some(Entry { term, payload: Payload::Command(request) })
+}
+
+/// The kind on the wire of a session's opening, or of an entry that has its form.
+#[inline(never)]
+fn kind_of_opening(request: &Request) -> u8 {
+    match (request.service_entry(), request.upgrade_level()) {
+        (Some(_), _) => SERVICE,
+        (_, Some(_)) => UPGRADE,
+        _ => 4,
+    }
 }
 
 /// The bytes of an entry.
@@ -208,8 +218,7 @@ pub(super) fn write_into(raw: &mut RawEntry, entry: &Entry<Request>) {
             let kind = match request.kind {
                 EntryKind::Write => 2,
                 EntryKind::Read => 3,
-                EntryKind::Open if request.upgrade_level().is_some() => UPGRADE,
-                EntryKind::Open => 4,
+                EntryKind::Open => kind_of_opening(request),
                 EntryKind::Close => 5,
             };
             let form = if request.plain { PLAIN_FORM } else { 0 };

@@ -10,6 +10,8 @@ pub mod keys;
 pub mod limits;
 pub mod middlebox;
 
+pub use r2p2::service::events::SETTINGS_MAX;
+
 /// The maximum number of voters in a cluster.
 pub const VOTERS_MAX: u8 = 9;
 

@@ -38,8 +38,11 @@ impl Replica {
 
     #[inline(never)]
     fn dispatch_general(&mut self) {
+        let slots = 2 + self.machine.commands_per_entry();
         // A stopped service applies nothing more, so nothing more is decided.
-        while !self.dispatch.stopped && self.dispatch.outstanding + 1 < self.settings.commands_max {
+        while !self.dispatch.stopped
+            && self.dispatch.outstanding + slots <= self.settings.commands_max
+        {
             let core = &self.core;
             let index = self.dispatch.dispatched.next();
             if index > core.commit() {
@@ -58,11 +61,15 @@ impl Replica {
                     let answers = index > self.storage.resumed_to()
                         && answers_here(core, index, &request)
                         && !self.is_late(term, &request);
+                    let expires =
+                        self.machine.tracks_clients() && self.report_expiries(index, &request);
                     self.decide(index, &request, answers);
                     // A read is dispatched only on the node that replies to it.
                     if self.dispatch.pending.back() == Some(&index) {
                         let (id, replier) = (&request.id, request.replier);
                         self.trace.record_more(Phase::HandedOver, index, id, replier, 0);
+                    } else if expires {
+                        self.complete_expiries(index, &request);
                     }
                 }
             }
@@ -117,14 +124,16 @@ impl Replica {
         );
         let decision = planted_bugs::decision(decision, request, body);
         self.record(index, Some(request), decided(&decision));
+        let runs_read = !cancels && (answer.is_some() || asked_again.is_some());
+        if self.machine.tracks_clients() {
+            self.report_client((index, request), &decision, runs_read);
+        }
         let (keep, read) = match decision {
             Decision::Execute { slot } => (Some(slot), false),
-            Decision::ExecuteRead if cancels => return,
-            Decision::ExecuteRead if answer.is_some() || asked_again.is_some() => (None, true),
-            Decision::Dropped if request.upgrade_level().is_some() => return,
+            Decision::ExecuteRead if runs_read => (None, true),
             Decision::Dropped if request.client == CLUSTER => {
-                self.dispatch.table.access = body.map(|body| self.store.body(body)[..].into());
-                return self.follow_access();
+                let body = body.map(|body| self.store.body(body).clone());
+                return self.apply_own(index, request, body.as_deref());
             }
             Decision::Dropped if request.plain => return self.intake.count_network_duplicate(),
             Decision::Dropped if !cancels => return self.count_if_early(request),
@@ -147,6 +156,17 @@ impl Replica {
             answer,
         };
         self.give(index, Command::Execute(execute), asked_again);
+    }
+
+    /// Applies an entry that the leader made. The tables have already applied an upgrade entry.
+    #[inline(never)]
+    fn apply_own(&mut self, index: LogIndex, request: &Request, body: Option<&[u8]>) {
+        if let Some(what) = request.service_entry() {
+            self.dispatch_for_service((index, request.stamp_us), what, body.unwrap_or_default());
+        } else if request.is_access_list() {
+            self.dispatch.table.access = body.map(Into::into);
+            self.follow_access();
+        }
     }
 
     /// Counts a dropped entry if it came before a predecessor in an ordered session (HC22a).
@@ -202,7 +222,12 @@ impl Replica {
 
     /// Queues the command of an entry, and the reply to a retry that has arrived meanwhile (HC7d).
     #[inline]
-    fn give(&mut self, index: LogIndex, command: Command, asked_again: Option<AnswerTo>) {
+    pub(in crate::replica) fn give(
+        &mut self,
+        index: LogIndex,
+        command: Command,
+        asked_again: Option<AnswerTo>,
+    ) {
         self.dispatch.pending.push_back(index);
         self.command(command);
         if let Some(to) = asked_again {

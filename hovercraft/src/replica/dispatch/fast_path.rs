@@ -28,6 +28,7 @@ impl Replica {
             members.epoch <= index && !members.is_joint() && members.learners.is_empty();
         let is_free = self.fast_path
             && !self.dispatch.stopped
+            && !self.machine.tracks_clients()
             && index >= self.storage.resumed_to()
             && !planted_bugs::is_on_general_path();
         if !is_free || !is_settled || !table.goes_by(limits) {

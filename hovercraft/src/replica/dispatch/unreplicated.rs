@@ -88,6 +88,15 @@ impl Replica {
         }
     }
 
+    /// Takes the next index for a command of the server's own. `None` if the ring has no free slot.
+    pub(in crate::replica) fn take_unreplicated_index(&mut self) -> Option<LogIndex> {
+        let is_free = self.dispatch.outstanding < self.settings.commands_max;
+        is_free.then(|| {
+            self.dispatch.dispatched = self.dispatch.dispatched.next();
+            self.dispatch.dispatched
+        })
+    }
+
     pub(super) fn dispatch_unreplicated(
         &mut self,
         now: Instant,

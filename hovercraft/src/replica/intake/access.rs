@@ -236,7 +236,7 @@ impl Replica {
         let is_list = |&index: &LogIndex| {
             let payload = self.core.entry(index).map(|entry| &entry.payload);
             matches!(payload, Some(Payload::Command(request))
-                if request.client == CLUSTER && request.upgrade_level().is_none())
+                if request.is_access_list())
         };
         let undispatched =
             self.dispatch.dispatched().next().to_wire()..=self.core.last_index().to_wire();

@@ -256,6 +256,7 @@ impl Replica {
         };
         let appended = core.propose_configuration(now, configuration);
         debug_assert!(appended.is_ok(), "the first configuration: {appended:?}");
+        self.machine.bootstrap(self.core.term());
         if self.membership.first_upgrade != FirstUpgrade::Off {
             self.membership.first_upgrade = FirstUpgrade::Due(self.core.term());
         }

@@ -168,6 +168,11 @@ impl Membership {
         self.senders.protocols.are_fast(nodes)
     }
 
+    /// The highest version of the service that this incarnation supports, if it has sent a message.
+    pub(super) fn service_version(&self, member: Member) -> Option<u16> {
+        self.senders.protocols.service_version(member)
+    }
+
     /// Notes the protocol level that a message advertises.
     #[inline]
     pub(super) fn hear_protocol(&mut self, head: &Head) {

@@ -27,6 +27,8 @@ const FAST: u16 = 3;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Protocols {
     said: [Option<(Incarnation, u16)>; NODES],
+    /// The highest version of the service that the same incarnations support (HC23a).
+    service_versions: [u16; NODES],
     /// The nodes whose last message advertised the faster MAC.
     fast: NodeSet,
 }
@@ -71,7 +73,9 @@ impl Protocols {
     #[inline]
     pub(super) fn hear(&mut self, head: &Head) {
         // The first release sends 0.
-        let [.., high, low] = head.state_hash.to_be_bytes();
+        let [.., version_high, version_low, high, low] = head.state_hash.to_be_bytes();
+        self.service_versions[head.sender.id.place()] =
+            u16::from_be_bytes([version_high, version_low]);
         let said = u16::from_be_bytes([high, low]).max(1);
         self.said[head.sender.id.place()] = Some((head.sender.incarnation, said));
         if said >= FAST {
@@ -91,6 +95,11 @@ impl Protocols {
         let heard = self.said[member.id.place()]
             .filter(|(incarnation, _)| *incarnation == member.incarnation);
         heard.map(|(_, protocol)| protocol)
+    }
+
+    /// The highest version of the service that this incarnation has advertised, if it has sent a message.
+    pub(super) fn service_version(&self, member: Member) -> Option<u16> {
+        self.of(member).map(|_| self.service_versions[member.id.place()])
     }
 
     /// The lowest level among the latest incarnations of all nodes heard.
@@ -211,7 +220,9 @@ impl Replica {
         let needed = configuration::protocol_of(&self.core.configuration().data.limits);
         let needed = if self.has_lists() { needed.max(LISTS) } else { needed };
         let needed = needed.max(self.level_in_log());
-        self.membership.senders.protocols.of(member).is_none_or(|said| said >= needed)
+        let protocols = &self.membership.senders.protocols;
+        protocols.of(member).is_none_or(|said| said >= needed)
+            && self.is_version_sufficient(protocols.service_version(member))
     }
 
     /// Whether an entry that is ordered now will be decided under the limits that this leader uses (HC7a). The leader

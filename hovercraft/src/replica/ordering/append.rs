@@ -25,6 +25,9 @@ impl Replica {
         if self.membership.wants_first_upgrade() {
             self.append_first_upgrade(now);
         }
+        if !self.is_service_ready(now) {
+            return;
+        }
         let expiry = self.dispatch.limits().unordered_expiry;
         self.store.expire(now, self.heard.passed_us(), expiry, &mut self.pool);
         let eligible = self.eligible();

@@ -8,6 +8,7 @@ use raft_core::ids::{LogIndex, Member};
 use raft_core::message::Append;
 
 use super::{CHUNK_BYTES_PER_TURN, Replication};
+use crate::access::CLUSTER;
 use crate::entry::Request;
 use crate::parked::ParkedAppend;
 use crate::replica::Replica;
@@ -54,12 +55,16 @@ impl Replica {
             return entries;
         }
         let mut present = self.present(append.previous_index, &entries);
-        if let Some(Payload::Command(request)) = entries.get(present).map(|entry| &entry.payload)
-            && request.upgrade_level().is_some()
+        while let Some(Payload::Command(request)) = entries.get(present).map(|entry| &entry.payload)
+            && (request.client, request.len) == (CLUSTER, 0)
         {
-            // No client sent its body, but that is empty and needs no recovery.
+            // No client sent the body of an upgrade entry or a tick, but it is empty and needs no recovery.
             self.take_inline_body(now, BodyKey { id: request.id, hash: request.hash }, &[]);
-            present = self.present(append.previous_index, &entries);
+            let before =
+                core::mem::replace(&mut present, self.present(append.previous_index, &entries));
+            if present <= before {
+                break;
+            }
         }
         let cut = Append { count: u16::try_from(present).unwrap_or(u16::MAX), ..append };
         let whole = present == entries.len();

@@ -92,6 +92,13 @@ impl Replica {
         self.writes_waiting() < WAITING_MAX
     }
 
+    /// Whether this leader and a majority can store another write.
+    pub(in crate::replica) fn has_space_for_writes(&self) -> bool {
+        let room = || self.space_of(self.settings.me).max(self.space_of_majority());
+        self.storage.disk.is_none()
+            || (room() == Room::Writes && self.writes_waiting() < WAITING_MAX)
+    }
+
     fn voters_that_answer(&self) -> impl Iterator<Item = &Progress> {
         let core = &self.core;
         let counts = |one: &&Progress| {

@@ -117,12 +117,12 @@ impl Courier {
 }
 
 /// All bytes of a snapshot.
-fn whole(taken: &mut Taken) -> Vec<u8> {
+pub(crate) fn whole(taken: &mut dyn Snapshot) -> Vec<u8> {
     let (mut bytes, mut block) = (Vec::new(), vec![0; BLOCK_LEN]);
     loop {
         let len = taken.read(&mut block);
         bytes.extend_from_slice(&block[..len]);
-        if len < block.len() {
+        if len == 0 {
             return bytes;
         }
     }

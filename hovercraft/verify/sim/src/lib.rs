@@ -10,7 +10,7 @@
 //! [`run::run`] runs one seed; [`shrink`] makes the faults of a failing one fewer; [`plants`] sees that planted bugs are found.
 //! [`load`] is no search for faults: it measures what queues do to clients. [`timed`] checks progress where links and CPUs have
 //! their costs, and [`experiment`] runs the papers' experiments on it. The binary is `cargo xtask sim`, `plant`, `load` and
-//! `progress`, and `hovercraft-sim experiment`.
+//! `progress`, and `hovercraft-sim experiment`. [`machines`] checks timers, session events and service versions.
 #![forbid(unsafe_code)]
 #![allow(
     clippy::expect_used,
@@ -35,6 +35,7 @@ pub mod history;
 pub mod kernel;
 pub mod knobs;
 pub mod load;
+pub mod machines;
 pub mod node;
 pub mod ordered;
 pub mod plants;

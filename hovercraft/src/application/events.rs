@@ -1,0 +1,57 @@
+//! Passes callers, session events, ticks and configurations to the service (design HC23).
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use r2p2::service::events::{Caller, Event, MachineStatus};
+use r2p2::service::{Context, Service};
+use raft_core::ids::LogIndex;
+
+use super::timing::Begun;
+use super::{Application, Done};
+use crate::command::AnswerTo;
+use crate::event_command::{EventCommand, Kind};
+
+impl<S: Service + 'static> Application<S> {
+    /// The status of a state machine, or `None` for an ordinary service. Pass it to
+    /// [`Replica::set_machine_status`](crate::replica::Replica::set_machine_status) with each completion.
+    #[inline]
+    #[must_use]
+    pub fn machine_status(&self) -> Option<MachineStatus> {
+        self.service.machine_info().map(|machine| machine.status())
+    }
+
+    /// The last entry that has changed the state. It is above [`Self::applied`] between two commands of one entry.
+    #[must_use]
+    pub fn started(&self) -> LogIndex {
+        self.started.max(self.applied)
+    }
+
+    #[inline(never)]
+    pub(super) fn handle_events(&mut self, command: &EventCommand<'_>) {
+        self.done = Done::Nothing;
+        if self.stopped {
+            return; // A3
+        }
+        let (context, service) = (&command.context, &mut self.service);
+        let handle = || command.for_each(|event| service.handle_event(context, event));
+        // A machine that survives a panic in a callback does not pass it on.
+        self.stopped = catch_unwind(AssertUnwindSafe(handle)).is_err();
+        self.counters.panics += u64::from(self.stopped);
+        if command.kind == Kind::Caller && !self.stopped {
+            return;
+        }
+        (self.started, self.begun) = (LogIndex::from_wire(context.index), Begun::Execution);
+        if command.kind.completes_entry() || self.stopped {
+            (self.applied, self.log_time_us) = (self.started, context.log_time_us);
+        }
+    }
+
+    /// Names the caller of a request that no entry describes: a stale read, or any request in mode `unreplicated`.
+    #[inline]
+    pub(super) fn name_caller(&mut self, context: &Context, to: &AnswerTo) {
+        if self.service.machine_info().is_some() {
+            let caller = Caller::new(0, to.client);
+            self.service.handle_event(context, Event::Caller { cluster: 0, caller });
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! State machines: the entries and events behind a service's timers, sessions, version and settings (design HC23).
+//!
+//! | file | job |
+//! |---|---|
+//! | `configure.rs` | entries that set the version and the settings (HC23a) |
+//! | `events.rs` | commands for callers, sessions, ticks and configurations (HC23b) |
+//! | `ticks.rs` | entries that advance log time for timers and sessions (HC23c) |
+//!
+//! All replicated state of these features belongs to the service. This module knows only the status that the
+//! application half last reported. An outdated status can delay an entry or cause a needless one, and never changes how
+//! an entry is applied.
+
+use r2p2::Instant;
+use r2p2::service::events::{MachineInfo, MachineStatus, Support};
+use raft_core::ids::{LogIndex, Term};
+
+use super::{Replica, Stage};
+use crate::entry::ServiceEntry;
+
+mod configure;
+mod events;
+mod ticks;
+
+pub use configure::ConfigureError;
+
+/// The position of the highest supported version in the header field `state_hash`, next to the protocol level.
+pub(super) const VERSION_SHIFT: u32 = 16;
+
+/// What the replica knows about its service.
+#[derive(Clone, Debug)]
+pub(super) struct Machine {
+    /// `None` for an ordinary service.
+    support: Option<Support>,
+    tracks_clients: bool,
+    /// The highest supported version, as messages advertise it.
+    advertised: u64,
+    /// The settings for a new cluster.
+    first_settings: String,
+    /// The highest version that accepts them.
+    first_version: u16,
+    status: MachineStatus,
+    /// The term in which this node appended the cluster's first configuration, until the service is configured too.
+    bootstraps_in: Option<Term>,
+    /// This node's last configuration of the service, with the highest version that it has proposed in that term.
+    configured: Appended<u16>,
+    /// This node's last tick, with its log time.
+    ticked: Appended<u64>,
+    /// When the next tick is due.
+    tick_at: Instant,
+}
+
+/// An entry that this node appended as leader.
+#[derive(Clone, Copy, Debug, Default)]
+struct Appended<T> {
+    term: Term,
+    index: LogIndex,
+    value: T,
+}
+
+impl<T: Copy + Default> Appended<T> {
+    /// The entry, unless it belongs to an earlier term and may have been truncated.
+    fn in_term(self, term: Term) -> Self {
+        if self.term == term { self } else { Self::default() }
+    }
+}
+
+impl Machine {
+    pub(super) fn new() -> Self {
+        Self {
+            support: None,
+            tracks_clients: false,
+            advertised: 0,
+            first_settings: String::new(),
+            first_version: 0,
+            status: MachineStatus::default(),
+            bootstraps_in: None,
+            configured: Appended::default(),
+            ticked: Appended::default(),
+            tick_at: Instant::MAX,
+        }
+    }
+
+    /// Whether the service is a state machine.
+    #[inline]
+    pub(super) fn exists(&self) -> bool {
+        self.support.is_some()
+    }
+
+    /// Whether the service needs callers and session events, which the fast path of dispatch does not provide.
+    #[inline]
+    pub(super) fn tracks_clients(&self) -> bool {
+        self.tracks_clients
+    }
+
+    /// The additional commands that one entry can need: expiries, and a caller or a session event.
+    #[inline]
+    pub(super) fn commands_per_entry(&self) -> u32 {
+        2 * u32::from(self.tracks_clients)
+    }
+
+    /// The bits that this node adds to the protocol level in its messages.
+    #[inline]
+    pub(super) fn advertised(&self) -> u64 {
+        self.advertised
+    }
+
+    #[inline]
+    pub(super) fn deadline(&self) -> Instant {
+        self.tick_at
+    }
+
+    /// Notes that this leader has appended the first configuration of a new cluster.
+    pub(super) fn bootstrap(&mut self, term: Term) {
+        self.bootstraps_in = Some(term);
+    }
+}
+
+impl Replica {
+    /// Declares that the service is a state machine. Call this before any other input. `settings` are those of the
+    /// configuration file, with which this node would bootstrap a cluster.
+    ///
+    /// # Panics
+    ///
+    /// If [`Settings::commands_max`](super::Settings::commands_max) is below 4 in a replicated mode.
+    pub fn set_machine(&mut self, now: Instant, machine: &dyn MachineInfo, settings: &str) {
+        let support = machine.support();
+        let (is_alone, highest) = (self.is_alone(), *support.versions.end());
+        assert!(is_alone || self.settings.commands_max >= 4, "an entry can need four commands");
+        self.machine.tracks_clients = support.tracks_clients;
+        self.machine.advertised = u64::from(highest) << VERSION_SHIFT;
+        let accepts = |version: &u16| machine.check_settings(*version, settings).is_ok();
+        self.machine.first_version = support.versions.clone().rfind(accepts).unwrap_or(highest);
+        self.machine.support = Some(support);
+        settings.clone_into(&mut self.machine.first_settings);
+        if is_alone {
+            let appended = self.append_configure(now, self.machine.first_version, Some(settings));
+            assert!(appended.is_some(), "the command ring is empty");
+        }
+    }
+
+    /// Sets the value of [`Application::machine_status`](crate::application::Application::machine_status). Call this
+    /// before [`Self::completed`].
+    #[inline]
+    pub fn set_machine_status(&mut self, status: MachineStatus) {
+        self.machine.status = status;
+    }
+
+    /// Whether a program with this highest version can follow this leader's log. A program that is older than the
+    /// leader's must wait until the entries of earlier terms are applied, because one of them may raise the version.
+    pub(super) fn is_version_sufficient(&self, highest: Option<u16>) -> bool {
+        let proposed = self.machine.configured.in_term(self.core.term()).value;
+        let Some(support) = &self.machine.support else { return true };
+        highest.is_none_or(|highest| {
+            highest >= self.machine.status.version.max(proposed)
+                && (self.is_status_current() || highest >= *support.versions.end())
+        })
+    }
+
+    /// Whether this leader's status covers all entries of earlier terms.
+    fn is_status_current(&self) -> bool {
+        self.core.first_of_term().is_some_and(|first| first <= self.dispatch.applied())
+    }
+
+    fn is_alone(&self) -> bool {
+        self.membership.stage() == Stage::Unreplicated
+    }
+
+    /// Appends an entry for the service, or dispatches it in mode `unreplicated`. `None` if that is not possible now.
+    fn append_for_service(
+        &mut self,
+        now: Instant,
+        what: ServiceEntry,
+        body: &[u8],
+    ) -> Option<LogIndex> {
+        if self.is_alone() {
+            return self.dispatch_without_log(now, what, body);
+        }
+        self.append_own(now, body, what as u16).ok()
+    }
+}

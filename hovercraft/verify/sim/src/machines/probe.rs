@@ -1,0 +1,166 @@
+//! Two releases of a machine whose state is the list of all calls that it got.
+
+use core::ops::RangeInclusive;
+
+use hovercraft_machine::{Caller, CloseReason, Env, Machine, Runtime};
+use r2p2::service::events::{Event, MachineInfo};
+use r2p2::service::{
+    ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes,
+};
+use serde::{Deserialize, Serialize};
+
+/// A change of timers, which a request or a callback makes.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(super) enum Action {
+    Nothing,
+    Set { id: u64, after_us: u64 },
+    Cancel { id: u64 },
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(super) enum Input {
+    Write { session: u64 },
+    Timer { id: u64 },
+    Open { session: u64 },
+    Close { session: u64, is_expired: bool },
+    Configure,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(super) struct Call {
+    pub(super) index: u64,
+    pub(super) time_us: u64,
+    pub(super) version: u16,
+    pub(super) input: Input,
+    pub(super) action: Action,
+}
+
+/// Timers have IDs below this. Few IDs make requests move and cancel pending timers.
+pub(super) const TIMER_IDS: u64 = 24;
+
+#[derive(Default)]
+pub(super) struct Probe<const LAST: u16>(Vec<Call>);
+
+impl<const LAST: u16> Probe<LAST> {
+    fn record(&mut self, env: &mut Env, input: Input, action: Action) {
+        let (index, time_us, version) = (env.index(), env.log_time_us(), env.version());
+        match action {
+            Action::Nothing => {}
+            Action::Set { id, after_us } => {
+                env.set_timer(id, time_us + after_us).expect("few timers")
+            }
+            Action::Cancel { id } => drop(env.cancel_timer(id)),
+        }
+        self.0.push(Call { index, time_us, version, input, action });
+    }
+}
+
+fn session(caller: Option<Caller>) -> u64 {
+    caller.and_then(|caller| caller.session()).expect("HC23b: every client has a session")
+}
+
+impl<const LAST: u16> Machine for Probe<LAST> {
+    type Settings = ();
+    const VERSIONS: RangeInclusive<u16> = 1..=LAST;
+
+    fn execute(&mut self, env: &mut Env, request: &[u8], _: &mut Reply<'_>) -> Outcome {
+        let action = serde_json::from_slice(request).expect("clients send actions");
+        self.record(env, Input::Write { session: session(env.caller()) }, action);
+        Outcome::Done
+    }
+
+    fn query(&self, env: &Env, _: &[u8], reply: &mut Reply<'_>) -> Result<Outcome, ChangesState> {
+        reply.write(&session(env.caller()).to_be_bytes());
+        Ok(Outcome::Done)
+    }
+
+    /// Every chain of timers ends, because a timer sets only one with a lower ID.
+    fn on_timer(&mut self, env: &mut Env, id: u64) {
+        let action = match id % 4 {
+            1 => Action::Set { id: id - 1, after_us: 0 },
+            2 => Action::Cancel { id: id + 1 },
+            _ => Action::Nothing,
+        };
+        self.record(env, Input::Timer { id }, action);
+    }
+
+    fn on_session_open(&mut self, env: &mut Env, caller: Caller) {
+        self.record(env, Input::Open { session: session(Some(caller)) }, Action::Nothing);
+    }
+
+    fn on_session_close(&mut self, env: &mut Env, caller: Caller, reason: CloseReason) {
+        let (session, is_expired) = (session(Some(caller)), reason == CloseReason::Expired);
+        let action = Action::Set { id: session % TIMER_IDS, after_us: 0 };
+        self.record(env, Input::Close { session, is_expired }, action);
+    }
+
+    fn on_configure(&mut self, env: &mut Env, _: u16) {
+        self.record(env, Input::Configure, Action::Nothing);
+    }
+
+    fn snapshot(&self, _: u16) -> Box<dyn Snapshot> {
+        Box::new(SnapshotBytes::new(serde_json::to_vec(&self.0).expect("plain data")))
+    }
+
+    fn restore(&mut self, _: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        let calls = serde_json::from_slice(&crate::courier::whole(snapshot));
+        calls.map(|calls| self.0 = calls).map_err(|_| RestoreError { offset: 0 })
+    }
+}
+
+/// The program that a node runs.
+pub(super) enum Release {
+    First(Runtime<Probe<1>>),
+    Second(Runtime<Probe<2>>),
+}
+
+macro_rules! either {
+    ($release:expr, $runtime:ident => $call:expr) => {
+        match $release {
+            Release::First($runtime) => $call,
+            Release::Second($runtime) => $call,
+        }
+    };
+}
+
+impl Release {
+    /// The release whose highest version is `last`.
+    pub(super) fn new(last: u16) -> Self {
+        if last == 1 { Self::First(Runtime::default()) } else { Self::Second(Runtime::default()) }
+    }
+
+    pub(super) fn calls(&self) -> &[Call] {
+        either!(self, runtime => &runtime.machine().0)
+    }
+}
+
+impl Service for Release {
+    fn execute(&mut self, context: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        either!(self, runtime => runtime.execute(context, request, reply))
+    }
+
+    fn query(
+        &self,
+        context: &Context,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<Outcome, ChangesState> {
+        either!(self, runtime => runtime.query(context, request, reply))
+    }
+
+    fn snapshot(&self) -> Box<dyn Snapshot> {
+        either!(self, runtime => runtime.snapshot())
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        either!(self, runtime => runtime.restore(snapshot))
+    }
+
+    fn machine_info(&self) -> Option<&dyn MachineInfo> {
+        either!(self, runtime => runtime.machine_info())
+    }
+
+    fn handle_event(&mut self, context: &Context, event: Event<'_>) {
+        either!(self, runtime => runtime.handle_event(context, event));
+    }
+}
