@@ -7,8 +7,8 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 use std::path::Path;
 
-use hovercraft_types::VOTERS_MAX;
 use hovercraft_types::limits::Limits;
+use hovercraft_types::{SETTINGS_MAX, VOTERS_MAX};
 use raft_core::ids::NodeId;
 
 use crate::bounds::{Check, PLAIN, Remedies, limit_problem};
@@ -112,6 +112,7 @@ impl Check<'_> {
         let used = aggregated || middlebox.is_some();
         let switches = self.switches(base, used, &settings.switches, taken)?;
         self.label(&format!("{base}.service"), &settings.service.0)?;
+        let text = self.service_settings(base, settings.settings.as_deref())?;
         let replier = self.choice(&format!("{base}.replier"), &settings.replier, &REPLIERS)?;
         let limits = self.limits(&format!("{base}.limits"), &settings.limits)?;
         let resources =
@@ -152,7 +153,6 @@ impl Check<'_> {
             stop_wait,
             storage,
         };
-        let service = settings.service.0;
         Ok(Group {
             name,
             mode,
@@ -162,7 +162,8 @@ impl Check<'_> {
             switches,
             aggregated,
             middlebox,
-            service,
+            service: settings.service.0,
+            settings: text,
             replier,
             bound,
             members,
@@ -171,6 +172,18 @@ impl Check<'_> {
             durability,
             node,
         })
+    }
+
+    /// Line ends are normalized, so that a file means the same on every machine.
+    fn service_settings(
+        &self,
+        base: &str,
+        text: Option<&str>,
+    ) -> Result<Option<String>, ConfigError> {
+        let Some(text) = text.map(|text| text.replace("\r\n", "\n")) else { return Ok(None) };
+        let (len, bounds) = (Size(text.len() as u64), 0..=SETTINGS_MAX as u64);
+        let remedies = ["", "shorten the text, or send large data to the service in requests"];
+        self.bytes::<usize>(&format!("{base}.settings"), len, bounds, remedies).map(|_| Some(text))
     }
 
     fn switches(

@@ -71,6 +71,8 @@ pub struct Group {
     pub middlebox: Option<Middlebox>,
     /// The service that its nodes run.
     pub service: String,
+    /// The service's own settings, as text. A new cluster starts with them, and later changes go through the log.
+    pub settings: Option<String>,
     /// How the replying node is chosen (HC4).
     pub replier: ReplierPolicy,
     /// The maximum backlog of a replier, in entries (HC4).

@@ -89,6 +89,7 @@ extends! {
         stop_wait: Span,
     }
     adds {
+        settings: String,
         require_data_dir: bool,
         xdp: XdpFile,
     }

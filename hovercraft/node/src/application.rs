@@ -25,6 +25,7 @@ use rtrb::Consumer;
 
 use crate::board::{Board, Publisher, queue_totals};
 use crate::link::{Mailbox, Shared, Turn};
+use crate::machine::{ServiceView, SharedStatus};
 use crate::questions::{ApplicationQuestion, HalfTotals, State, StateView};
 use crate::snapshot_io::SnapshotDesk;
 
@@ -57,6 +58,7 @@ pub(crate) struct ApplicationHalf<S, Q> {
     snapshots: SnapshotDesk,
     at_index: AtIndex,
     gathering: Gathering,
+    machine_status: Arc<SharedStatus>,
 }
 
 impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
@@ -90,12 +92,19 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             snapshots,
             at_index: AtIndex::default(),
             gathering: Gathering::default(),
+            machine_status: Arc::default(),
         }
     }
 
     /// The statistics that this half publishes.
     pub(crate) fn board(&self) -> Arc<Board> {
         self.publisher.board()
+    }
+
+    /// Where this half publishes the status of a state machine. `None` for an ordinary service.
+    pub(crate) fn machine_status(&self) -> Option<Arc<SharedStatus>> {
+        self.machine_status.store(self.application.machine_status()?);
+        Some(Arc::clone(&self.machine_status))
     }
 
     /// Sets whether the network half runs on another thread. That thread may be asleep, so it is notified of the work
@@ -117,16 +126,19 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
     pub(crate) fn turn_telling(&mut self, works: impl Fn()) -> Turn {
         let begin = self.queue.now();
         let mut stop = false;
+        // Between two commands of one entry, the state belongs to no index.
+        let is_inside_entry =
+            self.application.started() > self.application.applied() && !self.commands.is_empty();
         let (application, queue, snapshots) =
             (&mut self.application, &self.queue, &mut self.snapshots);
         let (reply_max, at_index) = (self.reply_max, &mut self.at_index);
         let mut wants = None;
-        let asked = self.mailbox.take(|question| {
+        let handle = |question| {
             works();
             match question {
                 ApplicationQuestion::Stop => stop = true,
                 ApplicationQuestion::AtIndex(wanted, to) => {
-                    wants = at_index.told(wanted, application.applied()).or(wants.take());
+                    wants = at_index.told(wanted, application.started()).or(wants.take());
                     let _ = to.try_send(());
                 }
                 ApplicationQuestion::Snapshot(operator, to) => {
@@ -139,7 +151,8 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
                 }
                 question => answer(application, queue, reply_max, question),
             }
-        });
+        };
+        let asked = if is_inside_entry { 0 } else { self.mailbox.take(handle) };
         if let Some(to) = wants {
             self.give_state(&to);
         }
@@ -235,6 +248,9 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
                 self.give_state(&to);
             }
             self.handle_next(now);
+            if let Some(status) = self.application.machine_status() {
+                self.machine_status.store(status);
+            }
             self.shared.report(self.application.take_completion());
             let goes_on = done + 1 < BURST && batch.is_none() && self.at_index.wanted().is_none();
             if goes_on && self.commands.peek().is_ok_and(|next| self.application.runs_on(next)) {
@@ -299,6 +315,14 @@ fn answer<S: Service + 'static, Q: Queue>(
                 query.and_then(|query| ask(application.service(), &context, &query, reply_max));
             let snapshot = application.service().snapshot();
             let _ = to.try_send(StateView { applied: application.applied(), snapshot, reply });
+        }
+        ApplicationQuestion::Service(to) => {
+            let _ = to
+                .try_send(ServiceView::of(application.service(), application.applied().to_wire()));
+        }
+        ApplicationQuestion::CheckSettings(version, text, to) => {
+            let machine = application.service().machine_info();
+            let _ = to.try_send(machine.map_or(Ok(()), |it| it.check_settings(version, &text)));
         }
         ApplicationQuestion::AtIndex(..)
         | ApplicationQuestion::Limits(..)

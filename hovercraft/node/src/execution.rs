@@ -11,8 +11,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
+use r2p2::service::events::{Event, MachineInfo};
 use r2p2::service::{
-    ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
+    ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
 };
 
 const FILE: &str = "executing";
@@ -159,7 +160,12 @@ impl<S: Service> Service for Watched<S> {
     }
 
     fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
-        self.service.restore(snapshot)
+        self.service.restore(snapshot).inspect_err(|_| {
+            // A `RestoreError` has no room for the reason.
+            if let Some(reason) = self.service.machine_info().and_then(|it| it.restore_error()) {
+                tracing::error!("{reason}");
+            }
+        })
     }
 
     fn survives_panic(&self) -> bool {
@@ -181,5 +187,22 @@ impl<S: Service> Service for Watched<S> {
 
     fn begin_batch(&mut self, batch: &mut dyn Iterator<Item = Upcoming<'_>>) {
         self.service.begin_batch(batch);
+    }
+
+    fn export_metrics(&self, report: &mut dyn FnMut(Metric)) {
+        self.service.export_metrics(report);
+    }
+
+    #[inline(always)]
+    fn machine_info(&self) -> Option<&dyn MachineInfo> {
+        self.service.machine_info()
+    }
+
+    /// A recovery skips only requests. A skipped timer would fire at the next entry.
+    #[inline]
+    fn handle_event(&mut self, context: &Context, event: Event<'_>) {
+        self.execution.begin(context.index);
+        self.service.handle_event(context, event);
+        self.execution.end(context.index);
     }
 }

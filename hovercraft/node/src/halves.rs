@@ -7,8 +7,9 @@ use dataplane::backend::Queue;
 use dataplane::udp::Waker;
 use hovercraft::application::Application;
 use hovercraft::replica::Replica;
-use hovercraft::spans::Spans;
-use hovercraft::trace::Trace;
+use hovercraft::spans::{Spans, SpansReader};
+use hovercraft::trace::{Trace, TraceReader};
+use hovercraft_storage::StorageError;
 use r2p2::service::Service;
 use rtrb::RingBuffer;
 
@@ -19,12 +20,14 @@ use crate::divergence::Divergences;
 use crate::ends::{Ends, Make};
 use crate::handle::{Boards, Handle};
 use crate::link::{Shared, mailbox};
+use crate::machine::{LastView, ServiceView};
 use crate::network::Network;
 use crate::nic::Problems;
 use crate::plan::Plan;
 use crate::recovery::running::Extender;
+use crate::replay::new_halves;
 use crate::start_error::StartError;
-use crate::{snapshot_io, snapshots};
+use crate::{machine, snapshot_io, snapshots};
 
 /// Both halves, ready to run, and the handle for querying them.
 pub(crate) struct Halves<S, Q> {
@@ -41,6 +44,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
 ) -> Result<Halves<S, Q>, StartError> {
     let (mut replica, mut application, disk) =
         beginning(&mut plan, &make, &|| ends.network.now(), ends.wake_network.clone())?;
+    let service = ServiceView::of(application.service(), 0);
     let (wake, extender) = (ends.wake_network.clone(), Extender::new(Arc::clone(&make)));
     let divergence = Divergences::default();
     let (mut snapshots, snapshot_io) =
@@ -55,21 +59,11 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     let also = ends.wake_network.clone().filter(|_| inline);
     let (ask_network, network_mailbox) = mailbox([ends.wake_network.clone(), None]);
     let (ask_application, application_mailbox) = mailbox([ends.wake_application.clone(), also]);
-    let (events, me) = (plan.group.node.trace_events, plan.member.id);
-    let (network_trace, application_trace) = (Trace::new(events, me, 0), Trace::new(events, me, 1));
-    let traces = [network_trace.reader(), application_trace.reader()];
-    let traces = traces.into_iter().flatten().collect();
-    replica.set_trace(network_trace);
-    let (network_spans, application_spans) = (Spans::new(), Spans::new());
-    let spans = [network_spans.reader(), application_spans.reader()];
-    let spans = spans.into_iter().flatten().collect();
-    replica.set_spans(network_spans);
+    let (traces, spans) = instrument(&plan, &mut replica, &mut application);
     let middleboxes = plan.group.middleboxes();
     if let Some(middlebox) = &plan.group.middlebox {
         replica.set_middleboxes(middleboxes.to_vec(), middlebox.resync);
     }
-    application.set_trace(application_trace);
-    application.set_spans(application_spans);
     application.set_middleboxes(middleboxes.to_vec());
     let mut network = Network::new(
         ends.network,
@@ -97,6 +91,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         plan.application.reply_max as usize,
         snapshots,
     );
+    network.set_machine_status(application.machine_status());
     network.set_apart(!inline);
     application.set_apart(!inline);
     if !inline {
@@ -114,9 +109,29 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         is_leader_watched: false.into(),
         divergence,
         extender,
+        service_versions: service.machine.as_ref().map(|machine| machine.supports),
+        service_view: (!service.is_empty()).then(|| LastView::new(service)),
     };
     let handle = Handle::new(ask_network, ask_application, shared, boards, plan);
     Ok(Halves { network, application, handle })
+}
+
+/// Enables the traces and latency histograms of both halves, and returns their readers.
+fn instrument<S: Service + 'static>(
+    plan: &Plan,
+    replica: &mut Replica,
+    application: &mut Application<S>,
+) -> (Vec<TraceReader>, Vec<SpansReader>) {
+    let (events, me) = (plan.group.node.trace_events, plan.member.id);
+    let [network_trace, application_trace] = [0, 1].map(|half| Trace::new(events, me, half));
+    let (network_spans, application_spans) = (Spans::new(), Spans::new());
+    let traces = [network_trace.reader(), application_trace.reader()];
+    let spans = [network_spans.reader(), application_spans.reader()];
+    replica.set_trace(network_trace);
+    replica.set_spans(network_spans);
+    application.set_trace(application_trace);
+    application.set_spans(application_spans);
+    (traces.into_iter().flatten().collect(), spans.into_iter().flatten().collect())
 }
 
 /// Loads the node's initial state: empty, a bootstrap snapshot, or the contents of its data directory.
@@ -126,12 +141,17 @@ fn beginning<S: Service + Send + 'static>(
     now: &dyn Fn() -> Duration,
     wake: Option<Waker>,
 ) -> Result<(Replica, Application<S>, Option<DiskPort>), StartError> {
-    let mut application = Application::new(make(), plan.application);
-    application.set_limits(&plan.group.limits);
+    let service = make();
+    // `StartError` is frozen. This variant prints a file with a reason.
+    machine::check(&service, &plan.group).map_err(|why| StartError::Storage {
+        path: plan.cluster.file.clone(),
+        cause: StorageError::Unusable(why),
+    })?;
     let disk = Disk::open(plan)?;
     let origin =
         plan.restore.as_ref().map(|file| snapshots::origin(file, plan, make())).transpose()?;
-    let mut replica = Replica::new(plan.replica.clone(), now());
+    let (mut replica, mut application) = new_halves(plan, service, now());
+    application.set_limits(&plan.group.limits);
     replica.bootstrap_with_newest_rules();
     if plan.group.multicast.is_none() {
         replica.expect_no_multicast();

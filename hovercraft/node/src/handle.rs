@@ -22,6 +22,7 @@ use crate::disk::Meter;
 use crate::divergence::Divergences;
 use crate::kernel::Kernel;
 use crate::link::{Asks, Shared};
+use crate::machine::{LastView, ServiceView};
 use crate::nic::Problems;
 use crate::plan::Plan;
 use crate::questions::{ApplicationQuestion, AuditPage, HalfTotals, NetworkQuestion, View};
@@ -73,6 +74,10 @@ pub(crate) struct Boards {
     pub(crate) divergence: Divergences,
     /// Executes the unapplied log tail for a `whole-log` backup.
     pub(crate) extender: Extender,
+    /// `None` if the service has no version and no metrics.
+    pub(crate) service_view: Option<LastView>,
+    /// The lowest and the highest version of a state machine that the program supports.
+    pub(crate) service_versions: Option<(u16, u16)>,
 }
 
 /// Why a query got no reply.
@@ -341,6 +346,12 @@ impl Handle {
         question: impl FnOnce(Sender<T>) -> ApplicationQuestion,
     ) -> Result<T, AskError> {
         ask(&self.0.application, "application", question)
+    }
+
+    /// The service's version, settings and metrics, if it has any. They are outdated while its thread is busy.
+    pub(crate) fn service_view(&self) -> Option<Arc<ServiceView>> {
+        let ask = |to| _ = self.0.application.put(ApplicationQuestion::Service(to));
+        Some(self.boards().service_view.as_ref()?.refresh(ask))
     }
 
     /// Asks both threads to stop. This is harmless if they have stopped already.

@@ -12,7 +12,8 @@
 //! }
 //! ```
 //!
-//! Set `service: counter` in cluster.ron, and start the program as `counter -- --config cluster.ron --id 1`.
+//! Set `service: counter` in cluster.ron, and start the program as `counter -- --config cluster.ron --id 1`. For timers,
+//! session events, versions and settings, see the crate `hovercraft-machine`.
 //!
 //! # Allocator
 //!
@@ -102,6 +103,7 @@ mod leader_watch;
 mod limits;
 mod link;
 mod logs;
+mod machine;
 mod members;
 mod network;
 mod nic;

@@ -28,6 +28,7 @@ use crate::board::{Board, Publisher, queue_totals};
 use crate::deputy::Deputy;
 use crate::disk::DiskPort;
 use crate::link::{Mailbox, Shared, Turn};
+use crate::machine::SharedStatus;
 use crate::questions::{AUDIT_PAGE, AuditPage, HalfTotals, MembersView, NetworkQuestion, View};
 use crate::recovery::running::Tail;
 use crate::snapshot_io::SnapshotPort;
@@ -61,6 +62,8 @@ pub(crate) struct Network<Q> {
     access: Publishing,
     /// [`Replica::traffic`] after the last turn.
     traffic: (LogIndex, u32),
+    /// `None` unless the service is a state machine.
+    machine_status: Option<Arc<SharedStatus>>,
 }
 
 /// The board's names for each member, by [`NodeId::place`]. The depth is [`UNKNOWN`] if this node is not the leader or
@@ -114,6 +117,7 @@ impl<Q: Queue> Network<Q> {
             publisher,
             access,
             traffic: (LogIndex::ZERO, 0),
+            machine_status: None,
         }
     }
 
@@ -137,6 +141,11 @@ impl<Q: Queue> Network<Q> {
         self.disk = Some(disk);
     }
 
+    /// Sets where the application half publishes the status of a state machine.
+    pub(crate) fn set_machine_status(&mut self, status: Option<Arc<SharedStatus>>) {
+        self.machine_status = status;
+    }
+
     /// Sets the BPF offload program that replies for the replica between turns.
     pub(crate) fn set_offload(&mut self, deputy: Option<Box<Deputy>>) {
         self.deputy = deputy;
@@ -157,6 +166,9 @@ impl<Q: Queue> Network<Q> {
         });
         if let Some(completion) = self.shared.completion(&mut self.taken) {
             work += 1;
+            if let Some(status) = &self.machine_status {
+                self.replica.set_machine_status(status.load());
+            }
             self.replica.completed(now, completion);
             let long_bytes = self.shared.long_reply_bytes();
             let short = long_bytes == 0;
@@ -307,6 +319,9 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
         }
         NetworkQuestion::Access(list, to) => {
             let _ = to.try_send(replica.change_access(now, &list));
+        }
+        NetworkQuestion::Configure(version, settings, to) => {
+            let _ = to.try_send(replica.configure_service(now, version, settings.as_deref()));
         }
         NetworkQuestion::Leave(to) => {
             replica.wants_leave(now);

@@ -10,7 +10,8 @@ use hovercraft::audit::AuditEntry;
 use hovercraft::limits::Limits;
 use hovercraft::members::{ChangeError, MemberChange, MemberState};
 use hovercraft::replica::{
-    AccessError, Counters, Leaving, NotNewer, ReconfigureError, Replica, Rules, Status, Suspicions,
+    AccessError, ConfigureError, Counters, Leaving, NotNewer, ReconfigureError, Replica, Rules,
+    Status, Suspicions,
 };
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::{ClusterKeys, MemberAddress, NoSnapshot};
@@ -18,6 +19,7 @@ use r2p2::service::Snapshot;
 use raft_core::ids::{LogIndex, NodeId, NodeSet, Term};
 
 use crate::board::queue_totals;
+use crate::machine::ServiceView;
 use crate::recovery::running::Tail;
 use crate::report::Namesake;
 
@@ -39,6 +41,8 @@ pub(crate) enum NetworkQuestion {
     Upgrade(Sender<Result<bool, NotNewer>>),
     /// Replace the client access list. Replies whether the list is active.
     Access(AccessList, Sender<Result<bool, AccessError>>),
+    /// Change the service's version, or its settings, or both. Replies with the index of the entry.
+    Configure(u16, Option<String>, Sender<Result<LogIndex, ConfigureError>>),
     /// The node wants to stop. Replies whether it may.
     Leave(Sender<Leaving>),
     /// Replace the cluster keys.
@@ -166,6 +170,10 @@ pub(crate) enum ApplicationQuestion {
     Totals(Sender<HalfTotals>),
     /// The state, and the answer to a query.
     State(Option<Vec<u8>>, Sender<StateView>),
+    /// The service's version, settings and metrics.
+    Service(Sender<ServiceView>),
+    /// Whether this version of the service accepts these settings.
+    CheckSettings(u16, String, Sender<Result<(), String>>),
     /// Request or cancel a capture of the state at a log index. Acknowledged on receipt.
     AtIndex(Wanted, Sender<()>),
     /// These limits are now active. Acknowledged on receipt.

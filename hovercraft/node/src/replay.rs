@@ -11,6 +11,21 @@ use hovercraft::snapshot::Taken;
 use r2p2::service::Service;
 use raft_core::ids::LogIndex;
 
+use crate::plan::Plan;
+
+/// Creates both halves of a node, around a service in its initial state.
+pub(crate) fn new_halves<S: Service + 'static>(
+    plan: &Plan,
+    service: S,
+    now: Duration,
+) -> (Replica, Application<S>) {
+    let mut replica = Replica::new(plan.replica.clone(), now);
+    if let Some(machine) = service.machine_info() {
+        replica.set_machine(now, machine, plan.group.settings.as_deref().unwrap_or_default());
+    }
+    (replica, Application::new(service, plan.application))
+}
+
 /// Two new halves. They do not reply to clients (HC3b).
 pub(crate) struct Replay<'a, S> {
     pub(crate) now: Duration,
@@ -55,6 +70,9 @@ impl<S: Service + Send + 'static> Replay<'_, S> {
             if let Output::Command(command) = output {
                 self.application.handle(self.now, 0, command, &mut |_, _, _| {});
                 drop(self.application.take_replaced());
+                if let Some(status) = self.application.machine_status() {
+                    self.replica.set_machine_status(status);
+                }
                 self.replica.completed(self.now, self.application.take_completion());
             }
         }

@@ -22,7 +22,7 @@ use crate::recovery::directories::{self, Recovery};
 use crate::start_error::StartError;
 use crate::stepped::{AnyQueue, Attendant, StepError, Stepped};
 use crate::threads::Started;
-use crate::{allocator, features, logs, notify, starting, stepped, words};
+use crate::{allocator, features, logs, machine, notify, starting, stepped, words};
 
 /// The exit code when a node cannot start or continue.
 const FAILED: u8 = 1;
@@ -38,6 +38,9 @@ type Stepper = Box<dyn Fn(Plan, [AnyQueue; 2]) -> Result<(Stepped, Attendant), S
 /// Executes the log of a stopped node.
 type Recoverer = Box<dyn Fn(&Recovery, &Plan) -> Result<Taken, String>>;
 
+/// Checks a group's settings with a new instance of its service.
+type Checker = Box<dyn Fn(&Group) -> Result<(), String>>;
+
 /// The services that a program can run, by the name that `service` has in cluster.ron.
 #[derive(Default)]
 pub struct Services {
@@ -50,6 +53,7 @@ struct Known {
     starter: Starter,
     stepper: Stepper,
     recoverer: Recoverer,
+    checker: Checker,
 }
 
 impl Services {
@@ -67,7 +71,7 @@ impl Services {
         make: impl Fn(&Group) -> S + Send + Sync + 'static,
     ) -> Self {
         let make = Arc::new(make);
-        let (again, offline) = (Arc::clone(&make), Arc::clone(&make));
+        let [again, offline, checked] = [(); 3].map(|()| Arc::clone(&make));
         let recoverer: Recoverer =
             Box::new(move |recovery, plan| recovery.execute(plan, &|| offline(&plan.group)));
         let starter = move |plan: Plan| {
@@ -83,6 +87,7 @@ impl Services {
             starter: Box::new(starter),
             stepper: Box::new(stepper),
             recoverer,
+            checker: Box::new(move |group| machine::check(&checked(group), group)),
         });
         self
     }
@@ -211,7 +216,11 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let mut warnings = plan::check(&cluster)?;
     for group in &cluster.groups {
-        services.find(&cluster, group)?;
+        let known = services.find(&cluster, group)?;
+        // Creating a service can start a process, so it is done only if there is something to check.
+        if group.settings.is_some() {
+            (known.checker)(group).map_err(|why| format!("{}: {why}", cluster.file.display()))?;
+        }
         features::check_xdp(group, false)?;
     }
     if args.id.is_some() || args.group.is_some() {

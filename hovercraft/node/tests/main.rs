@@ -16,6 +16,7 @@ mod doctor;
 mod dpdk;
 mod failover;
 mod first_release;
+mod machines;
 mod measuring;
 mod members;
 mod middlebox;

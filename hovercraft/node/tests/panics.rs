@@ -3,10 +3,8 @@
 
 use crate::support;
 
-use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use hovercraft_client::{CallError, Client, Kind};
 use hovercraft_node::Services;
@@ -16,11 +14,8 @@ use r2p2::service::{
     SnapshotReader,
 };
 use serde_json::Value;
-use support::processes::{Process, ctl, log, log_of, said};
+use support::processes::{Process, ctl, log, run_as_node, said};
 use support::{Files, STEADY_TIMING, wait_for};
-
-/// The arguments of a node that runs in a copy of this test binary, one per line.
-const WORDS: &str = "HOVERCRAFT_TEST_NODE";
 
 /// Sums its inputs. Unless it is the fixed version, it counts a zero and then panics.
 #[derive(Default)]
@@ -62,23 +57,13 @@ impl Service for Frail {
 #[test]
 #[ignore = "a node's process, which the other test starts"]
 fn node() {
-    let Ok(words) = std::env::var(WORDS) else { return };
     let frail = |mended| move |_: &_| Frail { mended, ..Frail::default() };
     let services = Services::new().with("frail", frail(false)).with("mended", frail(true));
-    let _ = hovercraft_node::follow("frail", &services, words.lines().map(OsString::from));
+    run_as_node(&services);
 }
 
 fn start(files: &Files, config: &Path, id: u8, more: &[&str]) -> Process {
-    let log = File::options().create(true).append(true).open(log_of(files, id)).unwrap();
-    let id = id.to_string();
-    let words =
-        [&["--udp", "--", "--config", config.to_str().unwrap(), "--id", &id], more].concat();
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command
-        .args(["--exact", "panics::node", "--ignored", "--nocapture"])
-        .env(WORDS, words.join("\n"));
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-    Process(command.spawn().unwrap())
+    Process::start_test("panics::node", files, config, id, more)
 }
 
 fn write(client: &mut Client, number: u8) -> Result<u64, CallError> {

@@ -220,6 +220,14 @@ fn choices_are_listed() {
 }
 
 #[test]
+fn a_services_settings_are_limited() {
+    added(
+        &format!("settings: \"{}\"", "x".repeat(4_097)),
+        "5:15: groups[0].settings = 4097B must be at most 4KiB; shorten the text, or send large data to the service in requests",
+    );
+}
+
+#[test]
 fn disk_durability_and_data_dir_require_each_other() {
     added(
         "durability: Disk, data_dir: \" \"",

@@ -60,7 +60,7 @@ fn with_newer_fields(settings: Settings, transmit_queues: Option<u64>) -> String
     let (mut file, nic) = (File::from(settings), Nic::default());
     let group = &mut file.groups.0[0];
     (group.dpdk.transmit_queues, group.dpdk.offloads) = (transmit_queues, Some(nic.offloads));
-    group.require_data_dir = Some(false);
+    (group.settings, group.require_data_dir) = (Some(String::new()), Some(false));
     group.xdp = Some(XdpFile { zero_copy: Some(nic.zero_copy) });
     file.to_ron()
 }

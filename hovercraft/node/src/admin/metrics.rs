@@ -95,6 +95,7 @@ impl Collector for Snapshot {
         describe(&mut encoder, "leader_watched", help, MetricType::Gauge)?
             .encode_gauge(&u64::from(is_watched))?;
         self.handle.boards().divergence.encode(&mut encoder)?;
+        self.handle.service_view().iter().try_for_each(|service| service.encode(&mut encoder))?;
         self.others(&mut encoder)
     }
 }

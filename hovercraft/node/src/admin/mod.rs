@@ -49,7 +49,7 @@
 //!
 //! - A1. No request is handled on the network or application thread. Those threads receive queries through mailboxes,
 //!   and reply once per event loop iteration. Probes and metrics only read published values, so they also work when a
-//!   thread hangs.
+//!   thread hangs. For the service's own metrics, a scrape waits briefly and then serves their last values.
 //! - A2. The number of connections, and the size and duration of a request, are bounded. No input causes a panic.
 //! - A3. With a cluster key, a command needs a MAC over a single-use challenge (HC13). The key is the cluster key, or a
 //!   client key with the right to operate. Queries are open until clients have keys. From then on they need any key, or
@@ -71,6 +71,7 @@ mod noticed;
 mod overview;
 mod reconfigure;
 pub(crate) mod routes;
+mod service;
 mod snapshot;
 mod startup;
 #[cfg(test)]

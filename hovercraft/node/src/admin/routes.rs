@@ -23,7 +23,7 @@ use crate::traces::{REQUESTS_MAX, Wanted};
 use crate::{hex, traces};
 
 /// The paths of queries, which change nothing.
-const QUERIES: [&str; 18] = [
+const QUERIES: [&str; 19] = [
     "/",
     "/cluster",
     "/cluster/health",
@@ -42,16 +42,18 @@ const QUERIES: [&str; 18] = [
     "/clients",
     "/members",
     "/limits",
+    "/service",
 ];
 
 /// Paths of commands, apart from those below `/members/`.
-const COMMANDS: [&str; 7] = [
+const COMMANDS: [&str; 8] = [
     "/transfer",
     "/reload",
     "/snapshot",
     "/upgrade",
     "/clients/apply",
     "/limits/apply",
+    "/service/apply",
     "/compared",
 ];
 
@@ -98,6 +100,8 @@ impl Respond for Routes {
             "/config" => self.config(),
             "/limits" => self.limits(),
             "/limits/apply" => self.apply_limits(request).unwrap_or_else(|refused| refused),
+            "/service" => self.service().unwrap_or_else(|refused| refused),
+            "/service/apply" => self.configure_service(request).unwrap_or_else(|refused| refused),
             "/compared" => self.compared(request).unwrap_or_else(|refused| refused),
             "/livez" => health("livez", &self.handle.live_checks(), request),
             "/readyz" => health("readyz", &self.handle.ready_checks(), request),

@@ -2,6 +2,7 @@
 
 mod data;
 mod disks;
+mod machines;
 mod network;
 mod releases;
 mod safety;
@@ -119,6 +120,7 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
     }
     let blocking = if serves { None } else { data::blocking_entry(&mut members, on_disk) };
     releases::too_early(&mut members);
+    machines::find_missing_version(&mut members);
     let mut cluster = judge(group, seen, &members, on_disk);
     if let Some(blocking) = blocking {
         // The remedies of these findings are for members that are down.
@@ -130,11 +132,12 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
         cluster.push(blocking);
     }
     cluster.extend(disks::findings(&members).chain(data::wrong_address(&members)));
+    let notes = safety::notes(&members).into_iter().chain(data::notes(group, &members));
     Health {
         healthy: cluster.is_empty() && members.iter().all(|member| member.well),
         leader: seen.leader().map(|(_, said)| said.node),
         cluster,
-        notes: safety::notes(&members).into_iter().chain(data::notes(group, &members)).collect(),
+        notes: notes.chain(machines::notes(group, &members)).collect(),
         members,
     }
 }

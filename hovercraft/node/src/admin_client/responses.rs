@@ -8,6 +8,7 @@ use super::compare::Comparison;
 use crate::disk::DiskReport;
 use crate::divergence::Divergence;
 use crate::limits::Values;
+use crate::machine::MachineReport;
 use crate::nic::Problem;
 use crate::report::Namesake;
 
@@ -36,6 +37,10 @@ pub(crate) struct Noticed {
     pub(crate) rolled_back: Vec<u8>,
     /// A member that recently sent from an address that this node does not know for it.
     pub(crate) wrong_address: Option<(u8, SocketAddr)>,
+    /// The lowest and the highest version of a state machine that the program supports.
+    pub(crate) service_versions: Option<(u16, u16)>,
+    /// The version and settings of a state machine, unless its thread is busy.
+    pub(crate) machine: Option<MachineReport>,
 }
 
 /// The last entry of a log. The greater value belongs to the more advanced log.

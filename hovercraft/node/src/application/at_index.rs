@@ -43,11 +43,9 @@ impl AtIndex {
     #[cold]
     fn passed_by(&mut self, command: &Command) -> Option<Sender<State>> {
         let (next, skips) = match command {
-            Command::Execute(execute) => (execute.index, false),
-            Command::Tell(tell) => (tell.index, false),
             // Entries between the current state and the snapshot are never executed on this node.
             Command::Install(install) => (install.index, true),
-            _ => return None,
+            command => (command.entry_index()?, false),
         };
         let (_, to) = self.0.take_if(|(wanted, _)| next > *wanted)?;
         (!skips).then_some(to)

@@ -20,6 +20,7 @@ mod keys;
 mod limits;
 mod members;
 mod report;
+mod service;
 mod snapshot;
 mod status;
 mod storage;
@@ -114,6 +115,9 @@ enum Command {
     /// Show or change the cluster's limits
     #[command(subcommand)]
     Limits(limits::LimitsCommand),
+    /// Show or change the settings of the service
+    #[command(subcommand)]
+    Settings(service::SettingsCommand),
     /// Save or inspect a backup
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -130,11 +134,15 @@ enum Command {
         #[arg(long, value_name = "N")]
         to: Option<u8>,
     },
-    /// Finish a rolling upgrade: activate this release's rules. Earlier releases can no longer take part
+    /// Finish a rolling upgrade: activate this release's rules and the service's new version. Earlier releases can no
+    /// longer take part
     Upgrade {
-        /// Print one JSON object: leader, changed
+        /// Print one JSON object: leader, changed, and service_version if the service has one
         #[arg(long)]
         json: bool,
+        /// Also apply the service's settings in cluster.ron, at the same log index as its new version
+        #[arg(long)]
+        with_settings: bool,
     },
     /// Make each member reload its key file, and print the check values of its keys
     Reload {
@@ -254,6 +262,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Members(command) => members::run(cli, command),
         Command::Clients(command) => clients::run(cli, command),
         Command::Limits(command) => limits::run(cli, command),
+        Command::Settings(command) => service::run(cli, command),
         Command::Snapshot(command) => snapshot::run(cli, command),
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
@@ -262,7 +271,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Config => config(cli, &now()),
         Command::Trace(which) => trace::run(&now(), cli.timeout, which),
         Command::Report(args) => report::run(cli, args),
-        Command::Upgrade { json } => upgrade::run(cli, *json),
+        Command::Upgrade { json, with_settings } => upgrade::run(cli, *json, *with_settings),
         Command::Transfer { to } => transfer::run(cli, *to),
         Command::Reload { node } => keys::reload(cli, &now(), *node),
     }

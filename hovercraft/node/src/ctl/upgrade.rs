@@ -1,9 +1,10 @@
-//! `hovercraft-ctl upgrade`: activates the rules of a newer release once all members run it (design HC14).
+//! `hovercraft-ctl upgrade`: activates the rules of a newer release once all members run it (design HC14), and the
+//! new version of its service (HC23a).
 
 use serde::Serialize;
 use stdio::eprintln;
 
-use super::{AdminError, Context, NO_LEADER, REFUSED, say};
+use super::{AdminError, Context, NO_LEADER, REFUSED, say, service};
 use crate::admin_client::auth::command;
 use crate::admin_client::survey::survey;
 use crate::report::Upgraded;
@@ -13,10 +14,12 @@ use crate::report::Upgraded;
 struct Done {
     leader: u8,
     changed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    service_version: Option<u16>,
 }
 
 /// Returns the exit code.
-pub(super) fn run(cli: &Context<'_>, json: bool) -> u8 {
+pub(super) fn run(cli: &Context<'_>, json: bool, with_settings: bool) -> u8 {
     let seen = survey(cli.group, cli.timeout);
     let Some((at, leader)) = seen.leader() else {
         eprintln!("there is no leader. Run `hovercraft-ctl status`");
@@ -41,17 +44,30 @@ pub(super) fn run(cli: &Context<'_>, json: bool) -> u8 {
             return REFUSED;
         }
     };
-    if json {
-        let text = serde_json::to_string(&Done { leader, changed });
-        say(&format!("{}\n", text.unwrap_or_else(|error| error.to_string())));
-    } else if changed {
-        say(
-            "the cluster now follows the rules of this release. Earlier releases can no longer take part\n",
-        );
-    } else {
-        say(
-            "nothing to do: the cluster already follows the rules of its leader's release and file\n",
-        );
+    let mut text = String::new();
+    if changed {
+        text += "the cluster now follows the rules of this release. Earlier releases can no longer take part\n";
     }
+    let versions = match service::upgrade(cli, with_settings) {
+        Ok(versions) => versions,
+        Err((code, why)) => {
+            eprintln!("{text}{why}");
+            return code;
+        }
+    };
+    if let Some((before, after)) = versions.filter(|(before, after)| before != after) {
+        text += &format!("the service now runs version {after} instead of {before}\n");
+    }
+    if with_settings {
+        text += &format!("the settings of {} are in force\n", cli.file.display());
+    }
+    if json {
+        let (changed, service_version) = (!text.is_empty(), versions.map(|(_, after)| after));
+        let done = serde_json::to_string(&Done { leader, changed, service_version });
+        text = format!("{}\n", done.unwrap_or_else(|error| error.to_string()));
+    } else if text.is_empty() {
+        text += "nothing to do: the cluster already follows the rules of its leader's release and file\n";
+    }
+    say(&text);
     0
 }

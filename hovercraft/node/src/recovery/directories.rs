@@ -5,9 +5,7 @@ use std::path::{self, Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{CommandFactory as _, Parser};
-use hovercraft::application::Application;
 use hovercraft::entry::ENTRY_LEN;
-use hovercraft::replica::Replica;
 use hovercraft::snapshot::Taken;
 use hovercraft_config::{Cluster, cluster_file};
 use hovercraft_storage::{Folder, Opened, StorageError};
@@ -18,7 +16,7 @@ use stdio::eprintln;
 use super::completeness;
 use crate::execution::{self, Watched};
 use crate::plan::Plan;
-use crate::replay::Replay;
+use crate::replay::{Replay, new_halves};
 use crate::starting;
 
 pub(crate) const USAGE: &str = "recover [OPTIONS] --output <FILE> <DIRECTORY>...";
@@ -213,8 +211,7 @@ impl Recovery {
         let work = || {
             let found = opened.found(make, plan.replica.seed).map_err(|error| failed(&error))?;
             let now = Duration::ZERO;
-            let replica = &mut Replica::new(plan.replica.clone(), now);
-            let application = &mut Application::new(make(), plan.application);
+            let (replica, application) = &mut new_halves(plan, make(), now);
             let mut replay = Replay { now, replica, application };
             replay
                 .resume(found.ok_or("the directory has no cluster")?)

@@ -4,9 +4,7 @@ use core::fmt;
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use hovercraft::application::Application;
 use hovercraft::disk::{Found, Membership, Record};
-use hovercraft::replica::Replica;
 use hovercraft::snapshot::{self, Taken};
 use r2p2::service::Service;
 use raft_core::entry::Configuration;
@@ -14,7 +12,7 @@ use raft_core::ids::{LogIndex, Term};
 
 use crate::ends::Make;
 use crate::plan::Plan;
-use crate::replay::Replay;
+use crate::replay::{Replay, new_halves};
 
 /// A node's unapplied entries, and its term.
 #[derive(Debug)]
@@ -87,8 +85,7 @@ fn extend<S: Service + Send + 'static>(
         snapshot: Some(built.map_err(|error| error.to_string())?),
     };
     let now = Duration::ZERO;
-    let replica = &mut Replica::new(plan.replica.clone(), now);
-    let application = &mut Application::new(make(), plan.application);
+    let (replica, application) = &mut new_halves(plan, make(), now);
     let mut replay = Replay { now, replica, application };
     replay.resume(found).map_err(|error| error.to_string())?;
     for record in &tail.entries {

@@ -11,6 +11,16 @@ use super::{Files, wait_for};
 pub(crate) const NODE: &str = env!("CARGO_BIN_EXE_hovercraft-node");
 pub(crate) const CTL: &str = env!("CARGO_BIN_EXE_hovercraft-ctl");
 
+/// The arguments of a node that runs in a copy of this test binary, one per line.
+const WORDS: &str = "HOVERCRAFT_TEST_NODE";
+
+/// The body of an ignored test that [`Process::start_test`] runs as a node.
+pub(crate) fn run_as_node(services: &hovercraft_node::Services) {
+    if let Ok(words) = std::env::var(WORDS) {
+        let _ = hovercraft_node::follow("test", services, words.lines().map(Into::into));
+    }
+}
+
 /// A node's process, which is killed on drop.
 pub(crate) struct Process(pub(crate) Child);
 
@@ -26,6 +36,23 @@ impl Process {
         command.args(["--udp", "--", "--config"]).arg(config);
         command.args(["--id", &id.to_string()]);
         Self(command.stdin(Stdio::null()).stderr(log).spawn().unwrap())
+    }
+
+    /// Starts a copy of this binary, in which the ignored `test` runs a node with its own services.
+    pub(crate) fn start_test(
+        test: &str,
+        files: &Files,
+        config: &Path,
+        id: u8,
+        more: &[&str],
+    ) -> Self {
+        let log = File::options().create(true).append(true).open(log_of(files, id)).unwrap();
+        let id = id.to_string();
+        let words =
+            [&["--udp", "--", "--config", config.to_str().unwrap(), "--id", &id], more].concat();
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args(["--exact", test, "--ignored", "--nocapture"]).env(WORDS, words.join("\n"));
+        Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap())
     }
 
     pub(crate) fn signal(&self, name: &str) {

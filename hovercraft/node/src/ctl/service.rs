@@ -1,0 +1,174 @@
+//! `hovercraft-ctl settings`, and the part of `upgrade` that raises a state machine's version (design HC23).
+
+use core::net::SocketAddr;
+use core::time::Duration;
+use std::thread;
+use std::time::Instant;
+
+use clap::Subcommand;
+use serde_json::json;
+use stdio::eprintln;
+
+use super::{AdminError, Context, LATE, NO_LEADER, REFUSED, Timeouts, get, say};
+use crate::admin_client::ask_each;
+use crate::admin_client::auth::command;
+use crate::admin_client::survey::survey;
+use crate::hex;
+use crate::machine::MachineReport;
+
+/// The default timeout of a change.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum SettingsCommand {
+    /// Show the version and the settings in force, and the settings in cluster.ron
+    Show,
+    /// Apply the settings in cluster.ron to all members at one log index, without a restart
+    Apply {
+        #[command(flatten)]
+        patience: Timeouts,
+    },
+}
+
+/// An exit code with its reason.
+pub(super) type Failure = (u8, String);
+
+/// Returns the exit code.
+pub(super) fn run(cli: &Context<'_>, what: &SettingsCommand) -> u8 {
+    let done = match what {
+        SettingsCommand::Show => show(cli),
+        SettingsCommand::Apply { patience } => apply(cli, patience.or(DEFAULT_TIMEOUT)),
+    };
+    match done {
+        Ok(text) => {
+            say(&text);
+            0
+        }
+        Err((code, why)) => {
+            eprintln!("{why}");
+            code
+        }
+    }
+}
+
+fn of_file<'a>(cli: &Context<'a>) -> &'a str {
+    cli.group.settings.as_deref().unwrap_or_default()
+}
+
+/// A node's report. `None` if its service is no state machine.
+fn report_at(at: SocketAddr, timeout: Duration) -> Result<Option<MachineReport>, AdminError> {
+    match get(at, "/service", timeout) {
+        Err(AdminError::Refused { status: 404, .. }) => Ok(None),
+        answer => decode(&answer?),
+    }
+}
+
+fn decode<T: serde::de::DeserializeOwned>(answer: &[u8]) -> Result<T, AdminError> {
+    serde_json::from_slice(answer)
+        .map_err(|_| AdminError::Strange("the report has an unknown format"))
+}
+
+fn no_leader() -> Failure {
+    (NO_LEADER, "there is no leader. Run `hovercraft-ctl health`".to_owned())
+}
+
+fn show(cli: &Context<'_>) -> Result<String, Failure> {
+    let seen = survey(cli.group, cli.timeout);
+    let (at, leader) = seen.leader().ok_or_else(no_leader)?;
+    let report = report_at(at, cli.timeout);
+    let report = report.map_err(|error| (REFUSED, format!("node {}: {error}", leader.node)))?;
+    let MachineReport { version, settings, .. } = report
+        .ok_or_else(|| (REFUSED, format!("the service {} has no settings", cli.group.service)))?;
+    let file = of_file(cli);
+    Ok(match cli.json {
+        true => format!("{}\n", json!({"version": version, "in_force": settings, "file": file})),
+        false => {
+            format!("version:     {version}\nin force:    {settings:?}\ncluster.ron: {file:?}\n")
+        }
+    })
+}
+
+fn apply(cli: &Context<'_>, timeout: Duration) -> Result<String, Failure> {
+    let MachineReport { version, settings, .. } = configure(cli, 0, true, timeout)?;
+    Ok(match cli.json {
+        true => format!("{}\n", json!({"version": version, "in_force": settings})),
+        false => format!("the settings of {} are in force\n", cli.file.display()),
+    })
+}
+
+/// Raises the version to the highest one that a member supports. Returns the versions before and after, or `None` if no
+/// member runs a state machine.
+pub(super) fn upgrade(
+    cli: &Context<'_>,
+    with_settings: bool,
+) -> Result<Option<(u16, u16)>, Failure> {
+    let seen = survey(cli.group, cli.timeout);
+    let (_, leader) = seen.leader().ok_or_else(no_leader)?;
+    let answers = ask_each(&leader.members, |member| report_at(member.admin, cli.timeout));
+    let reports = || answers.iter().flatten().flatten();
+    let Some(highest) = reports().map(|report| report.supports.1).max() else {
+        let reason = format!("--with-settings: the service {} has no settings", cli.group.service);
+        return if with_settings { Err((REFUSED, reason)) } else { Ok(None) };
+    };
+    let before = reports().map(|report| report.version).max().unwrap_or_default();
+    if before == highest && !with_settings {
+        return Ok(Some((before, before)));
+    }
+    for (member, answer) in leader.members.iter().zip(&answers).filter(|_| before < highest) {
+        let trouble = match answer {
+            Ok(Some(report)) if report.supports.1 == highest => continue,
+            Ok(_) => format!(
+                "its program does not support version {highest} of the service. Install the new program on it"
+            ),
+            Err(error) => format!(
+                "{error}. Every member must confirm that it supports version {highest} of the service"
+            ),
+        };
+        return Err((REFUSED, format!("node {}: {trouble}", member.id)));
+    }
+    configure(cli, highest, with_settings, DEFAULT_TIMEOUT)
+        .map(|after| Some((before, after.version)))
+}
+
+/// Sends a change to the leader until it is in force.
+fn configure(
+    cli: &Context<'_>,
+    version: u16,
+    with_settings: bool,
+    timeout: Duration,
+) -> Result<MachineReport, Failure> {
+    let (end, mut path) = (Instant::now() + timeout, format!("/service/apply?version={version}"));
+    if with_settings {
+        path += &format!("&settings={}", hex::digits(of_file(cli).as_bytes()));
+    }
+    loop {
+        let seen = survey(cli.group, cli.timeout);
+        let mut failure = no_leader();
+        if let Some((at, leader)) = seen.leader() {
+            let answer = command(at, cli.timeout, cli.keys.as_ref(), &path);
+            let error = match answer.and_then(|answer| decode(&answer)) {
+                Ok(report) => return Ok(report),
+                Err(error) => error,
+            };
+            let why = format!("node {}: {error}", leader.node);
+            failure = match error {
+                AdminError::Refused { status: 503, .. } | AdminError::Silent(_) => {
+                    (LATE, format!("{why}. `hovercraft-ctl settings show` shows what is in force"))
+                }
+                AdminError::Refused { status: 404, .. } => {
+                    return Err((REFUSED, format!("node {} runs an earlier release", leader.node)));
+                }
+                AdminError::Refused { status: 400, .. } if !with_settings => {
+                    let advice = "Write the new settings into cluster.ron, and add --with-settings";
+                    return Err((REFUSED, format!("{why}. {advice}")));
+                }
+                _ => return Err((REFUSED, why)),
+            };
+        }
+        if Instant::now() >= end || !seen.is_answered() {
+            return Err(failure);
+        }
+        thread::sleep(PAUSE);
+    }
+}
