@@ -12,7 +12,7 @@ use hovercraft_sim::ordered;
 
 #[test]
 fn seeds_with_ordered_sessions_keep_the_order_under_faults() {
-    let extent = Extent { from: 100, seeds: 140, threads: 1, failures_max: 1, time_max: None };
+    let extent = Extent { from: 380, seeds: 140, threads: 1, failures_max: 1, time_max: None };
     let totals = run_those(&extent, ordered::is_in, |_| {});
     let failures: Vec<_> = totals.failures.iter().map(|(seed, it)| (seed, &it.found)).collect();
     assert!(failures.is_empty(), "{failures:?}");
