@@ -189,6 +189,16 @@ pub enum Bug {
     CancelledTimerFires,
     /// The leader raises the service's version although a member lacks it.
     VersionRaisedEarly,
+    /// A snapshot omits the events of the streams.
+    SnapshotWithoutEvents,
+    /// A listener gets an event before its entry is committed.
+    EventBeforeCommit,
+    /// A progress report overtakes events that are not sent yet.
+    ProgressAheadOfEvents,
+    /// A node drops events when it has sent them, without an acknowledgement in the log.
+    RetentionOutsideLog,
+    /// A node accepts a cursor from the cluster whose backup it restored.
+    CursorAcrossRestore,
 }
 
 impl Bug {

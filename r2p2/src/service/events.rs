@@ -5,6 +5,7 @@
 //! what the log says, and asks when the next timer is due.
 
 use alloc::string::String;
+use core::any::Any;
 use core::net::SocketAddr;
 use core::ops::RangeInclusive;
 
@@ -145,4 +146,10 @@ pub trait MachineInfo {
 
     /// Why the last `restore` failed, if the runtime knows more than the offset.
     fn restore_error(&self) -> Option<&str>;
+
+    /// The machine's event streams (design HC24). Their type is `Streams` of the crate `hovercraft-streams`, which
+    /// depends on this one.
+    fn streams(&self) -> Option<&dyn Any> {
+        None
+    }
 }

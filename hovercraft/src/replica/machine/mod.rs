@@ -26,13 +26,16 @@ pub use configure::ConfigureError;
 /// The position of the highest supported version in the header field `state_hash`, next to the protocol level.
 pub(super) const VERSION_SHIFT: u32 = 16;
 
+/// The bit of the same field with which a node says that it serves event streams to listeners (HC24e).
+pub(super) const HAS_LISTENERS: u64 = 1 << 32;
+
 /// What the replica knows about its service.
 #[derive(Clone, Debug)]
 pub(super) struct Machine {
     /// `None` for an ordinary service.
     support: Option<Support>,
     tracks_clients: bool,
-    /// The highest supported version, as messages advertise it.
+    /// The highest supported version and [`HAS_LISTENERS`], as messages advertise them.
     advertised: u64,
     /// The settings for a new cluster.
     first_settings: String,
@@ -143,6 +146,12 @@ impl Replica {
     #[inline]
     pub fn set_machine_status(&mut self, status: MachineStatus) {
         self.machine.status = status;
+    }
+
+    /// Sets whether this node has listeners. The leader then tells it of each commit without delay (HC24e).
+    pub fn set_has_listeners(&mut self, has_listeners: bool) {
+        let bit = if has_listeners { HAS_LISTENERS } else { 0 };
+        self.machine.advertised = self.machine.advertised & !HAS_LISTENERS | bit;
     }
 
     /// Whether a program with this highest version can follow this leader's log. A program that is older than the

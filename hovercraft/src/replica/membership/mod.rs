@@ -173,6 +173,11 @@ impl Membership {
         self.senders.protocols.service_version(member)
     }
 
+    /// Whether another node has said that it serves event streams to listeners (HC24e).
+    pub(super) fn others_have_listeners(&self) -> bool {
+        self.senders.protocols.have_listeners()
+    }
+
     /// Notes the protocol level that a message advertises.
     #[inline]
     pub(super) fn hear_protocol(&mut self, head: &Head) {

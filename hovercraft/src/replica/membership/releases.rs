@@ -15,6 +15,7 @@ use thiserror::Error;
 
 use crate::limits::Limits;
 use crate::replica::intake::LISTS;
+use crate::replica::machine::HAS_LISTENERS;
 use crate::replica::{Core, Replica, Stage, is_leader};
 use crate::wire::{Head, NEWEST_RULES, NOTICES, PROTOCOL, configuration};
 
@@ -27,8 +28,8 @@ const FAST: u16 = 3;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Protocols {
     said: [Option<(Incarnation, u16)>; NODES],
-    /// The highest version of the service that the same incarnations support (HC23a).
-    service_versions: [u16; NODES],
+    /// The whole field in which the same incarnations advertised it. It also describes their service (HC23a, HC24e).
+    fields: [u64; NODES],
     /// The nodes whose last message advertised the faster MAC.
     fast: NodeSet,
 }
@@ -73,9 +74,8 @@ impl Protocols {
     #[inline]
     pub(super) fn hear(&mut self, head: &Head) {
         // The first release sends 0.
-        let [.., version_high, version_low, high, low] = head.state_hash.to_be_bytes();
-        self.service_versions[head.sender.id.place()] =
-            u16::from_be_bytes([version_high, version_low]);
+        let [.., high, low] = head.state_hash.to_be_bytes();
+        self.fields[head.sender.id.place()] = head.state_hash;
         let said = u16::from_be_bytes([high, low]).max(1);
         self.said[head.sender.id.place()] = Some((head.sender.incarnation, said));
         if said >= FAST {
@@ -99,7 +99,13 @@ impl Protocols {
 
     /// The highest version of the service that this incarnation has advertised, if it has sent a message.
     pub(super) fn service_version(&self, member: Member) -> Option<u16> {
-        self.of(member).map(|_| self.service_versions[member.id.place()])
+        let [.., high, low, _, _] = self.fields[member.id.place()].to_be_bytes();
+        self.of(member).map(|_| u16::from_be_bytes([high, low]))
+    }
+
+    /// Whether the last message of any node said that it has listeners.
+    pub(super) fn have_listeners(&self) -> bool {
+        self.fields.iter().any(|field| field & HAS_LISTENERS != 0)
     }
 
     /// The lowest level among the latest incarnations of all nodes heard.

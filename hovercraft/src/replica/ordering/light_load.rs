@@ -60,6 +60,7 @@ impl Replica {
         if self.ordering.may_be_light
             && before < self.core.last_index()
             && self.are_all_behind(before, is_own)
+            && !(self.machine.exists() && self.membership.others_have_listeners())
         {
             self.core.tell_commit_late(before, now + NOTIFY_WITHIN);
         }
