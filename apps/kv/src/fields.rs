@@ -11,6 +11,10 @@ pub(crate) enum FieldError {
     Key(usize),
     /// A value is too long. Contains its length.
     Value(usize),
+    /// A list has too many items.
+    Count,
+    /// A tag or flag has an unknown value.
+    Unknown,
 }
 
 /// Reads fields off the front of a slice.
@@ -34,6 +38,18 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn u32(&mut self) -> Result<u32, FieldError> {
         self.array().map(u32::from_be_bytes)
+    }
+
+    pub(crate) fn u64(&mut self) -> Result<u64, FieldError> {
+        self.array().map(u64::from_be_bytes)
+    }
+
+    pub(crate) fn flag(&mut self) -> Result<bool, FieldError> {
+        match self.u8()? {
+            0 => Ok(false),
+            1 => Ok(true),
+            _ => Err(FieldError::Unknown),
+        }
     }
 
     pub(crate) fn i64(&mut self) -> Result<i64, FieldError> {
@@ -62,6 +78,68 @@ impl<'a> Fields<'a> {
         let (array, rest) = self.rest.split_first_chunk().ok_or(FieldError::Truncated)?;
         self.rest = rest;
         Ok(*array)
+    }
+}
+
+/// Appends fields to a buffer, and remembers the first one that is too long.
+pub(crate) struct Encoder<'a> {
+    buffer: &'a mut Vec<u8>,
+    error: Option<FieldError>,
+}
+
+impl<'a> Encoder<'a> {
+    /// Clears `buffer`.
+    pub(crate) fn new(buffer: &'a mut Vec<u8>) -> Self {
+        buffer.clear();
+        Self { buffer, error: None }
+    }
+
+    pub(crate) fn u8(&mut self, number: u8) -> &mut Self {
+        self.bytes(&[number])
+    }
+
+    pub(crate) fn u32(&mut self, number: u32) -> &mut Self {
+        self.bytes(&number.to_be_bytes())
+    }
+
+    pub(crate) fn u64(&mut self, number: u64) -> &mut Self {
+        self.bytes(&number.to_be_bytes())
+    }
+
+    pub(crate) fn count(&mut self, count: usize, max: usize) -> &mut Self {
+        match u32::try_from(count) {
+            Ok(field) if count <= max => self.u32(field),
+            _ => self.fail(FieldError::Count),
+        }
+    }
+
+    pub(crate) fn key(&mut self, key: &[u8]) -> &mut Self {
+        if key.len() > KEY_MAX {
+            return self.fail(FieldError::Key(key.len()));
+        }
+        self.bytes(&key_len(key)).bytes(key)
+    }
+
+    pub(crate) fn value(&mut self, value: &[u8]) -> &mut Self {
+        if value.len() > VALUE_MAX {
+            return self.fail(FieldError::Value(value.len()));
+        }
+        self.bytes(&value_len(value)).bytes(value)
+    }
+
+    /// Clears the buffer if a field was too long.
+    pub(crate) fn finish(self) -> Result<(), FieldError> {
+        self.error.map_or(Ok(()), Err).inspect_err(|_| self.buffer.clear())
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.buffer.extend_from_slice(bytes);
+        self
+    }
+
+    fn fail(&mut self, error: FieldError) -> &mut Self {
+        self.error.get_or_insert(error);
+        self
     }
 }
 

@@ -26,22 +26,46 @@
 #![forbid(unsafe_code)]
 
 mod bytes;
+mod command;
+mod command_response;
+mod event;
 mod fields;
+mod list;
 mod request;
 mod response;
 mod snapshot;
 mod store;
 mod tree;
+mod txn;
 
+pub use command::Command;
+pub use command_response::{
+    CommandFailure, CommandResponse, KeyValue, LeaseStatus, OpResult, TxnResponse,
+};
+pub use event::{LEASE_STREAM, LeaseEvent, WATCH_STREAM, WatchEvent};
+pub use list::{List, ListIter};
 pub use request::{Request, RequestError};
 pub use response::{Failure, Pairs, PairsIter, Response, ResponseError};
 pub use store::{Capacity, Kv};
+pub use txn::{Compare, Op, Relation, Txn};
 
 /// Maximum key length in bytes.
 pub const KEY_MAX: usize = 1_024;
 
 /// Maximum value length in bytes.
 pub const VALUE_MAX: usize = 1_048_576;
+
+/// Maximum number of compares in a transaction, and of operations in each of its branches.
+pub const TXN_OPS_MAX: usize = 128;
+
+/// Maximum number of leases.
+pub const LEASES_MAX: usize = 1 << 18;
+
+/// Maximum time to live of a lease in milliseconds (365 days).
+pub const TTL_MAX_MS: u64 = 365 * 24 * 3_600 * 1_000;
+
+/// Maximum number of holders and waiters of all locks together.
+pub const WAITERS_MAX: usize = 1 << 16;
 
 /// The smallest key after `key`, at which a scan continues. `None` after the last possible key.
 #[must_use]

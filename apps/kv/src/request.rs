@@ -118,9 +118,9 @@ impl<'a> Request<'a> {
         let mut fields = Fields::new(bytes);
         let request = Self::parse_fields(&mut fields).map_err(|error| match error {
             Broken::Request(error) => error,
-            Broken::Field(FieldError::Truncated) => RequestError::Truncated(bytes.len()),
             Broken::Field(FieldError::Key(len)) => RequestError::Key(len),
             Broken::Field(FieldError::Value(len)) => RequestError::Value(len),
+            Broken::Field(_) => RequestError::Truncated(bytes.len()),
         })?;
         match fields.rest().len() {
             0 => Ok(request),

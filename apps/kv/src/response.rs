@@ -116,9 +116,7 @@ impl<'a> Response<'a> {
             DONE => Self::Done,
             VALUE => Self::Value(fields.value()?),
             ABSENT => Self::Absent,
-            CONFLICT => {
-                Self::Conflict(if flag(&mut fields)? { Some(fields.value()?) } else { None })
-            }
+            CONFLICT => Self::Conflict(if fields.flag()? { Some(fields.value()?) } else { None }),
             INTEGER => Self::Integer(fields.i64()?),
             PAIRS => Self::Pairs(Pairs::parse(&mut fields)?),
             FAILED => Self::Failed(Failure::from_code(fields.u8()?)?),
@@ -198,7 +196,7 @@ impl Failure {
 
 impl<'a> Pairs<'a> {
     fn parse(fields: &mut Fields<'a>) -> Result<Self, ResponseError> {
-        let more = flag(fields)?;
+        let more = fields.flag()?;
         let count = fields.u32()?;
         let bytes = fields.rest();
         // Each pair consumes at least `PAIR_OVERHEAD` bytes, so the input size bounds the loop even if the count is
@@ -275,12 +273,4 @@ pub(crate) fn write_pair(reply: &mut Reply<'_>, key: &[u8], value: &[u8]) {
 fn put_value(reply: &mut Reply<'_>, value: &[u8]) {
     reply.write(&value_len(value));
     reply.write(value);
-}
-
-fn flag(fields: &mut Fields<'_>) -> Result<bool, ResponseError> {
-    match fields.u8()? {
-        0 => Ok(false),
-        1 => Ok(true),
-        _ => Err(ResponseError),
-    }
 }
