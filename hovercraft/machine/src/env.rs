@@ -2,6 +2,7 @@
 
 use core::cell::Cell;
 
+use hovercraft_streams::{StreamError, StreamOptions, Streams};
 use r2p2::service::Context;
 use r2p2::service::events::Caller;
 use thiserror::Error;
@@ -11,7 +12,7 @@ use crate::timers::Timers;
 /// The default limit on pending timers. Each takes about 100 bytes.
 pub const TIMERS_MAX: u32 = 1 << 22;
 
-/// A machine's environment: the log position, the version and settings, the caller and the timers.
+/// A machine's environment: the log position, the version and settings, the caller, the timers and the streams.
 #[derive(Clone, Debug)]
 pub struct Env<S = ()> {
     pub(crate) context: Cell<Context>,
@@ -19,6 +20,7 @@ pub struct Env<S = ()> {
     pub(crate) version: u16,
     pub(crate) settings: S,
     pub(crate) timers: Timers,
+    pub(crate) streams: Streams,
 }
 
 /// The limit on pending timers is reached. Every node gets this error at the same call.
@@ -29,8 +31,8 @@ pub struct TooManyTimers;
 
 impl<S: Default> Env<S> {
     pub(crate) fn new() -> Self {
-        let (context, caller, settings) = Default::default();
-        Self { context, caller, version: 0, settings, timers: Timers::new(TIMERS_MAX) }
+        let (context, caller, settings, streams) = Default::default();
+        Self { context, caller, version: 0, settings, timers: Timers::new(TIMERS_MAX), streams }
     }
 }
 
@@ -96,6 +98,66 @@ impl<S> Env<S> {
     pub fn set_timers_max(&mut self, max: u32) {
         if self.version > 0 {
             self.timers.max = max;
+        }
+    }
+}
+
+/// Event streams. Every node has every event under the same number, so any node can serve a listener.
+impl<S> Env<S> {
+    /// Opens a stream, and reserves its capacity plus 1 KiB.
+    ///
+    /// # Errors
+    ///
+    /// [`StreamError::AlreadyOpen`], or [`StreamError::NoRoom`] at the limit and in version 0.
+    pub fn open_stream(&mut self, id: u64, options: StreamOptions) -> Result<(), StreamError> {
+        if self.version > 0 { self.streams.open(id, options) } else { Err(StreamError::NoRoom) }
+    }
+
+    /// Closes a stream, and drops its events. Its listeners get an error. Returns whether it was open.
+    pub fn close_stream(&mut self, id: u64) -> bool {
+        self.streams.close(id)
+    }
+
+    /// Whether a stream with this ID is open.
+    #[must_use]
+    pub fn is_stream_open(&self, id: u64) -> bool {
+        self.streams.is_open(id)
+    }
+
+    /// The most bytes of key and body that the stream's next event may have, or 0 if it is not open. Each further event
+    /// also needs [`EVENT_OVERHEAD`](crate::EVENT_OVERHEAD).
+    #[must_use]
+    pub fn stream_room(&self, id: u64) -> usize {
+        self.streams.room(id)
+    }
+
+    /// Appends an event to a stream, and returns its number. Listeners can filter by `key`, which may be empty.
+    ///
+    /// # Errors
+    ///
+    /// [`StreamError::NotOpen`], [`StreamError::Full`] or [`StreamError::TooLong`].
+    pub fn emit(&mut self, id: u64, key: &[u8], body: &[u8]) -> Result<u64, StreamError> {
+        self.emit_parts(id, key, &[body])
+    }
+
+    /// Like [`Self::emit`], for a body that is the concatenation of `parts`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::emit`].
+    pub fn emit_parts(&mut self, id: u64, key: &[u8], parts: &[&[u8]]) -> Result<u64, StreamError> {
+        self.streams.emit(id, self.index(), key, parts)
+    }
+
+    /// Drops a stream's events up to this number. Call it for a client's request that acknowledges them.
+    pub fn acknowledge(&mut self, id: u64, number: u64) {
+        self.streams.acknowledge(id, number);
+    }
+
+    /// Replaces the limit [`STREAM_BYTES_MAX`](crate::STREAM_BYTES_MAX), like [`Self::set_timers_max`].
+    pub fn set_stream_bytes_max(&mut self, bytes: u64) {
+        if self.version > 0 {
+            self.streams.set_bytes_max(bytes);
         }
     }
 }

@@ -15,6 +15,7 @@
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use hovercraft_streams::Streams;
 use r2p2::request_id::ClientAddress;
 use r2p2::service::events::{Caller, Event};
 use r2p2::service::{Context, Outcome, Reply, Service, Snapshot, state_hash};
@@ -127,6 +128,14 @@ impl Harness {
     #[must_use]
     pub fn log_time_us(&self) -> u64 {
         self.context.log_time_us
+    }
+
+    /// The events that a machine's stream retains, oldest first.
+    #[must_use]
+    pub fn events(&self, stream: u64) -> Vec<crate::Event> {
+        let streams = self.replicas[0].machine_info().and_then(|machine| machine.streams());
+        let streams = streams.and_then(|streams| streams.downcast_ref::<Streams>());
+        streams.map(|streams| streams.events(CLUSTER, stream)).unwrap_or_default()
     }
 
     /// Sets a machine's version and settings. A machine without version 0 needs this before any request.

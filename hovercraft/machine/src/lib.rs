@@ -1,4 +1,4 @@
-//! Services that act on their own: state machines with timers, session events, versions and settings.
+//! Services that act on their own: state machines with timers, event streams, session events, versions and settings.
 //!
 //! Implement [`Machine`] instead of [`Service`](r2p2::service::Service). [`Runtime`] turns it into a service, which a
 //! node runs like any other: `hovercraft_node::run("lease", Runtime::<Lease>::default)`.
@@ -65,7 +65,6 @@
 //! ```
 #![forbid(unsafe_code)]
 
-mod cow_map;
 mod env;
 pub mod harness;
 mod machine;
@@ -76,6 +75,9 @@ mod tests;
 mod timers;
 
 pub use env::{Env, TIMERS_MAX, TooManyTimers};
+pub use hovercraft_streams::{
+    EVENT_MAX, EVENT_OVERHEAD, Event, STREAM_BYTES_MAX, StreamError, StreamOptions,
+};
 pub use machine::{CloseReason, Machine, Settings};
 pub use r2p2::service::events::Caller;
 pub use runtime::Runtime;

@@ -21,7 +21,7 @@ pub trait Machine {
     /// For each version, all releases of the program must produce the same replies, state and snapshot bytes.
     ///
     /// Version 0 is the behavior of an earlier program that implemented [`Service`](r2p2::service::Service). It has no
-    /// timers, callers or settings, and its snapshots are those of that service.
+    /// timers, streams, callers or settings, and its snapshots are those of that service.
     const VERSIONS: RangeInclusive<u16> = 1..=1;
 
     /// The first version that gets [`Env::caller`] and session events. With `None` the machine gets neither, and its
@@ -73,7 +73,7 @@ pub trait Machine {
     fn on_configure(&mut self, _env: &mut Env<Self::Settings>, _previous_version: u16) {}
 
     /// Captures the state in the format of `version`, like [`Service::snapshot`](r2p2::service::Service::snapshot).
-    /// The runtime adds the version, the settings, the timers and the sessions.
+    /// The runtime adds the version, the settings, the timers, the streams and the sessions.
     fn snapshot(&self, version: u16) -> Box<dyn Snapshot>;
 
     /// Replaces the state with that of a snapshot which was taken under `version`.
@@ -86,7 +86,7 @@ pub trait Machine {
     /// Called after a panic in a method that takes `&mut self`. Returns whether the state is consistent, after rolling
     /// back whatever is necessary. The result must be the same on every node.
     ///
-    /// The runtime has taken back the call's changes to timers. With `true` the request counts as failed, or the timer
+    /// The runtime has taken back the call's changes to timers and streams. With `true` the request counts as failed, or the timer
     /// or event as handled. With `false` the service stops on all nodes.
     fn undo_panicked(&mut self) -> bool {
         false

@@ -6,11 +6,13 @@
 //! - R2. A read, and an event that the version in force does not track, change nothing. Other releases of the program
 //!   may not get that event.
 //! - R3. `sessions` holds exactly the sessions whose opening the machine has seen, and whose end it has not.
-//! - R4. In version 0 there are no timers, sessions or settings.
+//! - R4. In version 0 there are no timers, streams, sessions or settings.
 
+use core::any::Any;
 use core::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+use hovercraft_streams::cow_map::CowMap;
 use planted::Bug;
 use r2p2::request_id::ClientAddress;
 use r2p2::service::events::{Caller, Event, MachineInfo, MachineStatus, Support};
@@ -18,7 +20,6 @@ use r2p2::service::{
     ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot,
 };
 
-use crate::cow_map::CowMap;
 use crate::snapshot::{self, Header};
 use crate::{CloseReason, Env, Machine, Settings};
 
@@ -60,7 +61,7 @@ impl<M: Machine> Runtime<M> {
             machine,
             env: Env::new(),
             settings: String::new(),
-            sessions: CowMap::new(),
+            sessions: CowMap::default(),
             cluster: 0,
             next_caller: Cell::new(None),
             callers_cluster: 0,
@@ -89,7 +90,7 @@ impl<M: Machine> Runtime<M> {
         Some(caller)
     }
 
-    /// Calls the machine. After a panic, it takes back the call's changes to timers and returns the payload.
+    /// Calls the machine. After a panic, it takes back the call's changes to timers and streams, and returns the payload.
     #[inline]
     fn call<T>(
         &mut self,
@@ -100,10 +101,12 @@ impl<M: Machine> Runtime<M> {
         if result.is_err() {
             env.timers.roll_back();
             env.timers.max = max;
+            env.streams.roll_back();
             self.has_survived =
                 catch_unwind(AssertUnwindSafe(|| machine.undo_panicked())).unwrap_or(false);
         }
         env.timers.commit();
+        env.streams.commit();
         result
     }
 
@@ -192,7 +195,8 @@ impl<M: Machine> Runtime<M> {
         };
         // A machine without version 0 is empty until it is configured.
         let is_empty = header.as_ref().is_some_and(|it| it.version == 0);
-        let Header { version, cluster, settings, sessions, timers } = header.unwrap_or_default();
+        let Header { version, cluster, settings, sessions, timers, streams } =
+            header.unwrap_or_default();
         if !M::VERSIONS.contains(&version) && !is_empty {
             let support = Support::new(M::VERSIONS, false);
             return Err(reject(format!("the snapshot {}", needs(version, &support))));
@@ -202,7 +206,7 @@ impl<M: Machine> Runtime<M> {
                 reject(format!("the service rejects the snapshot's settings: {reason}"))
             })?;
         }
-        (env.version, env.timers) = (version, timers);
+        (env.version, env.timers, env.streams) = (version, timers, streams);
         (self.env, self.settings, self.sessions) = (env, settings, sessions);
         (self.cluster, self.began) = (cluster, 0);
         self.next_caller.set(None);
@@ -271,7 +275,7 @@ impl<M: Machine> Service for Runtime<M> {
             Some(machine) if version == 0 => machine, // R4
             machine => {
                 let front = (version, self.cluster, &*self.settings);
-                snapshot::write(front, &self.sessions, &self.env.timers, machine)
+                snapshot::write(front, &self.sessions, &self.env.timers, &self.env.streams, machine)
             }
         }
     }
@@ -291,6 +295,9 @@ impl<M: Machine> Service for Runtime<M> {
         report(Metric::gauge("version", "The version in force", self.env.version.into()));
         report(Metric::gauge("timers", "Pending timers", timers));
         report(Metric::counter("timers_fired", "Timers that fired", self.timers_fired));
+        let (streams, reserved) = (self.env.streams.count(), self.env.streams.reserved());
+        report(Metric::gauge("streams", "Open event streams", streams as f64));
+        report(Metric::gauge("stream_bytes", "Bytes that they have reserved", reserved as f64));
         report(Metric::counter("callback_panics", "Panics in callbacks that it survived", panics));
         let help =
             "Changes of version or settings that it ignored, because it rejects the settings";
@@ -347,7 +354,7 @@ impl<M: Machine> MachineInfo for Runtime<M> {
         let mut status = MachineStatus::default();
         status.version = self.env.version;
         status.next_timer_us = self.env.timers.next_us();
-        status.has_sessions = self.sessions.len() > 0;
+        status.has_sessions = !self.sessions.is_empty();
         status
     }
 
@@ -361,6 +368,10 @@ impl<M: Machine> MachineInfo for Runtime<M> {
 
     fn restore_error(&self) -> Option<&str> {
         self.restore_error.as_deref()
+    }
+
+    fn streams(&self) -> Option<&dyn Any> {
+        Some(&self.env.streams)
     }
 }
 

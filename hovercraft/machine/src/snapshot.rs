@@ -5,22 +5,27 @@
 //! settings: length 4, then UTF-8
 //! sessions: count 8, then for each in ascending order: session 8 · address 16 · port 2
 //! timers:   count 8, then for each in the order of firing: time 8 · ID 8
+//! streams:  in format 2, as `hovercraft-streams` writes them
 //! ```
 //!
 //! All numbers are big endian. A snapshot without the magic is that of version 0, and belongs to the machine alone.
 
+use hovercraft_streams::cow_map::CowMap;
+use hovercraft_streams::{StreamPieces, Streams};
 use planted::Bug;
 use r2p2::request_id::ClientAddress;
 use r2p2::service::events::SETTINGS_MAX;
 use r2p2::service::{NextPiece, Pieces, RestoreError, Snapshot, SnapshotBytes, SnapshotReader};
 
 use crate::TIMERS_MAX;
-use crate::cow_map::CowMap;
 use crate::timers::{Position, Timers};
 
 /// The second half is random, so that no service's own snapshot begins with these bytes.
 const MAGIC: [u8; 16] = *b"HCMACHIN\x9d\x41\xe7\x0c\xb2\x58\xfa\x36";
-const FORMAT: u16 = 1;
+
+/// A machine that has never used streams keeps the first format.
+const WITHOUT_STREAMS: u16 = 1;
+const WITH_STREAMS: u16 = 2;
 
 /// The number of timers that are serialized at a time.
 const TIMERS_PER_PIECE: usize = 4_096;
@@ -32,13 +37,14 @@ pub(crate) struct Header {
     pub(crate) settings: String,
     pub(crate) sessions: CowMap<ClientAddress>,
     pub(crate) timers: Timers,
+    pub(crate) streams: Streams,
 }
 
 impl Default for Header {
     fn default() -> Self {
-        let (version, cluster, settings) = Default::default();
-        let (sessions, timers) = (CowMap::new(), Timers::new(TIMERS_MAX));
-        Self { version, cluster, settings, sessions, timers }
+        let (version, cluster, settings, streams) = Default::default();
+        let (sessions, timers) = (CowMap::default(), Timers::new(TIMERS_MAX));
+        Self { version, cluster, settings, sessions, timers, streams }
     }
 }
 
@@ -47,18 +53,21 @@ pub(crate) fn write(
     (version, cluster, settings): (u16, u64, &str),
     sessions: &CowMap<ClientAddress>,
     timers: &Timers,
+    streams: &Streams,
     machine: Option<Box<dyn Snapshot>>,
 ) -> Box<dyn Snapshot> {
     let mut front = MAGIC.to_vec();
-    front.extend(FORMAT.to_be_bytes());
+    let streams = (!streams.is_unused()).then(|| streams.pieces());
+    front.extend(if streams.is_some() { WITH_STREAMS } else { WITHOUT_STREAMS }.to_be_bytes());
     front.extend(version.to_be_bytes());
     front.extend(cluster.to_be_bytes());
     front.extend(timers.max.to_be_bytes());
     front.extend(u32::try_from(settings.len()).unwrap_or(u32::MAX).to_be_bytes());
     front.extend(settings.as_bytes());
     let is_left_out = Bug::SnapshotWithoutTimers.is_planted();
-    let timers = if is_left_out { CowMap::new() } else { timers.by_id.clone() };
-    let parts = Parts { unread: Some((front, sessions.clone(), timers)), timers: Vec::new() };
+    let timers = if is_left_out { CowMap::default() } else { timers.by_id.clone() };
+    let parts =
+        Parts { unread: Some((front, sessions.clone(), timers)), timers: Vec::new(), streams };
     let machine = machine.unwrap_or_else(|| Box::new(SnapshotBytes::default()));
     Box::new(Whole { header: Pieces::new(parts), machine })
 }
@@ -67,6 +76,7 @@ struct Parts {
     unread: Option<(Vec<u8>, CowMap<ClientAddress>, CowMap<Position>)>,
     /// The timers that are left to write, with the next one at the end.
     timers: Vec<(u64, Position)>,
+    streams: Option<StreamPieces>,
 }
 
 impl NextPiece for Parts {
@@ -87,7 +97,7 @@ impl NextPiece for Parts {
             piece.extend(due_us.to_be_bytes());
             piece.extend(id.to_be_bytes());
         }
-        !piece.is_empty()
+        !piece.is_empty() || self.streams.as_mut().is_some_and(|it| it.next_piece(piece))
     }
 }
 
@@ -151,8 +161,8 @@ pub(crate) fn read(
 }
 
 fn read_header(reader: &mut SnapshotReader<'_>) -> Result<Header, RestoreError> {
-    let is_known = reader.array()? == MAGIC && reader.array()? == FORMAT.to_be_bytes();
-    reader.check(is_known)?;
+    let (magic, format) = (reader.array()?, u16::from_be_bytes(reader.array()?));
+    reader.check(magic == MAGIC && [WITHOUT_STREAMS, WITH_STREAMS].contains(&format))?;
     let version = u16::from_be_bytes(reader.array()?);
     let cluster = u64::from_be_bytes(reader.array()?);
     let mut timers = Timers::new(u32::from_be_bytes(reader.array()?));
@@ -162,7 +172,7 @@ fn read_header(reader: &mut SnapshotReader<'_>) -> Result<Header, RestoreError> 
     reader.fill(&mut text)?;
     let settings = String::from_utf8(text);
     reader.check(settings.is_ok())?;
-    let mut sessions = CowMap::new();
+    let mut sessions = CowMap::default();
     for _ in 0..u64::from_be_bytes(reader.array()?) {
         let session = u64::from_be_bytes(reader.array()?);
         let client =
@@ -174,6 +184,9 @@ fn read_header(reader: &mut SnapshotReader<'_>) -> Result<Header, RestoreError> 
         let id = u64::from_be_bytes(reader.array()?);
         reader.check(timers.append(id, due_us).is_none())?;
     }
-    reader.check(version > 0 || len + sessions.len() + timers.by_id.len() == 0)?;
-    Ok(Header { version, cluster, settings: settings.unwrap_or_default(), sessions, timers })
+    let streams = if format == WITH_STREAMS { Streams::read(reader)? } else { Streams::default() };
+    let is_empty = len + sessions.len() + timers.by_id.len() == 0 && streams.is_unused();
+    reader.check(version > 0 || is_empty)?;
+    let settings = settings.unwrap_or_default();
+    Ok(Header { version, cluster, settings, sessions, timers, streams })
 }

@@ -7,9 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use hovercraft_streams::cow_map::CowMap;
 use planted::Bug;
-
-use crate::cow_map::CowMap;
 
 /// A timer's time in microseconds, and its sequence number.
 pub(crate) type Position = (u64, u64);
@@ -37,7 +36,7 @@ pub(crate) struct Round {
 impl Timers {
     pub(crate) fn new(max: u32) -> Self {
         let (by_time, next_us, sequence, undo) = Default::default();
-        Self { by_id: CowMap::new(), by_time, next_us, sequence, undo, max }
+        Self { by_id: CowMap::default(), by_time, next_us, sequence, undo, max }
     }
 
     #[inline]
@@ -46,7 +45,7 @@ impl Timers {
     }
 
     pub(crate) fn due_us(&self, id: u64) -> Option<u64> {
-        self.by_id.get(id).map(|(due_us, _)| due_us)
+        self.by_id.get(id).map(|&(due_us, _)| due_us)
     }
 
     /// Sets or moves a timer. Returns false at the limit.
