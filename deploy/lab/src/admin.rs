@@ -18,7 +18,7 @@ use crate::slowdown::stretched;
 /// The timeout for connecting, and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The read timeout for `/state`, which hashes and scans the whole state before it answers.
+/// The read timeout for `/state` and `/hash`, which read the whole state before they answer.
 const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The size limit of a reply. It is enough for an audit of ten million entries.
@@ -87,7 +87,8 @@ pub fn request(
 }
 
 fn exchange(address: SocketAddr, method: &str, path: &str) -> anyhow::Result<Answer> {
-    let read_timeout = if path.starts_with("/state") { STATE_TIMEOUT } else { TIMEOUT };
+    let reads_state = path.starts_with("/state") || path.starts_with("/hash");
+    let read_timeout = if reads_state { STATE_TIMEOUT } else { TIMEOUT };
     let response = Request::new(address, method, path, stretched(TIMEOUT))
         .read_timeout(stretched(read_timeout))
         .body_max(ANSWER_MAX)

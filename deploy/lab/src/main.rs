@@ -15,6 +15,7 @@ use hovercraft_lab::action::{Action, Target};
 use hovercraft_lab::cli::{self, Command, DurabilityName, ThreadsName, WhereName, WireName};
 use hovercraft_lab::cluster::{self, Lab, Plan, View};
 use hovercraft_lab::network::Nics;
+use hovercraft_lab::run::custom::{self, WithLoad};
 use hovercraft_lab::scenario::Scenario;
 use hovercraft_lab::state::MARK;
 use hovercraft_lab::torment;
@@ -63,7 +64,7 @@ fn main() -> ExitCode {
     stdio::run(bench::Options::parse_with(), 2, program)
 }
 
-fn program((arguments, extra): (Arguments, bench::Options)) -> ExitCode {
+fn program((arguments, extra): (WithLoad<Arguments>, bench::Options)) -> ExitCode {
     match dispatch(arguments, &extra) {
         Ok(code) => code,
         Err(error) => {
@@ -74,7 +75,7 @@ fn program((arguments, extra): (Arguments, bench::Options)) -> ExitCode {
 }
 
 fn dispatch(
-    Arguments { name, command, nics }: Arguments,
+    WithLoad { arguments: Arguments { name, command, nics }, load, .. }: WithLoad<Arguments>,
     extra: &bench::Options,
 ) -> anyhow::Result<ExitCode> {
     let is_run = matches!(&command, AnyCommand::Released(it) if matches!(**it, Command::Run(_)));
@@ -130,7 +131,7 @@ fn dispatch(
             ended => println!("the lab {name} is down: stopped {ended} processes"),
         },
         Command::Exec { command } => return exec(&View::of(&name)?, &command),
-        Command::Run(options) => return run(&name, &options, &nics),
+        Command::Run(options) => return run(&name, &options, &load, &nics),
         Command::Torment(options) => return chaos(&name, &options),
         Command::Bench(options) if extra.failures => return bench_failures(&name, &options, extra),
         Command::Bench(options) => bench(&name, &options, extra)?,
@@ -179,11 +180,16 @@ fn up(name: &str, options: &cli::Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn run(name: &str, options: &cli::Run, nics: &Nics) -> anyhow::Result<ExitCode> {
+fn run(
+    name: &str,
+    options: &cli::Run,
+    load: &custom::Options,
+    nics: &Nics,
+) -> anyhow::Result<ExitCode> {
     ffi::catch_signals()?;
     options.check()?;
     let load_program = load_program(options.load_program.as_deref())?;
-    let scenario = options.scenario.as_deref().map(Scenario::load).transpose()?;
+    let scenario = load.scenario(options.scenario.as_deref())?.map(Scenario::load).transpose()?;
     let mut cluster = options.cluster.clone();
     if nics.are_used() {
         ensure!(cluster.wire.replace(WireName::AfPacket).is_none(), "--pci: not with --wire");
@@ -209,7 +215,11 @@ fn run(name: &str, options: &cli::Run, nics: &Nics) -> anyhow::Result<ExitCode> 
         keep: options.keep,
         json: options.json.clone(),
     };
-    let holds = run::run_on(&plan, nics, &|| ffi::caught().is_some());
+    let interrupted = || ffi::caught().is_some();
+    let holds = match &load.load {
+        Some(program) => custom::run(&plan, program, &load.load_arguments, nics, &interrupted),
+        None => run::run_on(&plan, nics, &interrupted),
+    };
     // The shell's convention: 128 plus the signal number.
     if let (Err(error), Some(signal)) = (&holds, ffi::caught()) {
         eprintln!("{error:#}");

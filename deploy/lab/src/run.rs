@@ -1,5 +1,7 @@
 //! `hovercraft-lab run`: applies load to a cluster and kills its leader, as in the quickstart, or plays a scenario.
 
+pub mod custom;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{IsTerminal as _, Write as _};
@@ -9,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use hovercraft_config::Mode;
+use serde::Serialize;
 use stdio::{eprint, println};
 
 use crate::action::{Action, Target};
@@ -130,7 +133,7 @@ impl Plan {
             // 10 us of service time, as in the paper's first measurements. Half of the requests are reads.
             "synthetic" => "stssr_10_64_64_0.5".to_owned(),
             other => bail!(
-                "--service {other}: the lab has no workload for it. Choose kv, synthetic or redis, or send your own load after `hovercraft-lab up`"
+                "--service {other}: the lab has no workload for it. Choose kv, synthetic or redis, or give your own load with --load PROGRAM"
             ),
         })
     }
@@ -151,9 +154,6 @@ pub fn run(plan: &Plan, interrupted: &dyn Fn() -> bool) -> anyhow::Result<bool> 
 ///
 /// As [`run`].
 pub fn run_on(plan: &Plan, nics: &Nics, interrupted: &dyn Fn() -> bool) -> anyhow::Result<bool> {
-    if let Some(scenario) = &plan.scenario {
-        scenario.check_length(plan.length)?;
-    }
     let load = load::Plan {
         program: plan.load_program.clone(),
         rate: plan.rate,
@@ -162,30 +162,46 @@ pub fn run_on(plan: &Plan, nics: &Nics, interrupted: &dyn Fn() -> bool) -> anyho
         more: slow_client(),
     };
     let mut screen = Screen { terminal: std::io::stderr().is_terminal(), line: 0 };
+    with_lab(plan, nics, interrupted, |lab| {
+        let result = drive(plan, &load, lab, &mut screen, interrupted);
+        screen.clear();
+        result.map(|outcome| (outcome.holds(), outcome))
+    })
+}
+
+/// Starts the cluster, calls `drive`, and cleans up. `drive` returns whether all checks passed, and the JSON result.
+fn with_lab<R: Serialize>(
+    plan: &Plan,
+    nics: &Nics,
+    interrupted: &dyn Fn() -> bool,
+    drive: impl FnOnce(&mut Lab) -> anyhow::Result<(bool, R)>,
+) -> anyhow::Result<bool> {
+    if let Some(scenario) = &plan.scenario {
+        scenario.check_length(plan.length)?;
+    }
     stdio::can_write(&plan.json)?;
     let mut lab = Lab::up_on(&plan.cluster, nics, None, &mut |line| println!("{line}"))?;
-    let result = drive(plan, &load, &mut lab, &mut screen, interrupted);
-    screen.clear();
+    let result = await_leader(plan, &mut lab, interrupted).and_then(|()| drive(&mut lab));
     if interrupted() {
         // An interrupted run leaves no logs either.
         lab.down()?;
         bail!("interrupted; everything was taken down");
     }
-    let outcome = result?;
+    let (holds, outcome) = result?;
     if let Some(file) = &plan.json {
         let json = serde_json::to_vec_pretty(&outcome)?;
         fs::write(file, json).with_context(|| format!("cannot write {}", file.display()))?;
     }
     if plan.keep {
         println!("\n{}", lab.keep()?.how_to_talk(&plan.cluster.name));
-    } else if outcome.holds() {
+    } else if holds {
         lab.down()?;
     } else {
         let path = lab.view.path.clone();
         drop(lab);
         println!("logs are left in {}", path.display());
     }
-    Ok(outcome.holds())
+    Ok(holds)
 }
 
 /// Arguments that make `lancet` wait longer on a slow machine. A request times out well before its session expires.
@@ -197,13 +213,8 @@ fn slow_client() -> Vec<String> {
     ["--timeout", "25s", "--retry-after", &retry_after].map(str::to_owned).to_vec()
 }
 
-fn drive(
-    plan: &Plan,
-    load: &load::Plan,
-    lab: &mut Lab,
-    screen: &mut Screen,
-    interrupted: &dyn Fn() -> bool,
-) -> anyhow::Result<Outcome> {
+/// Waits for the first leader, and describes the cluster.
+fn await_leader(plan: &Plan, lab: &mut Lab, interrupted: &dyn Fn() -> bool) -> anyhow::Result<()> {
     let leader = lab.wait_for_leader(ELECTION, interrupted)?;
     let group = lab.view.group();
     println!(
@@ -220,15 +231,25 @@ fn drive(
     if let Some(scenario) = &plan.scenario {
         println!("{}", scenario.about);
     }
+    Ok(())
+}
+
+fn drive(
+    plan: &Plan,
+    load: &load::Plan,
+    lab: &mut Lab,
+    screen: &mut Screen,
+    interrupted: &dyn Fn() -> bool,
+) -> anyhow::Result<Outcome> {
     println!("{} requests/s for {:?}", plan.rate, plan.length);
-    let mut auditor = Auditor::new(&group.service)?;
+    let mut auditor = Auditor::new(&plan.cluster.service)?;
     let mut running = Load::start(lab, load)?;
     let total = load.duration().as_secs_f64();
     let (steps, mut progress) = (plan.steps(), Progress::default());
     for step in &steps {
         let mut show = |tick: &Tick| screen.show(&live(tick, total));
         running.wait(Some(step.at), &mut show, interrupted)?;
-        let said = progress.take(lab, &mut auditor, step, interrupted)?;
+        let said = progress.take(lab, Some(&mut auditor), step, interrupted)?;
         screen.clear();
         println!("{said}");
     }
@@ -271,7 +292,7 @@ impl Progress {
     fn take(
         &mut self,
         lab: &mut Lab,
-        auditor: &mut Auditor,
+        auditor: Option<&mut Auditor>,
         step: &Step,
         interrupted: &dyn Fn() -> bool,
     ) -> anyhow::Result<String> {
@@ -285,9 +306,9 @@ impl Progress {
             thread::sleep(Duration::from_millis(20));
         }
         let began = Instant::now();
-        let done = match step.action {
-            Action::PowerCut { node } => auditor.power_cut(&lab.view, node)?,
-            ref action => lab.act(action)?,
+        let done = match (&step.action, auditor) {
+            (&Action::PowerCut { node }, Some(auditor)) => auditor.power_cut(&lab.view, node)?,
+            (action, _) => lab.act(action)?,
         };
         match step.action {
             Action::Kill { .. } | Action::PowerCut { .. } => self.killed.extend(&done.nodes),

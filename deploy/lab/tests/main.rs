@@ -3,6 +3,7 @@
 
 mod bench;
 mod bmv2;
+mod custom_load;
 mod disks;
 mod documented;
 mod faults;
