@@ -67,6 +67,7 @@
 
 mod env;
 pub mod harness;
+pub mod io;
 mod machine;
 mod runtime;
 mod snapshot;
