@@ -272,6 +272,7 @@ impl Replica {
         if index <= self.dispatch.applied {
             return;
         }
+        self.tap_applied(index);
         self.meta.drain_applied(index, |body, at| self.store.applied(body, at));
         self.dispatch.applied = index;
         if planted::is(Plant::Hc1dEvicted) {

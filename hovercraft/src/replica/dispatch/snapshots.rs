@@ -6,6 +6,7 @@ use raft_core::ids::LogIndex;
 
 use crate::command::{Command, Install};
 use crate::replica::Replica;
+use crate::replica::storage::OBSERVER_TERM;
 use crate::snapshot::{OPERATORS, SnapshotHead, Start};
 use crate::table::Table;
 use crate::wire::NoSnapshot;
@@ -76,9 +77,10 @@ impl Replica {
         let term = core.term_at(index).filter(|_| index > LogIndex::ZERO);
         let term = term.filter(|_| index >= needs).ok_or(NoSnapshot::Behind)?;
         let configuration = core.configuration_at(index).clone();
+        let known_in = if core.term() == OBSERVER_TERM { term } else { core.term() };
         Ok(SnapshotHead {
             cluster_id: self.membership.cluster_id(),
-            point: SnapshotPoint { known_in: core.term(), index, term, configuration },
+            point: SnapshotPoint { known_in, index, term, configuration },
             stamp_us: self.dispatch.table.log_time_us(),
             panicked,
         })

@@ -1,4 +1,5 @@
-//! Storage: makes votes and entries durable before a message depends on them. It does nothing in memory mode.
+//! Storage: makes votes and entries durable before a message depends on them. In memory mode it only serves
+//! observers.
 //!
 //! | file | job |
 //! |---|---|
@@ -6,6 +7,7 @@
 //! | `held.rs` | messages that wait for a write (HC1c) |
 //! | `resume.rs` | restart from the data directory (HC11d) |
 //! | `faults.rs` | full, slow and stalled disks (HC15d, HC15e) |
+//! | `observers.rs` | copies of applied entries for observers, and their execution on an observer |
 
 use std::collections::VecDeque;
 
@@ -17,8 +19,11 @@ use crate::disk::{Record, Write};
 
 mod faults;
 mod held;
+mod observers;
 mod resume;
 mod writes;
+
+pub(super) use observers::OBSERVER_TERM;
 
 /// The state of storage.
 #[derive(Clone, Debug, Default)]
@@ -26,6 +31,8 @@ pub(super) struct Storage {
     /// `None` in memory mode.
     disk: Option<Box<Disk>>,
     resumed_to: LogIndex,
+    /// Copies of applied entries. `None` unless an observer follows this node.
+    tap: Option<Vec<u8>>,
 }
 
 impl Storage {
