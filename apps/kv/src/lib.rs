@@ -17,10 +17,14 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! [`Store`] is the service that `hovercraft-node` runs. Its version 0 equals [`Kv`]. Version 1 adds revisions, watches
+//! ([`WatchEvent`]), and the transactions, leases and locks of [`Command`].
+//!
 //! Invariants:
 //! - K1. A request's effect depends only on the state, the request's bytes and the reply size limit (which is
-//!   replicated, HC7a). It never depends on addresses, hashes, buffer capacities or time.
-//! - K2. A request that returns [`Response::Failed`] has changed nothing.
+//!   replicated, HC7a). It never depends on addresses, hashes, buffer capacities or a clock. In version 1 it also
+//!   depends on the log index and the log time.
+//! - K2. A request that returns [`Response::Failed`] or [`CommandResponse::Failed`] has changed nothing.
 //! - K3. The store never exceeds its [`Capacity`], and no request makes it panic.
 
 #![forbid(unsafe_code)]
@@ -31,6 +35,8 @@ mod command_response;
 mod event;
 mod fields;
 mod list;
+mod machine;
+mod operations;
 mod request;
 mod response;
 mod snapshot;
@@ -44,6 +50,7 @@ pub use command_response::{
 };
 pub use event::{LEASE_STREAM, LeaseEvent, WATCH_STREAM, WatchEvent};
 pub use list::{List, ListIter};
+pub use machine::Store;
 pub use request::{Request, RequestError};
 pub use response::{Failure, Pairs, PairsIter, Response, ResponseError};
 pub use store::{Capacity, Kv};

@@ -27,44 +27,50 @@ mod walk;
 pub(crate) use walk::Drain;
 
 /// Slots per node. This trades the cost of copying a shared node against the depth of the tree.
-const SLOTS: usize = 16;
+pub(crate) const SLOTS: usize = 16;
 
 /// Maximum depth. With half-full nodes, this holds 2^16 keys at the smallest `FAN` of 4, and 2^48 keys at 16.
 const LEVELS: usize = 16;
 
 /// An ordered map that clones in constant time.
 #[derive(Clone)]
-pub(crate) struct Tree<const FAN: usize = SLOTS> {
-    root: Arc<Node<FAN>>,
+pub(crate) struct Tree<const FAN: usize = SLOTS, V = Bytes> {
+    root: Arc<Node<FAN, V>>,
     len: usize,
 }
+
+/// A tree with values of type `V`.
+pub(crate) type Map<V> = Tree<SLOTS, V>;
+
+/// A key on the stack. An index adds a length and a number to the store's keys.
+pub(crate) type KeyBuffer = ArrayVec<u8, { crate::KEY_MAX + 10 }>;
 
 type Slots<T, const FAN: usize> = ArrayVec<(Bytes, T), FAN>;
 
 #[derive(Clone)]
-enum Node<const FAN: usize> {
-    Leaf(Slots<Bytes, FAN>),
-    Inner(Slots<Arc<Node<FAN>>, FAN>),
+enum Node<const FAN: usize, V = Bytes> {
+    Leaf(Slots<V, FAN>),
+    Inner(Slots<Arc<Node<FAN, V>>, FAN>),
 }
 
 /// The position of a key, present or not: the slot in each node from the root down.
 type Path = ArrayVec<usize, LEVELS>;
 
 /// A mutable entry of the tree.
-pub(crate) enum Entry<'a, const FAN: usize> {
+pub(crate) enum Entry<'a, const FAN: usize, V> {
     /// The key exists and has this value.
-    Held(&'a mut Bytes),
+    Held(&'a mut V),
     /// The key does not exist.
-    Vacant(Vacant<'a, FAN>),
+    Vacant(Vacant<'a, FAN, V>),
 }
 
 /// Where a key can be inserted.
-pub(crate) struct Vacant<'a, const FAN: usize> {
-    tree: &'a mut Tree<FAN>,
+pub(crate) struct Vacant<'a, const FAN: usize, V> {
+    tree: &'a mut Tree<FAN, V>,
     path: Path,
 }
 
-impl<const FAN: usize> Tree<FAN> {
+impl<const FAN: usize, V: Clone> Tree<FAN, V> {
     /// Number of keys.
     pub(crate) fn len(&self) -> usize {
         self.len
@@ -76,7 +82,7 @@ impl<const FAN: usize> Tree<FAN> {
     }
 
     /// The value of `key`.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&Bytes> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
         let mut node = &self.root;
         loop {
             match &**node {
@@ -87,7 +93,7 @@ impl<const FAN: usize> Tree<FAN> {
     }
 
     /// The entry for `key`. A vacant entry copies nothing.
-    pub(crate) fn entry(&mut self, key: &[u8]) -> Entry<'_, FAN> {
+    pub(crate) fn entry(&mut self, key: &[u8]) -> Entry<'_, FAN, V> {
         let (path, held) = self.find(key);
         if held {
             Entry::Held(self.value_mut(&path))
@@ -96,8 +102,17 @@ impl<const FAN: usize> Tree<FAN> {
         }
     }
 
+    /// Sets `key` to `value`, and returns its previous value, if any.
+    pub(crate) fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
+        match self.entry(key) {
+            Entry::Held(old) => return Some(std::mem::replace(old, value)),
+            Entry::Vacant(place) => place.insert(key, value),
+        }
+        None
+    }
+
     /// Removes `key` and returns its value, if any.
-    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Bytes> {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
         let (path, held) = self.find(key);
         held.then(|| {
             self.len -= 1;
@@ -124,7 +139,7 @@ impl<const FAN: usize> Tree<FAN> {
         }
     }
 
-    fn value_mut(&mut self, path: &[usize]) -> &mut Bytes {
+    fn value_mut(&mut self, path: &[usize]) -> &mut V {
         let mut node = &mut self.root;
         for &at in path {
             match Arc::make_mut(node) {
@@ -136,41 +151,50 @@ impl<const FAN: usize> Tree<FAN> {
     }
 }
 
-impl<const FAN: usize> Vacant<'_, FAN> {
+impl<const FAN: usize, V: Clone> Vacant<'_, FAN, V> {
     /// Inserts `key`, which must be the key that was looked up.
-    pub(crate) fn insert(self, key: &[u8], value: Bytes) {
+    pub(crate) fn insert(self, key: &[u8], value: V) {
         edit::insert(&mut self.tree.root, &self.path, (Bytes::new(key), value));
         self.tree.len += 1;
     }
 }
 
-impl<const FAN: usize> Default for Tree<FAN> {
+impl<const FAN: usize, V: Clone> Default for Tree<FAN, V> {
     fn default() -> Self {
         Self { root: Arc::new(Node::Leaf(Slots::new())), len: 0 }
     }
 }
 
-impl<const FAN: usize> PartialEq for Tree<FAN> {
+impl<const FAN: usize, V: Clone + PartialEq> PartialEq for Tree<FAN, V> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter_from(b"").eq(other.iter_from(b""))
     }
 }
 
-impl<const FAN: usize> Eq for Tree<FAN> {}
+impl<const FAN: usize, V: Clone + Eq> Eq for Tree<FAN, V> {}
 
-impl<const FAN: usize> fmt::Debug for Tree<FAN> {
+impl<const FAN: usize, V: Clone + fmt::Debug> fmt::Debug for Tree<FAN, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter_from(b"")).finish()
     }
 }
 
-impl<const FAN: usize> Node<FAN> {
+impl<const FAN: usize, V: Clone> Node<FAN, V> {
     fn len(&self) -> usize {
         match self {
             Self::Leaf(slots) => slots.len(),
             Self::Inner(slots) => slots.len(),
         }
     }
+}
+
+/// Concatenates the parts of a key, without allocating.
+pub(crate) fn joined(parts: &[&[u8]]) -> KeyBuffer {
+    let mut key = KeyBuffer::new();
+    for part in parts {
+        assert!(key.try_extend_from_slice(part).is_ok(), "K3: a key part of {} bytes", part.len());
+    }
+    key
 }
 
 /// The child below which `key` is, or would be (T2).

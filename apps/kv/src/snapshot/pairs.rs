@@ -8,6 +8,7 @@ use std::vec;
 
 use r2p2::service::{RestoreError, SnapshotReader};
 
+use super::{Format, Metadata, read_u64};
 use crate::bytes::Bytes;
 use crate::{KEY_MAX, VALUE_MAX};
 
@@ -37,6 +38,9 @@ pub(super) struct Pairs<'a, 'b> {
     unread: usize,
     /// Remaining capacity for keys and values, in bytes.
     pub(super) room: u64,
+    format: Format,
+    /// The metadata of the pairs that were read, if the format has any.
+    pub(super) metadata: VecDeque<Metadata>,
     last_key: Option<Vec<u8>>,
     runs: usize,
     helper: Option<SyncSender<Run>>,
@@ -45,9 +49,25 @@ pub(super) struct Pairs<'a, 'b> {
 }
 
 impl<'a, 'b> Pairs<'a, 'b> {
-    pub(super) fn new(reader: &'a mut SnapshotReader<'b>, count: usize, room: u64) -> Self {
-        let (coming, made) = Default::default();
-        Self { reader, unread: count, room, last_key: None, runs: 0, helper: None, coming, made }
+    pub(super) fn new(
+        reader: &'a mut SnapshotReader<'b>,
+        count: usize,
+        room: u64,
+        format: Format,
+    ) -> Self {
+        let (coming, made, metadata) = Default::default();
+        Self {
+            reader,
+            unread: count,
+            room,
+            format,
+            metadata,
+            last_key: None,
+            runs: 0,
+            helper: None,
+            coming,
+            made,
+        }
     }
 
     /// Drop `self` within `scope`, because that stops the second thread.
@@ -92,6 +112,10 @@ impl<'a, 'b> Pairs<'a, 'b> {
             key.clone_into(self.last_key.get_or_insert_default());
             (self.unread, self.room) = (self.unread - 1, self.room - both);
             lens.push(len);
+            if self.format == Format::WithMetadata {
+                let mut number = || read_u64(self.reader);
+                self.metadata.push_back([number()?, number()?, number()?]);
+            }
         }
         let (to, made) = sync_channel(1);
         self.coming.push_back(made);

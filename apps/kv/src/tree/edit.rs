@@ -6,10 +6,10 @@ use super::{Node, Slots};
 use crate::bytes::Bytes;
 
 /// Inserts a slot at the end of `path`; the tree grows by a level when its root is full.
-pub(super) fn insert<const FAN: usize>(
-    root: &mut Arc<Node<FAN>>,
+pub(super) fn insert<const FAN: usize, V: Clone>(
+    root: &mut Arc<Node<FAN, V>>,
     path: &[usize],
-    slot: (Bytes, Bytes),
+    slot: (Bytes, V),
 ) {
     let Some((bound, right)) = insert_below(root, path, slot) else { return };
     let left = (bound.clone(), root.clone());
@@ -17,11 +17,11 @@ pub(super) fn insert<const FAN: usize>(
 }
 
 /// Inserts below `node`. If the node splits, returns its new right neighbour and the bound between them.
-fn insert_below<const FAN: usize>(
-    node: &mut Arc<Node<FAN>>,
+fn insert_below<const FAN: usize, V: Clone>(
+    node: &mut Arc<Node<FAN, V>>,
     path: &[usize],
-    slot: (Bytes, Bytes),
-) -> Option<(Bytes, Arc<Node<FAN>>)> {
+    slot: (Bytes, V),
+) -> Option<(Bytes, Arc<Node<FAN, V>>)> {
     let at = path[0];
     match Arc::make_mut(node) {
         Node::Leaf(slots) => {
@@ -57,7 +57,10 @@ fn add<T, const FAN: usize>(
 }
 
 /// Removes the slot at the end of `path`; the tree loses a level when its root is left with one child.
-pub(super) fn remove<const FAN: usize>(root: &mut Arc<Node<FAN>>, path: &[usize]) -> Bytes {
+pub(super) fn remove<const FAN: usize, V: Clone>(
+    root: &mut Arc<Node<FAN, V>>,
+    path: &[usize],
+) -> V {
     let value = remove_below(root, path);
     if let Node::Inner(slots) = &**root
         && let [(_, only)] = slots.as_slice()
@@ -67,7 +70,7 @@ pub(super) fn remove<const FAN: usize>(root: &mut Arc<Node<FAN>>, path: &[usize]
     value
 }
 
-fn remove_below<const FAN: usize>(node: &mut Arc<Node<FAN>>, path: &[usize]) -> Bytes {
+fn remove_below<const FAN: usize, V: Clone>(node: &mut Arc<Node<FAN, V>>, path: &[usize]) -> V {
     match Arc::make_mut(node) {
         Node::Leaf(slots) => slots.remove(path[0]).1,
         Node::Inner(slots) => {
@@ -82,7 +85,7 @@ fn remove_below<const FAN: usize>(node: &mut Arc<Node<FAN>>, path: &[usize]) -> 
 }
 
 /// Rebalances or merges the child at `right` and its left neighbour.
-fn refill<const FAN: usize>(slots: &mut Slots<Arc<Node<FAN>>, FAN>, right: usize) {
+fn refill<const FAN: usize, V: Clone>(slots: &mut Slots<Arc<Node<FAN, V>>, FAN>, right: usize) {
     let (before, after) = slots.split_at_mut(right);
     let (left, (bound, child)) = (&mut before[right - 1].1, &mut after[0]);
     let first = match (Arc::make_mut(left), Arc::make_mut(child)) {

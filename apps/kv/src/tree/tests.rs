@@ -61,7 +61,8 @@ fn check<const FAN: usize>(
 fn same<const FAN: usize>(tree: &Tree<FAN>, map: &Plain) -> usize {
     let height = check(&tree.root, true, None, None);
     assert_eq!(tree.len(), map.len());
-    assert!(tree.iter_from(b"").eq(map.iter().map(|(key, value)| (&key[..], &value[..]))));
+    let pairs = tree.iter_from(b"").map(|(key, value)| (key, &**value));
+    assert!(pairs.eq(map.iter().map(|(key, value)| (&key[..], &value[..]))));
     height
 }
 
@@ -142,7 +143,10 @@ fn play<const FAN: usize>(start: u16, steps: &[Step]) {
         let key = key(number);
         assert_eq!(tree.get(&key).map(|value| &value[..]), map.get(&key).map(|value| &value[..]));
         let (mut from, mut wanted) = (tree.iter_from(&key), map.range(key.clone()..));
-        assert_eq!(from.next(), wanted.next().map(|(key, value)| (&key[..], &value[..])));
+        assert_eq!(
+            from.next().map(|(key, value)| (key, &**value)),
+            wanted.next().map(|(key, value)| (&key[..], &value[..]))
+        );
     }
     // T3: none of them has changed.
     for (tree, map) in held {

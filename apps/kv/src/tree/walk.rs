@@ -5,27 +5,29 @@ use std::sync::Arc;
 
 use arrayvec::ArrayVec;
 
-use super::{LEVELS, Node, SLOTS, Slots, Tree, child, search};
+use super::{KeyBuffer, LEVELS, Node, SLOTS, Slots, Tree, child, joined, search};
 use crate::bytes::Bytes;
 
+type Children<'a, const FAN: usize, V> = slice::Iter<'a, (Bytes, Arc<Node<FAN, V>>)>;
+
 /// An iterator over keys and values from a given key.
-pub(crate) struct Iter<'a, const FAN: usize> {
+pub(crate) struct Iter<'a, const FAN: usize, V> {
     /// The remaining slots of the inner nodes on the path from the root.
-    above: ArrayVec<slice::Iter<'a, (Bytes, Arc<Node<FAN>>)>, LEVELS>,
-    leaf: slice::Iter<'a, (Bytes, Bytes)>,
+    above: ArrayVec<Children<'a, FAN, V>, LEVELS>,
+    leaf: slice::Iter<'a, (Bytes, V)>,
 }
 
 /// A consuming iterator. It releases each node after reading it, so that writers no longer copy that node.
-pub(crate) struct Drain<const FAN: usize = SLOTS> {
+pub(crate) struct Drain<const FAN: usize = SLOTS, V = Bytes> {
     /// The remaining nodes, with the next one last.
-    rest: Vec<Arc<Node<FAN>>>,
+    rest: Vec<Arc<Node<FAN, V>>>,
     /// The slot in that node, if it is a leaf.
     at: usize,
 }
 
-impl<const FAN: usize> Tree<FAN> {
+impl<const FAN: usize, V: Clone> Tree<FAN, V> {
     /// Iterates in order from `key`. The empty key starts at the beginning.
-    pub(crate) fn iter_from(&self, key: &[u8]) -> Iter<'_, FAN> {
+    pub(crate) fn iter_from(&self, key: &[u8]) -> Iter<'_, FAN, V> {
         let mut above = ArrayVec::new();
         let mut node = &self.root;
         loop {
@@ -45,8 +47,22 @@ impl<const FAN: usize> Tree<FAN> {
         Iter { above, leaf: slice::Iter::default() }
     }
 
+    /// Iterates in order over the keys that start with `prefix` and are not below `from`.
+    pub(crate) fn with_prefix<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        from: &[u8],
+    ) -> impl Iterator<Item = (&'a [u8], &'a V)> + use<'a, FAN, V> {
+        self.iter_from(prefix.max(from)).take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// A copy of the first key that starts with `prefix`.
+    pub(crate) fn first_with_prefix(&self, prefix: &[u8]) -> Option<KeyBuffer> {
+        self.with_prefix(prefix, b"").next().map(|(key, _)| joined(&[key]))
+    }
+
     /// Consumes the tree in key order.
-    pub(crate) fn drain(self) -> Drain<FAN> {
+    pub(crate) fn drain(self) -> Drain<FAN, V> {
         Drain { rest: vec![self.root], at: 0 }
     }
 
@@ -57,11 +73,11 @@ impl<const FAN: usize> Tree<FAN> {
     /// The first error from `next`.
     pub(crate) fn from_ascending<E>(
         count: usize,
-        mut next: impl FnMut() -> Result<(Bytes, Bytes), E>,
+        mut next: impl FnMut() -> Result<(Bytes, V), E>,
     ) -> Result<Self, E> {
         let mut level = Vec::new();
         for len in lens(count, FAN) {
-            let slots = (0..len).map(|_| next()).collect::<Result<Slots<Bytes, FAN>, E>>()?;
+            let slots = (0..len).map(|_| next()).collect::<Result<Slots<V, FAN>, E>>()?;
             level.push((slots[0].0.clone(), Arc::new(Node::Leaf(slots))));
         }
         while level.len() > 1 {
@@ -78,8 +94,8 @@ impl<const FAN: usize> Tree<FAN> {
     }
 }
 
-impl<'a, const FAN: usize> Iterator for Iter<'a, FAN> {
-    type Item = (&'a [u8], &'a [u8]);
+impl<'a, const FAN: usize, V> Iterator for Iter<'a, FAN, V> {
+    type Item = (&'a [u8], &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -98,9 +114,9 @@ impl<'a, const FAN: usize> Iterator for Iter<'a, FAN> {
     }
 }
 
-impl<const FAN: usize> Drain<FAN> {
+impl<const FAN: usize, V> Drain<FAN, V> {
     /// The next key and its value.
-    pub(crate) fn next(&mut self) -> Option<(&[u8], &[u8])> {
+    pub(crate) fn next(&mut self) -> Option<(&[u8], &V)> {
         loop {
             match &**self.rest.last()? {
                 Node::Leaf(slots) if self.at < slots.len() => break,

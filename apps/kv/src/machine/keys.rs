@@ -1,0 +1,140 @@
+//! Reads and changes single keys. Each change updates the revisions and the lease index, and emits a watch event.
+
+use r2p2::service::Reply;
+
+use super::leases::by_lease;
+use super::{Record, View, Writer};
+use crate::bytes::Bytes;
+use crate::event::{self, WATCH_STREAM};
+use crate::operations::{ReadKeys, WriteKeys, answer};
+use crate::response::{Failure, Response};
+use crate::store::to_u64;
+use crate::tree::Entry;
+
+/// A change to a key's value.
+#[derive(Clone, Copy)]
+pub(super) enum Change<'a> {
+    Set(&'a [u8]),
+    Append(&'a [u8]),
+}
+
+impl<'a> View<'a> {
+    /// S3.
+    pub(super) fn is_visible(self, record: &Record) -> bool {
+        record.lease == 0 || self.is_alive(record.lease)
+    }
+
+    pub(super) fn record(self, key: &[u8]) -> Option<&'a Record> {
+        self.store.keys.get(key).filter(|record| self.is_visible(record))
+    }
+}
+
+impl Writer<'_> {
+    /// Changes or creates a key. With `lease` of `None` it keeps its lease. The only failure is `Full`.
+    #[inline]
+    pub(super) fn change(
+        &mut self,
+        key: &[u8],
+        change: Change<'_>,
+        lease: Option<u64>,
+    ) -> Result<(), Failure> {
+        let (keys, store, revision) = (self.store.keys.len(), &mut *self.store, self.revision);
+        let mut emit = |record: &Record| {
+            if self.emits {
+                let numbers = [record.created, record.lease].map(u64::to_be_bytes);
+                let body = [&[event::PUT], numbers.as_flattened(), &record.value];
+                // The stream is open, drops its oldest events, and is larger than any event.
+                let _ = self.env.emit_parts(WATCH_STREAM, key, &body);
+            }
+        };
+        let (old_lease, new_lease) = match store.keys.entry(key) {
+            Entry::Held(record) => {
+                let (old_len, old_lease) = (record.value.len(), record.lease);
+                let len = match change {
+                    Change::Set(value) => value.len(),
+                    Change::Append(suffix) => old_len + suffix.len(),
+                };
+                store.bytes = store.capacity.replace(store.bytes, old_len, len)?;
+                match change {
+                    Change::Set(value) => record.value.set(value),
+                    Change::Append(suffix) => record.value.append(suffix),
+                }
+                (record.modified, record.lease) = (revision, lease.unwrap_or(old_lease));
+                emit(record);
+                (old_lease, record.lease)
+            }
+            Entry::Vacant(place) => {
+                let (Change::Set(value) | Change::Append(value)) = change;
+                store.bytes = store.capacity.insert(keys, store.bytes, key, value.len())?;
+                let (value, lease) = (Bytes::new(value), lease.unwrap_or(0));
+                let record = Record { value, created: revision, modified: revision, lease };
+                emit(&record);
+                place.insert(key, record);
+                (0, lease)
+            }
+        };
+        store.revision = revision;
+        if old_lease != new_lease {
+            self.move_key(key, old_lease, new_lease);
+        }
+        Ok(())
+    }
+
+    /// S1.
+    #[inline(never)]
+    fn move_key(&mut self, key: &[u8], from_lease: u64, to_lease: u64) {
+        if from_lease != 0 {
+            self.store.attached.remove(&by_lease(from_lease, key));
+        }
+        if to_lease != 0 {
+            self.store.attached.insert(&by_lease(to_lease, key), ());
+        }
+    }
+}
+
+impl ReadKeys for View<'_> {
+    fn value(&self, key: &[u8]) -> Option<&[u8]> {
+        self.record(key).map(|record| &*record.value)
+    }
+
+    fn pairs_from(&self, from: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let visible = self.store.keys.iter_from(from).filter(|(_, record)| self.is_visible(record));
+        visible.map(|(key, record)| (key, &*record.value))
+    }
+}
+
+impl ReadKeys for Writer<'_> {
+    fn value(&self, key: &[u8]) -> Option<&[u8]> {
+        self.store.get(key)
+    }
+
+    fn pairs_from(&self, from: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.store.keys.iter_from(from).map(|(key, record)| (key, &*record.value))
+    }
+}
+
+impl WriteKeys for Writer<'_> {
+    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
+        self.change(key, Change::Set(value), Some(0))
+    }
+
+    fn update(&mut self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
+        self.change(key, Change::Set(value), None)
+    }
+
+    fn delete(&mut self, key: &[u8]) -> bool {
+        let Some(record) = self.store.keys.remove(key) else { return false };
+        self.store.bytes -= to_u64(key.len() + record.value.len());
+        self.store.revision = self.revision;
+        self.move_key(key, record.lease, 0);
+        if self.emits {
+            let _ = self.env.emit(WATCH_STREAM, key, &[event::DELETE]);
+        }
+        true
+    }
+
+    fn extend(&mut self, key: &[u8], suffix: &[u8], reply: &mut Reply<'_>) -> Result<(), Failure> {
+        self.change(key, Change::Append(suffix), None)?;
+        answer(&Response::Value(self.value(key).unwrap_or_default()), reply)
+    }
+}

@@ -1,0 +1,248 @@
+//! Seeded random requests, checked against the model and against `Kv`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use hovercraft_machine::Runtime;
+use hovercraft_machine::harness::Harness;
+use r2p2::service::{Context, Reply, Service};
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::model::{Model, describe, describe_entry};
+use super::{encoded, execute};
+use crate::{
+    Capacity, Command, CommandResponse, Compare, Kv, LEASE_STREAM, LeaseEvent, Op, Relation,
+    Request, Store, Txn, WATCH_STREAM, WatchEvent,
+};
+
+const SMALL: Capacity = Capacity { keys: 5, bytes: 70 };
+const KEYS: [&[u8]; 7] = [b"", b"a", b"a/1", b"a/2", b"b", b"b\xff", b"c"];
+const VALUES: [&[u8]; 4] = [b"", b"7", b"value", b"a value that is not stored inline"];
+
+struct Random(Xoshiro256PlusPlus);
+
+impl Random {
+    fn new(seed: u64) -> Self {
+        Self(Xoshiro256PlusPlus::seed_from_u64(seed))
+    }
+
+    fn below(&mut self, end: u32) -> u32 {
+        self.0.random_range(0..end)
+    }
+
+    fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.0.random_range(0..items.len())]
+    }
+
+    fn request(&mut self) -> Request<'static> {
+        let (key, value) = (self.pick(&KEYS), self.pick(&VALUES));
+        let expected = Some(self.pick(&VALUES)).filter(|_| self.below(2) == 0);
+        self.pick(&[
+            Request::Get { key },
+            Request::Put { key, value },
+            Request::Delete { key },
+            Request::CompareAndSwap { key, expected, value },
+            Request::Append { key, suffix: value },
+            Request::Increment { key, by: -3 },
+            Request::Scan { from: key, limit: 3 },
+        ])
+    }
+
+    fn lease(&mut self, model: &Model) -> u64 {
+        self.pick(&model.leases.keys().copied().chain([model.index / 2]).collect::<Vec<_>>())
+    }
+
+    fn op(&mut self, model: &Model) -> Op<'static> {
+        let (key, value) = (self.pick(&KEYS), self.pick(&VALUES));
+        match self.below(9) {
+            0 | 1 => Op::Get { key },
+            2 => Op::GetPrefix {
+                prefix: key,
+                from: self.pick(&KEYS),
+                limit: self.below(4),
+                keys_only: self.below(2) == 0,
+            },
+            3 => Op::Delete { key },
+            4 => Op::DeletePrefix { prefix: key },
+            5 | 6 => Op::Put { key, value, lease: 0 },
+            _ => Op::Put { key, value, lease: self.lease(model) },
+        }
+    }
+
+    fn compare(&mut self, model: &Model) -> Compare<'static> {
+        let (key, value, lease) = (self.pick(&KEYS), self.pick(&VALUES), self.lease(model));
+        let relation =
+            self.pick(&[Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater]);
+        let revision = model.keys.get(key).map_or(0, |held| held.modified);
+        let token = self.pick(&model.waiters.iter().map(|it| it.2).chain([0]).collect::<Vec<_>>());
+        let name = self.pick(&KEYS[1..3]);
+        self.pick(&[
+            Compare::Value { key, relation, value },
+            Compare::Exists { key, exists: value.is_empty() },
+            Compare::ModRevision { key, relation, revision },
+            Compare::CreateRevision { key, relation, revision },
+            Compare::Lease { key, relation, lease },
+            Compare::LockHeld { name, token },
+        ])
+    }
+
+    fn command(&mut self, model: &Model) -> Vec<u8> {
+        let compares: Vec<_> = (0..self.below(3)).map(|_| self.compare(model)).collect();
+        let [then, otherwise] =
+            [5, 3].map(|end| (0..self.below(end)).map(|_| self.op(model)).collect::<Vec<_>>());
+        let (name, lease) = (self.pick(&KEYS[1..3]), self.lease(model));
+        let command = match self.below(20) {
+            0..=2 => Command::LeaseGrant { ttl_ms: self.below(8).into() },
+            3 => Command::LeaseKeepAlive { lease },
+            4 => Command::LeaseRevoke { lease },
+            5 => Command::LeaseTtl {
+                lease,
+                keys_from: Some(self.pick(&KEYS)).filter(|key| *key != b"c"),
+            },
+            6 => Command::LeaseList { after: lease },
+            7..=10 => Command::Lock { name, lease },
+            11 => Command::Unlock { name, lease },
+            _ => Command::Txn(Txn::new(&compares, &then, &otherwise)),
+        };
+        let bytes = encoded(command);
+        assert_eq!(Command::parse(&bytes), Ok(command));
+        bytes
+    }
+}
+
+fn check_events(harness: &Harness, model: &Model) {
+    let watch = harness.events(WATCH_STREAM).into_iter().map(|event| {
+        match WatchEvent::parse(event.index, &event.key, &event.body).unwrap() {
+            WatchEvent::Put(entry) => describe_entry(entry),
+            other @ WatchEvent::Delete { .. } => format!("{other:?}"),
+        }
+    });
+    assert_eq!(watch.collect::<Vec<_>>(), model.watch_events);
+    let leases = harness.events(LEASE_STREAM).into_iter().map(|event| {
+        let lease = u64::from_be_bytes(event.key[..].try_into().unwrap());
+        format!("{lease} {:?}", LeaseEvent::parse(&event.body).unwrap())
+    });
+    assert_eq!(leases.collect::<Vec<_>>(), model.lease_events);
+}
+
+/// Lets time pass. The harness appends a tick at each deadline.
+fn advance(harness: &mut Harness, model: &mut Model, time_us: u64) {
+    let end_us = model.now_us + time_us;
+    while let Some(due_us) = model.leases.values().map(|it| it.1).min().filter(|&it| it <= end_us) {
+        (model.index, model.now_us) = (model.index + 1, due_us);
+        model.expire();
+    }
+    model.now_us = end_us;
+    harness.advance(Duration::from_micros(time_us)).unwrap();
+}
+
+#[test]
+fn version_1_follows_the_model() {
+    let mut seen = BTreeSet::new();
+    for seed in 0..12 {
+        let mut harness = Harness::new(|| Runtime::new(Store::new(SMALL)), seed);
+        harness.configure(1, "").unwrap();
+        let (session, mut random) = (harness.open_session().unwrap(), Random::new(seed));
+        let mut model =
+            Model { capacity: SMALL, index: 2, now_us: 2, revision: 1, ..Model::default() };
+        for _ in 0..250 {
+            if random.below(10) == 0 {
+                advance(&mut harness, &mut model, random.below(2_000).into());
+            }
+            (model.index, model.now_us) = (model.index + 1, model.now_us + 1);
+            model.expire();
+            if random.below(4) == 0 {
+                let (request, mut bytes) = (random.request(), Vec::new());
+                request.encode(&mut bytes).unwrap();
+                if !harness.write(session, &bytes).unwrap().is_failed() {
+                    model.request(request);
+                }
+                continue;
+            }
+            let bytes = random.command(&model);
+            let command = Command::parse(&bytes).unwrap();
+            let send = if command.is_read() && random.below(2) == 0 {
+                Harness::read
+            } else {
+                Harness::write
+            };
+            let answer = send(&mut harness, session, &bytes).unwrap();
+            let response = describe(CommandResponse::parse(&answer.body).unwrap());
+            assert_eq!(response, model.command(command), "seed {seed}: {command:?}");
+            assert_eq!(answer.is_failed(), response.starts_with("Failed"));
+            seen.insert(response);
+        }
+        check_events(&harness, &model);
+        seen.extend(model.lease_events);
+    }
+    for case in
+        ["Full", "LeaseNotFound", "NotLocked", "is_held: false", "Acquired", "Expired", "Revoked"]
+    {
+        assert!(seen.iter().any(|text| text.contains(case)), "no run had {case}");
+    }
+}
+
+#[test]
+fn version_0_has_the_replies_and_snapshots_of_kv() {
+    for seed in 0..4 {
+        let mut harness =
+            Harness::with_releases(Kv::new(SMALL), || Runtime::new(Store::new(SMALL)), seed);
+        let (session, mut random) = (harness.open_session().unwrap(), Random::new(seed));
+        for _ in 0..300 {
+            let mut bytes = random.command(&Model::default());
+            if random.below(8) > 0 {
+                random.request().encode(&mut bytes).unwrap();
+            }
+            harness.write(session, &bytes).unwrap();
+        }
+    }
+}
+
+#[test]
+fn version_1_answers_requests_like_kv_under_any_reply_limit() {
+    let (mut kv, mut store, mut random) =
+        (Kv::new(SMALL), Store::new(SMALL).at_version_1(), Random::new(1));
+    for index in 1..5_000 {
+        let (context, mut bytes) = (Context { index, log_time_us: 0 }, Vec::new());
+        random.request().encode(&mut bytes).unwrap();
+        bytes.truncate(random.below(200) as usize);
+        let limit = 2 + random.below(60) as usize;
+        let answers = |service: &mut dyn Service| {
+            let mut read = Vec::new();
+            let outcome = service.query(&context, &bytes, &mut Reply::new(&mut read, limit));
+            (outcome, read, execute(service, index, &bytes, limit))
+        };
+        assert_eq!(answers(&mut store), answers(&mut kv));
+    }
+}
+
+#[test]
+fn a_command_that_fails_changes_nothing_under_any_reply_limit_and_with_any_bytes() {
+    let (mut store, mut random) = (Store::new(SMALL).at_version_1(), Random::new(2));
+    let (mut model, mut failures) = (Model::default(), BTreeSet::new());
+    for index in 1..1_200 {
+        let mut bytes = random.command(&model);
+        if random.below(4) == 0 {
+            let at = random.0.random_range(0..bytes.len());
+            bytes[at] = random.pick(&[0, 9, 255]);
+        }
+        let before = r2p2::service::state_hash(&store);
+        match CommandResponse::parse(&execute(
+            &mut store,
+            index,
+            &bytes,
+            2 + random.below(120) as usize,
+        ))
+        .unwrap()
+        {
+            CommandResponse::Failed(failure) => {
+                assert_eq!(r2p2::service::state_hash(&store), before, "{failure}: {bytes:?}");
+                failures.insert(failure as u8);
+            }
+            CommandResponse::Lease(status) => drop(model.leases.insert(status.id, (0, 0))),
+            _ => {}
+        }
+    }
+    assert!(failures.len() >= 10, "{failures:?}");
+}
