@@ -52,6 +52,11 @@
 //! With [`Options::plain`] the client uses standard R2P2 and never retries. It then also works with standard R2P2
 //! servers.
 //!
+//! # Events
+//!
+//! [`Listener`] and [`AsyncListener`] receive the events that a service emits. [`Reader`] reads at or after a log
+//! index. They use TCP, and work with members and observers.
+//!
 //! # Cargo features
 //!
 //! - `tc` (default): with `fan_out: tc`, a BPF program copies each request to all nodes. Without this feature, or
@@ -72,6 +77,7 @@ mod client;
 mod error;
 #[allow(unsafe_code, reason = "the fork handler; see its header")]
 mod ffi;
+mod listener;
 mod options;
 mod setup;
 #[cfg(feature = "test-server")]
@@ -81,6 +87,8 @@ pub use asynchronous::AsyncClient;
 pub use client::{Answer, Client, Completion, Kind};
 pub use dataplane::timestamps::{TimestampCounts, Timestamps};
 pub use error::{CallError, ConnectError, SubmitError, reason_text};
+pub use hovercraft_streams::{Cursor, Event, InvalidCursor, Listen, Notification, Start};
+pub use listener::{AsyncListener, ListenError, Listener, Reader, Sources};
 pub use options::{Options, SessionOptions};
 pub use r2p2::refusal::Reason;
 pub use r2p2::service::Outcome;

@@ -24,6 +24,7 @@ use r2p2::service::{Context, Reply, Service};
 use rtrb::Consumer;
 
 use crate::board::{Board, Publisher, queue_totals};
+use crate::gateway::Port;
 use crate::link::{Mailbox, Shared, Turn};
 use crate::machine::{ServiceView, SharedStatus};
 use crate::questions::{ApplicationQuestion, HalfTotals, State, StateView};
@@ -59,6 +60,7 @@ pub(crate) struct ApplicationHalf<S, Q> {
     at_index: AtIndex,
     gathering: Gathering,
     machine_status: Arc<SharedStatus>,
+    gateway: Port,
 }
 
 impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
@@ -93,6 +95,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             at_index: AtIndex::default(),
             gathering: Gathering::default(),
             machine_status: Arc::default(),
+            gateway: Port::default(),
         }
     }
 
@@ -131,7 +134,8 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             self.application.started() > self.application.applied() && !self.commands.is_empty();
         let (application, queue, snapshots) =
             (&mut self.application, &self.queue, &mut self.snapshots);
-        let (reply_max, at_index) = (self.reply_max, &mut self.at_index);
+        let (reply_max, at_index, gateway) =
+            (self.reply_max, &mut self.at_index, &mut self.gateway);
         let mut wants = None;
         let handle = |question| {
             works();
@@ -149,6 +153,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
                     application.set_limits(&limits);
                     let _ = to.try_send(());
                 }
+                ApplicationQuestion::Gateway(it) => gateway.answer(application, reply_max, it),
                 question => answer(application, queue, reply_max, question),
             }
         };
@@ -175,6 +180,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             queue.send(to, head, payload);
         });
         self.queue.flush();
+        self.gateway.wake();
         if let Some(waker) = self.wake_network.as_ref().filter(|_| done > 0 && self.apart) {
             waker.wake();
         }
@@ -250,6 +256,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             self.handle_next(now);
             if let Some(status) = self.application.machine_status() {
                 self.machine_status.store(status);
+                self.gateway.publish(&self.application);
             }
             self.shared.report(self.application.take_completion());
             let goes_on = done + 1 < BURST && batch.is_none() && self.at_index.wanted().is_none();
@@ -325,6 +332,7 @@ fn answer<S: Service + 'static, Q: Queue>(
             let _ = to.try_send(machine.map_or(Ok(()), |it| it.check_settings(version, &text)));
         }
         ApplicationQuestion::AtIndex(..)
+        | ApplicationQuestion::Gateway(..)
         | ApplicationQuestion::Limits(..)
         | ApplicationQuestion::Snapshot(..)
         | ApplicationQuestion::Stop => {}

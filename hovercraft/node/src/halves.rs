@@ -109,6 +109,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         is_leader_watched: false.into(),
         divergence,
         extender,
+        gateway: Arc::default(),
         service_versions: service.machine.as_ref().map(|machine| machine.supports),
         service_view: (!service.is_empty()).then(|| LastView::new(service)),
     };

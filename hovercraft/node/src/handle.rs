@@ -74,6 +74,8 @@ pub(crate) struct Boards {
     pub(crate) divergence: Divergences,
     /// Executes the unapplied log tail for a `whole-log` backup.
     pub(crate) extender: Extender,
+    /// The gateway's metrics.
+    pub(crate) gateway: Arc<crate::gateway::Statistics>,
     /// `None` if the service has no version and no metrics.
     pub(crate) service_view: Option<LastView>,
     /// The lowest and the highest version of a state machine that the program supports.
@@ -339,6 +341,11 @@ impl Handle {
     /// Sends a message that needs no reply. It is lost if the mailbox is full.
     pub(crate) fn tell_network(&self, message: NetworkQuestion) {
         self.0.network.put(message);
+    }
+
+    /// Like [`Self::tell_network`], for the application thread.
+    pub(crate) fn tell_application(&self, message: ApplicationQuestion) {
+        self.0.application.put(message);
     }
 
     pub(crate) fn ask_application<T>(

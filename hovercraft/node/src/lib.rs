@@ -45,6 +45,7 @@
 //! | log, files, checkpoint | write the data directory, with `durability: disk` | `disk/threads.rs` |
 //! | control | signals and logging | `control.rs` |
 //! | admin | the HTTP endpoint for tools | [`admin`] |
+//! | gateway | event streams, once a client listens | `gateway/hub.rs` |
 //!
 //! [`stepped`] provides nodes without these threads, whose event loops the caller drives. The module `switch` is a
 //! software switch that connects the nodes of one machine without a NIC.
@@ -92,6 +93,7 @@ mod execution;
 mod features;
 #[allow(unsafe_code, reason = "calls libc: see the header of the module")]
 mod ffi;
+mod gateway;
 mod halves;
 mod handle;
 mod health;

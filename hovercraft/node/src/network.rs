@@ -331,6 +331,10 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
             replica.set_keys(now, keys);
             let _ = to.try_send(());
         }
+        NetworkQuestion::Listeners(has_listeners, to) => {
+            replica.set_has_listeners(has_listeners);
+            answer(replica, queue, now, NetworkQuestion::Members(to));
+        }
         NetworkQuestion::Members(to) => {
             let (members, wish) = replica.members();
             let (status, committed) = (replica.status(), replica.is_configuration_committed());

@@ -31,6 +31,8 @@ pub(crate) const AUDIT_PAGE: usize = 4_096;
 pub(crate) enum NetworkQuestion {
     /// The current status.
     View(Sender<View>),
+    /// The members, for the gateway. It also says whether it has listeners.
+    Listeners(bool, Sender<MembersView>),
     /// The counters. This also queries the kernel, so it is too expensive for every poll.
     Totals(Sender<HalfTotals>),
     /// The entries of the audit from this index on, at most [`AUDIT_PAGE`].
@@ -168,6 +170,8 @@ pub(crate) struct AuditPage {
 pub(crate) enum ApplicationQuestion {
     /// The counters.
     Totals(Sender<HalfTotals>),
+    /// The streams, or replies to reads, for the gateway.
+    Gateway(crate::gateway::Question),
     /// The state, and the answer to a query.
     State(Option<Vec<u8>>, Sender<StateView>),
     /// The service's version, settings and metrics.

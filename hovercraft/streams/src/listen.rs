@@ -186,3 +186,15 @@ pub enum Notification {
         missed: Option<u64>,
     },
 }
+
+impl Notification {
+    /// The position after this notification.
+    #[must_use]
+    pub fn cursor(&self) -> Cursor {
+        match *self {
+            Self::Event(Event { cursor, .. })
+            | Self::Progress { cursor, .. }
+            | Self::Gap { cursor, .. } => cursor,
+        }
+    }
+}

@@ -165,6 +165,9 @@ impl<R: Respond> Acceptor<R> {
         if http::is_watch(&head) {
             return self.keep_watch(stream);
         }
+        if let Some(gateway) = self.routes.gateway().filter(|_| http::is_for_gateway(&head)) {
+            return gateway.serve(stream);
+        }
         if http::is_probe(&head) {
             return http::answer(stream, &head, &*self.routes);
         }

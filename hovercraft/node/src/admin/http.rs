@@ -4,6 +4,8 @@ use core::time::Duration;
 use std::io::{self, BufWriter, Write};
 use std::net::TcpStream;
 
+use crate::gateway::Gateway;
+
 /// A request handler.
 pub(crate) trait Respond: Send + Sync + 'static {
     /// Writes the response to a request.
@@ -12,6 +14,11 @@ pub(crate) trait Respond: Send + Sync + 'static {
     ///
     /// The response cannot be written.
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()>;
+
+    /// The gateway that takes over the connections of `GET /streams`.
+    fn gateway(&self) -> Option<&Gateway> {
+        None
+    }
 }
 
 /// The size limit of a request line with its headers, in bytes.
@@ -162,6 +169,15 @@ pub(super) fn is_probe(head: &[u8]) -> bool {
 pub(super) fn is_watch(head: &[u8]) -> bool {
     let request = str::from_utf8(head).map(Request::parse);
     matches!(request, Ok(Ok(Request { method: "GET", path: "/watch", .. })))
+}
+
+/// Whether the request asks to switch to the protocol of event streams.
+pub(super) fn is_for_gateway(head: &[u8]) -> bool {
+    let request = str::from_utf8(head).ok().and_then(|head| Request::parse(head).ok());
+    request.is_some_and(|it| {
+        (it.method, it.path, it.header("upgrade"))
+            == ("GET", "/streams", Some("hovercraft-streams/1"))
+    })
 }
 
 fn exchange(stream: &mut TcpStream, head: &[u8], routes: &impl Respond) -> io::Result<()> {

@@ -16,6 +16,7 @@
 //! | `/livez[?verbose]` | 200 while the node is starting or its network thread makes progress, else 503 |
 //! | `/readyz[?verbose]` | 200 while the node serves clients, else 503 with the reason |
 //! | `/watch` | 200, and the connection stays open until the process ends (`leader_watch.rs`) |
+//! | `/streams` | with an `Upgrade` header, the connection passes to the gateway for event streams (`gateway/mod.rs`) |
 //! | `/hash?index=I` | `StateHash` after the entry at index I. 409: already past it. 503: not there yet, or busy |
 //! | `/noticed` | `Noticed`: a recent bootstrap, the last state comparison, and other observations |
 //! | `/metrics` | counters, gauges and histograms for Prometheus |

@@ -1,6 +1,7 @@
 //! The routes of a node's admin endpoint.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::time::Instant;
 
 use evidence::audit::AuditRecord;
@@ -16,6 +17,7 @@ use super::http::{Answer, Content, Request, Respond, Status, write, write_head};
 use super::noticed::Notices;
 use super::overview::{self, Overview};
 use super::{members, metrics};
+use crate::gateway::{Gateway, MemberHost};
 use crate::handle::{AskError, Handle};
 use crate::health::{Check, report};
 use crate::keys::ReloadError;
@@ -65,9 +67,14 @@ pub(super) struct Routes {
     pub(super) hashing: Hashing,
     pub(super) notices: Notices,
     pub(super) overview: Overview,
+    gateway: Gateway,
 }
 
 impl Respond for Routes {
+    fn gateway(&self) -> Option<&Gateway> {
+        Some(&self.gateway)
+    }
+
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
         let change = request.path.strip_prefix("/members/");
         let commands = COMMANDS.contains(&request.path)
@@ -129,7 +136,9 @@ impl Routes {
     pub(super) fn new(handle: Handle) -> io::Result<Self> {
         let (challenges, hashing) = (Challenges::default(), Hashing::default());
         let notices = Notices::start(handle.clone())?;
-        Ok(Self { handle, challenges, hashing, notices, overview: Overview::default() })
+        let gateway =
+            Gateway::new(MemberHost::new(handle.clone()), Arc::clone(&handle.boards().gateway));
+        Ok(Self { gateway, handle, challenges, hashing, notices, overview: Overview::default() })
     }
 
     /// The requested events from the trace buffers.

@@ -9,6 +9,7 @@ use std::time::Instant;
 use super::http::{Answer, Request, Respond, Status, write};
 use super::routes::{Routes, health};
 use crate::execution::Execution;
+use crate::gateway::Gateway;
 use crate::handle::Handle;
 use crate::health::Check;
 
@@ -47,9 +48,17 @@ impl Stage {
 }
 
 impl Respond for Stage {
+    fn gateway(&self) -> Option<&Gateway> {
+        self.routes.get()?.gateway()
+    }
+
     fn answer(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
         let end = Instant::now() + TIMEOUT;
         let answer = loop {
+            // The gateway would have taken this request if the node had started before it came.
+            if request.path == "/streams" && request.header("upgrade").is_some() {
+                break Answer::text(Status::ServiceUnavailable, &self.progress());
+            }
             if let Some(routes) = self.routes.get() {
                 return routes.answer(request, out);
             }

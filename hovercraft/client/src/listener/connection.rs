@@ -1,0 +1,146 @@
+//! One non-blocking connection to a node's gateway: the HTTP upgrade, and then frames.
+
+use core::net::SocketAddr;
+use core::time::Duration;
+use std::io::{self, Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Instant;
+
+use hovercraft_streams::frame::{Channel, Frame, Role};
+use hovercraft_streams::wire::{End, RECORD_FRAME_MAX, Record, UPGRADE, UPGRADED};
+use hovercraft_types::keys::MacKey;
+use socket2::{Domain, Socket, Type};
+
+/// The most bytes that one call reads.
+const READ_LEN: usize = 64 << 10;
+
+/// Why a connection has ended, with a message for the user.
+pub(super) type Failure = (End, String);
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    pub(super) socket: TcpStream,
+    pub(super) node: SocketAddr,
+    key: Option<MacKey>,
+    /// `None` until the node has sent its nonce.
+    channel: Option<Channel>,
+    /// A request that waits for the nonce.
+    request: Option<Vec<u8>>,
+    input: Vec<u8>,
+    output: Vec<u8>,
+    began: Instant,
+    /// When bytes last arrived or left.
+    pub(super) active_at: Instant,
+    /// The duration of the handshake, which takes two round trips.
+    pub(super) handshake: Option<Duration>,
+}
+
+pub(super) fn unavailable(why: impl ToString) -> Failure {
+    (End::Unavailable, why.to_string())
+}
+
+impl Connection {
+    pub(super) fn open(node: SocketAddr, key: Option<MacKey>) -> io::Result<Self> {
+        let socket = Socket::new(Domain::for_address(node), Type::STREAM.nonblocking(), None)?;
+        socket.set_tcp_nodelay(true)?;
+        match socket.connect(&node.into()) {
+            Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => return Err(error),
+            _ => {}
+        }
+        Ok(Self {
+            socket: socket.into(),
+            node,
+            key,
+            channel: None,
+            request: None,
+            input: Vec::new(),
+            output: UPGRADE.to_vec(),
+            began: Instant::now(),
+            active_at: Instant::now(),
+            handshake: None,
+        })
+    }
+
+    pub(super) fn has_output(&self) -> bool {
+        !self.output.is_empty()
+    }
+
+    /// Queues a request for the next turn.
+    pub(super) fn request(&mut self, payload: Vec<u8>) {
+        (self.request, self.active_at) = (Some(payload), Instant::now());
+    }
+
+    /// Reads once, passes on the records of all complete frames, and writes what is queued.
+    pub(super) fn turn(&mut self, on_record: &mut impl FnMut(&Record<'_>)) -> Result<(), Failure> {
+        let mut chunk = [0; READ_LEN];
+        match self.socket.read(&mut chunk) {
+            Ok(0) => return Err(self.closed()),
+            Ok(len) => {
+                self.input.extend_from_slice(&chunk[..len]);
+                self.active_at = Instant::now();
+                self.take_input(on_record)?;
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(unavailable(error)),
+        }
+        if let Some(channel) = &mut self.channel
+            && let Some(request) = self.request.take()
+        {
+            channel.write(Role::Client, &request, &mut self.output);
+        }
+        if self.has_output() {
+            match self.socket.write(&self.output) {
+                Ok(len) => drop(self.output.drain(..len)),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
+                Err(error) => return Err(unavailable(error)),
+            }
+            self.active_at = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Explains the end of the connection by the HTTP response, if the node has sent one instead of the upgrade.
+    fn closed(&self) -> Failure {
+        let text = String::from_utf8_lossy(&self.input);
+        match text.split_once("\r\n\r\n").filter(|_| self.channel.is_none()) {
+            Some((head, _)) if head.starts_with("HTTP/1.1 404") => {
+                (End::Unsupported, "the node's release has no event streams. Upgrade it".to_owned())
+            }
+            Some((_, body)) => unavailable(body.trim().escape_debug()),
+            None => unavailable("the node has closed the connection"),
+        }
+    }
+
+    fn take_input(&mut self, on_record: &mut impl FnMut(&Record<'_>)) -> Result<(), Failure> {
+        let invalid = || unavailable("the response is invalid, or was not signed with this key");
+        let Some(channel) = &mut self.channel else {
+            match self.input.strip_prefix(UPGRADED).map(<[u8; 16]>::try_from) {
+                Some(Ok(nonce)) => self.channel = Some(Channel::new(self.key.clone(), nonce)),
+                _ if self.input.len() > 4_096 => return Err(invalid()),
+                _ => return Ok(()),
+            }
+            self.input.clear();
+            self.handshake = Some(self.began.elapsed());
+            return Ok(());
+        };
+        let mut rest = &self.input[..];
+        while let Some(frame) = Frame::parse(rest, RECORD_FRAME_MAX).map_err(|_| invalid())? {
+            let (is_genuine, mut payload) = (channel.accept(Role::Node, &frame), frame.payload);
+            while !payload.is_empty() {
+                match Record::take(&mut payload).ok_or_else(invalid)? {
+                    // A node that does not know the key cannot sign its refusal.
+                    Record::End(end, text)
+                        if is_genuine || matches!(end, End::Forbidden | End::Unavailable) =>
+                    {
+                        return Err((end, text.replace(char::is_control, " ")));
+                    }
+                    record if is_genuine => on_record(&record),
+                    _ => return Err(invalid()),
+                }
+            }
+            rest = &rest[frame.len..];
+        }
+        self.input.drain(..self.input.len() - rest.len());
+        Ok(())
+    }
+}

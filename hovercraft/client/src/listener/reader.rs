@@ -1,0 +1,82 @@
+//! Reads at or after a log index, from a member or an observer.
+
+use core::time::Duration;
+
+use hovercraft_config::Cluster;
+use hovercraft_streams::wire::{Operation, READ_MAX, Record};
+use r2p2::buffer::Body;
+use r2p2::service::Outcome;
+
+use super::link::Link;
+use super::{ListenError, Sources};
+use crate::client::Answer;
+use crate::options::Options;
+
+/// Sends reads that one member or observer answers from its own state, over TCP. They need no leader and no session.
+///
+/// Its reads never go back in time, even when it moves to another node.
+#[derive(Debug)]
+pub struct Reader {
+    link: Link,
+    timeout: Duration,
+    /// The cluster and the log index of the last reply.
+    seen: (u64, u64),
+}
+
+impl Reader {
+    /// Creates a reader, which connects at its first read. It uses [`Options::group`] and
+    /// [`Options::request_timeout`].
+    ///
+    /// # Errors
+    ///
+    /// [`ListenError::Setup`].
+    pub fn new(
+        cluster: &Cluster,
+        options: &Options,
+        sources: &Sources,
+    ) -> Result<Self, ListenError> {
+        let link = Link::new(cluster, options, sources)?;
+        Ok(Self { link, timeout: options.request_timeout, seen: (0, 0) })
+    }
+
+    /// Answers a read-only request of up to 64 KiB from a state that includes the log up to `index`. The index of a
+    /// write's reply gives read-your-writes. [`Answer::index`] is the index of the state, and the service sees no caller.
+    ///
+    /// # Errors
+    ///
+    /// [`ListenError::Unavailable`] if no node has reached the index in time, or another [`ListenError`].
+    pub fn read_at_least(&mut self, index: u64, request: &[u8]) -> Result<Answer, ListenError> {
+        if request.len() > READ_MAX {
+            let len = request.len();
+            let text = format!("the request has {len} bytes, but the limit is {READ_MAX}");
+            return Err(ListenError::Setup(text));
+        }
+        let read = Operation::Read { index: index.max(self.seen.1), body: request.to_vec() };
+        self.link.restart();
+        self.link.request(self.seen.0, read.clone());
+        self.wait_for_reply(&read).inspect_err(|_| self.link.disconnect())
+    }
+
+    fn wait_for_reply(&mut self, read: &Operation) -> Result<Answer, ListenError> {
+        loop {
+            let (mut cluster, mut reply) = (0, None);
+            self.link.turn(|record| match *record {
+                Record::Accepted { cluster: id, .. } => cluster = id,
+                Record::Reply { index, is_failed, body } => {
+                    let outcome = if is_failed { Outcome::Failed } else { Outcome::Done };
+                    reply = Some((index, outcome, Body::copy_from(body)));
+                }
+                _ => {}
+            })?;
+            if let Some(((index, outcome, body), from)) = reply.zip(self.link.node()) {
+                self.seen = (cluster, index);
+                return Ok(Answer { body, index, outcome, from });
+            }
+            self.link.check_outage(self.timeout)?;
+            if self.link.needs_request() {
+                self.link.request(self.seen.0, read.clone());
+            }
+            self.link.wait(self.link.timeout(self.timeout));
+        }
+    }
+}
