@@ -11,9 +11,8 @@ use evidence::audit::AuditRecord;
 use evidence::history::{Operation, OperationOutcome};
 use evidence::lines::Reader;
 use evidence::state::NodeState;
-use history_checker::{Audits, KnownService, Options, Verdict};
+use history_checker::{Audits, KnownService, Options, Verdict, kv_reference, restore_backup};
 use hovercraft_config::Mode;
-use kv::{Capacity, Kv};
 use r2p2::service::Service;
 use synthetic::{Pace, Synthetic};
 
@@ -76,6 +75,21 @@ impl Auditor {
         let (known, service) = reference(service)?;
         let (audits, read, unknown) = (Audits::new(), BTreeMap::new(), Vec::new());
         Ok(Self { known, service, checked: 0, audits, read, unknown })
+    }
+
+    /// Creates an auditor for a cluster that was started with `--restore` and this backup.
+    ///
+    /// # Errors
+    ///
+    /// If the lab cannot replay the service, or the backup cannot be read.
+    pub fn after_restore(service: &str, backup: &Path) -> anyhow::Result<Self> {
+        let mut auditor = Self::new(service)?;
+        let reference = auditor.service.as_deref_mut();
+        let reference = reference.with_context(|| format!("the lab cannot replay {service}"))?;
+        let name = || format!("cannot read the backup {}", backup.display());
+        let bytes = std::fs::read(backup).with_context(name)?;
+        auditor.checked = restore_backup(reference, bytes).with_context(name)?;
+        Ok(auditor)
     }
 
     /// Fetches new audit records from the nodes that answer, before the records are overwritten or the nodes die.
@@ -150,10 +164,11 @@ impl Auditor {
     }
 }
 
-/// The reference service for the replay: the nodes' service, empty, and without artificial service time.
+/// The reference service for the replay: the nodes' service, empty, and without artificial service time. The check
+/// raises its version where the nodes' audits show that the cluster did.
 fn reference(service: &str) -> anyhow::Result<(KnownService, Option<Box<dyn Service>>)> {
     Ok(match service {
-        "kv" => (KnownService::Kv, Some(Box::new(Kv::new(Capacity::default())))),
+        "kv" => (KnownService::Kv, Some(kv_reference())),
         "synthetic" => (KnownService::Other, Some(Box::new(Synthetic::new(Pace::NONE)))),
         redis::SERVICE => (KnownService::Other, None),
         other => bail!("the lab cannot replay the history of the service {other}"),

@@ -12,11 +12,13 @@
 //! distinguished from an entry that no client sent. A node that installed a snapshot has no lines for the entries that
 //! it covers.
 //!
+//! A state machine's entries are `internal` too. Their `number` is 1 for a tick and 2 for a configuration of the service.
+//!
 //! All fields derive from the log alone, so every node writes the same line for an index. A read is `executed` on every
 //! node, although only its replier ran it.
 
 use std::io::Write as _;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 use hovercraft::audit::{AuditEntry, Decided};
 use hovercraft::entry::EntryKind;
@@ -24,6 +26,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::hex;
 use crate::lines::Line;
+
+/// The client of the entries that the leader appends itself.
+const CLUSTER: Ipv6Addr = Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0);
+
+/// The kinds of a state machine's entries, as in `Request::above_floor` (HC23).
+const TICK: u64 = 1;
+const CONFIGURE: u64 = 2;
 
 /// The decision about one entry.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -34,7 +43,7 @@ pub struct AuditRecord {
     pub log_time_us: u64,
     /// The session; 0 = none. For an opening request 0, for an internal entry 0.
     pub session: u64,
-    /// Number of the request; for an opening request its nonce, for an internal entry 0.
+    /// Number of the request; for an opening request its nonce, for an internal entry 0, 1 or 2.
     pub number: u64,
     /// The client's address in the entry; `0.0.0.0:0` for an internal one.
     pub client: SocketAddr,
@@ -84,6 +93,12 @@ impl From<&AuditEntry> for AuditRecord {
         let Some(request) = &entry.request else {
             return Self::internal(index, log_time_us);
         };
+        let is_own = request.kind == EntryKind::Open && request.client.ip == CLUSTER.octets();
+        if let number @ (TICK | CONFIGURE) = u64::from(request.above_floor)
+            && is_own
+        {
+            return Self { number, ..Self::internal(index, log_time_us) };
+        }
         Self {
             index,
             log_time_us,
@@ -118,6 +133,30 @@ impl AuditRecord {
     #[must_use]
     pub fn executed_write(&self) -> bool {
         self.kind == AuditKind::Write && self.executed()
+    }
+
+    /// The record of a tick, which fires a state machine's timers.
+    #[must_use]
+    pub fn tick(index: u64, log_time_us: u64) -> Self {
+        Self { number: TICK, ..Self::internal(index, log_time_us) }
+    }
+
+    /// The record of an entry that sets a state machine's version or settings.
+    #[must_use]
+    pub fn service_configuration(index: u64, log_time_us: u64) -> Self {
+        Self { number: CONFIGURE, ..Self::internal(index, log_time_us) }
+    }
+
+    /// Whether it is a [`Self::tick`].
+    #[must_use]
+    pub fn is_tick(&self) -> bool {
+        self.kind == AuditKind::Internal && self.number == TICK
+    }
+
+    /// Whether it is a [`Self::service_configuration`].
+    #[must_use]
+    pub fn configures_service(&self) -> bool {
+        self.kind == AuditKind::Internal && self.number == CONFIGURE
     }
 
     /// The record of a no-op or a configuration.
@@ -260,5 +299,14 @@ mod tests {
         assert_eq!(AuditRecord::from(&entry), expected);
         let internal = AuditEntry { request: None, ..entry };
         assert_eq!(AuditRecord::from(&internal), AuditRecord::internal(42, 5_000));
+        let own = |client: SocketAddr, above_floor| {
+            let (client, kind) = (client.into(), EntryKind::Open);
+            let request = Some(Request { client, kind, above_floor, ..request });
+            AuditRecord::from(&AuditEntry { request, ..entry })
+        };
+        let cluster = (CLUSTER, 0).into();
+        assert_eq!(own(cluster, 1), AuditRecord::tick(42, 5_000));
+        assert_eq!(own(cluster, 2), AuditRecord::service_configuration(42, 5_000));
+        assert_eq!([own(cluster, 5).kind, own(client, 1).kind], [AuditKind::Open; 2]);
     }
 }

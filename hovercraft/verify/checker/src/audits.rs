@@ -90,6 +90,12 @@ impl Audits {
         self.records.values().map(|(record, _)| record)
     }
 
+    /// The records from `first` to `last`, in index order.
+    pub(crate) fn between(&self, first: u64, last: u64) -> impl Iterator<Item = &AuditRecord> {
+        let records = self.records.range(first..).map(|(_, (record, _))| record);
+        records.take_while(move |record| record.index <= last)
+    }
+
     /// The highest index known; 0 without one. A check has replayed up to here: further than services are told of, for what the log
     /// does for itself (a new term, a change of the members) says nothing to them.
     #[must_use]

@@ -6,7 +6,10 @@
 //! Scans touch many keys. Each is taken apart into a read of every key that it speaks of (`scans`), over the same time. All
 //! of these reads must fit, each in the order of its key; that they fit at *one* moment is not looked at. So with scans the
 //! search proves less than it disproves: "true" is then said per key.
+//!
+//! Transactions are taken apart too (`commands`). A history with any is never called true.
 
+mod commands;
 mod model;
 mod relevance;
 mod scans;
@@ -16,10 +19,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use kv::{Failure, Request, Response};
+use kv::{Command, Failure, Request, Response};
 
 use crate::history::{Operation, OperationKind, OperationOutcome};
 use crate::verdict::{Findings, Truth, ViolationKind};
+use commands::Commands;
 use model::Model;
 use scans::Scans;
 use search::{Found, Search};
@@ -41,7 +45,12 @@ pub(crate) fn check(
 ) -> BlackBox {
     let mut keys: BTreeMap<&[u8], Model> = BTreeMap::new();
     let (mut scans, mut unreadable) = (Scans::new(history), 0_u64);
+    let mut commands = Commands::default();
     for (at, operation) in history.iter().enumerate().filter(|(_, operation)| counts(operation)) {
+        if Command::is_command(&operation.request) {
+            unreadable += u64::from(!commands.add(at, operation, &mut keys, findings));
+            continue;
+        }
         let reply = operation.is_answered().then(|| Response::parse(&operation.reply)).transpose();
         match (Request::parse(&operation.request), reply) {
             // It changes nothing: unanswered, it tells nothing either.
@@ -59,9 +68,12 @@ pub(crate) fn check(
             _ => unreadable += 1,
         }
     }
-    let mut broken = scans.broken();
+    let mut broken = scans.broken() + commands.broken;
     let taken_apart = scans.take_apart(&mut keys, &mut steps);
     let mut given_up = 0_u64;
+    if !commands.delete_prefixes(history, &mut keys) {
+        given_up = core::mem::take(&mut keys).len() as u64;
+    }
     for (key, model) in keys {
         let mut search = Search::new(model, steps);
         match search.run() {
@@ -83,6 +95,10 @@ pub(crate) fn check(
         (
             taken_apart.left,
             "scans were not looked at by the black-box search, for want of steps or memory",
+        ),
+        (
+            commands.count,
+            "transactions or commands on leases and locks were checked key by key only",
         ),
         (unreadable, "operations are none of the key-value store"),
     ] {

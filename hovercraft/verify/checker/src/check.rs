@@ -7,7 +7,8 @@
 //!
 //! *As a black box*: is there any order that explains replies and times, whatever the indexes say? It is slower and knows
 //! the key-value store only, and of a scan only whether each key in it fits (per key), but it does not rest on the indexes,
-//! so that an error in reporting them is told from an error of the service.
+//! so that an error in reporting them is told from an error of the service. It can disprove a history with transactions,
+//! but cannot prove one.
 //!
 //! Invariants:
 //! - V1. "true" rests on complete evidence: an audit of each index up to the last one that anybody spoke of, every
@@ -113,6 +114,11 @@ pub fn check(
             ));
             Truth::Undecided
         }
+        (None, Some(Truth::Undecided)) => {
+            let reasons = search.iter().flat_map(|search| &search.reasons);
+            reasons.for_each(|reason| findings.undecided(reason.clone()));
+            Truth::Undecided
+        }
         (Some(Truth::False), _) | (_, Some(Truth::False)) => Truth::False,
         (Some(Truth::True), _) | (None, Some(Truth::True)) => Truth::True,
         _ => Truth::Undecided,
@@ -138,7 +144,7 @@ pub fn check(
         foreign: placement.foreign,
         replies_compared: compared.replies,
         states_compared: compared.states,
-        more_state: options.more_state,
+        more_state: options.more_state || compared.lacks_hashes,
         scans_compared: compared.scans,
         violations_found,
         violations,

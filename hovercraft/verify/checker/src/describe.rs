@@ -2,13 +2,16 @@
 
 use std::fmt::Write as _;
 
-use kv::{Request, Response};
+use kv::{Command, CommandResponse, Compare, KeyValue, Op, OpResult, Relation, Request, Response};
 
 use crate::check::KnownService;
 use crate::verdict::Texts;
 
 /// Bytes shown of a key, a value or an unknown body.
 const SHOWN: usize = 48;
+
+/// Items shown of a list in a transaction or its reply.
+const ITEMS_SHOWN: usize = 10;
 
 pub(crate) fn texts(known: KnownService) -> Texts {
     match known {
@@ -28,7 +31,7 @@ fn kv_request(bytes: &[u8]) -> String {
         Ok(Request::Append { key, suffix }) => format!("append {} {}", text(key), text(suffix)),
         Ok(Request::Increment { key, by }) => format!("increment {} by {by}", text(key)),
         Ok(Request::Scan { from, limit }) => format!("scan from {} limit {limit}", text(from)),
-        Err(_) => hex(bytes),
+        Err(_) => Command::parse(bytes).map_or_else(|_| hex(bytes), command),
     }
 }
 
@@ -48,8 +51,107 @@ fn kv_reply(bytes: &[u8]) -> String {
             shown
         }
         Ok(Response::Failed(failure)) => format!("failed: {failure}"),
-        Err(_) => hex(bytes),
+        Err(_) => CommandResponse::parse(bytes).map_or_else(|_| hex(bytes), command_reply),
     }
+}
+
+fn command(command: Command<'_>) -> String {
+    match command {
+        Command::Txn(txn) if txn.compares.is_empty() => format!("txn {}", list(txn.then, op)),
+        Command::Txn(txn) => format!(
+            "txn if {} then {} else {}",
+            list(txn.compares, compare),
+            list(txn.then, op),
+            list(txn.otherwise, op)
+        ),
+        Command::LeaseGrant { ttl_ms } => format!("grant a lease of {ttl_ms} ms"),
+        Command::LeaseKeepAlive { lease } => format!("keep lease {lease} alive"),
+        Command::LeaseRevoke { lease } => format!("revoke lease {lease}"),
+        Command::LeaseTtl { lease, .. } => format!("TTL of lease {lease}"),
+        Command::LeaseList { after } => format!("list leases after {after}"),
+        Command::Lock { name, lease } => format!("lock {} with lease {lease}", text(name)),
+        Command::Unlock { name, lease } => format!("unlock {} with lease {lease}", text(name)),
+        other => format!("{other:?}"),
+    }
+}
+
+fn compare(compare: Compare<'_>) -> String {
+    let (field, key, relation, right) = match compare {
+        Compare::Value { key, relation, value } => ("value", key, relation, text(value)),
+        Compare::Exists { key, exists } => ("exists", key, Relation::Equal, exists.to_string()),
+        Compare::ModRevision { key, relation, revision } => {
+            ("mod", key, relation, revision.to_string())
+        }
+        Compare::CreateRevision { key, relation, revision } => {
+            ("create", key, relation, revision.to_string())
+        }
+        Compare::Lease { key, relation, lease } => ("lease", key, relation, lease.to_string()),
+        Compare::LockHeld { name, token } => ("token", name, Relation::Equal, token.to_string()),
+        other => return format!("{other:?}"),
+    };
+    let sign = match relation {
+        Relation::Equal => "=",
+        Relation::NotEqual => "!=",
+        Relation::Less => "<",
+        Relation::Greater => ">",
+        _ => "?",
+    };
+    format!("{field}({}) {sign} {right}", text(key))
+}
+
+fn op(op: Op<'_>) -> String {
+    match op {
+        Op::Get { key } => format!("get {}", text(key)),
+        Op::GetPrefix { prefix, from, limit, .. } => {
+            format!("get prefix {} from {} limit {limit}", text(prefix), text(from))
+        }
+        Op::Put { key, value, lease: 0 } => format!("put {} {}", text(key), text(value)),
+        Op::Put { key, value, lease } => format!("put {} {} lease {lease}", text(key), text(value)),
+        Op::Delete { key } => format!("delete {}", text(key)),
+        Op::DeletePrefix { prefix } => format!("delete prefix {}", text(prefix)),
+        other => format!("{other:?}"),
+    }
+}
+
+fn command_reply(reply: CommandResponse<'_>) -> String {
+    match reply {
+        CommandResponse::Txn(txn) => {
+            let branch = if txn.succeeded { "succeeded" } else { "did not succeed" };
+            format!("{branch} {} at revision {}", list(txn.results, op_result), txn.revision)
+        }
+        CommandResponse::Lease(lease) => {
+            format!("lease {} has {} of {} ms left", lease.id, lease.remaining_ms, lease.ttl_ms)
+        }
+        CommandResponse::Leases { ids, .. } => format!("leases {}", list(ids, |id| id.to_string())),
+        CommandResponse::Lock { token, is_held: true } => format!("held with token {token}"),
+        CommandResponse::Lock { token, is_held: false } => format!("waiting with token {token}"),
+        CommandResponse::Done { revision } => format!("done at revision {revision}"),
+        CommandResponse::Failed(failure) => format!("failed: {failure}"),
+        other => format!("{other:?}"),
+    }
+}
+
+fn op_result(result: OpResult<'_>) -> String {
+    let entry = |it: KeyValue<'_>| {
+        let KeyValue { create_revision: create, mod_revision: last, lease, .. } = it;
+        let lease = if lease == 0 { String::new() } else { format!(", lease {lease}") };
+        format!("{} = {} (create {create}, mod {last}{lease})", text(it.key), text(it.value))
+    };
+    match result {
+        OpResult::Get(found) => found.map_or_else(|| "absent".to_owned(), entry),
+        OpResult::Range { entries, .. } => list(entries, entry),
+        OpResult::Put => "done".to_owned(),
+        OpResult::Deleted(count) => format!("{count} deleted"),
+        other => format!("{other:?}"),
+    }
+}
+
+fn list<T: Copy>(items: kv::List<'_, T>, show: impl Fn(T) -> String) -> String {
+    let mut shown: Vec<String> = items.iter().take(ITEMS_SHOWN).map(show).collect();
+    if items.len() > ITEMS_SHOWN {
+        shown.push(format!("{} more", items.len() - ITEMS_SHOWN));
+    }
+    format!("[{}]", shown.join(", "))
 }
 
 fn optional(value: Option<&[u8]>) -> String {

@@ -14,8 +14,9 @@ use clap::{Parser, ValueEnum};
 use evidence::history::Operation;
 use evidence::lines::Reader;
 use evidence::state::NodeState;
-use history_checker::{Audits, KnownService, Options, Truth, Verdict, check};
-use kv::Kv;
+use history_checker::{
+    Audits, KnownService, Options, Truth, Verdict, check, kv_reference, restore_backup,
+};
 use r2p2::service::Service;
 use stdio::{eprintln, print};
 use synthetic::{Pace, Synthetic};
@@ -36,6 +37,9 @@ struct Arguments {
     /// The service that the cluster ran.
     #[arg(long)]
     service: ServiceName,
+    /// The backup that the cluster was started from with --restore. The histories and audits begin after it.
+    #[arg(long, value_name = "FILE", conflicts_with = "no_log")]
+    restore: Option<PathBuf>,
     /// Maximum reply size in bytes, as in the cluster's limits.
     #[arg(long, default_value_t = Options::default().reply_max)]
     reply_max: usize,
@@ -65,7 +69,7 @@ enum ServiceName {
 impl ServiceName {
     fn fresh(self) -> Box<dyn Service> {
         match self {
-            Self::Kv => Box::new(Kv::default()),
+            Self::Kv => kv_reference(),
             Self::Synthetic => Box::new(Synthetic::new(Pace::NONE)),
         }
     }
@@ -113,7 +117,14 @@ fn run(arguments: &Arguments) -> Result<Verdict> {
     for path in &arguments.state {
         read_states(path, &mut states).with_context(|| path.display().to_string())?;
     }
+    let (mut service, mut begin) = (arguments.service.fresh(), 0);
+    if let Some(path) = &arguments.restore {
+        let name = || format!("--restore {}", path.display());
+        let backup = fs::read(path).with_context(name)?;
+        begin = restore_backup(&mut *service, backup).with_context(name)?;
+    }
     let options = Options {
+        begin,
         known: arguments.service.known(),
         reply_max: arguments.reply_max,
         log: !arguments.no_log,
@@ -121,7 +132,6 @@ fn run(arguments: &Arguments) -> Result<Verdict> {
         black_box_steps: arguments.black_box_steps,
         ..Options::default()
     };
-    let mut service = arguments.service.fresh();
     let verdict = check(&history, &audits, &mut *service, &states, &options);
     if let Some(path) = &arguments.json {
         let json = serde_json::to_string_pretty(&verdict).context("verdict")?;

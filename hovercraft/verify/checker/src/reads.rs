@@ -22,8 +22,9 @@ pub(crate) fn settle(
     let mut reads: Vec<usize> = candidates().map(|place| place.operation).collect();
     reads.sort_unstable_by_key(|&read| (history[read].invoked_us, read));
     reads.dedup();
+    let horizon = placement.horizon.into_iter().chain(compared.horizon).min();
     let behind_horizon = candidates()
-        .filter(|place| placement.horizon.is_some_and(|horizon| place.index >= horizon))
+        .filter(|place| horizon.is_some_and(|horizon| place.index >= horizon))
         .map(|place| place.operation);
     let behind_horizon: BTreeSet<usize> = behind_horizon.collect();
     let mut fitting: Vec<_> =

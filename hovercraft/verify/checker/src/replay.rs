@@ -5,6 +5,7 @@ use r2p2::service::{ChangesState, Context, Outcome, Reply, Service, state_hash};
 use crate::audits::Audits;
 use crate::check::Options;
 use crate::history::OperationKind;
+use crate::machine::{Comparable, MachineEntries};
 use crate::placing::{Place, Placement, Role};
 use crate::state::NodeState;
 use crate::verdict::{Findings, ViolationKind};
@@ -17,6 +18,10 @@ pub(crate) struct Compared {
     pub(crate) scans: u64,
     /// Answered operations behind the horizon.
     pub(crate) unreached: u64,
+    /// Whether the replay could not give a state's hash, so that it was compared only with those of other nodes.
+    pub(crate) lacks_hashes: bool,
+    /// The index from which replies could not be compared, although the content of the log is known.
+    pub(crate) horizon: Option<u64>,
     /// Candidates whose reply is the read's.
     pub(crate) fitting: Vec<Place>,
 }
@@ -26,6 +31,7 @@ pub(crate) struct Replay<'a, 'b> {
     service: &'b mut dyn Service,
     options: &'b Options,
     findings: &'b mut Findings<'a>,
+    machine: MachineEntries<'a>,
     reply: Vec<u8>,
     compared: Compared,
 }
@@ -38,7 +44,8 @@ impl<'a, 'b> Replay<'a, 'b> {
         findings: &'b mut Findings<'a>,
     ) -> Self {
         let (reply, compared) = (Vec::new(), Compared::default());
-        Self { audits, service, options, findings, reply, compared }
+        let machine = MachineEntries::new(audits, options, findings);
+        Self { audits, service, options, findings, machine, reply, compared }
     }
 
     /// Replays up to the horizon, and compares replies and, where they belong, the nodes' states.
@@ -49,15 +56,19 @@ impl<'a, 'b> Replay<'a, 'b> {
         let reached = |index: u64| placement.horizon.is_none_or(|horizon| index < horizon);
         let mut states = states.into_iter().peekable();
         for place in &placement.places {
-            if !reached(place.index) {
-                let answered = self.findings.history[place.operation].is_answered();
-                self.compared.unreached += u64::from(answered && place.role == Role::Stands);
-                continue;
+            if reached(place.index) {
+                while let Some(state) = states.next_if(|state| state.applied < place.index) {
+                    self.compare_state(state);
+                }
+                if self.pass(place.index - 1) {
+                    self.machine.pass_operation(place.index);
+                    self.step(place);
+                    continue;
+                }
+                self.compared.horizon.get_or_insert(place.index);
             }
-            while let Some(state) = states.next_if(|state| state.applied < place.index) {
-                self.compare_state(state);
-            }
-            self.step(place);
+            let answered = self.findings.history[place.operation].is_answered();
+            self.compared.unreached += u64::from(answered && place.role == Role::Stands);
         }
         let mut left = 0;
         for state in states {
@@ -71,7 +82,17 @@ impl<'a, 'b> Replay<'a, 'b> {
             let horizon = placement.horizon.unwrap_or_default();
             self.findings.undecided(format!("{left} final states stand behind index {horizon}"));
         }
+        // A later check continues from the end of the audits.
+        if placement.horizon.is_none() {
+            self.pass(self.audits.last());
+        }
         self.compared
+    }
+
+    /// Replays a state machine's own entries up to `last`. Returns whether replies can still be compared.
+    fn pass(&mut self, last: u64) -> bool {
+        self.machine.pass(last, self.service, self.findings);
+        self.machine.comparable != Comparable::Nothing
     }
 
     fn step(&mut self, place: &Place) {
@@ -108,7 +129,12 @@ impl<'a, 'b> Replay<'a, 'b> {
 
     fn compare_state(&mut self, state: &NodeState) {
         let NodeState { node, applied, state_hash: hash, scan } = state;
-        if !self.options.more_state {
+        if !self.pass(*applied) {
+            return;
+        }
+        if self.machine.comparable != Comparable::RepliesAndHashes {
+            self.compared.lacks_hashes = true;
+        } else if !self.options.more_state {
             self.compared.states += 1;
             let wanted = state_hash(self.service);
             if wanted != *hash {

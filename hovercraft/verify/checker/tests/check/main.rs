@@ -7,3 +7,4 @@ mod continued;
 mod planted;
 mod random;
 mod run;
+mod transactions;
