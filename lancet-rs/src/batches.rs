@@ -19,6 +19,8 @@ use crate::job::Job;
 use crate::measure::Measures;
 use crate::phases::Phase;
 use crate::statistics::{BATCHES, Tail, rank};
+use crate::workload::mix::Mix;
+use crate::workload::retwis::Transactions;
 
 /// Significant digits of a batch's histogram. Batches only estimate errors, and a third digit takes eight times the memory.
 const DIGITS: u8 = 2;
@@ -70,10 +72,13 @@ pub(crate) struct Sends {
 
 impl Recording {
     pub(crate) fn new(job: &Job) -> Self {
+        let with_transactions =
+            job.phases.list().iter().filter(|_| matches!(job.mix, Mix::Retwis(_)));
+        let transactions = with_transactions.map(|_| Transactions::default()).collect();
         Self {
             measures: Measures::new(&job.phases, 2 * job.timeout),
             phases: job.phases.list().iter().map(Batches::new).collect(),
-            details: Details::default(),
+            details: Details { transactions, ..Details::default() },
         }
     }
 

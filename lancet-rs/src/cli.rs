@@ -67,8 +67,9 @@ pub struct Arguments {
     /// Read the phases from a file, one per line, such as "before:10s".
     #[arg(long, value_name = "FILE")]
     pub phase_file: Option<PathBuf>,
-    /// Workload: kv, ycsb-a to ycsb-f, `stss_<time us>_<request>_<reply>`, `stssr_<time us>_<request>_<reply>_<read
-    /// ratio>`, or the original Lancet's echo:BYTES, synthetic:TIME and redis-ycsber. A number may be N, exp:MEAN, uni:N,
+    /// Workload: kv, ycsb-a to ycsb-f, retwis, retwis-add-user, `stss_<time us>_<request>_<reply>`,
+    /// `stssr_<time us>_<request>_<reply>_<read ratio>`, or the original Lancet's echo:BYTES,
+    /// synthetic:TIME and redis-ycsber. A number may be N, exp:MEAN, uni:N,
     /// uni:LOW:HIGH, bimodal:LOW:HIGH:SHARE, lognorm:MU:SIGMA, pareto:LOCATION:SCALE:SHAPE, gev:LOCATION:SCALE:SHAPE,
     /// gamma:SHAPE:SCALE or rr:N. Sizes exclude the headers, so `stss_1_0_0` has 24-byte requests and 8-byte replies.
     #[arg(long, default_value = "kv")]
@@ -104,10 +105,10 @@ pub struct Arguments {
     /// How a thread waits when no request is due.
     #[arg(long, value_enum, default_value_t = Idle::Wait)]
     pub idle: Idle,
-    /// kv and YCSB: number of keys.
+    /// kv, YCSB and Retwis: number of keys. The default for Retwis is 100000.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
     pub keys: u32,
-    /// kv and YCSB: value size in bytes. The default for YCSB is 1000.
+    /// kv, YCSB and Retwis: value size in bytes. The default is 1000 for YCSB, and 16 for Retwis.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     pub value: u32,
     /// kv: fraction of requests that are reads, 0 to 1.

@@ -5,6 +5,8 @@ use core::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
+use crate::workload::retwis::Transactions;
+
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Details {
     pub(crate) timestamps: Timestamps,
@@ -12,8 +14,11 @@ pub(crate) struct Details {
     pub(crate) misses: u64,
     /// TCP connections that were lost.
     pub(crate) disconnects: u64,
-    /// The first error that a TCP server replied with.
+    /// The first error that a TCP server or a transaction was answered with.
     pub(crate) first_error: Option<String>,
+    /// By phase. Empty for a workload without transactions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) transactions: Vec<Transactions>,
 }
 
 /// How many receive times came from each source.
@@ -29,6 +34,9 @@ impl Details {
         self.timestamps += other.timestamps;
         self.misses += other.misses;
         self.disconnects += other.disconnects;
+        let phases = self.transactions.len().max(other.transactions.len());
+        self.transactions.resize(phases, Transactions::default());
+        self.transactions.iter_mut().zip(&other.transactions).for_each(|(sum, &it)| *sum += it);
         self.first_error = self.first_error.take().or_else(|| other.first_error.clone());
     }
 

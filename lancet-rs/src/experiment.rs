@@ -173,7 +173,12 @@ impl Experiment<'_> {
             }
         }
         let (total, phases) = (recording.measures.total(), &recording.phases);
-        points.push(Point::new(Kind::Total, &report.total, &total, phases, &conditions));
+        let transactions = details.transactions.iter().copied().reduce(|mut sum, phase| {
+            sum += phase;
+            sum
+        });
+        let total = Point::new(Kind::Total, &report.total, &total, phases, &conditions);
+        points.push(Point { transactions, ..total });
         let mut log = Log::default();
         phases.iter().for_each(|phase| self.add_to_log(&mut log, None, Duration::ZERO, phase));
         Outcome {
@@ -286,7 +291,8 @@ fn phase_point(
     conditions: &Conditions,
 ) -> Point {
     let (measured, batches) = (&recording.measures.phases[index], &recording.phases[index..=index]);
-    Point::new(kind, line, measured, batches, conditions)
+    let transactions = recording.details.transactions.get(index).copied();
+    Point { transactions, ..Point::new(kind, line, measured, batches, conditions) }
 }
 
 fn silent_total(report: &Report) -> Option<Line> {

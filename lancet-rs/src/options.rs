@@ -18,7 +18,8 @@ use crate::phases::parse_duration;
 use crate::search::{FIRST_RATE, Sweep};
 use crate::slo::Slo;
 use crate::traffic::Traffic;
-use crate::workload::mix::{is_papers_ycsb, is_ycsb};
+use crate::workload::mix::{is_papers_ycsb, is_retwis, is_ycsb};
+use crate::workload::retwis;
 
 /// The duration of a step without `--duration`.
 const STEP_DURATION: Duration = Duration::from_secs(3);
@@ -120,6 +121,10 @@ impl Task {
         }
         if is_papers_ycsb(&arguments.workload) && is_default("keys") {
             arguments.keys = PAPERS_KEYS;
+        }
+        if is_retwis(&arguments.workload) {
+            arguments.keys = if is_default("keys") { retwis::KEYS } else { arguments.keys };
+            arguments.value = if is_default("value") { retwis::VALUE } else { arguments.value };
         }
         let conflict = |text| Err(command().error(ErrorKind::ArgumentConflict, text));
         if options.shares_a_file_with(&arguments) {

@@ -11,6 +11,7 @@ use crate::measure::PhaseMeasures;
 use crate::percentiles::{Estimate, Latency, Sample, lateness_reference_us};
 use crate::report::Line;
 use crate::slo::{Slo, Verdict};
+use crate::workload::retwis::Transactions;
 
 /// The percentiles that every point estimates.
 pub(crate) const PERCENTILES: [f64; 3] = [50.0, 99.0, 99.9];
@@ -59,6 +60,9 @@ pub(crate) struct Point {
     pub(crate) distribution: Vec<(f64, Latency)>,
     pub(crate) checks: Vec<Check>,
     pub(crate) slo: Option<Verdict>,
+    /// For a workload of transactions, how the answered ones ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) transactions: Option<Transactions>,
 }
 
 /// The settings of a run that its evaluation needs.
@@ -106,6 +110,7 @@ impl Point {
             distribution: distribution(&sample),
             checks: Vec::new(),
             slo: None,
+            transactions: None,
         };
         let estimate = point.estimate(main).copied();
         point.slo = conditions.slo.map(|slo| slo.judge(estimate.as_ref()));

@@ -15,6 +15,10 @@
 //!   `OVERDUE` end as `Unsent`, even if a window has capacity.
 //! - S5. A read-modify-write is one request. Its update is sent after the reply to its read, and ends the request.
 //!   The update waits in `Pending::body`, which is free because such a workload has no history.
+//! - S6. A transaction is one request too, and its commit is sent like an update. The history has the read and the
+//!   commit as two operations. The read is recorded before the commit replaces it in `Pending::body`.
+
+mod endings;
 
 use core::net::SocketAddr;
 use core::num::NonZeroU64;
@@ -22,10 +26,9 @@ use core::time::Duration;
 use std::collections::VecDeque;
 
 use dataplane::backend::Instant;
-use evidence::history::{Operation, OperationKind, OperationOutcome};
-use hovercraft_client::Completion;
 use rustix::thread::set_current_timer_slack;
 
+use self::endings::{count_failure, count_reply, count_transaction, describe, judge};
 use crate::batches::Recording;
 use crate::cli::Idle;
 use crate::details::Timestamps;
@@ -36,9 +39,10 @@ use crate::measure::Ending;
 use crate::pace::{Pace, Turns};
 use crate::pending::{Pending, PendingSet};
 use crate::stop::Stop;
-use crate::transport::{Reply, Transport};
+use crate::transport::Transport;
 use crate::workload::kv::Expected;
-use crate::workload::mix::{Judgement, Source};
+use crate::workload::mix::Source;
+use crate::workload::retwis::Step;
 use crate::workload::{Check, Kind};
 
 /// Maximum number of requests sent between two polls.
@@ -245,6 +249,9 @@ impl<T: Transport> Sender<'_, '_, T> {
                     Pending { scheduled, sent: now, phase, kind, check, body: Vec::new() };
                 let kept = if self.thread.recorder.is_some() { &self.body } else { &self.update };
                 self.pending.insert(pending, kept);
+                if let Source::Retwis(client) = &mut self.source {
+                    client.begin(tag);
+                }
                 self.thread.gauge.add(Count::Sent, 1);
             } else {
                 self.full_at = Some(now);
@@ -267,7 +274,9 @@ impl<T: Transport> Sender<'_, '_, T> {
             let Pending { scheduled, phase, .. } = *request;
             if self.thread.transport.submit(moment, Kind::Write, &request.body, tag) {
                 (request.kind, request.check) = (Kind::Write, Check::Kv(Expected::Put));
-                request.body.clear();
+                if self.thread.recorder.is_none() {
+                    request.body.clear();
+                }
             } else if now.saturating_sub(scheduled) < nanoseconds(self.job.timeout) {
                 return;
             } else {
@@ -320,27 +329,33 @@ impl<T: Transport> Sender<'_, '_, T> {
             |ended| {
                 let Some(request) = pending.get_mut(ended.tag) else { return };
                 let at = nanoseconds(ended.at).saturating_sub(start);
+                // A request that was never sent or was cancelled cannot have been executed, so the history omits it.
+                if let (Some(recorder), Some((place, completion))) = (&mut *recorder, ended.origin)
+                    && !matches!(ended.result, Err(Ending::Unsent))
+                {
+                    let sent = source.commit_due_at(ended.tag).unwrap_or(request.sent);
+                    recorder.record(|operation| {
+                        operation.client =
+                            u64::from(*index) * u64::from(job.sessions_per_thread) + place as u64;
+                        operation.address = (completion.session == 0).then_some(addresses[place]);
+                        describe(operation, request, completion, *epoch_ns + start, (sent, at));
+                    });
+                }
                 match ended.result {
                     Ok(reply) => {
                         judge(recording, source, request, reply);
-                        if !request.body.is_empty() && recorder.is_none() {
+                        if let Source::Retwis(client) = source {
+                            match client.step(ended.tag, at, reply.body, &mut request.body) {
+                                Step::Read => return updates.push_back(ended.tag), // S6
+                                step => count_transaction(recording, request.phase, step),
+                            }
+                        } else if !request.body.is_empty() && recorder.is_none() {
                             return updates.push_back(ended.tag);
                         }
                         count_reply(recording, gauge, request, at);
                         recording.measures.answered_late += u64::from(at > end);
                     }
                     Err(ending) => count_failure(recording, gauge, request, ending, job.timeout),
-                }
-                // A request that was never sent or was cancelled cannot have been executed, so the history omits it.
-                if let (Some(recorder), Some((place, completion))) = (&mut *recorder, ended.origin)
-                    && !matches!(ended.result, Err(Ending::Unsent))
-                {
-                    recorder.record(|operation| {
-                        operation.client =
-                            u64::from(*index) * u64::from(job.sessions_per_thread) + place as u64;
-                        operation.address = (completion.session == 0).then_some(addresses[place]);
-                        describe(operation, request, completion, *epoch_ns + start, at);
-                    });
                 }
                 pending.end(ended.tag);
             },
@@ -363,91 +378,6 @@ impl<T: Transport> Sender<'_, '_, T> {
             Idle::Sleep => next.min(WAIT_MAX),
         }
     }
-}
-
-/// Counts what is wrong with a reply.
-#[inline(always)]
-fn judge(recording: &mut Recording, source: &Source, request: &Pending, reply: Reply<'_>) {
-    let counts = &mut recording.measures.phases[request.phase].counts;
-    counts.failed += u64::from(reply.is_failed);
-    match source.judge(request.check, reply.body, reply.is_failed) {
-        Judgement::Good => {}
-        Judgement::Miss => recording.details.misses += 1,
-        Judgement::Bad => counts.bad_replies += 1,
-    }
-}
-
-/// Counts a request that was answered `at` nanoseconds after the start.
-#[inline(always)]
-fn count_reply(recording: &mut Recording, gauge: &Gauge, request: &Pending, at: u64) {
-    let Recording { measures, phases, .. } = recording;
-    let (phase, latency) =
-        (&mut measures.phases[request.phase], at.saturating_sub(request.scheduled));
-    phase.end(Ending::Answered);
-    phase.from_schedule.record(latency);
-    phase.from_send.record(at.saturating_sub(request.sent));
-    phases[request.phase].answered(request.scheduled, latency);
-    gauge.add(Count::Answered, 1);
-    gauge.record(latency);
-    if request.kind == Kind::Write {
-        phase.counts.writes += 1;
-        measures.writes.mark(at);
-    }
-    measures.answered_until = measures.answered_until.max(at);
-}
-
-/// Counts a request that ended without a reply.
-#[cold]
-fn count_failure(
-    recording: &mut Recording,
-    gauge: &Gauge,
-    request: &Pending,
-    ending: Ending,
-    timeout: Duration,
-) {
-    recording.measures.phases[request.phase].end(ending);
-    recording.phases[request.phase].unanswered(request.scheduled, 1);
-    let count = match ending {
-        Ending::Refused => Count::Refused,
-        Ending::Unsent => Count::Unsent,
-        Ending::Answered | Ending::Unknown => Count::Unknown,
-    };
-    gauge.add(count, 1);
-    gauge.record(nanoseconds(timeout));
-}
-
-/// Records an operation. `start` is the start of the schedule on the system's monotonic clock, in nanoseconds. Times
-/// are rounded outwards, so that no operation appears shorter than it was.
-#[inline(never)]
-fn describe(
-    operation: &mut Operation,
-    request: &Pending,
-    completion: &Completion,
-    start: u64,
-    at: u64,
-) {
-    operation.session = completion.session;
-    operation.number = completion.number;
-    operation.kind = match request.kind {
-        Kind::Write => OperationKind::Write,
-        Kind::Read => OperationKind::Read,
-    };
-    operation.invoked_us = (start + request.sent) / 1_000;
-    operation.request.extend_from_slice(&request.body);
-    operation.index = 0;
-    operation.completed_us = Some((start + at).div_ceil(1_000));
-    operation.outcome = match &completion.result {
-        Ok(answer) => {
-            operation.index = answer.index;
-            operation.reply.extend_from_slice(&answer.body);
-            OperationOutcome::Answered
-        }
-        Err(error) if error.may_have_been_executed() => {
-            operation.completed_us = None;
-            OperationOutcome::Unknown
-        }
-        Err(_) => OperationOutcome::Refused,
-    };
 }
 
 fn nanoseconds(duration: Duration) -> u64 {

@@ -42,8 +42,8 @@ pub(crate) struct Traffic {
     /// resp: follow each write with WAIT for this many replicas.
     #[arg(long, value_name = "REPLICAS", value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) wait: Option<u8>,
-    /// YCSB and TCP: the Zipf exponent of the keys' popularity, from 0 (uniform) to 10. Default: 0.99 for ycsb-a to
-    /// ycsb-f, otherwise 0.
+    /// YCSB, Retwis and TCP: the Zipf exponent of the keys' popularity, from 0 (uniform) to 10. Default: 0.99 for
+    /// ycsb-a to ycsb-f, 0.75 for Retwis, otherwise 0.
     #[arg(long, value_name = "EXPONENT", value_parser = parse_exponent)]
     pub(crate) zipf: Option<f64>,
     /// YCSB: the longest scan in records. Default: 100 for ycsb-e, and 10 for redis-ycsber.

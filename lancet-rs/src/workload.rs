@@ -9,6 +9,7 @@ pub mod keys;
 pub mod kv;
 pub(crate) mod mix;
 pub mod quantity;
+pub(crate) mod retwis;
 pub mod synthetic;
 pub(crate) mod ycsb;
 

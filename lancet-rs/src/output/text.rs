@@ -7,6 +7,7 @@ use crate::point::{Kind, PERCENTILES, Point, main_percentile};
 use crate::report::span;
 use crate::results::Results;
 use crate::table::aligned;
+use crate::workload::retwis::Transactions;
 
 pub(crate) fn summary(outcome: &Outcome) -> String {
     let results = &outcome.results;
@@ -21,6 +22,7 @@ pub(crate) fn summary(outcome: &Outcome) -> String {
             text + &failed_checks_of_steps(&results.points)
         }
     };
+    text += &transactions(&results.points);
     let _ = writeln!(text, "timestamps: {}", results.timestamps);
     if !results.agents.is_empty() {
         let (headings, rows) = results.agent_table();
@@ -28,6 +30,23 @@ pub(crate) fn summary(outcome: &Outcome) -> String {
     }
     if let Some(conclusion) = results.conclusion() {
         let _ = writeln!(text, "{conclusion}");
+    }
+    text
+}
+
+/// A line for each point with transactions.
+#[allow(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
+fn transactions(points: &[Point]) -> String {
+    let mut text = String::new();
+    for point in points.iter().filter(|point| point.is_result() || point.kind == Kind::Phase) {
+        let Some(Transactions { committed, aborted }) = point.transactions else { continue };
+        let rate = point.achieved_rps * committed as f64 / point.answered.max(1) as f64;
+        let percent = 100.0 * aborted as f64 / (committed + aborted).max(1) as f64;
+        let _ = writeln!(
+            text,
+            "transactions in {}: {committed} committed ({rate:.0}/s), {aborted} aborted ({percent:.1} %)",
+            point.name
+        );
     }
     text
 }

@@ -7,7 +7,9 @@ use synthetic::REPLY_MAX;
 
 use super::distribution::{ALIASES, Distribution};
 use super::encoding::Encoding;
+use super::kv::Expected;
 use super::quantity::probability;
+use super::retwis::{self, Retwis};
 use super::synthetic::{REPLY_HEAD, REQUEST_HEAD, Synthetic, encode};
 use super::ycsb::{Reads, Records, Writes, Ycsb};
 use super::{Check, Kind, Requests, Workload};
@@ -16,7 +18,7 @@ use crate::job::Job;
 use crate::random::{Purpose, Stream, stream};
 use crate::traffic::{Protocol, Traffic};
 
-const FORMS: &str = "write kv, ycsb-a to ycsb-f, stss_<time us>_<request>_<reply>, \
+const FORMS: &str = "write kv, ycsb-a to ycsb-f, retwis, retwis-add-user, stss_<time us>_<request>_<reply>, \
     stssr_<time us>_<request>_<reply>_<read ratio>, echo:<bytes>, synthetic:<time us> or redis-ycsber";
 
 /// YCSB's exponent.
@@ -34,6 +36,7 @@ pub(crate) enum Mix {
     /// A service time as 8 bytes, to which the server replies with 8 bytes.
     ServiceTime(Distribution),
     Ycsb(Ycsb),
+    Retwis(Retwis),
 }
 
 /// Whether a reply fits its request.
@@ -54,6 +57,7 @@ pub(crate) enum Source {
     Echo(u32),
     ServiceTime(Distribution, Stream),
     Ycsb(Box<Records>, Stream),
+    Retwis(Box<retwis::Client>),
 }
 
 impl From<bool> for Judgement {
@@ -72,15 +76,30 @@ pub(crate) fn is_papers_ycsb(workload: &str) -> bool {
     matches!(workload, "redis-ycsbe" | "redis-ycsber")
 }
 
+/// Whether `--workload` names one of the Retwis workloads.
+pub(crate) fn is_retwis(workload: &str) -> bool {
+    matches!(workload, "retwis" | "retwis-add-user")
+}
+
 impl Mix {
     /// Parses `--workload`. Returns `None` for a workload that [`crate::cli::Plan`] parses.
     pub(crate) fn parse(arguments: &Arguments, traffic: &Traffic) -> anyhow::Result<Option<Self>> {
         let (text, is_tcp) = (arguments.workload.as_str(), traffic.protocol != Protocol::R2p2);
         if is_ycsb(text) || (is_tcp && text == "kv") {
-            ensure!(arguments.history.is_none(), "--history needs the workload kv or stss");
+            ensure!(arguments.history.is_none(), "--history needs the workload kv, retwis or stss");
             return Ok(Some(Self::Ycsb(ycsb(arguments, traffic)?)));
         }
         ensure!(!is_tcp, "over TCP, write kv, ycsb-a to ycsb-f, or redis-ycsber");
+        if is_retwis(text) {
+            ensure!(
+                !traffic.preload && traffic.scan_max.is_none() && arguments.scans.is_none(),
+                "Retwis has no preload and no scans: omit --preload, --scans and --scan-max"
+            );
+            let Arguments { keys, value, .. } = *arguments;
+            let popularity = Zipf::new(keys.into(), traffic.zipf.unwrap_or(retwis::ZIPF))?;
+            let only_adds_users = text != "retwis";
+            return Ok(Some(Self::Retwis(Retwis { only_adds_users, keys, value, popularity })));
+        }
         ensure!(
             !traffic.preload && traffic.zipf.is_none() && traffic.scan_max.is_none(),
             "--preload, --zipf and --scan-max need a YCSB workload, such as ycsb-a"
@@ -106,6 +125,7 @@ impl Mix {
             Self::Echo(bytes) => ((*bytes).into(), (*bytes).into()),
             Self::ServiceTime(_) => (8, 8),
             Self::Ycsb(ycsb) => ycsb.sizes_max(),
+            Self::Retwis(retwis) => retwis.sizes_max(),
         }
     }
 
@@ -130,6 +150,8 @@ impl Mix {
             Self::Stss(_, reads) => reads,
             Self::Echo(_) | Self::ServiceTime(_) => 0.0,
             Self::Ycsb(ycsb) => ycsb.read_share,
+            // Every transaction reads, and some write.
+            Self::Retwis(_) => 0.5,
         }
     }
 }
@@ -193,6 +215,9 @@ impl Source {
             Mix::Ycsb(shape) => {
                 Self::Ycsb(Box::new(Records::new(shape, thread, job.all_threads, inserted)), random)
             }
+            Mix::Retwis(shape) => {
+                Self::Retwis(Box::new(retwis::Client::new(shape, thread, random)))
+            }
         }
     }
 
@@ -216,6 +241,10 @@ impl Source {
                 (Kind::Write, Check::Synthetic(8))
             }
             Self::Ycsb(records, random) => records.draw(random, body, update),
+            Self::Retwis(client) => {
+                client.draw(body);
+                (Kind::Read, Check::Kv(Expected::Get))
+            }
         }
     }
 
@@ -228,7 +257,14 @@ impl Source {
                 (!is_failed && check == Check::Synthetic(reply.len() as u64)).into()
             }
             Self::Ycsb(records, _) => records.judge(check, reply, is_failed),
+            // `retwis::Client::step` judges its replies.
+            Self::Retwis(_) => Judgement::Good,
         }
+    }
+
+    /// When the commit of the transaction with this tag became due, in nanoseconds since the start.
+    pub(crate) fn commit_due_at(&self, tag: u64) -> Option<u64> {
+        if let Self::Retwis(client) = self { client.read_at(tag) } else { None }
     }
 
     pub(crate) fn inserted(&self) -> u64 {

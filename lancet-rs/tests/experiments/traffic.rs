@@ -1,7 +1,11 @@
-//! YCSB, stale reads and timestamps on a cluster.
+//! YCSB, Retwis, stale reads and timestamps on a cluster.
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use hovercraft_client::test_server::TestServer;
+use hovercraft_config::Mode;
+
+use crate::support::read;
 use crate::support::site::Site;
 
 const LOAD: &str =
@@ -36,4 +40,33 @@ fn a_refusal_can_be_final() {
     site.lancet(0, &format!("{LOAD} --no-retry-refused"));
     let refused = site.json("out.json")["total"]["refused"].as_u64().unwrap();
     assert!(refused >= 20, "{refused}");
+}
+
+#[test]
+fn s6_a_transaction_is_one_request_with_two_operations() {
+    let store = Box::new(kv::Store::default().at_version_1());
+    let site = Site::with(TestServer::start(Mode::Hovercraft, store, 4_096));
+    let load =
+        "--idle sleep --timeout 20s --open 8 --duration 500ms --json out.json --history history";
+    let text = site.lancet(0, &format!("{load} --workload retwis-add-user --keys 1"));
+    let total = &site.json("out.json")["points"][0];
+    let count = |name| total["transactions"][name].as_u64().unwrap();
+    let (committed, aborted) = (count("committed"), count("aborted"));
+    assert!(committed > 0 && aborted > 0 && total["answered"] == committed + aborted, "{total}");
+    assert!(text.contains(&format!("transactions in total: {committed} committed")), "{text}");
+    let history = read(&site.directory.file("history"));
+    let succeeded = history.iter().filter(|operation| {
+        let reply = kv::CommandResponse::parse(&operation.reply);
+        matches!(reply, Ok(kv::CommandResponse::Txn(txn)) if txn.succeeded)
+    });
+    assert_eq!(history.len() as u64, 2 * (committed + aborted));
+    assert_eq!(succeeded.count() as u64, 2 * committed + aborted);
+}
+
+#[test]
+fn a_store_without_transactions_is_named_with_a_remedy() {
+    let site = Site::new();
+    let load = "--idle sleep --timeout 20s --open 1 --duration 500ms --workload retwis";
+    assert!(site.lancet(1, load).contains("hovercraft-ctl upgrade"));
+    assert!(site.lancet(2, &format!("{load} --preload")).contains("omit --preload"));
 }

@@ -37,7 +37,11 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new() -> Self {
-        let site = Self { server: kv_server(Mode::Hovercraft), directory: Folder::new() };
+        Self::with(kv_server(Mode::Hovercraft))
+    }
+
+    pub(crate) fn with(server: TestServer) -> Self {
+        let site = Self { server, directory: Folder::new() };
         site.directory.config(&site.server);
         site
     }
