@@ -10,7 +10,9 @@ use hovercraft_client::{Client, Kind};
 use crate::support::processes::{Process, ctl, log, said};
 use crate::support::{Files, PATIENCE, STEADY_TIMING, wait_for};
 
+mod feed;
 mod journal;
+mod streams;
 
 const DISK: &str = r#"durability: disk, data_dir: "data/{id}""#;
 
@@ -35,7 +37,11 @@ impl Site {
 
     fn start(&mut self, id: u8, release: u8, more: &[&str]) {
         self.kill(id);
-        let (test, files) = (format!("machines::journal::release_{release}"), &self.files);
+        let test = match release {
+            feed::FEED => "machines::feed::node".to_owned(),
+            release => format!("machines::journal::release_{release}"),
+        };
+        let files = &self.files;
         self.nodes[usize::from(id) - 1] =
             Some(Process::start_test(&test, files, &files.config, id, more));
     }
