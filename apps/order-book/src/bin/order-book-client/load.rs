@@ -1,0 +1,106 @@
+//! A load for `hovercraft-lab run --load`, which checks every reply and every event of the seller.
+//!
+//! Each round submits four requests without waiting for a reply: a sell order, a buy order that fills it, another sell
+//! order, and its cancel. Any other order of execution gives a wrong reply. The last order expires, which ends the
+//! seller's events.
+
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use hovercraft_client::{Client, Kind, Listener, Start};
+use hovercraft_config::Cluster;
+use order_book::{Notice, Order, Request, Response, Side};
+
+use crate::{TIMEOUT, connect, listen, next_notice};
+
+const SELLER: u32 = 1;
+const BUYER: u32 = 2;
+const QUANTITY: u32 = 100;
+const PRICE: u32 = 50;
+
+/// The replies to the requests of a round. A request's tag is its place in this list.
+const EXPECTED: [Response; 4] = [
+    Response::Resting(QUANTITY),
+    Response::Resting(0),
+    Response::Resting(QUANTITY),
+    Response::Cancelled(QUANTITY),
+];
+
+/// No round begins while this many requests are in flight.
+const OPEN_MAX: usize = 256;
+
+pub(crate) fn run(cluster: &Cluster) -> Result<()> {
+    let length = Duration::from_secs(variable("HOVERCRAFT_LOAD_SECONDS", 10)?.into());
+    let interval = Duration::from_secs(4) / variable("HOVERCRAFT_LOAD_RATE", 1_000)?.max(1);
+    let listener = listen(cluster, SELLER, Start::Next)?;
+    let (sender, fills) = mpsc::channel();
+    thread::spawn(move || sender.send(count_fills(listener)));
+
+    let (mut client, began, mut rounds) = (connect(cluster)?, Instant::now(), 0);
+    while began.elapsed() < length {
+        let until_next = (interval * rounds).saturating_sub(began.elapsed());
+        if client.open() >= OPEN_MAX {
+            check_replies(&mut client, TIMEOUT)?;
+        } else if until_next.is_zero() {
+            submit_round(&mut client, rounds)?;
+            rounds += 1;
+            check_replies(&mut client, Duration::ZERO)?;
+        } else {
+            check_replies(&mut client, until_next)?;
+        }
+    }
+    let last = Order { ttl_ms: Some(100), ..sell(rounds) };
+    client.submit(Kind::Write, &serde_json::to_vec(&Request::Place(last))?, 0)?;
+    while client.open() > 0 {
+        check_replies(&mut client, TIMEOUT)?;
+    }
+    client.close(TIMEOUT);
+
+    let fills = fills.recv_timeout(TIMEOUT).context("the last order did not expire")??;
+    ensure!(fills == rounds, "{fills} fills arrived for {rounds} trades");
+    println!("{fills} fills arrived once and in order, and no cancel overtook its order");
+    Ok(())
+}
+
+fn variable(name: &str, default: u32) -> Result<u32> {
+    let value = std::env::var(name).map_or(Ok(default), |text| text.parse());
+    value.with_context(|| format!("{name} must be a whole number"))
+}
+
+fn sell(id: u32) -> Order {
+    Order { trader: SELLER, id, side: Side::Sell, quantity: QUANTITY, price: PRICE, ttl_ms: None }
+}
+
+fn submit_round(client: &mut Client, id: u32) -> Result<()> {
+    let buy = Order { trader: BUYER, side: Side::Buy, ..sell(id) };
+    let (place, cancel) = (Request::Place(sell(id)), Request::Cancel { trader: SELLER, id });
+    for (tag, request) in (0..).zip([place, Request::Place(buy), place, cancel]) {
+        client.submit(Kind::Write, &serde_json::to_vec(&request)?, tag)?;
+    }
+    Ok(())
+}
+
+fn check_replies(client: &mut Client, timeout: Duration) -> Result<()> {
+    for completion in client.poll(timeout) {
+        let response: Response = serde_json::from_slice(&completion.result?.body)?;
+        let expected = &EXPECTED[usize::try_from(completion.tag)?];
+        ensure!(response == *expected, "the reply is {response:?} instead of {expected:?}");
+    }
+    Ok(())
+}
+
+/// Counts the seller's fills until an order expires. Their IDs must be consecutive.
+fn count_fills(mut listener: Listener) -> Result<u32> {
+    let mut id = 0;
+    loop {
+        let notice = next_notice(&mut listener)?;
+        if notice == (Notice::Expired { id, quantity: QUANTITY }) {
+            return Ok(id);
+        }
+        let expected = Notice::Filled { id, quantity: QUANTITY, price: PRICE };
+        ensure!(notice == expected, "the event is {notice:?} instead of {expected:?}");
+        id += 1;
+    }
+}

@@ -1,0 +1,195 @@
+//! An example [`Machine`]: a limit order book with price-time priority. `docs/guide/tutorial.md` explains it.
+//!
+//! Orders expire by timers. Each trader has an event stream that reports fills and expiries, so no client polls. The
+//! book believes the trader that a request names. A real one would derive the trader from [`Env::caller`].
+//!
+//! Invariants:
+//! 1. `queue` has exactly one entry for each order in `orders`.
+//! 2. Only a resting order has a timer. The timer's ID is the order's key.
+//! 3. The stream of every trader with a resting order is open.
+#![forbid(unsafe_code)]
+
+mod messages;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+use hovercraft_machine::io::{ReplyWriter, SnapshotInput};
+use hovercraft_machine::{Env, Machine, Settings, StreamOptions};
+use r2p2::service::{Metric, Outcome, Reply, RestoreError, Snapshot, SnapshotBytes};
+use serde::{Deserialize, Serialize};
+
+pub use messages::{Notice, Order, Request, Response, Side};
+
+/// The limit on resting orders. It keeps the state small enough to serialize in one step.
+const ORDERS_MAX: usize = 10_000;
+
+/// A stream retains this many bytes of events. The default limit for all streams then admits 1,023 traders.
+const STREAM_BYTES: u64 = 1 << 20;
+
+/// The replicated state.
+#[derive(Debug, Default, Deserialize, Serialize)]
+pub struct Book {
+    /// The resting orders by [`key`], each with its arrival number.
+    orders: BTreeMap<u64, (u64, Order)>,
+    /// The keys of the resting orders by [`priority`]. Snapshots omit it, and `restore` rebuilds it.
+    #[serde(skip)]
+    queue: BTreeMap<(Side, u32, u64), u64>,
+    arrivals: u64,
+    trades: u64,
+}
+
+/// The lot size, from `settings: "lot = 10"`. The quantity of a new order must be a multiple of it.
+#[derive(Debug)]
+pub struct Lot(NonZeroU32);
+
+impl Default for Lot {
+    fn default() -> Self {
+        Self(NonZeroU32::MIN)
+    }
+}
+
+impl Settings for Lot {
+    fn parse(_version: u16, text: &str) -> Result<Self, String> {
+        if text.trim().is_empty() {
+            return Ok(Self::default());
+        }
+        let value = text.split_once('=').filter(|(name, _)| name.trim() == "lot");
+        let lot = value.and_then(|(_, value)| value.trim().parse().ok());
+        lot.map(Self).ok_or_else(|| "write `lot = N`, with a whole number N above 0".to_owned())
+    }
+}
+
+impl Machine for Book {
+    type Settings = Lot;
+
+    const TRACKS_CLIENTS_FROM: Option<u16> = None;
+
+    fn execute(&mut self, env: &mut Env<Lot>, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        let result = match serde_json::from_slice(request) {
+            Ok(Request::Place(order)) => self.place(env, order).map(Response::Resting),
+            Ok(Request::Cancel { trader, id }) => match self.remove(env, key(trader, id)) {
+                Some(order) => Ok(Response::Cancelled(order.quantity)),
+                None => Err(format!("order {id} is not in the book")),
+            },
+            // The parser's message could change with its release, and replies must be equal on all nodes.
+            Err(_) => Err("not a request of the order book".to_owned()),
+        };
+        let outcome = if result.is_ok() { Outcome::Done } else { Outcome::Failed };
+        let response = result.unwrap_or_else(Response::Rejected);
+        serde_json::to_writer(ReplyWriter::new(reply), &response)
+            .map_or(Outcome::Failed, |()| outcome)
+    }
+
+    fn on_timer(&mut self, env: &mut Env<Lot>, key: u64) {
+        if let Some(Order { trader, id, quantity, .. }) = self.remove(env, key) {
+            notify(env, trader, Notice::Expired { id, quantity });
+        }
+    }
+
+    fn snapshot(&self, _version: u16) -> Box<dyn Snapshot> {
+        Box::new(SnapshotBytes::new(json(self)))
+    }
+
+    fn restore(&mut self, _version: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        let mut input = SnapshotInput::new(snapshot);
+        *self = serde_json::from_reader(&mut input).map_err(|_| input.error())?;
+        let orders = self.orders.iter();
+        self.queue =
+            orders.map(|(&key, (arrival, order))| (priority(order, *arrival), key)).collect();
+        Ok(())
+    }
+
+    fn export_metrics(&self, report: &mut dyn FnMut(Metric)) {
+        report(Metric::gauge("orders", "Resting orders", self.orders.len() as f64));
+        report(Metric::counter("trades", "Trades", self.trades));
+    }
+}
+
+impl Book {
+    /// Matches an order, and returns the quantity that rests in the book.
+    fn place(&mut self, env: &mut Env<Lot>, mut order: Order) -> Result<u32, String> {
+        let (key, lot) = (key(order.trader, order.id), env.settings().0);
+        if order.quantity == 0 || order.quantity % lot != 0 {
+            return Err(format!("the quantity must be a positive multiple of {lot}"));
+        }
+        if self.orders.contains_key(&key) {
+            return Err(format!("order {} is already in the book", order.id));
+        }
+        if self.orders.len() >= ORDERS_MAX && self.best_match(&order).is_none() {
+            return Err(format!("the book is full with {ORDERS_MAX} orders"));
+        }
+        if !env.is_stream_open(order.trader.into()) {
+            env.open_stream(order.trader.into(), StreamOptions::newest(STREAM_BYTES))
+                .map_err(|_| "no room for another trader")?;
+        }
+        if let Some(ttl_ms) = order.ttl_ms {
+            let due_us = env.log_time_us() + u64::from(ttl_ms) * 1_000;
+            env.set_timer(key, due_us).map_err(|_| "too many expiring orders")?;
+        }
+        self.trade(env, &mut order);
+        if order.quantity == 0 {
+            env.cancel_timer(key);
+        } else {
+            self.arrivals += 1;
+            self.queue.insert(priority(&order, self.arrivals), key);
+            self.orders.insert(key, (self.arrivals, order));
+        }
+        Ok(order.quantity)
+    }
+
+    /// Fills `taker` from the resting orders, at their prices.
+    fn trade(&mut self, env: &mut Env<Lot>, taker: &mut Order) {
+        while taker.quantity > 0
+            && let Some(key) = self.best_match(taker)
+            && let Some((_, maker)) = self.orders.get_mut(&key)
+        {
+            let (quantity, price) = (taker.quantity.min(maker.quantity), maker.price);
+            for order in [&mut *maker, &mut *taker] {
+                order.quantity -= quantity;
+                notify(env, order.trader, Notice::Filled { id: order.id, quantity, price });
+            }
+            self.trades += 1;
+            if maker.quantity == 0 {
+                self.remove(env, key);
+            }
+        }
+    }
+
+    /// The key of the first order of the other side, if its price is acceptable.
+    fn best_match(&self, order: &Order) -> Option<u64> {
+        let side = if order.side == Side::Buy { Side::Sell } else { Side::Buy };
+        let last = priority(&Order { side, ..*order }, u64::MAX);
+        self.queue.range((side, 0, 0)..=last).next().map(|(_, &key)| key)
+    }
+
+    fn remove(&mut self, env: &mut Env<Lot>, key: u64) -> Option<Order> {
+        let (arrival, order) = self.orders.remove(&key)?;
+        self.queue.remove(&priority(&order, arrival));
+        env.cancel_timer(key);
+        Some(order)
+    }
+}
+
+/// Identifies an order among those of all traders.
+fn key(trader: u32, id: u32) -> u64 {
+    u64::from(trader) << 32 | u64::from(id)
+}
+
+/// Sorts each side's orders by price, best first, and then by arrival.
+fn priority(order: &Order, arrival: u64) -> (Side, u32, u64) {
+    let rank = if order.side == Side::Buy { u32::MAX - order.price } else { order.price };
+    (order.side, rank, arrival)
+}
+
+fn notify(env: &mut Env<Lot>, trader: u32, notice: Notice) {
+    let emitted = env.emit(trader.into(), b"", &json(&notice));
+    assert!(emitted.is_ok(), "the stream is open, and drops old events to make room");
+}
+
+#[expect(clippy::expect_used, reason = "the types of this crate always serialize")]
+fn json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("serializable")
+}
