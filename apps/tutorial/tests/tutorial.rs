@@ -1,7 +1,12 @@
-//! Checks docs/guide/tutorial.md: its listings are this crate's files, and its commands print what the page shows.
+//! Checks docs/guide/tutorial.md: its listings are those of this crate and of apps/order-book, and its commands print
+//! what the page shows. Also runs the examples of docs/guide/service.md.
 //!
-//! The page's `cargo` commands are not run. The workspace has already built the programs, including `hovercraft-ctl`.
+//! The page's `cargo` commands are not run. The workspace has already built the programs.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod pages;
+#[path = "../examples/socket/remote.rs"]
+mod remote;
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -10,36 +15,64 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use hovercraft_machine::harness::Harness;
+
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
+const PAGE: &str = "tutorial.md";
 
 fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(Path::new(CRATE).join(path)).unwrap()
 }
 
-/// The fenced blocks of the page, in order: language and contents.
-fn blocks() -> Vec<(String, String)> {
-    let page = read("../../docs/guide/tutorial.md");
+/// The fenced blocks of a page of the guide, in order: language and contents.
+fn blocks(page: &str) -> Vec<(String, String)> {
+    let page = read(format!("../../docs/guide/{page}"));
     let fenced = page.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap());
     fenced.map(|(language, text)| (language.to_owned(), text.to_owned())).collect()
 }
 
-fn listings(language: &str) -> Vec<String> {
-    blocks().into_iter().filter(|block| block.0 == language).map(|block| block.1).collect()
+fn listings(page: &str, language: &str) -> Vec<String> {
+    blocks(page).into_iter().filter(|block| block.0 == language).map(|block| block.1).collect()
 }
 
 #[test]
 fn the_listings_are_the_files_of_this_crate() {
-    assert_eq!(listings("rust"), [read("src/main.rs"), read("src/bin/tickets-client.rs")]);
-    assert_eq!(listings("ron"), [read("cluster.ron")]);
+    let rust = listings(PAGE, "rust");
+    assert_eq!(rust[..2], [read("src/main.rs"), read("src/bin/tickets-client.rs")]);
+    assert_eq!(listings(PAGE, "ron"), [read("cluster.ron")]);
+}
+
+#[test]
+fn the_other_listings_are_parts_of_the_order_book() {
+    let unindented = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+    let files = ["lib.rs", "tests.rs", "bin/order-book-client/main.rs"];
+    let source = unindented(&files.map(|file| read(format!("../order-book/src/{file}"))).concat());
+    for listing in &listings(PAGE, "rust")[2..] {
+        assert!(source.contains(&unindented(listing)), "{listing}");
+    }
+}
+
+#[test]
+fn a_python_program_is_a_deterministic_service() {
+    let program = Path::new(CRATE).join("examples/socket/tickets.py");
+    let mut cluster = Harness::new(move || remote::Remote::start(Command::new(&program)), 1);
+    let session = cluster.open_session().unwrap();
+    for n in 1..=20 {
+        assert_eq!(cluster.write(session, b"take").unwrap().body, format!("ticket {n}").as_bytes());
+    }
+    assert_eq!(cluster.read(session, b"count").unwrap().body, b"20 taken");
+    assert_eq!(cluster.read(session, b"take").unwrap().outcome, None);
+    assert!(cluster.write(session, b"refund").unwrap().is_failed());
 }
 
 #[test]
 fn the_manifest_has_the_dependencies_of_this_crate() {
     let dependencies = |manifest: &str| -> Vec<String> {
         let lines = manifest.split_once("[dependencies]\n").unwrap().1.lines();
-        lines.filter(|line| line.starts_with(char::is_alphabetic)).map(str::to_owned).collect()
+        lines.take_while(|line| !line.is_empty()).map(str::to_owned).collect()
     };
-    let (shown, built) = (dependencies(&listings("toml")[0]), dependencies(&read("Cargo.toml")));
+    let (shown, built) =
+        (dependencies(&listings(PAGE, "toml")[0]), dependencies(&read("Cargo.toml")));
     assert_eq!(shown.len(), built.len(), "{shown:?} and {built:?}");
     for (shown, built) in shown.iter().zip(&built) {
         let name = built.split(['.', ' ']).next().unwrap();
@@ -69,10 +102,12 @@ struct Terminal {
 impl Terminal {
     fn new() -> Self {
         let programs = Path::new(env!("CARGO_BIN_EXE_tickets")).parent().unwrap();
-        assert!(
-            programs.join("hovercraft-ctl").exists(),
-            "hovercraft-ctl is not built: run `cargo build -p hovercraft-node` first"
-        );
+        for program in ["hovercraft-ctl", "hovercraft-lab", "order-book", "order-book-client"] {
+            assert!(
+                programs.join(program).exists(),
+                "{program} is not built: run `cargo build` first"
+            );
+        }
         let directory = std::env::temp_dir().join(format!("tutorial-{}", std::process::id()));
         fs::create_dir_all(directory.join("target")).unwrap();
         symlink(programs, directory.join("target/debug")).unwrap();
@@ -89,6 +124,8 @@ impl Terminal {
         let mut shell = Command::new("timeout")
             .args(["120", "sh", "-e", "-c", &script.concat()])
             .current_dir(&self.directory)
+            // The page uses the default name of a lab, so the lab gets a runtime directory of its own.
+            .env("XDG_RUNTIME_DIR", &self.directory)
             .stdin(Stdio::null())
             .stdout(File::create(&output).unwrap())
             .process_group(0)
@@ -113,17 +150,26 @@ impl Drop for Terminal {
         if let Some(group) = self.process_group {
             let _ = Command::new("sh").args(["-c", &format!("kill -KILL -{group}")]).output();
         }
+        let mut lab = Command::new(self.directory.join("target/debug/hovercraft-lab"));
+        let _ = lab.arg("down").env("XDG_RUNTIME_DIR", &self.directory).output();
         let _ = fs::remove_dir_all(&self.directory);
     }
 }
 
+/// Whether `output` is `shown`, in which `…` stands for any text.
+fn is_shown(output: &str, shown: &str) -> bool {
+    let Some((first, rest)) = shown.split_once('…') else { return output == shown };
+    let Some(output) = output.strip_prefix(first) else { return false };
+    output.char_indices().any(|(at, _)| is_shown(&output[at..], rest))
+}
+
 #[test]
 fn the_commands_print_what_the_page_shows() {
-    let blocks = blocks();
+    let blocks = blocks(PAGE);
     let (mut commands, mut expected) = (Vec::new(), Vec::new());
     for (language, text) in &blocks {
         match language.as_str() {
-            "sh" if !text.starts_with("cargo ") => commands.push(text.as_str()),
+            "sh" if !text.contains("cargo ") => commands.push(text.as_str()),
             "text" => expected.push((commands.len() - 1, text)),
             _ => {}
         }
@@ -133,6 +179,7 @@ fn the_commands_print_what_the_page_shows() {
     let mut terminal = Terminal::new();
     let outputs = terminal.run(&commands);
     for (block, text) in expected {
-        assert_eq!(&outputs[block], text, "{}{}", commands[block], terminal.logs());
+        let output = &outputs[block];
+        assert!(is_shown(output, text), "{}{output}{}", commands[block], terminal.logs());
     }
 }

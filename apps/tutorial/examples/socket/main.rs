@@ -1,0 +1,17 @@
+//! A node whose service is another program, in any language. docs/guide/service.md defines the protocol.
+//!
+//! `SERVICE_PROGRAM` is the path of that program, such as `tickets.py` in this directory.
+
+mod remote;
+
+use std::process::{Command, ExitCode};
+
+hovercraft_node::use_jemalloc!();
+
+fn main() -> ExitCode {
+    let Some(program) = std::env::var_os("SERVICE_PROGRAM") else {
+        eprintln!("set SERVICE_PROGRAM to the path of the service's program");
+        return ExitCode::from(2);
+    };
+    hovercraft_node::run("tickets", move || remote::Remote::start(Command::new(&program)))
+}
