@@ -8,13 +8,16 @@
 //!
 //! Log time starts at 0 and advances as in a cluster. [`TestServer::let_pass`] lets a lease expire without waiting.
 //!
+//! The service may be the `Runtime` of a state machine. It then gets callers and session events, and its timers fire as
+//! log time passes. The server does not serve listeners.
+//!
 //! [`Faults`] affect every n-th request, so tests are deterministic.
 
 use core::net::SocketAddr;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -30,7 +33,16 @@ use r2p2::reassembly::Request;
 use r2p2::refusal::{Reason, Refusal};
 use r2p2::request_id::RequestId;
 use r2p2::server::{Server, ServerConfig};
+use r2p2::service::events::{Caller, Event};
 use r2p2::service::{Context, Outcome, Reply, Service};
+
+mod machine;
+
+/// The ID of the cluster.
+const CLUSTER: u64 = 0xC1 << 56;
+
+/// The expiry that a session is granted if sessions do not expire.
+const NOMINAL_EXPIRY_MS: u32 = 60_000;
 
 /// The thread's longest wait, which bounds the delay of stopping it.
 const WAIT_MAX: Duration = Duration::from_millis(5);
@@ -57,7 +69,7 @@ pub struct Faults {
     pub answer_twice: AtomicBool,
     /// The server ignores all packets.
     pub silent: AtomicBool,
-    /// All sessions are forgotten, once.
+    /// All sessions expire, once.
     pub forget_sessions: AtomicBool,
     /// The number of complete requests received, including duplicates.
     pub requests: AtomicU64,
@@ -78,10 +90,19 @@ pub struct TestServer {
     address: SocketAddr,
     group: SocketAddr,
     faults: Arc<Faults>,
-    ahead_us: Arc<AtomicU64>,
-    upgraded: Arc<AtomicBool>,
+    controls: Arc<Controls>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
+}
+
+/// What a test changes while the server runs.
+#[derive(Debug, Default)]
+struct Controls {
+    /// Log time that was skipped, in microseconds.
+    ahead_us: AtomicU64,
+    needs_upgrade: AtomicBool,
+    /// 0 if sessions do not expire.
+    session_expiry_ms: AtomicU32,
 }
 
 /// The next number to execute, and the requests that came before a predecessor.
@@ -94,14 +115,15 @@ struct Serving {
     server: Server,
     service: Box<dyn Service + Send>,
     faults: Arc<Faults>,
-    /// Log time that was skipped, in microseconds.
-    ahead_us: Arc<AtomicU64>,
+    controls: Arc<Controls>,
     /// The last stamp.
     log_time_us: u64,
     window: u32,
     mode: Mode,
-    sessions: BTreeSet<u64>,
-    upgraded: Arc<AtomicBool>,
+    /// The log time of each session's last request.
+    sessions: BTreeMap<u64, u64>,
+    /// The log index and the reply of each opening, by nonce. A retry must not open a second session.
+    openings: BTreeMap<u64, (u64, OpeningReply)>,
     /// The ordered ones among the sessions.
     ordered: BTreeMap<u64, OrderedSession>,
     /// Index, outcome and reply of everything executed.
@@ -115,12 +137,42 @@ struct Serving {
 impl TestServer {
     /// Starts a server on a free port of 127.0.0.1. In mode `hovercraft` it also joins a multicast group.
     ///
+    /// A state machine starts with empty settings, and with the highest version that accepts them.
+    ///
     /// # Panics
     ///
-    /// If the socket cannot be opened.
+    /// If the socket cannot be opened, or a state machine needs settings. Use [`Self::start_machine`] for that.
     #[must_use]
+    pub fn start(mode: Mode, mut service: Box<dyn Service + Send>, window: u32) -> Self {
+        if service.machine_info().is_some()
+            && let Err(reason) = machine::configure(&mut *service, None, "")
+        {
+            panic!("{reason}. Pass settings to `TestServer::start_machine`");
+        }
+        Self::spawn(mode, service, window)
+    }
+
+    /// Like [`Self::start`], for the `Runtime` of a state machine with this version and these settings.
+    ///
+    /// # Panics
+    ///
+    /// If the socket cannot be opened, or the service is not a state machine that accepts the version and the settings.
+    #[must_use]
+    pub fn start_machine(
+        mode: Mode,
+        mut service: Box<dyn Service + Send>,
+        window: u32,
+        version: u16,
+        settings: &str,
+    ) -> Self {
+        if let Err(reason) = machine::configure(&mut *service, Some(version), settings) {
+            panic!("{reason}");
+        }
+        Self::spawn(mode, service, window)
+    }
+
     #[allow(clippy::expect_used, reason = "for tests, which fail by panicking")]
-    pub fn start(mode: Mode, service: Box<dyn Service + Send>, window: u32) -> Self {
+    fn spawn(mode: Mode, service: Box<dyn Service + Send>, window: u32) -> Self {
         static SERVERS: AtomicU64 = AtomicU64::new(1);
         let place = SERVERS.fetch_add(1, Relaxed) ^ u64::from(std::process::id());
         let [.., high, low] = place.to_be_bytes();
@@ -129,18 +181,17 @@ impl TestServer {
         let config = UdpConfig::new(SocketAddr::from(([127, 0, 0, 1], 0)));
         let queue = Udp::open(UdpConfig { groups, ..config }).expect("a socket on loopback");
         let (address, stop) = (queue.own(), Arc::new(AtomicBool::new(false)));
-        let (faults, ahead_us) = (Arc::new(Faults::default()), Arc::new(AtomicU64::new(0)));
-        let upgraded = Arc::new(AtomicBool::new(true));
+        let (faults, controls) = (Arc::new(Faults::default()), Arc::new(Controls::default()));
         let mut serving = Serving {
             server: Server::new(ServerConfig::default(), 1),
             service,
             faults: Arc::clone(&faults),
-            ahead_us: Arc::clone(&ahead_us),
+            controls: Arc::clone(&controls),
             log_time_us: 0,
             window,
             mode,
-            sessions: BTreeSet::new(),
-            upgraded: Arc::clone(&upgraded),
+            sessions: BTreeMap::new(),
+            openings: BTreeMap::new(),
             ordered: BTreeMap::new(),
             kept: BTreeMap::new(),
             index: 0,
@@ -149,7 +200,7 @@ impl TestServer {
         };
         let stopping = Arc::clone(&stop);
         let thread = thread::spawn(move || serving.run(queue, &stopping));
-        Self { mode, address, group, faults, ahead_us, upgraded, stop, thread: Some(thread) }
+        Self { mode, address, group, faults, controls, stop, thread: Some(thread) }
     }
 
     /// The faults to inject, and the counters.
@@ -158,15 +209,23 @@ impl TestServer {
         &self.faults
     }
 
-    /// Advances log time by `time`, starting with the next request.
+    /// Advances log time by `time`, before the next request. Timers that become due fire within milliseconds.
     pub fn let_pass(&self, time: Duration) {
-        self.ahead_us.fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Relaxed);
+        let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        self.controls.ahead_us.fetch_add(time_us, Relaxed);
+    }
+
+    /// Lets sessions expire after this much log time without a request. By default they never expire. Call it before
+    /// clients connect, because they learn the expiry with their session.
+    pub fn set_session_expiry(&self, expiry: Duration) {
+        let expiry_ms = u32::try_from(expiry.as_millis()).unwrap_or(u32::MAX);
+        self.controls.session_expiry_ms.store(expiry_ms.max(1), Relaxed);
     }
 
     /// Sets whether the server opens ordered sessions, which is the default. With `false` it replies to a request for
     /// one like a cluster that needs `hovercraft-ctl upgrade`.
     pub fn set_upgraded(&self, is_upgraded: bool) {
-        self.upgraded.store(is_upgraded, Relaxed);
+        self.controls.needs_upgrade.store(!is_upgraded, Relaxed);
     }
 
     /// The address that the server listens on.
@@ -224,6 +283,10 @@ impl Drop for TestServer {
 }
 
 impl Serving {
+    fn is_replicated(&self) -> bool {
+        self.mode != Mode::Unreplicated
+    }
+
     fn run(&mut self, mut queue: Udp, stop: &AtomicBool) {
         let mut requests = Vec::new();
         while !stop.load(Relaxed) {
@@ -235,6 +298,7 @@ impl Serving {
                     requests.extend(server.receive(now, now, packet.from, packet.bytes));
                 }
             });
+            self.advance(queue.now());
             for request in requests.drain(..) {
                 self.on_request(queue.now(), &request);
                 self.server.give_back(request.body);
@@ -258,17 +322,13 @@ impl Serving {
         self.faults.requests.fetch_add(1, Relaxed);
         let (to, form) = (request.client.socket(), AnswerForm::new(&request.id, request.plain));
         let session = request.id.session;
-        if self.faults.forget_sessions.swap(false, Relaxed) {
-            self.sessions.clear();
-            self.ordered.clear();
-        }
+        self.sessions.entry(session).and_modify(|used_us| *used_us = self.log_time_us);
         if request.flags.opens {
             self.open(request);
-        } else if session != 0 && !self.sessions.contains(&session) {
+        } else if session != 0 && !self.sessions.contains_key(&session) {
             self.server.refuse(to, form, Refusal::UNKNOWN_SESSION_IN_LOG);
         } else if request.flags.closes {
-            self.sessions.remove(&session);
-            self.ordered.remove(&session);
+            self.end_session(session, Event::Closed { session });
             self.faults.closed.fetch_add(1, Relaxed);
             self.server.answer(now, to, form, self.index, &[]);
         } else if let Some((index, outcome, reply)) = self.kept.get(&request.id) {
@@ -306,23 +366,39 @@ impl Serving {
     }
 
     fn open(&mut self, request: &Request) {
+        let (to, nonce) = (request.client.socket(), request.id.number);
+        if let Some(&(index, reply)) = self.openings.get(&nonce) {
+            return self.server.opened(to, nonce, index ^ CLUSTER, index, reply);
+        }
         let most = self.faults.sessions_max.load(Relaxed);
         if most != 0 && self.sessions.len() as u64 >= most {
             let form = AnswerForm::new(&request.id, request.plain);
             let full = Refusal::new(Reason::AboveWindow);
-            return self.server.refuse(request.client.socket(), form, full);
+            return self.server.refuse(to, form, full);
         }
         self.index += 1;
-        let (nonce, session) = (request.id.number, self.index ^ (0xC1 << 56));
-        self.sessions.insert(session);
+        let session = self.index ^ CLUSTER;
+        self.sessions.insert(session, self.log_time_us);
+        if self.is_replicated() {
+            self.tell(Event::Opened {
+                cluster: CLUSTER,
+                caller: Caller::new(session, request.client),
+            });
+        }
         self.faults.opened.fetch_add(1, Relaxed);
         let mut window = self.window;
-        if request.above_floor & ordered::OPTION != 0 && self.upgraded.load(Relaxed) {
+        if request.above_floor & ordered::OPTION != 0 && !self.controls.needs_upgrade.load(Relaxed)
+        {
             self.ordered.insert(session, OrderedSession { expected: 1, early: BTreeMap::new() });
             window = ordered::grant(window.min(ORDERED_WINDOW_MAX));
         }
-        let reply = OpeningReply { window, expiry_ms: 60_000 };
-        self.server.opened(request.client.socket(), nonce, session, self.index, reply);
+        let expiry_ms = match self.controls.session_expiry_ms.load(Relaxed) {
+            0 => NOMINAL_EXPIRY_MS,
+            expiry_ms => expiry_ms,
+        };
+        let reply = OpeningReply { window, expiry_ms };
+        self.openings.insert(nonce, (self.index, reply));
+        self.server.opened(to, nonce, session, self.index, reply);
     }
 
     /// Returns false if a fault kept the request from the service.
@@ -345,10 +421,8 @@ impl Serving {
         let is_stale = request.policy == Policy::Fixed && self.mode != Mode::Unreplicated;
         self.index += u64::from(!is_stale);
         self.faults.executed.fetch_add(1, Relaxed);
-        let since = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-        let log_time_us = since.saturating_add(self.ahead_us.load(Relaxed)).max(self.log_time_us);
-        self.log_time_us = log_time_us;
-        let context = Context { index: self.index, log_time_us };
+        self.name_caller(request);
+        let context = Context { index: self.index, log_time_us: self.log_time_us };
         let mut reply = Reply::new(&mut self.reply, REPLY_MAX);
         let outcome = if is_stale || request.policy == Policy::ReplicatedRead {
             let Ok(outcome) = self.service.query(&context, &request.body, &mut reply) else {
