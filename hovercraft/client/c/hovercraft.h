@@ -66,7 +66,7 @@ int hovercraft_reply_lost(const hovercraft_outcome *outcome);
 
 /*
  * Reads the cluster file `config` and opens a session. On failure, returns NULL and writes an error message to `why`,
- * truncated to `size` bytes.
+ * truncated to `size` bytes. If `config` is NULL, it reads $HOVERCRAFT_CONFIG, or else /etc/hovercraft/cluster.ron.
  */
 hovercraft_client *hovercraft_connect(const char *config, const hovercraft_options *options, char *why, size_t size);
 
@@ -80,8 +80,10 @@ typedef struct {
  * Like hovercraft_connect, with `count` named options. Later releases add names. An unknown name is an error.
  *
  *     "group", "connect_timeout_ms", "request_timeout_ms", "open_max"   decimal numbers, as in hovercraft_options
+ *     "group_name"   the name of the group in the cluster file. It overrides "group".
  *     "key"   the client key: a name from clients.keys in the cluster file, or the path of a key file
  *     "ordered"   "1" for an ordered session, or "0" (the default)
+ *     "keep_alive"   "1" for a session that is renewed while idle and never replaced, or "0" (the default)
  *
  * In an ordered session, requests take effect in the order of hovercraft_submit and hovercraft_call. A request that
  * ends as HOVERCRAFT_UNKNOWN is executed before its successor, or never. A read sees all earlier writes of the client
@@ -90,6 +92,16 @@ typedef struct {
  */
 hovercraft_client *hovercraft_connect_with(const char *config, const hovercraft_option *options, size_t count, char *why,
                                            size_t size);
+
+/*
+ * For a client with the option "keep_alive": NULL while its session is open, and afterwards the reason for its end. The
+ * string is valid until hovercraft_close. For any other client the result is always NULL.
+ *
+ * The library has no thread. It renews the session and detects its end only in hovercraft_poll and hovercraft_call, so
+ * poll an idle client at least by hovercraft_due_ms. hovercraft_poll returns early when the session ends. Every later
+ * request ends as HOVERCRAFT_NOT_EXECUTED.
+ */
+const char *hovercraft_session_end(hovercraft_client *client);
 
 /* The version of the library, such as "0.2.0". */
 const char *hovercraft_version(void);

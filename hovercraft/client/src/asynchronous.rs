@@ -36,7 +36,7 @@ use futures_channel::oneshot;
 use hovercraft_config::Cluster;
 
 use crate::client::{Answer, Client, Completion, Kind};
-use crate::error::{CallError, ConnectError, SubmitError};
+use crate::error::{CallError, ConnectError, SessionEnd, SubmitError};
 use crate::ffi::Process;
 use crate::options::{Options, SessionOptions};
 
@@ -72,11 +72,19 @@ struct Call {
 #[derive(Debug)]
 struct Inbox {
     calls: Mutex<Vec<Call>>,
+    end: Mutex<End>,
     waker: Waker,
     process: Process,
     /// The thread does not exist after `fork`. A child process reconnects with these settings.
     settings: Settings,
     child: OnceLock<AsyncClient>,
+}
+
+/// The end of a kept-alive session, and the tasks that wait for it.
+#[derive(Debug, Default)]
+struct End {
+    reason: Option<SessionEnd>,
+    waiting: Vec<oneshot::Sender<SessionEnd>>,
 }
 
 impl Drop for Inbox {
@@ -140,6 +148,7 @@ impl AsyncClient {
                 let timeout = settings.1.request_timeout;
                 let inbox = Arc::new(Inbox {
                     calls: Mutex::default(),
+                    end: Mutex::default(),
                     waker,
                     process: Process::current(),
                     settings,
@@ -192,6 +201,16 @@ impl AsyncClient {
         self.request(None, body).await
     }
 
+    /// Waits until a [kept-alive](SessionOptions::keep_alive) session ends. For any other client it never completes.
+    ///
+    /// Every later call fails, and is not executed. Connect again to continue.
+    pub async fn ended(&self) -> SessionEnd {
+        let Some(inbox) = self.own_inbox() else { return SessionEnd::NotRenewed };
+        let (sender, reason) = oneshot::channel();
+        inbox.update_end(|end| end.waiting.push(sender));
+        reason.await.unwrap_or(SessionEnd::NotRenewed)
+    }
+
     fn request(
         &self,
         kind: Option<Kind>,
@@ -231,6 +250,18 @@ impl AsyncClient {
 }
 
 impl Inbox {
+    /// Changes the record of the session's end, then wakes the waiting tasks if the session has ended.
+    fn update_end(&self, update: impl FnOnce(&mut End)) {
+        let mut end = self.end.lock().unwrap_or_else(PoisonError::into_inner);
+        end.waiting.retain(|sender| !sender.is_canceled());
+        update(&mut end);
+        if let Some(reason) = end.reason {
+            for sender in end.waiting.drain(..) {
+                let _ = sender.send(reason);
+            }
+        }
+    }
+
     fn take(&self, call: Call) {
         self.calls.lock().unwrap_or_else(PoisonError::into_inner).push(call);
         self.waker.wake();
@@ -293,8 +324,14 @@ impl Worker {
             let is_alone = !self.take_calls();
             let has_submitted =
                 self.submit(|all| &mut all.waiting) | self.submit(|all| &mut all.waiting_stale);
-            let session = self.client.session();
+            let (session, end) = (self.client.session(), self.client.session_end());
             self.client.turn();
+            let reason = self.client.session_end();
+            if reason != end
+                && let Some(inbox) = self.inbox.upgrade()
+            {
+                inbox.update_end(|end| end.reason = reason);
+            }
             let mut has_ended = false;
             while let Some(completion) = self.client.next_completion() {
                 self.end(completion);
@@ -308,7 +345,7 @@ impl Worker {
                 return;
             }
             // A new session has room for the calls that wait.
-            if !has_submitted && !has_ended && session == self.client.session() {
+            if !has_submitted && !has_ended && session == self.client.session() && reason == end {
                 let now = self.client.now();
                 let due = self.client.deadline().into_iter().chain(queued_deadline).min();
                 let wait = due.map_or(WAIT_MAX, |due| due.saturating_sub(now).min(WAIT_MAX));

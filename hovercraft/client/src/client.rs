@@ -20,6 +20,7 @@ use crate::options::{Options, SessionOptions};
 use crate::setup::{check_session, endpoint_config, group, own_key};
 
 mod fork;
+mod keep_alive;
 mod opening;
 mod stale;
 mod switches;
@@ -29,6 +30,7 @@ mod types;
 pub use types::{Answer, Completion, Kind};
 
 use fork::{Reopen, system_seed};
+use keep_alive::KeepAlive;
 use timestamps::Timestamped;
 
 /// The longest single wait. It bounds the delay if a deadline was miscalculated.
@@ -63,6 +65,8 @@ pub struct Client<Q = Udp> {
     ready: VecDeque<Completion>,
     /// Set once timestamps are enabled.
     timestamped: Option<Box<Timestamped>>,
+    /// Set if the session is kept alive.
+    keep_alive: Option<Box<KeepAlive>>,
     process: Process,
     /// None for a queue that the caller opened.
     reopen: Option<Box<Reopen<Q>>>,
@@ -83,6 +87,8 @@ impl<Q: Queue> Client<Q> {
         let signs = config.mode == Numbering::Session && group.mode != Mode::Unreplicated;
         let (all_nodes, shares) = (config.group, config.mode != Numbering::Plain);
         let untagged = options.plain && group.mode == Mode::Unreplicated;
+        let keep_alive =
+            (session.keep_alive && config.mode == Numbering::Session).then(Box::default);
         let seed = system_seed() ^ options.seed.unwrap_or(0);
         let mut endpoint = Endpoint::new(config, seed, queue.now())?;
         endpoint.defer_session();
@@ -113,6 +119,7 @@ impl<Q: Queue> Client<Q> {
             closed,
             ready,
             timestamped: None,
+            keep_alive,
             process: Process::current(),
             reopen: None,
         })
@@ -137,6 +144,10 @@ impl<Q: Queue> Client<Q> {
     ) -> Result<Answer, CallError> {
         self.follow_fork();
         let number = self.submit_within(self.timeout, submit)?;
+        if self.session_end().is_some() {
+            self.ready.pop_back();
+            return Err(keep_alive::ENDED);
+        }
         self.flush();
         let mut before = self.ready.len();
         loop {
@@ -176,15 +187,18 @@ impl<Q: Queue> Client<Q> {
     ) -> Result<u64, SubmitError> {
         self.follow_fork();
         self.check_length(body)?;
-        if self.endpoint.session().is_none() {
-            self.endpoint.start_session(now);
-            return Err(SubmitError::Full);
-        }
         let policy = match kind {
             _ if self.untagged => Policy::Unrestricted,
             Kind::Write => Policy::Replicated,
             Kind::Read => Policy::ReplicatedRead,
         };
+        if self.keep_alive.is_some() {
+            return self.submit_kept_alive(now, policy, body, tag);
+        }
+        if self.endpoint.session().is_none() {
+            self.endpoint.start_session(now);
+            return Err(SubmitError::Full);
+        }
         self.endpoint.submit(now, policy, body, tag).map_err(submit_error)
     }
 
@@ -197,6 +211,9 @@ impl<Q: Queue> Client<Q> {
     /// Sends submitted requests and due retries. Does not block.
     pub fn flush(&mut self) {
         self.follow_fork();
+        if let Some(keep_alive) = &self.keep_alive {
+            keep_alive.forbid_reopening(&mut self.endpoint);
+        }
         let batches = self.endpoint.is_batching();
         while let Some(packet) = self.endpoint.poll_transmit() {
             // A packet that cannot be sent is counted and then treated as lost.
@@ -249,7 +266,12 @@ impl<Q: Queue> Client<Q> {
         }
         self.flush();
         while let Some(event) = self.endpoint.poll_event() {
-            self.on_event(event, now, &mut take);
+            if !self.keep_alive.as_mut().is_some_and(|it| it.observe(&event, now)) {
+                self.on_event(event, now, &mut take);
+            }
+        }
+        if self.keep_alive.as_mut().is_some_and(|it| it.tick(&mut self.endpoint, now)) {
+            self.flush();
         }
     }
 
@@ -258,12 +280,14 @@ impl<Q: Queue> Client<Q> {
         self.ready.pop_front()
     }
 
-    /// Waits up to `timeout` for a completion, then returns all that are available.
+    /// Waits up to `timeout` for a completion, then returns all that are available. It also returns when a
+    /// kept-alive session [ends](Self::session_end).
     pub fn poll(&mut self, timeout: Duration) -> impl Iterator<Item = Completion> + '_ {
         self.follow_fork();
         let until = self.queue.now() + timeout;
+        let end = self.session_end();
         self.turn();
-        while self.ready.is_empty() {
+        while self.ready.is_empty() && self.session_end() == end {
             let left = until.saturating_sub(self.queue.now());
             if left.is_zero() {
                 break;
@@ -287,11 +311,15 @@ impl<Q: Queue> Client<Q> {
     /// The time of the next timer, at which [`Self::turn`] should be called. `None` if no timer is pending.
     ///
     /// A client with a session refreshes the member list every few seconds, so it needs turns even without requests in
-    /// flight.
+    /// flight. A [kept-alive](SessionOptions::keep_alive) session expires without them.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let is_due = !self.ready.is_empty() || self.process.has_forked();
-        if is_due { Some(self.now()) } else { self.endpoint.deadline() }
+        if is_due {
+            return Some(self.now());
+        }
+        let keep_alive = self.keep_alive.as_ref().and_then(|it| it.deadline());
+        self.endpoint.deadline().into_iter().chain(keep_alive).min()
     }
 
     /// The current time, from [`Options::clock`].
@@ -324,7 +352,7 @@ impl<Q: Queue> Client<Q> {
     /// The number of requests in flight.
     #[must_use]
     pub fn open(&self) -> usize {
-        self.endpoint.open()
+        self.keep_alive.as_ref().map_or_else(|| self.endpoint.open(), |it| it.open())
     }
 
     /// Request counters.

@@ -99,6 +99,33 @@ impl ConnectError {
     }
 }
 
+/// The configuration has no group with this name.
+#[derive(Clone, Debug, Eq, Error, PartialEq)]
+#[error("no group is named {name:?}: the configuration has {}", names.join(", "))]
+#[non_exhaustive]
+pub struct UnknownGroup {
+    /// The requested name.
+    pub name: String,
+    /// The names in the configuration.
+    pub names: Vec<String>,
+}
+
+/// Why a [kept-alive](crate::SessionOptions::keep_alive) session has ended.
+#[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
+#[non_exhaustive]
+pub enum SessionEnd {
+    /// The cluster no longer knows the session.
+    #[error("the session has expired, or the cluster was bootstrapped again. Connect again")]
+    Expired,
+    /// No renewal succeeded for `limits.session_expiry`. The cluster was unreachable, or the client had no turns. If
+    /// the cluster still has the session, the client closes it or lets it expire.
+    #[error(
+        "the session was not renewed within limits.session_expiry, because the cluster was unreachable or the client \
+         was not polled. Connect again"
+    )]
+    NotRenewed,
+}
+
 /// Describes why a session was refused.
 fn opening_text(reason: Reason) -> &'static str {
     match reason {

@@ -44,7 +44,8 @@
 //!
 //! In the replicated modes each client has its own session. The client retries lost requests, and the cluster detects
 //! the duplicates. A write is executed at most once, and exactly once if it gets a reply (HC7b). [`Client::connect`]
-//! opens the session, and the client opens a new one if it is lost.
+//! opens the session, and the client opens a new one if it is lost. A client with
+//! [`keep_alive`](SessionOptions::keep_alive) renews its session while it is idle, and reports the loss instead.
 //!
 //! Requests that are in flight at the same time may be executed in any order, unless the session is
 //! [ordered](SessionOptions::ordered).
@@ -86,7 +87,7 @@ pub mod test_server;
 pub use asynchronous::AsyncClient;
 pub use client::{Answer, Client, Completion, Kind};
 pub use dataplane::timestamps::{TimestampCounts, Timestamps};
-pub use error::{CallError, ConnectError, SubmitError, reason_text};
+pub use error::{CallError, ConnectError, SessionEnd, SubmitError, UnknownGroup, reason_text};
 pub use hovercraft_streams::{Cursor, Event, InvalidCursor, Listen, Notification, Start};
 pub use listener::{AsyncListener, ListenError, Listener, Reader, Sources};
 pub use options::{Options, SessionOptions};

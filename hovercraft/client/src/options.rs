@@ -4,11 +4,14 @@ use core::net::IpAddr;
 use core::time::Duration;
 
 use dataplane::clock::Clock;
+use hovercraft_config::Cluster;
+
+use crate::error::UnknownGroup;
 
 /// The settings of a [`Client`](crate::Client). [`Options::default`] suits applications and tools.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The index of the group in the configuration, from 0.
+    /// The index of the group in the configuration, from 0. [`Self::for_group`] finds it by name.
     pub group: usize,
     /// Use standard R2P2 only: no session, 16-bit request IDs, no log index in replies, and no retries.
     ///
@@ -45,6 +48,18 @@ impl Options {
     /// The value of [`Self::retry_after`] that derives retry times from measured round trips. As a duration it is the
     /// fallback timer of 50 ms. The additional nanosecond distinguishes it from an explicit 50 ms.
     pub const RETRY_AUTO: Duration = Duration::from_nanos(50_000_001);
+
+    /// The defaults, for the group with this `name` in cluster.ron.
+    ///
+    /// # Errors
+    ///
+    /// [`UnknownGroup`], which lists the names.
+    pub fn for_group(cluster: &Cluster, name: &str) -> Result<Self, UnknownGroup> {
+        let names = || cluster.groups.iter().map(|group| group.name.clone());
+        let unknown = || UnknownGroup { name: name.to_owned(), names: names().collect() };
+        let group = names().position(|it| it == name).ok_or_else(unknown)?;
+        Ok(Self { group, ..Self::default() })
+    }
 }
 
 impl Default for Options {
@@ -80,9 +95,30 @@ pub struct SessionOptions {
     ///
     /// A cluster that was bootstrapped by an earlier release needs `hovercraft-ctl upgrade` first.
     pub ordered: bool,
+    /// The client keeps its session open while it is idle, and never opens another one. Use it if the service ties
+    /// state to the session, such as locks or orders.
+    ///
+    /// - An idle client sends an empty read four times per `limits.session_expiry`, and discards the reply.
+    /// - A [`Client`](crate::Client) does that only during turns. Call [`poll`](crate::Client::poll), or
+    ///   [`turn`](crate::Client::turn) by its [`deadline`](crate::Client::deadline).
+    /// - [`Client::session_end`](crate::Client::session_end) and [`AsyncClient::ended`](crate::AsyncClient::ended)
+    ///   report the end of the session. No later request is executed.
+    /// - The client needs room for one request of its own, so [`Options::open_max`] must be at least 2.
+    ///
+    /// In mode `unreplicated` only an ordered client has a session. For any other client there, this has no effect.
+    pub keep_alive: bool,
 }
 
 impl SessionOptions {
     /// The defaults, with [`ordered`](Self::ordered) set.
-    pub const ORDERED: Self = Self { ordered: true };
+    pub const ORDERED: Self = Self { ordered: true, keep_alive: false };
+
+    /// The defaults, with [`keep_alive`](Self::keep_alive) set.
+    pub const KEEP_ALIVE: Self = Self { ordered: false, keep_alive: true };
+
+    /// These options, with [`keep_alive`](Self::keep_alive) set.
+    #[must_use]
+    pub const fn kept_alive(self) -> Self {
+        Self { keep_alive: true, ..self }
+    }
 }

@@ -4,6 +4,7 @@ use core::net::SocketAddr;
 use core::time::Duration;
 use std::io;
 
+use dataplane::error::BackendError;
 use dataplane::udp::{Udp, UdpConfig, source_towards};
 use hovercraft_config::{Cluster, FanOut, Group, Mode};
 use r2p2::client::{ClientConfig, EVERY_SERVER, Mode as Numbering};
@@ -70,6 +71,9 @@ pub(crate) fn check_session(
     options: &Options,
     session: SessionOptions,
 ) -> Result<(), ConnectError> {
+    if session.keep_alive {
+        check_keep_alive(group, options)?;
+    }
     let (cause, remedy) = if options.plain {
         ("standard R2P2 has no sessions", "do not set `plain`")
     } else if group.mode == Mode::Unreplicated && group.members.len() > 1 {
@@ -83,6 +87,19 @@ pub(crate) fn check_session(
     let error =
         ConnectError::not_ordered(first_member(group), io::ErrorKind::InvalidInput, cause, remedy);
     if session.ordered { Err(error) } else { Ok(()) }
+}
+
+fn check_keep_alive(group: &Group, options: &Options) -> Result<(), ConnectError> {
+    let (cause, remedy) = if options.plain {
+        ("standard R2P2 has no sessions", "do not set `plain`")
+    } else if options.open_max < 2 || group.limits.session_window < 2 {
+        ("it needs two requests in flight", "raise `open_max` and `limits.session_window` to 2")
+    } else {
+        return Ok(());
+    };
+    let (address, operation) = (first_member(group), "open a kept-alive session");
+    let cause = io::Error::new(io::ErrorKind::InvalidInput, cause);
+    Err(BackendError { address, operation, cause, remedy }.into())
 }
 
 pub(crate) fn endpoint_config(

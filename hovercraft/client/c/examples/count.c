@@ -1,7 +1,7 @@
 /*
  * Increments a counter (apps/counter) a given number of times, with 64 requests in flight, and then reads it.
  *
- *     cc examples/count.c -I. -L../../../target/release -lhovercraft_c -o count
+ *     cc examples/count.c -I. -L../../../target/release -lhovercraft_c -Wl,-rpath,"$PWD/../../../target/release" -o count
  *     ./count cluster.ron 10000
  */
 #include <inttypes.h>

@@ -2,12 +2,11 @@
 
 use core::time::Duration;
 use std::collections::VecDeque;
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd as _, AsRawFd as _, RawFd};
 use std::path::Path;
 
 use hovercraft_client::{Answer, CallError, Client, Completion, Kind, Outcome, SubmitError};
-use hovercraft_config::Cluster;
 
 use crate::options::Settings;
 
@@ -56,15 +55,24 @@ pub(crate) struct Calls {
     waiting: VecDeque<Completion>,
     /// The outcomes that were returned last (C1).
     pub(crate) given: Vec<Ended>,
+    /// Why the session has ended, once the caller has asked.
+    session_end: Option<CString>,
 }
 
 impl Calls {
-    pub(crate) fn connect(config: &Path, settings: Settings) -> Result<Self, String> {
-        let mut cluster = Cluster::load(config).map_err(|error| error.to_string())?;
-        cluster.own_key = settings.key;
-        let client = Client::connect_with(&cluster, &settings.numbers.options(), settings.session)
+    pub(crate) fn connect(config: Option<&Path>, settings: &Settings) -> Result<Self, String> {
+        let (cluster, options) = settings.load(config)?;
+        let client = Client::connect_with(&cluster, &options, settings.session)
             .map_err(|error| error.to_string())?;
-        Ok(Self { client, waiting: VecDeque::new(), given: Vec::new() })
+        Ok(Self { client, waiting: VecDeque::new(), given: Vec::new(), session_end: None })
+    }
+
+    pub(crate) fn session_end(&mut self) -> Option<&CStr> {
+        let end = self.client.session_end()?;
+        Some(
+            self.session_end
+                .get_or_insert_with(|| CString::new(end.to_string()).unwrap_or_default()),
+        )
     }
 
     pub(crate) fn close(self) {

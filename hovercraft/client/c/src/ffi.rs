@@ -75,7 +75,7 @@ fn route_of(kind: c_int) -> Route {
 ///
 /// # Safety
 ///
-/// `config` ends with a zero byte; `options` is NULL or valid; `why` is NULL or has `size` bytes.
+/// `config` is NULL or ends with a zero byte; `options` is NULL or valid; `why` is NULL or has `size` bytes.
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn hovercraft_connect(
     config: *const c_char,
@@ -103,6 +103,24 @@ pub(crate) unsafe extern "C" fn hovercraft_connect_with(
     why: *mut c_char,
     size: usize,
 ) -> *mut Calls {
+    let mut settings = Settings::default();
+    // SAFETY: guaranteed by the caller.
+    unsafe {
+        let set = for_each_option(options, count, |name, value| settings.set(name, value));
+        connect(config, set.map(|()| settings), why, size)
+    }
+}
+
+/// Passes each option's name and value to `set`.
+///
+/// # Safety
+///
+/// `options` is NULL or has `count` elements, whose strings are NULL or end with a zero byte.
+unsafe fn for_each_option(
+    options: *const RawOption,
+    count: usize,
+    mut set: impl FnMut(&str, &str) -> Result<(), String>,
+) -> Result<(), String> {
     let text = |string: *const c_char| {
         // SAFETY: guaranteed by the caller.
         let string = (!string.is_null()).then(|| unsafe { CStr::from_ptr(string) });
@@ -114,11 +132,37 @@ pub(crate) unsafe extern "C" fn hovercraft_connect_with(
         // SAFETY: guaranteed by the caller.
         false => unsafe { slice::from_raw_parts(options, count) },
     };
-    let mut settings = Settings::default();
-    let set =
-        options.iter().try_for_each(|option| settings.set(text(option.name)?, text(option.value)?));
+    options.iter().try_for_each(|option| set(text(option.name)?, text(option.value)?))
+}
+
+/// # Safety
+///
+/// `config` is NULL, or ends with a zero byte and is valid while the path is in use.
+unsafe fn path<'a>(config: *const c_char) -> Option<&'a Path> {
     // SAFETY: guaranteed by the caller.
-    unsafe { connect(config, set.map(|()| settings), why, size) }
+    let config = (!config.is_null()).then(|| unsafe { CStr::from_ptr(config) });
+    config.map(|config| Path::new(OsStr::from_bytes(config.to_bytes())))
+}
+
+/// Copies as much of an error message as fits.
+///
+/// # Safety
+///
+/// `why` is NULL or has `size` bytes.
+unsafe fn write_error(error: &str, why: *mut c_char, size: usize) {
+    if !why.is_null() && size > 0 {
+        let length = error.floor_char_boundary(size - 1);
+        // SAFETY: there is space for `size` bytes, and the last one written is at `length` < `size`.
+        unsafe {
+            ptr::copy_nonoverlapping(error.as_ptr().cast(), why, length);
+            why.add(length).write(0);
+        }
+    }
+}
+
+/// Rounds up, or an event loop would wake too early and then wake again.
+fn due_ms(due: Duration) -> u32 {
+    u32::try_from(due.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
 }
 
 /// See `hovercraft.h`.
@@ -136,24 +180,13 @@ unsafe fn connect(
     why: *mut c_char,
     size: usize,
 ) -> *mut Calls {
-    let connected = if config.is_null() {
-        Err("the path of the cluster file is NULL".to_owned())
-    } else {
-        // SAFETY: guaranteed by the caller.
-        let config = Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(config) }.to_bytes()));
-        settings.and_then(|settings| Calls::connect(config, settings))
-    };
-    match connected {
+    // SAFETY: guaranteed by the caller.
+    let config = unsafe { path(config) };
+    match settings.and_then(|settings| Calls::connect(config, &settings)) {
         Ok(calls) => Box::into_raw(Box::new(calls)),
         Err(error) => {
-            if !why.is_null() && size > 0 {
-                let length = error.floor_char_boundary(size - 1);
-                // SAFETY: there is space for `size` bytes, and the last one written is at `length` < `size`.
-                unsafe {
-                    ptr::copy_nonoverlapping(error.as_ptr().cast(), why, length);
-                    why.add(length).write(0);
-                }
-            }
+            // SAFETY: guaranteed by the caller.
+            unsafe { write_error(&error, why, size) };
             ptr::null_mut()
         }
     }
@@ -303,9 +336,18 @@ pub(crate) unsafe extern "C" fn hovercraft_fd(client: *mut Calls) -> c_int {
 #[unsafe(no_mangle)]
 pub(crate) unsafe extern "C" fn hovercraft_due_ms(client: *const Calls) -> u32 {
     // SAFETY: guaranteed by the caller.
-    let due = unsafe { client.as_ref() }.map_or(Duration::MAX, Calls::due);
-    // Round up, or an event loop would wake too early and then wake again.
-    u32::try_from(due.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
+    due_ms(unsafe { client.as_ref() }.map_or(Duration::MAX, Calls::due))
+}
+
+/// See `hovercraft.h`.
+///
+/// # Safety
+///
+/// `client` is valid.
+#[unsafe(no_mangle)]
+pub(crate) unsafe extern "C" fn hovercraft_session_end(client: *mut Calls) -> *const c_char {
+    // SAFETY: guaranteed by the caller.
+    unsafe { client.as_mut() }.and_then(Calls::session_end).map_or(ptr::null(), CStr::as_ptr)
 }
 
 /// # Safety

@@ -1,8 +1,10 @@
 //! The options of a client, from `hovercraft_options` or by name.
 
 use core::time::Duration;
+use std::path::Path;
 
 use hovercraft_client::{Options, SessionOptions};
+use hovercraft_config::{Cluster, usual_cluster_file};
 
 /// `hovercraft_options`. Its layout is part of the ABI.
 #[derive(Clone, Copy, Debug, Default)]
@@ -18,6 +20,7 @@ pub(crate) struct RawOptions {
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
     pub(crate) numbers: RawOptions,
+    pub(crate) group_name: Option<String>,
     pub(crate) key: Option<String>,
     pub(crate) session: SessionOptions,
 }
@@ -33,13 +36,13 @@ impl Settings {
                 self.key = Some(value.to_owned());
                 return Ok(());
             }
-            "ordered" => {
-                self.session.ordered = match value {
-                    "0" => false,
-                    "1" => true,
-                    _ => return Err(format!("option ordered: {value:?} is neither 0 nor 1")),
-                };
+            "group_name" => {
+                self.group_name = Some(value.to_owned());
                 return Ok(());
+            }
+            "ordered" => return flag(name, value).map(|is_set| self.session.ordered = is_set),
+            "keep_alive" => {
+                return flag(name, value).map(|is_set| self.session.keep_alive = is_set);
             }
             _ => {
                 return Err(format!(
@@ -52,10 +55,33 @@ impl Settings {
         *number = value.parse().map_err(wrong)?;
         Ok(())
     }
+
+    /// Reads the cluster file, from its default location if `config` is `None`.
+    pub(crate) fn load(&self, config: Option<&Path>) -> Result<(Cluster, Options), String> {
+        let cluster = match config {
+            Some(config) => Cluster::load(config),
+            None => Cluster::load(&usual_cluster_file()),
+        };
+        let mut cluster = cluster.map_err(|error| error.to_string())?;
+        cluster.own_key.clone_from(&self.key);
+        let mut options = self.numbers.options();
+        if let Some(name) = &self.group_name {
+            options.group = Options::for_group(&cluster, name).map_err(|it| it.to_string())?.group;
+        }
+        Ok((cluster, options))
+    }
+}
+
+fn flag(name: &str, value: &str) -> Result<bool, String> {
+    match value {
+        "0" => Ok(false),
+        "1" => Ok(true),
+        _ => Err(format!("option {name}: {value:?} is neither 0 nor 1")),
+    }
 }
 
 impl RawOptions {
-    pub(crate) fn options(&self) -> Options {
+    fn options(&self) -> Options {
         let defaults = Options::default();
         let time = |ms: u32, default| match ms {
             0 => default,

@@ -41,6 +41,11 @@ impl Drop for Counters {
 
 impl Counters {
     fn start(test: u8) -> Self {
+        Self::start_with(test, &["counter", "--"], "service: counter")
+    }
+
+    /// Starts nodes with this command, and with these fields in their group.
+    fn start_with(test: u8, program: &[&str], fields: &str) -> Self {
         let process = std::process::id();
         let directory = std::env::temp_dir().join(format!("clients-{process}-{test}"));
         fs::create_dir_all(&directory).unwrap();
@@ -50,15 +55,15 @@ impl Counters {
         };
         let members: Vec<String> = (1..=3).map(member).collect();
         let text = format!(
-            "(groups: [(service: counter, multicast: \"239.{}.{}.1:8400\", members: [{}])])",
+            "(groups: [({fields}, multicast: \"239.{}.{}.1:8400\", members: [{}])])",
             100 + test,
             process % 251,
             members.join(", ")
         );
         fs::write(directory.join("cluster.ron"), text).unwrap();
         let start = |id: u8| {
-            let mut command = Command::new(built("counter"));
-            command.args(["--", "--id", &id.to_string(), "--config"]);
+            let mut command = Command::new(built(program[0]));
+            command.args(&program[1..]).args(["--id", &id.to_string(), "--config"]);
             command.arg(directory.join("cluster.ron")).stderr(Stdio::null()).spawn().unwrap()
         };
         Self { nodes: (1..=3).map(start).collect(), directory, network }
@@ -166,6 +171,17 @@ fn python_tells_ends_apart() {
     let counters = Counters::start(4);
     let output = tests.env("CLUSTER", counters.config()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+fn python_keeps_sessions_alive() {
+    let Some(mut tests) = python("tests/test_sessions.py") else { return };
+    let fields = r#"name: "main", service: counter, limits: (plain_window: "300ms", unordered_expiry: "100ms",
+        answer_ttl: "100ms", packet_life: "50ms", copies_within: "400us", session_expiry: "3s")"#;
+    let counters = Counters::start_with(6, &["counter", "--"], fields);
+    let output = tests.env("HOVERCRAFT_CONFIG", counters.config()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    testing::timely!(output.stdout.is_empty(), "{}", String::from_utf8_lossy(&output.stdout));
 }
 
 /// Errors have a message.

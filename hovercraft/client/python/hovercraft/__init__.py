@@ -22,147 +22,59 @@ import asyncio
 import ctypes
 import os
 import threading
-import warnings
 import weakref
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Optional, Union
+from typing import Any, Optional
 
 from . import _library
+from ._common import (
+    Answer,
+    ConnectError,
+    Failed,
+    NotExecuted,
+    ReplyLost,
+    SessionEnded,
+    Unknown,
+    _Body,
+    _bytes,
+    _Ended,
+    _path,
+)
+from ._session import _Session
 
 __all__ = ["Answer", "AsyncClient", "Client", "ConnectError", "Failed", "NotExecuted", "ReplyLost", "Unknown"]
+__all__ += ["SessionEnded"]
 
 _OUTCOMES = 256
 
-_Body = Union[bytes, bytearray, memoryview]
-
-
-@dataclass(frozen=True)
-class Answer:
-    """A reply, and the log index at which its request was executed (0 if it bypassed the log)."""
-
-    body: bytes
-    index: int
-
-
-class ConnectError(ConnectionError):
-    """No session could be opened. The message gives the cause."""
-
-
-class NotExecuted(Exception):
-    """The request was not executed, and never will be."""
-
-
-class Unknown(Exception):
-    """The request may have been executed, or may still be."""
-
-
-class ReplyLost(Unknown):
-    """The request was executed, and its reply is lost."""
-
-
-class Failed(Exception):
-    """The request was executed, and the service reported a failure. `answer` holds its reply."""
-
-    def __init__(self, answer: Answer) -> None:
-        super().__init__(answer.body.decode(errors="replace"))
-        self.answer = answer
-
-
-_Ended = Union[Answer, Exception]
-
-
-def _ended(outcome: _library.Outcome) -> _Ended:
-    if outcome.end in (_library.DONE, _library.FAILED):
-        body = ctypes.string_at(outcome.body, outcome.length) if outcome.length else b""
-        answer = Answer(body, outcome.index)
-        return answer if outcome.end == _library.DONE else Failed(answer)
-    why = (outcome.why or b"").decode()
-    if why == "executed, reply lost":
-        return ReplyLost(why)
-    return Unknown(why) if outcome.end == _library.UNKNOWN else NotExecuted(why)
-
-
-def _bytes(body: _Body) -> bytes:
-    if isinstance(body, bytes):
-        return body
-    try:
-        return bytes(memoryview(body))
-    except TypeError:
-        raise TypeError(f"a request must be bytes-like, not {type(body).__name__}") from None
-
-
-class _Session:
-    """Owns a client of the C library and closes it once."""
-
-    def __init__(
-        self,
-        config: Union[str, "os.PathLike[str]"],
-        group: int,
-        connect_timeout: float,
-        request_timeout: float,
-        ordered: bool,
-    ) -> None:
-        self.client: int | None = None
-        self.pid = os.getpid()
-        self.one_at_a_time = threading.Lock()
-        self.library = _library.load()
-        milliseconds = (max(1, round(1000 * seconds)) for seconds in (connect_timeout, request_timeout))
-        options = _library.Options(group, *milliseconds, 0)
-        why = ctypes.create_string_buffer(1024)
-        path = os.fsencode(config)
-        if not ordered:
-            self.client = self.library.hovercraft_connect(path, ctypes.byref(options), why, len(why))
-        elif hasattr(self.library, "hovercraft_connect_with"):
-            named = [(name.encode(), b"%d" % getattr(options, name)) for name, *_ in options._fields_]
-            named.append((b"ordered", b"1"))
-            array = (_library.Option * len(named))(*(_library.Option(*one) for one in named))
-            self.client = self.library.hovercraft_connect_with(path, array, len(named), why, len(why))
-        else:
-            raise ConnectError("ordered sessions need a libhovercraft_c later than 0.2.0")
-        if not self.client:
-            raise ConnectError(why.value.decode(errors="replace"))
-
-    def close(self) -> None:
-        client, self.client = self.client, None
-        # A child leaves its parent's client alone: another thread may have been in a call at the fork.
-        if client and not self.is_inherited():
-            self.library.hovercraft_close(client)
-
-    def is_inherited(self) -> bool:
-        return self.pid != os.getpid()
-
-    def close_dropped(self) -> None:
-        is_own = self.client and not self.is_inherited()
-        self.close()
-        if is_own:
-            warnings.warn("a hovercraft client was not closed", ResourceWarning, stacklevel=2)
-
-    def opened(self) -> int:
-        if not self.client:
-            raise NotExecuted("the client is closed")
-        return self.client
-
 
 class _Connecting:
-    """The constructor of both clients. Timeouts are in seconds, and `group` is an index from 0.
+    """The constructor of both clients. Timeouts are in seconds.
+
+    Without `config`, the cluster file is $HOVERCRAFT_CONFIG, or else /etc/hovercraft/cluster.ron. `group` is a name in
+    that file, or an index from 0.
 
     With `ordered`, requests take effect in the order in which they were submitted. A request that raises `Unknown` is
     executed before its successor, or never. A read sees all earlier writes of the client and no later one. Stale reads
     are outside this order. Connecting raises `ConnectError` if the cluster still needs `hovercraft-ctl upgrade`.
+
+    With `keep_alive`, the client renews its session while it is idle, and never opens another one. After the end of the
+    session, calls raise `SessionEnded`.
     """
 
     def __init__(
         self,
-        config: Union[str, "os.PathLike[str]"],
+        config: str | os.PathLike[str] | None = None,
         *,
-        group: int = 0,
+        group: int | str = 0,
         connect_timeout: float = 5.0,
         request_timeout: float = 5.0,
         ordered: bool = False,
+        keep_alive: bool = False,
     ) -> None:
-        self._arguments = (config, group, connect_timeout, request_timeout, ordered)
+        self._arguments = (_path(config), group, connect_timeout, request_timeout, ordered, keep_alive)
         self._begin()
 
     def _begin(self) -> None:
@@ -170,11 +82,16 @@ class _Connecting:
 
 
 class Client(_Connecting):
-    """A blocking client. Threads may share it, but their calls are serialized. One client per thread is faster."""
+    """A blocking client. Threads may share it, but their calls are serialized. One client per thread is faster.
+
+    With `keep_alive`, a daemon thread renews the session.
+    """
 
     def _begin(self) -> None:
         session = _Session(*self._arguments)
-        weakref.finalize(self, session.close_dropped).atexit = False
+        weakref.finalize(self, session.leave_to_thread if session.keep_alive else session.close_dropped).atexit = False
+        if session.keep_alive:
+            threading.Thread(target=session.renew, name="hovercraft-keep-alive", daemon=True).start()
         self._session = session
 
     def write(self, body: _Body) -> Answer:
@@ -188,6 +105,18 @@ class Client(_Connecting):
     def read_stale(self, body: _Body) -> Answer:
         """Sends a read that one node answers outside the log. The reply may miss any number of completed writes."""
         return self._call(_library.STALE_READ, body)
+
+    def ended(self, timeout: float | None = None) -> str | None:
+        """Waits until the kept-alive session ends or the client is closed. Returns why, or `None` at the timeout.
+
+        In a child process, it first opens the child's session.
+        """
+        if self._session.is_inherited() and self._session.client:
+            self._begin()
+        session = self._session
+        if session.end is None:
+            session.is_over.wait(timeout)
+        return session.end
 
     def close(self) -> None:
         session = self._session
@@ -214,7 +143,7 @@ class Client(_Connecting):
             else:
                 session.library.hovercraft_call(client, kind, body, len(body), ctypes.byref(outcome))
             # The outcome's pointers are valid only until the next call.
-            ended = _ended(outcome)
+            ended = session.result(outcome)
         if isinstance(ended, Exception):
             raise ended
         return ended
@@ -282,6 +211,7 @@ class AsyncClient(_Connecting):
         self._tag = 0
         self._timer: Optional[asyncio.TimerHandle] = None
         self._due = False
+        self._watching: set[asyncio.Future[str]] = set()
 
     async def __aenter__(self) -> AsyncClient:
         self._loop = asyncio.get_running_loop()
@@ -311,6 +241,22 @@ class AsyncClient(_Connecting):
         """Sends a read that one node answers outside the log. The reply may miss any number of completed writes."""
         return await self._call(_library.STALE_READ, body)
 
+    async def ended(self) -> str:
+        """Waits until the kept-alive session ends or the client is closed, and returns the reason."""
+        await self._follow_fork()
+        end = self._session.end if self._session else "the client is closed"
+        if end:
+            return end
+        future: asyncio.Future[str] = self._loop.create_future()
+        self._watching.add(future)
+        future.add_done_callback(self._watching.discard)
+        return await future
+
+    def _report_end(self, end: str) -> None:
+        for future in self._watching:
+            if not future.done():
+                future.set_result(end)
+
     async def close(self) -> None:
         """Closes the session. Calls in flight raise `Unknown`."""
         session, self._session, self._reopening = self._session, None, None
@@ -322,16 +268,13 @@ class AsyncClient(_Connecting):
         for tag in list(self._open):
             self._give_up(tag, "the client was closed")
         self._waiting.clear()
+        self._report_end("the client is closed")
         await self._loop.run_in_executor(None, session.close)
 
     async def _call(self, kind: int, body: _Body) -> Answer:
         body = _bytes(body)
         deadline = asyncio.get_running_loop().time() + self._arguments[3]
-        if self._session is not None and self._session.is_inherited():
-            self._begin()
-            self._reopening = asyncio.ensure_future(self.__aenter__())
-        if self._session is None and self._reopening is not None:
-            await self._reopened(self._reopening)
+        await self._follow_fork()
         if self._session is None:
             raise NotExecuted("the client is closed")
         _check_kind(self._session, kind)
@@ -344,6 +287,13 @@ class AsyncClient(_Connecting):
             self._due = True
             self._loop.call_soon(self._wake)
         return await future
+
+    async def _follow_fork(self) -> None:
+        if self._session is not None and self._session.is_inherited():
+            self._begin()
+            self._reopening = asyncio.ensure_future(self.__aenter__())
+        if self._session is None and self._reopening is not None:
+            await self._reopened(self._reopening)
 
     async def _reopened(self, reopening: asyncio.Future[AsyncClient]) -> None:
         try:
@@ -365,10 +315,13 @@ class AsyncClient(_Connecting):
         while count == _OUTCOMES:
             count = session.library.hovercraft_poll(session.client, 0, self._outcomes, _OUTCOMES)
             for outcome in self._outcomes[:count]:
-                self._end(outcome.tag, _ended(outcome))
+                self._end(outcome.tag, session.result(outcome))
             if count and self._waiting:
                 self._submit(session)
                 count = _OUTCOMES
+        end = session.check_end()
+        if end:
+            self._report_end(end)
         if self._timer is not None:
             self._timer.cancel()
         due = session.library.hovercraft_due_ms(session.client) / 1000

@@ -4,6 +4,7 @@ import ctypes
 import os
 from ctypes import POINTER, c_char_p, c_int, c_size_t, c_uint32, c_uint64, c_void_p
 from pathlib import Path
+from typing import Any
 
 
 class Options(ctypes.Structure):
@@ -41,7 +42,7 @@ def load() -> ctypes.CDLL:
     beside = Path(__file__).with_name("libhovercraft_c.so")
     named = os.environ.get("HOVERCRAFT_LIBRARY")
     library = ctypes.CDLL(named or (str(beside) if beside.exists() else "libhovercraft_c.so"))
-    functions = {
+    functions: dict[str, tuple[Any, list[Any]]] = {
         "connect": (c_void_p, [c_char_p, POINTER(Options), ctypes.c_char_p, c_size_t]),
         "close": (None, [c_void_p]),
         "call": (c_int, [c_void_p, c_int, c_char_p, c_size_t, POINTER(Outcome)]),
@@ -56,6 +57,8 @@ def load() -> ctypes.CDLL:
         functions["submit_stale_read"] = (c_int, [c_void_p, c_char_p, c_size_t, c_uint64])
     if hasattr(library, "hovercraft_connect_with"):
         functions["connect_with"] = (c_void_p, [c_char_p, POINTER(Option), c_size_t, c_char_p, c_size_t])
+    if hasattr(library, "hovercraft_session_end"):
+        functions["session_end"] = (c_char_p, [c_void_p])
     for name, (result, arguments) in functions.items():
         function = getattr(library, f"hovercraft_{name}")
         function.restype, function.argtypes = result, arguments

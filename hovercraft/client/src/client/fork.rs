@@ -53,6 +53,7 @@ impl<Q: Queue> Client<Q> {
                 self.queue.enable_timestamps();
             }
         }
+        self.keep_alive.iter_mut().for_each(|it| it.separate());
         self.endpoint.separate(self.queue.now(), system_seed());
     }
 }

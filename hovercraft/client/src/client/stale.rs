@@ -50,7 +50,12 @@ impl<Q: Queue> Client<Q> {
         }
         self.follow_fork();
         self.check_length(body)?;
-        self.endpoint.submit_stale_read(now, body, tag).map_err(submit_error)
+        if self.session_end().is_some() {
+            return self.refuse_after_end(now, tag);
+        }
+        let number = self.endpoint.submit_stale_read(now, body, tag).map_err(submit_error)?;
+        self.keep_alive.iter_mut().for_each(|it| it.count_request());
+        Ok(number)
     }
 
     /// Whether this client's stale reads bypass the log. Otherwise they are sent as ordinary reads.
