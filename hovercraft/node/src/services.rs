@@ -96,7 +96,7 @@ impl Services {
     #[cfg(feature = "services")]
     #[must_use]
     pub fn with_ours(self) -> Self {
-        self.with("kv", |_| kv::Kv::default())
+        self.with("kv", |_| hovercraft_machine::Runtime::<kv::Store>::default())
             .with("synthetic", |_| synthetic::Synthetic::new(synthetic::Pace::measure()))
             .with("redis", |_| redis_service::Redis::start_or_end())
     }
