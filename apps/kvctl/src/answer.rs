@@ -53,7 +53,7 @@ impl Outcome {
                 Self::done(Some(number.to_string()), json!({"ok": true, "number": number}))
             }
             Response::Pairs(pairs) => Self::pairs(&collected(pairs), pairs.more()),
-            Response::Absent => Self::no("no such key", json!({"error": "absent"})),
+            Response::Absent => Self::absent(),
             Response::Conflict(found) => Self::conflict(found),
             Response::Failed(failure) => {
                 Self::no(&failure.to_string(), json!({"error": name(failure)}))
@@ -101,11 +101,11 @@ impl Outcome {
         Self { status, output: None, error: Some(message.to_owned()), json, raw: None }
     }
 
-    fn done(output: Option<String>, json: Value) -> Self {
+    pub(crate) fn done(output: Option<String>, json: Value) -> Self {
         Self { status: Status::Done, output, error: None, json, raw: None }
     }
 
-    fn no(message: &str, mut json: Value) -> Self {
+    pub(crate) fn no(message: &str, mut json: Value) -> Self {
         json["ok"] = json!(false);
         json["message"] = json!(message);
         Self { status: Status::No, output: None, error: Some(message.to_owned()), json, raw: None }
@@ -115,6 +115,10 @@ impl Outcome {
     #[must_use]
     pub fn with_raw(self, bytes: &[u8]) -> Self {
         Self { raw: Some(bytes.to_vec()), ..self }
+    }
+
+    pub(crate) fn absent() -> Self {
+        Self::no("no such key", json!({"error": "absent"}))
     }
 
     fn conflict(found: Option<&[u8]>) -> Self {
@@ -134,7 +138,7 @@ pub fn collected(pairs: Pairs<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 /// Adds bytes as text. Bytes that are not UTF-8 are also added unchanged, in hex digits, as `<name>_hex`.
-fn with_bytes(mut json: Value, name: &str, bytes: &[u8]) -> Value {
+pub(crate) fn with_bytes(mut json: Value, name: &str, bytes: &[u8]) -> Value {
     json[name] = text(bytes).into();
     if str::from_utf8(bytes).is_err() {
         json[format!("{name}_hex")] =
@@ -143,7 +147,7 @@ fn with_bytes(mut json: Value, name: &str, bytes: &[u8]) -> Value {
     json
 }
 
-fn text(bytes: &[u8]) -> String {
+pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 

@@ -1,4 +1,4 @@
-//! Command-line arguments and their conversion to a request.
+//! The global options, and the commands that are one [`Request`]. [`crate::cli`] adds the others.
 
 use core::time::Duration;
 use std::ffi::OsString;
@@ -12,7 +12,7 @@ use kv::Request;
 /// Reads and writes the key-value store of a cluster.
 ///
 /// Options may come before or after the command. With --json, failures are JSON too: one object with `error` on
-/// standard output. To inspect or administer the cluster itself (status, health, members, snapshots), use
+/// standard output. To inspect or administer the cluster itself (status, health, members, snapshots, upgrades), use
 /// hovercraft-ctl.
 ///
 /// Exit status: 0 success; 1 negative result (no such key, value mismatch, refused or failed); 2 invalid command line
@@ -55,11 +55,11 @@ pub enum Command {
     Put {
         /// The key.
         key: String,
-        /// The new value. `-` reads it from standard input. `put -- KEY -` stores a literal `-`.
+        /// The new value. If it is left out or `-`, it is read from standard input. `put -- KEY -` stores a literal `-`.
         #[arg(allow_hyphen_values = true)]
         value: String,
     },
-    /// Remove a key.
+    /// Remove a key. Unlike `del`, it fails if the key does not exist.
     Delete {
         /// The key.
         key: String,
@@ -115,7 +115,15 @@ impl Arguments {
         let line: Vec<OsString> = line.into_iter().map(Into::into).collect();
         let is_literal = line.iter().any(|word| word == "--");
         let arguments = Self { is_literal, ..Self::try_parse_from(line)? };
-        if let Command::Cas { values, absent, .. } = &arguments.command {
+        arguments.command.check()?;
+        Ok(arguments)
+    }
+}
+
+impl Command {
+    /// Checks what clap cannot.
+    pub(crate) fn check(&self) -> Result<(), clap::Error> {
+        if let Self::Cas { values, absent, .. } = self {
             let wanted = if *absent { 1 } else { 2 };
             if values.len() != wanted {
                 let message = if *absent {
@@ -123,14 +131,12 @@ impl Arguments {
                 } else {
                     "cas needs a key, the expected value and the new value. Use --absent if the key must not exist"
                 };
-                return Err(Self::command().error(ErrorKind::WrongNumberOfValues, message));
+                return Err(Arguments::command().error(ErrorKind::WrongNumberOfValues, message));
             }
         }
-        Ok(arguments)
+        Ok(())
     }
-}
 
-impl Command {
     /// The value to write, as given on the command line.
     #[must_use]
     pub fn value(&self) -> Option<&str> {
@@ -141,7 +147,7 @@ impl Command {
         }
     }
 
-    /// The request, with the value as given. A scan request covers one reply, and `main.rs` continues after its last
+    /// The request, with the value as given. A scan request covers one reply, and the caller continues after its last
     /// pair.
     #[must_use]
     pub fn request(&self) -> Request<'_> {

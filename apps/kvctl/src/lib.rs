@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! kvctl --config cluster.ron put KEY VALUE | get KEY | delete KEY | cas KEY EXPECTED VALUE | append KEY SUFFIX
-//!                            | incr KEY [BY] | scan [FROM] [--limit N]
+//!                            | incr KEY [BY] | scan [FROM] [--limit N] | del KEY | txn | lease … | watch KEY | lock NAME
 //! ```
 //!
-//! [`arguments`] parses the command line. [`answer`] converts a reply to text or JSON and to an exit status. Only
-//! `main.rs` contacts a cluster.
+//! [`cli`] is the program, and extends the command line of [`arguments`]. [`answer`] converts a reply to text or JSON
+//! and to an exit status. [`client`] is a library for transactions, leases, locks and watches.
 //!
 //! Exit status:
 //!
@@ -20,3 +20,5 @@
 
 pub mod answer;
 pub mod arguments;
+pub mod cli;
+pub mod client;

@@ -12,6 +12,10 @@ use std::time::{Duration, Instant};
 use hovercraft_client::test_server::TestServer;
 use hovercraft_config::Mode;
 use kv::Kv;
+use r2p2::service::Service;
+
+#[path = "program/version_1.rs"]
+mod version_1;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -31,11 +35,15 @@ struct Said {
 
 impl Store {
     fn new(mode: Mode) -> Self {
+        Self::of(mode, Box::new(Kv::default()))
+    }
+
+    fn of(mode: Mode, service: Box<dyn Service + Send>) -> Self {
         static STORES: AtomicU64 = AtomicU64::new(0);
         let place = STORES.fetch_add(1, Relaxed);
         let name = format!("kvctl-{}-{place}.ron", std::process::id());
         let config = std::env::temp_dir().join(name);
-        let server = TestServer::start(mode, Box::new(Kv::default()), 64);
+        let server = TestServer::start(mode, service, 64);
         fs::write(&config, server.config(&[])).unwrap();
         Self { server, config }
     }

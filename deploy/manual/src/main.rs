@@ -28,7 +28,7 @@ fn commands() -> Vec<Command> {
     let mut commands = hovercraft_node::commands();
     commands.push(lancet_rs::program::command());
     commands.push(hovercraft_redis::arguments::Arguments::command());
-    commands.push(kvctl::arguments::Arguments::command());
+    commands.push(kvctl::cli::command());
     commands
 }
 

@@ -1,0 +1,195 @@
+//! `get`, `put --lease`, `del`, `txn` and `watch`.
+
+use core::time::Duration;
+
+use hovercraft_client::ListenError;
+use kv::{CommandFailure, Op, OpResult, Request, Txn, WatchEvent};
+use serde_json::{Value, json};
+use stdio::eprintln;
+
+use super::output::{add_entry, done, print};
+use super::requests::{self, PAGE};
+use super::script::{Script, Statement};
+use super::{Consistency, GetOptions};
+use crate::answer::{Outcome, Status, text, with_bytes};
+use crate::client::{Connection, Error, Watch};
+
+/// Runs one operation. Returns its result and the store's revision.
+fn single<'a>(
+    connection: &'a mut Connection,
+    op: Op<'_>,
+    consistency: Consistency,
+) -> Result<(OpResult<'a>, u64), Error> {
+    let ops = [op];
+    let response = match consistency {
+        Consistency::Linearizable => connection.txn(Txn::new(&[], &ops, &[]))?,
+        Consistency::Stale => connection.read_stale(Txn::new(&[], &ops, &[]))?,
+    };
+    Ok((response.results.iter().next().ok_or(Error::OtherService)?, response.revision))
+}
+
+/// Only JSON shows the key's metadata. Text needs no transaction, and JSON falls back to a plain read.
+pub(super) fn get(
+    connection: &mut Connection,
+    key: &[u8],
+    consistency: Consistency,
+    (is_raw, is_json): (bool, bool),
+) -> Result<Outcome, Error> {
+    let (mut outcome, revision) = match is_json
+        .then(|| single(connection, Op::Get { key }, consistency))
+    {
+        Some(Ok((OpResult::Get(Some(entry)), revision))) => {
+            (done(&[], add_entry(entry, false, &mut Vec::new())), revision)
+        }
+        Some(Ok((_, revision))) => (Outcome::absent(), revision),
+        None
+        | Some(Err(
+            Error::NeedsUpgrade | Error::Invalid(_) | Error::Failed(CommandFailure::ReplyTooLong),
+        )) => {
+            return requests::ask(connection.client(), &Request::Get { key }, consistency, is_raw);
+        }
+        Some(Err(error)) => return Err(error),
+    };
+    (outcome.json["revision"], outcome.json["index"]) =
+        (json!(revision), json!(connection.index()));
+    Ok(outcome)
+}
+
+/// Reads as many pages as needed. It reports the first page's revision, so that a watch from there misses nothing.
+pub(super) fn get_prefix(
+    connection: &mut Connection,
+    prefix: &[u8],
+    options: &GetOptions,
+) -> Result<Outcome, Error> {
+    let (mut lines, mut pairs, mut first_revision) = (Vec::new(), Vec::new(), None);
+    let (mut from, mut left) = (Vec::new(), options.limit.filter(|&it| it > 0).unwrap_or(u32::MAX));
+    loop {
+        let keys_only = options.keys_only;
+        let op = Op::GetPrefix { prefix, from: &from, limit: left.min(PAGE), keys_only };
+        let (OpResult::Range { entries, more }, revision) =
+            single(connection, op, options.consistency)?
+        else {
+            return Err(Error::OtherService);
+        };
+        let revision = *first_revision.get_or_insert(revision);
+        for entry in entries {
+            pairs.push(add_entry(entry, keys_only, &mut lines));
+            left = left.saturating_sub(1);
+        }
+        match entries.iter().last().and_then(|last| kv::next_key(last.key)) {
+            Some(next) if more && left > 0 => from = next,
+            _ => {
+                return Ok(done(
+                    &lines,
+                    json!({"pairs": pairs, "more": more, "revision": revision}),
+                ));
+            }
+        }
+    }
+}
+
+pub(super) fn put(
+    connection: &mut Connection,
+    key: &[u8],
+    value: &[u8],
+    lease: u64,
+) -> Result<Outcome, Error> {
+    single(connection, Op::Put { key, value, lease }, Consistency::Linearizable)?;
+    Ok(done(&[], json!({"index": connection.index()})))
+}
+
+pub(super) fn delete(
+    connection: &mut Connection,
+    key: &[u8],
+    is_prefix: bool,
+) -> Result<Outcome, Error> {
+    let op = if is_prefix { Op::DeletePrefix { prefix: key } } else { Op::Delete { key } };
+    let (OpResult::Deleted(count), revision) = single(connection, op, Consistency::Linearizable)?
+    else {
+        return Err(Error::OtherService);
+    };
+    Ok(done(&[count.to_string()], json!({"deleted": count, "revision": revision})))
+}
+
+pub(super) fn txn(connection: &mut Connection, script: &Script) -> Result<Outcome, Error> {
+    let compares: Vec<_> = script.conditions.iter().map(|condition| condition.compare()).collect();
+    let [then, otherwise] = script
+        .branches
+        .each_ref()
+        .map(|branch| branch.iter().map(Statement::op).collect::<Vec<_>>());
+    let response = connection.txn(Txn::new(&compares, &then, &otherwise))?;
+    let (title, ops) = if response.succeeded { ("SUCCESS", then) } else { ("FAILURE", otherwise) };
+    let mut lines = vec![title.to_owned()];
+    let results =
+        response.results.iter().zip(ops).map(|(result, op)| add_result(result, op, &mut lines));
+    let results: Vec<_> = results.collect();
+    let mut outcome = done(
+        &lines,
+        json!({"succeeded": response.succeeded, "results": results, "revision": response.revision}),
+    );
+    if !response.succeeded {
+        outcome.status = Status::No;
+        (outcome.json["ok"], outcome.json["error"]) = (json!(false), json!("conflict"));
+        outcome.json["message"] = json!("a compare does not hold");
+    }
+    Ok(outcome)
+}
+
+fn add_result(result: OpResult<'_>, op: Op<'_>, lines: &mut Vec<String>) -> Value {
+    lines.push(String::new());
+    match (result, op) {
+        (OpResult::Range { entries, more }, Op::GetPrefix { keys_only, limit, .. }) => {
+            if more && limit == u32::MAX {
+                eprintln!(
+                    "kvctl: the reply is full, so a prefix read lacks keys. Use `kvctl get --prefix`"
+                );
+            }
+            let pairs: Vec<_> = entries.iter().map(|it| add_entry(it, keys_only, lines)).collect();
+            json!({"pairs": pairs, "more": more})
+        }
+        (OpResult::Get(entry), _) => {
+            json!({"pairs": Vec::from_iter(entry.map(|it| add_entry(it, false, lines))), "more": false})
+        }
+        (OpResult::Deleted(count), _) => {
+            lines.push(count.to_string());
+            json!({"deleted": count})
+        }
+        _ => {
+            lines.push("OK".to_owned());
+            json!({"put": true})
+        }
+    }
+}
+
+/// Prints changes until standard output is closed. It outlasts an outage of the cluster.
+pub(super) fn watch(
+    connection: &mut Connection,
+    (key, is_prefix): (&[u8], bool),
+    from_revision: Option<u64>,
+    is_json: bool,
+) -> Result<Outcome, Error> {
+    let start = if is_prefix { Watch::prefix } else { Watch::key };
+    let mut watch = start(connection, key, from_revision)?;
+    while stdio::is_read() {
+        let (lines, json) = match watch.next(Duration::from_secs(60)) {
+            Ok(Some(WatchEvent::Put(entry))) => {
+                let mut lines = vec!["PUT".to_owned()];
+                let mut json = add_entry(entry, false, &mut lines);
+                (json["type"], json["revision"]) = (json!("put"), json!(entry.mod_revision));
+                (lines, json)
+            }
+            Ok(Some(WatchEvent::Delete { key, revision })) => {
+                let json = with_bytes(json!({"type": "delete", "revision": revision}), "key", key);
+                (vec!["DELETE".to_owned(), text(key), String::new()], json)
+            }
+            Ok(_) => continue,
+            Err(Error::Listen(error @ ListenError::Unavailable(_))) => {
+                eprintln!("kvctl: {error}; still trying");
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        print(&done(&lines, json), is_json);
+    }
+    Ok(done(&[], json!({})))
+}

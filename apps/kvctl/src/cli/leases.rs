@@ -1,0 +1,118 @@
+//! `kvctl lease`.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use hovercraft_client::CallError;
+use kv::{Command, CommandResponse, LeaseStatus};
+use serde_json::{Value, json};
+use stdio::eprintln;
+
+use super::LeaseCommand;
+use super::output::{done, print};
+use crate::answer::{Outcome, text, with_bytes};
+use crate::client::{Connection, Error};
+
+pub(super) fn run(
+    connection: &mut Connection,
+    command: &LeaseCommand,
+    is_json: bool,
+) -> Result<Outcome, Error> {
+    match *command {
+        LeaseCommand::Grant { ttl } => {
+            let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+            let (line, json) =
+                describe(&connection.lease(Command::LeaseGrant { ttl_ms })?, "granted");
+            Ok(done(&[line], json))
+        }
+        LeaseCommand::Revoke { id } => {
+            connection.call(Command::LeaseRevoke { lease: id })?;
+            Ok(done(&[format!("lease {id} revoked")], json!({"id": id})))
+        }
+        LeaseCommand::TimeToLive { id, keys } => time_to_live(connection, id, keys),
+        LeaseCommand::KeepAlive { id, once } => keep_alive(connection, id, once, is_json),
+        LeaseCommand::List => list(connection),
+    }
+}
+
+fn describe(status: &LeaseStatus<'_>, verb: &str) -> (String, Value) {
+    let line = format!("lease {} {verb} with TTL({})", status.id, seconds(status.ttl_ms));
+    (line, json!({"id": status.id, "ttl_ms": status.ttl_ms, "remaining_ms": status.remaining_ms}))
+}
+
+fn seconds(ms: u64) -> String {
+    let fraction = format!(".{:03}", ms % 1_000);
+    format!("{}{}s", ms / 1_000, fraction.trim_end_matches(['0', '.']))
+}
+
+fn time_to_live(
+    connection: &mut Connection,
+    lease: u64,
+    with_keys: bool,
+) -> Result<Outcome, Error> {
+    let (mut from, mut keys) = (with_keys.then(Vec::new), Vec::new());
+    loop {
+        let status = connection.lease(Command::LeaseTtl { lease, keys_from: from.as_deref() })?;
+        keys.extend(status.keys.iter().map(<[u8]>::to_vec));
+        from = keys.last().filter(|_| status.more).and_then(|last| kv::next_key(last));
+        if from.is_some() {
+            continue;
+        }
+        let (mut line, mut json) = describe(&status, "granted");
+        line += &format!(", remaining({})", seconds(status.remaining_ms));
+        if with_keys {
+            let names: Vec<_> = keys.iter().map(|key| text(key)).collect();
+            line += &format!(", attached keys([{}])", names.join(" "));
+            json["keys"] = keys.iter().map(|key| with_bytes(json!({}), "key", key)).collect();
+        }
+        return Ok(done(&[line], json));
+    }
+}
+
+/// Renews the lease after each third of its time to live. It outlasts an outage, in which the lease does not age.
+fn keep_alive(
+    connection: &mut Connection,
+    lease: u64,
+    once: bool,
+    is_json: bool,
+) -> Result<Outcome, Error> {
+    let mut has_renewed = false;
+    loop {
+        let sent = Instant::now();
+        let status = match connection.lease(Command::LeaseKeepAlive { lease }) {
+            Err(error @ Error::Call { error: CallError::Unknown | CallError::NotSent, .. })
+                if has_renewed =>
+            {
+                eprintln!("kvctl: {error}; still trying");
+                continue;
+            }
+            result => result?,
+        };
+        let (line, json) = describe(&status, "renewed");
+        let outcome = done(&[line], json);
+        if once {
+            return Ok(outcome);
+        }
+        print(&outcome, is_json);
+        has_renewed = true;
+        thread::sleep((Duration::from_millis(status.ttl_ms) / 3).saturating_sub(sent.elapsed()));
+    }
+}
+
+fn list(connection: &mut Connection) -> Result<Outcome, Error> {
+    let mut all = Vec::new();
+    loop {
+        let after = all.last().copied().unwrap_or(0);
+        let CommandResponse::Leases { ids, more } =
+            connection.call(Command::LeaseList { after })?
+        else {
+            return Err(Error::OtherService);
+        };
+        all.extend(ids);
+        if !more || ids.is_empty() {
+            let mut lines = vec![format!("found {} leases", all.len())];
+            lines.extend(all.iter().map(u64::to_string));
+            return Ok(done(&lines, json!({"leases": all})));
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! A client library for version 1 of the store: transactions, leases with keep-alive, locks and watches.
+//!
+//! ```no_run
+//! # use std::time::Duration;
+//! use kv::{Compare, Op, Txn};
+//! use kvctl::client::{Connection, Lease, Lock};
+//!
+//! let cluster = hovercraft_config::Cluster::load("cluster.ron".as_ref())?;
+//! let mut connection = Connection::connect(&cluster, &hovercraft_client::Options::default())?;
+//! let lease = Lease::grant(&mut connection, Duration::from_secs(10))?;
+//! let mut lock = Lock::new(&connection, &lease, b"jobs")?;
+//! if let Some(token) = lock.acquire(&mut connection, Duration::from_secs(60))? {
+//!     let still_held = [Compare::LockHeld { name: b"jobs", token }];
+//!     let put = [Op::Put { key: b"jobs/next", value: b"42", lease: 0 }];
+//!     assert!(connection.txn(Txn::new(&still_held, &put, &[]))?.succeeded);
+//! }
+//! lease.revoke(&mut connection)?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+use std::io;
+use std::time::Duration;
+
+use hovercraft_client::{
+    Answer, CallError, Client, ConnectError, Kind, ListenError, Options, Reason,
+};
+use hovercraft_config::Cluster;
+use kv::{Command, CommandFailure, CommandResponse, LeaseStatus, ResponseError, Txn, TxnResponse};
+use thiserror::Error;
+
+mod lease;
+mod lock;
+mod watch;
+
+pub use lease::Lease;
+pub use lock::Lock;
+pub use watch::Watch;
+
+/// The reason that a call failed.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// No session was opened.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The cluster refused the request, or did not answer.
+    #[error("{error}")]
+    Call {
+        /// The cause.
+        error: CallError,
+        /// Whether the request was read-only.
+        is_read: bool,
+    },
+    /// The command cannot be encoded. Nothing was sent.
+    #[error(transparent)]
+    Invalid(CommandFailure),
+    /// The store rejected the command, and changed nothing.
+    #[error(transparent)]
+    Failed(CommandFailure),
+    /// The store runs version 0.
+    #[error(
+        "this command needs version 1 of the key-value store. Restart any older nodes with this release, and then run `hovercraft-ctl upgrade`"
+    )]
+    NeedsUpgrade,
+    /// The reply or event comes from another service.
+    #[error("not an answer of the store. Check that the group runs the key-value service")]
+    OtherService,
+    /// No node delivers events.
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    /// The store has dropped changes that the watch has not delivered.
+    #[error(
+        "the changes after revision {revision} are compacted. Read the keys again, and watch from the revision after that read"
+    )]
+    Compacted {
+        /// The last revision that the watch has delivered completely.
+        revision: u64,
+    },
+    /// The lease has ended, or its time to live has passed since the last confirmed renewal.
+    #[error("lease {lease} is lost: it has expired, was revoked, or could not be renewed in time")]
+    LeaseLost {
+        /// Its ID.
+        lease: u64,
+    },
+    /// The thread that renews a lease did not start.
+    #[error("cannot start a thread: {0}")]
+    Thread(io::Error),
+}
+
+impl From<ResponseError> for Error {
+    fn from(_: ResponseError) -> Self {
+        Self::OtherService
+    }
+}
+
+/// A session with the store. Each response borrows the connection until the next call.
+#[derive(Debug)]
+pub struct Connection {
+    client: Client,
+    cluster: Cluster,
+    options: Options,
+    request: Vec<u8>,
+    answer: Option<Answer>,
+}
+
+impl Connection {
+    /// Opens a session.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Connect`].
+    pub fn connect(cluster: &Cluster, options: &Options) -> Result<Self, Error> {
+        let client = Client::connect(cluster, options)?;
+        let (cluster, options) = (cluster.clone(), options.clone());
+        Ok(Self { client, cluster, options, request: Vec::new(), answer: None })
+    }
+
+    /// The underlying client, which also sends a [`kv::Request`].
+    pub fn client(&mut self) -> &mut Client {
+        &mut self.client
+    }
+
+    /// Sends a command. The response is never `Failed`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Failed`] if the store rejects it. After [`Error::Call`] a write may have been applied.
+    pub fn call(&mut self, command: Command<'_>) -> Result<CommandResponse<'_>, Error> {
+        let kind = if command.is_read() { Kind::Read } else { Kind::Write };
+        self.send(command, |client, request| match client.call(kind, request) {
+            // The session expires while its client waits for a lock, or for the next renewal. Nothing was executed.
+            Err(CallError::Refused(Reason::UnknownSession)) => client.call(kind, request),
+            result => result,
+        })
+    }
+
+    fn send(
+        &mut self,
+        command: Command<'_>,
+        send: impl FnOnce(&mut Client, &[u8]) -> Result<Answer, CallError>,
+    ) -> Result<CommandResponse<'_>, Error> {
+        command.encode(&mut self.request).map_err(Error::Invalid)?;
+        let answer = send(&mut self.client, &self.request)
+            .map_err(|error| Error::Call { error, is_read: command.is_read() })?;
+        match CommandResponse::parse(&self.answer.insert(answer).body)? {
+            CommandResponse::Failed(CommandFailure::Unsupported) => Err(Error::NeedsUpgrade),
+            CommandResponse::Failed(failure) => Err(Error::Failed(failure)),
+            response => Ok(response),
+        }
+    }
+
+    /// Runs a transaction.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::call`].
+    pub fn txn(&mut self, txn: Txn<'_>) -> Result<TxnResponse<'_>, Error> {
+        self.call(Command::Txn(txn)).and_then(as_txn)
+    }
+
+    /// Runs a transaction without writes as a stale read, which one node answers from its own state.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::call`].
+    pub fn read_stale(&mut self, txn: Txn<'_>) -> Result<TxnResponse<'_>, Error> {
+        self.send(Command::Txn(txn), Client::read_stale).and_then(as_txn)
+    }
+
+    /// Sends a command that returns a lease's status: a grant, a keep-alive or a TTL query.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::call`].
+    pub fn lease(&mut self, command: Command<'_>) -> Result<LeaseStatus<'_>, Error> {
+        match self.call(command)? {
+            CommandResponse::Lease(status) => Ok(status),
+            _ => Err(Error::OtherService),
+        }
+    }
+
+    /// The log index at which the last answered command was executed, or 0.
+    #[must_use]
+    pub fn index(&self) -> u64 {
+        self.answer.as_ref().map_or(0, |answer| answer.index)
+    }
+
+    /// Closes the session. One that cannot be closed within `timeout` is left to expire.
+    pub fn close(self, timeout: Duration) {
+        self.client.close(timeout);
+    }
+}
+
+fn as_txn(response: CommandResponse<'_>) -> Result<TxnResponse<'_>, Error> {
+    match response {
+        CommandResponse::Txn(txn) => Ok(txn),
+        _ => Err(Error::OtherService),
+    }
+}

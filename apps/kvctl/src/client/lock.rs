@@ -1,0 +1,136 @@
+//! A lock with a fencing token.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hovercraft_client::{CallError, Listen, ListenError, Listener, Notification, Sources, Start};
+use kv::{Command, CommandFailure, CommandResponse, LEASE_STREAM, LeaseEvent};
+
+use super::lease::Validity;
+use super::{Connection, Error, Lease};
+
+/// A lease's handle on a named lock. It can acquire and release the lock many times.
+///
+/// The store queues the waiters in the order of arrival, and notifies the next one. The end of the lease releases the
+/// lock. Dropping the handle does not.
+#[derive(Debug)]
+pub struct Lock {
+    name: Vec<u8>,
+    lease: Arc<Validity>,
+    listener: Listener,
+    state: State,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum State {
+    /// The lease is not in the queue, or its place is unknown. A lock request is safe in both cases.
+    Unknown,
+    Waiting(u64),
+    Held(u64),
+}
+
+impl Lock {
+    /// Starts to listen for the lease's events. It does not join the queue yet.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Listen`] if no node's admin port answers.
+    pub fn new(connection: &Connection, lease: &Lease, name: &[u8]) -> Result<Self, Error> {
+        // A lease's ID is the log index of its grant.
+        let listen = Listen::stream(LEASE_STREAM)
+            .key(lease.id().to_be_bytes())
+            .start(Start::AfterIndex(lease.id()));
+        let listener = Listener::connect(
+            &connection.cluster,
+            &connection.options,
+            listen,
+            &Sources::default(),
+        )?;
+        Ok(Self {
+            name: name.to_vec(),
+            lease: Arc::clone(&lease.validity),
+            listener,
+            state: State::Unknown,
+        })
+    }
+
+    /// Joins the queue, and waits for the lock. Returns the fencing token, or `None` after `timeout`.
+    ///
+    /// After a timeout the lease keeps its place in the queue. Call this again, or call [`Self::release`]. An unanswered
+    /// request can exceed `timeout` by the connection's request timeout.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LeaseLost`], or as for [`Connection::call`]. It repeats an unanswered request while the lease lasts.
+    pub fn acquire(
+        &mut self,
+        connection: &mut Connection,
+        timeout: Duration,
+    ) -> Result<Option<u64>, Error> {
+        let started = Instant::now();
+        loop {
+            match self.state {
+                State::Unknown => self.request(connection)?,
+                State::Waiting(_) => self.poll(timeout.saturating_sub(started.elapsed()))?,
+                State::Held(_) => {}
+            }
+            self.lease.remaining()?;
+            match self.state {
+                State::Held(token) => return Ok(Some(token)),
+                _ if started.elapsed() >= timeout => return Ok(None),
+                _ => {}
+            }
+        }
+    }
+
+    /// Releases the lock, or leaves its queue.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Connection::call`].
+    pub fn release(&mut self, connection: &mut Connection) -> Result<(), Error> {
+        self.state = State::Unknown;
+        connection.call(Command::Unlock { name: &self.name, lease: self.lease.id }).map(drop)
+    }
+
+    /// Waits up to `timeout` for one event of the lease. A holder calls this to learn at once of a revocation.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LeaseLost`], or [`Error::Listen`] if the nodes refuse the listener.
+    pub fn poll(&mut self, timeout: Duration) -> Result<(), Error> {
+        match self.listener.next(timeout.min(self.lease.remaining()?)) {
+            Ok(Some(Notification::Event(event))) => match LeaseEvent::parse(&event.body)? {
+                LeaseEvent::Acquired { token, .. } if self.state == State::Waiting(token) => {
+                    self.state = State::Held(token)
+                }
+                LeaseEvent::Revoked | LeaseEvent::Expired => return Err(self.lease.lose()),
+                _ => {}
+            },
+            // The notification may be lost, so ask again.
+            Ok(Some(Notification::Gap { .. })) | Err(ListenError::Unavailable(_)) => {
+                if matches!(self.state, State::Waiting(_)) {
+                    self.state = State::Unknown;
+                }
+            }
+            Ok(_) => {}
+            Err(error) => return Err(error.into()),
+        }
+        self.lease.remaining().map(drop)
+    }
+
+    fn request(&mut self, connection: &mut Connection) -> Result<(), Error> {
+        self.state = match connection.call(Command::Lock { name: &self.name, lease: self.lease.id })
+        {
+            Ok(CommandResponse::Lock { token, is_held: true }) => State::Held(token),
+            Ok(CommandResponse::Lock { token, is_held: false }) => State::Waiting(token),
+            Ok(_) => return Err(Error::OtherService),
+            Err(Error::Call { error: CallError::Unknown | CallError::NotSent, .. }) => {
+                State::Unknown
+            }
+            Err(Error::Failed(CommandFailure::LeaseNotFound)) => return Err(self.lease.lose()),
+            Err(error) => return Err(error),
+        };
+        Ok(())
+    }
+}
