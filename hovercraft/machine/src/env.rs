@@ -115,7 +115,7 @@ impl<S> Env<S> {
 
     /// Closes a stream, and drops its events. Its listeners get an error. Returns whether it was open.
     pub fn close_stream(&mut self, id: u64) -> bool {
-        self.streams.close(id)
+        self.streams.close(id, self.index())
     }
 
     /// Whether a stream with this ID is open.

@@ -8,7 +8,7 @@
 //! - B4. Values are at most [`STALE_MAX`] old, and never older than a reply of the network half. A state that `/status`
 //!   or `/members` has reported is therefore also visible in `/readyz` and `/metrics`.
 
-use core::sync::atomic::{AtomicU64, Ordering};
+use core::sync::atomic::{AtomicU64, Ordering, fence};
 use core::time::Duration;
 use std::sync::Arc;
 
@@ -106,10 +106,14 @@ impl Board {
     pub(crate) fn read(&self) -> Numbers {
         let values = self.numbers.iter().flat_map(|line| line.iter());
         let values = values.map(|number| number.load(Ordering::Relaxed));
-        Numbers { names: self.names.clone(), values: values.take(self.names.len()).collect() }
+        let values = values.take(self.names.len()).collect();
+        // A reader that sees an applied index also sees the events of those entries.
+        fence(Ordering::Acquire);
+        Numbers { names: self.names.clone(), values }
     }
 
     fn put(&self, from: usize, values: impl Iterator<Item = u64>) {
+        fence(Ordering::Release);
         let places = self.numbers.iter().flat_map(|line| line.iter()).skip(from);
         for (place, value) in places.zip(values) {
             place.store(value, Ordering::Relaxed);

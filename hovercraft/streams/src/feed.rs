@@ -87,6 +87,14 @@ impl Feed {
             None if (1..=mirror.streams.totals.opened).contains(&generation) => {
                 return end(End::Closed, "", out);
             }
+            None if generation == 0 => {
+                if let Start::AfterIndex(index) = &mut self.listen.start {
+                    if mirror.streams.was_closed_after(self.listen.stream, *index) {
+                        return end(End::Closed, "", out);
+                    }
+                    *index = mirror.applied.max(*index);
+                }
+            }
             _ => {}
         }
         let stream = stream.filter(|_| self.position.generation > 0);

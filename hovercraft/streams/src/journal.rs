@@ -22,7 +22,7 @@ const APPLIED: u8 = 4;
 
 pub(crate) enum Change<'a> {
     Open(StreamOptions),
-    Close,
+    Close(u64),
     Emit { index: u64, key: &'a [u8], body: &'a [&'a [u8]] },
     Acknowledge(u64),
 }
@@ -56,7 +56,7 @@ impl Journal {
             Change::Open(StreamOptions { capacity, drops_oldest, listener }) => {
                 put(OPEN, &[id, capacity, drops_oldest.into(), listener]);
             }
-            Change::Close => put(CLOSE, &[id]),
+            Change::Close(index) => put(CLOSE, &[id, index]),
             Change::Acknowledge(number) => put(ACKNOWLEDGE, &[id, number]),
             Change::Emit { index, key, body } => {
                 put(EMIT, &[id]);
@@ -125,6 +125,11 @@ impl Mirror {
         self.applied
     }
 
+    /// Notes that it has all events up to this index. Entries that the service does not execute leave no journal.
+    pub fn advance(&mut self, applied: u64) {
+        self.applied = self.applied.max(applied);
+    }
+
     /// Applies whole journals. It calls `closing` just before a stream is closed, which is the last chance to send its
     /// events.
     ///
@@ -154,15 +159,17 @@ impl Mirror {
                 self.streams.open(id, options).ok()?;
             }
             CLOSE => {
+                let index = fields.u64()?;
+                self.advance(index.saturating_sub(1));
                 closing(self, id);
-                return Some(self.streams.close(id));
+                return Some(self.streams.close(id, index));
             }
             EMIT => {
                 let Stored { index, key, body } = Stored::read(fields)?;
                 self.streams.emit(id, index, key, &[body]).ok()?;
             }
             ACKNOWLEDGE => self.streams.acknowledge(id, fields.u64()?),
-            APPLIED => self.applied = id,
+            APPLIED => self.advance(id),
             _ => return None,
         }
         Some(true)

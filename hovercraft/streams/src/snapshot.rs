@@ -1,7 +1,8 @@
 //! The streams' part of a snapshot (docs/internals/storage-format.md).
 //!
 //! ```text
-//! limit 8 · last generation 8 · count 8, then for each stream in ascending order:
+//! limit 8 · last generation 8 · count 8, then for each remembered closing: ID 8 · index 8
+//! count 8, then for each stream in ascending order:
 //!   ID 8 · generation 8 · capacity 8 · drops the oldest 8 · listener's key 8 · first number 8 · count 8 ·
 //!   index of the last dropped event 8, then for each event: index 8 · length 4 · key · length 4 · body
 //! ```
@@ -13,7 +14,7 @@ use r2p2::service::{NextPiece, RestoreError, SnapshotReader};
 
 use crate::fields::put_numbers;
 use crate::segments::{EVENT_MAX, Stored};
-use crate::streams::{Retained, Stream, StreamOptions, Streams};
+use crate::streams::{CLOSED_SLOTS, Retained, Stream, StreamOptions, Streams};
 
 /// The length from which a piece takes no more events.
 const PIECE_LEN: usize = 64 << 10;
@@ -33,8 +34,12 @@ pub struct StreamPieces {
 
 impl NextPiece for StreamPieces {
     fn next_piece(&mut self, piece: &mut Vec<u8>) -> bool {
-        if let Some(Streams { open, totals, .. }) = self.unread.take() {
-            put_numbers(piece, &[totals.bytes_max, totals.opened, open.len() as u64]);
+        if let Some(Streams { open, closed, totals, .. }) = self.unread.take() {
+            put_numbers(piece, &[totals.bytes_max, totals.opened, closed.len() as u64]);
+            for (_, (id, index)) in closed.sorted_by(|&(slot, _)| slot) {
+                put_numbers(piece, &[id, index]);
+            }
+            put_numbers(piece, &[open.len() as u64]);
             self.rest = open.sorted_by(|&(id, _)| core::cmp::Reverse(id));
         }
         while piece.len() < PIECE_LEN {
@@ -71,9 +76,14 @@ impl Streams {
     /// [`RestoreError`] if the bytes are truncated or inconsistent.
     pub fn read(reader: &mut SnapshotReader<'_>) -> Result<Self, RestoreError> {
         let mut streams = Self::default();
-        let [bytes_max, opened, count] = numbers(reader)?;
+        let [bytes_max, opened, closed] = numbers(reader)?;
         reader.check(opened < NUMBER_MAX)?;
         (streams.totals.bytes_max, streams.totals.opened) = (bytes_max, opened);
+        for _ in 0..closed {
+            let [id, index] = numbers(reader)?;
+            reader.check(streams.closed.insert(id % CLOSED_SLOTS, (id, index)).is_none())?;
+        }
+        let [count] = numbers(reader)?;
         for _ in 0..count {
             let [id] = numbers(reader)?;
             let stream = read_stream(reader)?;

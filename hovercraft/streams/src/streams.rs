@@ -6,6 +6,8 @@
 //!   fixed amount per stream.
 //! - S3. No two openings have the same generation, so a cursor never applies to a reopened stream.
 //! - S4. [`Streams::roll_back`] restores the state of the last [`Streams::commit`].
+//! - S5. A new stream's `dropped_index` is at least the index at which its ID was last closed. A listener that starts
+//!   before that index therefore gets a gap.
 
 use std::sync::Arc;
 
@@ -22,6 +24,9 @@ pub const STREAM_BYTES_MAX: u64 = 1 << 30;
 
 /// The bytes that an open stream reserves in addition to its capacity. This bounds the number of streams.
 const STREAM_OVERHEAD: u64 = 1 << 10;
+
+/// The number of closings that are remembered. IDs with the same remainder share a slot.
+pub(crate) const CLOSED_SLOTS: u64 = 4_093;
 
 /// How much a stream retains, and who may listen to it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -159,12 +164,15 @@ enum Undo {
     Retained(u64, Retained),
     Stream(u64, Option<Arc<Stream>>),
     Totals(Totals),
+    Closed(u64, Option<(u64, u64)>),
 }
 
 /// All streams of a machine. A clone takes microseconds, because it shares the events.
 #[derive(Clone, Debug)]
 pub struct Streams {
     pub(crate) open: CowMap<Arc<Stream>>,
+    /// The ID and the log index of each slot's last closing.
+    pub(crate) closed: CowMap<(u64, u64)>,
     pub(crate) totals: Totals,
     pub(crate) journal: Journal,
     undo: Vec<Undo>,
@@ -174,8 +182,8 @@ pub struct Streams {
 
 impl Default for Streams {
     fn default() -> Self {
-        let (open, journal, undo, to_free) = Default::default();
-        Self { open, totals: EMPTY, journal, undo, to_free }
+        let (open, closed, journal, undo, to_free) = Default::default();
+        Self { open, closed, totals: EMPTY, journal, undo, to_free }
     }
 }
 
@@ -224,18 +232,27 @@ impl Streams {
         let reserved = reserved.ok_or(StreamError::NoRoom)?;
         self.undo.extend([Undo::Totals(self.totals), Undo::Stream(id, None)]);
         (self.totals.opened, self.totals.reserved) = (self.totals.opened + 1, reserved);
-        self.open.insert(id, Arc::new(Stream::new(options, self.totals.opened)));
+        let mut stream = Stream::new(options, self.totals.opened);
+        stream.retained.dropped_index = self.closed.get(id % CLOSED_SLOTS).map_or(0, |it| it.1); // S5
+        self.open.insert(id, Arc::new(stream));
         self.journal.record(id, &Change::Open(options));
         Ok(())
     }
 
-    /// Closes a stream, and drops its events. Returns whether it was open.
-    pub fn close(&mut self, id: u64) -> bool {
+    /// Whether this ID is known to have been closed after this log index.
+    pub(crate) fn was_closed_after(&self, id: u64, index: u64) -> bool {
+        self.closed.get(id % CLOSED_SLOTS).is_some_and(|&(closed, at)| closed == id && at > index)
+    }
+
+    /// Closes a stream in the entry at `index`, and drops its events. Returns whether it was open.
+    pub fn close(&mut self, id: u64, index: u64) -> bool {
         let Some(stream) = self.open.remove(id) else { return false };
         self.undo.push(Undo::Totals(self.totals));
         self.totals.reserved -= stream.options.reservation();
         self.undo.push(Undo::Stream(id, Some(stream)));
-        self.journal.record(id, &Change::Close);
+        let slot = id % CLOSED_SLOTS;
+        self.undo.push(Undo::Closed(slot, self.closed.insert(slot, (id, index))));
+        self.journal.record(id, &Change::Close(index));
         true
     }
 
@@ -315,6 +332,8 @@ impl Streams {
                 }
                 Undo::Stream(id, Some(stream)) => _ = self.open.insert(id, stream),
                 Undo::Stream(id, None) => _ = self.open.remove(id),
+                Undo::Closed(slot, Some(closing)) => _ = self.closed.insert(slot, closing),
+                Undo::Closed(slot, None) => _ = self.closed.remove(slot),
                 Undo::Totals(totals) => self.totals = totals,
             }
         }

@@ -9,6 +9,8 @@ pub struct Subscription {
     listen: Listen,
     /// 0 until a node has accepted the listener.
     cluster: u64,
+    /// The index of the last progress report. Another node may be behind it.
+    progress: u64,
 }
 
 impl Subscription {
@@ -16,7 +18,7 @@ impl Subscription {
     #[must_use]
     pub fn new(listen: Listen) -> Self {
         let cluster = if let Start::After(cursor) = listen.start { cursor.cluster } else { 0 };
-        Self { listen, cluster }
+        Self { listen, cluster, progress: 0 }
     }
 
     /// What to ask the next node for.
@@ -52,7 +54,11 @@ impl Subscription {
                 return None;
             }
             Record::Progress(position, index) => {
-                Notification::Progress { cursor: self.advance(position, index), index }
+                self.progress = self.progress.max(index);
+                Notification::Progress {
+                    cursor: self.advance(position, index),
+                    index: self.progress,
+                }
             }
             Record::Gap(position, missed) => {
                 Notification::Gap { cursor: self.advance(position, 0), missed }

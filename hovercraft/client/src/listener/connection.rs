@@ -31,6 +31,8 @@ pub(super) struct Connection {
     began: Instant,
     /// When bytes last arrived or left.
     pub(super) active_at: Instant,
+    /// Whether the last read filled its buffer, so that more may have arrived.
+    pub(super) has_input: bool,
     /// The duration of the handshake, which takes two round trips.
     pub(super) handshake: Option<Duration>,
 }
@@ -57,6 +59,7 @@ impl Connection {
             output: UPGRADE.to_vec(),
             began: Instant::now(),
             active_at: Instant::now(),
+            has_input: false,
             handshake: None,
         })
     }
@@ -73,7 +76,9 @@ impl Connection {
     /// Reads once, passes on the records of all complete frames, and writes what is queued.
     pub(super) fn turn(&mut self, on_record: &mut impl FnMut(&Record<'_>)) -> Result<(), Failure> {
         let mut chunk = [0; READ_LEN];
-        match self.socket.read(&mut chunk) {
+        let read = self.socket.read(&mut chunk);
+        self.has_input = matches!(read, Ok(READ_LEN));
+        match read {
             Ok(0) => return Err(self.closed()),
             Ok(len) => {
                 self.input.extend_from_slice(&chunk[..len]);

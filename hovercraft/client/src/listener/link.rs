@@ -29,10 +29,14 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// The longest allowance for a slow link.
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
+/// How long a timeout makes the link more patient.
+const BACKOFF_LASTS: Duration = Duration::from_secs(60);
+
 #[derive(Debug)]
 pub(super) struct Link {
     nodes: Vec<SocketAddr>,
-    follows_members: bool,
+    /// The addresses in cluster.ron, if it also follows the members. Behind NAT, only these may be reachable.
+    configured: Option<Vec<SocketAddr>>,
     /// The position in `nodes` of the current or next connection.
     place: usize,
     key: Option<MacKey>,
@@ -53,8 +57,11 @@ pub(super) struct Link {
     pause: Duration,
     pause_max: Duration,
     heartbeat: Duration,
-    /// The allowance for the link: measured at each handshake, and doubled when one times out.
+    /// The allowance for the link, from the duration of the last handshake.
     delay: Duration,
+    /// A further allowance, which doubles at each timeout, and the time of the last one.
+    backoff: (Duration, Instant),
+    turned_at: Instant,
 }
 
 fn setup(error: impl ToString) -> ListenError {
@@ -81,7 +88,7 @@ impl Link {
             return Err(setup("the list of sources is empty. Give at least one admin address"));
         }
         Ok(Self {
-            follows_members: sources.is_none(),
+            configured: sources.is_none().then(|| nodes.clone()),
             place: if sources.is_none() { rand::random_range(0..nodes.len()) } else { 0 },
             nodes,
             key: cluster.load_own_key().map_err(setup)?.map(|file| file.keys().first_mac()),
@@ -99,6 +106,8 @@ impl Link {
             // The configured election timeout says how long this network may stall.
             heartbeat: group.timing.election_max.clamp(10 * FIRST_PAUSE, Duration::from_secs(1)),
             delay: Duration::ZERO,
+            backoff: (Duration::ZERO, Instant::now()),
+            turned_at: Instant::now(),
         })
     }
 
@@ -144,6 +153,11 @@ impl Link {
             (self.process, self.connection) = (Process::current(), None);
             self.restart();
         }
+        // The caller's absence is no outage, unless every node has failed.
+        let absence = core::mem::replace(&mut self.turned_at, Instant::now()).elapsed();
+        if absence > 2 * self.silence_max() && self.failures.len() < self.nodes.len() {
+            self.outage = self.outage.map(|_| self.turned_at);
+        }
         if self.connection.is_none() && Instant::now() < self.connect_at {
             return Ok(());
         }
@@ -160,9 +174,10 @@ impl Link {
         if let Some(mut members) = members.filter(|_| !is_refusal) {
             self.restart();
             self.outage = None;
-            members.sort_unstable();
-            members.dedup();
-            if self.follows_members && !members.is_empty() {
+            if let Some(configured) = &self.configured {
+                members.extend(configured);
+                members.sort_unstable();
+                members.dedup();
                 self.place = members.iter().position(|&it| it == node).unwrap_or(0);
                 self.nodes = members;
             }
@@ -198,12 +213,16 @@ impl Link {
         if silence < self.silence_max() {
             return Ok(());
         }
-        self.delay = (2 * self.delay + self.heartbeat).min(DELAY_MAX);
+        self.backoff = ((2 * self.backoff() + self.heartbeat).min(DELAY_MAX), Instant::now());
         Err(unavailable(format!("no answer for {silence:.1?}")))
     }
 
     fn silence_max(&self) -> Duration {
-        HEARTBEATS_MISSED * self.heartbeat + self.delay
+        HEARTBEATS_MISSED * self.heartbeat + self.delay + self.backoff()
+    }
+
+    fn backoff(&self) -> Duration {
+        if self.backoff.1.elapsed() < BACKOFF_LASTS { self.backoff.0 } else { Duration::ZERO }
     }
 
     /// Moves to the next node.
@@ -249,6 +268,7 @@ impl Link {
     pub(super) fn timeout(&self, patience: Duration) -> Duration {
         let due = match &self.connection {
             _ if self.process.has_forked() => return Duration::ZERO,
+            Some(connection) if connection.has_input => return Duration::ZERO,
             Some(connection) => connection.active_at + self.silence_max(),
             None => self.connect_at,
         };

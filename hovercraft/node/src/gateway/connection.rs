@@ -26,9 +26,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the connection of a reader stays open without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The interval at which a read that waits for its index is tried again.
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(1);
-
 #[derive(Debug)]
 pub(super) enum State {
     /// It waits for a request until this time.
@@ -44,8 +41,9 @@ pub(super) enum State {
 pub(super) struct PendingRead {
     pub(super) index: u64,
     pub(super) body: Arc<[u8]>,
-    pub(super) ask_at: Instant,
-    give_up_at: Instant,
+    pub(super) since: Instant,
+    /// Whether the executing thread has found that it is behind the index.
+    pub(super) is_early: bool,
 }
 
 #[derive(Debug)]
@@ -93,6 +91,11 @@ impl Connection {
         !self.output.is_empty()
     }
 
+    /// The bytes that it holds for its client.
+    pub(super) fn output_len(&self) -> usize {
+        self.output.len()
+    }
+
     /// Reads what has arrived, and starts the request if it is complete.
     pub(super) fn receive(&mut self, now: Instant, host: &HostStatus) {
         let mut chunk = [0; 4_096];
@@ -137,10 +140,12 @@ impl Connection {
                     Err(refusal) => return self.end_with(now, &refusal),
                 }
             }
-            Operation::Read { index, body } => {
-                let give_up_at = now + self.heartbeat;
-                State::Reading(PendingRead { index, body: body.into(), ask_at: now, give_up_at })
-            }
+            Operation::Read { index, body } => State::Reading(PendingRead {
+                index,
+                body: body.into(),
+                since: now,
+                is_early: false,
+            }),
             _ => return self.end(now, End::Unsupported, "the node does not serve this request"),
         };
         Record::Accepted { cluster: host.cluster, members: host.members.clone() }
@@ -188,6 +193,15 @@ impl Connection {
     pub(super) fn check(&mut self, now: Instant, host: &HostStatus) {
         match self.state {
             State::Idle(until) | State::Ending(until) if until <= now => self.state = State::Closed,
+            State::Reading(ref read)
+                if read.is_early
+                    && read.index > host.applied
+                    && now >= read.since + self.heartbeat =>
+            {
+                let text =
+                    format!("the node has applied the log only up to index {}", host.applied);
+                self.end(now, End::Unavailable, &text);
+            }
             State::Listening(_) | State::Reading(_) => {
                 if let Some((end, text)) = self.objection(host) {
                     self.end(now, end, text);
@@ -203,7 +217,9 @@ impl Connection {
         if !self.output.is_empty() {
             return false;
         }
-        let fill = feed.fill(mirror, FRAME_LEN.into(), &mut self.records);
+        // The acceptance goes ahead of the events, whose frame may take long on a slow link.
+        let limit = if self.records.is_empty() { FRAME_LEN.into() } else { 0 };
+        let fill = feed.fill(mirror, limit, &mut self.records);
         if fill == Fill::Ended {
             self.state = State::Ending(now + HANDSHAKE_TIMEOUT);
         } else if self.records.is_empty() && now >= self.sent_at + self.heartbeat {
@@ -216,7 +232,7 @@ impl Connection {
     }
 
     /// Continues a read with the executing thread's result.
-    pub(super) fn finish_read(&mut self, now: Instant, result: &ReadResult, host: &HostStatus) {
+    pub(super) fn finish_read(&mut self, now: Instant, result: &ReadResult) {
         let State::Reading(read) = &mut self.state else { return };
         match *result {
             ReadResult::Reply { index, outcome, ref body } => {
@@ -225,12 +241,7 @@ impl Connection {
                 self.state = State::Idle(now + IDLE_TIMEOUT);
                 self.send_records(now);
             }
-            ReadResult::Early if now < read.give_up_at => read.ask_at = now + RETRY_AFTER,
-            ReadResult::Early => {
-                let text =
-                    format!("the node has applied the log only up to index {}", host.applied);
-                self.end(now, End::Unavailable, &text);
-            }
+            ReadResult::Early => read.is_early = true,
             ReadResult::Refused(text) => self.end(now, End::Unsupported, text),
         }
     }

@@ -18,7 +18,7 @@ use rustix::event::Timespec;
 use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::connection::{Connection, RETRY_AFTER, State};
+use super::connection::{Connection, State};
 use super::port::{Bell, Question, Read, ReadResult, Wanted};
 use super::{Host, HostStatus, Statistics};
 use crate::admin::http::{self, Answer, Status};
@@ -31,6 +31,12 @@ const DESCRIPTORS_RESERVED: u64 = 512;
 
 /// The interval of heartbeats, timeouts and the host's status.
 const CHECK_EVERY: Duration = Duration::from_millis(25);
+
+/// The age from which the host's status is too old for a request.
+const STATUS_EVERY: Duration = Duration::from_millis(1);
+
+/// Reads wait while their clients have not taken this many bytes of replies.
+const REPLY_BYTES_MAX: usize = 256 << 20;
 
 /// How long the mirror is kept after the last listener has gone.
 const LINGER: Duration = Duration::from_secs(5);
@@ -128,7 +134,7 @@ impl Hub {
         if token == BELL {
             return self.bell.reset();
         }
-        if now >= self.status_at + RETRY_AFTER && flags != EventFlags::OUT {
+        if now >= self.status_at + STATUS_EVERY && flags != EventFlags::OUT {
             self.refresh_status(now);
         }
         if let Some(connection) = self.connections.get_mut(&token) {
@@ -174,6 +180,13 @@ impl Hub {
         self.connections.values_mut().for_each(|connection| connection.check(now, &self.status));
     }
 
+    /// Applies a new access list. Call it between getting state and sending it, because the list came no later.
+    fn check_access(&mut self, now: Instant) {
+        if !Arc::ptr_eq(&self.host.access().list, &self.status.access.list) {
+            self.check(now);
+        }
+    }
+
     /// Keeps the mirror current while there are listeners. Returns whether more journals are waiting.
     fn follow(&mut self, now: Instant) -> bool {
         self.following = match core::mem::replace(&mut self.following, Following::No) {
@@ -195,15 +208,20 @@ impl Hub {
             }
             following => following,
         };
+        let Following::Yes(ring, _) = &self.following else { return false };
+        // The status is older than these journals, and the access list is newer.
+        let (applied, is_whole, waiting) =
+            (self.status.applied, !ring.is_abandoned(), ring.slots());
+        self.check_access(now);
         let Following::Yes(ring, mirror) = &mut self.following else { return false };
         let (mut len, mut total) = ([0; 4], 0);
-        while total < JOURNALS_AT_ONCE && !ring.is_empty() {
+        while total < waiting.min(JOURNALS_AT_ONCE) {
             let read = ring.read_exact(&mut len).and_then(|()| {
                 self.journal.resize(u32::from_be_bytes(len) as usize, 0);
                 ring.read_exact(&mut self.journal)
             });
             assert!(read.is_ok(), "the port writes whole journals");
-            total += self.journal.len();
+            total += len.len() + self.journal.len();
             mirror.apply(&self.journal, |mirror, closing| {
                 for connection in self.connections.values_mut() {
                     if matches!(&connection.state, State::Listening(it) if it.stream() == closing) {
@@ -212,7 +230,10 @@ impl Hub {
                 }
             });
         }
-        total >= JOURNALS_AT_ONCE || ring.is_abandoned()
+        if is_whole && total == waiting {
+            mirror.advance(applied);
+        }
+        total < waiting || !is_whole
     }
 
     fn end_listeners(&mut self, now: Instant, end: End, text: &str) {
@@ -230,7 +251,8 @@ impl Hub {
             self.end_listeners(now, End::Unavailable, &stall);
         }
         self.take_replies(now);
-        let (mut listeners, mut blocked, mut reads) = (0, 0, Vec::new());
+        let (mut listeners, mut blocked, mut reads, mut reply_bytes) = (0, 0, Vec::new(), 0);
+        let mut has_reads = false;
         let mut wait = (self.checked_at + CHECK_EVERY).saturating_duration_since(now);
         self.connections.retain(|&token, connection| {
             if let Following::Yes(_, mirror) = &self.following
@@ -244,13 +266,14 @@ impl Hub {
                     blocked += u64::from(connection.is_blocked());
                 }
                 State::Reading(read) => {
-                    wait = wait.min(RETRY_AFTER);
-                    if self.reads.is_none() && read.ask_at <= now {
+                    (wait, has_reads) = (wait.min(STATUS_EVERY), true);
+                    if self.reads.is_none() && (!read.is_early || read.index <= self.status.applied)
+                    {
                         let (index, body) = (read.index, Arc::clone(&read.body));
-                        reads.push((read.ask_at, Read { connection: token, index, body }));
+                        reads.push((read.since, Read { connection: token, index, body }));
                     }
                 }
-                _ => {}
+                _ => reply_bytes += connection.output_len(),
             }
             !matches!(connection.state, State::Closed)
         });
@@ -259,7 +282,12 @@ impl Hub {
         if listeners > 0 {
             self.keep_following(now);
         }
-        self.ask_for_replies(now, reads);
+        if has_reads && now >= self.status_at + STATUS_EVERY {
+            self.refresh_status(now);
+        }
+        if !reads.is_empty() && reply_bytes < REPLY_BYTES_MAX {
+            self.ask_for_replies(reads);
+        }
         (!self.connections.is_empty() || self.listened_at.is_some()).then_some(wait)
     }
 
@@ -280,9 +308,10 @@ impl Hub {
             None | Some(Err(TryRecvError::Empty)) => return,
             Some(Err(TryRecvError::Disconnected)) => {}
             Some(Ok(results)) => {
+                self.check_access(now);
                 for (token, result) in results {
                     if let Some(connection) = self.connections.get_mut(&token) {
-                        connection.finish_read(now, &result, &self.status);
+                        connection.finish_read(now, &result);
                     }
                 }
             }
@@ -291,13 +320,7 @@ impl Hub {
     }
 
     /// Passes on the reads that have waited longest.
-    fn ask_for_replies(&mut self, now: Instant, mut due: Vec<(Instant, Read)>) {
-        if due.is_empty() {
-            return;
-        }
-        if now >= self.status_at + RETRY_AFTER {
-            self.refresh_status(now);
-        }
+    fn ask_for_replies(&mut self, mut due: Vec<(Instant, Read)>) {
         due.sort_by_key(|&(since, _)| since);
         let reads = due.into_iter().take(READS_AT_ONCE).map(|(_, read)| read).collect();
         let (to, answer) = channel::bounded(1);

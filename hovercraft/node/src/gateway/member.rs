@@ -8,6 +8,7 @@ use std::time::Instant;
 use hovercraft_config::Mode;
 
 use super::{Host, HostStatus, Question};
+use crate::access::Access;
 use crate::handle::Handle;
 use crate::questions::{ApplicationQuestion, NetworkQuestion};
 
@@ -81,9 +82,13 @@ impl Host for MemberHost {
             defect: trouble(&DEFECTS),
             stall: trouble(&STALLS),
             patience: handle.plan().group.timing.election_max,
-            access: handle.boards().access.get(),
+            access: self.access(),
             cluster_keys: handle.keys_in_force(),
         }
+    }
+
+    fn access(&self) -> Access {
+        self.handle.boards().access.get()
     }
 
     fn ask(&self, question: Question) {

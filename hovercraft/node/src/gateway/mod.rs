@@ -45,6 +45,9 @@ pub(crate) trait Host: Send + Sync + 'static {
     /// Its present state. The gateway asks up to once per millisecond, and says whether it has listeners.
     fn status(&self, has_listeners: bool) -> HostStatus;
 
+    /// The access list in force. The gateway asks before it sends anything new, so this must be quick.
+    fn access(&self) -> Access;
+
     /// Passes a question to the executing thread, which calls [`Port::answer`]. It may be dropped.
     fn ask(&self, question: Question);
 }
@@ -54,7 +57,7 @@ pub(crate) trait Host: Send + Sync + 'static {
 pub(crate) struct HostStatus {
     /// The cluster ID, or 0 before the host has any state.
     pub(crate) cluster: u64,
-    /// An index up to which the state includes all entries.
+    /// An index up to which the state includes all entries. [`Port::publish`] has been called for them.
     pub(crate) applied: u64,
     /// The admin addresses of the members.
     pub(crate) members: Vec<SocketAddr>,

@@ -108,6 +108,20 @@ fn a_listener_gets_the_events_that_it_asks_for_in_every_mode() {
             }
         });
         assert_eq!(last, Ok((b"bye".to_vec(), Err(ListenError::Closed))));
+        let earlier = Listen::stream(1).start(Start::AfterIndex(answer.index));
+        let late = Listener::connect(cluster, &options(), earlier.clone(), sources);
+        assert_eq!(late.unwrap_err(), ListenError::Closed);
+        write(&mut client, "open 1 1000");
+        // No node but its replier executes a read.
+        let read = match client.call(Kind::Read, b"").unwrap().index {
+            0 => reader.read_at_least(0, b"").unwrap().index,
+            index => index,
+        };
+        let listen = Listen::stream(1).start(Start::AfterIndex(read));
+        let mut idle = Listener::connect(cluster, &options(), listen, sources).unwrap();
+        assert!(matches!(idle.next(PATIENCE), Ok(Some(Notification::Progress { .. }))));
+        let mut reopened = Listener::connect(cluster, &options(), earlier, sources).unwrap();
+        assert!(matches!(next(&mut reopened), Ok(Notification::Gap { missed: None, .. })));
     }
 }
 
