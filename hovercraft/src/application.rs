@@ -326,7 +326,7 @@ impl<S: Service + 'static> Application<S> {
     fn run(&mut self, execute: &Execute) -> Ended {
         let context = Context { index: execute.index.to_wire(), log_time_us: execute.stamp_us };
         if let Some(to) = execute.answer.as_ref().filter(|_| !execute.replicated) {
-            self.name_caller(&context, to);
+            self.name_caller(&context, to.session, to);
         }
         if execute.read {
             self.counters.reads += 1;
@@ -438,7 +438,7 @@ impl<S: Service + 'static> Application<S> {
         let ended = if self.stopped {
             Ended::Refused(Reason::Failed)
         } else {
-            self.name_caller(&context, to);
+            self.name_caller(&context, 0, to);
             self.read(&context, body, self.settings.reply_max)
         };
         if refuse || ended != Ended::Refused(Reason::ChangesState) {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam::channel::{self, Receiver, Sender, TryRecvError};
-use hovercraft_config::Group;
+use hovercraft_config::{Group, Mode};
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use r2p2::service::events::MachineStatus;
@@ -169,6 +169,10 @@ pub(crate) fn check(service: &impl Service, group: &Group) -> Result<(), String>
         let reason = || invalid(format!("the service {name} has no settings. Remove the field"));
         return group.settings.as_ref().map_or(Ok(()), |_| Err(reason()));
     };
+    let is_short = group.mode == Mode::Unreplicated && group.node.resources.in_system_max < 4;
+    if is_short && machine.support().tracks_clients {
+        return Err(format!("the service {name} needs resources.in_system_max to be at least 4"));
+    }
     // During an upgrade, the file may be written for the old version or for the new one.
     let (first, last) = machine.support().versions.into_inner();
     machine.check_settings(last, text).or_else(|reason| {

@@ -48,9 +48,9 @@ impl<S: Service + 'static> Application<S> {
 
     /// Names the caller of a request that no entry describes: a stale read, or any request in mode `unreplicated`.
     #[inline]
-    pub(super) fn name_caller(&mut self, context: &Context, to: &AnswerTo) {
+    pub(super) fn name_caller(&mut self, context: &Context, session: u64, to: &AnswerTo) {
         if self.service.machine_info().is_some() {
-            let caller = Caller::new(0, to.client);
+            let caller = Caller::new(session, to.client);
             self.service.handle_event(context, Event::Caller { cluster: 0, caller });
         }
     }

@@ -14,6 +14,11 @@ impl Table {
         expired.map(|session| session.number())
     }
 
+    /// Expires what an entry with this timestamp would.
+    pub(crate) fn expire_by(&mut self, stamp_us: u64, limits: &Limits) {
+        self.expire(stamp_us, limits);
+    }
+
     /// The lowest timestamp that expires a session.
     pub(crate) fn next_expiry_us(&self, limits: &Limits) -> Option<u64> {
         Some(self.sessions.oldest_us()?.saturating_add(micros(limits.session_expiry) + 1))

@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::time::Instant;
 use std::{fs, thread};
 
-use hovercraft_client::{Client, Kind};
+use hovercraft_client::{Client, Kind, Options, SessionOptions};
 
 use crate::support::processes::{Process, ctl, log, said};
 use crate::support::{Files, PATIENCE, STEADY_TIMING, wait_for};
@@ -161,11 +161,30 @@ fn idle_time_counts_across_a_leader_change() {
     assert_eq!(lateness(&mut client).len(), 1);
 }
 
+const SHORT_SESSIONS: &str = r#"limits: (plain_window: "300ms", unordered_expiry: "100ms",
+    answer_ttl: "100ms", packet_life: "50ms", copies_within: "400us", session_expiry: "4s")"#;
+
+#[test]
+fn ordered_sessions_have_events_without_replication() {
+    let site = Site::new(1, 1, &format!("mode: unreplicated, {SHORT_SESSIONS}"));
+    let options = Options { connect_timeout: PATIENCE, ..Options::default() };
+    let connect = |()| Client::connect_with(&site.files.cluster, &options, SessionOptions::ORDERED);
+    let [mut closing, silent] = [(); 2].map(connect).map(Result::unwrap);
+    let [closed, expired] = [closing.session(), silent.session()];
+    assert_eq!(write(&mut closing, "hello"), format!("{closed} {}", closing.address()));
+    assert!(closing.close(PATIENCE));
+    wait_for("the expiry", || (site.metric(1, "service_lines_total") >= 5.0).then_some(()));
+    let mut client = site.files.client();
+    assert_eq!(lines(&mut client, "open "), [closed, expired].map(|it| it.to_string()));
+    assert_eq!(
+        lines(&mut client, "close "),
+        [format!("{closed} Client"), format!("{expired} Expired")]
+    );
+}
+
 #[test]
 fn sessions_end_by_their_client_by_expiry_and_by_a_restore() {
-    let limits = r#"limits: (plain_window: "300ms", unordered_expiry: "100ms", answer_ttl: "100ms",
-        packet_life: "50ms", copies_within: "400us", session_expiry: "4s")"#;
-    let mut site = Site::new(3, 1, limits);
+    let mut site = Site::new(3, 1, SHORT_SESSIONS);
     let [mut closing, silent] = [(); 2].map(|()| site.files.client());
     let [closed, expired] = [closing.session(), silent.session()];
     assert_eq!(write(&mut closing, "hello"), format!("{closed} {}", closing.address()));

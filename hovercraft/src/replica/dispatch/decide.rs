@@ -61,15 +61,15 @@ impl Replica {
                     let answers = index > self.storage.resumed_to()
                         && answers_here(core, index, &request)
                         && !self.is_late(term, &request);
-                    let expires =
-                        self.machine.tracks_clients() && self.report_expiries(index, &request);
+                    let expires = self.machine.tracks_clients()
+                        && self.report_expiries(index, request.stamp_us);
                     self.decide(index, &request, answers);
                     // A read is dispatched only on the node that replies to it.
                     if self.dispatch.pending.back() == Some(&index) {
                         let (id, replier) = (&request.id, request.replier);
                         self.trace.record_more(Phase::HandedOver, index, id, replier, 0);
                     } else if expires {
-                        self.complete_expiries(index, &request);
+                        self.complete_expiries(index, request.stamp_us);
                     }
                 }
             }

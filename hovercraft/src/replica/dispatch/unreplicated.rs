@@ -30,10 +30,7 @@ impl Replica {
         let session = request.id.session != 0 || request.flags.opens || request.flags.closes;
         let ordered_kind = if session { self.kind_in_ordered_session(&request) } else { None };
         let is_unknown = session && ordered_kind.is_none();
-        if is_unknown
-            || self.dispatch.stopped
-            || self.dispatch.outstanding >= self.settings.commands_max
-        {
+        if is_unknown || self.dispatch.stopped || !self.prepare_unreplicated(now) {
             let reason = match is_unknown {
                 true => Reason::UnknownSession,
                 false if self.dispatch.stopped => Reason::Failed,
@@ -88,9 +85,32 @@ impl Replica {
         }
     }
 
+    /// Returns whether the ring has room for the commands of one more request. If so, a machine has been told of the
+    /// sessions that have expired by now.
+    #[inline]
+    pub(super) fn prepare_unreplicated(&mut self, now: Instant) -> bool {
+        if self.machine.tracks_clients() {
+            return self.expire_unreplicated(now);
+        }
+        self.dispatch.outstanding < self.settings.commands_max
+    }
+
+    /// Expiries take two commands and an index of their own, and a request takes up to two more commands.
+    #[inline(never)]
+    fn expire_unreplicated(&mut self, now: Instant) -> bool {
+        let (index, stamp_us) = (self.dispatch.dispatched.next(), micros(now));
+        let has_room = self.dispatch.outstanding + 4 <= self.settings.commands_max;
+        if has_room && self.report_expiries(index, stamp_us) {
+            self.dispatch.table.expire_by(stamp_us, &self.dispatch.limits);
+            self.dispatch.dispatched = index;
+            self.complete_expiries(index, stamp_us);
+        }
+        has_room
+    }
+
     /// Takes the next index for a command of the server's own. `None` if the ring has no free slot.
-    pub(in crate::replica) fn take_unreplicated_index(&mut self) -> Option<LogIndex> {
-        let is_free = self.dispatch.outstanding < self.settings.commands_max;
+    pub(in crate::replica) fn take_unreplicated_index(&mut self, now: Instant) -> Option<LogIndex> {
+        let is_free = self.prepare_unreplicated(now);
         is_free.then(|| {
             self.dispatch.dispatched = self.dispatch.dispatched.next();
             self.dispatch.dispatched

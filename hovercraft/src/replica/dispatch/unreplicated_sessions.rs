@@ -48,7 +48,7 @@ impl Replica {
 
     /// Decides the held requests that were released, while the ring to the application half has a free slot.
     pub(in crate::replica) fn dispatch_released(&mut self, now: Instant) {
-        while !self.dispatch.stopped && self.dispatch.outstanding < self.settings.commands_max {
+        while !self.dispatch.stopped && self.prepare_unreplicated(now) {
             let Some(request) = self.ordering.pop_released() else { return };
             self.decide_or_hold(now, request);
         }
@@ -100,6 +100,9 @@ impl Replica {
             }
             Decision::ExecuteRead | Decision::Dropped => {}
             decision => {
+                if self.machine.tracks_clients() {
+                    self.report_client((index, &entry), &decision, false);
+                }
                 let what = self.tell_of(decision, &entry);
                 self.dispatch.dispatched = index;
                 self.dispatch.pending.push_back(index);

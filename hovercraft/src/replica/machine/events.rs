@@ -12,21 +12,22 @@ use crate::replica::Replica;
 use crate::table::Decision;
 
 impl Replica {
-    /// Reports the sessions that this entry's timestamp expires. Call it before the tables decide the entry. Returns
+    /// Reports the sessions that an entry's timestamp expires. Call it before the tables decide the entry. Returns
     /// whether there are any.
     #[inline(never)]
-    pub(in crate::replica) fn report_expiries(&mut self, index: LogIndex, entry: &Request) -> bool {
-        let expired = self.dispatch.table().expired_by(entry.stamp_us, self.dispatch.limits());
+    pub(in crate::replica) fn report_expiries(&mut self, index: LogIndex, stamp_us: u64) -> bool {
+        let expired = self.dispatch.table().expired_by(stamp_us, self.dispatch.limits());
         let sessions: Vec<u8> = expired.flat_map(u64::to_be_bytes).collect();
         if !sessions.is_empty() {
-            self.event(Kind::Expired, (index, entry), 0, &sessions);
+            let from = (self.membership.cluster_id(), 0, CLUSTER);
+            self.command(event_command::encode(Kind::Expired, (index, stamp_us), from, &sessions));
         }
         !sessions.is_empty()
     }
 
     /// Completes an entry that has expired sessions, and has no command of its own on this node.
-    pub(in crate::replica) fn complete_expiries(&mut self, index: LogIndex, entry: &Request) {
-        let tell = Tell { index, stamp_us: entry.stamp_us, what: Told::Closed, answer: None };
+    pub(in crate::replica) fn complete_expiries(&mut self, index: LogIndex, stamp_us: u64) {
+        let tell = Tell { index, stamp_us, what: Told::Closed, answer: None };
         self.give(index, Command::Tell(tell), None);
     }
 
@@ -45,7 +46,8 @@ impl Replica {
             Decision::Closed => (Kind::Closed, entry.id.session),
             _ => return,
         };
-        self.event(kind, (index, entry), session, &[]);
+        let from = (self.membership.cluster_id(), session, entry.client);
+        self.command(event_command::encode(kind, (index, entry.stamp_us), from, &[]));
     }
 
     /// Dispatches a tick or a configuration. An ordinary service gets them too, and stops at a configuration.
@@ -71,19 +73,8 @@ impl Replica {
         what: ServiceEntry,
         body: &[u8],
     ) -> Option<LogIndex> {
-        let index = self.take_unreplicated_index()?;
+        let index = self.take_unreplicated_index(now)?;
         self.dispatch_for_service((index, micros(now)), what, body);
         Some(index)
-    }
-
-    fn event(
-        &mut self,
-        kind: Kind,
-        (index, entry): (LogIndex, &Request),
-        session: u64,
-        data: &[u8],
-    ) {
-        let from = (self.membership.cluster_id(), session, entry.client);
-        self.command(event_command::encode(kind, (index, entry.stamp_us), from, data));
     }
 }

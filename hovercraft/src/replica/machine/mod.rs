@@ -124,11 +124,13 @@ impl Replica {
     ///
     /// # Panics
     ///
-    /// If [`Settings::commands_max`](super::Settings::commands_max) is below 4 in a replicated mode.
+    /// If [`Settings::commands_max`](super::Settings::commands_max) is below 4. In mode `unreplicated` that
+    /// applies only to a machine that tracks clients.
     pub fn set_machine(&mut self, now: Instant, machine: &dyn MachineInfo, settings: &str) {
         let support = machine.support();
         let (is_alone, highest) = (self.is_alone(), *support.versions.end());
-        assert!(is_alone || self.settings.commands_max >= 4, "an entry can need four commands");
+        let needs_one = is_alone && !support.tracks_clients;
+        assert!(needs_one || self.settings.commands_max >= 4, "an entry can need four commands");
         self.machine.tracks_clients = support.tracks_clients;
         self.machine.advertised = u64::from(highest) << VERSION_SHIFT;
         let accepts = |version: &u16| machine.check_settings(*version, settings).is_ok();
