@@ -58,6 +58,7 @@ enum AnyCommand {
     Released(Box<Command>),
     Soak(soak::Options),
     Figures(papers::Options),
+    BenchWatch(bench::watch::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -83,6 +84,7 @@ fn dispatch(
     let command = match command {
         AnyCommand::Released(command) => *command,
         AnyCommand::Soak(options) => return soak(&name, &options),
+        AnyCommand::BenchWatch(options) => return bench_watch(&name, &options),
         AnyCommand::Figures(options) => return papers::run(&options),
     };
     match command {
@@ -467,4 +469,12 @@ fn bench_redis(name: &str, options: &bench::redis::Arguments) -> anyhow::Result<
     };
     print!("{}", bench::redis::run(options, &plan(name, &cluster, false, true)?)?);
     Ok(())
+}
+
+fn bench_watch(name: &str, options: &bench::watch::Arguments) -> anyhow::Result<ExitCode> {
+    ffi::catch_signals()?;
+    let cluster =
+        cli::Cluster { service: "kv".to_owned(), loopback: true, ..options.cluster.clone() };
+    print!("{}", bench::watch::run(options, &plan(name, &cluster, false, true)?)?);
+    Ok(ExitCode::SUCCESS)
 }

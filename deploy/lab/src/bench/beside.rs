@@ -3,7 +3,7 @@
 //! Each has three members on loopback. Its data is on a tmpfs if the machine has one, or synced to disk.
 
 mod client;
-mod etcd;
+pub(super) mod etcd;
 mod failover;
 mod redis;
 
@@ -85,7 +85,7 @@ pub(super) struct Members {
     pub(super) leader: SocketAddrV4,
     pub(super) directory: PathBuf,
     /// The client addresses of etcd's members, in the order of `children`.
-    endpoints: Vec<SocketAddrV4>,
+    pub(super) endpoints: Vec<SocketAddrV4>,
     synced: bool,
     children: Vec<Child>,
 }

@@ -88,7 +88,12 @@ fn watch_all(
 ) -> anyhow::Result<()> {
     let set = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     for (place, watcher) in (0..).zip(&watchers) {
-        epoll::add(&set, watcher.descriptor(), epoll::EventData::new_u64(place), epoll::EventFlags::IN)?;
+        epoll::add(
+            &set,
+            watcher.descriptor(),
+            epoll::EventData::new_u64(place),
+            epoll::EventFlags::IN,
+        )?;
     }
     let (mut ready, mut events) = (Vec::with_capacity(256), 0);
     let timeout = Timespec::try_from(Duration::from_millis(50))?;
@@ -145,7 +150,8 @@ fn other_writes(mut put: Put, length: Duration) -> anyhow::Result<FloorReport> {
 /// Counts only acquisitions after another client's release. The latency is the wait for the lock.
 fn hand_overs(store: &dyn Store, length: Duration) -> anyhow::Result<FloorReport> {
     let lockers = (0..CONTENDERS).map(|_| store.locker()).collect::<Result<Vec<_>, _>>()?;
-    let (holder, is_held, overlaps) = &(AtomicUsize::new(0), AtomicBool::new(false), AtomicUsize::new(0));
+    let (holder, is_held, overlaps) =
+        &(AtomicUsize::new(0), AtomicBool::new(false), AtomicUsize::new(0));
     let begin = Instant::now();
     let contend = |me: usize, mut locker: Locker| {
         let times = core::cell::RefCell::new(Vec::new());
@@ -221,7 +227,10 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
         }
     }
     lab.down()?;
-    let mut text = format!("{:36} {:10} {:>8} {:>8} {:>8}\n", "workload", "system", "per s", "p50 us", "p99 us");
+    let mut text = format!(
+        "{:36} {:10} {:>8} {:>8} {:>8}\n",
+        "workload", "system", "per s", "p50 us", "p99 us"
+    );
     for (row, (name, _)) in rounds[0][0].iter().enumerate() {
         for (system, rounds) in ["hovercraft", "etcd"].iter().zip(&rounds) {
             let mut reports: Vec<_> = rounds.iter().map(|round| round[row].1).collect();

@@ -41,18 +41,18 @@ pub(super) fn start(members: &mut Members, program: &Path) -> anyhow::Result<Soc
     })
 }
 
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RESET: u8 = 3;
-const SETTINGS: u8 = 4;
-const PING: u8 = 6;
-const AWAY: u8 = 7;
+pub(in crate::bench) const DATA: u8 = 0;
+pub(in crate::bench) const HEADERS: u8 = 1;
+pub(in crate::bench) const RESET: u8 = 3;
+pub(in crate::bench) const SETTINGS: u8 = 4;
+pub(in crate::bench) const PING: u8 = 6;
+pub(in crate::bench) const AWAY: u8 = 7;
 const WINDOW: u8 = 8;
 /// On settings and pings; on data and headers the same bit ends the stream.
-const ACK: u8 = 1;
-const END_STREAM: u8 = 1;
-const END_HEADERS: u8 = 4;
-const FRAME_HEAD: usize = 9;
+pub(in crate::bench) const ACK: u8 = 1;
+pub(in crate::bench) const END_STREAM: u8 = 1;
+pub(in crate::bench) const END_HEADERS: u8 = 4;
+pub(in crate::bench) const FRAME_HEAD: usize = 9;
 
 /// The initial send window, and the window granted to the server. That one is never replenished, and lasts for 30
 /// million puts.
@@ -74,21 +74,34 @@ pub(super) struct Streams {
 
 impl Default for Streams {
     fn default() -> Self {
-        // Indexes in the static table (RFC 7541, appendix A) for method POST and scheme http, then indexed names with
-        // literal values.
-        let mut headers = vec![0x83, 0x86];
-        let mut add = |name: &[u8], value: &str| {
-            headers.extend_from_slice(name);
-            headers.push(u8::try_from(value.len()).unwrap_or(0));
-            headers.extend_from_slice(value.as_bytes());
-        };
-        add(&[0x04], "/etcdserverpb.KV/Put");
-        add(&[0x01], "etcd");
-        add(&[0x0f, 0x10], "application/grpc");
-        add(b"\x00\x02te", "trailers");
+        let headers = headers("/etcdserverpb.KV/Put");
         let (open, held) = (HashMap::new(), VecDeque::new());
         Self { next: 1, window: FIRST_WINDOW, open, held, headers }
     }
+}
+
+/// The HPACK headers of a gRPC call.
+pub(in crate::bench) fn headers(path: &str) -> Vec<u8> {
+    // Indexes in the static table (RFC 7541, appendix A) for method POST and scheme http, then indexed names with
+    // literal values.
+    let mut headers = vec![0x83, 0x86];
+    let mut add = |name: &[u8], value: &str| {
+        headers.extend_from_slice(name);
+        headers.push(u8::try_from(value.len()).unwrap_or(0));
+        headers.extend_from_slice(value.as_bytes());
+    };
+    add(&[0x04], path);
+    add(&[0x01], "etcd");
+    add(&[0x0f, 0x10], "application/grpc");
+    add(b"\x00\x02te", "trailers");
+    headers
+}
+
+/// Writes the connection preface with these settings.
+pub(in crate::bench) fn greet(out: &mut Vec<u8>, settings: &[u8]) {
+    out.extend_from_slice(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
+    frame(out, SETTINGS, 0, 0, settings);
+    frame(out, WINDOW, 0, 0, &OUR_WINDOW.to_be_bytes());
 }
 
 impl Streams {
@@ -108,9 +121,7 @@ impl Streams {
 
 impl Speak for Streams {
     fn greet(&mut self, out: &mut Vec<u8>) {
-        out.extend_from_slice(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
-        frame(out, SETTINGS, 0, 0, &[]);
-        frame(out, WINDOW, 0, 0, &OUR_WINDOW.to_be_bytes());
+        greet(out, &[]);
     }
 
     fn write(&mut self, now: Duration, key: &[u8], value: &[u8], out: &mut Vec<u8>) {
@@ -165,27 +176,34 @@ impl Speak for Streams {
 }
 
 /// The size of a gRPC message's prefix: the compression flag and the length.
-const MESSAGE_HEAD: usize = 5;
+pub(in crate::bench) const MESSAGE_HEAD: usize = 5;
 
 /// A `PutRequest`: fields 1 and 2 are key and value.
-fn message(key: &[u8], value: &[u8]) -> Vec<u8> {
+pub(in crate::bench) fn message(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut fields = Vec::new();
     for (tag, bytes) in [(0x0a, key), (0x12, value)] {
         fields.push(tag);
-        // A varint.
-        let mut length = bytes.len();
-        while length > 0x7f {
-            fields.push(u8::try_from(length & 0x7f).unwrap_or(0) | 0x80);
-            length >>= 7;
-        }
-        fields.push(u8::try_from(length).unwrap_or(0));
+        put_varint(&mut fields, bytes.len() as u64);
         fields.extend_from_slice(bytes);
     }
-    let length = u32::try_from(fields.len()).unwrap_or(u32::MAX);
-    [&[0], length.to_be_bytes().as_slice(), &fields].concat()
+    wrap(&fields)
 }
 
-fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+pub(in crate::bench) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value > 0x7f {
+        out.push(value.to_le_bytes()[0] | 0x80);
+        value >>= 7;
+    }
+    out.push(value.to_le_bytes()[0]);
+}
+
+/// Puts the prefix of a gRPC message before its fields.
+pub(in crate::bench) fn wrap(fields: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(fields.len()).unwrap_or(u32::MAX);
+    [&[0], length.to_be_bytes().as_slice(), fields].concat()
+}
+
+pub(in crate::bench) fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     out.extend_from_slice(&length.to_be_bytes()[1..]);
     out.extend_from_slice(&[kind, flags]);
@@ -194,7 +212,7 @@ fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
 }
 
 /// The first complete frame: kind, flags, stream and payload.
-fn first_frame(bytes: &[u8]) -> Option<(u8, u8, u32, &[u8])> {
+pub(in crate::bench) fn first_frame(bytes: &[u8]) -> Option<(u8, u8, u32, &[u8])> {
     let &[a, b, c, kind, flags, s, t, u, v] = bytes.first_chunk::<FRAME_HEAD>()?;
     let length = usize::try_from(u32::from_be_bytes([0, a, b, c])).ok()?;
     let payload = bytes.get(FRAME_HEAD..FRAME_HEAD + length)?;

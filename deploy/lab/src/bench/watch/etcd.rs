@@ -78,7 +78,9 @@ impl Grpc {
                 AWAY => bail!("etcd has closed the connection"),
                 _ if stream != self.stream => {}
                 DATA => self.data.extend_from_slice(payload),
-                _ => self.has_ended |= kind == RESET || (kind == HEADERS && flags & END_STREAM != 0),
+                _ => {
+                    self.has_ended |= kind == RESET || (kind == HEADERS && flags & END_STREAM != 0)
+                }
             }
         }
         self.frames.drain(..taken);
@@ -107,7 +109,9 @@ fn fields(mut message: &[u8], wanted: u64) -> impl Iterator<Item = (u64, &[u8])>
         let len = if tag & 7 == 2 { usize::try_from(value).ok()? } else { 0 };
         Some((tag >> 3, value, message.split_off(..len)?))
     };
-    core::iter::from_fn(next).filter(move |it| it.0 == wanted).map(|(_, value, bytes)| (value, bytes))
+    core::iter::from_fn(next)
+        .filter(move |it| it.0 == wanted)
+        .map(|(_, value, bytes)| (value, bytes))
 }
 
 /// Field 1 with these bytes.
