@@ -3,6 +3,7 @@
 //! Arguments before `--` belong to the back end, like EAL arguments in other DPDK programs. Arguments after it belong
 //! to the node. Without `--`, all arguments belong to the node, and it uses kernel UDP.
 
+use core::net::SocketAddr;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -27,6 +28,17 @@ pub(crate) struct NodeArgs {
     /// the same file. Ignored when joining an existing cluster
     #[arg(long, value_name = "FILE")]
     pub(crate) restore: Option<PathBuf>,
+    /// Run an observer instead of a member, with this admin address. An observer follows the log over TCP, and does not
+    /// vote
+    #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["id", "restore"])]
+    pub(crate) observe: Option<SocketAddr>,
+    /// Observer only: the admin addresses of the members or observers to follow. Defaults to all members
+    #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', requires = "observe")]
+    pub(crate) from: Vec<SocketAddr>,
+    /// Observer only: store the state in this directory. With `durability: disk`, defaults to `data_dir` with
+    /// `observer` as the ID
+    #[arg(long, value_name = "DIR", requires = "observe")]
+    pub(crate) data_dir: Option<PathBuf>,
     /// Print the effective configuration or its errors, then exit
     #[arg(long)]
     pub(crate) check_config: bool,
@@ -78,6 +90,9 @@ pub(crate) enum CliError {
     /// An option that needs DPDK was used with another back end.
     #[error("{0} requires --dpdk. With kernel UDP, {1}")]
     DpdkOnly(&'static str, &'static str),
+    /// An observer has no data plane.
+    #[error("--observe uses only kernel TCP. Remove the back end's arguments before `--`")]
+    ObserverBackEnd,
     /// An unknown argument before `--`.
     #[error("{0}: unknown back end. Use --udp, --xdp or --dpdk")]
     NoSuchBackEnd(String),
@@ -129,6 +144,9 @@ pub(crate) fn parse(
     let args: NodeArgs = read(program, USAGE, BEHIND, own)?;
     if !matches!(back_end, BackEnd::Dpdk(_)) && args.pcap.is_some() {
         return Err(CliError::DpdkOnly("--pcap", "use `tcpdump -i any udp`"));
+    }
+    if back_end != BackEnd::Udp && args.observe.is_some() {
+        return Err(CliError::ObserverBackEnd);
     }
     Ok((back_end, args))
 }

@@ -31,6 +31,7 @@ use crate::link::{Mailbox, Shared, Turn};
 use crate::machine::SharedStatus;
 use crate::questions::{AUDIT_PAGE, AuditPage, HalfTotals, MembersView, NetworkQuestion, View};
 use crate::recovery::running::Tail;
+use crate::shipping::tap::Tap;
 use crate::snapshot_io::SnapshotPort;
 
 /// The number of node ID slots.
@@ -57,6 +58,7 @@ pub(crate) struct Network<Q> {
     taken: u64,
     snapshot_io: SnapshotPort,
     disk: Option<DiskPort>,
+    tap: Tap,
     deputy: Option<Box<Deputy>>,
     publisher: Publisher,
     access: Publishing,
@@ -113,6 +115,7 @@ impl<Q: Queue> Network<Q> {
             taken,
             snapshot_io,
             disk: None,
+            tap: Tap::default(),
             deputy: None,
             publisher,
             access,
@@ -180,6 +183,7 @@ impl<Q: Queue> Network<Q> {
         let (replica, queue) = (&mut self.replica, &self.queue);
         work += self.mailbox.take(|question| match question {
             NetworkQuestion::Stop => stop = true,
+            NetworkQuestion::Tap(tap, to) => _ = to.try_send(self.tap.replace(replica, *tap)),
             question => {
                 self.publisher.at_once(numbers(replica));
                 answer(replica, queue, now, question);
@@ -207,6 +211,7 @@ impl<Q: Queue> Network<Q> {
             disk.take_writes(&mut self.replica);
             stop |= disk.has_failed();
         }
+        self.tap.carry(&mut self.replica);
         let (queue, replica, busy) = (&self.queue, &self.replica, work > 0);
         self.publisher.leader_heard(replica.leader_heard_at());
         self.publisher.turn(now, busy, |tell| queue_totals(queue, tell), || numbers(replica));
@@ -372,7 +377,7 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
             replica.set_diverged(members);
             let _ = to.try_send(());
         }
-        NetworkQuestion::Stop => {}
+        NetworkQuestion::Stop | NetworkQuestion::Tap(..) => {}
     }
 }
 

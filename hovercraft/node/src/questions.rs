@@ -22,6 +22,7 @@ use crate::board::queue_totals;
 use crate::machine::ServiceView;
 use crate::recovery::running::Tail;
 use crate::report::Namesake;
+use crate::shipping::tap::Tap;
 
 /// Number of audit entries copied per turn.
 pub(crate) const AUDIT_PAGE: usize = 4_096;
@@ -59,6 +60,8 @@ pub(crate) enum NetworkQuestion {
     Snapshot(Sender<Result<(), NoSnapshot>>),
     /// The entries that are not applied, for a recovery.
     Tail(Sender<Tail>),
+    /// Replace the tap for observers. Replies with the old one and the applied index.
+    Tap(Box<Tap>, Sender<(Tap, u64)>),
     /// Change the limits. Replies whether they are active.
     Limits(Box<Limits>, Sender<Result<bool, ReconfigureError>>),
     /// A member has a new admin address.

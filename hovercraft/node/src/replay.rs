@@ -66,10 +66,16 @@ impl<S: Service + Send + 'static> Replay<'_, S> {
     }
 
     fn execute(&mut self) {
+        self.execute_with(|_| {});
+    }
+
+    /// Executes the replica's commands, and calls `after` after each one.
+    pub(crate) fn execute_with(&mut self, mut after: impl FnMut(&Application<S>)) {
         while let Some(output) = self.replica.poll_output() {
             if let Output::Command(command) = output {
                 self.application.handle(self.now, 0, command, &mut |_, _, _| {});
                 drop(self.application.take_replaced());
+                after(self.application);
                 if let Some(status) = self.application.machine_status() {
                     self.replica.set_machine_status(status);
                 }

@@ -1,5 +1,6 @@
 //! The registry of services, and the `main` function of a node program.
 
+use core::net::SocketAddr;
 use std::error::Error;
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -22,7 +23,7 @@ use crate::recovery::directories::{self, Recovery};
 use crate::start_error::StartError;
 use crate::stepped::{AnyQueue, Attendant, StepError, Stepped};
 use crate::threads::Started;
-use crate::{allocator, features, logs, machine, notify, starting, stepped, words};
+use crate::{allocator, features, logs, machine, notify, observer, starting, stepped, words};
 
 /// The exit code when a node cannot start or continue.
 const FAILED: u8 = 1;
@@ -37,6 +38,9 @@ type Stepper = Box<dyn Fn(Plan, [AnyQueue; 2]) -> Result<(Stepped, Attendant), S
 
 /// Executes the log of a stopped node.
 type Recoverer = Box<dyn Fn(&Recovery, &Plan) -> Result<Taken, String>>;
+
+/// Runs an observer with one kind of service.
+type Observing = Box<dyn Fn(Plan, observer::Options) -> Result<(), String>>;
 
 /// Checks a group's settings with a new instance of its service.
 type Checker = Box<dyn Fn(&Group) -> Result<(), String>>;
@@ -53,6 +57,7 @@ struct Known {
     starter: Starter,
     stepper: Stepper,
     recoverer: Recoverer,
+    observing: Observing,
     checker: Checker,
 }
 
@@ -71,7 +76,7 @@ impl Services {
         make: impl Fn(&Group) -> S + Send + Sync + 'static,
     ) -> Self {
         let make = Arc::new(make);
-        let [again, offline, checked] = [(); 3].map(|()| Arc::clone(&make));
+        let [again, offline, checked, observed] = [(); 4].map(|()| Arc::clone(&make));
         let recoverer: Recoverer =
             Box::new(move |recovery, plan| recovery.execute(plan, &|| offline(&plan.group)));
         let starter = move |plan: Plan| {
@@ -82,11 +87,16 @@ impl Services {
             let (make, group) = (Arc::clone(&again), plan.group.clone());
             stepped::start(plan, Arc::new(move || make(&group)), queues)
         };
+        let observing = move |plan: Plan, options| {
+            let (make, group) = (Arc::clone(&observed), plan.group.clone());
+            observer::run(plan, options, Arc::new(move || make(&group)))
+        };
         self.known.push(Known {
             name,
             starter: Box::new(starter),
             stepper: Box::new(stepper),
             recoverer,
+            observing: Box::new(observing),
             checker: Box::new(move |group| machine::check(&checked(group), group)),
         });
         self
@@ -180,10 +190,24 @@ pub fn follow(
     }
     let outcome = if args.check_config {
         check_config(services, &args)
+    } else if let Some(address) = args.observe {
+        observe(services, &args, address)
     } else {
         plan(services, &args, back_end).map(|(starter, plan)| serve(starter, plan))
     };
     outcome.unwrap_or_else(|error| refuse(&*error))
+}
+
+/// `--observe`: runs an observer until it ends.
+fn observe(
+    services: &Services,
+    args: &NodeArgs,
+    address: SocketAddr,
+) -> Result<ExitCode, Box<dyn Error>> {
+    let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
+    let (plan, options) = observer::plan(cluster, args, address)?;
+    let ended = (services.find(&plan.cluster, &plan.group)?.observing)(plan, options);
+    Ok(ended.map_or_else(|why| fail(&*Box::<dyn Error>::from(why)), |()| ExitCode::SUCCESS))
 }
 
 /// `recover`: writes a backup, and reports what it may lack.

@@ -20,6 +20,7 @@ mod machines;
 mod measuring;
 mod members;
 mod middlebox;
+mod observers;
 mod ordered;
 mod page;
 mod panics;

@@ -5,11 +5,13 @@ use std::time::Instant;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hovercraft::access::Right;
-use hovercraft::wire::MacKey;
+use hovercraft::wire::{ClusterKeys, MacKey};
 
+use super::challenges::Challenges;
 use super::command_mac;
 use super::http::{Answer, Request, Status};
 use super::routes::Routes;
+use crate::access::Access;
 use crate::hex;
 
 /// Routes without authentication. Probes and scrapers have no key, and a client with a key first needs a challenge.
@@ -25,10 +27,29 @@ pub(crate) fn password(key: &MacKey) -> String {
     hex::digits(&key.mac(PASSWORD_TEXT))
 }
 
+/// What a member or an observer checks a request against.
+pub(super) struct Guard<'a> {
+    pub(super) challenges: &'a Challenges,
+    pub(super) cluster: Option<ClusterKeys>,
+    pub(super) access: Access,
+}
+
 impl Routes {
+    pub(super) fn guard(&self) -> Guard<'_> {
+        let (cluster, access) = (self.handle.keys_in_force(), self.handle.boards().access.get());
+        Guard { challenges: &self.challenges, cluster, access }
+    }
+
+    /// Authorizes a command.
+    pub(super) fn authorize(&self, request: &Request<'_>) -> Result<(), Answer> {
+        self.guard().authorize(request)
+    }
+}
+
+impl Guard<'_> {
     /// Authorizes a query.
     pub(super) fn authorize_query(&self, request: &Request<'_>) -> Result<(), Answer> {
-        if OPEN.contains(&request.path) || !self.handle.boards().access.get().asks_for_keys {
+        if OPEN.contains(&request.path) || !self.access.asks_for_keys {
             return Ok(());
         }
         if request.header("hovercraft-mac").is_some() || OF_STATE.contains(&request.path) {
@@ -46,10 +67,19 @@ impl Routes {
 
     /// Authorizes a command.
     pub(super) fn authorize(&self, request: &Request<'_>) -> Result<(), Answer> {
-        if self.handle.keys_in_force().is_none() {
+        if self.cluster.is_none() {
             return Ok(());
         }
         self.key_of(request, Right::Operate).map(drop)
+    }
+
+    /// Authorizes a request that no client key may make. Returns the cluster key of its MAC, or the zero key if the
+    /// cluster has none.
+    pub(super) fn cluster_key_of(self, request: &Request<'_>) -> Result<MacKey, Answer> {
+        if self.cluster.is_none() {
+            return Ok(ClusterKeys::NONE.first_mac());
+        }
+        Self { access: Access::default(), ..self }.key_of(request, Right::Operate)
     }
 
     /// Verifies the request's MAC, and returns the key that made it.
@@ -70,7 +100,7 @@ impl Routes {
             core::hint::black_box(differs) == 0
         };
         let Some((key, may)) = self.keys().into_iter().find(is_good) else {
-            let clients = self.handle.boards().access.get().asks_for_keys;
+            let clients = self.access.asks_for_keys;
             let or = if clients { ", or a client key that this node does not know" } else { "" };
             return refused(&format!("the MAC is wrong: it was made with another cluster key{or}"));
         };
@@ -87,10 +117,10 @@ impl Routes {
 
     /// Both cluster keys are accepted, because tools may have the next key before the node sends with it.
     fn keys(&self) -> Vec<(MacKey, Right)> {
-        let cluster = self.handle.keys_in_force().into_iter();
+        let cluster = self.cluster.iter();
         let cluster =
             cluster.flat_map(|keys| [Some(keys.first_mac()), keys.second_mac()]).flatten();
-        let list = self.handle.boards().access.get().list;
+        let list = &self.access.list;
         let clients = list.keys().iter().map(|one| (MacKey::from(&one.key), one.may));
         cluster.map(|key| (key, Right::Operate)).chain(clients).collect()
     }

@@ -46,7 +46,7 @@ impl Routes {
         if self.handle.keys_in_force().is_none() {
             return Err(Answer::text(Status::Conflict, &AccessError::NoClusterKey.to_string()));
         }
-        let key = self.key_of(request, Right::Operate)?;
+        let key = self.guard().key_of(request, Right::Operate)?;
         let list = request
             .field("list")
             .and_then(hex::bytes)

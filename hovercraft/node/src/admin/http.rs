@@ -185,6 +185,9 @@ fn exchange(stream: &mut TcpStream, head: &[u8], routes: &impl Respond) -> io::R
     let refused = match str::from_utf8(head).map(Request::parse) {
         Ok(Ok(request)) => {
             stream.set_write_timeout(Some(write_timeout_of(request.path)))?;
+            if request.path == "/log" {
+                crate::shipping::tune(stream)?;
+            }
             let mut out = BufWriter::with_capacity(64 << 10, &mut *stream);
             routes.answer(&request, &mut out)?;
             return out.flush();

@@ -38,6 +38,7 @@
 //! - `POST /compared?cluster=ID&result=HEX` records the result of a state comparison.
 //! - `POST /snapshot[?after-panic&whole-log]` streams the state (`hovercraft::snapshot`). `after-panic` also allows the
 //!   state that a service panic left behind. `whole-log` includes entries that are not known to be committed.
+//! - `POST /log?…` streams the applied entries to an observer (`log.rs`). It needs the cluster key itself.
 //! - `POST /clients/apply?list=HEX` replaces the access list. The list is sealed with the key of the MAC
 //!   (`hovercraft::access`).
 //! - `POST /members/W?id=N` changes the membership. W is `add`, `promote`, `replace` or `remove`, and `add` and
@@ -65,10 +66,12 @@ mod hashes;
 mod histograms;
 pub(crate) mod http;
 mod joining;
+mod log;
 mod members;
 mod metric_names;
 pub(crate) mod metrics;
 mod noticed;
+pub(crate) mod observer;
 mod overview;
 mod reconfigure;
 pub(crate) mod routes;

@@ -16,11 +16,12 @@ use super::hashes::Hashing;
 use super::http::{Answer, Content, Request, Respond, Status, write, write_head};
 use super::noticed::Notices;
 use super::overview::{self, Overview};
-use super::{members, metrics};
+use super::{log, members, metrics};
 use crate::gateway::{Gateway, MemberHost};
 use crate::handle::{AskError, Handle};
 use crate::health::{Check, report};
 use crate::keys::ReloadError;
+use crate::shipping::{MemberSource, Shipping};
 use crate::traces::{REQUESTS_MAX, Wanted};
 use crate::{hex, traces};
 
@@ -48,7 +49,7 @@ const QUERIES: [&str; 19] = [
 ];
 
 /// Paths of commands, apart from those below `/members/`.
-const COMMANDS: [&str; 8] = [
+const COMMANDS: [&str; 9] = [
     "/transfer",
     "/reload",
     "/snapshot",
@@ -57,6 +58,7 @@ const COMMANDS: [&str; 8] = [
     "/limits/apply",
     "/service/apply",
     "/compared",
+    "/log",
 ];
 
 /// The request handler of a running node.
@@ -68,6 +70,7 @@ pub(super) struct Routes {
     pub(super) notices: Notices,
     pub(super) overview: Overview,
     gateway: Gateway,
+    shipping: Arc<Shipping>,
 }
 
 impl Respond for Routes {
@@ -83,7 +86,7 @@ impl Respond for Routes {
         let method = if commands { "POST" } else { "GET" };
         if known
             && !commands
-            && let Err(refused) = self.authorize_query(request)
+            && let Err(refused) = self.guard().authorize_query(request)
         {
             return write(out, &refused);
         }
@@ -102,6 +105,10 @@ impl Respond for Routes {
                 Err(refused) => refused,
             },
             "/snapshot" => return self.snapshot(request, out),
+            "/log" => {
+                let group = self.handle.plan().group.name.as_str();
+                return log::answer((self.guard(), &self.shipping, group), request, out);
+            }
             "/status" => self.handle.status().map_or_else(unavailable, |status| json(&status)),
             "/state" => self.state(request).unwrap_or_else(|refused| refused),
             "/config" => self.config(),
@@ -138,7 +145,9 @@ impl Routes {
         let notices = Notices::start(handle.clone())?;
         let gateway =
             Gateway::new(MemberHost::new(handle.clone()), Arc::clone(&handle.boards().gateway));
-        Ok(Self { gateway, handle, challenges, hashing, notices, overview: Overview::default() })
+        let shipping = Shipping::new(MemberSource::new(handle.clone()));
+        let overview = Overview::default();
+        Ok(Self { handle, challenges, hashing, notices, overview, gateway, shipping })
     }
 
     /// The requested events from the trace buffers.

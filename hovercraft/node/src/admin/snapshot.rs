@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use hovercraft::snapshot::BLOCK_LEN;
+use hovercraft::snapshot::{BLOCK_LEN, Taken};
 use r2p2::service::Snapshot as _;
 
 use super::http::{Answer, Content, Request, Status, write, write_head};
@@ -33,20 +33,24 @@ impl Routes {
         if let Err(refused) = self.authorize(request) {
             return write(out, &refused);
         }
-        let mut saved = match self.take(request) {
-            Ok(saved) => saved,
-            Err(why) => return write(out, &Answer::text(Status::ServiceUnavailable, &why)),
-        };
-        tracing::info!("a snapshot is being saved for the operator");
-        // Lowering the priority is safe, because the thread ends with this request.
-        ffi::step_back();
-        write_head(out, Status::Ok, Content::Bytes, &[])?;
-        let mut block = vec![0; BLOCK_LEN];
-        loop {
-            match saved.taken.read(&mut block) {
-                0 => return Ok(()),
-                len => out.write_all(&block[..len])?,
-            }
+        match self.take(request) {
+            Ok(mut saved) => stream(&mut saved.taken, out),
+            Err(why) => write(out, &Answer::text(Status::ServiceUnavailable, &why)),
+        }
+    }
+}
+
+/// Writes the response with this snapshot.
+pub(super) fn stream(taken: &mut Taken, out: &mut impl Write) -> io::Result<()> {
+    tracing::info!("a snapshot is being saved for the operator");
+    // Lowering the priority is safe, because the thread ends with this request.
+    ffi::step_back();
+    write_head(out, Status::Ok, Content::Bytes, &[])?;
+    let mut block = vec![0; BLOCK_LEN];
+    loop {
+        match taken.read(&mut block) {
+            0 => return Ok(()),
+            len => out.write_all(&block[..len])?,
         }
     }
 }

@@ -92,7 +92,8 @@ fn authorized<T>(
     }
 }
 
-fn under<T>(
+/// Fetches a challenge, and passes the headers that authenticate `path` under this key to `tell`.
+pub(crate) fn under<T>(
     address: SocketAddr,
     timeout: Duration,
     key: &MacKey,

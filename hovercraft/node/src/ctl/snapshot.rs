@@ -36,6 +36,9 @@ pub(super) enum SnapshotCommand {
         /// Save from this member
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
         node: Option<u8>,
+        /// Save from the observer with this admin address. No member has to be alive
+        #[arg(long, value_name = "ADDRESS", conflicts_with = "node")]
+        observer: Option<SocketAddr>,
         /// If no other node can provide a backup, use one whose service has panicked. The request that panicked may be
         /// partly applied in it
         #[arg(long)]
@@ -72,12 +75,12 @@ struct Done {
 /// Returns the exit code.
 pub(super) fn run(cli: &Context<'_>, command: &SnapshotCommand) -> u8 {
     match command {
-        SnapshotCommand::Save { file, node, after_panic, patience, json } => {
+        SnapshotCommand::Save { file, node, observer, after_panic, patience, json } => {
             let is_stdout = file == Path::new("-");
             // Standard output carries only the backup.
             stdio::fail_in_json(*json && !is_stdout);
-            let saved =
-                save(cli, file, *node, *after_panic, Instant::now() + patience.or(DEFAULT_TIMEOUT));
+            let end = Instant::now() + patience.or(DEFAULT_TIMEOUT);
+            let saved = save(cli, file, (*node, *observer), *after_panic, end);
             tell(saved, *json, |text| if is_stdout { eprint!("{text}") } else { _ = say(text) })
         }
         SnapshotCommand::Show { file, json } => show(file, *json),
@@ -129,7 +132,7 @@ fn tell(done: Result<Done, Failure>, json: bool, say: impl Fn(&str)) -> u8 {
 fn save(
     cli: &Context<'_>,
     file: &Path,
-    node: Option<u8>,
+    (node, observer): (Option<u8>, Option<SocketAddr>),
     after_panic: bool,
     end: Instant,
 ) -> Result<Done, Failure> {
@@ -144,6 +147,10 @@ fn save(
         kept.map_err(|why| (REFUSED, why))
     };
     let mut place = hold()?;
+    if let Some(observer) = observer {
+        let done = fetch_observed(cli, observer, after_panic, &mut place, end)?;
+        return Ok(Done { kept: deliver(place, &done.summary.head)?, ..done });
+    }
     let sources = Sources::find(cli, node)?;
     let (source, mut done) = fetch_applied(cli, &sources, after_panic, &mut place, end)?;
     if !sources.has_unapplied(source, &done.summary.head) {
@@ -175,6 +182,27 @@ fn save(
         }
     }
     Ok(done)
+}
+
+/// Fetches the state of an observer.
+fn fetch_observed(
+    cli: &Context<'_>,
+    observer: SocketAddr,
+    after_panic: bool,
+    place: &mut Destination,
+    end: Instant,
+) -> Result<Done, Failure> {
+    let path = if after_panic { "/snapshot?after-panic" } else { "/snapshot" };
+    let summary = fetch(cli, observer, path, place, end).map_err(|trouble| match trouble {
+        Trouble::Here(why) => (REFUSED, format!("nothing was saved: {why}")),
+        Trouble::There(why) => (REFUSED, format!("nothing was saved: observer {observer}: {why}")),
+    })?;
+    let caveat = format!(
+        "saved from the observer {observer}, up to index {}. Writes that the cluster committed after that index are \
+         not in this backup",
+        summary.head.point.index.to_wire()
+    );
+    Ok(Done { node: None, summary, kept: None, caveat: Some(caveat) })
 }
 
 /// Fetches the applied state from the first source that provides it.
