@@ -111,7 +111,7 @@ impl Connection {
     /// [`Error::Connect`].
     pub fn connect(cluster: &Cluster, options: &Options) -> Result<Self, Error> {
         let client = Client::connect(cluster, options)?;
-        let (cluster, options) = (cluster.clone(), options.clone());
+        let (cluster, options) = (cluster.clone(), *options);
         Ok(Self { client, cluster, options, request: Vec::new(), answer: None })
     }
 

@@ -65,7 +65,7 @@ impl Lease {
         let (ttl, renewed) = (Duration::from_millis(ttl_ms), Mutex::new(Some(sent)));
         let (validity, (stop, stopped)) =
             (Arc::new(Validity { id, ttl, renewed }), mpsc::channel());
-        let (cluster, options) = (connection.cluster.clone(), connection.options.clone());
+        let (cluster, options) = (connection.cluster.clone(), connection.options);
         let shared = Arc::clone(&validity);
         let thread = thread::Builder::new()
             .name("keep-alive".to_owned())
