@@ -1,4 +1,4 @@
-//! Three node processes in mode `raft`, where a leader change reorders the requests of an ordinary session.
+//! Three node processes and a client that loses packets. The loss would reorder an ordinary session's requests.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
@@ -8,6 +8,8 @@ use std::process::{Child, Command};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use dataplane::backend::{Arrival, BackendCounters, Queue};
+use dataplane::udp::Udp;
 use hovercraft_client::{
     Client, Kind, Listen, Listener, Notification, Options, SessionOptions, Sources, Start,
 };
@@ -75,6 +77,45 @@ impl Drop for Nodes {
     }
 }
 
+/// A socket that drops every 99th packet that it should send.
+struct Lossy {
+    socket: Udp,
+    sent: u32,
+}
+
+impl Queue for Lossy {
+    fn now(&self) -> Duration {
+        self.socket.now()
+    }
+
+    fn receive(&mut self, take: &mut dyn FnMut(Arrival<'_>)) -> usize {
+        self.socket.receive(take)
+    }
+
+    fn send(&mut self, to: SocketAddr, head: &[u8], tail: &[u8]) -> bool {
+        self.sent += 1;
+        self.sent.is_multiple_of(99) || self.socket.send(to, head, tail)
+    }
+
+    fn flush(&mut self) {
+        self.socket.flush();
+    }
+
+    fn wait(&mut self, for_at_most: Duration) {
+        self.socket.wait(for_at_most);
+    }
+
+    fn counters(&self) -> BackendCounters {
+        self.socket.counters()
+    }
+}
+
+fn connect_lossy(cluster: &Cluster, options: &Options) -> Client<Lossy> {
+    let socket = Client::socket(cluster, options).unwrap();
+    let (address, queue) = (socket.own(), Lossy { socket, sent: 0 });
+    Client::on_with(queue, address, cluster, options, SessionOptions::ORDERED).unwrap()
+}
+
 fn next_notice(listener: &mut Listener) -> Notice {
     let began = Instant::now();
     loop {
@@ -94,7 +135,7 @@ fn orders_cancels_and_events_survive_a_killed_leader() {
     let cluster = Cluster::load(&nodes.file).unwrap();
     let options =
         Options { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..Options::default() };
-    let mut client = Client::connect_with(&cluster, &options, SessionOptions::ORDERED).unwrap();
+    let mut client = connect_lossy(&cluster, &options);
     let sell =
         |id| Order { trader: 1, id, side: Side::Sell, quantity: 10, price: 50, ttl_ms: None };
     let bytes = |request| serde_json::to_vec::<Request>(&request).unwrap();
