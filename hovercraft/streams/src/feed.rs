@@ -82,7 +82,7 @@ impl Feed {
             Some(stream) if !stream.options.admits(self.key) => {
                 return end(End::Forbidden, "the stream is only for another client key", out);
             }
-            Some(stream) if generation == 0 => self.resolve(stream, mirror.applied, out),
+            Some(stream) if generation == 0 => self.resolve(stream, out),
             // Otherwise this node has not applied the opening yet.
             None if (1..=mirror.streams.totals.opened).contains(&generation) => {
                 return end(End::Closed, "", out);
@@ -117,14 +117,20 @@ impl Feed {
         Record::Progress(self.position, index.min(mirror.applied)).write(out);
     }
 
-    /// The stream, unless the position belongs to another opening of it.
+    /// The stream, unless the listener may want another opening of it. That is so if its position belongs to another
+    /// one, or if the mirror has not reached its start.
     fn open_stream<'a>(&self, mirror: &'a Mirror) -> Option<&'a Stream> {
         let stream = mirror.streams.open.get(self.listen.stream)?;
-        [0, stream.generation].contains(&self.position.generation).then_some(stream)
+        let is_wanted = match (self.position.generation, self.listen.start) {
+            // Before a closing, the events can be ahead of the mirror's index.
+            (0, Start::AfterIndex(index)) => mirror.applied >= index || stream.last_index() > index,
+            (generation, _) => [0, stream.generation].contains(&generation),
+        };
+        is_wanted.then_some(stream)
     }
 
-    /// Finds the first position, unless the mirror has not reached the start's index.
-    fn resolve(&mut self, stream: &Stream, applied: u64, out: &mut Vec<u8>) {
+    /// Finds the first position.
+    fn resolve(&mut self, stream: &Stream, out: &mut Vec<u8>) {
         let (mut low, mut high) = (stream.retained.first, stream.retained.next);
         let Start::AfterIndex(index) = self.listen.start else {
             return self.position = Position { generation: stream.generation, number: low - 1 };
@@ -137,11 +143,9 @@ impl Feed {
                 high = middle;
             }
         }
-        if applied >= index || low < stream.retained.next {
-            self.position = Position { generation: stream.generation, number: low - 1 };
-            if stream.retained.dropped_index > index {
-                Record::Gap(self.position, None).write(out);
-            }
+        self.position = Position { generation: stream.generation, number: low - 1 };
+        if stream.retained.dropped_index > index {
+            Record::Gap(self.position, None).write(out);
         }
     }
 

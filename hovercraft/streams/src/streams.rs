@@ -115,6 +115,11 @@ impl Stream {
         self.events.get(number).filter(|_| number >= self.retained.first)
     }
 
+    /// The log index of the last event, retained or not, or 0.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.get(self.retained.next - 1).map_or(self.retained.dropped_index, |event| event.index)
+    }
+
     /// Appends an event, and returns its number.
     pub(crate) fn push(
         &mut self,
