@@ -7,6 +7,8 @@
 
 use core::cell::RefCell;
 
+use planted::Bug;
+
 use crate::fields::{Fields, put_numbers};
 use crate::segments::Stored;
 use crate::streams::{StreamOptions, Streams};
@@ -166,6 +168,11 @@ impl Mirror {
             }
             EMIT => {
                 let Stored { index, key, body } = Stored::read(fields)?;
+                if Bug::RetentionOutsideLog.is_planted()
+                    && self.streams.open.get(id)?.last_index() <= self.applied
+                {
+                    self.streams.acknowledge(id, u64::MAX);
+                }
                 self.streams.emit(id, index, key, &[body]).ok()?;
             }
             ACKNOWLEDGE => self.streams.acknowledge(id, fields.u64()?),
