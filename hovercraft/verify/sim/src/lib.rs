@@ -38,6 +38,7 @@ pub mod load;
 pub mod machines;
 pub mod node;
 pub mod ordered;
+mod outputs;
 pub mod plants;
 pub mod random;
 mod replicas;

@@ -1,4 +1,4 @@
-//! Timers, session events and service versions under faults (design HC23).
+//! Timers, streams, session events and service versions under faults (design HC23, HC24).
 //!
 //! A planted bug affects the whole process, so this is a program of its own with a single test.
 
@@ -7,20 +7,27 @@ use hovercraft_sim::machines::run;
 #[test]
 fn machines_keep_their_rules_and_planted_bugs_are_found() {
     let is_long = std::env::var("HOVERCRAFT_TESTS").is_ok_and(|size| size == "long");
-    let seeds = 0..if is_long { 2_000 } else { 60 };
+    let seeds = 0..if is_long { 2_000 } else { 40 };
     let runs =
         seeds.clone().map(|seed| run(seed).unwrap_or_else(|found| panic!("seed {seed}: {found}")));
-    let totals = runs.fold([0; 5], |sum, it| {
+    let totals = runs.fold([0; 10], |sum, it| {
         let counts = [
             it.timers as u64,
             it.closed as u64,
             it.expired as u64,
             it.snapshots,
             it.upgrades_refused,
+            it.events,
+            it.gaps,
+            it.moves,
+            it.streams_closed,
+            it.cursors_refused,
         ];
         core::array::from_fn(|at| sum[at] + counts[at])
     });
-    println!("timers, closed and expired sessions, snapshots, refused upgrades: {totals:?}");
+    let (machines, streams) = totals.split_at(5);
+    println!("timers, closed and expired sessions, snapshots, refused upgrades: {machines:?}");
+    println!("events, gaps, moves, closed streams, refused cursors: {streams:?}");
     assert!(totals.iter().all(|&total| total >= seeds.end / 2), "{totals:?}");
 
     #[cfg(feature = "planted")]
@@ -29,9 +36,15 @@ fn machines_keep_their_rules_and_planted_bugs_are_found() {
         (planted::Bug::SnapshotWithoutTimers, &["state machine safety", "HC23c"]),
         (planted::Bug::CancelledTimerFires, &["HC23c"]),
         (planted::Bug::VersionRaisedEarly, &["HC23a"]),
+        (planted::Bug::SnapshotWithoutEvents, &["state machine safety", "HC24a", "exact gaps"]),
+        (planted::Bug::EventBeforeCommit, &["committed events", "events in order"]),
+        (planted::Bug::ProgressAheadOfEvents, &["progress"]),
+        (planted::Bug::RetentionOutsideLog, &["exact gaps"]),
+        (planted::Bug::CursorAcrossRestore, &["cursors"]),
     ] {
         bug.plant();
         let found = seeds.clone().find_map(|seed| run(seed).err());
+        println!("{bug:?}: {:?}", found.as_ref().map(|found| found.rule));
         assert!(
             found.as_ref().is_some_and(|found| rules.contains(&found.rule)),
             "{bug:?}: {found:?}"

@@ -8,13 +8,12 @@ use dataplane::backend::{Arrival as SimArrival, ArrivedAt};
 use dataplane::sim::{EndpointId, SimNetwork};
 use hovercraft::application::Application;
 use hovercraft::command::Command;
-use hovercraft::outbox::Output;
 use hovercraft::replica::{Arrival, Replica, Role};
 use raft_core::ids::NodeId;
 use synthetic::{Pace, Request, Synthetic};
 
-use crate::cluster::address;
 use crate::knobs::Knobs;
+use crate::outputs::send_outputs;
 use crate::{node, switch};
 
 pub(super) struct Server {
@@ -87,7 +86,7 @@ impl Server {
         }
         if core::mem::take(&mut self.touched) {
             self.replica.end_burst(now);
-            self.drain(now, network);
+            send_outputs(&mut self.replica, now, (network, self.endpoint), &mut self.commands);
         }
         while self.work.is_none()
             && let Some(command) = self.commands.pop_front()
@@ -100,20 +99,6 @@ impl Server {
             self.application.end_turn(now, &mut |to, head, payload| {
                 network.send(now, endpoint, to, &[head, payload].concat());
             });
-        }
-    }
-
-    fn drain(&mut self, now: Duration, network: &mut SimNetwork) {
-        while let Some(output) = self.replica.poll_output() {
-            match output {
-                Output::ToNodes { nodes, packet, .. } => {
-                    for to in nodes.iter() {
-                        network.send(now, self.endpoint, address(to.number()), packet);
-                    }
-                }
-                Output::ToClient { to, packet } => network.send(now, self.endpoint, to, packet),
-                Output::Command(command) => self.commands.push_back(command),
-            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! Clients that set and cancel timers, read, close their sessions, or disappear.
+//! Clients that set and cancel timers, change streams, read, close their sessions, or disappear.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -8,7 +8,8 @@ use hovercraft::replica::Mode;
 use r2p2::client::{Client, ClientConfig, Event, Mode as ClientMode};
 use r2p2::header::Policy;
 
-use super::probe::{Action, TIMER_IDS};
+use super::oracle::Oracle;
+use super::probe::{Action, STREAM_IDS, TIMER_IDS};
 use crate::cluster::{address, group};
 use crate::knobs::Knobs;
 use crate::random::Random;
@@ -47,9 +48,15 @@ impl Visitor {
         self.client.deadline().unwrap_or(Duration::MAX).min(self.next_at)
     }
 
-    pub(super) fn step(&mut self, now: Duration, network: &mut SimNetwork, random: &mut Random) {
+    pub(super) fn step(
+        &mut self,
+        now: Duration,
+        network: &mut SimNetwork,
+        oracle: &Oracle,
+        random: &mut Random,
+    ) {
         if self.next_at <= now {
-            self.act(now, random);
+            self.act(now, oracle, random);
         }
         self.client.tick(now);
         while let Some(event) = self.client.poll_event() {
@@ -62,7 +69,7 @@ impl Visitor {
         }
     }
 
-    fn act(&mut self, now: Duration, random: &mut Random) {
+    fn act(&mut self, now: Duration, oracle: &Oracle, random: &mut Random) {
         let Some(left) = self.left.checked_sub(1) else {
             self.next_at = Duration::MAX;
             return if self.closes {
@@ -72,10 +79,17 @@ impl Visitor {
         let pause = Duration::from_millis(random.one_of(&[1, 20, 100]));
         (self.left, self.next_at) = (left, now + random.time_below(pause));
         let (id, range_us) = (random.below(TIMER_IDS), random.one_of(&[1, 300, 50_000, 900_000]));
-        let action = if random.chance(25) {
-            Action::Cancel { id }
-        } else {
-            Action::Set { id, after_us: random.below(range_us) }
+        let stream = random.below(STREAM_IDS);
+        let action = match random.below(100) {
+            0..14 => Action::Cancel { id },
+            14..56 => Action::Set { id, after_us: random.below(range_us) },
+            56..58 => Action::Close { stream },
+            58..66 => Action::Open { stream },
+            66..74 => {
+                let number = (oracle.last_number(stream) + 1).saturating_sub(random.below(8));
+                Action::Acknowledge { stream, number }
+            }
+            _ => Action::Emit { stream, count: random.one_of(&[1, 1, 3, 5]) },
         };
         let (policy, tag) = match self.client.session() {
             Some(session) if random.chance(40) => (Policy::ReplicatedRead, session),

@@ -6,16 +6,16 @@ use std::collections::VecDeque;
 use dataplane::sim::{EndpointId, SimNetwork};
 use hovercraft::application::Application;
 use hovercraft::command::Command;
-use hovercraft::outbox::Output;
 use hovercraft::replica::Replica;
 use hovercraft::snapshot::{self, BLOCK_LEN, Taken};
 use r2p2::service::{Service as _, Snapshot as _, SnapshotBytes};
 use raft_core::ids::{Member, NodeId};
 
+use super::gateway::Gateway;
 use super::probe::Release;
-use crate::cluster::address;
 use crate::knobs::Knobs;
 use crate::node::{application_settings, settings};
+use crate::outputs::send_outputs;
 use crate::random::Random;
 
 pub(super) struct Host {
@@ -25,6 +25,9 @@ pub(super) struct Host {
     pub(super) release: u16,
     pub(super) replica: Replica,
     pub(super) application: Application<Release>,
+    pub(super) gateway: Gateway,
+    /// The last snapshot that it has received.
+    pub(super) received: Option<Vec<u8>>,
     /// The number of its calls that the oracle has seen.
     pub(super) checked: usize,
     pub(super) is_touched: bool,
@@ -53,6 +56,8 @@ impl Host {
             release,
             replica,
             application: Application::new(service, application_settings(knobs)),
+            gateway: Gateway::default(),
+            received: None,
             checked: 0,
             is_touched: true,
             commands: VecDeque::new(),
@@ -80,17 +85,7 @@ impl Host {
         if self.replica.deadline() <= now {
             self.replica.tick(now);
         }
-        while let Some(output) = self.replica.poll_output() {
-            match output {
-                Output::ToNodes { nodes, packet, .. } => {
-                    for to in nodes.iter() {
-                        network.send(now, self.endpoint, address(to.number()), packet);
-                    }
-                }
-                Output::ToClient { to, packet } => network.send(now, self.endpoint, to, packet),
-                Output::Command(command) => self.commands.push_back(command),
-            }
-        }
+        send_outputs(&mut self.replica, now, (network, self.endpoint), &mut self.commands);
         assert!(self.commands.len() <= self.commands_max, "HC12: the command ring overflows");
     }
 
@@ -102,6 +97,7 @@ impl Host {
             self.application.handle(now, heard_us, command, &mut |to, head, payload| {
                 network.send(now, from, to, &[head, payload].concat());
             });
+            self.gateway.publish(&self.application);
             self.giving = self.application.take_snapshot().or(self.giving.take());
             if self.application.take_replaced().is_some() {
                 self.checked = 0;
@@ -129,6 +125,7 @@ impl Host {
             }
             self.getting.1.extend(part.bytes);
             if part.last {
+                self.received = Some(self.getting.1.clone());
                 let bytes = &mut SnapshotBytes::new(core::mem::take(&mut self.getting.1));
                 let limits = self.replica.snapshot_limits();
                 let built = snapshot::build(Release::new(self.release), bytes, &limits, 0);

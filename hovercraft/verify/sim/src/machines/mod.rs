@@ -1,4 +1,4 @@
-//! Simulates clusters of a state machine with timers, session events and versions (design HC23).
+//! Simulates clusters of a state machine with timers, streams, session events and versions (design HC23, HC24).
 //!
 //! The main simulator is built around the key-value service, so this one has its own small driver. A run has packet
 //! loss, partitions, leadership transfers, stalled applications, and restarts with either release of the program. An
@@ -6,6 +6,9 @@
 //!
 //! Every call on every node is checked against an independent model. After the faults end, all timers must fire in
 //! time, all sessions must end, the nodes must agree, and the log must stop growing.
+//!
+//! Listeners move between the nodes, and the model checks each notification. At the end they must have everything.
+//! Then a new cluster starts from an earlier snapshot. It must refuse their cursors, and serve new listeners.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -13,7 +16,8 @@ use std::collections::BTreeMap;
 use dataplane::backend::ArrivedAt;
 use dataplane::sim::{SimNetwork, Weather};
 use hovercraft::replica::{Arrival, Mode, Role};
-use r2p2::service::state_hash;
+use hovercraft::snapshot::Beginning;
+use r2p2::service::{SnapshotBytes, state_hash};
 use raft_core::ids::NodeId;
 
 use crate::checks::{Found, Violation};
@@ -22,14 +26,17 @@ use crate::knobs::Knobs;
 use crate::random::Random;
 
 mod clients;
+mod gateway;
 mod host;
+mod listeners;
 mod oracle;
 mod probe;
 
 use clients::Visitor;
 use host::Host;
+use listeners::Listeners;
 use oracle::Oracle;
-use probe::Input;
+use probe::{Input, Release};
 
 /// The faults of a run, and the longest time between two.
 const FAULTS: u32 = 24;
@@ -55,6 +62,16 @@ pub struct Summary {
     pub snapshots: u64,
     /// Attempts to upgrade that the leader refused.
     pub upgrades_refused: u64,
+    /// Events that listeners received.
+    pub events: u64,
+    /// Gaps that they were told of.
+    pub gaps: u64,
+    /// Their connections that continued from a cursor.
+    pub moves: u64,
+    /// Listeners whose stream was closed.
+    pub streams_closed: u64,
+    /// Cursors that a restored cluster refused.
+    pub cursors_refused: u64,
 }
 
 struct World {
@@ -63,6 +80,7 @@ struct World {
     hosts: Vec<Host>,
     visitors: Vec<Visitor>,
     visits: u16,
+    listeners: Listeners,
     /// The release of each incarnation.
     releases: BTreeMap<u64, u16>,
     now: Duration,
@@ -86,6 +104,8 @@ pub fn run(seed: u64) -> Result<Summary, Violation> {
     }
     world.recover()?;
     world.come_to_rest()?;
+    world.finish_listening()?;
+    world.restore(seed)?;
     let count = |is_it: fn(Input) -> bool| {
         world.oracle.calls.iter().filter(|call| is_it(call.input)).count()
     };
@@ -121,6 +141,7 @@ impl World {
             hosts: Vec::new(),
             visitors: Vec::new(),
             visits: 0,
+            listeners: Listeners::new(seed),
             releases: BTreeMap::new(),
             now: Duration::ZERO,
             oracle: Oracle::default(),
@@ -151,7 +172,8 @@ impl World {
             let hosts = self.hosts.iter().map(Host::next_event);
             let events = hosts
                 .chain(self.visitors.iter().map(Visitor::next_event))
-                .chain(self.network.next_due());
+                .chain(self.network.next_due())
+                .chain([self.listeners.next_at]);
             self.now = events.fold(end, Duration::min).max(self.now + Duration::from_micros(1));
             self.deliver();
             for host in &mut self.hosts {
@@ -166,7 +188,10 @@ impl World {
                 }
             }
             for visitor in &mut self.visitors {
-                visitor.step(self.now, &mut self.network, &mut self.random);
+                visitor.step(self.now, &mut self.network, &self.oracle, &mut self.random);
+            }
+            if self.listeners.next_at <= self.now {
+                self.listeners.step(self.now, &mut self.hosts, &self.oracle, &mut self.summary)?;
             }
             self.visitors.retain(|visitor| !visitor.has_left());
         }
@@ -301,6 +326,30 @@ impl World {
             return Err(Violation::new("liveness", "the leader refuses to upgrade".to_owned()));
         }
         Ok(())
+    }
+
+    /// Every listener must reach the end of its stream.
+    fn finish_listening(&mut self) -> Found {
+        self.run_until("complete delivery", |world| world.listeners.have_all(&world.oracle))
+    }
+
+    /// Bootstraps a new cluster from a snapshot of this one, and moves the listeners there.
+    fn restore(&mut self, seed: u64) -> Found {
+        let Some(backup) = self.hosts.iter().find_map(|host| host.received.clone()) else {
+            return Ok(());
+        };
+        let mut new = Self::new(!seed);
+        for at in 0..new.hosts.len() {
+            new.restart(at, 2);
+            let origin = Beginning::read(Release::new(2), &mut SnapshotBytes::new(backup.clone()));
+            new.hosts[at].replica.begin_with(origin.expect("a snapshot is a backup"));
+        }
+        new.run_until("bootstrap from a backup", |world| world.all_vote(None))?;
+        let cluster = new.hosts[0].replica.status().cluster_id;
+        self.summary.cursors_refused = self.listeners.refused_by(cluster)?;
+        new.visit();
+        new.run(FAULT_EVERY)?;
+        new.finish_listening()
     }
 
     fn come_to_rest(&mut self) -> Found {

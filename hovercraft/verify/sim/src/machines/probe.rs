@@ -2,19 +2,23 @@
 
 use core::ops::RangeInclusive;
 
-use hovercraft_machine::{Caller, CloseReason, Env, Machine, Runtime};
+use hovercraft_machine::{Caller, CloseReason, Env, Machine, Runtime, StreamOptions};
 use r2p2::service::events::{Event, MachineInfo};
 use r2p2::service::{
     ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes,
 };
 use serde::{Deserialize, Serialize};
 
-/// A change of timers, which a request or a callback makes.
+/// A change of timers or streams, which a request or a callback makes.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(super) enum Action {
     Nothing,
     Set { id: u64, after_us: u64 },
     Cancel { id: u64 },
+    Open { stream: u64 },
+    Close { stream: u64 },
+    Emit { stream: u64, count: u8 },
+    Acknowledge { stream: u64, number: u64 },
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -33,10 +37,23 @@ pub(super) struct Call {
     pub(super) version: u16,
     pub(super) input: Input,
     pub(super) action: Action,
+    /// The events that its stream has accepted.
+    pub(super) emitted: u8,
 }
 
 /// Timers have IDs below this. Few IDs make requests move and cancel pending timers.
 pub(super) const TIMER_IDS: u64 = 24;
+
+/// Streams have IDs below this. Even ones retain the newest events, and odd ones the unacknowledged events.
+pub(super) const STREAM_IDS: u64 = 2;
+
+/// The events that fit into a stream.
+pub(super) const RETAINED_MAX: u64 = 12;
+
+/// The key and body of an event. `part` is its position among the events of its call.
+pub(super) fn event(time_us: u64, part: u8) -> ([u8; 1], [u8; 8]) {
+    ([part % 2], (time_us << 8 | u64::from(part)).to_be_bytes())
+}
 
 #[derive(Default)]
 pub(super) struct Probe<const LAST: u16>(Vec<Call>);
@@ -44,14 +61,30 @@ pub(super) struct Probe<const LAST: u16>(Vec<Call>);
 impl<const LAST: u16> Probe<LAST> {
     fn record(&mut self, env: &mut Env, input: Input, action: Action) {
         let (index, time_us, version) = (env.index(), env.log_time_us(), env.version());
+        let mut emitted = 0;
         match action {
             Action::Nothing => {}
             Action::Set { id, after_us } => {
                 env.set_timer(id, time_us + after_us).expect("few timers")
             }
             Action::Cancel { id } => drop(env.cancel_timer(id)),
+            Action::Open { stream } => {
+                let bytes = RETAINED_MAX * (hovercraft_machine::EVENT_OVERHEAD as u64 + 9);
+                let options = match stream % 2 {
+                    0 => StreamOptions::newest(bytes),
+                    _ => StreamOptions::until_acknowledged(bytes),
+                };
+                let _ = env.open_stream(stream, options);
+            }
+            Action::Close { stream } => drop(env.close_stream(stream)),
+            Action::Emit { stream, count } => {
+                for (key, body) in (0..count).map(|part| event(time_us, part)) {
+                    emitted += u8::from(env.emit(stream, &key, &body).is_ok());
+                }
+            }
+            Action::Acknowledge { stream, number } => env.acknowledge(stream, number),
         }
-        self.0.push(Call { index, time_us, version, input, action });
+        self.0.push(Call { index, time_us, version, input, action, emitted });
     }
 }
 
@@ -79,13 +112,14 @@ impl<const LAST: u16> Machine for Probe<LAST> {
         let action = match id % 4 {
             1 => Action::Set { id: id - 1, after_us: 0 },
             2 => Action::Cancel { id: id + 1 },
-            _ => Action::Nothing,
+            _ => Action::Emit { stream: id % STREAM_IDS, count: 2 },
         };
         self.record(env, Input::Timer { id }, action);
     }
 
     fn on_session_open(&mut self, env: &mut Env, caller: Caller) {
-        self.record(env, Input::Open { session: session(Some(caller)) }, Action::Nothing);
+        let session = session(Some(caller));
+        self.record(env, Input::Open { session }, Action::Open { stream: session % STREAM_IDS });
     }
 
     fn on_session_close(&mut self, env: &mut Env, caller: Caller, reason: CloseReason) {
