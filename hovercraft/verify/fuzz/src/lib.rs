@@ -16,6 +16,8 @@
 //! | [`mod@r2p2`] | R2P2's headers and payloads, reassembly, client and server endpoint |
 //! | [`mod@frames`] | the network stack: Ethernet, VLAN, ARP, IPv4, UDP, ICMP, IGMP |
 //! | [`mod@requests`] | what services read: requests, replies, snapshots |
+//! | [`mod@streams`] | frames, requests and records of event streams |
+//! | [`mod@machine`] | a state machine: any calls to its environment, and any snapshot |
 //! | [`mod@folder`] | a node's folder: any records under right checksums, any bytes spoilt |
 //! | [`mod@texts`] | `cluster.ron`; histories, audits and states |
 //!
@@ -33,10 +35,12 @@ mod forge;
 pub mod frames;
 mod group;
 mod host;
+pub mod machine;
 pub mod ordinary;
 pub mod r2p2;
 pub mod replica;
 pub mod requests;
+pub mod streams;
 pub mod texts;
 pub mod wire;
 
@@ -155,6 +159,33 @@ pub const TARGETS: &[Target] = &[
         len_max: 4_096,
         runs: 5_000,
         useful: 300,
+    },
+    Target {
+        name: "streams",
+        what: "frames, requests and records of event streams",
+        body: streams::streams,
+        seeds: streams::seeds,
+        len_max: 1_024,
+        runs: 5_000,
+        useful: 200,
+    },
+    Target {
+        name: "machine",
+        what: "a state machine with timers, streams and sessions",
+        body: machine::machine,
+        seeds: no_seeds,
+        len_max: 1_024,
+        runs: 300,
+        useful: 100,
+    },
+    Target {
+        name: "runtime",
+        what: "snapshots of a state machine",
+        body: machine::runtime,
+        seeds: machine::snapshots,
+        len_max: 2_048,
+        runs: 3_000,
+        useful: 100,
     },
     Target {
         name: "folder",
