@@ -25,6 +25,7 @@ pub mod scope;
 pub mod service;
 pub mod state;
 pub mod switch;
+pub mod timer;
 pub mod view;
 pub mod words;
 

@@ -291,7 +291,7 @@ pub fn address(id: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, id], 8_000))
 }
 
-fn settings(id: u8, life: u8, shape: Shape) -> Settings {
+pub(crate) fn settings(id: u8, life: u8, shape: Shape) -> Settings {
     let limits = Limits {
         // Longer than any path of events takes.
         unordered_expiry: Duration::from_secs(2_000),
