@@ -140,6 +140,129 @@ size_t hovercraft_poll(hovercraft_client *client, uint32_t timeout_ms, hovercraf
 int hovercraft_fd(const hovercraft_client *client);
 uint32_t hovercraft_due_ms(const hovercraft_client *client);
 
+/*
+ * Listeners and readers. They connect over TCP to the admin port of a member or an observer, and need no session.
+ * Only one thread at a time may use each of them.
+ *
+ * Their named options are "group", "group_name", "key" and these:
+ *
+ *     "sources"   admin addresses as "IP:PORT,IP:PORT", in order of preference (default: the group's members)
+ *     "connect_timeout_ms"   how long a listener may have no node before it reports HOVERCRAFT_UNAVAILABLE
+ *     "request_timeout_ms"   the same for a read
+ */
+
+/* Later releases may add errors. */
+typedef enum {
+    HOVERCRAFT_OK = 0,
+    HOVERCRAFT_TIMEOUT = 1,       /* no notification yet, which is not an error */
+    HOVERCRAFT_UNAVAILABLE = 2,   /* no node answered in time: another call keeps trying, and loses no event */
+    HOVERCRAFT_STREAM_CLOSED = 3, /* the service has closed the stream */
+    HOVERCRAFT_OTHER_CLUSTER = 4, /* the position is from before the cluster was bootstrapped again */
+    HOVERCRAFT_FORBIDDEN = 5,     /* the client key lacks the right */
+    HOVERCRAFT_UNSUPPORTED = 6,   /* the nodes or their service cannot serve the request */
+    HOVERCRAFT_INVALID = 7        /* bad arguments or configuration, or the process lacks a resource */
+} hovercraft_status;
+
+/*
+ * Receives each event of a stream once and in order, or an explicit gap, whichever nodes fail.
+ *
+ * After fork, parent and child both continue at the position that the listener had. In the child, call
+ * hovercraft_listener_next until it returns HOVERCRAFT_TIMEOUT, and only then ask for the new descriptor.
+ */
+typedef struct hovercraft_listener hovercraft_listener;
+
+/* A position in a stream. Its bytes can be stored, and are the same in all languages and on all machines. */
+typedef struct {
+    uint8_t bytes[40];
+} hovercraft_cursor;
+
+typedef enum {
+    HOVERCRAFT_START_NEXT = 0,        /* the next event */
+    HOVERCRAFT_START_OLDEST = 1,      /* the oldest event that the stream retains */
+    HOVERCRAFT_START_AFTER_INDEX = 2, /* the first event of a log entry after `index` */
+    HOVERCRAFT_START_AFTER_CURSOR = 3 /* the event after `cursor` */
+} hovercraft_start;
+
+typedef enum {
+    HOVERCRAFT_KEY_PREFIX = 0, /* the events whose key begins with `key`, so all events if that is empty */
+    HOVERCRAFT_EXACT_KEY = 1   /* the events whose key equals `key` */
+} hovercraft_filter;
+
+/* Set unused fields to 0. This struct never grows. */
+typedef struct {
+    uint64_t stream;
+    hovercraft_start start;
+    hovercraft_filter filter;
+    uint64_t index;
+    hovercraft_cursor cursor;
+    const void *key; /* only read during hovercraft_listen */
+    size_t key_length;
+} hovercraft_subscription;
+
+/* Ignore a kind that you do not know. */
+typedef enum {
+    HOVERCRAFT_EVENT = 0,
+    HOVERCRAFT_PROGRESS = 1, /* no event at or below `index` will follow: sent first, and periodically while idle */
+    HOVERCRAFT_GAP = 2       /* the stream has dropped events before the listener received them */
+} hovercraft_notification_kind;
+
+/* Its pointers are valid until the next hovercraft_listener_next or hovercraft_listener_close. It never grows. */
+typedef struct {
+    hovercraft_notification_kind kind;
+    int is_last;     /* event: 1 if this listener gets no further event of the same log entry */
+    uint64_t index;  /* event: the log index of the entry that emitted it. Progress: see above */
+    uint64_t number; /* the number of this event, or of the last one before `cursor`, counted from 1 */
+    uint64_t missed; /* gap: the number of dropped events, or 0 if that is unknown */
+    const uint8_t *key;
+    size_t key_length;
+    const uint8_t *body;
+    size_t length;
+    hovercraft_cursor cursor; /* the position after this notification */
+} hovercraft_notification;
+
+/*
+ * Connects a listener, waits for the first node's answer, and stores the listener in `*listener`. On failure, stores
+ * NULL and writes an error message to `why`. `config`, `why` and `size` are as for hovercraft_connect.
+ */
+hovercraft_status hovercraft_listen(const char *config, const hovercraft_subscription *subscription,
+                                    const hovercraft_option *options, size_t count, hovercraft_listener **listener,
+                                    char *why, size_t size);
+
+/* Waits up to `timeout_ms` for the next notification. With 0 it does not block. */
+hovercraft_status hovercraft_listener_next(hovercraft_listener *listener, uint32_t timeout_ms,
+                                           hovercraft_notification *notification);
+
+/* The message of the last error of hovercraft_listener_next. It is valid until the next call of that function. */
+const char *hovercraft_listener_error(const hovercraft_listener *listener);
+
+/*
+ * For an external event loop: call hovercraft_listener_next when the descriptor is readable or the due time has elapsed.
+ * The descriptor stays the same when the listener moves to another node.
+ */
+int hovercraft_listener_fd(const hovercraft_listener *listener);
+uint32_t hovercraft_listener_due_ms(const hovercraft_listener *listener);
+
+/* Frees the listener. NULL is ignored. */
+void hovercraft_listener_close(hovercraft_listener *listener);
+
+/* Sends reads that one node answers from its own state. They never go back in time. It may be used after fork. */
+typedef struct hovercraft_reader hovercraft_reader;
+
+/* Creates a reader, which connects at its first read. The arguments are as for hovercraft_listen. */
+hovercraft_status hovercraft_reader_open(const char *config, const hovercraft_option *options, size_t count,
+                                         hovercraft_reader **reader, char *why, size_t size);
+
+/*
+ * Answers a read-only request of up to 64 KiB from a state that includes the log up to `index`. After HOVERCRAFT_OK the
+ * outcome is HOVERCRAFT_DONE or HOVERCRAFT_FAILED, and its `index` is that of the state. Otherwise its `why` has the
+ * error message. Its pointers are valid until the next call on the reader.
+ */
+hovercraft_status hovercraft_read_at_least(hovercraft_reader *reader, uint64_t index, const void *body, size_t length,
+                                           hovercraft_outcome *outcome);
+
+/* Frees the reader. NULL is ignored. */
+void hovercraft_reader_close(hovercraft_reader *reader);
+
 #ifdef __cplusplus
 }
 #endif

@@ -10,7 +10,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use hovercraft_client::{Kind, Reason, reason_text};
+use hovercraft_client::{Answer, Kind, Reason, reason_text};
 
 use crate::calls::{Calls, End, Ended, Route, Submitted};
 use crate::options::{RawOptions, Settings};
@@ -34,16 +34,20 @@ pub(crate) struct RawOutcome {
 }
 
 /// The outcome of a call with a NULL client.
-const NO_CLIENT: RawOutcome = RawOutcome {
-    tag: 0,
-    end: End::NotExecuted,
-    index: 0,
-    body: ptr::null(),
-    length: 0,
-    why: c"the client is NULL".as_ptr(),
-};
+const NO_CLIENT: RawOutcome = RawOutcome::not_executed(c"the client is NULL");
 
 impl RawOutcome {
+    pub(crate) const fn not_executed(why: &CStr) -> Self {
+        let (end, why) = (End::NotExecuted, why.as_ptr());
+        Self { tag: 0, end, index: 0, body: ptr::null(), length: 0, why }
+    }
+
+    pub(crate) fn answered(answer: &Answer) -> Self {
+        let end = if answer.is_failed() { End::Failed } else { End::Done };
+        let (body, length) = (answer.body.as_ptr(), answer.body.len());
+        Self { tag: 0, end, index: answer.index, body, length, why: ptr::null() }
+    }
+
     fn new(ended: &Ended) -> Self {
         let (index, body, why) = match &ended.result {
             Ok(answer) => (answer.index, &answer.body[..], ptr::null()),
@@ -59,7 +63,7 @@ impl RawOutcome {
 /// # Safety
 ///
 /// A non-NULL pointer is valid for `length` bytes while the slice is in use.
-unsafe fn bytes<'a>(body: *const u8, length: usize) -> &'a [u8] {
+pub(crate) unsafe fn bytes<'a>(body: *const u8, length: usize) -> &'a [u8] {
     if body.is_null() || length == 0 {
         return &[];
     }
@@ -116,7 +120,7 @@ pub(crate) unsafe extern "C" fn hovercraft_connect_with(
 /// # Safety
 ///
 /// `options` is NULL or has `count` elements, whose strings are NULL or end with a zero byte.
-unsafe fn for_each_option(
+pub(crate) unsafe fn for_each_option(
     options: *const RawOption,
     count: usize,
     mut set: impl FnMut(&str, &str) -> Result<(), String>,
@@ -138,7 +142,7 @@ unsafe fn for_each_option(
 /// # Safety
 ///
 /// `config` is NULL, or ends with a zero byte and is valid while the path is in use.
-unsafe fn path<'a>(config: *const c_char) -> Option<&'a Path> {
+pub(crate) unsafe fn path<'a>(config: *const c_char) -> Option<&'a Path> {
     // SAFETY: guaranteed by the caller.
     let config = (!config.is_null()).then(|| unsafe { CStr::from_ptr(config) });
     config.map(|config| Path::new(OsStr::from_bytes(config.to_bytes())))
@@ -149,7 +153,7 @@ unsafe fn path<'a>(config: *const c_char) -> Option<&'a Path> {
 /// # Safety
 ///
 /// `why` is NULL or has `size` bytes.
-unsafe fn write_error(error: &str, why: *mut c_char, size: usize) {
+pub(crate) unsafe fn write_error(error: &str, why: *mut c_char, size: usize) {
     if !why.is_null() && size > 0 {
         let length = error.floor_char_boundary(size - 1);
         // SAFETY: there is space for `size` bytes, and the last one written is at `length` < `size`.
@@ -161,7 +165,7 @@ unsafe fn write_error(error: &str, why: *mut c_char, size: usize) {
 }
 
 /// Rounds up, or an event loop would wake too early and then wake again.
-fn due_ms(due: Duration) -> u32 {
+pub(crate) fn due_ms(due: Duration) -> u32 {
     u32::try_from(due.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - C1. The memory that an outcome points to belongs to its client. It is valid until the next call that returns
-//!   outcomes.
+//!   outcomes. The same holds for listeners and readers.
 //! - C2. NULL pointers and impossible lengths are rejected. Any other misuse is the caller's responsibility.
 #![deny(unsafe_code)]
 
@@ -10,3 +10,4 @@ mod calls;
 #[allow(unsafe_code, reason = "pointers of C programs; see its header")]
 mod ffi;
 mod options;
+mod streams;

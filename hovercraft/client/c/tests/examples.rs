@@ -23,13 +23,13 @@ fn built(name: &str) -> PathBuf {
 }
 
 /// Three nodes and their directory. Both are removed on drop.
-struct Counters {
+struct Nodes {
     nodes: Vec<Child>,
     directory: PathBuf,
     network: String,
 }
 
-impl Drop for Counters {
+impl Drop for Nodes {
     fn drop(&mut self) {
         for node in &mut self.nodes {
             let _ = node.kill();
@@ -39,7 +39,7 @@ impl Drop for Counters {
     }
 }
 
-impl Counters {
+impl Nodes {
     fn start(test: u8) -> Self {
         Self::start_with(test, &["counter", "--"], "service: counter")
     }
@@ -122,12 +122,12 @@ impl Counters {
 
 #[test]
 fn tasks_in_rust() {
-    Counters::start(0).count(Command::new(built("examples/count")));
+    Nodes::start(0).count(Command::new(built("examples/count")));
 }
 
-fn compile(counters: &Counters, source: &str, arguments: &[&str]) -> PathBuf {
+fn compile(nodes: &Nodes, source: &str, arguments: &[&str]) -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let program = counters.directory.join("program");
+    let program = nodes.directory.join("program");
     let libraries = built("deps/libhovercraft_c.so");
     let libraries = libraries.parent().unwrap();
     let mut compiler = Command::new("cc");
@@ -141,9 +141,9 @@ fn compile(counters: &Counters, source: &str, arguments: &[&str]) -> PathBuf {
 
 #[test]
 fn submit_and_poll_in_c() {
-    let counters = Counters::start(1);
-    let program = compile(&counters, "examples/count.c", &["-std=c99"]);
-    counters.count(Command::new(program));
+    let nodes = Nodes::start(1);
+    let program = compile(&nodes, "examples/count.c", &["-std=c99"]);
+    nodes.count(Command::new(program));
 }
 
 /// A command that uses the Python package. Without Python, returns `None` and reports the skip.
@@ -162,14 +162,14 @@ fn python(program: &str) -> Option<Command> {
 #[test]
 fn asyncio_in_python() {
     let Some(example) = python("examples/count.py") else { return };
-    Counters::start(2).count(example);
+    Nodes::start(2).count(example);
 }
 
 #[test]
 fn python_tells_ends_apart() {
     let Some(mut tests) = python("tests/test_calls.py") else { return };
-    let counters = Counters::start(4);
-    let output = tests.env("CLUSTER", counters.config()).output().unwrap();
+    let nodes = Nodes::start(4);
+    let output = tests.env("CLUSTER", nodes.config()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
@@ -178,17 +178,47 @@ fn python_keeps_sessions_alive() {
     let Some(mut tests) = python("tests/test_sessions.py") else { return };
     let fields = r#"name: "main", service: counter, limits: (plain_window: "300ms", unordered_expiry: "100ms",
         answer_ttl: "100ms", packet_life: "50ms", copies_within: "400us", session_expiry: "3s")"#;
-    let counters = Counters::start_with(6, &["counter", "--"], fields);
-    let output = tests.env("HOVERCRAFT_CONFIG", counters.config()).output().unwrap();
+    let nodes = Nodes::start_with(6, &["counter", "--"], fields);
+    let output = tests.env("HOVERCRAFT_CONFIG", nodes.config()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     testing::timely!(output.stdout.is_empty(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+fn key_value_store(test: u8) -> Nodes {
+    Nodes::start_with(test, &["hovercraft-node"], "service: kv")
+}
+
+#[test]
+fn listeners_and_readers_in_c() {
+    let store = key_value_store(7);
+    let program = compile(&store, "tests/streams.c", &["-std=c11"]);
+    let output = Command::new(program).arg(store.config()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let mut example = Command::new(compile(&store, "examples/listen.c", &["-std=c99"]));
+    example.arg(store.config()).args(["1", "d"]).stdout(Stdio::piped());
+    let mut example = example.spawn().unwrap();
+    let first = BufReader::new(example.stdout.take().unwrap()).lines().next();
+    example.kill().unwrap();
+    example.wait().unwrap();
+    assert!(first.unwrap().unwrap().starts_with("d1: 18 bytes at index "));
+}
+
+#[test]
+fn listeners_and_readers_in_python() {
+    let Some(mut tests) = python("tests/test_streams.py") else { return };
+    let store = key_value_store(8);
+    let node = |(id, node): (u8, &Child)| format!("{}.{id}:9400={} ", store.network, node.id());
+    tests.env("NODES", (1..).zip(&store.nodes).map(node).collect::<String>());
+    let output = tests.env("HOVERCRAFT_CONFIG", store.config()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// Errors have a message.
 #[test]
 fn a_file_that_is_not_there_is_an_error() {
-    let counters = Counters::start(3);
-    let program = compile(&counters, "examples/count.c", &["-std=c99"]);
+    let nodes = Nodes::start(3);
+    let program = compile(&nodes, "examples/count.c", &["-std=c99"]);
     let output = Command::new(program).args(["nowhere.ron", "1"]).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(1) && said.contains("nowhere.ron"), "{said}");
@@ -196,9 +226,9 @@ fn a_file_that_is_not_there_is_an_error() {
 
 #[test]
 fn the_abi_is_unchanged_and_options_go_by_name() {
-    let counters = Counters::start(5);
-    let program = compile(&counters, "tests/abi.c", &["-std=c11"]);
-    let output = Command::new(&program).arg(counters.config()).output().unwrap();
+    let nodes = Nodes::start(5);
+    let program = compile(&nodes, "tests/abi.c", &["-std=c11"]);
+    let output = Command::new(&program).arg(nodes.config()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), env!("CARGO_PKG_VERSION"));
     let headers = Command::new("readelf").arg("-d").arg(program).output().unwrap();

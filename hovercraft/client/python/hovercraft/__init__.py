@@ -14,6 +14,9 @@ A call that does not succeed raises one of these exceptions:
 
 Concurrent calls may be executed in any order, unless the client was created with `ordered=True`.
 After `fork`, a client opens a new session in the child.
+
+`Listener` and `AsyncListener` receive the events that a service emits. `Reader` and `AsyncReader` read at or after a
+log index.
 """
 
 from __future__ import annotations
@@ -43,9 +46,27 @@ from ._common import (
     _path,
 )
 from ._session import _Session
+from ._streams import (
+    AsyncListener,
+    AsyncReader,
+    Event,
+    Forbidden,
+    Gap,
+    Listener,
+    ListenError,
+    Notification,
+    OtherCluster,
+    Progress,
+    Reader,
+    StreamClosed,
+    Unavailable,
+    Unsupported,
+)
 
 __all__ = ["Answer", "AsyncClient", "Client", "ConnectError", "Failed", "NotExecuted", "ReplyLost", "Unknown"]
-__all__ += ["SessionEnded"]
+__all__ += ["SessionEnded", "AsyncListener", "AsyncReader", "Listener", "Reader"]
+__all__ += ["Event", "Gap", "Notification", "Progress"]
+__all__ += ["Forbidden", "ListenError", "OtherCluster", "StreamClosed", "Unavailable", "Unsupported"]
 
 _OUTCOMES = 256
 

@@ -62,13 +62,13 @@ def _ended(outcome: _library.Outcome) -> _Ended:
     return Unknown(why) if outcome.end == _library.UNKNOWN else NotExecuted(why)
 
 
-def _bytes(body: _Body) -> bytes:
+def _bytes(body: _Body, what: str = "a request") -> bytes:
     if isinstance(body, bytes):
         return body
     try:
         return bytes(memoryview(body))
     except TypeError:
-        raise TypeError(f"a request must be bytes-like, not {type(body).__name__}") from None
+        raise TypeError(f"{what} must be bytes-like, not {type(body).__name__}") from None
 
 
 def _path(config: str | os.PathLike[str] | None) -> bytes:

@@ -2,7 +2,7 @@
 
 import ctypes
 import os
-from ctypes import POINTER, c_char_p, c_int, c_size_t, c_uint32, c_uint64, c_void_p
+from ctypes import POINTER, c_char_p, c_int, c_size_t, c_uint8, c_uint32, c_uint64, c_void_p
 from pathlib import Path
 from typing import Any
 
@@ -31,10 +31,40 @@ class Outcome(ctypes.Structure):
     ]
 
 
+class Subscription(ctypes.Structure):
+    _fields_ = [
+        ("stream", c_uint64),
+        ("start", c_int),
+        ("filter", c_int),
+        ("index", c_uint64),
+        ("cursor", c_uint8 * 40),
+        ("key", c_char_p),
+        ("key_length", c_size_t),
+    ]
+
+
+class Notification(ctypes.Structure):
+    _fields_ = [
+        ("kind", c_int),
+        ("is_last", c_int),
+        ("index", c_uint64),
+        ("number", c_uint64),
+        ("missed", c_uint64),
+        ("key", c_void_p),
+        ("key_length", c_size_t),
+        ("body", c_void_p),
+        ("length", c_size_t),
+        ("cursor", c_uint8 * 40),
+    ]
+
+
 WRITE, READ = 0, 1
 STALE_READ = -1  # Not a kind of the C API, which has separate functions for it.
 DONE, FAILED, NOT_EXECUTED, UNKNOWN = range(4)
 TAKEN, FULL, TOO_LONG = range(3)
+OK, TIMEOUT = 0, 1
+AFTER_INDEX, AFTER_CURSOR = 2, 3
+EVENT, PROGRESS, GAP = range(3)
 
 
 def load() -> ctypes.CDLL:
@@ -59,6 +89,17 @@ def load() -> ctypes.CDLL:
         functions["connect_with"] = (c_void_p, [c_char_p, POINTER(Option), c_size_t, c_char_p, c_size_t])
     if hasattr(library, "hovercraft_session_end"):
         functions["session_end"] = (c_char_p, [c_void_p])
+    if hasattr(library, "hovercraft_listen"):
+        opening = (POINTER(Option), c_size_t, POINTER(c_void_p), c_char_p, c_size_t)
+        functions["listen"] = (c_int, [c_char_p, POINTER(Subscription), *opening])
+        functions["listener_next"] = (c_int, [c_void_p, c_uint32, POINTER(Notification)])
+        functions["listener_error"] = (c_char_p, [c_void_p])
+        functions["listener_fd"] = (c_int, [c_void_p])
+        functions["listener_due_ms"] = (c_uint32, [c_void_p])
+        functions["listener_close"] = (None, [c_void_p])
+        functions["reader_open"] = (c_int, [c_char_p, *opening])
+        functions["read_at_least"] = (c_int, [c_void_p, c_uint64, c_char_p, c_size_t, POINTER(Outcome)])
+        functions["reader_close"] = (None, [c_void_p])
     for name, (result, arguments) in functions.items():
         function = getattr(library, f"hovercraft_{name}")
         function.restype, function.argtypes = result, arguments
