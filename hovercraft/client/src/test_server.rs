@@ -283,10 +283,6 @@ impl Drop for TestServer {
 }
 
 impl Serving {
-    fn is_replicated(&self) -> bool {
-        self.mode != Mode::Unreplicated
-    }
-
     fn run(&mut self, mut queue: Udp, stop: &AtomicBool) {
         let mut requests = Vec::new();
         while !stop.load(Relaxed) {
@@ -379,12 +375,7 @@ impl Serving {
         self.index += 1;
         let session = self.index ^ CLUSTER;
         self.sessions.insert(session, self.log_time_us);
-        if self.is_replicated() {
-            self.tell(Event::Opened {
-                cluster: CLUSTER,
-                caller: Caller::new(session, request.client),
-            });
-        }
+        self.tell(Event::Opened { cluster: CLUSTER, caller: Caller::new(session, request.client) });
         self.faults.opened.fetch_add(1, Relaxed);
         let mut window = self.window;
         if request.above_floor & ordered::OPTION != 0 && !self.controls.needs_upgrade.load(Relaxed)

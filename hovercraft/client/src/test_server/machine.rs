@@ -67,7 +67,7 @@ impl Serving {
     pub(super) fn end_session(&mut self, session: u64, event: Event<'_>) {
         self.sessions.remove(&session);
         self.ordered.remove(&session);
-        if self.is_replicated() && self.service.machine_info().is_some() {
+        if self.service.machine_info().is_some() {
             self.index += 1;
             self.tell(event);
         }
@@ -75,8 +75,7 @@ impl Serving {
 
     /// Names the caller of the request that is executed next.
     pub(super) fn name_caller(&mut self, request: &Request) {
-        // An unreplicated server shows its machine no sessions.
-        let session = if self.is_replicated() { request.id.session } else { 0 };
+        let session = request.id.session;
         self.tell(Event::Caller { cluster: CLUSTER, caller: Caller::new(session, request.client) });
     }
 

@@ -97,7 +97,7 @@ fn an_unreachable_cluster_ends_the_session() {
     let begin = client.now();
     idle(&mut client, SOON);
     assert_eq!(client.session_end(), Some(SessionEnd::NotRenewed));
-    testing::timely!(client.now() - begin < SOON / 2, "`poll` returns at the end");
+    testing::timely!(client.now() < begin + SOON / 2, "`poll` returns at the end");
 }
 
 #[test]
