@@ -240,3 +240,20 @@ fn a_watch_from_a_compacted_revision_fails() {
     assert_eq!(site.kvctl("watch", &["watch", "k", "--rev", &revision.to_string()]).end(), Some(1));
     assert!(site.lines("watch", 1)[0].contains("are compacted"));
 }
+
+#[test]
+fn the_children_of_a_locked_command_end_with_its_lease() {
+    let site = Site::start(1);
+    let mut connection = site.connect();
+    let script = "(trap '' TERM; setsid sleep 100 & echo $KVCTL_LEASE $!); sleep 100";
+    let mut holder =
+        site.kvctl("holder", &["lock", "lock", "--ttl", "1h", "--", "sh", "-c", script]);
+    let line = site.lines("holder", 1).remove(0);
+    let (lease, orphan) = line.split_once(' ').unwrap();
+    let is_running = || {
+        fs::read_to_string(format!("/proc/{orphan}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+    };
+    assert!(is_running());
+    connection.call(kv::Command::LeaseRevoke { lease: lease.parse().unwrap() }).unwrap();
+    assert_eq!((holder.end(), is_running()), (Some(1), false));
+}

@@ -4,18 +4,16 @@
 //! gets SIGKILL before the lease can expire, so that it never runs while another client holds the lock.
 
 use std::ffi::OsString;
-use std::fs::File;
+use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, Command, ExitCode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
-};
+use rustix::process::{Pid, Signal, getpid, kill_process, set_child_subreaper};
 use serde_json::json;
 use stdio::eprintln;
 
@@ -106,13 +104,11 @@ impl Holder<'_> {
     }
 
     fn run(&mut self, command: &mut Command) -> Result<ExitCode, Error> {
-        // In a process group of its own, signals reach its children too. It could not read a terminal there.
-        let has_group = File::open("/dev/tty").is_err();
-        if has_group {
-            command.process_group(0);
-        }
-        let mut running = match command.spawn() {
-            Ok(child) => Running { child, has_group },
+        self.check()?;
+        // The command's orphans stay descendants of kvctl, so that signals reach them. Linux has had this since 3.4.
+        let _ = set_child_subreaper(Some(getpid()));
+        let mut child = match command.spawn() {
+            Ok(child) => child,
             Err(error) => {
                 eprintln!("kvctl: cannot run {}: {error}", command.get_program().display());
                 return Ok(ExitCode::from(if error.kind() == ErrorKind::NotFound {
@@ -124,55 +120,72 @@ impl Holder<'_> {
         };
         // The command's exit status is not a failure of kvctl.
         stdio::fail_in_json(false);
+        let mut was_signalled = false;
         loop {
             if let Err(error) = self.check() {
                 // A lease that has ended leaves no time, so the command then gets a short one.
                 let left = self.lease.remaining().map(|left| left.saturating_sub(self.ttl / 10));
-                running.terminate(left.unwrap_or(10 * POLL));
+                terminate(left.unwrap_or(10 * POLL));
+                let _ = child.wait();
                 return Err(error);
             }
-            if let Some(status) = running.try_wait() {
+            // After a signal, the command's children may still be cleaning up.
+            if let Some(status) = exit_code(&mut child)
+                && (!was_signalled || descendants().is_empty())
+            {
                 return Ok(status);
             }
             if let Some(signal) = self.signals.take() {
-                running.signal(signal);
+                was_signalled = true;
+                signal_all(signal);
             }
         }
     }
 }
 
-struct Running {
-    child: Child,
-    has_group: bool,
+/// The running processes that descend from this one, parents first.
+fn descendants() -> Vec<Pid> {
+    let with_parent = |entry: fs::DirEntry| {
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        let stat = fs::read(entry.path().join("stat")).ok()?;
+        let stat = String::from_utf8_lossy(&stat);
+        let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+        fields.next().filter(|&state| state != "Z")?;
+        Some((pid, Pid::from_raw(fields.next()?.parse().ok()?)?))
+    };
+    let all: Vec<_> =
+        fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(with_parent).collect();
+    let (mut found, mut at) = (vec![getpid()], 0);
+    while let Some(&parent) = found.get(at).filter(|_| at <= all.len()) {
+        found.extend(all.iter().filter(|it| it.1 == parent).map(|it| it.0));
+        at += 1;
+    }
+    found.split_off(1)
 }
 
-impl Running {
-    fn signal(&self, signal: Signal) {
-        let kill = if self.has_group { kill_process_group } else { kill_process };
-        // It fails only if no process is left.
-        let _ = kill(Pid::from_child(&self.child), signal);
-    }
+/// Signals the command and all that it has started. Returns whether any process got the signal.
+fn signal_all(signal: Signal) -> bool {
+    descendants().into_iter().filter(|&pid| kill_process(pid, signal).is_ok()).count() > 0
+}
 
-    fn try_wait(&mut self) -> Option<ExitCode> {
-        let Ok(status) = self.child.try_wait() else { return Some(ExitCode::FAILURE) };
-        Some(match (status?.code(), status?.signal()) {
-            (Some(code), _) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
-            (None, signal) => killed_by(signal.unwrap_or(0)),
-        })
+/// Sends SIGTERM, and SIGKILL after `grace` to whatever is left.
+fn terminate(grace: Duration) {
+    let started = Instant::now();
+    signal_all(Signal::TERM);
+    while started.elapsed() < grace && !descendants().is_empty() {
+        thread::sleep(POLL.min(grace.saturating_sub(started.elapsed())));
     }
+    while signal_all(Signal::KILL) {
+        thread::sleep(POLL);
+    }
+}
 
-    /// Sends SIGTERM, and SIGKILL after `grace` to whatever is left.
-    fn terminate(&mut self, grace: Duration) {
-        self.signal(Signal::TERM);
-        // The child is not reaped yet, so that its ID cannot be reused before the second signal.
-        let (started, id) = (Instant::now(), WaitId::Pid(Pid::from_child(&self.child)));
-        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        while started.elapsed() < grace && matches!(waitid(id.clone(), options), Ok(None)) {
-            thread::sleep(POLL);
-        }
-        self.signal(Signal::KILL);
-        let _ = self.child.wait();
-    }
+fn exit_code(child: &mut Child) -> Option<ExitCode> {
+    let Ok(status) = child.try_wait() else { return Some(ExitCode::FAILURE) };
+    Some(match (status?.code(), status?.signal()) {
+        (Some(code), _) => u8::try_from(code).map_or(ExitCode::FAILURE, ExitCode::from),
+        (None, signal) => killed_by(signal.unwrap_or(0)),
+    })
 }
 
 /// The exit status by which a shell reports this signal.

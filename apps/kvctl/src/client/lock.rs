@@ -87,10 +87,15 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// As for [`Connection::call`].
+    /// As for [`Connection::call`]. The lease counts as lost if the outcome is unknown, because the request could
+    /// still release a later acquisition.
     pub fn release(&mut self, connection: &mut Connection) -> Result<(), Error> {
         self.state = State::Unknown;
-        connection.call(Command::Unlock { name: &self.name, lease: self.lease.id }).map(drop)
+        let result = connection.call(Command::Unlock { name: &self.name, lease: self.lease.id });
+        if matches!(&result, Err(Error::Call { error, .. }) if error.may_have_been_executed()) {
+            self.lease.lose();
+        }
+        result.map(drop)
     }
 
     /// Waits up to `timeout` for one event of the lease. A holder calls this to learn at once of a revocation.
