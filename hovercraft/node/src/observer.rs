@@ -236,7 +236,7 @@ impl Source for Arc<Observer> {
     }
 
     fn snapshot(&self, send: &mut dyn FnMut(&mut Taken) -> io::Result<()>) -> io::Result<()> {
-        let (mut taken, _only) = Observer::snapshot(self, false).map_err(io::Error::other)?;
+        let mut taken = Observer::snapshot(self, false).map_err(io::Error::other)?.0;
         send(&mut taken)
     }
 

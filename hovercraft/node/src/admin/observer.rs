@@ -47,6 +47,10 @@ impl ObserverRoutes {
     }
 
     fn snapshot(&self, request: &Request<'_>, out: &mut impl Write) -> io::Result<()> {
+        // Until the state is loaded, the access list is that of cluster.ron, which may have revoked keys.
+        if let Err(why) = crate::shipping::Source::position(&self.observer) {
+            return write(out, &Answer::text(Status::ServiceUnavailable, &why));
+        }
         if let Err(refused) = self.guard().authorize(request) {
             return write(out, &refused);
         }

@@ -59,6 +59,9 @@ fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
+/// The last log file that was set aside, because its first frame was bad.
+const CORRUPT: &str = "observer.corrupt";
+
 fn failure(path: &Path, error: &io::Error) -> String {
     format!(
         "{}: {error}. Check the disk and its free space, and restart the observer",
@@ -108,7 +111,7 @@ impl Store {
                 logs.push(first);
             } else if own(".part").is_some() {
                 fs::remove_file(path.join(&name)).map_err(here)?;
-            } else if name != SNAPSHOT && name != "lost+found" {
+            } else if ![SNAPSHOT, CORRUPT, "lost+found"].contains(&&*name) {
                 return Err(refused(&format!(
                     "{name} is not a file of an observer. Give the observer a directory of its own with --data-dir"
                 )));
@@ -225,8 +228,12 @@ impl Store {
     fn append(&mut self, records: &[u8]) -> io::Result<()> {
         let Some((Record { index, .. }, _)) = Record::split(records) else { return Ok(()) };
         if self.log.is_none() {
-            // D2. An existing file of this name has no complete frame.
-            let file = create(&self.log_path(index))?;
+            // D2. An existing file of this name begins with a bad frame, but later ones may be intact.
+            let path = self.log_path(index);
+            if path.metadata().is_ok_and(|existing| existing.len() > 0) {
+                fs::rename(&path, self.path.join(CORRUPT))?;
+            }
+            let file = create(&path)?;
             self.directory.sync_all()?;
             self.logs.retain(|&first| first != index);
             self.logs.push(index);

@@ -69,7 +69,9 @@ impl Source for MemberSource {
     }
 
     fn snapshot(&self, send: &mut dyn FnMut(&mut Taken) -> io::Result<()>) -> io::Result<()> {
-        send(&mut self.handle.snapshot(false).map_err(io::Error::other)?.taken)
+        // A slow transfer must not keep operators from saving a backup, so the lock is released first.
+        let mut taken = self.handle.snapshot(false).map_err(io::Error::other)?.taken;
+        send(&mut taken)
     }
 
     fn cluster_keys(&self) -> Option<ClusterKeys> {
