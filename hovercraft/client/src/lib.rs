@@ -78,6 +78,7 @@ mod client;
 mod error;
 #[allow(unsafe_code, reason = "the fork handler; see its header")]
 mod ffi;
+#[allow(clippy::disallowed_methods, reason = "it drives TCP sockets in real time")]
 mod listener;
 mod options;
 mod setup;
