@@ -215,6 +215,12 @@ pub fn main() -> ExitCode {
 
 impl Invocation {
     fn read(line: &[OsString]) -> Result<Self, clap::Error> {
+        // A value such as `-west` stays a value, although it begins like the option `-w`.
+        let is_value = |it: Arguments| it.command.value().is_some_and(|it| it.starts_with("-w"));
+        let command = || match Arguments::read(line).is_ok_and(is_value) {
+            true => command().mut_arg("write_out", |arg| arg.short(None)),
+            false => command(),
+        };
         let matches = command().try_get_matches_from(line)?;
         let format = GlobalOptions::from_arg_matches(&matches)?.write_out;
         let json = matches.get_flag("json") || format.as_deref() == Some("json");
@@ -267,4 +273,25 @@ fn no_endpoints(_: &str) -> Result<String, &'static str> {
     Err(
         "kvctl finds the nodes in the cluster's configuration file. Use --config FILE, or set HOVERCRAFT_CONFIG",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_may_begin_like_the_option_for_the_format() {
+        for (line, value, json) in [
+            ("put k -west", "-west", false),
+            ("append k -w", "-w", false),
+            ("put k v -w json", "v", true),
+        ] {
+            let words: Vec<_> =
+                ["kvctl", "--config", "f"].into_iter().chain(line.split(' ')).collect();
+            let read =
+                Invocation::read(&words.iter().map(OsString::from).collect::<Vec<_>>()).unwrap();
+            let Action::Basic { command, .. } = &read.action else { panic!("{line}") };
+            assert_eq!((command.value(), read.json), (Some(value), json), "{line}");
+        }
+    }
 }

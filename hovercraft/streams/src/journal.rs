@@ -29,7 +29,7 @@ pub(crate) enum Change<'a> {
     Acknowledge(u64),
 }
 
-/// The recorded changes, or `None` while nobody follows. A clone records nothing.
+/// The recorded changes, or `None` without a mirror. A clone records nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Journal(RefCell<Option<Recorded>>);
 

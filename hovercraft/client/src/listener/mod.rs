@@ -81,7 +81,7 @@ pub enum ListenError {
 /// Receives each event of a stream once and in order, or an explicit gap, whichever nodes fail.
 ///
 /// It has one TCP connection, to the admin port of a member or an observer, and no thread or session. If that node
-/// fails or is cut off, the listener continues on another one. A listener that is not read delays nobody.
+/// fails or is cut off, the listener continues on another one. A listener that is not read delays no other.
 #[derive(Debug)]
 pub struct Listener {
     link: Link,
