@@ -41,6 +41,7 @@ pub fn all(setting: Setting) -> Vec<Figure> {
         hovercraft_13,
         electrode_5,
         electrode_6,
+        electrode_7,
         electrode_8,
     ]
     .iter()
@@ -313,6 +314,27 @@ fn electrode_6(setting: Setting) -> Figure {
         x: Quantity::Throughput,
         y: vec![Quantity::P50],
         series: steps.map(of_step).into(),
+    }
+}
+
+fn electrode_7(setting: Setting) -> Figure {
+    let of_size = |(nodes, linux, kernel): (u8, f64, f64)| {
+        [("Linux", &[][..], linux), ("eBPF", &ALL_PARTS, kernel)].map(|(stack, parts, rate)| {
+            let label = format!("{nodes} nodes, {stack}");
+            let mut series = closed(setting, &label, nodes, parts, Some(rate));
+            series.experiments.iter_mut().for_each(|it| it.workload = Workload::RetwisAddUser);
+            series
+        })
+    };
+    let sizes = [(3, 7.1, 9.4), (5, 4.4, 7.9), (7, 3.2, 6.9)];
+    Figure {
+        name: "electrode-7",
+        title: "Retwis with and without eBPF, in a closed loop (a request is a whole transaction)",
+        claim: "With 3 to 7 replicas, eBPF raises throughput by 32.3 to 112.9 %, and lowers one client's mean latency \
+                by 5.9 to 19.3 %. The paper uses two-phase commit. Here a transaction is one read and one commit.",
+        x: Quantity::Throughput,
+        y: vec![Quantity::P50],
+        series: sizes.into_iter().flat_map(of_size).collect(),
     }
 }
 

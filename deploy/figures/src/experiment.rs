@@ -125,6 +125,9 @@ pub enum Workload {
     },
     /// YCSB-E on Redis: 95 % scans of up to 10 records, and 5 % inserts of 1 kB.
     YcsbE,
+    /// Retwis as Electrode's published client runs it: each transaction reads one key and writes three. There are
+    /// 100,000 keys with a Zipf exponent of 0.75. Throughput counts committed transactions.
+    RetwisAddUser,
 }
 
 /// How load is applied, and which points result.

@@ -16,6 +16,7 @@ mod signals;
 mod soak;
 mod support;
 mod torment;
+mod transactions;
 mod up_and_down;
 mod vhost;
 mod wires;

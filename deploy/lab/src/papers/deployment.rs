@@ -125,6 +125,8 @@ fn group(file: &HostsFile, experiment: &Experiment) -> GroupSettings {
     }
     if experiment.workload == Workload::YcsbE {
         group.service = redis::SERVICE.into();
+    } else if experiment.workload == Workload::RetwisAddUser {
+        group.service = "kv".into();
     }
     group
 }

@@ -90,6 +90,12 @@ struct Step {
     answered_p99_us: Option<f64>,
     estimates: Vec<Estimate>,
     checks: Vec<Check>,
+    transactions: Option<Transactions>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Transactions {
+    committed: f64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -132,6 +138,9 @@ impl Report {
         };
         let mut point = Point::default();
         (point.offered_rps, point.achieved_rps) = (step.rate_rps, step.achieved_rps);
+        if let Some(Transactions { committed }) = step.transactions {
+            point.achieved_rps *= committed / step.answered.max(1.0);
+        }
         (point.p50_us, point.p99_us) = (percentile(50.0), percentile(99.0));
         let refused = self.phases.get(index).map_or(0.0, |phase| phase.refused + phase.unsent);
         point.refused_rps = refused / step.seconds;
@@ -141,6 +150,8 @@ impl Report {
 
 /// The options of `lancet` that describe the requests.
 fn workload_options(experiment: &Experiment, records: u32) -> anyhow::Result<String> {
+    let is_paper = experiment.system.setting == Setting::Paper;
+    let setting = if is_paper { " --no-batching --no-retry-refused" } else { "" };
     match experiment.workload {
         Workload::Synthetic { service_us, slow_share, request_bytes, reply_bytes, reads } => {
             let time = if slow_share > 0.0 {
@@ -151,8 +162,6 @@ fn workload_options(experiment: &Experiment, records: u32) -> anyhow::Result<Str
             };
             let request = request_bytes.saturating_sub(REQUEST_HEADER);
             let reply = reply_bytes.saturating_sub(REPLY_HEADER);
-            let is_paper = experiment.system.setting == Setting::Paper;
-            let setting = if is_paper { " --no-batching --no-retry-refused" } else { "" };
             Ok(format!(
                 "--config {CONFIG} --workload stssr_{time}_{request}_{reply}_{reads}{setting}"
             ))
@@ -160,6 +169,9 @@ fn workload_options(experiment: &Experiment, records: u32) -> anyhow::Result<Str
         Workload::YcsbE => Ok(format!(
             "--protocol resp --server {PROXY} --workload ycsb-e --keys {records} --value 1000 --scan-max 10 --preload"
         )),
+        Workload::RetwisAddUser => {
+            Ok(format!("--config {CONFIG} --workload retwis-add-user{setting}"))
+        }
         other => bail!("the workload {other:?} is not supported on real processes"),
     }
 }
@@ -409,6 +421,14 @@ mod tests {
         assert_eq!(options(Setting::Shipped, "hovercraft-10"), expected);
         let expected = "stssr_bimodal:5.263:52.632:0.9_0_0_0.75 --no-batching --no-retry-refused";
         assert!(options(Setting::Paper, "hovercraft-11").ends_with(expected));
+    }
+
+    #[test]
+    fn the_throughput_of_transactions_excludes_aborts() {
+        let text = r#"{"points": [{"kind": "total", "seconds": 2, "achieved_rps": 50, "answered": 100,
+            "checks": [], "estimates": [], "transactions": {"committed": 80, "aborted": 20}}]}"#;
+        let point = serde_json::from_str::<Report>(text).unwrap().point(0).unwrap();
+        assert_eq!(point.achieved_rps.round(), 40.0);
     }
 
     #[test]

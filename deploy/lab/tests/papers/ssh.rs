@@ -183,6 +183,23 @@ fn agents_measure_a_leader_failure_over_ssh() {
 }
 
 #[test]
+fn transactions_are_measured_over_ssh() {
+    if !support::in_full() {
+        return testing::skip("Electrode's figure 7 over ssh runs with --long");
+    }
+    let _alone = alone();
+    let Some(hosts) = Hosts::start("retwis", &["node", "node", "node", "client"]) else { return };
+    let arguments = "--only electrode-7 --setting paper";
+    let (_, text) = run(&mut hosts.figures(arguments, &support::programs()));
+    // The other series needs a kernel with the offloads.
+    let mut rows = hosts.scratch.rows("electrode-7", "measured");
+    rows.retain(|row| row["series"] == "3 nodes, Linux");
+    assert_eq!(rows.len(), 6, "{text}");
+    testing::timely!(rows.iter().all(|row| number(row, "achieved_rps") > 0.0), "{rows:?}");
+    hosts.wait_until_clean();
+}
+
+#[test]
 fn hosts_are_left_clean_after_a_failure_and_after_a_kill() {
     let Some(hosts) = Hosts::start("clean", &["node", "client"]) else { return };
     let scratch = &hosts.scratch;

@@ -202,6 +202,7 @@ fn workload(workload: &figures::Workload, costs: &Costs) -> Result<Workload> {
                 [assumed.scan_ns, assumed.scan_record_ns, assumed.insert_ns].map(ns);
             Workload { mix: Mix::YcsbE { scan, record, insert }, ..usual }
         }
+        figures::Workload::RetwisAddUser => Workload { mix: Mix::RetwisAddUser, ..usual },
         other => bail!("the simulator does not support the workload {other:?}"),
     })
 }

@@ -20,6 +20,7 @@ mod clients;
 mod kernel;
 mod network;
 mod port;
+mod retwis;
 mod server;
 mod service;
 mod worker;

@@ -208,3 +208,13 @@ fn bad_input_is_named() {
         assert!(output.status.code() == Some(2) && error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn a_transaction_takes_two_round_trips_and_gains_from_the_offloads() {
+    let linux = || paper("electrode-7", "5 nodes, Linux", 0);
+    let request = closed(paper("electrode-5", "5 nodes, Linux", 0), 1).p50_us.unwrap();
+    let ratio = closed(linux(), 1).p50_us.unwrap() / request;
+    assert!((1.8..2.8).contains(&ratio), "{ratio}");
+    let offloaded = closed(paper("electrode-7", "5 nodes, eBPF", 0), 8).achieved_rps;
+    assert!(offloaded > 1.3 * closed(linux(), 8).achieved_rps);
+}

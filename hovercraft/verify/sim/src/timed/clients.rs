@@ -3,17 +3,19 @@
 //! Their CPUs are never a bottleneck. On kernel UDP, the kernel's work still delays each request and reply.
 
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dataplane::backend::Queue as _;
 use figures::costs::Stack;
 use hovercraft::replica::Mode;
 use r2p2::client::{Client, ClientConfig, EVERY_SERVER, Event, Mode as ClientMode};
+use r2p2::header::Policy;
 
 use super::network::{Network, Packet};
 use super::port::Port;
-use super::service::place_of;
-use super::{Setup, Workload};
+use super::retwis::{self, Keys, Transaction};
+use super::service::{Request, place_of};
+use super::{Mix, Setup, Workload};
 use crate::cluster::{address, group};
 use crate::random::Random;
 use crate::switch;
@@ -68,6 +70,9 @@ pub(super) struct Clients {
     next_arrival: Duration,
     /// When each request was submitted, by its tag. `None` once it has ended.
     submitted: Vec<Option<Duration>>,
+    keys: Keys,
+    /// The transactions whose commit is in flight, by its tag.
+    commits: BTreeMap<u64, Transaction>,
     not_executed: Vec<u64>,
     outcomes: Outcomes,
     answered_at: Option<Duration>,
@@ -111,6 +116,8 @@ impl Clients {
             workload: None,
             next_arrival: Duration::MAX,
             submitted: Vec::new(),
+            keys: Keys::default(),
+            commits: BTreeMap::new(),
             not_executed: Vec::new(),
             outcomes: Outcomes::default(),
             answered_at: None,
@@ -221,14 +228,40 @@ impl Clients {
         is_taken
     }
 
+    /// Continues the transaction of an answered request that began at `began`. Returns whether it has committed. A
+    /// request of another workload always has.
+    fn has_committed(&mut self, now: Duration, at: usize, tag: u64, began: Duration) -> bool {
+        if let Some(transaction) = self.commits.remove(&tag) {
+            return self.keys.commit(&transaction);
+        }
+        let Some(Workload { mix: Mix::RetwisAddUser, service_time, .. }) = self.workload else {
+            return true;
+        };
+        let (tag, (request_bytes, reply_bytes)) = (self.submitted.len() as u64, retwis::COMMIT);
+        let body = Request { tag, service_time, reply_bytes }.encode(request_bytes);
+        if self.hosts[at].client.submit(now, Policy::Replicated, &body, tag).is_ok() {
+            self.submitted.push(Some(began));
+            self.commits.insert(tag, self.keys.read(&mut self.random));
+        } else {
+            self.outcomes.not_executed += 1;
+        }
+        false
+    }
+
     fn take_events(&mut self, now: Duration, at: usize) {
-        let outcomes = &mut self.outcomes;
-        let mut end =
-            |tag| self.submitted[place_of(tag)].take().expect("C1: one outcome for each request");
         while let Some(event) = self.hosts[at].client.poll_event() {
+            let mut end = |tag| {
+                self.submitted[place_of(tag)].take().expect("C1: one outcome for each request")
+            };
+            let outcomes = &mut self.outcomes;
             match event {
                 Event::Answered { tag, .. } => {
-                    outcomes.latencies.push(now.saturating_sub(end(tag)));
+                    let began = end(tag);
+                    if !self.has_committed(now, at, tag, began) {
+                        continue;
+                    }
+                    let outcomes = &mut self.outcomes;
+                    outcomes.latencies.push(now.saturating_sub(began));
                     let before = self.answered_at.replace(now).unwrap_or(now);
                     outcomes.longest_gap = outcomes.longest_gap.max(now.saturating_sub(before));
                 }

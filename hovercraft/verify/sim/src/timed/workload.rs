@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use r2p2::header::Policy;
 
+use super::retwis;
 use super::service::Request;
 use crate::random::Random;
 
@@ -55,6 +56,9 @@ pub enum Mix {
         /// The time of an insert.
         insert: Duration,
     },
+    /// Optimistic transactions that read one key and then write three. It replaces the workload's sizes. An outcome
+    /// covers both requests, and an aborted transaction has none.
+    RetwisAddUser,
 }
 
 impl Default for Workload {
@@ -86,6 +90,7 @@ impl Workload {
                 let time = self.service_time * if random.fraction() <= slow_share { 10 } else { 1 };
                 (random.fraction() <= reads, time, self.request_bytes, self.reply_bytes)
             }
+            Mix::RetwisAddUser => (true, self.service_time, retwis::READ.0, retwis::READ.1),
             Mix::YcsbE { insert, .. } if random.chance(5) => {
                 (false, insert, CALL_BYTES + RECORD_BYTES, 4)
             }
