@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The side of an order.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum Side {
     /// Buys at the price or below.
     Buy,
@@ -17,6 +18,7 @@ pub enum Side {
 /// A limit order.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Order {
     /// The trader. This is also the ID of the trader's event stream.
     pub trader: u32,
@@ -32,9 +34,24 @@ pub struct Order {
     pub ttl_ms: Option<u32>,
 }
 
+impl Order {
+    /// An order that does not expire.
+    #[must_use]
+    pub fn new(trader: u32, id: u32, side: Side, quantity: u32, price: u32) -> Self {
+        Self { trader, id, side, quantity, price, ttl_ms: None }
+    }
+
+    /// The same order with this time to live.
+    #[must_use]
+    pub fn with_ttl_ms(self, ttl_ms: Option<u32>) -> Self {
+        Self { ttl_ms, ..self }
+    }
+}
+
 /// A request. All requests are writes.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum Request {
     /// Matches an order. Its remainder rests in the book.
     Place(Order),
@@ -50,6 +67,7 @@ pub enum Request {
 /// The reply to a request.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum Response {
     /// The order was accepted, and this quantity rests in the book.
     Resting(u32),
@@ -62,6 +80,7 @@ pub enum Response {
 /// An event on a trader's stream.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum Notice {
     /// An order has traded.
     Filled {

@@ -136,10 +136,9 @@ fn orders_cancels_and_events_survive_a_killed_leader() {
     let options =
         Options { connect_timeout: TIMEOUT, request_timeout: TIMEOUT, ..Options::default() };
     let mut client = connect_lossy(&cluster, &options);
-    let sell =
-        |id| Order { trader: 1, id, side: Side::Sell, quantity: 10, price: 50, ttl_ms: None };
+    let sell = |id| Order::new(1, id, Side::Sell, 10, 50);
     let bytes = |request| serde_json::to_vec::<Request>(&request).unwrap();
-    let odd_lot = bytes(Request::Place(Order { quantity: 15, ..sell(0) }));
+    let odd_lot = bytes(Request::Place(Order::new(1, 0, Side::Sell, 15, 50)));
     assert!(client.call(Kind::Write, &odd_lot).unwrap().is_failed());
 
     // The listener must lose its node too.
@@ -154,7 +153,7 @@ fn orders_cancels_and_events_survive_a_killed_leader() {
     let mut completions = Vec::new();
     for id in 0..ROUNDS {
         let (place, cancel) = (Request::Place(sell(id)), Request::Cancel { trader: 1, id });
-        let buy = Request::Place(Order { trader: 2, side: Side::Buy, ..sell(id) });
+        let buy = Request::Place(Order::new(2, id, Side::Buy, 10, 50));
         for (tag, request) in (0..).zip([place, buy, place, cancel]) {
             client.submit(Kind::Write, &bytes(request), tag).unwrap();
         }
@@ -177,7 +176,7 @@ fn orders_cancels_and_events_survive_a_killed_leader() {
     }
 
     // The client sends nothing after this order.
-    let last = bytes(Request::Place(Order { ttl_ms: Some(200), ..sell(ROUNDS) }));
+    let last = bytes(Request::Place(sell(ROUNDS).with_ttl_ms(Some(200))));
     assert!(!client.call(Kind::Write, &last).unwrap().is_failed());
     let fills = (0..ROUNDS).map(|id| Notice::Filled { id, quantity: 10, price: 50 });
     let expected: Vec<_> = fills.chain([Notice::Expired { id: ROUNDS, quantity: 10 }]).collect();

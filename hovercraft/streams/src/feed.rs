@@ -19,6 +19,7 @@ const SCAN_MAX: u64 = 4_096;
 
 /// The state after [`Feed::fill`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
 pub enum Fill {
     /// The listener has everything that the mirror has.
     CaughtUp,

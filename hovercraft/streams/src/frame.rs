@@ -15,6 +15,7 @@ const MAC_LEN: usize = 16;
 
 /// Who sends a frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
 pub enum Role {
     /// The side that connected.
     Client,

@@ -30,6 +30,7 @@ pub const RECORD_FRAME_MAX: usize = REPLY_MAX + 4_096;
 
 /// What a client asks for.
 #[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
 pub struct Request {
     /// A random value, so that a recorded response cannot be replayed to this client.
     pub nonce: [u8; 16],
@@ -57,6 +58,12 @@ pub enum Operation {
 }
 
 impl Request {
+    /// Creates the request from its fields.
+    #[must_use]
+    pub fn new(nonce: [u8; 16], cluster: u64, heartbeat_ms: u64, operation: Operation) -> Self {
+        Self { nonce, cluster, heartbeat_ms, operation }
+    }
+
     /// Appends its bytes.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend(self.nonce);
@@ -128,6 +135,7 @@ const ENDS: [End; 5] =
 
 /// A listener's position, without the parts that the connection fixes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
 pub struct Position {
     /// The generation of the stream. It is 0 while the listener has no position.
     pub generation: u64,

@@ -124,7 +124,7 @@ impl Link {
     /// Sets the request that the next turn sends.
     pub(super) fn request(&mut self, cluster: u64, operation: Operation) {
         let heartbeat_ms = u64::try_from(self.heartbeat.as_millis()).unwrap_or(u64::MAX);
-        Request { nonce: rand::random(), cluster, heartbeat_ms, operation }
+        Request::new(rand::random(), cluster, heartbeat_ms, operation)
             .write(self.request.insert(Vec::new()));
     }
 

@@ -127,8 +127,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let read = Operation::Read { index: 3, body: b"read".into() };
     for operation in listens.map(Operation::Listen).chain([read]) {
         let mut bytes = Vec::new();
-        Request { nonce: [3; 16], cluster: CLUSTER, heartbeat_ms: 100, operation }
-            .write(&mut bytes);
+        Request::new([3; 16], CLUSTER, 100, operation).write(&mut bytes);
         payloads.push(bytes);
     }
     let mut last = Vec::new();

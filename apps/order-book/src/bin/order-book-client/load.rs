@@ -51,7 +51,7 @@ pub(crate) fn run(cluster: &Cluster) -> Result<()> {
             check_replies(&mut client, until_next)?;
         }
     }
-    let last = Order { ttl_ms: Some(100), ..sell(rounds) };
+    let last = sell(rounds).with_ttl_ms(Some(100));
     client.submit(Kind::Write, &serde_json::to_vec(&Request::Place(last))?, 0)?;
     while client.open() > 0 {
         check_replies(&mut client, TIMEOUT)?;
@@ -70,11 +70,11 @@ fn variable(name: &str, default: u32) -> Result<u32> {
 }
 
 fn sell(id: u32) -> Order {
-    Order { trader: SELLER, id, side: Side::Sell, quantity: QUANTITY, price: PRICE, ttl_ms: None }
+    Order::new(SELLER, id, Side::Sell, QUANTITY, PRICE)
 }
 
 fn submit_round(client: &mut Client, id: u32) -> Result<()> {
-    let buy = Order { trader: BUYER, side: Side::Buy, ..sell(id) };
+    let buy = Order::new(BUYER, id, Side::Buy, QUANTITY, PRICE);
     let (place, cancel) = (Request::Place(sell(id)), Request::Cancel { trader: SELLER, id });
     for (tag, request) in (0..).zip([place, Request::Place(buy), place, cancel]) {
         client.submit(Kind::Write, &serde_json::to_vec(&request)?, tag)?;

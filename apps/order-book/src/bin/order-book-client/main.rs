@@ -75,7 +75,8 @@ fn main() -> Result<()> {
     match command {
         Command::Place(Place { side, quantity, price, id, ttl_ms }) => {
             let side = if side == "buy" { Side::Buy } else { Side::Sell };
-            call(&cluster, Request::Place(Order { trader, id, side, quantity, price, ttl_ms }))
+            let order = Order::new(trader, id, side, quantity, price).with_ttl_ms(ttl_ms);
+            call(&cluster, Request::Place(order))
         }
         Command::Cancel { id } => call(&cluster, Request::Cancel { trader, id }),
         Command::Watch { count } => watch(&cluster, trader, count.unwrap_or(u64::MAX)),
@@ -102,6 +103,7 @@ fn call(cluster: &Cluster, request: Request) -> Result<()> {
         Response::Resting(quantity) => println!("{quantity} resting"),
         Response::Cancelled(quantity) => println!("{quantity} cancelled"),
         Response::Rejected(reason) => bail!("rejected: {reason}"),
+        other => println!("{other:?}"),
     }
     Ok(())
 }
@@ -114,6 +116,7 @@ fn watch(cluster: &Cluster, trader: u32, count: u64) -> Result<()> {
                 format!("order {id}: {quantity} filled at {price}")
             }
             Notice::Expired { id, quantity } => format!("order {id}: {quantity} expired"),
+            other => format!("{other:?}"),
         };
         writeln!(std::io::stdout(), "{line}")?;
     }
