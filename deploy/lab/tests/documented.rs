@@ -173,6 +173,11 @@ fn every_documented_option_exists() {
                 let is_package = core::mem::replace(&mut before, word) == "-p";
                 if PROGRAMS.contains(&name) && !is_package {
                     command = vec![name.to_owned()];
+                } else if word == "--"
+                    && command.last().is_some_and(|it| it == "lock" || it == "try")
+                {
+                    // The user's own command follows.
+                    command.clear();
                 } else if command.is_empty() || word == "--" {
                 } else if word.starts_with("--") {
                     let option = word.split('=').next().unwrap();
