@@ -151,7 +151,10 @@ fn configure(
                 Ok(report) => return Ok(report),
                 Err(error) => error,
             };
-            let why = format!("node {}: {error}", leader.node);
+            let why = match &error {
+                AdminError::Refused { text, .. } => format!("node {}: {text}", leader.node),
+                _ => format!("node {}: {error}", leader.node),
+            };
             failure = match error {
                 AdminError::Refused { status: 503, .. } | AdminError::Silent(_) => {
                     (LATE, format!("{why}. `hovercraft-ctl settings show` shows what is in force"))

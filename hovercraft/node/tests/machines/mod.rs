@@ -228,6 +228,7 @@ fn a_service_is_upgraded_node_by_node_and_replayed_under_its_old_rules() {
 
     site.edit("service: journal", r#"service: journal, settings: "five""#);
     site.ctl(1, "settings apply", "rejects the settings: the lot must be a number");
+    assert!(!site.try_ctl("settings apply").1.contains("400:"));
     site.edit("five", "5");
     site.ctl(0, "health", "settings in force differ");
     site.ctl(0, "settings apply", "are in force");
