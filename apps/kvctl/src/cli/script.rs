@@ -73,7 +73,12 @@ impl Script {
         if prompts {
             eprintln!("{}", PROMPTS[0]);
         }
-        for (number, line) in (1_u64..).zip((&mut input).lines()) {
+        // A carriage return alone also ends a line.
+        let lines = (&mut input).lines().flat_map(|line| match line {
+            Ok(line) => line.split('\r').map(|line| Ok(line.to_owned())).collect(),
+            Err(error) => vec![Err(error)],
+        });
+        for (number, line) in (1_u64..).zip(lines) {
             let at_line = |why: String| format!("standard input, line {number}: {why}");
             let line = line.map_err(|error| at_line(error.to_string()))?;
             match (line.trim_start_matches('\u{feff}').trim(), part) {
@@ -260,8 +265,8 @@ mod tests {
     fn line_endings_and_a_byte_order_mark_do_not_matter() {
         let text = "mod(\"a) b\") > \"0\"\nvalue(k)!='x y'\nversion(\"n\") = \"0\"\nlock(\"l\") = 7\n\n\
                     put k \"é\\x00\\\"\" --lease=5\nput '--k' -1\n\nget k --prefix --limit 2\ndel --prefix \"\"";
-        for text in [text.to_owned(), format!("\u{feff}{}\r\n\r\n\r\n", text.replace('\n', "\r\n"))]
-        {
+        let of_windows = format!("\u{feff}{}\r\n\r\n\r\n", text.replace('\n', "\r\n"));
+        for text in [text.to_owned(), of_windows, text.replace('\n', "\r")] {
             let script = Script::read(text.as_bytes(), false).unwrap();
             let compares = [
                 Compare::ModRevision { key: b"a) b", relation: Relation::Greater, revision: 0 },
