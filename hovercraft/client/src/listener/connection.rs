@@ -1,8 +1,9 @@
 //! One non-blocking connection to a node's gateway: the HTTP upgrade, and then frames.
 
+use core::mem::MaybeUninit;
 use core::net::SocketAddr;
 use core::time::Duration;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::net::TcpStream;
 use std::time::Instant;
 
@@ -75,13 +76,14 @@ impl Connection {
 
     /// Reads once, passes on the records of all complete frames, and writes what is queued.
     pub(super) fn turn(&mut self, on_record: &mut impl FnMut(&Record<'_>)) -> Result<(), Failure> {
-        let mut chunk = [0; READ_LEN];
-        let read = self.socket.read(&mut chunk);
-        self.has_input = matches!(read, Ok(READ_LEN));
-        match read {
-            Ok(0) => return Err(self.closed()),
-            Ok(len) => {
-                self.input.extend_from_slice(&chunk[..len]);
+        // Zeroing the buffer would take longer than reading a short event.
+        let mut chunk = [const { MaybeUninit::uninit() }; READ_LEN];
+        let read = rustix::io::read(&self.socket, &mut chunk).map(|(bytes, _)| bytes);
+        self.has_input = read.as_ref().is_ok_and(|bytes| bytes.len() == READ_LEN);
+        match read.map_err(io::Error::from) {
+            Ok([]) => return Err(self.closed()),
+            Ok(bytes) => {
+                self.input.extend_from_slice(bytes);
                 self.active_at = Instant::now();
                 self.take_input(on_record)?;
             }

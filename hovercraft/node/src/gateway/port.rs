@@ -19,6 +19,8 @@ use rtrb::Producer;
 use rustix::event::{EventfdFlags, eventfd};
 
 /// Wakes the gateway thread, with at most one system call per iteration of its loop.
+///
+/// The gateway waits for it edge-triggered, and so never has to read the counter.
 #[derive(Debug)]
 pub(crate) struct Bell {
     counter: OwnedFd,
@@ -33,14 +35,13 @@ impl Bell {
 
     pub(super) fn ring(&self) {
         if !self.has_rung.swap(true, Ordering::AcqRel) {
-            // The counter cannot overflow, because `reset` reads it before the next write.
+            // The counter has 64 bits, so it does not overflow.
             let _ = rustix::io::write(&self.counter, &1_u64.to_le_bytes());
         }
     }
 
     /// Call this before looking for work.
     pub(super) fn reset(&self) {
-        let _ = rustix::io::read(&self.counter, &mut [0; 8]);
         self.has_rung.swap(false, Ordering::AcqRel);
     }
 }
