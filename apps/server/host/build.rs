@@ -7,7 +7,7 @@ use std::process::Command;
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=../runtime");
     let (output, target) = (var("OUT_DIR")? + "/runtime", var("TARGET")?);
-    if !target.starts_with("x86_64-") || !std::fs::exists("../runtime/src/lib.rs")? {
+    if !target.starts_with("x86_64-") {
         return Ok(std::fs::write(output, [])?);
     }
     let mut rustc = Command::new(var("RUSTC")?);
@@ -18,7 +18,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     for argument in ["-nostdlib", "-static", "-no-pie", "-Wl,--no-relax,-T,../runtime/layout.ld"] {
         rustc.arg(format!("-Clink-arg={argument}"));
     }
-    rustc.args(["-Crelocation-model=pic", "-Clink-arg=-Wl,--no-pie,--no-dynamic-linker"]);
+    rustc
+        .args(["-Crelocation-model=pic", "-Clink-arg=-Wl,--no-pie,--no-dynamic-linker,-z,norelro"]);
     rustc.args(var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
     let status = rustc.status()?;
     if status.success() { Ok(()) } else { Err(format!("rustc: {status}").into()) }

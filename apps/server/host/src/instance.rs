@@ -39,6 +39,7 @@ pub struct Instance {
     message: Vec<u8>,
     step: Step,
     process_id: u32,
+    ports: Vec<u16>,
     checkpoints: u64,
     /// The incomplete last line of the server's log.
     line: Vec<u8>,
@@ -98,6 +99,7 @@ impl Instance {
             message: vec![0; 4],
             step: Step::default(),
             process_id: 0,
+            ports: Vec::new(),
             checkpoints: 0,
             line: Vec::new(),
             last_lines: VecDeque::new(),
@@ -198,6 +200,12 @@ impl Instance {
         pending.complete(self.records(), &self.cpu, self.step, began.elapsed())
     }
 
+    /// The TCP ports on which the server listens, whether or not its [`Program`] names them.
+    #[must_use]
+    pub fn listening_ports(&self) -> &[u16] {
+        &self.ports
+    }
+
     /// The host's ID of the server's first process.
     #[must_use]
     pub fn process_id(&self) -> u32 {
@@ -247,6 +255,15 @@ impl Instance {
                             self.line.clear();
                         }
                     }
+                }
+                p::LISTENING => {
+                    self.ports = record
+                        .bytes
+                        .as_chunks()
+                        .0
+                        .iter()
+                        .map(|&two| u16::from_le_bytes(two))
+                        .collect();
                 }
                 p::DONE => {
                     self.step = Step::of(record);

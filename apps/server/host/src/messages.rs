@@ -147,7 +147,7 @@ impl Call {
     /// The call's name.
     #[must_use]
     pub fn name(&self) -> &'static str {
-        call_names::name(self.number.into())
+        call_names::syscall(self.number.into()).map_or("unknown", call_names::Syscall::name)
     }
 }
 

@@ -1,7 +1,18 @@
-//! The names of Linux's system calls on x86-64. The node's side compiles this file too.
+//! Linux's system calls on x86-64. The node's side compiles this file too.
 
-/// The calls from number 0.
-const FIRST: &str = "
+macro_rules! calls {
+    ($($first:ident)* ; $($second:ident)*) => {
+        #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+        #[expect(non_camel_case_types, reason = "these are the names in the manual pages")]
+        pub(crate) enum Syscall { $($first,)* $($second,)* }
+
+        const CALLS: &[Syscall] = &[$(Syscall::$first,)* $(Syscall::$second,)*];
+        const NAMES: &[&str] = &[$(stringify!($first),)* $(stringify!($second),)*];
+    };
+}
+
+// The calls from number 0, and those from number 424.
+calls! {
     read write open close stat fstat lstat poll lseek mmap mprotect munmap brk rt_sigaction rt_sigprocmask
     rt_sigreturn ioctl pread64 pwrite64 readv writev access pipe select sched_yield mremap msync mincore madvise
     shmget shmat shmctl dup dup2 pause nanosleep getitimer alarm setitimer getpid sendfile socket connect accept
@@ -32,17 +43,24 @@ const FIRST: &str = "
     fanotify_mark prlimit64 name_to_handle_at open_by_handle_at clock_adjtime syncfs sendmmsg setns getcpu
     process_vm_readv process_vm_writev kcmp finit_module sched_setattr sched_getattr renameat2 seccomp getrandom
     memfd_create kexec_file_load bpf execveat userfaultfd membarrier mlock2 copy_file_range preadv2 pwritev2
-    pkey_mprotect pkey_alloc pkey_free statx io_pgetevents rseq";
-
-/// The calls from number 424.
-const SECOND: &str = "
+    pkey_mprotect pkey_alloc pkey_free statx io_pgetevents rseq;
     pidfd_send_signal io_uring_setup io_uring_enter io_uring_register open_tree move_mount fsopen fsconfig fsmount
     fspick pidfd_open clone3 close_range openat2 pidfd_getfd faccessat2 process_madvise epoll_pwait2 mount_setattr
     quotactl_fd landlock_create_ruleset landlock_add_rule landlock_restrict_self memfd_secret process_mrelease
-    futex_waitv set_mempolicy_home_node";
+    futex_waitv set_mempolicy_home_node
+}
 
-pub(crate) fn name(number: u64) -> &'static str {
-    let (names, index) = number.checked_sub(424).map_or((FIRST, number), |index| (SECOND, index));
-    let found = usize::try_from(index).ok().and_then(|index| names.split_whitespace().nth(index));
-    found.unwrap_or("unknown")
+pub(crate) fn syscall(number: u64) -> Option<Syscall> {
+    let index = match number {
+        0..335 => number,
+        335..424 => return None,
+        _ => number - (424 - 335),
+    };
+    CALLS.get(usize::try_from(index).ok()?).copied()
+}
+
+impl Syscall {
+    pub(crate) fn name(self) -> &'static str {
+        NAMES[self as usize]
+    }
 }

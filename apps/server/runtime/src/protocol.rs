@@ -59,6 +59,8 @@ pub(crate) const FACT_LISTING: u64 = 2;
 pub(crate) const FILE: u8 = 28;
 /// A checkpoint has the memory of process `a`.
 pub(crate) const PROCESS: u8 = 29;
+/// The TCP ports on which the server listens have changed. The bytes have all of them, as 16-bit numbers.
+pub(crate) const LISTENING: u8 = 30;
 
 // Commands.
 /// Starts the server, or starts it again on the same files. `a` is the log time in microseconds.
