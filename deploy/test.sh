@@ -198,12 +198,6 @@ need_cargo_deny() {
     need_cargo_tool cargo-deny "$version"
 }
 
-# install_server PACKAGE UNIT: tests start their own servers, so the one that Debian starts is stopped.
-install_server() {
-    install "$1"
-    [ ! -d /run/systemd/system ] || systemctl disable --now "$2"
-}
-
 # The servers and clients of the long tests in apps/server/tests. Each line is a package, and the units that it starts.
 need_more_servers() {
     local package units
@@ -317,7 +311,7 @@ if [ "$size" = long ]; then
     step 'documentation as HTML' documentation
     step 'overload' cargo xtask load
     step 'build release programs' cargo build --locked --release "${features[@]}" -p hovercraft-node -p lancet-rs \
-        -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-bench
+        -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-proxy -p hovercraft-bench
     step 'tests of the release programs' env HOVERCRAFT_PROGRAMS="$target/release" cargo test --locked -p hovercraft-lab "${features[@]}" --tests
     step 'quickstart' deploy/quickstart.sh --seconds 10
     guest_step 'quickstart on emulated NICs' deploy/quickstart.sh --wire pci
@@ -328,6 +322,7 @@ if [ "$size" = long ]; then
     root_step 'chaos test' chaos "$seed" memory
     root_step 'chaos test with power cuts' chaos "$seed" disk
     root_step 'chaos test of Redis' chaos "$seed" disk redis
+    root_step 'chaos test of memcached' chaos "$seed" disk memcached
     step 'faults planted in BPF programs' deploy/tests/bpf-planted.sh
     root_step 'firewall and NAT' deploy/tests/firewall.sh "$target/release"
     root_step 'packages' packages
