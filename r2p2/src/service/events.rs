@@ -55,6 +55,11 @@ pub enum Event<'a> {
         /// The new settings, or `None` to keep those in force.
         settings: Option<&'a str>,
     },
+    /// An operator skips this entry in a recovery, because it hangs or kills the service. No running node sends this.
+    Skipped {
+        /// Whether this replaces the entry's request. Otherwise it precedes another event.
+        is_request: bool,
+    },
 }
 
 /// The client that sent a request.
@@ -71,7 +76,8 @@ impl Caller {
         Self { session, client }
     }
 
-    /// The client's session. Standard R2P2 clients, stale reads and mode `unreplicated` have none.
+    /// The client's session. Standard R2P2 clients and stale reads have none. In mode `unreplicated`, only ordered
+    /// clients have one.
     #[must_use]
     pub fn session(&self) -> Option<u64> {
         Some(self.session).filter(|&session| session != 0)
