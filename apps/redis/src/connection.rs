@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redis_machine::commands::Fnv;
 use redis_machine::resp;
 use rustix::event::epoll::EventFlags;
+use socket2::{SockRef, TcpKeepalive};
 
 use crate::conversation::{Conversation, House, OUTPUT_FULL, Phase};
 use crate::input::{Input, drop_front};
@@ -48,7 +49,10 @@ fn is_transient(error: &io::Error) -> bool {
 
 impl Connection {
     pub(crate) fn new(id: u64, socket: TcpStream) -> io::Result<Self> {
-        app_common::proxy::prepare_client(&socket)?;
+        socket.set_nonblocking(true)?;
+        socket.set_nodelay(true)?;
+        SockRef::from(&socket)
+            .set_tcp_keepalive(&TcpKeepalive::new().with_time(Duration::from_secs(300)))?;
         Ok(Self {
             addresses: [socket.peer_addr()?.to_string(), socket.local_addr()?.to_string()],
             socket,

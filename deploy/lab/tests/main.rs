@@ -8,7 +8,6 @@ mod disks;
 mod documented;
 mod faults;
 mod kernel;
-mod memcached;
 mod output;
 mod papers;
 mod quickstart;

@@ -13,7 +13,6 @@ mod errors;
 mod mistakes;
 mod page;
 mod printing;
-mod server;
 
 /// A file with only the required fields.
 const SHORT: &str = r#"(

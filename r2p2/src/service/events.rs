@@ -55,11 +55,6 @@ pub enum Event<'a> {
         /// The new settings, or `None` to keep those in force.
         settings: Option<&'a str>,
     },
-    /// An operator skips this entry in a recovery, because it hangs or kills the service. No running node sends this.
-    Skipped {
-        /// Whether this replaces the entry's request. Otherwise it precedes another event.
-        is_request: bool,
-    },
 }
 
 /// The client that sent a request.
@@ -76,8 +71,7 @@ impl Caller {
         Self { session, client }
     }
 
-    /// The client's session. Standard R2P2 clients and stale reads have none. In mode `unreplicated`, only ordered
-    /// clients have one.
+    /// The client's session. Standard R2P2 clients, stale reads and mode `unreplicated` have none.
     #[must_use]
     pub fn session(&self) -> Option<u64> {
         Some(self.session).filter(|&session| session != 0)

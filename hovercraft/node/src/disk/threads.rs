@@ -12,7 +12,6 @@ use dataplane::udp::Waker;
 use hovercraft::disk::{Room, Write};
 use hovercraft::snapshot::Taken;
 use hovercraft_storage::{Folder, Keeper, Ledger, Running, Saved, Saver, StorageError, Writer};
-use raft_core::ids::LogIndex;
 use rtrb::{Consumer, RingBuffer};
 use tracing::{debug, error, info, warn};
 
@@ -155,7 +154,7 @@ impl Crew {
         if self.ledger.wants_keeper() {
             self.wake(KEEPER);
         }
-        if self.meter.snapshot_due().is_some() {
+        if self.ledger.wants_snapshot() {
             self.wake(SAVER);
         }
         let (room, folder) = (self.ledger.room(), self.meter.path.display());
@@ -193,11 +192,11 @@ impl Crew {
         taken: &Receiver<Box<Taken>>,
     ) -> Result<(), StorageError> {
         while self.goes_on() {
-            let Some(needs) = self.meter.snapshot_due() else {
+            if !self.ledger.wants_snapshot() {
                 thread::park();
                 continue;
-            };
-            let Some(mut taken) = self.ask(needs, taken) else { continue };
+            }
+            let Some(mut taken) = self.ask(taken) else { continue };
             let (began, point) = (Instant::now(), taken.head().into());
             let saved = saver.save(point, &mut *taken, || self.goes_on())?;
             drop(taken);
@@ -218,8 +217,8 @@ impl Crew {
         Ok(())
     }
 
-    fn ask(&self, needs: LogIndex, taken: &Receiver<Box<Taken>>) -> Option<Box<Taken>> {
-        self.news.wanted.store(needs.to_wire(), Ordering::Relaxed);
+    fn ask(&self, taken: &Receiver<Box<Taken>>) -> Option<Box<Taken>> {
+        self.news.wanted.store(self.ledger.usage().covered.next().to_wire(), Ordering::Relaxed);
         self.network.iter().for_each(Waker::wake);
         let began = Instant::now();
         let look =

@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `snapshots.rs` | snapshot transfer, as source and as receiver (HC1d) |
 //! | `install.rs` | replacing the state and the log with a snapshot (HC3b) |
-//! | `repair.rs` | replacing a diverged state with a snapshot (HC26b) |
 //! | `throttle.rs` | slowing writers so that the receiver can catch up (HC21c) |
 
 use r2p2::Instant;
@@ -16,12 +15,9 @@ use crate::snapshot::serve::Serve;
 use crate::snapshot::{Beginning, Built, Unwanted};
 
 mod install;
-mod repair;
 mod snapshots;
 mod throttle;
 
-use repair::Repair;
-pub use repair::RepairStatus;
 pub(super) use throttle::FAR;
 use throttle::{Returning, Throttle};
 
@@ -39,7 +35,6 @@ pub(super) struct CatchUp {
     unwanted: Vec<Unwanted>,
     /// The initial state for a cluster that this node bootstraps. Kept until cluster discovery ends.
     origin: Option<Box<Beginning>>,
-    repair: Repair,
     /// Set while this follower catches up.
     returning: Option<Returning>,
     /// Set while this leader slows writers for a follower.
@@ -71,7 +66,6 @@ impl CatchUp {
             built: None,
             unwanted: Vec::new(),
             origin: None,
-            repair: Repair::default(),
             returning: None,
             throttle: None,
             resting: None,

@@ -11,7 +11,6 @@ mod laggards;
 mod light;
 mod ordered;
 mod power;
-mod repairs;
 mod replays;
 mod returns;
 mod rolling;
