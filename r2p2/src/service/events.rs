@@ -71,7 +71,8 @@ impl Caller {
         Self { session, client }
     }
 
-    /// The client's session. Standard R2P2 clients, stale reads and mode `unreplicated` have none.
+    /// The client's session. Standard R2P2 clients and stale reads have none. In mode `unreplicated`, only ordered
+    /// clients have one.
     #[must_use]
     pub fn session(&self) -> Option<u64> {
         Some(self.session).filter(|&session| session != 0)
