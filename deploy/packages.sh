@@ -30,6 +30,12 @@ install() {
     apt-get install -y -qq --no-install-recommends "$@" >&2 || missing "cannot install: $*"
 }
 
+# install_server PACKAGE UNIT: tests start their own servers, so the one that Debian starts is stopped.
+install_server() {
+    install "$1"
+    [ ! -d /run/systemd/system ] || systemctl disable --now "$2"
+}
+
 # The Rust toolchain: named, not installed, for it belongs to the user.
 need_rust() {
     if ! command -v cargo >/dev/null && [ -x "${CARGO_HOME:-$HOME/.cargo}/bin/cargo" ]; then

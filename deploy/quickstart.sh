@@ -4,13 +4,15 @@
 # benchmark.
 #
 #   deploy/quickstart.sh [--mode raft|hovercraft|hovercraft++|unreplicated] [--nodes 3|5|7]
-#                        [--service kv|synthetic|redis] [--middlebox [LIMIT]] [--switch bmv2]
+#                        [--service kv|synthetic|redis|memcached] [--middlebox [LIMIT]] [--switch bmv2]
 #                        [--wire udp|xdp|af_packet|vhost|inproc|pci] [--rate REQUESTS_PER_SECOND] [--seconds N]
 #                        [--no-restart] [--durability disk] [--in-kernel tc,quorum,fast_ack] [--keep] [--json FILE]
 #                        [--nic MODEL] [--kernel NAME]
 #
 # As root, each node gets its own network namespace, and uses DPDK if that can be installed. Otherwise the nodes use
 # kernel UDP on loopback addresses. The script prints which wire it chose, and why.
+#
+# With --service memcached, the nodes replicate an unmodified memcached. As root, the script installs it if necessary.
 #
 # With --durability disk, all nodes lose power during the load and are restarted.
 #
@@ -27,7 +29,7 @@ here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/packages.sh
 . "$here/packages.sh"
 
-wire='' nic='' kernel='' nodes=3 json='' given=("$@") for_guest=()
+wire='' service='' nic='' kernel='' nodes=3 json='' given=("$@") for_guest=()
 while [ $# -gt 0 ]; do
     [[ $1 != --*=* ]] || set -- "${1%%=*}" "${1#*=}" "${@:2}"
     case $1 in
@@ -35,7 +37,7 @@ while [ $# -gt 0 ]; do
         sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
         exit 0
         ;;
-    --wire | --nic | --kernel | --nodes | --json)
+    --service | --wire | --nic | --kernel | --nodes | --json)
         [ $# -gt 1 ] || break
         printf -v "${1#--}" %s "$2"
         shift
@@ -45,6 +47,7 @@ while [ $# -gt 0 ]; do
     shift
 done
 [ "$wire" = pci ] || [ -z "$nic$kernel" ] || missing '--nic and --kernel: only with --wire pci'
+[ -z "$service" ] || for_guest+=(--service "$service")
 
 guest=("$here/guest.sh" --kernel "${kernel:-6.1}" --seconds 7200)
 if [ "$wire" = pci ]; then
@@ -66,6 +69,7 @@ run() {
 
 [ -z "${HOVERCRAFT_PROGRAMS:-}" ] || run "$HOVERCRAFT_PROGRAMS"
 need_all
+[[ $service != memcached* ]] || command -v memcached >/dev/null || install_server memcached memcached
 # Build in a subshell, because paths in the arguments are relative to the caller's directory.
 (
     cd "$here/.."
@@ -80,7 +84,8 @@ need_all
     fi
     quiet=()
     [ -t 2 ] || quiet=(--quiet)
-    cargo build "${quiet[@]}" --release --locked "${features[@]}" -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl -p hovercraft-redis
+    cargo build "${quiet[@]}" --release --locked "${features[@]}" -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl \
+        -p hovercraft-redis -p hovercraft-proxy
 )
 target=${CARGO_TARGET_DIR:-$here/../target}
 run "$target/release"

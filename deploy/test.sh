@@ -87,7 +87,7 @@ long_only=(every_fault_is_what_it_says_on_{af_packet,vhost} hc12_warm_threads_al
     a_switch_killed_and_started_again what_is_told_of_a_cluster_is_printed_with_care
     torments_of_3_5_and_7_nodes_are_survived hc9_hc10_so_is_one_with_an_aggregator_and_a_middlebox
     disasters::links::{a_link_is_plugged,an_igmp_querier,multicast_is_replaced,a_slow_link,unused_xdp_rings}
-    disasters::links::{a_short_log_is_enlarged,a_small_mtu_is_configured}::in_memory every_shape_runs)
+    disasters::links::{a_short_log_is_enlarged,a_small_mtu_is_configured}::in_memory every_shape_runs more_servers::)
 
 tests() {
     local name skipped=()
@@ -198,10 +198,23 @@ need_cargo_deny() {
     need_cargo_tool cargo-deny "$version"
 }
 
-# install_server PACKAGE UNIT: tests start their own servers, so the one that Debian starts is stopped.
-install_server() {
-    install "$1"
-    [ ! -d /run/systemd/system ] || systemctl disable --now "$2"
+# The servers and clients of the long tests in apps/server/tests. Each line is a package, and the units that it starts.
+need_more_servers() {
+    local package units
+    while read -r -u 3 package units; do
+        [ "$(dpkg-query -Wf '${db:Status-Status}' "$package" 2>/dev/null)" != installed ] || continue
+        install "$package"
+        [ -z "$units" ] || [ ! -d /run/systemd/system ] || xargs systemctl disable --now <<<"$units"
+    done 3<<PACKAGES
+beanstalkd beanstalkd.socket beanstalkd
+mosquitto mosquitto
+nginx nginx
+slapd slapd
+clamav-daemon clamav-daemon.socket clamav-daemon clamav-freshclam
+mariadb-server mariadb
+postgresql postgresql
+$(printf '%s\n' mosquitto-clients apache2-utils openssl ldap-utils clamdscan mariadb-client python3 nodejs openjdk-17-jdk-headless golang-go)
+PACKAGES
 }
 
 # root_step NAME COMMAND...: a step that needs root, for network namespaces.
@@ -244,6 +257,7 @@ command -v valgrind >/dev/null || install valgrind
 command -v jq >/dev/null || install jq
 command -v redis-server >/dev/null || install redis-server
 command -v memcached >/dev/null || install_server memcached memcached
+command -v memcslap >/dev/null || install libmemcached-tools
 # The tests of `hovercraft-lab figures --hosts` start their own sshd.
 [ "$(id -u)" -ne 0 ] || [ -x /usr/sbin/sshd ] || install_server openssh-server ssh
 [ "$(id -u)" -ne 0 ] || command -v ssh >/dev/null || install openssh-client
@@ -263,6 +277,7 @@ if [ "$size" = long ]; then
     command -v etcd >/dev/null || install etcd-server
     command -v git >/dev/null || install git
     command -v sysctl >/dev/null || install procps
+    need_more_servers
 fi
 step 'sources' cargo fetch --quiet --locked --target host-tuple
 [ "$size" = quick ] || in_background cpu_bound_steps
@@ -296,7 +311,7 @@ if [ "$size" = long ]; then
     step 'documentation as HTML' documentation
     step 'overload' cargo xtask load
     step 'build release programs' cargo build --locked --release "${features[@]}" -p hovercraft-node -p lancet-rs \
-        -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-bench
+        -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-proxy -p hovercraft-bench
     step 'tests of the release programs' env HOVERCRAFT_PROGRAMS="$target/release" cargo test --locked -p hovercraft-lab "${features[@]}" --tests
     step 'quickstart' deploy/quickstart.sh --seconds 10
     guest_step 'quickstart on emulated NICs' deploy/quickstart.sh --wire pci
@@ -307,6 +322,7 @@ if [ "$size" = long ]; then
     root_step 'chaos test' chaos "$seed" memory
     root_step 'chaos test with power cuts' chaos "$seed" disk
     root_step 'chaos test of Redis' chaos "$seed" disk redis
+    root_step 'chaos test of memcached' chaos "$seed" disk memcached
     step 'faults planted in BPF programs' deploy/tests/bpf-planted.sh
     root_step 'firewall and NAT' deploy/tests/firewall.sh "$target/release"
     root_step 'packages' packages

@@ -148,6 +148,18 @@ pub trait Service {
     /// also for the empty state. It runs on the service's thread, so it must be quick.
     fn export_metrics(&self, _report: &mut dyn FnMut(Metric)) {}
 
+    /// A running hash of everything that the service has output, for a service that may diverge.
+    ///
+    /// With `Some`, the leader compares the members' hashes every second, and a member that differs from the majority
+    /// restores itself from the majority's snapshot. A service must return either always `Some` or always `None`.
+    ///
+    /// The node calls this after every entry, so it must be quick. The hash is part of the state: a snapshot restores
+    /// it, and a read does not change it. A wrapper of another service must pass the call on.
+    #[inline(always)]
+    fn output_hash(&self) -> Option<u64> {
+        None
+    }
+
     /// The versions and timers of a state machine, or `None` for an ordinary service. Only the `Runtime` of the crate
     /// `hovercraft-machine` implements this. A wrapper of another service must pass the call on.
     #[inline(always)]

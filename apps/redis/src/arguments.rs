@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use app_common::proxy::parse_duration;
 use clap::Parser;
-use hovercraft_config::Span;
 
 /// A proxy that connects Redis clients (RESP2 and RESP3) to a cluster with `service: redis`.
 ///
@@ -28,19 +28,13 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
     /// How long a command waits for an unresponsive cluster before the client gets CLUSTERDOWN.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = span)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     pub timeout: Duration,
     /// Maximum polling interval for messages and pushes made through other proxies, while a client is subscribed or
     /// blocked.
-    #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = span)]
+    #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = parse_duration)]
     pub poll: Duration,
     /// Extract the RDB file from a snapshot written by `hovercraft-ctl snapshot save`, and exit.
     #[arg(long, num_args = 2, value_names = ["SNAPSHOT", "DUMP"], exclusive = true, action = clap::ArgAction::Set)]
     pub extract_rdb: Vec<PathBuf>,
-}
-
-fn span(text: &str) -> Result<Duration, String> {
-    let Span(time) = Span::typed(text).map_err(|error| error.to_string())?;
-    let fits = !time.is_zero() && time <= Duration::from_secs(86_400);
-    fits.then_some(time).ok_or_else(|| "must be above 0 and at most one day".to_owned())
 }

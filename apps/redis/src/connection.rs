@@ -4,12 +4,11 @@ use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use redis_machine::commands::Fnv;
 use redis_machine::resp;
 use rustix::event::epoll::EventFlags;
-use socket2::{SockRef, TcpKeepalive};
 
 use crate::conversation::{Conversation, House, OUTPUT_FULL, Phase};
 use crate::input::{Input, drop_front};
@@ -49,10 +48,7 @@ fn is_transient(error: &io::Error) -> bool {
 
 impl Connection {
     pub(crate) fn new(id: u64, socket: TcpStream) -> io::Result<Self> {
-        socket.set_nonblocking(true)?;
-        socket.set_nodelay(true)?;
-        SockRef::from(&socket)
-            .set_tcp_keepalive(&TcpKeepalive::new().with_time(Duration::from_secs(300)))?;
+        app_common::proxy::prepare_client(&socket)?;
         Ok(Self {
             addresses: [socket.peer_addr()?.to_string(), socket.local_addr()?.to_string()],
             socket,

@@ -1,12 +1,13 @@
 //! The proxy's event loop: reads sockets, batches jobs into requests, and distributes replies.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use app_common::proxy::{accept_all, prepare_listener};
 use hovercraft_client::Options;
 use hovercraft_config::Cluster;
 use redis_machine::codec::Coded;
@@ -15,7 +16,6 @@ use redis_machine::wire::{Ask, Finished, MORE_MAIL, Mail};
 use rustix::buffer::spare_capacity;
 use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::io::Errno;
-use socket2::SockRef;
 use stdio::eprintln;
 
 use crate::connection::{self, Connection, Connections};
@@ -134,8 +134,7 @@ impl Door {
         cluster: &Cluster,
         settings: Settings,
     ) -> anyhow::Result<Self> {
-        listener.set_nonblocking(true)?;
-        SockRef::from(&listener).listen(4_096)?;
+        prepare_listener(&listener)?;
         let (link, commands) = Link::open(cluster, &settings)?;
         let (epoll, now) = (epoll::create(epoll::CreateFlags::CLOEXEC)?, Instant::now());
         epoll::add(
@@ -248,27 +247,21 @@ impl Door {
     }
 
     fn accept(&mut self) {
-        let error = loop {
-            match self.listener.accept() {
-                Ok((socket, _)) => {
-                    self.ids += 1;
-                    self.connections
-                        .extend(Connection::new(self.ids, socket).map(|one| (self.ids, one)));
-                    self.stirred.push(self.ids);
-                }
-                Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
-                Err(error) => break error,
-            }
-        };
-        let is_crowded = error.kind() != ErrorKind::WouldBlock;
-        if is_crowded && !self.is_crowded {
+        let accepted = accept_all(&self.listener, |socket| {
+            self.ids += 1;
+            self.connections.extend(Connection::new(self.ids, socket).map(|one| (self.ids, one)));
+            self.stirred.push(self.ids);
+        });
+        if let Err(error) = &accepted
+            && !self.is_crowded
+        {
             eprintln!(
                 "hovercraft-redis: cannot accept more than {} clients, so new connections wait: {error}. See \
                  `ulimit -n`",
                 self.connections.len()
             );
         }
-        self.is_crowded = is_crowded;
+        self.is_crowded = accepted.is_err();
     }
 
     /// Processes the connections in the order of their events.

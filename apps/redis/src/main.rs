@@ -1,19 +1,15 @@
 //! The `hovercraft-redis` binary. See the crate documentation.
 #![forbid(unsafe_code)]
 
-use std::net::TcpListener;
+use std::fs;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
-use std::{fs, io, thread};
 
 use anyhow::{Context, ensure};
+use app_common::proxy::{self, find_group, stop_flag};
 use clap::Parser;
 use hovercraft_config::{Cluster, cluster_file};
 use hovercraft_redis::arguments::Arguments;
 use hovercraft_redis::{Door, Settings};
-use signal_hook::consts::{SIGINT, SIGTERM};
 use stdio::eprintln;
 
 const FAILED: u8 = 1;
@@ -38,24 +34,7 @@ fn follow(arguments: &Arguments) -> Result<(), (anyhow::Error, u8)> {
 
 fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {
     let cluster = Cluster::load(&cluster_file(arguments.config.as_deref())?)?;
-    let name = arguments.group.as_ref();
-    let group = cluster
-        .groups
-        .iter()
-        .position(|group| group.service == "redis" && name.is_none_or(|name| group.name == *name));
-    let group = group.with_context(|| {
-        let known: Vec<String> = cluster
-            .groups
-            .iter()
-            .map(|group| format!("{} (service: {})", group.name, group.service))
-            .collect();
-        let name = name.map(|name| format!(" {name}")).unwrap_or_default();
-        format!(
-            "{}: no group{name} with `service: redis`; it has {}",
-            cluster.file.display(),
-            known.join(", ")
-        )
-    })?;
+    let group = find_group(&cluster, "redis", arguments.group.as_deref())?;
     let mut settings =
         Settings { timeout: arguments.timeout, poll: arguments.poll, ..Settings::default() };
     settings.options.group = group;
@@ -73,33 +52,13 @@ fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {
     Ok((cluster, settings))
 }
 
-/// Retries for one second, because a proxy that was just killed may still hold the address.
-fn bind(address: &str) -> io::Result<TcpListener> {
-    let began = Instant::now();
-    loop {
-        match TcpListener::bind(address) {
-            Err(error)
-                if error.kind() == io::ErrorKind::AddrInUse && began.elapsed().as_secs() == 0 =>
-            {
-                thread::sleep(Duration::from_millis(10));
-            }
-            bound => return bound,
-        }
-    }
-}
-
 fn serve(listen: &str, cluster: &Cluster, settings: Settings) -> anyhow::Result<()> {
     // Listen first, so that early clients wait instead of being refused.
-    let listener = bind(listen).with_context(|| {
-        format!("cannot listen at {listen}: --listen needs a free ADDRESS:PORT")
-    })?;
+    let listener = proxy::listen(listen)?;
     let address = listener.local_addr()?;
     let is_open = !address.ip().is_loopback() && settings.password.is_none();
     let door = Door::open(listener, cluster, settings)?;
-    let stop = Arc::new(AtomicBool::new(false));
-    for signal in [SIGTERM, SIGINT] {
-        signal_hook::flag::register(signal, Arc::clone(&stop))?;
-    }
+    let stop = stop_flag()?;
     eprintln!("hovercraft-redis: listening at {address}");
     if is_open {
         eprintln!(

@@ -24,6 +24,7 @@ mod meter;
 mod options;
 pub mod redis;
 mod row;
+pub mod server;
 pub mod watch;
 
 use std::fs;

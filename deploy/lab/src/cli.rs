@@ -254,7 +254,9 @@ pub struct Cluster {
     /// Number of nodes [default: 3, or the scenario's].
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(VOTERS_MAX)))]
     pub nodes: Option<u8>,
-    /// Service to replicate: kv, synthetic, redis, or a service of --node-program.
+    /// Service to replicate: kv, synthetic, redis, memcached, or a service of --node-program.
+    ///
+    /// `memcached` runs the installed memcached with `check: later`, and `memcached-before` with `check: before`.
     #[arg(long, default_value = "kv")]
     pub service: String,
     /// Where nodes keep their logs.

@@ -29,6 +29,7 @@ use crate::admin::{self, Answer, Status};
 use crate::disks::Disks;
 use crate::ffi;
 use crate::inproc::LOG;
+use crate::memcached;
 use crate::network::{Namespaces, Network, Nics};
 use crate::process::Identity;
 use crate::slowdown::stretched;
@@ -209,7 +210,10 @@ impl Lab {
         let faults = plan.faults.or_else(|| (network == Network::Vhost).then_some(0));
         let mut state = State::new(network, plan, faults);
         state.nics = nics.clone();
-        fs::write(&file, releases::text_of(&settings))?;
+        fs::write(
+            &file,
+            releases::text_of(&settings, memcached::section(&plan.service).as_deref()),
+        )?;
         new_key()?.save_new(&directory.file("cluster.key"))?;
         let cluster = Cluster::load(&file)?;
         directory.record(&state)?;
@@ -448,6 +452,10 @@ impl View {
         let client = match self.group().service.as_str() {
             "redis" => format!(
                 "hovercraft-redis --config cluster.ron &\n{:14}{us} exec{name} -- redis-cli set k v",
+                ""
+            ),
+            memcached::SERVER => format!(
+                "hovercraft-proxy --config cluster.ron --listen 127.0.0.1:11211 &\n{:14}{us} exec{name} -- nc 127.0.0.1 11211",
                 ""
             ),
             _ => "kvctl --config cluster.ron put k v".to_owned(),

@@ -20,8 +20,10 @@ use crate::action::{Done, Target};
 use crate::admin::Status;
 use crate::cluster::View;
 use crate::process::Identity;
-use crate::redis;
+use crate::proxied::check as proxied;
+use crate::run::custom::hashes;
 use crate::slowdown::stretched;
+use crate::{memcached, redis};
 
 /// How long nodes may take to apply all committed entries.
 const SETTLING: Duration = Duration::from_secs(10);
@@ -36,7 +38,7 @@ const FORGOTTEN_US: u64 = 120_000_000;
 pub struct Auditor {
     known: KnownService,
     /// The reference service. It has executed all entries up to `checked`, whose audits are not fetched again. `None`
-    /// for Redis, which is checked as a black box.
+    /// for Redis and memcached, which are checked as black boxes.
     service: Option<Box<dyn Service>>,
     checked: u64,
     audits: Audits,
@@ -121,6 +123,12 @@ impl Auditor {
         let group = view.group();
         let log = group.mode != Mode::Unreplicated;
         let mut states = Vec::new();
+        if group.service == memcached::SERVER {
+            if log {
+                states = digests(view, interrupted)?;
+            }
+            return Ok(proxied::check::<memcached::Step<'_>>(&history, &states));
+        }
         if log {
             for node in settled(view, interrupted)? {
                 states.push(state(view, node, self.known)?);
@@ -128,7 +136,7 @@ impl Auditor {
             }
         }
         let Some(service) = self.service.as_deref_mut() else {
-            return Ok(redis::check::check(&history, &states));
+            return Ok(proxied::check::<redis::check::Step<'_>>(&history, &states));
         };
         history.append(&mut self.unknown);
         let reply_max = usize::try_from(group.limits.reply_max)?;
@@ -170,7 +178,7 @@ fn reference(service: &str) -> anyhow::Result<(KnownService, Option<Box<dyn Serv
     Ok(match service {
         "kv" => (KnownService::Kv, Some(kv_reference())),
         "synthetic" => (KnownService::Other, Some(Box::new(Synthetic::new(Pace::NONE)))),
-        redis::SERVICE => (KnownService::Other, None),
+        redis::SERVICE | memcached::SERVER => (KnownService::Other, None),
         other => bail!("the lab cannot replay the history of the service {other}"),
     })
 }
@@ -211,6 +219,18 @@ fn settled(view: &View, interrupted: &dyn Fn() -> bool) -> anyhow::Result<Vec<u8
         );
         thread::sleep(Duration::from_millis(50));
     }
+}
+
+/// The participating nodes' digests at one index. A server's timers keep extending the log, so the nodes never settle.
+fn digests(view: &View, interrupted: &dyn Fn() -> bool) -> anyhow::Result<Vec<NodeState>> {
+    let mut nodes = view.living();
+    nodes.retain(|&node| view.status(node).map_or(true, |status| takes_part(&status)));
+    let (applied, hashes) = hashes(view, &nodes, interrupted)?;
+    let state = |(node, hash): (u8, String)| {
+        let state_hash = u64::from_str_radix(&hash, 16)?;
+        Ok(NodeState { node: node.into(), applied, state_hash, scan: None })
+    };
+    hashes.into_iter().map(state).collect()
 }
 
 fn state(view: &View, node: u8, known: KnownService) -> anyhow::Result<NodeState> {

@@ -21,7 +21,7 @@ use crate::cluster::Lab;
 use crate::ffi;
 use crate::inproc::LOG;
 use crate::process::Identity;
-use crate::redis;
+use crate::{memcached, redis};
 
 /// The polling interval while waiting.
 const TURN: Duration = Duration::from_millis(20);
@@ -187,13 +187,18 @@ impl Load {
         let mut arguments = plan.arguments([&file("cluster.ron"), &history, &report])?;
         let network = lab.view.state.network;
         let mut program = plan.program.clone();
-        if lab.view.group().service == redis::SERVICE {
+        let proxied = match lab.view.group().service.as_str() {
+            redis::SERVICE => Some(redis::load::LOAD),
+            memcached::SERVER => Some(memcached::LOAD),
+            _ => None,
+        };
+        if let Some(load) = proxied {
             ensure!(
                 !network.is_one_process(),
-                "--service redis: the Redis proxy cannot reach nodes on --wire inproc"
+                "--wire inproc: this service's proxy cannot reach the nodes. Choose another wire"
             );
             program.set_file_name("hovercraft-lab");
-            arguments.insert(0, redis::load::LOAD.to_owned());
+            arguments.insert(0, load.to_owned());
         }
         let (child, out, log) = if network.is_one_process() {
             let log = file(LOG);

@@ -1,6 +1,7 @@
 //! The `hovercraft-lab` program. `hovercraft-lab --help` describes its commands.
 #![forbid(unsafe_code)]
 
+mod comparisons;
 mod plan;
 
 use std::ffi::OsString;
@@ -21,12 +22,14 @@ use hovercraft_lab::state::MARK;
 use hovercraft_lab::torment;
 use hovercraft_lab::torment::draw::{ALL, OF_DISKS};
 use hovercraft_lab::{
-    bench, disks, ffi, floor, inproc, network, papers, redis, run, slowdown, soak, status,
+    bench, disks, ffi, floor, inproc, memcached, network, papers, redis, run, slowdown, soak,
+    status,
 };
 #[cfg(feature = "dpdk")]
 use hovercraft_node::Services;
 use stdio::{eprintln, print, println};
 
+use crate::comparisons::{bench_redis, bench_server, bench_watch};
 use crate::plan::{SWITCH, load_program, plan, sibling_program};
 
 const EXIT_STATUS: &str = "\
@@ -59,6 +62,10 @@ enum AnyCommand {
     Soak(soak::Options),
     Figures(papers::Options),
     BenchWatch(bench::watch::Arguments),
+    BenchServer(bench::server::Arguments),
+    /// Run the memcached clients of `run` or `chaos`.
+    #[command(name = memcached::LOAD, hide = true)]
+    LoadMemcached(redis::load::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -85,6 +92,8 @@ fn dispatch(
         AnyCommand::Released(command) => *command,
         AnyCommand::Soak(options) => return soak(&name, &options),
         AnyCommand::BenchWatch(options) => return bench_watch(&name, &options),
+        AnyCommand::BenchServer(options) => return bench_server(&name, &options),
+        AnyCommand::LoadMemcached(it) => return memcached::load(&it).map(|()| ExitCode::SUCCESS),
         AnyCommand::Figures(options) => return papers::run(&options),
     };
     match command {
@@ -228,12 +237,16 @@ fn run(
         return Ok(ExitCode::from(u8::try_from(128 + signal).unwrap_or(u8::MAX)));
     }
     let holds = holds?;
-    // The headline measures the synthetic service. Its throughput could be mistaken for that of Redis.
-    let has_headline = options.headline && options.cluster.service != redis::SERVICE;
+    // The headline measures the synthetic service. Its throughput could be mistaken for that of the server.
+    let has_headline = options.headline && !has_proxy(&options.cluster);
     if holds && has_headline && !options.keep && options.json.is_none() {
         println!("{}", headline(name, options)?);
     }
     Ok(if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn has_proxy(cluster: &cli::Cluster) -> bool {
+    cluster.service == redis::SERVICE || memcached::SERVICES.contains(&cluster.service.as_str())
 }
 
 /// Measures throughput and latency on this machine, with kernel UDP on loopback.
@@ -268,8 +281,8 @@ fn chaos(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     let mut cluster = options.cluster.clone();
     cluster.faults = cluster.faults.or(Some(options.seed));
     ensure!(
-        ["kv", redis::SERVICE].contains(&cluster.service.as_str()),
-        "--service {}: the chaos test supports only kv and redis",
+        cluster.service == "kv" || has_proxy(&cluster),
+        "--service {}: the chaos test supports only kv, redis and memcached",
         cluster.service
     );
     ensure!(
@@ -451,30 +464,11 @@ fn exec(view: &View, command: &[OsString]) -> anyhow::Result<ExitCode> {
     let mut command = view.client_command(&program, false)?;
     // This makes `cluster.ron` refer to the lab's file.
     command.current_dir(&view.path).args(arguments);
-    if Path::new(&program).ends_with(redis::DOOR) {
-        // The mark lets `down` stop the Redis proxy. Otherwise it would keep the port that the next lab's proxy needs.
+    if [redis::DOOR, memcached::PROXY].iter().any(|proxy| Path::new(&program).ends_with(proxy)) {
+        // The mark lets `down` stop the proxy. Otherwise it would keep the port that the next lab's proxy needs.
         command.env(MARK, &view.path);
     }
     // Replace this process, so that the command receives signals and sets the exit status itself.
     let error = command.exec();
     Err(error).with_context(|| format!("cannot run {}", program.to_string_lossy()))
-}
-
-fn bench_redis(name: &str, options: &bench::redis::Arguments) -> anyhow::Result<()> {
-    ffi::catch_signals()?;
-    let cluster = cli::Cluster {
-        service: redis::SERVICE.to_owned(),
-        loopback: true,
-        ..options.cluster.clone()
-    };
-    print!("{}", bench::redis::run(options, &plan(name, &cluster, false, true)?)?);
-    Ok(())
-}
-
-fn bench_watch(name: &str, options: &bench::watch::Arguments) -> anyhow::Result<ExitCode> {
-    ffi::catch_signals()?;
-    let cluster =
-        cli::Cluster { service: "kv".to_owned(), loopback: true, ..options.cluster.clone() };
-    print!("{}", bench::watch::run(options, &plan(name, &cluster, false, true)?)?);
-    Ok(ExitCode::SUCCESS)
 }

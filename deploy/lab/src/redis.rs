@@ -4,10 +4,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use redis_machine::resp::{self, Value};
+use stdio::eprintln;
 
 use crate::ffi;
 use crate::process::Identity;
@@ -24,7 +26,7 @@ pub const DOOR: &str = "hovercraft-redis";
 /// The clients' timeout. It is longer than any injected fault.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A Redis proxy on a free loopback port. Dropping it kills the process.
+/// A proxy on a free loopback port. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Door {
     child: Child,
@@ -40,26 +42,27 @@ impl Door {
     /// If the proxy does not start listening.
     pub fn start(program: &Path, config: &Path) -> anyhow::Result<Self> {
         let mut command = Command::new(program);
-        command
-            .args([
-                "--listen",
-                "127.0.0.1:0",
-                "--timeout",
-                &TIMEOUT.as_secs().to_string(),
-                "--config",
-            ])
-            .arg(config);
+        command.args(["--timeout", &TIMEOUT.as_secs().to_string()]);
+        Self::spawn(command, config)
+    }
+
+    /// Starts any proxy that has the options `--listen` and `--config`.
+    pub(crate) fn spawn(mut command: Command, config: &Path) -> anyhow::Result<Self> {
+        command.args(["--listen", "127.0.0.1:0", "--config"]).arg(config);
         ffi::prepare(command.stdout(Stdio::null()).stderr(Stdio::piped()), None, true);
         let child = command.spawn().with_context(|| {
-            format!("cannot start {}. Build it with `cargo build --release`", program.display())
+            let program = command.get_program().display();
+            format!("cannot start {program}. Build it with `cargo build --release`")
         })?;
-        let (mut proxy, mut line) = (Self { child, address: ([0; 4], 0).into() }, String::new());
-        BufReader::new(proxy.child.stderr.as_mut().context("no output")?).read_line(&mut line)?;
-        proxy.address = line
-            .trim()
-            .split_once("listening at ")
-            .and_then(|(_, address)| address.parse().ok())
-            .context(line)?;
+        let (mut proxy, mut said) = (Self { child, address: ([0; 4], 0).into() }, String::new());
+        let mut lines = BufReader::new(proxy.child.stderr.take().context("no output")?).lines();
+        let address = lines.by_ref().map_while(Result::ok).find_map(|line| {
+            said = format!("{said}{line}\n");
+            line.split_once("listening at ")?.1.trim().parse().ok()
+        });
+        proxy.address = address.context(said)?;
+        // Its later messages may explain a broken connection.
+        thread::spawn(|| lines.map_while(Result::ok).for_each(|line| eprintln!("{line}")));
         Ok(proxy)
     }
 
@@ -96,7 +99,7 @@ pub fn server_of(node: Identity) -> anyhow::Result<Identity> {
 #[derive(Debug)]
 pub struct Client {
     pub(crate) socket: TcpStream,
-    came: Vec<u8>,
+    pub(crate) came: Vec<u8>,
 }
 
 impl Client {
@@ -141,11 +144,17 @@ impl Client {
                 let len = self.came.len() - rest.len();
                 return Ok((value, self.came.drain(..len).collect()));
             }
-            let mut buffer = [0; 16 << 10];
-            let len = self.socket.read(&mut buffer).context("a client received no reply")?;
-            ensure!(len > 0, "a client's connection was closed");
-            self.came.extend_from_slice(&buffer[..len]);
+            self.receive()?;
         }
+    }
+
+    /// Waits for more bytes.
+    pub(crate) fn receive(&mut self) -> anyhow::Result<()> {
+        let mut buffer = [0; 16 << 10];
+        let len = self.socket.read(&mut buffer).context("a client received no reply")?;
+        ensure!(len > 0, "a client's connection was closed");
+        self.came.extend_from_slice(&buffer[..len]);
+        Ok(())
     }
 
     /// Sends a command and reads its reply.

@@ -20,6 +20,7 @@ use crate::cluster::{self, Lab};
 use crate::disks::Disks;
 use crate::evidence::{Auditor, read_history};
 use crate::load::{self, Load, Tick};
+use crate::memcached;
 use crate::network::Nics;
 use crate::report::{Outcome, Taken, live};
 use crate::scenario::{Scenario, Step};
@@ -130,10 +131,11 @@ impl Plan {
     fn workload(&self) -> anyhow::Result<String> {
         Ok(match self.cluster.service.as_str() {
             same @ ("kv" | "redis") => same.to_owned(),
+            same if memcached::SERVICES.contains(&same) => same.to_owned(),
             // 10 us of service time, as in the paper's first measurements. Half of the requests are reads.
             "synthetic" => "stssr_10_64_64_0.5".to_owned(),
             other => bail!(
-                "--service {other}: the lab has no workload for it. Choose kv, synthetic or redis, or give your own load with --load PROGRAM"
+                "--service {other}: the lab has no workload for it. Choose kv, synthetic, redis or memcached, or give your own load with --load PROGRAM"
             ),
         })
     }
@@ -221,7 +223,7 @@ fn await_leader(plan: &Plan, lab: &mut Lab, interrupted: &dyn Fn() -> bool) -> a
         "mode {}, {} node(s), service {}; {}",
         plan.cluster.mode_word(),
         group.members.len(),
-        group.service,
+        plan.cluster.service,
         lab.view.state.wire().1
     );
     match leader {
@@ -242,7 +244,7 @@ fn drive(
     interrupted: &dyn Fn() -> bool,
 ) -> anyhow::Result<Outcome> {
     println!("{} requests/s for {:?}", plan.rate, plan.length);
-    let mut auditor = Auditor::new(&plan.cluster.service)?;
+    let mut auditor = Auditor::new(&lab.view.group().service)?;
     let mut running = Load::start(lab, load)?;
     let total = load.duration().as_secs_f64();
     let (steps, mut progress) = (plan.steps(), Progress::default());

@@ -8,6 +8,7 @@ mod disks;
 mod documented;
 mod faults;
 mod kernel;
+mod memcached;
 mod output;
 mod papers;
 mod quickstart;

@@ -113,6 +113,7 @@ impl Check<'_> {
         let switches = self.switches(base, used, &settings.switches, taken)?;
         self.label(&format!("{base}.service"), &settings.service.0)?;
         let text = self.service_settings(base, settings.settings.as_deref())?;
+        let server = self.server(base, &settings)?;
         let replier = self.choice(&format!("{base}.replier"), &settings.replier, &REPLIERS)?;
         let limits = self.limits(&format!("{base}.limits"), &settings.limits)?;
         let resources =
@@ -163,7 +164,8 @@ impl Check<'_> {
             aggregated,
             middlebox,
             service: settings.service.0,
-            settings: text,
+            settings: server.as_ref().map(crate::Server::to_settings).or(text),
+            server,
             replier,
             bound,
             members,

@@ -21,6 +21,7 @@ use crate::key::KeyFile;
 use crate::names::{self, Named};
 use crate::nic::Nic;
 use crate::position::{self, Position, Positions};
+use crate::server::Server;
 use crate::settings::{Name, ron_options};
 use crate::storage::Storage;
 use crate::{keywords, mistakes, text};
@@ -73,6 +74,8 @@ pub struct Group {
     pub service: String,
     /// The service's own settings, as text. A new cluster starts with them, and later changes go through the log.
     pub settings: Option<String>,
+    /// The program that the service `server` replicates. [`Group::settings`] is then its text.
+    pub server: Option<Server>,
     /// How the replying node is chosen (HC4).
     pub replier: ReplierPolicy,
     /// The maximum backlog of a replier, in entries (HC4).

@@ -90,7 +90,8 @@ impl From<&Group> for GroupFile {
                 offloads: (!nic.offloads).then_some(false),
                 ..DpdkSettings::from(dpdk).into()
             },
-            settings: group.settings.clone(),
+            settings: group.settings.clone().filter(|_| group.server.is_none()),
+            server: group.server.as_ref().map(Into::into),
             require_data_dir: storage.require_data_dir.then_some(true),
             xdp: (!nic.zero_copy).then_some(XdpFile { zero_copy: Some(false) }),
             audit: *audit,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::clients::ClientsSettings;
 use crate::fabric::FabricSettings;
 use crate::quantity::{Size, Span};
+use crate::server::ServerFile;
 use crate::settings::{
     DpdkSettings, GroupSettings, LimitSettings, MemberSettings, MiddleboxSettings, Name,
     ResourceSettings, Settings, TimingSettings, TraceSettings, ron_options,
@@ -92,6 +93,7 @@ extends! {
         settings: String,
         require_data_dir: bool,
         xdp: XdpFile,
+        server: ServerFile,
     }
 }
 

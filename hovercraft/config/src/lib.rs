@@ -35,6 +35,7 @@ mod names;
 mod nic;
 mod position;
 mod quantity;
+mod server;
 mod settings;
 mod storage;
 #[cfg(test)]
@@ -56,6 +57,7 @@ pub use names::{Named, look_up};
 pub use nic::Nic;
 pub use position::{Position, Positions};
 pub use quantity::{Quantity, QuantityError, Size, Span};
+pub use server::{OutputCheck, Server};
 pub use settings::{
     DpdkSettings, GroupSettings, LimitSettings, MemberSettings, MiddleboxSettings, Name,
     ResourceSettings, Settings, TimingSettings, TraceSettings,

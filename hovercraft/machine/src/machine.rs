@@ -72,6 +72,13 @@ pub trait Machine {
     /// [`Env::version`] is above `previous_version`.
     fn on_configure(&mut self, _env: &mut Env<Self::Settings>, _previous_version: u16) {}
 
+    /// `hovercraft-node recover --skip` leaves out this entry, because it hangs or kills the machine. This is called
+    /// before timers fire, and possibly several times for one entry.
+    ///
+    /// With `only_request`, the entry's request is left out and no timer is due. Otherwise the cause may be a timer or
+    /// a session event. These are still delivered afterwards, so the machine must make them harmless here.
+    fn on_skip(&mut self, _env: &mut Env<Self::Settings>, _only_request: bool) {}
+
     /// Captures the state in the format of `version`, like [`Service::snapshot`](r2p2::service::Service::snapshot).
     /// The runtime adds the version, the settings, the timers, the streams and the sessions.
     fn snapshot(&self, version: u16) -> Box<dyn Snapshot>;
@@ -90,6 +97,12 @@ pub trait Machine {
     /// or event as handled. With `false` the service stops on all nodes.
     fn undo_panicked(&mut self) -> bool {
         false
+    }
+
+    /// A running hash of the machine's output, like [`Service::output_hash`](r2p2::service::Service::output_hash).
+    #[inline(always)]
+    fn output_hash(&self) -> Option<u64> {
+        None
     }
 
     /// Reports metrics, like [`Service::export_metrics`](r2p2::service::Service::export_metrics).

@@ -186,6 +186,15 @@ impl<M: Machine> Runtime<M> {
         self.notify(|machine, env| machine.on_configure(env, previous));
     }
 
+    #[cold]
+    fn skip(&mut self, context: &Context, is_request: bool) {
+        self.env.context.set(*context);
+        let is_due = self.env.timers.next_us().is_some_and(|due| due <= context.log_time_us);
+        if self.env.version > 0 {
+            self.notify(|machine, env| machine.on_skip(env, is_request && !is_due));
+        }
+    }
+
     fn restore_parts(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
         let (header, mut rest) = snapshot::read(snapshot)?;
         let (mut env, offset) = (Env::new(), rest.offset());
@@ -306,6 +315,11 @@ impl<M: Machine> Service for Runtime<M> {
     }
 
     #[inline(always)]
+    fn output_hash(&self) -> Option<u64> {
+        self.machine.output_hash()
+    }
+
+    #[inline(always)]
     fn machine_info(&self) -> Option<&dyn MachineInfo> {
         Some(self)
     }
@@ -319,6 +333,7 @@ impl<M: Machine> Service for Runtime<M> {
                     self.enter_cluster(cluster);
                 }
             }
+            Event::Skipped { is_request } => self.skip(context, is_request),
             _ if !self.tracks_clients() => {} // R2
             Event::Caller { cluster, caller } => {
                 if Bug::ReadFiresTimers.is_planted() {

@@ -32,9 +32,11 @@ use crate::snapshot_io::SnapshotDesk;
 
 mod at_index;
 mod gathering;
+mod output_hashes;
 
 use at_index::AtIndex;
 use gathering::Gathering;
+use output_hashes::OutputHashes;
 
 /// Maximum number of commands per turn.
 const BURST: usize = 32;
@@ -58,6 +60,7 @@ pub(crate) struct ApplicationHalf<S, Q> {
     publisher: Publisher,
     snapshots: SnapshotDesk,
     at_index: AtIndex,
+    output_hashes: OutputHashes,
     gathering: Gathering,
     machine_status: Arc<SharedStatus>,
     gateway: Port,
@@ -81,6 +84,8 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
     ) -> Self {
         let names = application.totals().map(|(name, _)| name);
         let publisher = Publisher::new(Board::new(&queue, names));
+        let mut output_hashes = OutputHashes::default();
+        output_hashes.restart(application.started(), application.service().output_hash());
         Self {
             queue,
             application,
@@ -93,6 +98,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             publisher,
             snapshots,
             at_index: AtIndex::default(),
+            output_hashes,
             gathering: Gathering::default(),
             machine_status: Arc::default(),
             gateway: Port::default(),
@@ -136,7 +142,7 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             (&mut self.application, &self.queue, &mut self.snapshots);
         let (reply_max, at_index, gateway) =
             (self.reply_max, &mut self.at_index, &mut self.gateway);
-        let mut wants = None;
+        let (mut wants, output_hashes) = (None, &self.output_hashes);
         let handle = |question| {
             works();
             match question {
@@ -152,6 +158,9 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
                 ApplicationQuestion::Limits(limits, to) => {
                     application.set_limits(&limits);
                     let _ = to.try_send(());
+                }
+                ApplicationQuestion::OutputHash(index, to) => {
+                    let _ = to.try_send(output_hashes.at(index));
                 }
                 ApplicationQuestion::Gateway(it) => gateway.answer(application, reply_max, it),
                 question => answer(application, queue, reply_max, question),
@@ -254,6 +263,9 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
                 self.give_state(&to);
             }
             self.handle_next(now);
+            if let Some(hash) = self.application.service().output_hash() {
+                self.output_hashes.record(self.application.started(), hash);
+            }
             if let Some(status) = self.application.machine_status() {
                 self.machine_status.store(status);
                 self.gateway.publish(&self.application);
@@ -290,7 +302,12 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
             Command::Install(_) => Some(false),
             _ => None,
         };
+        let installs = matches!(command, Command::Install(_));
         self.application.handle(now, heard_us, command, &mut transmit);
+        if installs {
+            let hash = self.application.service().output_hash();
+            self.output_hashes.restart(self.application.applied(), hash);
+        }
         if let Some(for_operator) = of_snapshots {
             self.snapshots.fetch(&mut self.application, for_operator);
         }
@@ -334,6 +351,7 @@ fn answer<S: Service + 'static, Q: Queue>(
         ApplicationQuestion::AtIndex(..)
         | ApplicationQuestion::Gateway(..)
         | ApplicationQuestion::Limits(..)
+        | ApplicationQuestion::OutputHash(..)
         | ApplicationQuestion::Snapshot(..)
         | ApplicationQuestion::Stop => {}
     }

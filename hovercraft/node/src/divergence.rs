@@ -1,10 +1,12 @@
-//! The alarm for diverged replica states (HC18d).
+//! The alarm for diverged replica states (HC18d, HC26).
 //!
 //! The program that compares states sends the result to every member. Each member stores the alarm, so it survives a
 //! leader change. The alarm clears when a comparison that includes the suspects finds equal states.
+//!
+//! States and output hashes each have an alarm, because members with equal output can still differ in their states.
 
 use core::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -16,6 +18,7 @@ use tracing::{error, info};
 
 use crate::admin::metrics::describe;
 use crate::admin_client::compare::{Comparison, Verdict};
+use crate::admin_client::responses::Repairs;
 use crate::handle::{AskError, Handle};
 use crate::questions::NetworkQuestion;
 
@@ -25,6 +28,9 @@ pub(crate) struct Divergence {
     pub(crate) comparison: Comparison,
     /// The members that differ from a majority of the voters. Empty if no majority agrees.
     pub(crate) outvoted: Vec<u8>,
+    /// The members that formed that majority. Empty once two of them have differed.
+    #[serde(skip)]
+    majority: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
@@ -34,11 +40,25 @@ struct Alarm {
     open: Option<(Instant, Divergence)>,
 }
 
+#[derive(Debug, Default)]
+struct Alarms {
+    states: Alarm,
+    outputs: Alarm,
+}
+
 /// One node's record of divergence.
 #[derive(Debug, Default)]
 pub(crate) struct Divergences {
-    alarm: Mutex<Alarm>,
+    alarms: Mutex<Alarms>,
     muted: Arc<AtomicBool>,
+    /// `None` unless the service has an output hash.
+    repairs: Option<Mutex<Repairs>>,
+    output_comparisons: AtomicU64,
+}
+
+fn node_set<'a>(ids: impl IntoIterator<Item = &'a u8>) -> NodeSet {
+    let ids = ids.into_iter().filter_map(|&id| NodeId::new(id));
+    ids.fold(NodeSet::EMPTY, |set, id| set.or(NodeSet::only(id)))
 }
 
 impl Divergence {
@@ -49,7 +69,8 @@ impl Divergence {
             comparison.states.iter().partition(|state| is_majority(&state.nodes));
         let outvoted =
             others.iter().filter(|_| !most.is_empty()).flat_map(|state| state.nodes.clone());
-        Self { comparison: comparison.clone(), outvoted: outvoted.collect() }
+        let majority = most.iter().flat_map(|state| state.nodes.clone()).collect();
+        Self { comparison: comparison.clone(), outvoted: outvoted.collect(), majority }
     }
 
     /// Whether this member may have a wrong state.
@@ -76,6 +97,14 @@ impl Alarm {
                     && let Some((_, open)) = self.open.take()
                 {
                     new.outvoted = open.outvoted;
+                    let states = comparison.states.iter();
+                    if states
+                        .filter(|it| it.nodes.iter().any(|id| open.majority.contains(id)))
+                        .count()
+                        < 2
+                    {
+                        new.majority = open.majority;
+                    }
                 }
                 self.open = Some((Instant::now(), new));
             }
@@ -87,14 +116,81 @@ impl Alarm {
     }
 }
 
+impl Alarms {
+    fn all(&self) -> impl Iterator<Item = &(Instant, Divergence)> {
+        self.states.open.iter().chain(&self.outputs.open)
+    }
+
+    fn outvoted(&self) -> NodeSet {
+        node_set(self.all().flat_map(|(_, open)| &open.outvoted))
+    }
+
+    fn record(&mut self, comparison: &Comparison, voters: &[u8]) {
+        if !comparison.of_output {
+            return self.states.record(comparison, voters);
+        }
+        self.outputs.record(comparison, voters);
+        // A repaired node has the majority's state, and the next comparison of states may be minutes away.
+        let is_repaired = |open: &Divergence| {
+            let index = open.comparison.index;
+            let since = |id: &u8| {
+                comparison.repaired_at.iter().any(|(node, at)| node == id && *at >= index)
+            };
+            !open.outvoted.is_empty() && open.outvoted.iter().all(since)
+        };
+        self.states
+            .open
+            .take_if(|(_, open)| comparison.verdict == Verdict::Equal && is_repaired(open));
+    }
+
+    /// The members from which `node` may restore its state. `None` unless they have outvoted it since `repaired_at`.
+    fn repair_sources(&self, node: u8, repaired_at: u64) -> Option<NodeSet> {
+        let is_new = |open: &&Divergence| {
+            open.outvoted.contains(&node) && open.comparison.index > repaired_at
+        };
+        let open = self.all().map(|(_, open)| open).find(is_new)?;
+        let is_disputed = self.all().any(|(_, open)| open.majority.is_empty());
+        Some(node_set(&open.majority).without(self.outvoted()))
+            .filter(|it| !it.is_empty() && !is_disputed)
+    }
+}
+
 impl Divergences {
-    fn alarm(&self) -> MutexGuard<'_, Alarm> {
-        self.alarm.lock().unwrap_or_else(PoisonError::into_inner)
+    /// `repairs_itself` means that the service has an output hash.
+    pub(crate) fn new(repairs_itself: bool) -> Self {
+        Self { repairs: repairs_itself.then(Mutex::default), ..Self::default() }
+    }
+
+    fn alarms(&self) -> MutexGuard<'_, Alarms> {
+        self.alarms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The alarm, and when it was last confirmed.
     pub(crate) fn open(&self) -> Option<(Instant, Divergence)> {
-        self.alarm().open.clone()
+        self.alarms().all().next().cloned()
+    }
+
+    pub(crate) fn repairs_itself(&self) -> bool {
+        self.repairs.is_some()
+    }
+
+    /// See [`Alarms::repair_sources`].
+    pub(crate) fn repair_sources(&self, node: u8, repaired_at: u64) -> Option<NodeSet> {
+        self.alarms().repair_sources(node, repaired_at)
+    }
+
+    pub(crate) fn repairs(&self) -> Option<Repairs> {
+        Some(self.repairs.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
+    pub(crate) fn update_repairs(&self, update: impl FnOnce(&mut Repairs)) {
+        if let Some(repairs) = &self.repairs {
+            update(&mut repairs.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+
+    pub(crate) fn count_output_comparison(&self) {
+        self.output_comparisons.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Set while this node is outvoted.
@@ -109,7 +205,15 @@ impl Divergences {
     pub(crate) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "1 after a comparison found different member states, until a comparison finds them equal";
         describe(encoder, "states_differ", help, MetricType::Gauge)?
-            .encode_gauge(&u64::from(self.alarm().open.is_some()))?;
+            .encode_gauge(&u64::from(self.alarms().all().next().is_some()))?;
+        let help = "Comparisons of the members' output hashes that this node made as leader";
+        let comparisons = self.output_comparisons.load(Ordering::Relaxed);
+        describe(encoder, "output_comparisons", help, MetricType::Counter)?
+            .encode_counter::<[(&str, &str); 0], _, u64>(&comparisons, None)?;
+        let help = "Times that this node replaced its diverged state with the majority's";
+        let repairs = self.repairs().map_or(0, |repairs| repairs.completed);
+        describe(encoder, "repairs", help, MetricType::Counter)?
+            .encode_counter::<[(&str, &str); 0], _, u64>(&repairs, None)?;
         let help = "1 while this node's state differs from the majority's and it does not reply to clients";
         describe(encoder, "diverged", help, MetricType::Gauge)?
             .encode_gauge(&u64::from(self.is_muted()))
@@ -125,11 +229,11 @@ impl Handle {
         voters.sort_unstable();
         voters.dedup();
         let divergences = &self.boards().divergence;
-        let mut alarm = divergences.alarm();
-        let sides = |alarm: &Alarm| alarm.open.as_ref().map(|(_, open)| open.comparison.sides());
-        let before = sides(&alarm);
-        alarm.record(comparison, &voters);
-        match sides(&alarm) {
+        let mut alarms = divergences.alarms();
+        let sides = |alarms: &Alarms| alarms.all().next().map(|(_, open)| open.comparison.sides());
+        let before = sides(&alarms);
+        alarms.record(comparison, &voters);
+        match sides(&alarms) {
             after if after == before => {}
             Some(sides) => error!(
                 index = comparison.index,
@@ -138,12 +242,7 @@ impl Handle {
             ),
             None => info!(index = comparison.index, "the members' states are equal again"),
         }
-        let outvoted = alarm
-            .open
-            .iter()
-            .flat_map(|(_, open)| &open.outvoted)
-            .filter_map(|&id| NodeId::new(id));
-        let outvoted = outvoted.fold(NodeSet::EMPTY, |set, id| set.or(NodeSet::only(id)));
+        let outvoted = alarms.outvoted();
         divergences.muted.store(outvoted.contains(self.plan().member.id), Ordering::Relaxed);
         self.ask_network(|done| NetworkQuestion::Diverged(outvoted, done))
     }
@@ -166,7 +265,55 @@ mod tests {
             index,
             states: groups.iter().map(state).collect(),
             missing: missing.iter().map(|&node| Missing { node, why: String::new() }).collect(),
+            of_output: false,
+            repaired_at: Vec::new(),
         }
+    }
+
+    fn outputs(index: u64, groups: &[&[u8]], missing: &[u8]) -> Comparison {
+        Comparison { of_output: true, ..compared(index, groups, missing) }
+    }
+
+    #[test]
+    fn hc26_equal_output_clears_an_alarm_about_states_only_after_a_repair() {
+        let mut alarms = Alarms::default();
+        alarms.record(&compared(10, &[&[1, 3], &[2]], &[]), &[1, 2, 3]);
+        for (repaired_at, outvoted) in [(0, &[2][..]), (9, &[2]), (10, &[])] {
+            let equal = Comparison {
+                repaired_at: vec![(2, repaired_at)],
+                ..outputs(12, &[&[1, 2, 3]], &[])
+            };
+            alarms.record(&equal, &[1, 2, 3]);
+            assert_eq!(alarms.outvoted(), node_set(outvoted));
+        }
+    }
+
+    #[test]
+    fn hc26_a_node_is_repaired_only_from_a_majority_that_still_agrees() {
+        let mut alarms = Alarms::default();
+        let mut sources_after = |comparison: Comparison, repaired_at| {
+            alarms.record(&comparison, &[1, 2, 3]);
+            assert_eq!(alarms.repair_sources(1, 0), None);
+            alarms.repair_sources(2, repaired_at)
+        };
+        let both = Some(node_set(&[1, 3]));
+        assert_eq!(sources_after(outputs(9, &[&[1], &[2]], &[3]), 0), None, "no majority yet");
+        assert_eq!(sources_after(outputs(10, &[&[1, 3], &[2]], &[]), 0), both);
+        assert_eq!(sources_after(outputs(10, &[&[1, 3], &[2]], &[]), 10), None, "already repaired");
+        assert_eq!(sources_after(outputs(11, &[&[1], &[2]], &[3]), 0), both, "a witness is away");
+        assert_eq!(
+            sources_after(outputs(12, &[&[1], &[3]], &[2]), 0),
+            None,
+            "the witnesses differ"
+        );
+        assert_eq!(sources_after(outputs(13, &[&[1, 3], &[2]], &[]), 0), both);
+        let one = sources_after(compared(13, &[&[1, 2], &[3]], &[]), 0);
+        assert_eq!(one, Some(node_set(&[1])), "node 3 has equal output and a wrong state");
+        assert_eq!(
+            sources_after(compared(14, &[&[1], &[2], &[3]], &[]), 0),
+            None,
+            "all states differ"
+        );
     }
 
     #[test]

@@ -133,10 +133,23 @@ impl<S> Watched<S> {
     }
 }
 
+impl<S: Service> Watched<S> {
+    /// Only a state machine learns of a skip.
+    #[cold]
+    fn report_skip(&mut self, context: &Context, is_request: bool) {
+        if self.service.machine_info().is_some() {
+            self.execution.begin(context.index);
+            self.service.handle_event(context, Event::Skipped { is_request });
+            self.execution.end(context.index);
+        }
+    }
+}
+
 impl<S: Service> Service for Watched<S> {
     #[inline]
     fn execute(&mut self, context: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
         if self.skipped.contains(&context.index) {
+            self.report_skip(context, true);
             return Outcome::Failed;
         }
         self.execution.begin(context.index);
@@ -194,13 +207,21 @@ impl<S: Service> Service for Watched<S> {
     }
 
     #[inline(always)]
+    fn output_hash(&self) -> Option<u64> {
+        self.service.output_hash()
+    }
+
+    #[inline(always)]
     fn machine_info(&self) -> Option<&dyn MachineInfo> {
         self.service.machine_info()
     }
 
-    /// A recovery skips only requests. A skipped timer would fire at the next entry.
+    /// A recovery does not leave out events, because a skipped timer would fire at the next entry.
     #[inline]
     fn handle_event(&mut self, context: &Context, event: Event<'_>) {
+        if self.skipped.contains(&context.index) && !matches!(event, Event::Caller { .. }) {
+            self.report_skip(context, false);
+        }
         self.execution.begin(context.index);
         self.service.handle_event(context, event);
         self.execution.end(context.index);

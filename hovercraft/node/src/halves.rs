@@ -46,7 +46,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
         beginning(&mut plan, &make, &|| ends.network.now(), ends.wake_network.clone())?;
     let service = ServiceView::of(application.service(), 0);
     let (wake, extender) = (ends.wake_network.clone(), Extender::new(Arc::clone(&make)));
-    let divergence = Divergences::default();
+    let divergence = Divergences::new(application.service().output_hash().is_some());
     let (mut snapshots, snapshot_io) =
         snapshot_io::start(make, plan.replica.seed, wake).map_err(StartError::Thread)?;
     let shared = Arc::new(Shared::default());

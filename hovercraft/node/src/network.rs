@@ -377,6 +377,8 @@ fn answer<Q: Queue>(replica: &mut Replica, queue: &Q, now: Instant, question: Ne
             replica.set_diverged(members);
             let _ = to.try_send(());
         }
+        NetworkQuestion::Repair(sources, to) => _ = to.try_send(replica.repair_from(now, sources)),
+        NetworkQuestion::CancelRepair => replica.cancel_repair(),
         NetworkQuestion::Stop | NetworkQuestion::Tap(..) => {}
     }
 }

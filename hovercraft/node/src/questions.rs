@@ -10,8 +10,8 @@ use hovercraft::audit::AuditEntry;
 use hovercraft::limits::Limits;
 use hovercraft::members::{ChangeError, MemberChange, MemberState};
 use hovercraft::replica::{
-    AccessError, ConfigureError, Counters, Leaving, NotNewer, ReconfigureError, Replica, Rules,
-    Status, Suspicions,
+    AccessError, ConfigureError, Counters, Leaving, NotNewer, ReconfigureError, RepairStatus,
+    Replica, Rules, Status, Suspicions,
 };
 use hovercraft::snapshot::Taken;
 use hovercraft::wire::{ClusterKeys, MemberAddress, NoSnapshot};
@@ -68,6 +68,10 @@ pub(crate) enum NetworkQuestion {
     AdminAddress(NodeId, SocketAddr, Sender<Result<(), ReconfigureError>>),
     /// The states of these members differ from the majority's.
     Diverged(NodeSet, Sender<()>),
+    /// Replace the state with a snapshot from one of these members. Replies whether that started.
+    Repair(NodeSet, Sender<bool>),
+    /// End that repair.
+    CancelRepair,
     /// The term and the admin address of the leader that this node follows.
     LeaderAdmin(Sender<Option<(Term, SocketAddr)>>),
     /// The leader of this term seems dead.
@@ -116,6 +120,7 @@ pub(crate) struct View {
     /// Term and index of the last entry.
     pub(crate) log_end: (Term, LogIndex),
     pub(crate) suspicions: Suspicions,
+    pub(crate) repair: RepairStatus,
 }
 
 impl View {
@@ -141,6 +146,7 @@ impl View {
             limits: replica.limits(),
             log_end: replica.log_end(),
             suspicions: replica.suspicions(now),
+            repair: replica.repair_status(),
         }
     }
 }
@@ -183,6 +189,8 @@ pub(crate) enum ApplicationQuestion {
     CheckSettings(u16, String, Sender<Result<(), String>>),
     /// Request or cancel a capture of the state at a log index. Acknowledged on receipt.
     AtIndex(Wanted, Sender<()>),
+    /// The service's output hash at an applied index, if it is still known.
+    OutputHash(LogIndex, Sender<Option<u64>>),
     /// These limits are now active. Acknowledged on receipt.
     Limits(Box<Limits>, Sender<()>),
     /// Send the next operator snapshot to this channel. Acknowledged on receipt.

@@ -102,13 +102,16 @@ impl Services {
         self
     }
 
-    /// Adds the bundled services `kv`, `synthetic` and `redis`.
+    /// Adds the bundled services `kv`, `synthetic`, `redis` and `server`.
     #[cfg(feature = "services")]
     #[must_use]
     pub fn with_ours(self) -> Self {
         self.with("kv", |_| hovercraft_machine::Runtime::<kv::Store>::default())
             .with("synthetic", |_| synthetic::Synthetic::new(synthetic::Pace::measure()))
             .with("redis", |_| redis_service::Redis::start_or_end())
+            .with(server_service::NAME, |group| {
+                hovercraft_machine::Runtime::new(server_service::Server::new(group))
+            })
     }
 
     /// Creates a node whose event loops the caller drives. The network half receives and sends on the first queue. The
@@ -242,7 +245,7 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
     for group in &cluster.groups {
         let known = services.find(&cluster, group)?;
         // Creating a service can start a process, so it is done only if there is something to check.
-        if group.settings.is_some() {
+        if group.settings.is_some() || group.service == "server" {
             (known.checker)(group).map_err(|why| format!("{}: {why}", cluster.file.display()))?;
         }
         features::check_xdp(group, false)?;

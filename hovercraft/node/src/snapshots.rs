@@ -71,6 +71,11 @@ impl Handle {
         if self.boards().divergence.is_muted() {
             return Err(NotSaved::Diverged);
         }
+        self.untrusted_snapshot(after_panic)
+    }
+
+    /// Like [`Self::snapshot`], also for a state that differs from the majority's.
+    pub(crate) fn untrusted_snapshot(&self, after_panic: bool) -> Result<Saved<'_>, NotSaved> {
         let one = match self.saving().try_lock() {
             Ok(one) => one,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),

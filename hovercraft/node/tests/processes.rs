@@ -35,7 +35,7 @@ fn check_config_prints_what_is_in_force_or_what_is_wrong() {
         (
             "mode: raft",
             "mode: raft, service: chess",
-            "service = chess: this program has kv, synthetic, redis",
+            "service = chess: this program has kv, synthetic, redis, server",
         ),
         ("cluster.key", "absent.key", "absent.key"),
     ] {

@@ -70,6 +70,7 @@ mod turn;
 
 pub use crate::recovery::LostBody;
 use catch_up::CatchUp;
+pub use catch_up::RepairStatus;
 use dispatch::Dispatch;
 use intake::Intake;
 pub use intake::{AccessError, Arrival};

@@ -119,6 +119,11 @@ impl Fetch {
         }
     }
 
+    /// The snapshot is no longer wanted.
+    pub(crate) fn cancel(&mut self) {
+        self.state = State::Idle;
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         matches!(self.state, State::Idle)
     }

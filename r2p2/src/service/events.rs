@@ -55,6 +55,11 @@ pub enum Event<'a> {
         /// The new settings, or `None` to keep those in force.
         settings: Option<&'a str>,
     },
+    /// An operator skips this entry in a recovery, because it hangs or kills the service. No running node sends this.
+    Skipped {
+        /// Whether this replaces the entry's request. Otherwise it precedes another event.
+        is_request: bool,
+    },
 }
 
 /// The client that sent a request.

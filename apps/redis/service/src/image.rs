@@ -32,7 +32,7 @@ impl Image {
     pub(crate) fn of(server: &mut Server) -> Self {
         let copy = Folder::new().and_then(|folder| {
             let listener = UnixListener::bind(folder.socket())?;
-            server.ask(FORK, folder.path.as_os_str().as_bytes())?;
+            server.ask(FORK, folder.path().as_os_str().as_bytes())?;
             Ok((listener.accept()?.0, folder))
         });
         Self { copy, wanted: SAVE, left: None }
@@ -102,13 +102,16 @@ pub(crate) fn unpack(snapshot: &mut dyn Snapshot, offset: &mut u64) -> io::Resul
     let (folder, mut front) = (Folder::new()?, eight(&mut source));
     if front == MAGIC {
         let len = u64::from_be_bytes(eight(&mut source));
-        io::copy(&mut source.by_ref().take(len), &mut File::create(folder.path.join(STATE_FILE))?)?;
+        io::copy(
+            &mut source.by_ref().take(len),
+            &mut File::create(folder.path().join(STATE_FILE))?,
+        )?;
         front = eight(&mut source);
     }
     if !is_rdb(&front) {
         return Ok(None);
     }
-    let mut file = File::create(folder.path.join(RDB_FILE))?;
+    let mut file = File::create(folder.path().join(RDB_FILE))?;
     file.write_all(&front)?;
     io::copy(&mut source, &mut file)?;
     Ok(Some(folder))
@@ -116,7 +119,7 @@ pub(crate) fn unpack(snapshot: &mut dyn Snapshot, offset: &mut u64) -> io::Resul
 
 /// The server flavour and version that an unpacked snapshot records, if any.
 pub(crate) fn recorded_server(folder: &Folder) -> io::Result<Option<String>> {
-    let mut file = match File::open(folder.path.join(STATE_FILE)) {
+    let mut file = match File::open(folder.path().join(STATE_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened?,
     };

@@ -41,7 +41,7 @@ impl Server {
         if let Some(recorded) = recorded.filter(|recorded| *recorded != name) {
             return Err(ServerError::OtherVersion(program.to_owned(), name, recorded)); // R4
         }
-        let process = Process::start(program, &folder.path);
+        let process = Process::start(program, folder.path());
         let process = process.map_err(|error| {
             ServerError::Failed(program.to_owned(), format!("cannot be started: {error}"))
         })?;

@@ -20,7 +20,7 @@ use crate::redis::{DOOR, Door, server_of};
 use crate::run::ELECTION;
 use crate::{cli, ffi};
 
-mod client;
+pub(super) mod client;
 mod work;
 
 use work::Work;
@@ -120,9 +120,9 @@ impl Target {
                 .context("a server has exited")
         };
         let mut clients = client::Clients::connect(self.address, connections)?;
-        clients.load(work, super::WARM)?;
+        clients.load(&mut |out| work.next(out), super::WARM)?;
         let before = times()?;
-        let report = clients.load(work, length)?;
+        let report = clients.load(&mut |out| work.next(out), length)?;
         let (pipeline, after) = (work.pipeline(), times()?);
         let operations = (report.answered * pipeline as u64) as f64;
         let mut each = after.into_iter().zip(before).map(|(after, before)| {

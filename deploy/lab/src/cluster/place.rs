@@ -109,7 +109,9 @@ impl Lab {
     fn write(&mut self, settings: &Settings) -> anyhow::Result<()> {
         let (new, file) =
             (self.directory.file("cluster.ron.new"), self.directory.file("cluster.ron"));
-        fs::write(&new, super::releases::text_of(settings))?;
+        let old = fs::read_to_string(&file)?;
+        let server = old.lines().map(str::trim).find(|line| line.starts_with("server:"));
+        fs::write(&new, super::releases::text_of(settings, server))?;
         fs::rename(new, &file).with_context(|| format!("cannot write {}", file.display()))?;
         self.view.cluster = Cluster::load(&file)?;
         Ok(())

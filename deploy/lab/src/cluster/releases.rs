@@ -37,10 +37,15 @@ impl State {
     }
 }
 
-/// Formats a lab's cluster.ron so that nodes of every release can read it.
-pub(super) fn text_of(settings: &Settings) -> String {
+/// Formats a lab's cluster.ron so that nodes of every release can read it. [`Settings`] lacks the section `server`, so
+/// the caller passes its line.
+pub(super) fn text_of(settings: &Settings, server: Option<&str>) -> String {
     let is_known = |line: &&str| !LATER.iter().any(|name| line.trim_start().starts_with(name));
-    settings.to_ron().split_inclusive('\n').filter(is_known).collect()
+    let text: String = settings.to_ron().split_inclusive('\n').filter(is_known).collect();
+    match server {
+        Some(line) => text.replacen(" service:", &format!(" {line}\n      service:"), 1),
+        None => text,
+    }
 }
 
 impl Lab {

@@ -7,6 +7,7 @@ use hovercraft_config::{
 
 use super::{Plan, bmv2};
 use crate::disks::{DATA, Disks};
+use crate::memcached;
 use crate::network::Network;
 use crate::slowdown::stretched;
 
@@ -36,7 +37,9 @@ impl Plan {
                 limit: limit.into(),
                 ..MiddleboxSettings::default()
             }),
-            service: Name(self.service.clone()),
+            service: memcached::section(&self.service)
+                .map_or(&*self.service, |_| memcached::SERVER)
+                .into(),
             members: (1..=self.node_count()).map(member).collect(),
             threads: Name(self.threads.clone()),
             idle: Name(self.idle.clone()),

@@ -1,44 +1,41 @@
 //! Redis clients that use a few strings, counters, lists and sets through two proxies.
-//!
-//! This load replaces `lancet` in `run` and `chaos`, with the same arguments, events, report and history. An error
-//! reply or a broken connection fails it, because no injected fault may cause either.
 
-use std::io::Write;
 use std::path::PathBuf;
-use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
-use evidence::history::{Operation, OperationKind, OperationOutcome};
-use evidence::lines::Writer;
+use anyhow::Context as _;
 use hovercraft_config::Span;
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 use redis_machine::resp;
-use serde_json::json;
-use stdio::println;
 
 use super::check::{DRAW, MIX, ROTATE};
-use super::{Client, DOOR, Door};
-use crate::ffi;
-use crate::floor::{FloorReport, sum_up};
-use crate::load::Phase;
+use super::{DOOR, Door};
+use crate::proxied::load::{self, Protocol, Template};
 
 /// The subcommand that runs this load.
 pub const LOAD: &str = "load-redis";
 
-const CLIENTS: u32 = 8;
-const KEYS: u32 = 3;
+static REDIS: Protocol = Protocol {
+    proxy: DOOR,
+    start: Door::start,
+    resets: &[&["del", "s@", "n@", "m@", "l@", "t@"]],
+    reads: &READS,
+    writes: &WRITES,
+    encode: |words| {
+        let mut request = Vec::new();
+        resp::put_strings(&mut request, words);
+        request
+    },
+    reply: |client| Ok(client.reply()?.1),
+};
 
-/// Command templates. `@` is a key number, `%` a unique value of the requested size, and `#` one of a few members.
-const READS: [&[&str]; 5] = [
+const READS: [Template; 5] = [
     &["get", "s@"],
     &["get", "n@"],
     &["get", "m@"],
     &["lrange", "l@", "0", "-1"],
     &["smembers", "t@"],
 ];
-const WRITES: [&[&str]; 15] = [
+const WRITES: [Template; 15] = [
     &["set", "s@", "%"],
     &["getset", "s@", "%"],
     &["incr", "n@"],
@@ -61,19 +58,19 @@ const WRITES: [&[&str]; 15] = [
 #[derive(Clone, Debug, clap::Args)]
 pub struct Arguments {
     #[arg(long)]
-    config: PathBuf,
+    pub(crate) config: PathBuf,
     #[arg(long)]
-    rate: u32,
+    pub(crate) rate: u32,
     #[arg(long, value_delimiter = ',', value_parser = phase)]
-    phases: Vec<(String, Duration)>,
+    pub(crate) phases: Vec<(String, Duration)>,
     #[arg(long)]
-    history: PathBuf,
+    pub(crate) history: PathBuf,
     #[arg(long)]
-    json: PathBuf,
+    pub(crate) json: PathBuf,
     #[arg(long, default_value_t = 32)]
-    value: usize,
+    pub(crate) value: usize,
     #[arg(long, default_value_t = 1)]
-    seed: u64,
+    pub(crate) seed: u64,
     /// Accepted and ignored, like `--progress` and `--idle`.
     #[arg(long = "workload", aliases = ["progress", "idle"])]
     _others: Vec<String>,
@@ -84,157 +81,11 @@ fn phase(text: &str) -> anyhow::Result<(String, Duration)> {
     Ok((name.to_owned(), Span::typed(length)?.0))
 }
 
-fn micros(time: Duration) -> u64 {
-    time.as_micros().try_into().unwrap_or(u64::MAX)
-}
-
-/// One connection and its history.
-struct Connection {
-    client: Client,
-    id: u64,
-    draw: StdRng,
-    seen: Vec<Operation>,
-}
-
-impl Connection {
-    fn pipeline(&mut self, shapes: &[&[&str]], key: u32, value: usize) -> anyhow::Result<()> {
-        let (first, mut bytes) = (self.seen.len(), Vec::new());
-        for shape in shapes {
-            let number = self.seen.len() as u64;
-            let fill = |word: &&str| match *word {
-                "%" => format!("{:.<value$}", format!("{}-{number}", self.id)),
-                word => word
-                    .replace('@', &key.to_string())
-                    .replace('#', &self.draw.random_range(1..100).to_string()),
-            };
-            let mut request = Vec::new();
-            resp::put_strings(&mut request, &shape.iter().map(fill).collect::<Vec<_>>());
-            bytes.extend_from_slice(&request);
-            self.seen.push(Operation {
-                client: self.id,
-                session: 0,
-                number,
-                address: None,
-                kind: if READS.contains(shape) {
-                    OperationKind::Read
-                } else {
-                    OperationKind::Write
-                },
-                invoked_us: micros(ffi::monotonic()),
-                completed_us: None,
-                outcome: OperationOutcome::Answered,
-                index: 0,
-                request,
-                reply: Vec::new(),
-            });
-        }
-        self.client.socket.write_all(&bytes)?;
-        for operation in &mut self.seen[first..] {
-            operation.reply = self.client.reply()?.1;
-            operation.completed_us = Some(micros(ffi::monotonic()));
-        }
-        Ok(())
-    }
-
-    fn work(
-        &mut self,
-        arguments: &Arguments,
-        mut due: Duration,
-        end: Duration,
-    ) -> anyhow::Result<()> {
-        let all = [&READS[..], &READS, &WRITES].concat();
-        while ffi::monotonic() < end {
-            let (count, key) = (self.draw.random_range(1..=3), self.draw.random_range(0..KEYS));
-            let shapes: Vec<_> =
-                (0..count).map(|_| all[self.draw.random_range(0..all.len())]).collect();
-            self.pipeline(&shapes, key, arguments.value)?;
-            due += Duration::from_secs(1) * count * CLIENTS / arguments.rate.max(1);
-            thread::sleep(due.min(end).saturating_sub(ffi::monotonic()));
-        }
-        Ok(())
-    }
-}
-
 /// Runs the load.
 ///
 /// # Errors
 ///
 /// If a proxy does not start, a client receives an error, or a file cannot be written.
 pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let program = std::env::current_exe()?.with_file_name(DOOR);
-    let proxies =
-        [Door::start(&program, &arguments.config)?, Door::start(&program, &arguments.config)?];
-    let mut connections = Vec::new();
-    for (id, proxy) in (0..CLIENTS.into()).zip(proxies.iter().cycle()) {
-        let draw = StdRng::seed_from_u64(arguments.seed.rotate_left(8) ^ id);
-        connections.push(Connection {
-            client: Client::to(proxy.address)?,
-            id,
-            draw,
-            seen: Vec::new(),
-        });
-    }
-    // The check assumes that the keys do not exist at the start.
-    for key in (0..KEYS).flat_map(|key| READS.map(|read| read[1].replace('@', &key.to_string()))) {
-        connections[0].client.ask(&["del", &key])?;
-    }
-    let began = ffi::monotonic();
-    let end = began + arguments.phases.iter().map(|(_, length)| *length).sum();
-    println!("{}", json!({"event": "begin", "monotonic_us": micros(began)}));
-    thread::scope(|scope| {
-        let threads: Vec<_> = connections
-            .iter_mut()
-            .map(|one| scope.spawn(move || one.work(arguments, began, end)))
-            .collect();
-        threads
-            .into_iter()
-            .try_for_each(|thread| thread.join().map_err(|_| anyhow!("a client panicked"))?)
-    })?;
-    (0..KEYS).try_for_each(|key| connections[0].pipeline(&READS, key, 0))?;
-    let history: Vec<Operation> = connections.into_iter().flat_map(|one| one.seen).collect();
-    let mut file = Writer::create(&arguments.history)?;
-    history.iter().try_for_each(|operation| file.write(operation))?;
-    file.flush()?;
-    Ok(std::fs::write(&arguments.json, report(arguments, began, &history).to_string())?)
-}
-
-fn report(arguments: &Arguments, mut from: Duration, history: &[Operation]) -> serde_json::Value {
-    let phases = arguments.phases.iter().map(|(name, length)| {
-        let span = micros(from)..micros(from + *length);
-        from += *length;
-        let took = history
-            .iter()
-            .filter(|one| span.contains(&one.invoked_us))
-            .filter_map(|one| Some(one.completed_us? - one.invoked_us));
-        let mut took: Vec<u32> =
-            took.map(|us| (us * 1_000).try_into().unwrap_or(u32::MAX)).collect();
-        let FloorReport { rate, p50_us, p99_us, .. } =
-            sum_up(&mut took, *length, FloorReport::default());
-        let p999_us = took.get(took.len() * 999 / 1_000).map(|&ns| f64::from(ns) / 1e3);
-        let (p50_us, p99_us) = (p999_us.and(Some(p50_us)), p999_us.and(Some(p99_us)));
-        // A Redis client gets no NACKs and never retries.
-        Phase {
-            name: name.clone(),
-            offered_rps: arguments.rate.into(),
-            achieved_rps: rate,
-            p50_us,
-            p99_us,
-            p999_us,
-            nacks: 0,
-            retries: 0,
-        }
-    });
-    let mut writes: Vec<u64> = history
-        .iter()
-        .filter(|one| one.kind == OperationKind::Write)
-        .filter_map(|one| one.completed_us)
-        .collect();
-    writes.sort_unstable();
-    let gap = writes.windows(2).map(|pair| Duration::from_micros(pair[1] - pair[0])).max();
-    json!({
-        "phases": phases.collect::<Vec<_>>(),
-        "longest_write_gap_ms": gap.map(|gap| gap.as_secs_f64() * 1e3),
-        "operations": history.len(),
-        "warnings": ["Redis clients are closed-loop: latency is measured from the send time, not from the scheduled time"],
-    })
+    load::run(&REDIS, arguments)
 }

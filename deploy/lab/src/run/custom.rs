@@ -271,7 +271,17 @@ impl Drop for Running {
 
 /// Compares the states of all running nodes at one log index.
 fn compare(view: &View, interrupted: &dyn Fn() -> bool) -> anyhow::Result<String> {
-    let (nodes, deadline) = (view.living(), Instant::now() + stretched(COMPARING));
+    let (index, hashes) = hashes(view, &view.living(), interrupted)?;
+    judge_states(index, &hashes)
+}
+
+/// A recent log index, and the hashes of these nodes' states at that index.
+pub(crate) fn hashes(
+    view: &View,
+    nodes: &[u8],
+    interrupted: &dyn Fn() -> bool,
+) -> anyhow::Result<(u64, Vec<(u8, String)>)> {
+    let deadline = Instant::now() + stretched(COMPARING);
     let mut previous = None;
     loop {
         ensure!(!interrupted(), "interrupted");
@@ -279,8 +289,8 @@ fn compare(view: &View, interrupted: &dyn Fn() -> bool) -> anyhow::Result<String
         let commit = commits.map(|status| status.commit).max().unwrap_or(0);
         // Timers can extend the log without any load. The index must then lie ahead of all nodes.
         let index = commit + commit.saturating_sub(previous.replace(commit).unwrap_or(commit));
-        match hashes_at(view, &nodes, index) {
-            Ok(hashes) => return judge_states(index, &hashes),
+        match hashes_at(view, nodes, index) {
+            Ok(hashes) => return Ok((index, hashes)),
             Err(error) if Instant::now() >= deadline => {
                 return Err(error.context("the states cannot be compared"));
             }

@@ -115,6 +115,20 @@ impl Listener {
         Ok(listener)
     }
 
+    /// Like [`Self::connect`], but returns at once. It connects during the calls of [`Self::next`].
+    ///
+    /// # Errors
+    ///
+    /// [`ListenError::Setup`].
+    pub fn connect_lazily(
+        cluster: &Cluster,
+        options: &Options,
+        listen: Listen,
+        sources: &Sources,
+    ) -> Result<Self, ListenError> {
+        Self::new(cluster, options, listen, sources)
+    }
+
     fn new(
         cluster: &Cluster,
         options: &Options,

@@ -65,6 +65,13 @@ fn with_newer_fields(settings: Settings, transmit_queues: Option<u64>) -> String
     file.to_ron()
 }
 
+/// The fields of the section `server`, which excludes `settings`, with their defaults.
+fn server_fields() -> impl Iterator<Item = Field> {
+    let mut file = File::from(whole());
+    file.groups.0[0].server = Some(Default::default());
+    fields(&file.to_ron()).into_iter().filter(|field| field.path.starts_with("groups.server."))
+}
+
 /// The tightest bound on the side of `value`.
 ///
 /// A field can have several checks, and only the first that fails is reported. So the reported maximum is tried too.
@@ -106,6 +113,7 @@ fn columns() -> BTreeMap<String, String> {
     };
     let defaults: BTreeMap<String, String> = fields(&with_newer_fields(defaults, None))
         .into_iter()
+        .chain(server_fields())
         .map(|field| (field.path, field.value))
         .collect();
     let column = |field: Field| {
@@ -135,7 +143,7 @@ fn columns() -> BTreeMap<String, String> {
         let inside = field.path.strip_prefix("groups.").filter(|&name| name != "name");
         (inside.unwrap_or(&field.path).to_owned(), format!("{default} | {bounds}"))
     };
-    fields(&text).into_iter().map(column).collect()
+    fields(&text).into_iter().chain(server_fields()).map(column).collect()
 }
 
 #[test]

@@ -6,9 +6,12 @@
 //!
 //! Taking a snapshot can stall the service, because a simple service copies its whole state. The leader's periodic
 //! comparison therefore passes `&background`, which limits such stalls to one ten-thousandth of the time.
+//!
+//! `GET /output-hash?index=I` returns the service's output hash at a recent index. It takes no snapshot.
 
 use core::time::Duration;
 use std::sync::{Mutex, PoisonError, TryLockError};
+use std::thread;
 use std::time::Instant;
 
 use crossbeam::channel::{self, RecvTimeoutError};
@@ -19,10 +22,13 @@ use super::http::{Answer, Request, Status};
 use super::routes::{Routes, json, unavailable};
 use crate::admin_client::responses::StateHash;
 use crate::ffi;
-use crate::questions::{ApplicationQuestion, State, Wanted};
+use crate::questions::{ApplicationQuestion, State, View, Wanted};
 
 /// The time allowed for the node to reach the index.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The same for an output hash, whose index is already committed.
+pub(super) const OUTPUT_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// The interval for polling the applied index.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -37,17 +43,19 @@ pub(super) struct Hashing {
     quiet_until: Mutex<Option<Instant>>,
 }
 
+fn later(text: &str) -> Result<Answer, Answer> {
+    Err(Answer::text(Status::ServiceUnavailable, text))
+}
+
+fn index_of(request: &Request<'_>) -> Result<LogIndex, Answer> {
+    let index = request.field("index").and_then(|index| index.parse().ok());
+    let index = index.map(LogIndex::from_wire).filter(|index| *index > LogIndex::ZERO);
+    index.ok_or_else(|| Answer::text(Status::BadRequest, "index must be a log index of at least 1"))
+}
+
 impl Routes {
     pub(super) fn hash(&self, request: &Request<'_>) -> Result<Answer, Answer> {
-        let later = |text: &str| Err(Answer::text(Status::ServiceUnavailable, text));
-        let index = request.field("index").and_then(|index| index.parse().ok());
-        let Some(index) = index.map(LogIndex::from_wire).filter(|index| *index > LogIndex::ZERO)
-        else {
-            return Err(Answer::text(
-                Status::BadRequest,
-                "index must be a log index of at least 1",
-            ));
-        };
+        let index = index_of(request)?;
         let Hashing { one, quiet_until } = &self.hashing;
         let _one = match one.try_lock() {
             Err(TryLockError::WouldBlock) => {
@@ -62,10 +70,7 @@ impl Routes {
                 "background comparisons are rate-limited, because taking a snapshot stalls the service",
             );
         }
-        let view = self.handle.view().map_err(unavailable)?;
-        if !self.handle.is_serving() {
-            return later("its service has panicked");
-        }
+        let view = self.comparable_view()?;
         let State { snapshot, stall } = self.state_at(index)?;
         *quiet_until = Instant::now().checked_add(stall * STALL_SHARE);
         drop(quiet_until);
@@ -74,14 +79,64 @@ impl Routes {
         let mut counted = Counted { snapshot, letters: 0, bytes: 0 };
         let state_hash = snapshot_hash(&mut counted);
         Ok(json(&StateHash {
-            node: view.status.id.number(),
-            cluster_id: format!("{:016x}", view.status.cluster_id),
-            index: index.to_wire(),
             state_hash: format!("{state_hash:016x}"),
             letters: format!("{:016x}", counted.letters),
             bytes: counted.bytes,
             took_ms: u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX),
+            ..self.blank_hash(&view, index)
         }))
+    }
+
+    pub(super) fn output_hash(&self, request: &Request<'_>) -> Result<Answer, Answer> {
+        let index = index_of(request)?;
+        if !self.handle.boards().divergence.repairs_itself() {
+            return Err(Answer::text(Status::NotFound, "the service has no output hash"));
+        }
+        let (view, end) = (self.comparable_view()?, Instant::now() + OUTPUT_TIMEOUT);
+        while self.handle.boards().network.read().get("applied") < index.to_wire() {
+            if Instant::now() > end {
+                return later(&format!(
+                    "this node did not reach that index within {OUTPUT_TIMEOUT:?}"
+                ));
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        let hash = self.handle.ask_application(|to| ApplicationQuestion::OutputHash(index, to));
+        let past = || Answer::text(Status::Conflict, "this node is too far past that index");
+        let hash = format!("{:016x}", hash.map_err(unavailable)?.ok_or_else(past)?);
+        Ok(json(&StateHash {
+            state_hash: hash.clone(),
+            letters: hash,
+            ..self.blank_hash(&view, index)
+        }))
+    }
+
+    /// The node's status, unless it has no state to compare.
+    fn comparable_view(&self) -> Result<View, Answer> {
+        let view = self.handle.view().map_err(unavailable)?;
+        if !self.handle.is_serving() {
+            later("its service has panicked")?;
+        }
+        if view.repair.is_active {
+            later("it is restoring its state from the majority")?;
+        }
+        Ok(view)
+    }
+
+    /// A response without the hash.
+    fn blank_hash(&self, view: &View, index: LogIndex) -> StateHash {
+        let divergence = &self.handle.boards().divergence;
+        StateHash {
+            node: view.status.id.number(),
+            cluster_id: format!("{:016x}", view.status.cluster_id),
+            index: index.to_wire(),
+            state_hash: String::new(),
+            letters: String::new(),
+            bytes: 0,
+            took_ms: 0,
+            repaired_at: divergence.repairs_itself().then_some(view.repair.index.to_wire()),
+            has_alarm: divergence.open().is_some(),
+        }
     }
 
     fn state_at(&self, index: LogIndex) -> Result<State, Answer> {

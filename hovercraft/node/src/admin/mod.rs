@@ -18,6 +18,7 @@
 //! | `/watch` | 200, and the connection stays open until the process ends (`leader_watch.rs`) |
 //! | `/streams` | with an `Upgrade` header, the connection passes to the gateway for event streams (`gateway/mod.rs`) |
 //! | `/hash?index=I` | `StateHash` after the entry at index I. 409: already past it. 503: not there yet, or busy |
+//! | `/output-hash?index=I` | `StateHash` with the service's output hash at a recent index. 404: the service has none |
 //! | `/noticed` | `Noticed`: a recent bootstrap, the last state comparison, and other observations |
 //! | `/metrics` | counters, gauges and histograms for Prometheus |
 //! | `/challenge` | [`crate::report::Challenge`] |
@@ -35,7 +36,8 @@
 //!   member runs an earlier release.
 //! - `POST /reload` reloads the key file. It returns [`crate::report::KeysReloaded`], or 409 with the problem.
 //! - `POST /limits/apply?limits=HEX` changes the limits.
-//! - `POST /compared?cluster=ID&result=HEX` records the result of a state comparison.
+//! - `POST /compared?cluster=ID&result=HEX` records the result of a state comparison. `outputs=HEX` does so for
+//!   output hashes.
 //! - `POST /snapshot[?after-panic&whole-log]` streams the state (`hovercraft::snapshot`). `after-panic` also allows the
 //!   state that a service panic left behind. `whole-log` includes entries that are not known to be committed.
 //! - `POST /log?…` streams the applied entries to an observer (`log.rs`). It needs the cluster key itself.
@@ -60,6 +62,7 @@
 mod accept;
 pub(crate) mod auth;
 mod challenges;
+mod checker;
 pub(crate) mod clients;
 mod dns;
 mod hashes;

@@ -17,6 +17,7 @@ use crossbeam::channel::{self, Receiver, RecvTimeoutError, Sender};
 use hovercraft::replica::Role;
 use tracing::warn;
 
+use super::checker;
 use super::dns::Resolver;
 use super::joining::JoinDiagnosis;
 use super::upkeep::Upkeep;
@@ -55,6 +56,9 @@ impl Notices {
     pub(super) fn start(handle: Handle) -> io::Result<Self> {
         let notes = Arc::default();
         let (end, ended) = channel::bounded(0);
+        if handle.boards().divergence.repairs_itself() {
+            checker::start(handle.clone(), ended.clone())?;
+        }
         let monitor = Monitor {
             handle,
             notes: Arc::clone(&notes),
@@ -98,6 +102,7 @@ impl Notices {
             nic: handle.boards().nic.all().clone(),
             service_versions: handle.boards().service_versions,
             machine,
+            repairs: handle.boards().divergence.repairs(),
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::traces::{REQUESTS_MAX, Wanted};
 use crate::{hex, traces};
 
 /// The paths of queries, which change nothing.
-const QUERIES: [&str; 19] = [
+const QUERIES: [&str; 20] = [
     "/",
     "/cluster",
     "/cluster/health",
@@ -41,6 +41,7 @@ const QUERIES: [&str; 19] = [
     "/trace",
     "/challenge",
     "/hash",
+    "/output-hash",
     "/noticed",
     "/clients",
     "/members",
@@ -126,6 +127,7 @@ impl Respond for Routes {
                 json(&crate::report::Challenge { challenge })
             }
             "/hash" => self.hash(request).unwrap_or_else(|refused| refused),
+            "/output-hash" => self.output_hash(request).unwrap_or_else(|refused| refused),
             "/noticed" => json(&self.notices.read(&self.handle)),
             "/reload" => self.reload(request).unwrap_or_else(|refused| refused),
             "/members" => self.handle.members().map_or_else(unavailable, |members| json(&members)),

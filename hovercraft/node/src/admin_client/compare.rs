@@ -3,6 +3,9 @@
 //!
 //! All members are asked for their state hash at an index slightly in the future, chosen by the log's growth rate. If a
 //! member has already passed that index, all are asked again for a later one.
+//!
+//! The leader also compares a service's output hash every second (`admin/checker.rs`). Members remember its recent
+//! values, so that comparison names an index that is already committed.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -49,6 +52,12 @@ pub(crate) struct Comparison {
     pub(crate) states: Vec<SharedState>,
     /// The members that gave no hash.
     pub(crate) missing: Vec<Missing>,
+    /// Whether only the output hashes were compared.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) of_output: bool,
+    /// The compared members that repair themselves, each with the index of its last repair or 0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) repaired_at: Vec<(u8, u64)>,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -105,10 +114,7 @@ pub(crate) fn compare(
             if let Some(kind) = silent {
                 return Err(AdminError::Silent(kind.into()));
             }
-            let hash: StateHash = serde_json::from_slice(&get(admin, &path, hashing)?)
-                .map_err(|_| AdminError::Strange("the state hash has an unknown format"))?;
-            let is_ours = hash.cluster_id == cluster_id;
-            is_ours.then_some(hash).ok_or(AdminError::Strange("it is in another cluster"))
+            ask_hash(admin, &path, &cluster_id, hashing)
         });
         let late = |answer: &Result<_, AdminError>| {
             matches!(answer, Err(AdminError::Refused { status: 409, .. }))
@@ -131,15 +137,53 @@ pub(crate) fn compare(
     unreachable!("the last try returns")
 }
 
+/// Compares the members' output hashes at a committed index. Sends them the result if it raises or may clear an alarm.
+pub(crate) fn compare_outputs(
+    (cluster_id, index): (&str, u64),
+    members: &[(u8, SocketAddr)],
+    timeout: Duration,
+    keys: Option<&ClusterKeys>,
+) -> Comparison {
+    let members = &Vec::from_iter(BTreeSet::from_iter(members.iter().copied()));
+    let path = format!("/output-hash?index={index}");
+    let answers = ask_each(members, |&(_, admin)| ask_hash(admin, &path, cluster_id, timeout));
+    let has_alarm = answers.iter().flatten().any(|hash| hash.has_alarm);
+    let reached = members
+        .iter()
+        .zip(&answers)
+        .filter(|(_, answer)| !matches!(answer, Err(AdminError::Silent(_))));
+    let reached: Vec<SocketAddr> = reached.map(|(&(_, admin), _)| admin).collect();
+    let comparison = Comparison { of_output: true, ..judge(index, members, answers) };
+    if has_alarm || comparison.verdict == Verdict::Different {
+        let path = comparison.path(cluster_id);
+        ask_each(&reached, |&admin| command(admin, timeout, keys, &path));
+    }
+    comparison
+}
+
+fn ask_hash(
+    admin: SocketAddr,
+    path: &str,
+    cluster_id: &str,
+    timeout: Duration,
+) -> Result<StateHash, AdminError> {
+    let hash: StateHash = serde_json::from_slice(&get(admin, path, timeout)?)
+        .map_err(|_| AdminError::Strange("the state hash has an unknown format"))?;
+    let is_ours = hash.cluster_id == cluster_id;
+    is_ours.then_some(hash).ok_or(AdminError::Strange("it is in another cluster"))
+}
+
 fn judge(
     index: u64,
     members: &[(u8, SocketAddr)],
     answers: Vec<Result<StateHash, AdminError>>,
 ) -> Comparison {
     let (mut states, mut missing): (Vec<SharedState>, Vec<Missing>) = (Vec::new(), Vec::new());
+    let mut repaired_at = Vec::new();
     for (&(node, _), answer) in members.iter().zip(answers) {
         match answer {
-            Ok(StateHash { state_hash, letters, bytes, .. }) => {
+            Ok(StateHash { state_hash, letters, bytes, repaired_at: repaired, .. }) => {
+                repaired_at.extend(repaired.map(|index| (node, index)));
                 match states.iter_mut().find(|state| state.state_hash == state_hash) {
                     Some(state) => state.nodes.push(node),
                     None => {
@@ -165,7 +209,7 @@ fn judge(
         }
         _ => Verdict::Different,
     };
-    Comparison { verdict, index, states, missing }
+    Comparison { verdict, index, states, missing, of_output: false, repaired_at }
 }
 
 impl Comparison {
@@ -180,12 +224,19 @@ impl Comparison {
         let mut short = self.clone();
         short.missing.iter_mut().for_each(|one| one.why.clear());
         let result = hex::digits(&serde_json::to_vec(&short).unwrap_or_default());
-        format!("/compared?cluster={cluster_id}&result={result}")
+        // An earlier release must not take a comparison of outputs for one of states.
+        let field = if self.of_output { "outputs" } else { "result" };
+        format!("/compared?cluster={cluster_id}&{field}={result}")
     }
 
     /// The remedy for states that differ.
     pub(crate) fn remedy(&self, on_disk: bool) -> String {
+        let compared: usize = self.states.iter().map(|state| state.nodes.len()).sum();
         match self.states.as_slice() {
+            [most, ..] if !self.repaired_at.is_empty() && 2 * most.nodes.len() > compared + self.missing.len() => {
+                SELF_REPAIR.to_owned()
+            }
+            _ if !self.repaired_at.is_empty() => NO_MAJORITY.to_owned(),
             // A single node differs, so its memory or its binary is suspect.
             [most, alone] if most.nodes.len() > 1 && alone.nodes.len() == 1 => {
                 let node = alone.nodes[0];
@@ -227,6 +278,14 @@ impl Comparison {
     }
 }
 
+const SELF_REPAIR: &str = "Wait. A node in the minority saves its state for inspection, and restores itself from the \
+    majority. If this recurs, the service is not deterministic, or that node's machine is faulty \
+    (docs/operations/servers.md)";
+
+const NO_MAJORITY: &str = "No majority agrees, so no node is restored. Start any member that is down. Otherwise the \
+    service is not deterministic. Fix it, save the state that you trust \
+    (`hovercraft-ctl snapshot save FILE --node N`), and restore it (docs/operations/recovery.md)";
+
 const REORDERED: &str = "The service's snapshot has no fixed order, so states cannot be compared exactly. Make it \
     write equal states as equal bytes";
 
@@ -247,6 +306,8 @@ mod tests {
                 letters: (*letters).to_owned(),
                 bytes: 1,
                 took_ms: 0,
+                repaired_at: None,
+                has_alarm: false,
             }),
         });
         judge(7, &members, answers.collect())

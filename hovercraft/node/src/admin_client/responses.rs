@@ -41,6 +41,18 @@ pub(crate) struct Noticed {
     pub(crate) service_versions: Option<(u16, u16)>,
     /// The version and settings of a state machine, unless its thread is busy.
     pub(crate) machine: Option<MachineReport>,
+    /// Its repairs of a diverged state, if its service has an output hash.
+    pub(crate) repairs: Option<Repairs>,
+}
+
+/// What a node has done about its own divergence since it started (HC26).
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Repairs {
+    pub(crate) completed: u64,
+    /// The index of the snapshot that the last repair installed.
+    pub(crate) index: u64,
+    /// The file with the last diverged state.
+    pub(crate) image: Option<String>,
 }
 
 /// The last entry of a log. The greater value belongs to the more advanced log.
@@ -66,7 +78,7 @@ pub(crate) struct Compared {
     pub(crate) comparison: Comparison,
 }
 
-/// The response to `GET /hash?index=I`.
+/// The response to `GET /hash?index=I` and `GET /output-hash?index=I`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct StateHash {
     pub(crate) node: u8,
@@ -81,4 +93,10 @@ pub(crate) struct StateHash {
     pub(crate) bytes: u64,
     /// The time spent hashing.
     pub(crate) took_ms: u64,
+    /// The index of its last repair, or 0. Absent unless the node repairs itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) repaired_at: Option<u64>,
+    /// Whether it has an alarm that states differ.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) has_alarm: bool,
 }

@@ -60,6 +60,7 @@ fn view(role: Role, leader: Option<u8>) -> View {
         queues: Vec::new(),
     };
     View {
+        repair: hovercraft::replica::RepairStatus::default(),
         is_founder: false,
         limits: hovercraft::limits::Limits::default(),
         log_end: Default::default(),

@@ -12,6 +12,7 @@ use hovercraft_storage::{Flushed, Ledger, StorageError};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use raft_core::ids::LogIndex;
 use serde::{Deserialize, Serialize};
 
 /// How long a slow sync is remembered.
@@ -45,6 +46,8 @@ struct Numbers {
     snapshots: u64,
     free: Option<u64>,
     failed: bool,
+    /// A snapshot on disk must cover at least this index, because older ones may hold a diverged state.
+    trusted_from: LogIndex,
 }
 
 /// The disk's status in `GET /noticed`.
@@ -87,6 +90,18 @@ impl Meter {
 
     fn numbers(&self) -> MutexGuard<'_, Numbers> {
         self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Has the snapshot on disk replaced by one from after `index`, at which the state was repaired (HC26c).
+    pub(crate) fn replace_snapshot_after(&self, index: LogIndex) {
+        self.numbers().trusted_from = index.next();
+    }
+
+    /// The index that the next snapshot must cover, if one is due.
+    pub(super) fn snapshot_due(&self) -> Option<LogIndex> {
+        let (covered, trusted_from) = (self.ledger.usage().covered, self.numbers().trusted_from);
+        (self.ledger.wants_snapshot() || covered < trusted_from)
+            .then(|| covered.next().max(trusted_from))
     }
 
     /// Measures a batch's write and sync.

@@ -12,6 +12,7 @@ use dataplane::udp::Waker;
 use hovercraft::disk::{Room, Write};
 use hovercraft::snapshot::Taken;
 use hovercraft_storage::{Folder, Keeper, Ledger, Running, Saved, Saver, StorageError, Writer};
+use raft_core::ids::LogIndex;
 use rtrb::{Consumer, RingBuffer};
 use tracing::{debug, error, info, warn};
 
@@ -154,7 +155,7 @@ impl Crew {
         if self.ledger.wants_keeper() {
             self.wake(KEEPER);
         }
-        if self.ledger.wants_snapshot() {
+        if self.meter.snapshot_due().is_some() {
             self.wake(SAVER);
         }
         let (room, folder) = (self.ledger.room(), self.meter.path.display());
@@ -192,11 +193,11 @@ impl Crew {
         taken: &Receiver<Box<Taken>>,
     ) -> Result<(), StorageError> {
         while self.goes_on() {
-            if !self.ledger.wants_snapshot() {
+            let Some(needs) = self.meter.snapshot_due() else {
                 thread::park();
                 continue;
-            }
-            let Some(mut taken) = self.ask(taken) else { continue };
+            };
+            let Some(mut taken) = self.ask(needs, taken) else { continue };
             let (began, point) = (Instant::now(), taken.head().into());
             let saved = saver.save(point, &mut *taken, || self.goes_on())?;
             drop(taken);
@@ -217,8 +218,8 @@ impl Crew {
         Ok(())
     }
 
-    fn ask(&self, taken: &Receiver<Box<Taken>>) -> Option<Box<Taken>> {
-        self.news.wanted.store(self.ledger.usage().covered.next().to_wire(), Ordering::Relaxed);
+    fn ask(&self, needs: LogIndex, taken: &Receiver<Box<Taken>>) -> Option<Box<Taken>> {
+        self.news.wanted.store(needs.to_wire(), Ordering::Relaxed);
         self.network.iter().for_each(Waker::wake);
         let began = Instant::now();
         let look =

@@ -10,6 +10,7 @@ use hovercraft_client::{Client, Kind, Options, SessionOptions};
 use crate::support::processes::{Process, ctl, log, said};
 use crate::support::{Files, PATIENCE, STEADY_TIMING, wait_for};
 
+mod checker;
 mod feed;
 mod journal;
 mod streams;
@@ -38,6 +39,7 @@ impl Site {
     fn start(&mut self, id: u8, release: u8, more: &[&str]) {
         self.kill(id);
         let test = match release {
+            checker::DRIFT => "machines::checker::node".to_owned(),
             feed::FEED => "machines::feed::node".to_owned(),
             release => format!("machines::journal::release_{release}"),
         };

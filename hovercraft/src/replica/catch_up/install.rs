@@ -31,6 +31,9 @@ impl Replica {
     /// Reports that no state could be built from the snapshot with this stream number.
     pub fn snapshot_failed(&mut self, now: Instant, stream: u64) {
         self.counters.snapshots_failed += 1;
+        if self.catch_up.fetch.stream() == Some(stream) {
+            self.cancel_repair();
+        }
         self.catch_up.fetch.ended(now, stream);
     }
 
@@ -78,6 +81,9 @@ impl Replica {
         }
         let index = head.point.index;
         let installed = core.install(now, &head.point);
+        if self.catch_up.repair.sources.is_some() {
+            return self.finish_repair(now, built, installed == Ok(Installed::Replaced));
+        }
         self.counters.snapshots_failed += u64::from(installed.is_err());
         if installed == Ok(Installed::Replaced) {
             self.take_over(now, built);

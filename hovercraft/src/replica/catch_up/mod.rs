@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `snapshots.rs` | snapshot transfer, as source and as receiver (HC1d) |
 //! | `install.rs` | replacing the state and the log with a snapshot (HC3b) |
+//! | `repair.rs` | replacing a diverged state with a snapshot (HC26b) |
 //! | `throttle.rs` | slowing writers so that the receiver can catch up (HC21c) |
 
 use r2p2::Instant;
@@ -15,9 +16,12 @@ use crate::snapshot::serve::Serve;
 use crate::snapshot::{Beginning, Built, Unwanted};
 
 mod install;
+mod repair;
 mod snapshots;
 mod throttle;
 
+use repair::Repair;
+pub use repair::RepairStatus;
 pub(super) use throttle::FAR;
 use throttle::{Returning, Throttle};
 
@@ -35,6 +39,7 @@ pub(super) struct CatchUp {
     unwanted: Vec<Unwanted>,
     /// The initial state for a cluster that this node bootstraps. Kept until cluster discovery ends.
     origin: Option<Box<Beginning>>,
+    repair: Repair,
     /// Set while this follower catches up.
     returning: Option<Returning>,
     /// Set while this leader slows writers for a follower.
@@ -66,6 +71,7 @@ impl CatchUp {
             built: None,
             unwanted: Vec::new(),
             origin: None,
+            repair: Repair::default(),
             returning: None,
             throttle: None,
             resting: None,

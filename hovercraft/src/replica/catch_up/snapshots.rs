@@ -177,8 +177,13 @@ impl Replica {
     }
 
     fn send_snapshot_requests(&mut self, now: Instant) {
-        let core = &self.core;
-        self.catch_up.fetch.reached(core.commit());
+        if self.leads() {
+            self.cancel_repair();
+        }
+        let (core, sources) = (&self.core, self.catch_up.repair.sources);
+        if sources.is_none() {
+            self.catch_up.fetch.reached(core.commit());
+        }
         if self.catch_up.fetch.is_idle() {
             // The log has caught up without the snapshot, so a state that waits for installation is obsolete.
             self.catch_up
@@ -187,7 +192,7 @@ impl Replica {
             return;
         }
         let leader = core.leader();
-        let (_, peers) = self.others();
+        let peers = sources.unwrap_or(self.others().1);
         let head = self.head(now);
         let mut packet = [0; PACKET_MAX];
         while let Some((to, request)) = self.catch_up.fetch.poll(now, peers, leader) {

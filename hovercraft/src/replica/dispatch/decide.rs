@@ -28,7 +28,7 @@ impl Replica {
     /// one for the reply to a retry.
     #[inline(always)]
     pub(in crate::replica) fn dispatch_committed(&mut self) {
-        if self.dispatch.dispatched < self.core.commit() {
+        if self.dispatch.dispatched < self.core.commit() && !self.awaits_repair() {
             self.dispatch_fast();
             if self.dispatch.dispatched < self.core.commit() {
                 self.dispatch_general();

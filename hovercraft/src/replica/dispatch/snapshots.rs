@@ -60,7 +60,9 @@ impl Replica {
     /// Sends a snapshot's state to the application half.
     pub(in crate::replica) fn dispatch_install(&mut self, install: Install) {
         // The applied index stays unchanged until the application half has installed the snapshot.
-        self.dispatch.pending.push_back(self.dispatch.dispatched.next());
+        if install.index > self.dispatch.dispatched {
+            self.dispatch.pending.push_back(self.dispatch.dispatched.next());
+        }
         if !planted::is(Plant::R13) {
             self.dispatch.dispatched = install.index;
         }

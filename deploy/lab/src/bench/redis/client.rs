@@ -10,11 +10,13 @@ use redis_machine::resp::{self, integer};
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 
-use super::work::Work;
 use crate::floor::{FloorReport, sum_up};
 use crate::redis::Client;
 
 const SILENCE: Timespec = Timespec { tv_sec: 20, tv_nsec: 0 };
+
+/// Writes the next pipeline, and returns the number of replies. For memcached, each line counts as a reply.
+type Next<'a> = &'a mut dyn FnMut(&mut Vec<u8>) -> usize;
 
 struct Link {
     socket: TcpStream,
@@ -25,9 +27,9 @@ struct Link {
 }
 
 impl Link {
-    fn send(&mut self, work: &mut Work, bytes: &mut Vec<u8>) -> anyhow::Result<()> {
+    fn send(&mut self, work: Next<'_>, bytes: &mut Vec<u8>) -> anyhow::Result<()> {
         bytes.clear();
-        (self.missing, self.sent_at) = (work.next(bytes), Instant::now());
+        (self.missing, self.sent_at) = (work(bytes), Instant::now());
         Ok(self.socket.write_all(bytes)?)
     }
 
@@ -39,7 +41,7 @@ impl Link {
         while let Some(line) = resp::line(&mut rest) {
             // Fail if no replica acknowledged the write, or a scan found nothing.
             ensure!(
-                !matches!(line, [] | [b'-', ..] | b":0" | b"*0"),
+                !matches!(line, [] | [b'-', ..] | b":0" | b"*0") && !is_memcached_error(line),
                 "unexpected reply from the server: {}",
                 line.escape_ascii()
             );
@@ -57,10 +59,14 @@ impl Link {
     }
 }
 
-pub(super) struct Clients(OwnedFd, Vec<Link>);
+fn is_memcached_error(line: &[u8]) -> bool {
+    [&b"ERROR"[..], b"CLIENT_ERROR", b"SERVER_ERROR"].iter().any(|word| line.starts_with(word))
+}
+
+pub(in crate::bench) struct Clients(OwnedFd, Vec<Link>);
 
 impl Clients {
-    pub(super) fn connect(address: SocketAddr, count: usize) -> anyhow::Result<Self> {
+    pub(in crate::bench) fn connect(address: SocketAddr, count: usize) -> anyhow::Result<Self> {
         let mut all = Self(epoll::create(epoll::CreateFlags::CLOEXEC)?, Vec::new());
         for place in 0..count as u64 {
             let socket = Client::to(address)?.socket;
@@ -71,9 +77,9 @@ impl Clients {
     }
 
     /// Sends for the given time and waits for the outstanding replies. The report counts pipelines.
-    pub(super) fn load(
+    pub(in crate::bench) fn load(
         &mut self,
-        work: &mut Work,
+        work: Next<'_>,
         length: Duration,
     ) -> anyhow::Result<FloorReport> {
         let Self(epoll, links) = self;

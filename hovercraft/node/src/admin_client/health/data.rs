@@ -4,6 +4,7 @@ use hovercraft_config::Group;
 
 use super::{Finding, Survey, Verdict, disks};
 use crate::admin_client::remedies::{self, FRESH_DIRECTORY};
+use crate::admin_client::responses::Repairs;
 use crate::limits::difference;
 use crate::recovery::skip_advice;
 use crate::report::Members;
@@ -129,5 +130,20 @@ pub(super) fn notes(group: &Group, members: &[Verdict]) -> Vec<String> {
             member.id
         ))
     });
-    limits.into_iter().chain(volatile).collect()
+    limits.into_iter().chain(volatile).chain(members.iter().filter_map(repairs)).collect()
+}
+
+/// Names a member's repairs, and the file with its diverged state.
+fn repairs(member: &Verdict) -> Option<String> {
+    let Repairs { completed, index, image } = member.noticed.as_ref()?.repairs.as_ref()?;
+    let restored = (*completed > 0).then(|| {
+        format!(
+            " Repairs from the majority since its start: {completed}, the last at index {index}."
+        )
+    });
+    let image =
+        image.as_ref().map(|file| format!(" Its diverged state is in {file} on its machine."));
+    let facts: String = restored.into_iter().chain(image).collect();
+    (!facts.is_empty())
+        .then(|| format!("node {} has diverged.{facts} See docs/operations/servers.md", member.id))
 }

@@ -11,6 +11,7 @@ mod laggards;
 mod light;
 mod ordered;
 mod power;
+mod repairs;
 mod replays;
 mod returns;
 mod rolling;

@@ -1,0 +1,120 @@
+//! What a TCP proxy does apart from its protocol: it finds its group, listens, accepts clients and stops at a signal.
+
+use std::io::{self, ErrorKind};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use hovercraft_config::{Cluster, Span};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use socket2::{SockRef, TcpKeepalive};
+
+/// The position of the first group that runs `service` and has this `name`, if one is given.
+///
+/// # Errors
+///
+/// There is no such group. The message lists the others.
+pub fn find_group(cluster: &Cluster, service: &str, name: Option<&str>) -> anyhow::Result<usize> {
+    let mut groups = cluster.groups.iter();
+    let found =
+        groups.position(|it| it.service == service && name.is_none_or(|name| it.name == name));
+    found.with_context(|| {
+        let known: Vec<String> = cluster
+            .groups
+            .iter()
+            .map(|group| format!("{} (service: {})", group.name, group.service))
+            .collect();
+        let name = name.map(|name| format!(" {name}")).unwrap_or_default();
+        let (file, known) = (cluster.file.display(), known.join(", "));
+        format!("{file}: no group{name} with `service: {service}`; it has {known}")
+    })
+}
+
+/// Parses the value of an option such as `--timeout`.
+///
+/// # Errors
+///
+/// It is no duration, zero, or longer than a day.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let Span(time) = Span::typed(text).map_err(|error| error.to_string())?;
+    let fits = !time.is_zero() && time <= Duration::from_secs(86_400);
+    fits.then_some(time).ok_or_else(|| "must be above 0 and at most one day".to_owned())
+}
+
+/// Listens at the address of `--listen`. It retries for one second, because a proxy that was just killed may still hold
+/// the address.
+///
+/// # Errors
+///
+/// The address is invalid or in use.
+pub fn listen(address: &str) -> anyhow::Result<TcpListener> {
+    let began = Instant::now();
+    loop {
+        match TcpListener::bind(address) {
+            Err(error)
+                if error.kind() == ErrorKind::AddrInUse && began.elapsed().as_secs() == 0 =>
+            {
+                thread::sleep(Duration::from_millis(10));
+            }
+            bound => {
+                return bound.with_context(|| {
+                    format!("cannot listen at {address}: --listen needs a free ADDRESS:PORT")
+                });
+            }
+        }
+    }
+}
+
+/// Makes a listener non-blocking, with a backlog for bursts of thousands of clients.
+///
+/// # Errors
+///
+/// The kernel refuses an option.
+pub fn prepare_listener(listener: &TcpListener) -> io::Result<()> {
+    listener.set_nonblocking(true)?;
+    SockRef::from(listener).listen(4_096)
+}
+
+/// Makes a client's socket non-blocking, sends its writes at once, and detects a client that has vanished.
+///
+/// # Errors
+///
+/// The kernel refuses an option.
+pub fn prepare_client(socket: &TcpStream) -> io::Result<()> {
+    socket.set_nonblocking(true)?;
+    socket.set_nodelay(true)?;
+    SockRef::from(socket)
+        .set_tcp_keepalive(&TcpKeepalive::new().with_time(Duration::from_secs(300)))
+}
+
+/// Passes each waiting client to `take`.
+///
+/// # Errors
+///
+/// Clients are still waiting, usually because the process has no free descriptor.
+pub fn accept_all(listener: &TcpListener, mut take: impl FnMut(TcpStream)) -> io::Result<()> {
+    loop {
+        match listener.accept() {
+            Ok((socket, _)) => take(socket),
+            Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// A flag that SIGTERM and SIGINT set.
+///
+/// # Errors
+///
+/// The handlers cannot be installed.
+pub fn stop_flag() -> io::Result<Arc<AtomicBool>> {
+    let stop = Arc::new(AtomicBool::new(false));
+    for signal in [SIGTERM, SIGINT] {
+        signal_hook::flag::register(signal, Arc::clone(&stop))?;
+    }
+    Ok(stop)
+}

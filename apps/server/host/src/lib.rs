@@ -1,0 +1,135 @@
+//! Runs an unmodified server as a deterministic function of its inputs. See docs/internals/runtime.md.
+//!
+//! An [`Instance`] is a server inside the runtime of the crate `server-runtime`. Instances with the same [`Program`],
+//! [`Origin`], host files and sequence of steps produce the same outputs, hashes and memory.
+//!
+//! Invariants:
+//! - H1. An [`Error`] is local to this machine. Whatever the server does, including a crash, is a [`Step`].
+//! - H2. The server's processes end with their instance, and with the process that owns it.
+//! - H3. An incomplete checkpoint never appears complete.
+#![forbid(unsafe_code)]
+
+extern crate alloc;
+
+use std::path::PathBuf;
+use std::{fmt, io};
+
+#[path = "../../runtime/src/call_names.rs"]
+mod call_names;
+mod checkpoint;
+mod cpu;
+mod instance;
+mod manifest;
+mod messages;
+mod process;
+#[path = "../../runtime/src/protocol.rs"]
+mod protocol;
+mod restore;
+
+pub use checkpoint::{Checkpoint, Digest};
+pub use cpu::Cpu;
+pub use instance::{Instance, Keep};
+pub use manifest::Manifest;
+pub use messages::{Call, Exit, Input, Output, Step};
+pub use process::Interrupter;
+
+/// The most bytes that a connection holds in each direction.
+pub const WINDOW: u64 = protocol::WINDOW;
+
+/// A server.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Program {
+    /// The program and its arguments. A name without a slash is searched in the server's `PATH`.
+    pub command: Vec<String>,
+    /// Variables as `NAME=value`. `PATH`, `HOME`, `USER` and `LANG` have defaults.
+    pub environment: Vec<String>,
+    /// The ports on which the server listens.
+    pub ports: Vec<u16>,
+    /// The absolute path of the data directory, which is copied at the first start. The default is an empty `/data`.
+    pub data: Option<String>,
+}
+
+impl Program {
+    /// A server with the default environment and an empty data directory.
+    #[must_use]
+    pub fn new(command: Vec<String>, ports: Vec<u16>) -> Self {
+        Self { command, environment: Vec::new(), ports, data: None }
+    }
+}
+
+/// What all instances must agree on at a start.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Origin {
+    /// The source of all randomness. It determines the server's keys, so it must stay secret.
+    pub seed: [u8; 32],
+    /// The Unix time at `log_time_us`, in microseconds.
+    pub date_us: u64,
+    /// The log time of the start.
+    pub log_time_us: u64,
+    /// The CPU that the server sees.
+    pub cpu: Cpu,
+}
+
+impl Origin {
+    /// Creates the value from its fields.
+    #[must_use]
+    pub fn new(seed: [u8; 32], date_us: u64, log_time_us: u64, cpu: Cpu) -> Self {
+        Self { seed, date_us, log_time_us, cpu }
+    }
+}
+
+impl fmt::Debug for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Origin").field("date_us", &self.date_us).finish_non_exhaustive()
+    }
+}
+
+/// Settings that may differ between instances.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Options {
+    /// The parent of each instance's work directory. Its file system must allow execution.
+    pub directory: PathBuf,
+    /// Whether to report each system call as [`Output::Call`].
+    pub trace: bool,
+}
+
+impl Default for Options {
+    /// Servers inherit the priority and CPU affinity of the first thread that calls this.
+    fn default() -> Self {
+        process::prepare_spawner();
+        Self { directory: std::env::temp_dir(), trace: false }
+    }
+}
+
+/// A failure on this machine (H1).
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct Error {
+    text: String,
+    is_incompatible: bool,
+}
+
+impl Error {
+    fn new(text: impl Into<String>) -> Self {
+        Self { text: text.into(), is_incompatible: false }
+    }
+
+    fn incompatible(text: impl Into<String>) -> Self {
+        Self { text: text.into(), is_incompatible: true }
+    }
+
+    /// Whether this machine's CPU or files do not match the cluster's. Another attempt would fail too.
+    #[must_use]
+    pub fn is_incompatible(&self) -> bool {
+        self.is_incompatible
+    }
+}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        Self::other(error)
+    }
+}

@@ -1,0 +1,210 @@
+//! The runtime's work directory and processes, and the socket to them.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read, Write};
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::{self, Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, Sender};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::thread;
+
+use crate::Error;
+
+/// The runtime of this build. It is empty on other architectures than x86-64.
+pub(crate) const RUNTIME: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/runtime"));
+
+const PREFIX: &str = "hovercraft-server-";
+
+/// A private directory with the runtime's program, the server's files and open checkpoints. Dropping it removes it.
+#[derive(Debug)]
+pub(crate) struct WorkDirectory {
+    pub(crate) path: PathBuf,
+    /// A directory without this lock is abandoned.
+    _lock: File,
+}
+
+impl WorkDirectory {
+    pub(crate) fn new(parent: &Path) -> Result<Self, Error> {
+        Self::create(parent).map_err(|error| {
+            let parent = parent.display();
+            Error::new(format!("cannot create the server's work directory in {parent}: {error}"))
+        })
+    }
+
+    fn create(parent: &Path) -> io::Result<Self> {
+        for entry in fs::read_dir(parent)?.flatten() {
+            let is_ours = entry.file_name().to_string_lossy().starts_with(PREFIX);
+            // `files` is created after the lock is taken.
+            if is_ours && entry.path().join("files").exists() {
+                let lock = File::open(entry.path()).ok().filter(|it| it.try_lock().is_ok());
+                let _ = lock.map(|_lock| fs::remove_dir_all(entry.path()));
+            }
+        }
+        let path = path::absolute(parent)?.join(format!("{PREFIX}{:016x}", rand::random::<u64>()));
+        DirBuilder::new().mode(0o700).create(&path)?;
+        let lock = File::open(&path)?;
+        lock.lock()?;
+        fs::create_dir(path.join("files"))?;
+        Ok(Self { path, _lock: lock })
+    }
+
+    /// Creates a file that only this user can use.
+    pub(crate) fn create_file(&self, name: &str) -> io::Result<File> {
+        File::options().write(true).create_new(true).mode(0o700).open(self.path.join(name))
+    }
+
+    pub(crate) fn describe(&self, error: &io::Error) -> Error {
+        Error::new(format!(
+            "cannot use the server's work directory {}: {error}",
+            self.path.display()
+        ))
+    }
+}
+
+impl Drop for WorkDirectory {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.path);
+    }
+}
+
+type Spawn = (Command, Sender<io::Result<Child>>);
+
+/// A child inherits the priority of the thread that spawns it. Checkpoints are restored on background threads, so one
+/// ordinary thread spawns all runtimes.
+static SPAWNER: LazyLock<Sender<Spawn>> = LazyLock::new(|| {
+    let (sender, requests) = mpsc::channel::<Spawn>();
+    let _ = thread::Builder::new().name("hc-server-spawn".to_owned()).spawn(move || {
+        for (mut command, reply) in requests {
+            let mut child = command.spawn();
+            // Another thread's child can hold the program open for writing, between its fork and its exec.
+            while child.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::ExecutableFileBusy) {
+                thread::yield_now();
+                child = command.spawn();
+            }
+            let _ = reply.send(child);
+        }
+    });
+    sender
+});
+
+pub(crate) fn prepare_spawner() {
+    LazyLock::force(&SPAWNER);
+}
+
+/// Ends an instance's processes from another thread. It stays valid across restarts.
+#[derive(Clone, Debug, Default)]
+pub struct Interrupter(Arc<Mutex<Option<Arc<UnixStream>>>>);
+
+impl Interrupter {
+    /// Ends the processes. A blocked [`Instance::run`](crate::Instance::run) then returns an error.
+    pub fn interrupt(&self) {
+        if let Some(socket) = &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+    }
+
+    pub(crate) fn attach(&self, process: &Process) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&process.socket));
+    }
+}
+
+/// The runtime's supervisor, which kills the server's processes when the socket closes (H2).
+#[derive(Debug)]
+pub(crate) struct Process {
+    child: Child,
+    socket: Arc<UnixStream>,
+    /// The last reply and its length prefix, followed by unused bytes.
+    buffer: Vec<u8>,
+    reply_end: usize,
+    pub(crate) directory: Arc<WorkDirectory>,
+}
+
+impl Process {
+    /// Starts the program `runtime` in the directory.
+    pub(crate) fn spawn(directory: WorkDirectory) -> Result<Self, Error> {
+        let spawn = || {
+            let (socket, theirs) = UnixStream::pair()?;
+            let mut command = Command::new(directory.path.join("runtime"));
+            // Its own process group keeps Ctrl-C away from the server.
+            command
+                .arg0("hovercraft-server")
+                .env_clear()
+                .current_dir(&directory.path)
+                .process_group(0);
+            command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null());
+            command.stderr(directory.create_file("errors")?);
+            let (reply, child) = mpsc::channel();
+            let _ = SPAWNER.send((command, reply));
+            io::Result::Ok((child.recv().map_err(io::Error::other)??, socket))
+        };
+        let (child, socket) = spawn().map_err(|error| {
+            Error::new(format!(
+                "cannot start the server's runtime in {}: {error}. The file system must not be mounted with noexec",
+                directory.path.display()
+            ))
+        })?;
+        let (socket, directory) = (Arc::new(socket), Arc::new(directory));
+        Ok(Self { child, socket, buffer: vec![0; 64 << 10], reply_end: 4, directory })
+    }
+
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// The records of the last reply.
+    pub(crate) fn reply(&self) -> &[u8] {
+        &self.buffer[4..self.reply_end]
+    }
+
+    /// Sends a message, whose first four bytes are room for its length, and waits for the reply.
+    pub(crate) fn exchange(&mut self, message: &mut [u8]) -> Result<(), Error> {
+        self.reply_end = 4;
+        self.try_exchange(message).map_err(|_| self.cause_of_death())
+    }
+
+    fn try_exchange(&mut self, message: &mut [u8]) -> io::Result<()> {
+        let len = u32::try_from(message.len() - 4).map_err(io::Error::other)?;
+        message[..4].copy_from_slice(&len.to_le_bytes());
+        let mut socket = &*self.socket;
+        socket.write_all(message)?;
+        let (mut filled, mut end) = (0, 4);
+        while filled < end {
+            filled += match socket.read(&mut self.buffer[filled..]) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
+                result => result?,
+            };
+            if let Some(&prefix) = self.buffer[..filled].first_chunk() {
+                end = 4 + u32::from_le_bytes(prefix) as usize;
+                self.buffer.resize(end.max(self.buffer.len()), 0);
+            }
+        }
+        self.reply_end = end;
+        Ok(())
+    }
+
+    fn stop(&mut self) -> io::Result<std::process::ExitStatus> {
+        let _ = self.socket.shutdown(Shutdown::Both);
+        self.child.wait()
+    }
+
+    fn cause_of_death(&mut self) -> Error {
+        let status =
+            self.stop().map_or_else(|error| error.to_string(), |status| status.to_string());
+        let errors = fs::read_to_string(self.directory.path.join("errors")).unwrap_or_default();
+        let (cause, path) =
+            (errors.lines().next().unwrap_or(&status), self.directory.path.display());
+        Error::new(format!("the server's runtime in {path} has stopped: {cause}"))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.stop();
+    }
+}

@@ -1,0 +1,49 @@
+//! The `hovercraft-proxy` binary. See the crate documentation.
+#![forbid(unsafe_code)]
+
+use std::process::ExitCode;
+
+use app_common::proxy::{find_group, listen, stop_flag};
+use clap::Parser;
+use hovercraft_config::{Cluster, cluster_file};
+use hovercraft_proxy::arguments::Arguments;
+use hovercraft_proxy::{Proxy, Settings};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use stdio::eprintln;
+
+const FAILED: u8 = 1;
+const WRONG: u8 = 2;
+
+fn main() -> ExitCode {
+    stdio::run(Arguments::try_parse(), WRONG, |arguments| {
+        let ended =
+            read(&arguments).map_err(|error| (error, WRONG)).and_then(|(cluster, settings)| {
+                serve(&arguments.listen, &cluster, settings).map_err(|error| (error, FAILED))
+            });
+        let Err((error, status)) = ended else { return ExitCode::SUCCESS };
+        eprintln!("hovercraft-proxy: {error:#}");
+        ExitCode::from(status)
+    })
+}
+
+fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {
+    let cluster = Cluster::load(&cluster_file(arguments.config.as_deref())?)?;
+    let mut settings = Settings::default();
+    settings.options.group =
+        find_group(&cluster, server_service::NAME, arguments.group.as_deref())?;
+    (settings.options.connect_timeout, settings.port) = (arguments.timeout, arguments.port);
+    Ok((cluster, settings))
+}
+
+fn serve(address: &str, cluster: &Cluster, settings: Settings) -> anyhow::Result<()> {
+    // Each client takes a descriptor. If the limit stays low, the proxy says so when it is reached.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    // Listen first, so that early clients wait instead of being refused.
+    let listener = listen(address)?;
+    let address = listener.local_addr()?;
+    let proxy = Proxy::open(listener, cluster, settings)?;
+    let stop = stop_flag()?;
+    eprintln!("hovercraft-proxy: listening at {address}");
+    Ok(proxy.run(&stop)?)
+}

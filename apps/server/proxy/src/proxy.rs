@@ -1,0 +1,255 @@
+//! The event loop, and the reconnection after the loss of the session.
+
+use std::io;
+use std::net::TcpListener;
+use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use app_common::proxy::{accept_all, prepare_listener};
+use hovercraft_client::Options;
+use hovercraft_config::Cluster;
+use rustix::buffer::spare_capacity;
+use rustix::event::epoll::{self, Event, EventData, EventFlags};
+use rustix::io::Errno;
+use server_service::control::Control;
+use server_service::wire::{CONNECTION_NUMBERS, Record};
+
+use crate::clients::{Clients, reset};
+use crate::events::Events;
+use crate::link::Link;
+
+/// Epoll tokens that are not connection numbers. Each listener of events has one from `EVENTS` on.
+const LISTENER: u64 = CONNECTION_NUMBERS;
+const CLUSTER: u64 = LISTENER + 1;
+const EVENTS: u64 = LISTENER + 2;
+
+/// The longest sleep, which bounds the delay of a signal.
+const SLEEP_MAX: Duration = Duration::from_millis(100);
+
+/// The settings of a [`Proxy`]. See [`Arguments`](crate::arguments::Arguments).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Settings {
+    /// Options of the proxy's cluster clients.
+    pub options: Options,
+    /// The server's port. The default is the listener's port if the server has it, and otherwise its first one.
+    pub port: Option<u16>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        // Few requests are in flight and many clients wait for each, so frequent retries are affordable.
+        let options = Options { retry_max: Duration::from_millis(100), ..Options::default() };
+        Self { options, port: None }
+    }
+}
+
+/// The proxy.
+#[derive(Debug)]
+pub struct Proxy {
+    listener: TcpListener,
+    cluster: Cluster,
+    settings: Settings,
+    session: Option<Session>,
+}
+
+impl Proxy {
+    /// Connects to the cluster, and starts the server if it has never run.
+    ///
+    /// # Errors
+    ///
+    /// The cluster does not respond or runs another service, the server cannot start, or it lacks the port.
+    pub fn open(
+        listener: TcpListener,
+        cluster: &Cluster,
+        settings: Settings,
+    ) -> anyhow::Result<Self> {
+        prepare_listener(&listener)?;
+        let session = Some(Session::open(&listener, cluster, &settings)?);
+        Ok(Self { listener, cluster: cluster.clone(), settings, session })
+    }
+
+    /// Serves clients until `stop` is set, and then resets their connections.
+    ///
+    /// # Errors
+    ///
+    /// Polling the sockets fails.
+    pub fn run(mut self, stop: &AtomicBool) -> io::Result<()> {
+        // Clients wait in the backlog during an attempt, so it must be short.
+        let patience = &mut self.settings.options.connect_timeout;
+        *patience = Duration::min(*patience, Duration::from_secs(2));
+        let (mut ready, mut last_error) = (Vec::with_capacity(1_024), String::new());
+        while !stop.load(Relaxed) {
+            if let Some(session) = &mut self.session {
+                let due = session.wait(&mut ready)?;
+                if let Err(why) = session.turn(&self.listener, &ready, due) {
+                    log!("{why:#}. Resetting {} connections", session.clients.len());
+                    self.session.take().into_iter().for_each(Session::close);
+                }
+                continue;
+            }
+            match Session::open(&self.listener, &self.cluster, &self.settings) {
+                Ok(session) => {
+                    log!("connected to the cluster again");
+                    (self.session, last_error) = (Some(session), String::new());
+                }
+                Err(error) => {
+                    let error = format!("{error:#}");
+                    if error != last_error {
+                        log!("refusing clients: {error}");
+                    }
+                    last_error = error;
+                    // Clients that cannot be accepted now are refused after the next attempt.
+                    let _ = accept_all(&self.listener, |socket| reset(&socket));
+                    thread::sleep(5 * SLEEP_MAX);
+                }
+            }
+        }
+        self.session.into_iter().for_each(Session::close);
+        Ok(())
+    }
+}
+
+/// Everything that ends with one session of the cluster.
+#[derive(Debug)]
+struct Session {
+    epoll: OwnedFd,
+    link: Link,
+    events: Events,
+    clients: Clients,
+    port: u16,
+    /// Accepting a connection failed. It is retried in every iteration.
+    is_crowded: bool,
+}
+
+impl Session {
+    fn open(
+        listener: &TcpListener,
+        cluster: &Cluster,
+        settings: &Settings,
+    ) -> anyhow::Result<Self> {
+        let options =
+            Options { request_timeout: settings.options.connect_timeout, ..settings.options };
+        for warning in Control::new(cluster, &options)?.start()? {
+            log!("warning: {warning}");
+        }
+        let group = cluster.group(options.group).context("no such group")?;
+        let (link, attached) = Link::open(cluster, group, &options)?;
+        let own = listener.local_addr()?.port();
+        let prepare = || {
+            let default =
+                attached.ports.iter().find(|&&port| port == own).or(attached.ports.first());
+            let port = settings.port.or(default.copied()).context("the server has no port")?;
+            ensure!(
+                attached.ports.contains(&port),
+                "the server does not have the port {port}. Set --port to one of {:?}",
+                attached.ports
+            );
+            let events = Events::open(cluster, group, &options, &attached)?;
+            let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+            epoll::add(
+                &epoll,
+                listener,
+                EventData::new_u64(LISTENER),
+                EventFlags::IN | EventFlags::ET,
+            )?;
+            epoll::add(&epoll, &link.client, EventData::new_u64(CLUSTER), EventFlags::IN)?;
+            for (token, descriptor) in (EVENTS..).zip(events.descriptors()) {
+                epoll::add(&epoll, descriptor, EventData::new_u64(token), EventFlags::IN)?;
+            }
+            Ok((epoll, events, port))
+        };
+        match prepare() {
+            Ok((epoll, events, port)) => Ok(Self {
+                epoll,
+                link,
+                events,
+                clients: Clients::default(),
+                port,
+                is_crowded: false,
+            }),
+            Err(error) => {
+                link.close();
+                Err(error)
+            }
+        }
+    }
+
+    /// X3. Closing the session resets the connections in the server too.
+    fn close(self) {
+        self.clients.reset_all();
+        self.link.close();
+    }
+
+    /// Sleeps until something is ready. Returns when the link needs its next turn.
+    fn wait(&mut self, ready: &mut Vec<Event>) -> io::Result<Instant> {
+        let now = Instant::now();
+        let due = self.link.deadline(now);
+        let has_input = self.link.room() > 0 && self.clients.has_input();
+        let until = if has_input { now } else { due.min(self.events.deadline()) };
+        let sleep = until.saturating_duration_since(now).min(SLEEP_MAX);
+        ready.clear();
+        match epoll::wait(&self.epoll, spare_capacity(ready), sleep.try_into().ok().as_ref()) {
+            Ok(_) | Err(Errno::INTR) => Ok(due),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn turn(
+        &mut self,
+        listener: &TcpListener,
+        ready: &[Event],
+        due: Instant,
+    ) -> anyhow::Result<()> {
+        let now = Instant::now();
+        let (mut has_replies, mut has_arrivals) = (now >= due, self.is_crowded);
+        for &Event { flags, data, .. } in ready {
+            match data.u64() {
+                LISTENER => has_arrivals = true,
+                CLUSTER => has_replies = true,
+                token @ EVENTS.. => self.events.wake(usize::try_from(token - EVENTS)?, now),
+                id => self.clients.notice(id, flags),
+            }
+        }
+        if has_arrivals {
+            self.accept(listener);
+        }
+        let Self { link, events, clients, .. } = self;
+        if has_replies {
+            link.receive(now, |records| deliver(clients, records, now))?;
+        }
+        events.receive(now, |number, frame| {
+            link.acknowledge(number, frame.len());
+            link.frames.add(frame, now, |records| deliver(clients, records, now))
+        })?;
+        // Send first, so that the nodes work while the clients' sockets are written.
+        link.send(now, |batch, room| clients.collect(batch, room));
+        clients.write(now);
+        Ok(())
+    }
+
+    fn accept(&mut self, listener: &TcpListener) {
+        let accepted =
+            accept_all(listener, |socket| self.clients.add(&self.epoll, socket, self.port));
+        if let Err(error) = &accepted
+            && !self.is_crowded
+        {
+            let count = self.clients.len();
+            log!(
+                "cannot accept more than {count} clients, so new connections wait: {error}. See `ulimit -Hn`"
+            );
+        }
+        self.is_crowded = accepted.is_err();
+    }
+}
+
+fn deliver(clients: &mut Clients, mut records: &[u8], now: Instant) -> anyhow::Result<()> {
+    while !records.is_empty() {
+        let Some(record) = Record::take(&mut records) else { bail!(crate::link::FOREIGN) };
+        clients.deliver(record, now);
+    }
+    Ok(())
+}

@@ -1,0 +1,196 @@
+//! The service and the proxy with real nodes and memcached.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod support;
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr};
+use std::os::unix::fs::FileExt;
+use std::thread;
+
+use hovercraft_client::{Client, Kind, Options};
+use server_service::control::GRACE;
+use support::{MEMCACHED, Nodes, PATIENCE, ask, connect, wait_for};
+
+const VALUE: usize = 500_000;
+
+fn set_request(round: usize) -> (String, String) {
+    let value: String = (0..VALUE / 10).map(|it| format!("{round:03}{it:07}")).collect();
+    (
+        format!("set big 0 0 {VALUE}\r\n{value}\r\n"),
+        format!("VALUE big 0 {VALUE}\r\n{value}\r\nEND\r\n"),
+    )
+}
+
+/// Streams large values in both directions, half-closes, and checks every byte. `midway` runs during the transfer.
+fn transfer(address: SocketAddr, rounds: usize, midway: impl FnOnce()) {
+    let (socket, mut midway) = (connect(address), Some(midway));
+    let mut writer = socket.try_clone().unwrap();
+    let sender = thread::spawn(move || {
+        (0..rounds)
+            .for_each(|round| write!(writer, "{}get big\r\n", set_request(round).0).unwrap());
+        writer.shutdown(Shutdown::Write).unwrap();
+    });
+    for round in 0..rounds {
+        let wanted = format!("STORED\r\n{}", set_request(round).1);
+        let mut got = vec![0; wanted.len()];
+        (&socket).read_exact(&mut got).unwrap();
+        assert!(got == wanted.as_bytes(), "round {round} differs");
+        midway.take().into_iter().for_each(|it| it());
+    }
+    assert_eq!((&socket).read(&mut [0]).unwrap(), 0);
+    sender.join().unwrap();
+}
+
+#[test]
+fn no_byte_is_lost_when_the_leader_dies_and_buffers_overflow() {
+    let mut nodes = Nodes::new(MEMCACHED, r#"resources: (receive_buffer: "64KiB")"#);
+    let (_proxy, address) = nodes.proxy("proxy");
+    let (idle, leader) = (connect(address), nodes.leader());
+    assert_eq!(ask(&idle, "set n 0 0 1\r\n7\r\n", 1), "STORED");
+    transfer(address, 12, || nodes.processes[leader - 1] = None);
+    assert_eq!(ask(&idle, "incr n 1\r\n", 1), "8");
+}
+
+#[test]
+fn a_client_that_does_not_read_delays_nobody() {
+    let nodes = Nodes::new(MEMCACHED, "");
+    let (proxy, address) = nodes.proxy("proxy");
+    let (mut slow, (set, value)) = (connect(address), set_request(0));
+    assert_eq!(ask(&slow, &set, 1), "STORED");
+    slow.write_all("get big\r\n".repeat(400).as_bytes()).unwrap();
+    let others: Vec<_> = (0..500).map(|_| connect(address)).collect();
+    others.iter().for_each(|it| assert_eq!(ask(it, "get none\r\n", 1), "END"));
+    let status = fs::read_to_string(format!("/proc/{}/status", proxy.0.id())).unwrap();
+    let peak_kib: u64 =
+        status.split_once("VmHWM:").unwrap().1.split_whitespace().next().unwrap().parse().unwrap();
+    assert!(peak_kib < 40_000, "the proxy holds {peak_kib} KiB of the 200 MB");
+    let mut got = vec![0; 20 * value.len()];
+    slow.read_exact(&mut got).unwrap();
+    assert!(got == value.repeat(20).as_bytes());
+    drop((slow, others));
+    let mut control = nodes.control();
+    wait_for("end of the connections", || {
+        (control.status().unwrap().connections == 0).then_some(())
+    });
+}
+
+#[test]
+fn a_crash_and_a_restart_close_the_connections() {
+    let nodes = Nodes::new(&MEMCACHED.replace(r#""-p""#, r#""-A", "-p""#), "");
+    let ((_proxy, address), mut control) = (nodes.proxy("proxy"), nodes.control());
+    assert_eq!(ask(&connect(address), "shutdown\r\n", 1), "");
+    let mut client = connect(address);
+    assert_eq!(ask(&client, "set k 0 0 1\r\nv\r\n", 1), "STORED");
+    assert_eq!(control.restart(GRACE).unwrap(), [""; 0]);
+    assert_eq!(client.read(&mut [0]).unwrap(), 0);
+    assert_eq!(ask(&connect(address), "get k\r\n", 1), "END");
+    let index = control.status().unwrap().started_index;
+    for id in 1..=3 {
+        let status = wait_for("restart", || {
+            control.status_of(nodes.admin(id)).ok().filter(|it| it.starts == 3)
+        });
+        assert_eq!((status.crashes, status.started_index), (1, index));
+    }
+}
+
+#[test]
+fn a_dead_proxy_loses_only_its_own_connections() {
+    let nodes = Nodes::new(MEMCACHED, r#"limits: (session_expiry: "10s")"#);
+    let ((first, one), (_second, other)) = (nodes.proxy("first"), nodes.proxy("second"));
+    let (one, other, mut control) = (connect(one), connect(other), nodes.control());
+    assert_eq!(ask(&one, "set k 0 0 1\r\nv\r\n", 1), "STORED");
+    drop(first);
+    wait_for("expiry", || {
+        control.status().ok().filter(|it| (it.proxies, it.connections) == (1, 1))
+    });
+    assert_eq!(ask(&other, "get k\r\n", 3), "VALUE k 0 1|v|END");
+}
+
+#[test]
+fn bad_requests_and_a_bad_command_fail_cleanly() {
+    let nodes = Nodes::new(r#"command: ["memcached", "--no-such-option"], ports: [11211]"#, "");
+    let options = Options { connect_timeout: PATIENCE, ..Options::default() };
+    let mut client = Client::connect(&nodes.cluster, &options).unwrap();
+    let batch = [&b"SRV\x01\x06"[..], &[0; 28]].concat();
+    let cut_record = [&batch[..], b"\x02\0\0\0\0\0\0\0\x01\0\0\0\x09abc"].concat();
+    for request in [
+        &b""[..],
+        b"add 5",
+        b"SRV\x02\x01",
+        b"SRV\x01\x01",
+        b"SRV\x01\x03\0\0\0\0",
+        &batch,
+        &cut_record,
+    ] {
+        let answer = client.call(Kind::Write, request).unwrap();
+        assert!(answer.is_failed() && answer.body[0] == 1, "{request:?}");
+    }
+    assert_eq!(nodes.spawn_proxy("proxy").0.wait().unwrap().code(), Some(1));
+    assert!(nodes.log("proxy").contains("node 2 cannot run the server"));
+    assert_eq!(nodes.control().status().unwrap().starts, 0);
+}
+
+/// Overwrites the first byte of each copy of `text` in the memory of a node's server.
+fn plant(nodes: &Nodes, id: usize, text: &[u8], byte: u8) {
+    wait_for("value in memory", || {
+        let pid = nodes.control().status_of(nodes.admin(id)).ok()?.process_id;
+        let memory =
+            File::options().read(true).write(true).open(format!("/proc/{pid}/mem")).unwrap();
+        let mut found = None;
+        for line in fs::read_to_string(format!("/proc/{pid}/maps"))
+            .unwrap()
+            .lines()
+            .filter(|it| it.contains(" rw"))
+        {
+            let (from, to) = line.split_once(' ').unwrap().0.split_once('-').unwrap();
+            let [from, to] = [from, to].map(|it| u64::from_str_radix(it, 16).unwrap());
+            let mut bytes = vec![0; usize::try_from((to - from).min(2 << 20)).unwrap()];
+            let len = memory.read_at(&mut bytes, from).unwrap_or(0);
+            for (at, _) in
+                (from..).zip(bytes[..len].windows(text.len())).filter(|(_, it)| *it == text)
+            {
+                found = memory.write_all_at(&[byte], at).ok();
+            }
+        }
+        found
+    });
+}
+
+#[test]
+fn check_before_withholds_a_planted_difference() {
+    let nodes = Nodes::new(&format!("{MEMCACHED}, check: before"), "");
+    let (_proxy, address) = nodes.proxy("proxy");
+    let client = connect(address);
+    assert_eq!(
+        ask(&client, "set a 0 0 12\r\nfirst-marker\r\nset b 0 0 12\r\nother-marker\r\n", 2),
+        "STORED|STORED"
+    );
+    plant(&nodes, 2, b"first-marker", b'X');
+    plant(&nodes, 2, b"other-marker", b'X');
+    plant(&nodes, 3, b"other-marker", b'Y');
+    assert_eq!(ask(&client, "get a\r\n", 3), "VALUE a 0 12|first-marker|END");
+    wait_for("report", || nodes.log("proxy").contains("node 2 differs").then_some(()));
+    assert_eq!(ask(&client, "get b\r\n", 3), "");
+    assert!(nodes.log("proxy").contains("no majority"));
+}
+
+#[test]
+fn a_connection_outlives_a_restart_of_all_nodes_from_their_snapshots() {
+    let mut nodes =
+        Nodes::new(MEMCACHED, r#"durability: disk, data_dir: "d{id}", snapshot_after: "1MiB""#);
+    let (_proxy, address) = nodes.proxy("proxy");
+    let client = connect(address);
+    assert_eq!(ask(&client, "set n 0 0 1\r\n7\r\n", 1), "STORED");
+    transfer(address, 4, || {});
+    for id in 1..=3 {
+        let files = || fs::read_dir(nodes.directory.join(format!("d{id}"))).unwrap().flatten();
+        wait_for("snapshot", || {
+            files().find(|it| it.file_name().to_string_lossy().contains("snap"))
+        });
+    }
+    nodes.processes = [None, None, None];
+    (1..=3).for_each(|id| nodes.start(id));
+    assert_eq!(ask(&client, "incr n 1\r\n", 1), "8");
+}

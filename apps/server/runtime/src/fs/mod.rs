@@ -1,0 +1,228 @@
+//! The server's file system.
+//!
+//! Names, inode numbers, modes and times live in the heap, so they are equal on all nodes. The content of each regular
+//! file is in `files/{inode}` of the work directory. The host's tree shows through as a read-only lower layer.
+//!
+//! The server owns every file, and there are no permission checks.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::{Index, IndexMut};
+
+use crate::abi::{EEXIST, ENOTDIR, Result, S_IFDIR, S_IFREG, ensure};
+use crate::descriptors::Device;
+use crate::kernel::Kernel;
+
+mod calls;
+pub(crate) mod content;
+mod host;
+mod locks;
+mod names;
+mod paths;
+mod synthetic;
+
+/// Inode numbers are never reused.
+pub(crate) type InodeId = u64;
+
+pub(crate) const ROOT: InodeId = 2;
+/// The entry of a name that does not exist, whatever the host has.
+const MISSING: InodeId = 0;
+
+/// The host directory below a directory.
+#[derive(Clone, Debug)]
+struct Lower {
+    path: Vec<u8>,
+    /// Only its subdirectories show through, because its files belong to the host's own servers.
+    hides_files: bool,
+}
+
+#[derive(Debug, Default)]
+struct Directory {
+    parent: InodeId,
+    entries: BTreeMap<Vec<u8>, InodeId>,
+    /// Where names are looked up that `entries` lacks.
+    lower: Option<Lower>,
+}
+
+#[derive(Debug)]
+enum Body {
+    /// A host file that was not opened yet.
+    HostFile(Vec<u8>),
+    /// `hash` is that of an imported file that has not changed, or 0.
+    File {
+        hash: u64,
+    },
+    Directory(Directory),
+    Symlink(Vec<u8>),
+    /// The link /proc/self/exe.
+    Executable,
+    Device(Device),
+    Socket,
+}
+
+#[derive(Debug)]
+pub(crate) struct Inode {
+    pub(crate) mode: u32,
+    links: u32,
+    pub(crate) size: u64,
+    /// The time of the last change, in nanoseconds since 1970.
+    modified: u64,
+    body: Body,
+}
+
+impl Inode {
+    pub(crate) fn is_file(&self) -> bool {
+        matches!(self.body, Body::HostFile(_) | Body::File { .. })
+    }
+
+    fn is_directory(&self) -> bool {
+        matches!(self.body, Body::Directory(_))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct FileSystem {
+    inodes: BTreeMap<InodeId, Inode>,
+    created: u64,
+    /// The inodes without a name.
+    orphans: Vec<InodeId>,
+    /// An orphan may have lost its last user.
+    pub(crate) needs_collection: bool,
+    /// The time that host files show.
+    started: u64,
+    pub(crate) frozen: content::Frozen,
+    pub(crate) locks: locks::Locks,
+}
+
+impl Index<InodeId> for FileSystem {
+    type Output = Inode;
+
+    #[track_caller]
+    fn index(&self, id: InodeId) -> &Inode {
+        &self.inodes[&id]
+    }
+}
+
+impl IndexMut<InodeId> for FileSystem {
+    #[track_caller]
+    fn index_mut(&mut self, id: InodeId) -> &mut Inode {
+        let Some(inode) = self.inodes.get_mut(&id) else { unreachable!("a stale inode") };
+        inode
+    }
+}
+
+impl FileSystem {
+    /// Creates an inode without a name.
+    fn create(&mut self, mode: u32, body: Body, modified: u64) -> InodeId {
+        let id = ROOT + self.created;
+        self.created += 1;
+        if matches!(body, Body::File { .. }) {
+            content::host_fd(id);
+        }
+        let size = if let Body::Symlink(target) = &body { target.len() as u64 } else { 0 };
+        self.inodes.insert(id, Inode { mode, links: 0, size, modified, body });
+        id
+    }
+
+    fn create_directory(&mut self, mode: u32, lower: Option<Lower>, modified: u64) -> InodeId {
+        self.create(
+            S_IFDIR | mode,
+            Body::Directory(Directory { parent: ROOT, lower, ..Directory::default() }),
+            modified,
+        )
+    }
+
+    fn directory(&mut self, id: InodeId) -> Result<&mut Directory> {
+        if let Body::Directory(directory) = &mut self[id].body {
+            Ok(directory)
+        } else {
+            Err(ENOTDIR)
+        }
+    }
+
+    /// Sets a directory's entry to an inode or to [`MISSING`].
+    fn set_entry(&mut self, parent: InodeId, name: &[u8], id: InodeId) -> Result<()> {
+        let directory = self.directory(parent)?;
+        let old = match (id, &directory.lower) {
+            (MISSING, None) => directory.entries.remove(name),
+            _ => directory.entries.insert(name.to_vec(), id),
+        };
+        if id != MISSING {
+            self[id].links += 1;
+            let _ = self.directory(id).map(|directory| directory.parent = parent);
+        }
+        if let Some(old) = old.filter(|&old| old != MISSING) {
+            self[old].links -= 1;
+            if self[old].links == 0 {
+                let _ = self.directory(old).map(|directory| directory.parent = ROOT);
+                self.orphan(old);
+            }
+        }
+        Ok(())
+    }
+
+    fn orphan(&mut self, id: InodeId) {
+        self.orphans.push(id);
+        self.needs_collection = true;
+    }
+
+    /// Reports that a descriptor or a mapping no longer uses an inode.
+    pub(crate) fn release(&mut self, id: InodeId) {
+        self.needs_collection |= self[id].links == 0;
+    }
+}
+
+impl Kernel {
+    /// Creates a regular file without a name. It lasts while something uses it.
+    pub(crate) fn create_unnamed(&mut self, size: u64) -> Result<InodeId> {
+        let now = self.clock.date();
+        let id = self.fs.create(S_IFREG | 0o600, Body::File { hash: 0 }, now);
+        self.fs.orphan(id);
+        self.fs.resize(id, size, now).map(|()| id)
+    }
+
+    /// Gives an inode a name that must not exist yet.
+    fn link_new(
+        &mut self,
+        place: &paths::Place,
+        make: impl FnOnce(&mut FileSystem, u64) -> InodeId,
+    ) -> Result<InodeId> {
+        ensure(place.inode.is_none(), EEXIST)?;
+        ensure(self.fs[place.parent].links > 0, crate::abi::ENOENT)?;
+        let now = self.clock.date();
+        let id = make(&mut self.fs, now);
+        self.fs[place.parent].modified = now;
+        self.fs.set_entry(place.parent, &place.name, id).map(|()| id)
+    }
+
+    /// Removes the inodes that have neither a name nor a user.
+    pub(crate) fn collect_files(&mut self) {
+        if core::mem::take(&mut self.fs.needs_collection) && !self.fs.orphans.is_empty() {
+            let open = self.descriptions.iter().filter_map(|(_, it)| it.kind.inode());
+            let of_processes = self.processes.iter().flat_map(|(_, process)| {
+                process
+                    .memory
+                    .regions
+                    .values()
+                    .filter_map(|it| it.backing.inode())
+                    .chain([process.directory])
+            });
+            let mut orphans: BTreeMap<InodeId, bool> =
+                self.fs.orphans.drain(..).map(|id| (id, false)).collect();
+            for id in open.chain(of_processes).chain(self.segments.keys().copied()) {
+                orphans.entry(id).and_modify(|is_used| *is_used = true);
+            }
+            for (id, is_used) in orphans {
+                if self.fs[id].links > 0 {
+                } else if is_used {
+                    self.fs.orphans.push(id);
+                } else if let Some(Inode { body: Body::File { .. }, .. }) =
+                    self.fs.inodes.remove(&id)
+                {
+                    self.fs.frozen.doomed.push(id);
+                }
+            }
+        }
+        self.fs.frozen.delete_doomed();
+    }
+}

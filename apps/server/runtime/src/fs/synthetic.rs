@@ -1,0 +1,169 @@
+//! The files that describe the machine. The host's would differ between nodes.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::{Body, InodeId, Lower, MISSING, ROOT};
+use crate::abi::{AT_FDCWD, Result, S_IFCHR, S_IFLNK, S_IFREG};
+use crate::descriptors::Device;
+use crate::identity::MEMORY;
+use crate::kernel::Kernel;
+use crate::loader::STACK_SIZE;
+use crate::process::FIRST_ID;
+use crate::sys::ffi::USER_END;
+
+const EMPTY_DIRECTORIES: [&str; 6] = ["/dev", "/dev/shm", "/proc", "/sys", "/tmp", "/var/tmp"];
+/// These show the host's subdirectories, such as /run/postgresql, and none of its files.
+const SKELETONS: [&str; 3] = ["/run", "/var/log", "/var/cache"];
+/// Without its cache, the dynamic linker searches the standard directories. The time zone is UTC.
+const HIDDEN: [&str; 7] = [
+    "/etc/ld.so.cache",
+    "/etc/ld.so.preload",
+    "/etc/localtime",
+    "/etc/timezone",
+    "/etc/resolv.conf",
+    "/etc/shadow",
+    "/etc/mtab",
+];
+const DEVICES: [(&str, Device); 6] = [
+    ("/dev/null", Device::Null),
+    ("/dev/zero", Device::Zero),
+    ("/dev/random", Device::Random),
+    ("/dev/urandom", Device::Random),
+    ("/dev/stdout", Device::Log),
+    ("/dev/stderr", Device::Log),
+];
+const TEXTS: [(&str, &str); 11] = [
+    ("/etc/group", "root:x:0:\nserver:x:1000:\nnogroup:x:65534:\n"),
+    ("/etc/hostname", "localhost\n"),
+    ("/etc/hosts", "127.0.0.1 localhost\n"),
+    ("/etc/machine-id", "00000000000000000000000000000001\n"),
+    ("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n"),
+    (
+        "/proc/cpuinfo",
+        "processor\t: 0\nmodel name\t: HovercRaft virtual CPU\ncpu MHz\t\t: 1000.000\nflags\t\t: fpu\n\n",
+    ),
+    ("/proc/self/statm", "25000 10000 0 0 0 0 0\n"),
+    ("/proc/sys/net/core/somaxconn", "4096\n"),
+    ("/proc/sys/vm/overcommit_memory", "1\n"),
+    ("/sys/devices/system/cpu/online", "0\n"),
+    ("/sys/devices/system/cpu/possible", "0\n"),
+];
+
+impl Kernel {
+    /// Resolves a directory, and creates what is missing of its path.
+    pub(super) fn make_directories(&mut self, path: &[u8]) -> Result<InodeId> {
+        let ends =
+            path.iter().enumerate().filter(|&(at, &byte)| at > 0 && byte == b'/').map(|(at, _)| at);
+        for end in ends.chain([path.len()]) {
+            let place = self.place(AT_FDCWD, &path[..end], true)?;
+            let _ = self.link_new(&place, |fs, now| fs.create_directory(0o755, None, now));
+        }
+        let id = self.resolve(AT_FDCWD, path, true)?;
+        self.fs.directory(id).map(|_| id)
+    }
+
+    /// Gives an inode a name, without asking the host what it has there.
+    fn put_at(&mut self, path: &str, id: InodeId) {
+        let (parent, name) = path.rsplit_once('/').unwrap_or_default();
+        let parent =
+            if parent.is_empty() { Ok(ROOT) } else { self.make_directories(parent.as_bytes()) };
+        let _ = parent.and_then(|parent| self.fs.set_entry(parent, name.as_bytes(), id));
+    }
+
+    fn put_text(&mut self, path: &str, text: &[u8]) {
+        let id = self.fs.create(S_IFREG | 0o644, Body::File { hash: 0 }, self.fs.started);
+        let _ = self.fs.write(id, 0, text, self.fs.started);
+        self.put_at(path, id);
+    }
+
+    pub(super) fn build_synthetic_files(&mut self) {
+        let now = self.fs.started;
+        let root = self.fs.create_directory(
+            0o755,
+            Some(Lower { path: Vec::new(), hides_files: false }),
+            now,
+        );
+        self.fs[root].links = 1;
+        for path in EMPTY_DIRECTORIES.into_iter().chain(SKELETONS) {
+            let lower =
+                SKELETONS.contains(&path).then(|| Lower { path: path.into(), hides_files: true });
+            let id = self.fs.create_directory(
+                if path.ends_with("tmp") { 0o1777 } else { 0o755 },
+                lower,
+                now,
+            );
+            self.put_at(path, id);
+        }
+        HIDDEN.into_iter().for_each(|path| self.put_at(path, MISSING));
+        TEXTS.into_iter().for_each(|(path, text)| self.put_text(path, text.as_bytes()));
+        for (path, device) in DEVICES {
+            let id = self.fs.create(S_IFCHR | 0o666, Body::Device(device), now);
+            self.put_at(path, id);
+        }
+        let first = format!("/proc/{FIRST_ID}");
+        for (path, body) in
+            [("/proc/self/exe", Body::Executable), (&first, Body::Symlink("self".into()))]
+        {
+            let id = self.fs.create(S_IFLNK | 0o777, body, now);
+            self.put_at(path, id);
+        }
+        let users =
+            b"root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\nserver:x:1000:1000::";
+        self.put_text("/etc/passwd", &[&users[..], &self.program.data, b":/bin/sh\n"].concat());
+        let (total, free, stack) = (MEMORY >> 10, MEMORY >> 11, USER_END - STACK_SIZE);
+        let times = "0 0 0 0 0 0 0 0 20 0 1 0 1 102400000 10000 0 0 0";
+        for (path, text) in [
+            (
+                "/proc/meminfo",
+                format!("MemTotal: {total} kB\nMemFree: {free} kB\nMemAvailable: {free} kB\n"),
+            ),
+            // libc finds the first thread's stack here.
+            ("/proc/self/maps", format!("{stack:x}-{USER_END:x} rw-p 00000000 00:00 0 [stack]\n")),
+            (
+                "/proc/self/stat",
+                format!(
+                    "{FIRST_ID} (server) R 1 {FIRST_ID} {FIRST_ID} 0 -1 0 {times} {}{}\n",
+                    USER_END - 4_096,
+                    " 0".repeat(24)
+                ),
+            ),
+        ] {
+            self.put_text(path, text.as_bytes());
+        }
+        self.show_named_temporary_files();
+    }
+
+    /// The host's temporary files are hidden, except for those that the server's description names.
+    fn show_named_temporary_files(&mut self) {
+        let program = &self.program;
+        let texts: Vec<Vec<u8>> = program
+            .arguments
+            .iter()
+            .chain(&program.environment)
+            .chain([&program.data])
+            .cloned()
+            .collect();
+        for word in texts.iter().flat_map(|text| text.split(|byte| b" =:,;\"'".contains(byte))) {
+            for directory in ["/tmp/", "/var/tmp/", "/dev/shm/", "/run/"] {
+                let name = word
+                    .strip_prefix(directory.as_bytes())
+                    .and_then(|rest| rest.split(|&byte| byte == b'/').next());
+                let (Some(name @ [_, ..]), Ok(parent)) =
+                    (name, self.resolve(AT_FDCWD, directory.as_bytes(), true))
+                else {
+                    continue;
+                };
+                if name != b"."
+                    && name != b".."
+                    && self.fs.directory(parent).is_ok_and(|it| !it.entries.contains_key(name))
+                {
+                    let lower =
+                        Lower { path: directory.trim_end_matches('/').into(), hides_files: false };
+                    let id = self.look_up_on_host(&lower, name);
+                    let _ = self.fs.set_entry(parent, name, id);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! A blocking client that starts, restarts and inspects the server.
+//!
+//! Before a start, every member makes a trial start and describes its CPU and the files that the server reads. The
+//! start entry holds the files of a majority, and the CPU features that those members share.
+
+use std::net::SocketAddr;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use hovercraft_client::{Client, Kind, ListenError, Options, Reader, Sources};
+use hovercraft_config::{Cluster, Member};
+
+use crate::NAME;
+use crate::wire::{self, Code, Description, Launch, Phase, Request, STATUS, Status, Take};
+
+/// The usual time between SIGTERM and the kill.
+pub const GRACE: Duration = Duration::from_secs(10);
+
+/// The interval between two questions to a node.
+const POLL: Duration = Duration::from_millis(20);
+
+/// How long the server may take to start.
+const START_MAX: Duration = Duration::from_secs(300);
+
+/// A failure. Its text names the cause and the remedy.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ControlError(String);
+
+fn failed(error: impl ToString) -> ControlError {
+    ControlError(error.to_string())
+}
+
+fn foreign() -> ControlError {
+    failed(format!(
+        "cannot parse the cluster's reply. Check that the nodes run `service: {NAME}` of this release"
+    ))
+}
+
+/// The result of a request, or `None` if it came too early.
+fn result_of(reply: &[u8]) -> Result<Option<&[u8]>, ControlError> {
+    match Code::split(reply).ok_or_else(foreign)? {
+        (Code::Done, body) => Ok(Some(body)),
+        (Code::Early, _) => Ok(None),
+        (Code::Refused, text) => Err(failed(String::from_utf8_lossy(text))),
+    }
+}
+
+/// A member's answer. The outer error means that it is unreachable.
+type Described = Result<Result<Description, ControlError>, ListenError>;
+
+/// A client of a group with the service `server`.
+#[derive(Debug)]
+pub struct Control {
+    cluster: Cluster,
+    options: Options,
+    members: Vec<Member>,
+    client: Option<Client>,
+}
+
+impl Control {
+    /// Creates a client of the group [`Options::group`]. It sends nothing yet.
+    ///
+    /// # Errors
+    ///
+    /// The group runs another service.
+    pub fn new(cluster: &Cluster, options: &Options) -> Result<Self, ControlError> {
+        let group = cluster.group(options.group).filter(|group| group.service == NAME).ok_or_else(|| {
+            let file = cluster.file.display();
+            failed(format!("{file}: the group does not have `service: {NAME}`. Select another one with --group"))
+        })?;
+        Ok(Self {
+            cluster: cluster.clone(),
+            options: *options,
+            members: group.members.clone(),
+            client: None,
+        })
+    }
+
+    /// The current status, from any node.
+    ///
+    /// # Errors
+    ///
+    /// The cluster does not answer.
+    pub fn status(&mut self) -> Result<Status, ControlError> {
+        Ok(self.indexed_status()?.1)
+    }
+
+    /// The status of the member with this admin address. It needs no leader.
+    ///
+    /// # Errors
+    ///
+    /// The member does not answer.
+    pub fn status_of(&self, admin: SocketAddr) -> Result<Status, ControlError> {
+        let reader = Reader::new(&self.cluster, &self.options, &Sources::only(vec![admin]));
+        let answer = reader.and_then(|mut it| it.read_at_least(0, STATUS)).map_err(failed)?;
+        Status::from_reply(&answer.body).ok_or_else(foreign)
+    }
+
+    /// Starts the server unless it has started before. Returns a warning for each member that is down or differs. A
+    /// member that differs exits when it executes the start.
+    ///
+    /// # Errors
+    ///
+    /// No majority can run the same server.
+    pub fn start(&mut self) -> Result<Vec<String>, ControlError> {
+        let (index, status) = self.indexed_status()?;
+        if status.phase != Phase::NotStarted {
+            return Ok(Vec::new());
+        }
+        let launched = self.negotiate(index, false).and_then(|(launch, warnings)| {
+            self.launch(None, &launch)?;
+            Ok(warnings)
+        });
+        // Another proxy may have been faster.
+        launched
+            .or_else(|error| if self.status()?.starts > 0 { Ok(Vec::new()) } else { Err(error) })
+    }
+
+    /// Restarts the server with the members' current files and the settings in force, and waits until it listens. The
+    /// old server gets SIGTERM, and is killed after `grace`. Returns a warning for each member that is down.
+    ///
+    /// # Errors
+    ///
+    /// A member differs or cannot run the server, in which case nothing changes. Or the new server exits.
+    pub fn restart(&mut self, grace: Duration) -> Result<Vec<String>, ControlError> {
+        let (index, old) = self.indexed_status()?;
+        let (starts, warnings) = if old.phase == Phase::NotStarted {
+            (0, self.start()?)
+        } else {
+            let (launch, warnings) = self.negotiate(index, true)?;
+            let grace_us = grace.as_micros().try_into().unwrap_or(u64::MAX);
+            (self.launch(Some(grace_us), &launch)?, warnings)
+        };
+        let began = Instant::now();
+        loop {
+            let status = self.status()?;
+            let is_new = status.starts > starts;
+            if is_new && status.phase == Phase::Listening {
+                return Ok(warnings);
+            }
+            if status.starts > starts + 1 || (is_new && status.phase == Phase::Waiting) {
+                let (exit, log) = (status.last_exit.unwrap_or_default(), status.log.join("\n"));
+                return Err(failed(format!(
+                    "the new server has exited ({exit}). Correct its settings or files, and restart it again. Its last \
+                     output:\n{log}"
+                )));
+            }
+            if began.elapsed() > grace.saturating_add(START_MAX) {
+                return Err(failed(format!(
+                    "the server is still {}. See the nodes' logs",
+                    status.phase
+                )));
+            }
+            thread::sleep(POLL);
+        }
+    }
+
+    fn call(
+        &mut self,
+        kind: Kind,
+        request: &[u8],
+    ) -> Result<hovercraft_client::Answer, ControlError> {
+        let client = match &mut self.client {
+            Some(client) => client,
+            None => {
+                self.client.insert(Client::connect(&self.cluster, &self.options).map_err(failed)?)
+            }
+        };
+        client.call(kind, request).map_err(failed)
+    }
+
+    fn indexed_status(&mut self) -> Result<(u64, Status), ControlError> {
+        let answer = self.call(Kind::Read, STATUS)?;
+        Ok((answer.index, Status::from_reply(&answer.body).ok_or_else(foreign)?))
+    }
+
+    /// Returns the number of earlier starts.
+    fn launch(&mut self, grace_us: Option<u64>, launch: &Launch) -> Result<u64, ControlError> {
+        let request = Request::launch(grace_us, launch);
+        let max = self.cluster.group(self.options.group).map_or(0, |it| it.limits.request_max);
+        if request.len() > max as usize {
+            let len = request.len();
+            return Err(failed(format!(
+                "the list of the server's files needs {len} bytes. Raise limits.request_max"
+            )));
+        }
+        let answer = self.call(Kind::Write, &request)?;
+        result_of(&answer.body)?.and_then(|mut body| body.u64()).ok_or_else(foreign)
+    }
+
+    /// Describes all members at once. With `is_strict`, every member that answers must agree.
+    fn negotiate(
+        &self,
+        index: u64,
+        is_strict: bool,
+    ) -> Result<(Launch, Vec<String>), ControlError> {
+        let (majority, done) = (self.members.len() / 2 + 1, AtomicUsize::new(0));
+        let answers: Vec<OnceLock<Described>> =
+            self.members.iter().map(|_| OnceLock::new()).collect();
+        let (cluster, options) = (&self.cluster, self.options);
+        thread::scope(|scope| {
+            for (member, answer) in self.members.iter().zip(&answers) {
+                let done = &done;
+                scope.spawn(move || {
+                    let described = describe(cluster, &options, member.admin, index, || {
+                        done.load(Relaxed) >= majority
+                    });
+                    done.fetch_add(described.is_ok().into(), Relaxed);
+                    let _ = answer.set(described);
+                });
+            }
+        });
+        let answers: Vec<Described> =
+            answers.into_iter().filter_map(OnceLock::into_inner).collect();
+        let all = || answers.iter().flatten().flatten();
+        let agreeing =
+            |one: &Description| all().filter(|it| it.difference(one).is_none()).collect::<Vec<_>>();
+        let agreed = all().map(agreeing).max_by_key(Vec::len).unwrap_or_default();
+        let (mut warnings, mut is_disputed) = (Vec::new(), false);
+        for (member, answer) in self.members.iter().zip(&answers) {
+            let trouble = match answer {
+                Ok(Ok(own)) => agreed
+                    .first()
+                    .and_then(|it| own.difference(it))
+                    .map(|why| format!("differs: {why}")),
+                Ok(Err(error)) => Some(format!("cannot run the server: {error}")),
+                Err(error) => Some(format!("does not answer: {error}")),
+            };
+            is_disputed |= trouble.is_some() && answer.is_ok();
+            warnings
+                .extend(trouble.map(|trouble| format!("node {} {trouble}", member.id.number())));
+        }
+        if agreed.len() < majority || (is_strict && is_disputed) {
+            let (verb, who) = if is_strict {
+                ("restarted", "Every running node")
+            } else {
+                ("started", "A majority")
+            };
+            return Err(failed(format!(
+                "the server was not {verb}. {who} must be able to run it, with equal files.\n{}",
+                warnings.join("\n")
+            )));
+        }
+        let cpu = agreed.iter().fold(agreed[0].cpu.clone(), |cpu, it| cpu.common(&it.cpu));
+        let description = Description { cpu, ..agreed[0].clone() };
+        Ok((Launch { description, nonce: rand::random(), date_us: wire::date_us() }, warnings))
+    }
+}
+
+/// Asks one member until its trial start has ended. An unreachable one is given up once `has_majority` holds.
+fn describe(
+    cluster: &Cluster,
+    options: &Options,
+    admin: SocketAddr,
+    index: u64,
+    has_majority: impl Fn() -> bool,
+) -> Described {
+    let (request, began) = (Request::describe(rand::random()), Instant::now());
+    let impatient = Options { request_timeout: options.request_timeout / 5, ..*options };
+    let mut reader = Reader::new(cluster, &impatient, &Sources::only(vec![admin]))?;
+    let mut heard_at = began;
+    while began.elapsed() < START_MAX {
+        match reader.read_at_least(index, &request) {
+            Ok(answer) => match result_of(&answer.body).transpose() {
+                Some(body) => {
+                    return Ok(
+                        body.and_then(|mut it| Description::take(&mut it).ok_or_else(foreign))
+                    );
+                }
+                None => heard_at = Instant::now(),
+            },
+            Err(ListenError::Unavailable(_))
+                if !has_majority() && heard_at.elapsed() < options.request_timeout => {}
+            Err(error) => return Err(error),
+        }
+        thread::sleep(POLL);
+    }
+    Ok(Err(failed(format!("its trial start did not end within {START_MAX:?}"))))
+}
+
+impl Drop for Control {
+    fn drop(&mut self) {
+        if let Some(client) = self.client.take() {
+            client.close(self.options.request_timeout / 5);
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The service `server`: an unmodified TCP server as a replicated state machine. See docs/guide/servers.md.
+//!
+//! Proxies send what their clients do ([`wire`]). Every node passes that to its own deterministic instance of the
+//! server, and keeps the output until the proxy has it. [`control`] starts and restarts the server.
+//!
+//! Invariants:
+//! - S1. A failure that is local to a node makes that node exit without a reply, because the other nodes have executed
+//!   the entry. That includes files or a CPU that do not match the cluster's.
+//! - S2. A request that is refused changes nothing.
+//! - S3. An incomplete snapshot never appears complete.
+//! - S4. Each proxy's arrival reseeds the server. Two clusters from one backup therefore send no equal random numbers.
+#![forbid(unsafe_code)]
+
+pub mod control;
+mod local;
+mod machine;
+mod proxies;
+mod secret;
+mod snapshot;
+mod supervisor;
+pub mod wire;
+
+use core::fmt;
+
+use hovercraft_config::Group;
+use server_host::Program;
+
+/// The service's name in cluster.ron.
+pub const NAME: &str = "server";
+
+type Env = hovercraft_machine::Env<ServerSettings>;
+
+/// The state machine.
+pub struct Server {
+    /// `None` until the first start.
+    supervisor: Option<supervisor::Supervisor>,
+    proxies: proxies::Proxies,
+    /// It is dropped last, because it holds the work directory.
+    local: local::Local,
+}
+
+impl Server {
+    /// A machine whose server has not started. It takes `work_dir` and `secret_file` from the group, and the other
+    /// settings from the log.
+    #[must_use]
+    pub fn new(group: &Group) -> Self {
+        Self {
+            supervisor: None,
+            proxies: proxies::Proxies::default(),
+            local: local::Local::new(group),
+        }
+    }
+}
+
+impl fmt::Debug for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Server").field("phase", &self.phase()).finish_non_exhaustive()
+    }
+}
+
+/// The section `server` of cluster.ron, as the log carries it.
+#[derive(Clone, Debug, Default)]
+pub struct ServerSettings {
+    text: String,
+    server: hovercraft_config::Server,
+}
+
+impl ServerSettings {
+    fn from_text(text: &str) -> Result<Self, String> {
+        if text.trim().is_empty() {
+            let example = r#"server: (command: ["memcached", "-p", "11211"], ports: [11211])"#;
+            return Err(format!("the service needs a section in its group, like `{example}`"));
+        }
+        Ok(Self { text: text.to_owned(), server: hovercraft_config::Server::from_settings(text)? })
+    }
+}
+
+impl hovercraft_machine::Settings for ServerSettings {
+    fn parse(_version: u16, text: &str) -> Result<Self, String> {
+        Self::from_text(text)
+    }
+}
+
+/// The program that a section `server` names.
+#[must_use]
+pub fn program(server: &hovercraft_config::Server) -> Program {
+    let mut program = Program::new(server.command.clone(), server.ports.clone());
+    program.environment =
+        server.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    program.data.clone_from(&server.data);
+    program
+}
+
+/// S1.
+fn or_exit<T>(result: Result<T, impl fmt::Display>) -> T {
+    result.unwrap_or_else(|error| {
+        tracing::error!("{}. The node stops", error.to_string().trim_end_matches('.'));
+        std::process::exit(1)
+    })
+}

@@ -1,0 +1,164 @@
+//! What belongs to this node and is not replicated: its work directory, its secret, trial starts and statistics.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use std::{fs, thread};
+
+use app_common::directory::Directory;
+use hovercraft_config::Group;
+use server_host::{Cpu, Manifest, Options};
+
+use crate::secret::Secret;
+use crate::wire::Description;
+use crate::{ServerSettings, program};
+
+/// Unlike /tmp, this is on a disk on every common distribution.
+const WORK_DIR: &str = "/var/tmp";
+const PREFIX: &str = "hovercraft-server-";
+
+/// The bytes of the server's log, and the notices, that a status shows.
+const LOG_MAX: usize = 2_048;
+const NOTICES_MAX: usize = 16;
+
+/// A trial start, which has its result once it has ended.
+type Trial = Arc<OnceLock<Result<Description, String>>>;
+
+/// Trial starts whose results are kept, for proxies that start at the same time.
+const TRIALS_MAX: usize = 8;
+
+pub(crate) struct Local {
+    work_dir: PathBuf,
+    secret_file: Option<String>,
+    options: Options,
+    directory: OnceCell<Arc<Directory>>,
+    trials: RefCell<VecDeque<(u64, Trial)>>,
+    log: VecDeque<u8>,
+    pub(crate) notices: VecDeque<String>,
+    pub(crate) notices_total: u64,
+    pub(crate) input_bytes: u64,
+    pub(crate) output_bytes: u64,
+    /// The pause of the last checkpoint.
+    pub(crate) pause: Cell<Duration>,
+}
+
+impl Local {
+    pub(crate) fn new(group: &Group) -> Self {
+        let server = group.server.clone().unwrap_or_default();
+        Self {
+            work_dir: server.work_dir.as_deref().unwrap_or(WORK_DIR).into(),
+            secret_file: server.secret_file,
+            options: Options::default(),
+            directory: OnceCell::new(),
+            trials: RefCell::default(),
+            log: VecDeque::with_capacity(LOG_MAX),
+            notices: VecDeque::new(),
+            notices_total: 0,
+            input_bytes: 0,
+            output_bytes: 0,
+            pause: Cell::default(),
+        }
+    }
+
+    /// The work directory, if it exists. It is removed when the last holder drops it.
+    pub(crate) fn directory(&self) -> Option<Arc<Directory>> {
+        self.directory.get().cloned()
+    }
+
+    /// The options of an instance. The first call creates the work directory.
+    pub(crate) fn options(&self) -> Result<Options, String> {
+        let directory = match self.directory() {
+            Some(directory) => directory,
+            None => {
+                Directory::remove_abandoned(&self.work_dir, PREFIX);
+                let created = fs::create_dir_all(&self.work_dir)
+                    .and_then(|()| Directory::new(&self.work_dir, PREFIX))
+                    .map_err(|error| {
+                        let parent = self.work_dir.display();
+                        format!("cannot create a directory in {parent}: {error}. Set server.work_dir to a writable one")
+                    })?;
+                Arc::clone(self.directory.get_or_init(|| Arc::new(created)))
+            }
+        };
+        let mut options = self.options.clone();
+        directory.path().clone_into(&mut options.directory);
+        Ok(options)
+    }
+
+    pub(crate) fn secret(&self) -> Result<Secret, String> {
+        Secret::load(self.secret_file.as_deref())
+    }
+
+    /// The result of the trial start with this token, or `None` while it is pending. It runs on a thread of its own,
+    /// because it can take seconds. One runs at a time.
+    pub(crate) fn describe(
+        &self,
+        token: u64,
+        settings: &ServerSettings,
+        is_restart: bool,
+    ) -> Option<Result<Description, String>> {
+        let trials = &mut *self.trials.borrow_mut();
+        if let Some((_, trial)) = trials.iter().find(|(it, _)| *it == token) {
+            return trial.get().cloned();
+        }
+        if trials.back().is_some_and(|(_, trial)| trial.get().is_none()) {
+            return None;
+        }
+        match self.begin_trial(settings, is_restart) {
+            Ok(trial) => trials.push_back((token, trial)),
+            Err(error) => return Some(Err(error)),
+        }
+        if trials.len() > TRIALS_MAX {
+            trials.pop_front();
+        }
+        None
+    }
+
+    fn begin_trial(&self, settings: &ServerSettings, is_restart: bool) -> Result<Trial, String> {
+        let (options, fingerprint) = (self.options()?, self.secret()?.fingerprint());
+        let (program, settings) = (program(&settings.server), settings.text.clone());
+        let (trial, directory) = (Trial::default(), self.directory());
+        let result = Arc::clone(&trial);
+        let run = move || {
+            let probed = Manifest::probe(&program, &options).map_err(|error| error.to_string());
+            // A restart keeps the cluster's data, so the host's copy no longer matters.
+            let manifest = probed.map(|all| match program.data.as_deref().filter(|_| is_restart) {
+                Some(data) => all.outside(data),
+                None => all,
+            });
+            let cpu = Cpu::of_host();
+            drop(directory);
+            let _ = result.set(manifest.map(|manifest| Description {
+                settings,
+                cpu,
+                manifest,
+                fingerprint,
+            }));
+        };
+        let spawned = thread::Builder::new().name("hc-trial".to_owned()).spawn(run);
+        spawned.map(|_| trial).map_err(|error| format!("cannot start a thread: {error}"))
+    }
+
+    pub(crate) fn add_log(&mut self, bytes: &[u8]) {
+        let bytes = &bytes[bytes.len().saturating_sub(LOG_MAX)..];
+        self.log.drain(..(self.log.len() + bytes.len()).saturating_sub(LOG_MAX));
+        self.log.extend(bytes);
+    }
+
+    pub(crate) fn add_notice(&mut self, notice: &str) {
+        self.notices_total += 1;
+        if !self.notices.iter().any(|it| it == notice) {
+            self.notices.drain(..(self.notices.len() + 1).saturating_sub(NOTICES_MAX));
+            self.notices.push_back(notice.to_owned());
+        }
+    }
+
+    /// The server's last log lines. A first line that may be cut is left out.
+    pub(crate) fn log_lines(&self) -> Vec<String> {
+        let bytes: Vec<u8> = self.log.iter().copied().collect();
+        let is_cut = bytes.len() == LOG_MAX;
+        String::from_utf8_lossy(&bytes).lines().skip(is_cut.into()).map(str::to_owned).collect()
+    }
+}

@@ -1,0 +1,364 @@
+//! Starts the server, runs it, and starts it again after an exit. Every decision depends only on the log.
+//!
+//! Invariants:
+//! - U1. The server never keeps pushed input between two calls, so a checkpoint is complete.
+//! - U2. An exit closes all connections. No connection opens until the next start.
+//! - U3. The calendar only moves forward, except at an operator's restart.
+
+use core::cell::RefCell;
+
+use server_host::{Cpu, Exit, Input, Instance, Keep, Origin, Output, Program};
+use tracing::{info, warn};
+
+use crate::local::Local;
+use crate::proxies::Proxies;
+use crate::secret::derive;
+use crate::wire::{Launch, Phase, Put, Record, Take};
+use crate::{Env, ServerSettings, or_exit, program};
+
+const SIGTERM: u8 = 15;
+
+/// The machine's only timer.
+const TIMER: u64 = 0;
+
+/// The shortest wait for the server's own timers, which bounds the rate of ticks.
+const TICK_US: u64 = 1_000;
+
+/// The delay after the second early exit in a row. It doubles up to the maximum. The first exit has no delay.
+const DELAY_FIRST_US: u64 = 100_000;
+const DELAY_MAX_US: u64 = 10_000_000;
+
+/// A server that ran this long did not exit early.
+const HEALTHY_US: u64 = 10_000_000;
+
+/// The calendar is corrected when it is this far behind a proxy's clock.
+const DATE_LAG_US: u64 = 1_000_000;
+
+/// Later dates are ignored. This one is in the year 2255, within the range of 64-bit nanoseconds.
+pub(crate) const DATE_MAX_US: u64 = 9_000_000_000_000_000;
+
+#[derive(Debug)]
+enum Stage {
+    Running,
+    /// The server got SIGTERM. It is replaced when it exits, or at the deadline.
+    Stopping {
+        deadline_us: u64,
+        next: Box<Launch>,
+    },
+    /// The server has exited, and starts again at the deadline.
+    Waiting {
+        deadline_us: u64,
+    },
+}
+
+/// The replicated state beside the server's own.
+pub(crate) struct State {
+    settings: String,
+    pub(crate) program: Program,
+    cpu: Cpu,
+    /// The secret from which the next seed derives.
+    key: [u8; 32],
+    stage: Stage,
+    /// The Unix time minus the log time, modulo 2^64.
+    date_offset_us: u64,
+    pub(crate) starts: u64,
+    pub(crate) crashes: u64,
+    /// Early exits in a row.
+    streak: u32,
+    pub(crate) last_exit: String,
+    pub(crate) started_index: u64,
+    pub(crate) started_us: u64,
+}
+
+impl State {
+    pub(crate) fn date_us(&self, env: &Env) -> u64 {
+        env.log_time_us().wrapping_add(self.date_offset_us)
+    }
+
+    /// Checks that this node can run what the members agreed on, and exits otherwise (S1).
+    fn agreed(env: &Env, local: &Local, launch: &Launch) -> Self {
+        let agreed = &launch.description;
+        let check = || {
+            agreed.cpu.check_host().map_err(|error| error.to_string())?;
+            agreed.manifest.check_host().map_err(|error| error.to_string())?;
+            let secret = local.secret()?;
+            if secret.fingerprint() != agreed.fingerprint {
+                return Err("server.secret_file differs from the cluster's. Copy the file from another node".to_owned());
+            }
+            Ok((secret, ServerSettings::from_text(&agreed.settings)?))
+        };
+        let refuse =
+            |why| format!("this node cannot run the server of log entry {}: {why}", env.index());
+        let (secret, settings) = or_exit(check().map_err(refuse));
+        Self {
+            settings: settings.text,
+            program: program(&settings.server),
+            cpu: agreed.cpu.clone(),
+            key: secret.key(&launch.nonce),
+            stage: Stage::Running,
+            date_offset_us: launch.date_us.wrapping_sub(env.log_time_us()),
+            starts: 0,
+            crashes: 0,
+            streak: 0,
+            last_exit: String::new(),
+            started_index: 0,
+            started_us: 0,
+        }
+    }
+
+    fn next_seed(&mut self, nonce: &[u8]) -> [u8; 32] {
+        self.key = derive("next key", &[&self.key, nonce]);
+        derive("seed", &[&self.key])
+    }
+
+    /// Records a start, and returns its origin.
+    fn begin(&mut self, env: &Env) -> Origin {
+        (self.started_index, self.started_us) = (env.index(), env.log_time_us());
+        (self.starts, self.stage) = (self.starts + 1, Stage::Running);
+        info!(index = env.index(), command = ?self.program.command, "the server starts");
+        Origin::new(self.next_seed(&[]), self.date_us(env), env.log_time_us(), self.cpu.clone())
+    }
+
+    pub(crate) fn put(&self, to: &mut Vec<u8>) {
+        to.put_bytes(self.settings.as_bytes());
+        to.put_bytes(&self.cpu.to_bytes());
+        to.extend(self.key);
+        let Self { date_offset_us, starts, crashes, started_index, started_us, .. } = *self;
+        for number in [date_offset_us, starts, crashes, started_index, started_us] {
+            to.put_u64(number);
+        }
+        to.put_u32(self.streak);
+        to.put_bytes(self.last_exit.as_bytes());
+        match &self.stage {
+            Stage::Running => to.push(0),
+            Stage::Stopping { deadline_us, next } => {
+                to.push(1);
+                to.put_u64(*deadline_us);
+                next.put(to);
+            }
+            Stage::Waiting { deadline_us } => {
+                to.push(2);
+                to.put_u64(*deadline_us);
+            }
+        }
+    }
+
+    pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
+        let settings = ServerSettings::from_text(&from.text()?).ok()?;
+        Some(Self {
+            program: program(&settings.server),
+            settings: settings.text,
+            cpu: Cpu::from_bytes(from.sized()?)?,
+            key: from.array()?,
+            date_offset_us: from.u64()?,
+            starts: from.u64()?,
+            crashes: from.u64()?,
+            started_index: from.u64()?,
+            started_us: from.u64()?,
+            streak: from.u32()?,
+            last_exit: from.text()?,
+            stage: match from.u8()? {
+                0 => Stage::Running,
+                1 => Stage::Stopping {
+                    deadline_us: from.u64()?,
+                    next: Box::new(Launch::take(from)?),
+                },
+                2 => Stage::Waiting { deadline_us: from.u64()? },
+                _ => return None,
+            },
+        })
+    }
+}
+
+/// A server that has been started.
+pub(crate) struct Supervisor {
+    pub(crate) state: State,
+    /// A snapshot needs it mutable, but gets only a shared reference.
+    pub(crate) instance: RefCell<Instance>,
+    /// Whether the server must run in this call (U1).
+    is_due: bool,
+}
+
+impl Supervisor {
+    pub(crate) fn start(env: &Env, local: &Local, launch: &Launch) -> Self {
+        let mut state = State::agreed(env, local, launch);
+        let origin = state.begin(env);
+        let instance = or_exit(Instance::start(&state.program, &origin, &or_exit(local.options())));
+        Self { state, instance: instance.into(), is_due: true }
+    }
+
+    pub(crate) fn restored(state: State, instance: Instance) -> Self {
+        Self { state, instance: instance.into(), is_due: false }
+    }
+
+    pub(crate) fn phase(&self) -> Phase {
+        match self.state.stage {
+            Stage::Running if self.instance.borrow().step().is_listening => Phase::Listening,
+            Stage::Running => Phase::Starting,
+            Stage::Stopping { .. } => Phase::Stopping,
+            Stage::Waiting { .. } => Phase::Waiting,
+        }
+    }
+
+    /// Whether a client may connect to this port (U2).
+    pub(crate) fn accepts(&self, port: u16) -> bool {
+        !matches!(self.state.stage, Stage::Waiting { .. })
+            && self.state.program.ports.contains(&port)
+    }
+
+    pub(crate) fn push(&mut self, input: Input<'_>) {
+        if !matches!(self.state.stage, Stage::Waiting { .. }) {
+            self.instance.get_mut().push(input);
+            self.is_due = true;
+        }
+    }
+
+    pub(crate) fn reseed(&mut self, nonce: &[u8; 32]) {
+        let seed = self.state.next_seed(nonce);
+        self.push(Input::Reseed(seed));
+    }
+
+    /// Log time stops while the cluster is down, so the calendar then falls behind the proxies' clocks (U3).
+    pub(crate) fn observe_date(&mut self, env: &Env, date_us: u64) {
+        if date_us <= DATE_MAX_US && date_us.saturating_sub(self.state.date_us(env)) > DATE_LAG_US {
+            self.state.date_offset_us = date_us.wrapping_sub(env.log_time_us());
+            self.push(Input::Date(date_us));
+        }
+    }
+
+    /// Begins an operator's restart. A second one replaces the first.
+    pub(crate) fn stop(&mut self, env: &Env, grace_us: u64, mut launch: Launch) {
+        let has_exited = matches!(self.state.stage, Stage::Waiting { .. });
+        let deadline_us = env.log_time_us().saturating_add(if has_exited { 0 } else { grace_us });
+        // Until the start, the field holds the offset of the date.
+        launch.date_us = launch.date_us.wrapping_sub(env.log_time_us());
+        self.push(Input::Signal(SIGTERM));
+        self.state.stage = Stage::Stopping { deadline_us, next: Box::new(launch) };
+    }
+
+    pub(crate) fn wake(&mut self) {
+        self.is_due = !matches!(self.state.stage, Stage::Waiting { .. });
+    }
+
+    /// Runs the server if it has input or a due timer, passes its output to the proxies, and sets the timer.
+    pub(crate) fn advance(&mut self, env: &mut Env, proxies: &mut Proxies, local: &mut Local) {
+        let now_us = env.log_time_us();
+        if core::mem::take(&mut self.is_due)
+            && let Some(exit) = self.run(env, proxies, local)
+        {
+            self.on_exit(env, &exit.to_string());
+            proxies.close_all(env);
+        }
+        let deadline_us = match self.state.stage {
+            Stage::Running => None,
+            Stage::Stopping { deadline_us, .. } | Stage::Waiting { deadline_us } => {
+                Some(deadline_us)
+            }
+        };
+        let due_us = if deadline_us.is_some_and(|deadline_us| deadline_us <= now_us) {
+            proxies.close_all(env);
+            self.restart(env, local);
+            // The first step waits for the next entry, so that one entry never starts the server twice.
+            Some(now_us)
+        } else if matches!(self.state.stage, Stage::Waiting { .. }) {
+            deadline_us
+        } else if self.state.started_index == env.index() {
+            Some(now_us)
+        } else {
+            let next_us = self.instance.get_mut().step().next_us;
+            let paced = |next_us| {
+                if next_us <= now_us { now_us } else { u64::max(next_us, now_us + TICK_US) }
+            };
+            next_us.map(paced).into_iter().chain(deadline_us).min()
+        };
+        // An earlier timer stays, and only costs an idle step. That keeps changes of timers off the request path.
+        if let Some(due_us) =
+            due_us.filter(|&due_us| env.timer(TIMER).is_none_or(|set| due_us < set))
+        {
+            or_exit(env.set_timer(TIMER, due_us));
+        }
+    }
+
+    fn run(&mut self, env: &mut Env, proxies: &mut Proxies, local: &mut Local) -> Option<Exit> {
+        let instance = self.instance.get_mut();
+        let step = or_exit(instance.run(env.log_time_us()));
+        for output in instance.outputs() {
+            let id = match output {
+                Output::Data { connection, .. }
+                | Output::End { connection }
+                | Output::Closed { connection }
+                | Output::Consumed { connection, .. } => connection,
+                Output::Log(bytes) => {
+                    local.add_log(bytes);
+                    continue;
+                }
+                Output::Notice(text) => {
+                    local.add_notice(text);
+                    continue;
+                }
+                _ => continue,
+            };
+            let Some((proxy, connection)) = proxies.route(id) else { continue };
+            let record = match output {
+                Output::Data { bytes, .. } => {
+                    local.output_bytes += bytes.len() as u64;
+                    Record::Data(connection, bytes)
+                }
+                Output::End { .. } => Record::End(connection),
+                Output::Consumed { offset, .. } => Record::Progress(connection, offset),
+                _ => {
+                    proxy.connections.remove(&connection);
+                    Record::Closed(connection)
+                }
+            };
+            proxy.send(env, record);
+        }
+        step.exit
+    }
+
+    /// Schedules the next start.
+    fn on_exit(&mut self, env: &Env, exit: &str) {
+        let (state, now_us) = (&mut self.state, env.log_time_us());
+        exit.clone_into(&mut state.last_exit);
+        if let Stage::Stopping { deadline_us, .. } = &mut state.stage {
+            *deadline_us = now_us;
+            return;
+        }
+        let is_early = now_us.saturating_sub(state.started_us) < HEALTHY_US;
+        state.streak = if is_early { state.streak.saturating_add(1) } else { 1 };
+        let delay_us = state.streak.checked_sub(2).map_or(0, |it| DELAY_FIRST_US << it.min(16));
+        let delay_us = delay_us.min(DELAY_MAX_US);
+        (state.crashes, state.stage) =
+            (state.crashes + 1, Stage::Waiting { deadline_us: now_us + delay_us });
+        warn!(
+            index = env.index(),
+            exit,
+            delay_ms = delay_us / 1_000,
+            "the server has exited, and will be restarted"
+        );
+    }
+
+    /// Replaces the server's processes without running them again.
+    pub(crate) fn abort(&mut self, env: &Env, local: &Local) {
+        if self.state.started_index != env.index() {
+            self.on_exit(env, "killed by `recover --skip`");
+            self.restart(env, local);
+        }
+    }
+
+    fn restart(&mut self, env: &Env, local: &Local) {
+        let mut keep = Keep::Everything;
+        if let Stage::Stopping { next, .. } = &mut self.state.stage {
+            if self.instance.get_mut().step().exit.is_none() {
+                self.state.last_exit = "killed after the grace period".to_owned();
+            }
+            next.date_us = next.date_us.wrapping_add(env.log_time_us());
+            let agreed = State::agreed(env, local, next);
+            let (starts, crashes) = (self.state.starts, self.state.crashes);
+            let last_exit = core::mem::take(&mut self.state.last_exit);
+            (self.state, keep) = (State { starts, crashes, last_exit, ..agreed }, Keep::Data);
+        }
+        let origin = self.state.begin(env);
+        or_exit(self.instance.get_mut().restart(&self.state.program, &origin, keep));
+    }
+}

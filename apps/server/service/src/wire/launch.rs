@@ -1,0 +1,79 @@
+//! What the members agree on before the server starts.
+
+use server_host::{Cpu, Manifest};
+
+use super::{Put, Take};
+use crate::secret::derive;
+
+/// What a node would run.
+#[derive(Clone)]
+pub(crate) struct Description {
+    /// The settings that it describes.
+    pub(crate) settings: String,
+    pub(crate) cpu: Cpu,
+    pub(crate) manifest: Manifest,
+    /// A hash of the secret, which does not reveal the seed.
+    pub(crate) fingerprint: [u8; 32],
+}
+
+impl Description {
+    pub(crate) fn put(&self, to: &mut Vec<u8>) {
+        to.put_bytes(self.settings.as_bytes());
+        to.put_bytes(&self.cpu.to_bytes());
+        to.put_bytes(&self.manifest.to_bytes());
+        to.extend(self.fingerprint);
+    }
+
+    pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
+        Some(Self {
+            settings: from.text()?,
+            cpu: Cpu::from_bytes(from.sized()?)?,
+            manifest: Manifest::from_bytes(from.sized()?)?,
+            fingerprint: from.array()?,
+        })
+    }
+
+    /// Why two nodes cannot run the same server.
+    pub(crate) fn difference(&self, other: &Self) -> Option<String> {
+        if self.settings != other.settings {
+            Some("it has not applied the same settings".to_owned())
+        } else if self.fingerprint != other.fingerprint {
+            Some("its server.secret_file differs".to_owned())
+        } else {
+            self.manifest.difference(&other.manifest)
+        }
+    }
+}
+
+/// The content of a start or a restart. It has a checksum, because a node exits if it does not match the description.
+#[derive(Clone)]
+pub(crate) struct Launch {
+    pub(crate) description: Description,
+    pub(crate) nonce: [u8; 32],
+    pub(crate) date_us: u64,
+}
+
+impl Launch {
+    pub(crate) fn put(&self, to: &mut Vec<u8>) {
+        let mut body = self.nonce.to_vec();
+        body.put_u64(self.date_us);
+        self.description.put(&mut body);
+        to.put_bytes(&body);
+        to.extend(derive("checksum", &[&body]));
+    }
+
+    pub(crate) fn take(from: &mut &[u8]) -> Option<Self> {
+        let mut body = from.sized()?;
+        (from.array()? == derive("checksum", &[body])).then_some(())?;
+        let (nonce, date_us) = (body.array()?, body.u64()?);
+        Some(Self { description: Description::take(&mut body)?, nonce, date_us })
+    }
+}
+
+impl core::fmt::Debug for Launch {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Launch")
+            .field("settings", &self.description.settings)
+            .finish_non_exhaustive()
+    }
+}

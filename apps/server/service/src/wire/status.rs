@@ -1,0 +1,118 @@
+//! The reply to [`STATUS`](super::STATUS).
+
+use core::fmt;
+
+use super::{Code, Put, Take};
+
+/// What the server is doing.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Phase {
+    /// No proxy has connected yet.
+    #[default]
+    NotStarted,
+    /// It runs, but does not listen on all its ports.
+    Starting,
+    /// It accepts connections.
+    Listening,
+    /// It got SIGTERM for a restart.
+    Stopping,
+    /// It has exited repeatedly, and starts again after a delay.
+    Waiting,
+}
+
+impl Phase {
+    const ALL: [Self; 5] =
+        [Self::NotStarted, Self::Starting, Self::Listening, Self::Stopping, Self::Waiting];
+}
+
+impl fmt::Display for Phase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::NotStarted => "not started",
+            Self::Starting => "starting",
+            Self::Listening => "listening",
+            Self::Stopping => "stopping",
+            Self::Waiting => "waiting to restart",
+        })
+    }
+}
+
+/// The state of the server on one node.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Status {
+    /// What it is doing.
+    pub phase: Phase,
+    /// The command that runs. Before the first start, it is that of the settings.
+    pub command: Vec<String>,
+    /// The ports, likewise.
+    pub ports: Vec<u16>,
+    /// Whether `check: before` is in force.
+    pub checks_before: bool,
+    /// Whether the settings in force name another program, which needs a restart.
+    pub needs_restart: bool,
+    /// Starts, for any reason.
+    pub starts: u64,
+    /// Exits that no restart asked for.
+    pub crashes: u64,
+    /// How the last exit happened.
+    pub last_exit: Option<String>,
+    /// The log index of the last start.
+    pub started_index: u64,
+    /// The log time since then, in microseconds.
+    pub uptime_us: u64,
+    /// The server's Unix time, in microseconds.
+    pub date_us: u64,
+    /// Connected proxies.
+    pub proxies: u32,
+    /// Their connections.
+    pub connections: u64,
+    /// The server's first process on this node, or 0.
+    pub process_id: u32,
+    /// The last lines of the server's standard output and error, as far as this node has executed them.
+    pub log: Vec<String>,
+    /// The runtime's last notices, such as unsupported system calls, likewise.
+    pub notices: Vec<String>,
+}
+
+impl Status {
+    pub(crate) fn put(&self, to: &mut Vec<u8>) {
+        to.extend([self.phase as u8, self.checks_before.into(), self.needs_restart.into()]);
+        let Self { starts, crashes, started_index, uptime_us, date_us, connections, .. } = *self;
+        for number in [starts, crashes, started_index, uptime_us, date_us, connections] {
+            to.put_u64(number);
+        }
+        to.put_u32(self.proxies);
+        to.put_u32(self.process_id);
+        to.put_list(&self.ports, |to, port| to.extend(port.to_be_bytes()));
+        to.put_bytes(self.last_exit.as_deref().unwrap_or_default().as_bytes());
+        for texts in [&self.command, &self.log, &self.notices] {
+            to.put_list(texts, |to, text| to.put_bytes(text.as_bytes()));
+        }
+    }
+
+    /// Parses a whole reply. Later releases may append fields.
+    #[must_use]
+    pub fn from_reply(reply: &[u8]) -> Option<Self> {
+        let (Code::Done, mut from) = Code::split(reply)? else { return None };
+        Some(Self {
+            phase: *Phase::ALL.get(usize::from(from.u8()?))?,
+            checks_before: from.u8()? != 0,
+            needs_restart: from.u8()? != 0,
+            starts: from.u64()?,
+            crashes: from.u64()?,
+            started_index: from.u64()?,
+            uptime_us: from.u64()?,
+            date_us: from.u64()?,
+            connections: from.u64()?,
+            proxies: from.u32()?,
+            process_id: from.u32()?,
+            ports: from.list(Take::u16)?,
+            last_exit: Some(from.text()?).filter(|text| !text.is_empty()),
+            command: from.list(Take::text)?,
+            log: from.list(Take::text)?,
+            notices: from.list(Take::text)?,
+        })
+    }
+}

@@ -1,0 +1,186 @@
+//! The description of a server, and the temporary directory in which a test runs it.
+
+use std::fs;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, geteuid, kill_process_group};
+
+use crate::load::{Client, Load};
+
+/// The longest wait for anything. The machine may be busy.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+/// Finds Debian's programs, and not those of a version manager.
+const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
+const NOBODY: u32 = 65_534;
+
+/// In all texts, `@DATA` is the data directory, and `@PORT` and `@TLS` are the first and second port.
+pub(crate) struct Server {
+    /// The Debian packages of the server and its clients.
+    pub(crate) packages: &'static [&'static str],
+    pub(crate) ports: usize,
+    /// The names and contents of files in the data directory.
+    pub(crate) files: &'static [(&'static str, &'static str)],
+    /// A shell script that runs in the data directory before the first start.
+    pub(crate) prepare: &'static str,
+    /// Words that are separated by one space. `@PG` is the directory of PostgreSQL's programs.
+    pub(crate) command: &'static str,
+    /// A shell script that runs against the server before the clients start. It is retried until it succeeds.
+    pub(crate) setup: &'static str,
+    pub(crate) clients: &'static [fn(&Client)],
+}
+
+pub(crate) struct Site {
+    pub(crate) server: &'static Server,
+    pub(crate) directory: PathBuf,
+    pub(crate) data: PathBuf,
+    pub(crate) ports: Vec<u16>,
+}
+
+/// Prepares the server's data directory and runs the test, or reports why it is skipped.
+pub(crate) fn with(server: &'static Server, test: fn(&Site)) {
+    if !cfg!(target_arch = "x86_64") {
+        return testing::skip("needs x86-64");
+    }
+    if let Some(package) = server.packages.iter().find(|package| !is_installed(package)) {
+        return testing::skip(format_args!("the Debian package {package} is not installed"));
+    }
+    let ports = free_ports(server.ports);
+    let name = format!("hovercraft-server-test-{}-{}", std::process::id(), ports[0]);
+    let directory = std::env::temp_dir().join(name);
+    let site = Site { server, data: directory.join("data"), directory, ports };
+    fs::create_dir_all(&site.data).unwrap();
+    if geteuid().is_root() {
+        std::os::unix::fs::chown(&site.data, Some(NOBODY), Some(NOBODY)).unwrap();
+    }
+    for (name, content) in server.files {
+        fs::write(site.data.join(name), site.expand(content)).unwrap();
+    }
+    let output = site.unprivileged(shell(&site.expand(server.prepare))).output().unwrap();
+    assert!(output.status.success(), "cannot prepare the data directory: {output:?}");
+    test(&site);
+}
+
+fn is_installed(package: &str) -> bool {
+    let query = Command::new("dpkg-query").args(["-Wf", "${db:Status-Status}", package]).output();
+    query.is_ok_and(|output| output.stdout == b"installed")
+}
+
+pub(crate) fn free_ports(count: usize) -> Vec<u16> {
+    let held: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+    held.iter().map(|listener| listener.local_addr().unwrap().port()).collect()
+}
+
+pub(crate) fn local(port: u16) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], port))
+}
+
+/// A shell with an empty environment, so that clients use no HTTP proxy and no settings of the user.
+pub(crate) fn shell(script: &str) -> Command {
+    let mut command = Command::new("/bin/bash");
+    command.args(["-euo", "pipefail", "-c", script]).env_clear().env("PATH", PATH);
+    command.stdin(Stdio::null());
+    command
+}
+
+/// Replaces `@PORT` and `@TLS`.
+pub(crate) fn with_ports(text: &str, ports: &[u16]) -> String {
+    let names = ["@PORT", "@TLS"].into_iter().zip(ports);
+    names.fold(text.to_owned(), |text, (name, port)| text.replace(name, &port.to_string()))
+}
+
+#[track_caller]
+pub(crate) fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
+    let start = Instant::now();
+    loop {
+        if let Some(result) = attempt() {
+            return result;
+        }
+        assert!(start.elapsed() < PATIENCE, "timed out waiting for {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+impl Site {
+    fn expand(&self, text: &str) -> String {
+        let text = with_ports(text, &self.ports).replace("@DATA", self.data.to_str().unwrap());
+        if !text.contains("@PG") {
+            return text;
+        }
+        let versions = fs::read_dir("/usr/lib/postgresql").unwrap();
+        let newest = versions.map(|entry| entry.unwrap().path()).max().unwrap();
+        text.replace("@PG", newest.join("bin").to_str().unwrap())
+    }
+
+    pub(crate) fn command(&self) -> Vec<String> {
+        self.server.command.split(' ').map(|word| self.expand(word)).collect()
+    }
+
+    /// Several servers refuse to run as root.
+    fn unprivileged(&self, mut command: Command) -> Command {
+        if geteuid().is_root() {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command.current_dir(&self.data).env_clear().env("PATH", PATH);
+        command
+    }
+
+    /// Starts a process whose output is printed if the test fails.
+    pub(crate) fn spawn(&self, name: &str, command: &mut Command) -> Process {
+        let path = self.directory.join(format!("{name}.log"));
+        let log = fs::File::options().create(true).append(true).open(path).unwrap();
+        Process::start(command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log))
+    }
+}
+
+fn print_tail(path: &Path) {
+    let bytes = fs::read(path).unwrap_or_default();
+    let tail = String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(6_000)..]);
+    eprintln!("--- {}\n{tail}", path.display());
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let paths = fs::read_dir(&self.directory).into_iter().flatten().flatten();
+            let logs = paths.map(|entry| entry.path());
+            logs.filter(|path| path.extension().is_some_and(|it| it == "log"))
+                .for_each(|path| print_tail(&path));
+        }
+        let _ = fs::remove_dir_all(&self.directory);
+    }
+}
+
+/// A process group, which is killed on drop.
+pub(crate) struct Process(Child);
+
+impl Process {
+    pub(crate) fn start(command: &mut Command) -> Self {
+        let child = command.process_group(0).spawn();
+        Self(child.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}")))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = kill_process_group(Pid::from_child(&self.0), Signal::KILL);
+        let _ = self.0.wait();
+    }
+}
+
+pub(crate) fn serves_alone(site: &Site) {
+    let words = site.command();
+    let _server =
+        site.spawn("server", site.unprivileged(Command::new(&words[0])).args(&words[1..]));
+    for &port in &site.ports {
+        wait_for("the server's port", || TcpStream::connect(local(port)).ok());
+    }
+    let mut load = Load::start(site, &site.ports);
+    for _ in 0..4 {
+        load.advance();
+    }
+    load.finish();
+}

@@ -1,0 +1,63 @@
+//! An unmodified memcached on real nodes, behind real proxies.
+
+use std::process::Command;
+
+use hovercraft_lab::cluster::Plan;
+use hovercraft_lab::memcached::SERVICES;
+use hovercraft_lab::torment::draw::Kind;
+use hovercraft_lab::wire::Wire;
+
+use crate::support::{alone, in_full, program, real};
+
+/// Runs the lab, and returns its output. Returns `None` on a machine that cannot replicate servers.
+fn lab(arguments: &str) -> Option<String> {
+    if !cfg!(target_arch = "x86_64") {
+        testing::skip("replicated servers need x86-64");
+        return None;
+    }
+    let output = Command::new(program("hovercraft-lab"))
+        .args(["--name", &format!("t{}-memcached", std::process::id())])
+        .args(arguments.split(' '))
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    Some(text)
+}
+
+#[test]
+fn the_history_is_linearizable_when_the_leader_is_killed() {
+    let _alone = alone();
+    let json = std::env::temp_dir().join(format!("t{}-memcached.json", std::process::id()));
+    let run = "run --service memcached --loopback --seconds 3 --rate 300 --json";
+    let Some(text) = lab(&format!("{run} {}", json.display())) else { return };
+    let outcome: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
+    std::fs::remove_file(json).unwrap();
+    assert_eq!(outcome["linearizable"], true, "{text}");
+    assert!(outcome["catchup_ms"].is_number(), "{text}");
+    assert!(outcome["operations"].as_u64().unwrap() > 100, "{text}");
+    if let Some(cluster) = in_full().then(|| real("memcached-chaos", Wire::Udp)).flatten() {
+        let cluster = Plan { service: SERVICES[1].to_owned(), idle: "sleep".to_owned(), ..cluster };
+        crate::torment::survives(cluster, &[Kind::Kill, Kind::Replace, Kind::PauseLeader]);
+    }
+}
+
+#[test]
+fn the_benchmark_measures_each_system_and_a_checkpoint() {
+    let _alone = alone();
+    let Some(text) = lab("bench-server --connections 2 --rounds 1 --seconds 0.1 --checkpoint 8")
+    else {
+        return;
+    };
+    for system in ["plain memcached", "check: later", "check: before", "redis service"] {
+        let rows: Vec<_> = text.lines().filter_map(|line| line.split_once(system)).collect();
+        assert_eq!(rows.len(), 2, "{text}");
+        for (_, row) in rows {
+            // Throughput, p50, p99, and the server's CPU time.
+            let mut figures = row.split_whitespace().take(4);
+            assert!(figures.all(|figure| figure.parse::<f64>().unwrap() > 0.0), "{text}");
+        }
+    }
+    assert!(text.contains(" ms per GB"), "{text}");
+}

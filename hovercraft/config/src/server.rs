@@ -1,0 +1,214 @@
+//! The section `server` of a group: the program that the service `server` replicates (docs/guide/servers.md).
+//!
+//! Invariants:
+//! 1. The fields that must be equal on all nodes are the group's `settings`, so the log carries them.
+//! 2. Equal fields give the same text in every release.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use hovercraft_types::SETTINGS_MAX;
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::Check;
+use crate::error::{ConfigError, Problem};
+use crate::file::GroupFile;
+use crate::keywords::Keywords;
+use crate::position::Positions;
+use crate::quantity::Size;
+use crate::settings::{Name, ron_options};
+
+const CHECKS: Keywords<OutputCheck> = Keywords {
+    keywords: &[("later", OutputCheck::Later), ("before", OutputCheck::Before)],
+    choices: "later or before",
+};
+
+/// The program that the service `server` replicates.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Server {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// The TCP ports that the program listens on.
+    pub ports: Vec<u16>,
+    /// The absolute path of its data directory, which is also its working directory.
+    pub data: Option<String>,
+    /// Its environment variables.
+    pub environment: BTreeMap<String, String>,
+    /// When the nodes' output is compared.
+    pub check: OutputCheck,
+    /// Where this node keeps its copies of the program's files. It may differ between nodes.
+    pub work_dir: Option<String>,
+    /// The file from which the random seed is derived. The path may differ between nodes.
+    pub secret_file: Option<String>,
+}
+
+/// When the output of a replicated server is compared between nodes.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+#[non_exhaustive]
+pub enum OutputCheck {
+    /// Clients get one node's output at once. The nodes compare hashes afterwards.
+    #[default]
+    Later,
+    /// Clients get only output on which a majority agrees.
+    Before,
+}
+
+#[derive(Clone, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields, rename = "Server")]
+pub(crate) struct ServerFile {
+    command: Vec<String>,
+    ports: Vec<u64>,
+    data: Option<String>,
+    environment: BTreeMap<String, String>,
+    check: Name,
+    work_dir: Option<String>,
+    secret_file: Option<String>,
+}
+
+impl Default for ServerFile {
+    fn default() -> Self {
+        Self::from(&Server::default())
+    }
+}
+
+impl From<&Server> for ServerFile {
+    fn from(server: &Server) -> Self {
+        Self {
+            command: server.command.clone(),
+            ports: server.ports.iter().map(|&port| port.into()).collect(),
+            data: server.data.clone(),
+            environment: server.environment.clone(),
+            check: CHECKS.name(server.check),
+            work_dir: server.work_dir.clone(),
+            secret_file: server.secret_file.clone(),
+        }
+    }
+}
+
+impl Server {
+    /// The text that the log carries. It omits `work_dir` and `secret_file`.
+    #[must_use]
+    pub fn to_settings(&self) -> String {
+        let quoted = |text: &String| format!("\"{}\"", text.escape_default());
+        let command: Vec<_> = self.command.iter().map(quoted).collect();
+        let mut text = format!("(command: [{}], ports: {:?}", command.join(", "), self.ports);
+        if let Some(data) = &self.data {
+            text += &format!(", data: {}", quoted(data));
+        }
+        if !self.environment.is_empty() {
+            let pair = |(name, value)| format!("{}: {}", quoted(name), quoted(value));
+            let pairs: Vec<_> = self.environment.iter().map(pair).collect();
+            text += &format!(", environment: {{{}}}", pairs.join(", "));
+        }
+        format!("{text}, check: {})", CHECKS.name(self.check))
+    }
+
+    /// Parses and validates the text of [`Self::to_settings`].
+    ///
+    /// # Errors
+    ///
+    /// A message for the operator.
+    pub fn from_settings(text: &str) -> Result<Self, String> {
+        let file = ron_options().from_str(text).map_err(|error| error.code.to_string())?;
+        let check = Check { file: Path::new(""), positions: &Positions::of(text) };
+        let server = check.server_fields("server", &file);
+        server.map_err(|error| format!("{}: {}", error.field, error.problem))
+    }
+}
+
+impl Check<'_> {
+    pub(crate) fn server(
+        &self,
+        base: &str,
+        group: &GroupFile,
+    ) -> Result<Option<Server>, ConfigError> {
+        let Some(file) = &group.server else { return Ok(None) };
+        let field = format!("{base}.server");
+        if group.service.0 != "server" {
+            let found = format!("a section for the service {}", group.service);
+            let remedy = "set `service: server`, or remove the section";
+            return Err(self.error(&field, Problem::NotServed { found, remedy }));
+        }
+        if let Some(text) = &group.settings {
+            let found = format!("{text:?}");
+            let remedy = "the section `server` holds this service's settings; remove `settings`";
+            return Err(
+                self.error(&format!("{base}.settings"), Problem::NotServed { found, remedy })
+            );
+        }
+        let server = self.server_fields(&field, file)?;
+        let len = Size(server.to_settings().len() as u64);
+        let remedies = ["", "move arguments into the server's own configuration file"];
+        self.bytes::<usize>(&field, len, 0..=SETTINGS_MAX as u64, remedies)?;
+        Ok(Some(server))
+    }
+
+    fn server_fields(&self, base: &str, file: &ServerFile) -> Result<Server, ConfigError> {
+        let field = |name: &str| format!("{base}.{name}");
+        let missing = |name, remedy| Err(self.error(&field(name), Problem::Missing { remedy }));
+        let refused = |name: &str, text: &str, remedy| {
+            Err(self.error(&field(name), Problem::NotServed { found: format!("{text:?}"), remedy }))
+        };
+        let Some(program) = file.command.first().filter(|program| !program.trim().is_empty())
+        else {
+            let remedy =
+                "list the program and its arguments, like [\"memcached\", \"-p\", \"11211\"]";
+            return missing("command", remedy);
+        };
+        if file.command.len() == 1 && program.contains(' ') && !program.starts_with('/') {
+            return refused(
+                "command",
+                program,
+                "no shell splits the command; quote each argument separately",
+            );
+        }
+        if let Some(word) = file.command.iter().find(|word| word.contains('\0')) {
+            return refused("command", word, "remove the NUL character");
+        }
+        if file.ports.is_empty() {
+            return missing("ports", "list the TCP ports that the server listens on, like [11211]");
+        }
+        let (mut ports, mut taken) = (Vec::new(), Vec::new());
+        for (place, &port) in file.ports.iter().enumerate() {
+            let field = field(&format!("ports[{place}]"));
+            let remedies = ["use a port that the server listens on"; 2];
+            ports.push(self.count(&field, port, 1..=u16::MAX.into(), remedies)?);
+            self.differs(&field, port, &mut taken, "list each port once")?;
+        }
+        for (name, value) in &file.environment {
+            if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
+                let remedy =
+                    "a variable needs a name without `=`, and must not contain a NUL character";
+                return refused("environment", name, remedy);
+            }
+        }
+        let paths = [
+            ("data", &file.data),
+            ("work_dir", &file.work_dir),
+            ("secret_file", &file.secret_file),
+        ];
+        for (name, path) in paths {
+            if let Some(path) = path.as_ref().filter(|it| !it.starts_with('/') || it.contains('\0'))
+            {
+                return refused(name, path, "write an absolute path");
+            }
+        }
+        if let Some(root) = file.data.as_ref().filter(|it| it.trim_matches('/').is_empty()) {
+            return refused(
+                "data",
+                root,
+                "every node copies this directory; name the server's own one",
+            );
+        }
+        Ok(Server {
+            command: file.command.clone(),
+            ports,
+            data: file.data.clone(),
+            environment: file.environment.clone(),
+            check: self.choice(&field("check"), &file.check, &CHECKS)?,
+            work_dir: file.work_dir.clone(),
+            secret_file: file.secret_file.clone(),
+        })
+    }
+}

@@ -1,0 +1,69 @@
+//! The section `server`: its text in the log, and its errors.
+
+use super::{SHORT, read};
+use crate::{Cluster, ConfigError, OutputCheck, Server};
+
+fn with(fields: &str) -> Result<Cluster, ConfigError> {
+    read(&SHORT.replacen("    multicast:", &format!("    {fields}, multicast:"), 1))
+}
+
+#[track_caller]
+fn refused(section: &str, wanted: &str) {
+    let error = with(&format!("service: server, server: ({section})")).unwrap_err();
+    assert_eq!(error.to_string(), format!("lab/cluster.ron:{wanted}"));
+}
+
+#[test]
+fn the_replicated_fields_are_the_groups_settings() {
+    let section = r#"command: ["sh", "-c", "echo \"é\" 'a'\n"], ports: [80, 443], data: "/srv",
+        environment: {"B": "2", "A": ""}, check: before, work_dir: "/w", secret_file: "/s""#;
+    let cluster = with(&format!("service: server, server: ({section})")).unwrap();
+    let group = &cluster.groups[0];
+    let text = concat!(
+        r#"(command: ["sh", "-c", "echo \"\u{e9}\" \'a\'\n"], ports: [80, 443], data: "/srv", "#,
+        r#"environment: {"A": "", "B": "2"}, check: before)"#
+    );
+    assert_eq!(group.settings.as_deref(), Some(text));
+    let server = group.server.clone().unwrap();
+    assert_eq!((server.check, server.work_dir.as_deref()), (OutputCheck::Before, Some("/w")));
+    let replicated = Server { work_dir: None, secret_file: None, ..server };
+    assert_eq!(Server::from_settings(text), Ok(replicated));
+    assert_eq!(read(&cluster.to_ron()).unwrap(), cluster);
+}
+
+#[test]
+fn a_text_from_the_log_is_validated() {
+    assert_eq!(
+        Server::from_settings(r#"(command: ["a"])"#).unwrap_err(),
+        "server.ports: is missing; list the TCP ports that the server listens on, like [11211]"
+    );
+    assert!(Server::from_settings("lot = 100").is_err());
+}
+
+#[test]
+fn mistakes_name_their_remedy() {
+    refused(
+        "ports: [1]",
+        "5:30: groups[0].server.command: is missing; list the program and its arguments, like [\"memcached\", \"-p\", \"11211\"]",
+    );
+    refused(
+        r#"command: ["a -p 1"], ports: [1]"#,
+        "5:40: groups[0].server.command = \"a -p 1\" is not supported: no shell splits the command; quote each argument separately",
+    );
+    refused(
+        r#"command: ["a"], ports: [65536]"#,
+        "5:55: groups[0].server.ports[0] = 65536 must be at most 65535; use a port that the server listens on",
+    );
+    refused(
+        r#"command: ["a"], ports: [1], data: "db""#,
+        "5:65: groups[0].server.data = \"db\" is not supported: write an absolute path",
+    );
+    refused(
+        r#"command: ["a"], ports: [1], check: never"#,
+        "5:66: groups[0].server.check = never is not valid; choose later or before",
+    );
+    assert_eq!(
+        with(r#"server: (command: ["a"], ports: [1])"#).unwrap_err().to_string(),
+        "lab/cluster.ron:5:13: groups[0].server = a section for the service kv is not supported: set `service: server`, or remove the section"
+    );
+}
