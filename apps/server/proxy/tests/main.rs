@@ -81,6 +81,8 @@ fn a_crash_and_a_restart_close_the_connections() {
     let nodes = Nodes::new(&MEMCACHED.replace(r#""-p""#, r#""-A", "-p""#), "");
     let ((_proxy, address), mut control) = (nodes.proxy("proxy"), nodes.control());
     assert_eq!(ask(&connect(address), "shutdown\r\n", 1), "");
+    // memcached closes the connection before it exits.
+    wait_for("second start", || control.status().ok().filter(|it| it.starts == 2));
     let mut client = connect(address);
     assert_eq!(ask(&client, "set k 0 0 1\r\nv\r\n", 1), "STORED");
     assert_eq!(control.restart(GRACE).unwrap(), [""; 0]);

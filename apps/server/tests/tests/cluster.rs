@@ -127,15 +127,14 @@ impl<'a> Cluster<'a> {
         status.as_array().unwrap().iter().filter_map(|node| node["commit"].as_u64()).max().unwrap()
     }
 
-    fn installed_snapshots(&self, id: u8) -> u64 {
+    /// The value of the first metric whose line contains `name`, or 0.
+    fn metric(&self, id: u8, name: &str) -> u64 {
         let [_, admin] = self.addresses(id);
         let (mut stream, mut metrics) = (TcpStream::connect(&admin).unwrap(), String::new());
         write!(stream, "GET /metrics HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\r\n")
             .unwrap();
         stream.read_to_string(&mut metrics).unwrap();
-        let is_it = |line: &&str| {
-            line.starts_with("hovercraft_snapshots_total") && line.contains("installed")
-        };
+        let is_it = |line: &&str| !line.starts_with('#') && line.contains(name);
         metrics.lines().find(is_it).map_or(0, |it| it.rsplit(' ').next().unwrap().parse().unwrap())
     }
 }
@@ -162,15 +161,15 @@ pub(crate) fn survives_the_loss_of_each_node(site: &Site) {
             cluster.ctl(&format!("members replace --id {id} --data {data} --admin {admin}"));
         }
         cluster.ctl("health");
-        wait_for("a snapshot", || (cluster.installed_snapshots(id) > 0).then_some(()));
+        wait_for("a snapshot", || (cluster.metric(id, "what=\"installed\"") > 0).then_some(()));
         load.advance();
         cluster.assert_equal();
     }
     load.finish();
     cluster.assert_equal();
-    // A replica that had diverged would have repaired itself from a second snapshot.
+    // A replica that had diverged would have repaired itself.
     for id in 1..=3 {
-        assert_eq!(cluster.installed_snapshots(id), 1, "snapshots installed by node {id}");
+        assert_eq!(cluster.metric(id, "hovercraft_repairs_total"), 0, "repairs of node {id}");
     }
 }
 
