@@ -16,6 +16,7 @@ use r2p2::service::{Metric, Service};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::metrics::describe;
+use crate::admin_client::responses::ServerReport;
 
 /// A metric of the node's own, which has the prefix of the service's.
 const RESERVED: &str = "serving";
@@ -87,6 +88,17 @@ impl ServiceView {
     /// Whether the service has nothing to report.
     pub(crate) fn is_empty(&self) -> bool {
         self.machine.is_none() && self.metrics.is_empty()
+    }
+
+    /// The state of a replicated server, from the metrics of the service `server`.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "they are counts")]
+    pub(crate) fn server(&self) -> Option<ServerReport> {
+        let count = |name| Some(self.metrics.iter().find(|it| it.name == name)?.value as u64);
+        Some(ServerReport {
+            is_listening: count("server_listening")? != 0,
+            starts: count("server_starts")?,
+            crashes: count("server_crashes")?,
+        })
     }
 
     /// Why the metric at this position cannot be exported.

@@ -30,6 +30,8 @@ mod reports;
 mod returns;
 mod rolling;
 mod rotation;
+#[cfg(target_arch = "x86_64")]
+mod server_try;
 mod service_manager;
 mod snapshots;
 mod support;

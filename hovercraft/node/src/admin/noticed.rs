@@ -75,7 +75,7 @@ impl Notices {
 
     pub(super) fn read(&self, handle: &Handle) -> Noticed {
         let (view, open) = (handle.view().ok(), handle.boards().divergence.open());
-        let machine = handle.service_view().and_then(|service| service.machine.clone());
+        let service = handle.service_view();
         let suspicions = view.as_ref().map(|view| view.suspicions).unwrap_or_default();
         let notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
         let born = notes.born.as_ref();
@@ -101,7 +101,8 @@ impl Notices {
             disk: handle.boards().disk.as_ref().map(|disk| disk.report()),
             nic: handle.boards().nic.all().clone(),
             service_versions: handle.boards().service_versions,
-            machine,
+            machine: service.as_ref().and_then(|service| service.machine.clone()),
+            server: service.and_then(|service| service.server()),
             repairs: handle.boards().divergence.repairs(),
         }
     }

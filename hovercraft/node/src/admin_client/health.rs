@@ -6,6 +6,7 @@ mod machines;
 mod network;
 mod releases;
 mod safety;
+mod server;
 
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -132,7 +133,10 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
         cluster.push(blocking);
     }
     cluster.extend(disks::findings(&members).chain(data::wrong_address(&members)));
+    // Without a majority the server cannot make progress, and other findings say why.
+    cluster.extend(server::finding(group, &members).filter(|_| serves));
     let notes = safety::notes(&members).into_iter().chain(data::notes(group, &members));
+    let notes = notes.chain(server::note(group, &members));
     Health {
         healthy: cluster.is_empty() && members.iter().all(|member| member.well),
         leader: seen.leader().map(|(_, said)| said.node),

@@ -43,6 +43,17 @@ pub(crate) struct Noticed {
     pub(crate) machine: Option<MachineReport>,
     /// Its repairs of a diverged state, if its service has an output hash.
     pub(crate) repairs: Option<Repairs>,
+    /// The state of its server, if it runs the service `server`.
+    pub(crate) server: Option<ServerReport>,
+}
+
+/// The metrics of the service `server` that `health` uses.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct ServerReport {
+    pub(crate) is_listening: bool,
+    pub(crate) starts: u64,
+    /// Exits that no restart asked for.
+    pub(crate) crashes: u64,
 }
 
 /// What a node has done about its own divergence since it started (HC26).

@@ -20,6 +20,7 @@ mod keys;
 mod limits;
 mod members;
 mod report;
+mod server;
 mod service;
 mod snapshot;
 mod status;
@@ -57,7 +58,7 @@ const LATE: u8 = 5;
 const AFTER_HELP: &str = "\
 Exit codes:
   0  success
-  1  refused or failed (health: there are findings, compare: states differ, trace: not found)
+  1  refused or failed (health: there are findings, compare and server try: states differ, trace: not found)
   2  invalid command line or configuration
   3  some members did not respond
   4  there is no leader, or no member responded
@@ -70,8 +71,8 @@ Options may come before or after the command. With --json, a failure prints one 
 #[derive(Clone, Debug, Parser)]
 #[command(name = "hovercraft-ctl", version, after_help = AFTER_HELP, max_term_width = 100)]
 struct Args {
-    /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `snapshot show` and `storage`
-    /// do not need one
+    /// The cluster file. Default: $HOVERCRAFT_CONFIG, else /etc/hovercraft/cluster.ron. `snapshot show`, `storage` and
+    /// `server try` do not need one
     #[arg(long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The Raft group, if the file defines several
@@ -118,6 +119,9 @@ enum Command {
     /// Show or change the settings of the service
     #[command(subcommand)]
     Settings(service::SettingsCommand),
+    /// Inspect or restart a replicated server, or test whether a server is deterministic
+    #[command(subcommand)]
+    Server(server::ServerCommand),
     /// Save or inspect a backup
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -216,6 +220,9 @@ fn program(args: Args) -> ExitCode {
     if let Command::Storage(command) = &args.command {
         return ExitCode::from(storage::run(command, args.json));
     }
+    if let Command::Server(server::ServerCommand::Try(trial)) = &args.command {
+        return ExitCode::from(server::trial::run(trial, args.json));
+    }
     let file = cluster_file(args.config.as_deref());
     let cluster = match file.and_then(|file| Cluster::load(&file)) {
         Ok(cluster) => cluster,
@@ -250,10 +257,10 @@ fn program(args: Args) -> ExitCode {
         return ExitCode::from(REFUSED);
     }
     let cli = Context { group, file: &cluster.file, timeout, keys, json };
-    ExitCode::from(run(&cli, &args.command))
+    ExitCode::from(run(&cli, &cluster, &args.command))
 }
 
-fn run(cli: &Context<'_>, command: &Command) -> u8 {
+fn run(cli: &Context<'_>, cluster: &Cluster, command: &Command) -> u8 {
     let now = || survey(cli.group, cli.timeout).group(cli.group);
     match command {
         Command::Status { json, watch } => status::run(now, cli.timeout, *json, *watch),
@@ -263,6 +270,7 @@ fn run(cli: &Context<'_>, command: &Command) -> u8 {
         Command::Clients(command) => clients::run(cli, command),
         Command::Limits(command) => limits::run(cli, command),
         Command::Settings(command) => service::run(cli, command),
+        Command::Server(command) => server::run(cli, cluster, command),
         Command::Snapshot(command) => snapshot::run(cli, command),
         Command::Drain(args) => drain::run(cli, args),
         Command::Top(args) => top::run(cli, args),
@@ -300,8 +308,10 @@ fn say(text: &str) -> bool {
 }
 
 /// The left-aligned text columns. All other columns are numbers, and are right-aligned.
-const TEXT_COLUMNS: [&str; 10] =
-    ["limit", "who", "may", "role", "address", "standing", "leads", "answers", "data", "admin"];
+const TEXT_COLUMNS: [&str; 11] = [
+    "limit", "who", "may", "role", "address", "standing", "leads", "answers", "data", "admin",
+    "server",
+];
 
 /// Formats a table. The first line holds the headings.
 fn aligned(lines: &[Vec<String>]) -> String {

@@ -69,7 +69,7 @@ fn decode<T: serde::de::DeserializeOwned>(answer: &[u8]) -> Result<T, AdminError
         .map_err(|_| AdminError::Strange("the report has an unknown format"))
 }
 
-fn no_leader() -> Failure {
+pub(super) fn no_leader() -> Failure {
     (NO_LEADER, "there is no leader. Run `hovercraft-ctl health`".to_owned())
 }
 

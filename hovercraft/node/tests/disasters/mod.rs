@@ -9,6 +9,8 @@ mod majority;
 mod members;
 mod network;
 mod page;
+#[cfg(target_arch = "x86_64")]
+mod server;
 mod service;
 mod silence;
 mod site;

@@ -10,8 +10,8 @@ use super::site::{Site, value_of};
 use crate::support::processes::log;
 use crate::support::{PATIENCE, wait_for};
 
-const ALL: [u8; 3] = [1, 2, 3];
-const DIRS: (&str, &str) = ("DIRS", "data/1 data/2 data/3");
+pub(super) const ALL: [u8; 3] = [1, 2, 3];
+pub(super) const DIRS: (&str, &str) = ("DIRS", "data/1 data/2 data/3");
 
 in_both_modes!(
     one_hung_node_is_restarted,
@@ -20,7 +20,7 @@ in_both_modes!(
     a_trusted_state_is_restored
 );
 
-fn index_in(text: &str) -> String {
+pub(super) fn index_in(text: &str) -> String {
     let (_, rest) = text.split_once("executing entry ").unwrap_or_else(|| panic!("{text}"));
     rest.chars().take_while(char::is_ascii_digit).collect()
 }

@@ -4,6 +4,7 @@
 
 mod addresses;
 pub(crate) mod processes;
+pub(crate) mod server;
 
 use core::time::Duration;
 use std::collections::BTreeSet;

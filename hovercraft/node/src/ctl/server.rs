@@ -1,0 +1,216 @@
+//! `hovercraft-ctl server`: operates the service `server` (docs/operations/servers.md).
+//!
+//! The server and its clients choose the text of its log, so all such text passes through [`printable`].
+
+mod clients;
+mod instances;
+mod outcome;
+pub(super) mod trial;
+
+use core::time::Duration;
+
+use clap::Subcommand;
+use hovercraft_client::Options;
+use hovercraft_config::{Cluster, Member, Span};
+use serde_json::{Value, json};
+use server_service::control::Control;
+use server_service::wire::Status;
+use stdio::eprintln;
+
+use super::service::Failure;
+use super::{Context, NO_LEADER, REFUSED, SOME_SILENT, WRONG, aligned, say};
+use crate::admin_client::ask_each;
+use crate::admin_client::survey::{Survey, survey};
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum ServerCommand {
+    /// Show the server's state on each member, its last exit, and the end of its log
+    Status,
+    /// Restart the server on all members, with their installed packages and the settings in force
+    ///
+    /// All connections close, and only the server's data directory survives. Nothing changes if a running member has
+    /// other files or cannot start the server. The command returns when the new server listens.
+    Restart {
+        /// How long the old server may take to exit after SIGTERM, before it is killed
+        #[arg(long, value_name = "TIME", default_value = "10s", value_parser = grace)]
+        grace: Duration,
+    },
+    /// Test on this machine whether a server runs deterministically. It needs no cluster
+    ///
+    /// Three instances of the server get the same input from your client. The third is restored from its checkpoint now
+    /// and then. The report names the first system call and the first output that differ.
+    #[command(after_help = trial::EXAMPLE)]
+    Try(trial::TryArgs),
+}
+
+fn grace(text: &str) -> Result<Duration, String> {
+    Ok(Span::typed(text).map_err(|error| format!("{error}; write it as 500ms or 2s"))?.0)
+}
+
+/// Replaces control characters, which a terminal would interpret.
+fn printable(line: &str) -> String {
+    line.replace(char::is_control, " ")
+}
+
+fn printable_lines<S: AsRef<str>>(lines: impl IntoIterator<Item = S>) -> Vec<String> {
+    lines.into_iter().map(|line| printable(line.as_ref())).collect()
+}
+
+/// A heading with indented lines, or nothing if there are none.
+fn section(heading: &str, lines: &[String]) -> String {
+    let body: String = lines.iter().flat_map(|line| ["  ", line, "\n"]).collect();
+    if body.is_empty() { body } else { format!("{heading}:\n{body}") }
+}
+
+/// Returns the exit code.
+pub(super) fn run(cli: &Context<'_>, cluster: &Cluster, command: &ServerCommand) -> u8 {
+    let done = Target::find(cli, cluster).and_then(|target| match command {
+        ServerCommand::Status => Ok(status(cli, &target)),
+        ServerCommand::Restart { grace } => restart(cli, &target, *grace),
+        // It ran before a cluster file was read.
+        ServerCommand::Try(_) => Ok(WRONG),
+    });
+    done.unwrap_or_else(|(code, why)| {
+        eprintln!("{}", printable_lines(why.lines()).join("\n"));
+        code
+    })
+}
+
+/// The group with its current members, which may differ from those in the file.
+struct Target {
+    cluster: Cluster,
+    group: usize,
+    seen: Survey,
+}
+
+impl Target {
+    fn find(cli: &Context<'_>, cluster: &Cluster) -> Result<Self, Failure> {
+        let options = Options::for_group(cluster, &cli.group.name);
+        let options = options.map_err(|error| (WRONG, error.to_string()))?;
+        Control::new(cluster, &options).map_err(|error| (WRONG, error.to_string()))?;
+        let (mut cluster, seen) = (cluster.clone(), survey(cli.group, cli.timeout));
+        cluster.groups[options.group] = seen.group(cli.group);
+        Ok(Self { cluster, group: options.group, seen })
+    }
+
+    fn control(&self, timeout: Duration) -> Result<Control, String> {
+        let (group, connect_timeout, request_timeout) = (self.group, timeout, timeout);
+        let options = Options { group, connect_timeout, request_timeout, ..Options::default() };
+        Control::new(&self.cluster, &options).map_err(|error| error.to_string())
+    }
+}
+
+fn restart(cli: &Context<'_>, target: &Target, grace: Duration) -> Result<u8, Failure> {
+    if target.seen.leader().is_none() {
+        return Err(super::service::no_leader());
+    }
+    // A request may have to wait for an election, or for a step of the starting server.
+    let control = target.control(cli.timeout.max(Duration::from_secs(15)));
+    let mut control = control.map_err(|why| (WRONG, why))?;
+    let warnings = control.restart(grace).map_err(|error| (REFUSED, error.to_string()))?;
+    let warnings = printable_lines(warnings);
+    if cli.json {
+        say(&format!("{}\n", json!({"restarted": true, "warnings": warnings})));
+    } else {
+        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        say("the server was restarted, and listens\n");
+    }
+    Ok(0)
+}
+
+type Row = (u8, Result<Status, String>);
+
+fn status(cli: &Context<'_>, target: &Target) -> u8 {
+    let members = &target.cluster.groups[target.group].members;
+    let ask = |member: &Member| match target.seen.error_at(member.admin) {
+        Some(error) => Err(error.to_string()),
+        None => target.control(cli.timeout)?.status_of(member.admin).map_err(|it| it.to_string()),
+    };
+    let answers = ask_each(members, |member| Ok(ask(member)));
+    let answers = answers.into_iter().map(|it| it.unwrap_or_else(|error| Err(error.to_string())));
+    let rows: Vec<Row> = members.iter().map(|member| member.id.number()).zip(answers).collect();
+    if cli.json {
+        say(&format!("{}\n", rows.iter().map(json_of).collect::<Value>()));
+    } else {
+        say(&text_of(&rows));
+    }
+    match rows.iter().filter(|(_, answer)| answer.is_err()).count() {
+        silent if silent == rows.len() || target.seen.leader().is_none() => NO_LEADER,
+        0 => 0,
+        _ => SOME_SILENT,
+    }
+}
+
+fn json_of((node, answer): &Row) -> Value {
+    let status = match answer {
+        Ok(status) => status,
+        Err(why) => return json!({"node": node, "error": printable(why)}),
+    };
+    json!({
+        "node": node,
+        "phase": status.phase.to_string(),
+        "command": printable_lines(&status.command),
+        "ports": status.ports,
+        "check": if status.checks_before { "before" } else { "later" },
+        "needs_restart": status.needs_restart,
+        "starts": status.starts,
+        "crashes": status.crashes,
+        "last_exit": status.last_exit.as_deref().map(printable),
+        "started_index": status.started_index,
+        "uptime_us": status.uptime_us,
+        "proxies": status.proxies,
+        "connections": status.connections,
+        "pid": Some(status.process_id).filter(|&id| id != 0),
+        "notices": printable_lines(&status.notices),
+        "log": printable_lines(&status.log),
+    })
+}
+
+fn text_of(rows: &[Row]) -> String {
+    let headings =
+        ["node", "server", "pid", "uptime", "starts", "crashes", "proxies", "connections"];
+    let (mut table, mut errors) = (vec![headings.map(str::to_owned).to_vec()], String::new());
+    for (node, answer) in rows {
+        let mut line = vec![node.to_string()];
+        match answer {
+            Ok(it) => {
+                let pid =
+                    if it.process_id == 0 { "-".to_owned() } else { it.process_id.to_string() };
+                line.extend([it.phase.to_string(), pid, format!("{}s", it.uptime_us / 1_000_000)]);
+                let counts = [it.starts, it.crashes, it.proxies.into(), it.connections];
+                line.extend(counts.map(|count| count.to_string()));
+            }
+            Err(why) => {
+                line.push("no answer".to_owned());
+                errors += &format!("node {node}: {}\n", printable(why));
+            }
+        }
+        line.resize(headings.len(), "-".to_owned());
+        table.push(line);
+    }
+    if !errors.is_empty() {
+        errors += "Run `hovercraft-ctl health`\n";
+    }
+    // A node that was restored from a snapshot lacks the earlier log.
+    let answers =
+        rows.iter().rev().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
+    let newest = answers.max_by_key(|(_, it)| (it.starts, it.crashes, it.log.len()));
+    aligned(&table) + &errors + &newest.map(details).unwrap_or_default()
+}
+
+fn details((node, status): (u8, &Status)) -> String {
+    let (command, ports) = (printable(&status.command.join(" ")), &status.ports);
+    let check = if status.checks_before { "before" } else { "later" };
+    let mut text = format!("\ncommand:    {command}\nports:      {ports:?}\ncheck:      {check}\n");
+    if status.starts > 0 {
+        text += &format!("last start: at index {}\n", status.started_index);
+    }
+    if let Some(exit) = &status.last_exit {
+        text += &format!("last exit:  {}\n", printable(exit));
+    }
+    if status.needs_restart {
+        text += "The settings in force differ. `hovercraft-ctl server restart` applies them.\n";
+    }
+    text + &section(&format!("notices on node {node}"), &printable_lines(&status.notices))
+        + &section(&format!("log on node {node}"), &printable_lines(&status.log))
+}

@@ -1,0 +1,170 @@
+//! The service `server`: `hovercraft-ctl server`, and servers that crash or spin.
+
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::{fs, thread};
+
+use hovercraft_proxy::Settings;
+use serde_json::Value;
+
+use super::page::Step;
+use super::service::{ALL, DIRS, index_in};
+use super::site::Site;
+use crate::support::server::{ask, build, connect};
+use crate::support::{PATIENCE, wait_for};
+
+/// A proxy on a thread, which ends when this is dropped.
+struct Proxy {
+    address: SocketAddr,
+    stop: Arc<AtomicBool>,
+}
+
+impl Proxy {
+    fn start(site: &Site) -> Self {
+        let (listener, stop) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
+        let proxy = Self { address: listener.local_addr().unwrap(), stop: Arc::clone(&stop) };
+        let (cluster, mut settings) = (site.files.cluster.clone(), Settings::default());
+        settings.options.connect_timeout = PATIENCE;
+        thread::spawn(move || {
+            let _ = hovercraft_proxy::Proxy::open(listener, &cluster, settings).unwrap().run(&stop);
+        });
+        proxy
+    }
+
+    /// Increments the server's counters in memory and in its file, and returns both.
+    fn count(&self) -> String {
+        ask(&connect(self.address), "+")
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        self.stop.store(true, Relaxed);
+    }
+}
+
+/// Three nodes that run tests/support/server.c.
+fn serving(on_disk: bool) -> Site {
+    let mut site = Site::new(3, on_disk, "");
+    let (directory, data) = (&site.files.directory, build(&site.files.directory));
+    let server =
+        format!(r#"command: ["./server"], ports: [7000], data: {data:?}, work_dir: {directory:?}"#);
+    site.edit("idle:", &format!("service: server, server: ({server}), idle:"));
+    let node = site.files.directory.join("bin/hovercraft-node");
+    fs::remove_file(&node).unwrap();
+    std::os::unix::fs::symlink(crate::support::processes::NODE, node).unwrap();
+    site.start(&ALL);
+    site.healthy();
+    site
+}
+
+/// Waits until the status of each member has this value.
+fn status_with(site: &Site, field: &str, value: impl Into<Value>) -> Vec<Value> {
+    let value = value.into();
+    wait_for(&format!("{field} = {value}"), || {
+        let rows: Vec<Value> =
+            serde_json::from_str(&site.ctl(&["server", "status", "--json"]).1).unwrap();
+        rows.iter().all(|row| row[field] == value).then_some(rows)
+    })
+}
+
+#[test]
+fn a_server_is_inspected_and_restarted() {
+    let mut site = serving(false);
+    assert!(site.ctl(&["health"]).1.contains("note: the server has not started"));
+    let proxy = Proxy::start(&site);
+    assert_eq!([proxy.count(), proxy.count()], ["1 1", "2 2"]);
+    status_with(&site, "phase", "listening");
+    let (_, out, _) = site.ctl(&["server", "status"]);
+    assert!(out.contains("started  [2J") && !out.contains(['\x1b', '\x07']), "{out:?}");
+
+    let (code, out, err) = site.ctl(&["server", "restart", "--grace", "0"]);
+    assert_eq!(code, Some(0), "{out}{err}");
+    assert_eq!(proxy.count(), "1 3", "only the data directory survives");
+
+    assert_eq!(ask(&connect(proxy.address), "K"), "");
+    status_with(&site, "last_exit", "was killed by signal 11");
+    wait_for("note", || site.ctl(&["health"]).1.contains("restarted after a crash").then_some(()));
+
+    assert_eq!(ask(&connect(proxy.address), "P"), "");
+    site.advises(0, "server", "hovercraft-ctl server restart");
+    let (code, _, err) = site.ctl(&["server", "restart"]);
+    assert!(code == Some(1) && err.contains("the new server has exited"), "{err}");
+    assert!(err.contains("started  [2J") && !err.contains(['\x1b', '\x07']), "{err:?}");
+    site.edit(r#"["./server"]"#, r#"["sh", "-c", "rm -f poison; exec ./server"]"#);
+    assert_eq!(site.ctl(&["settings", "apply"]).0, Some(0));
+    status_with(&site, "needs_restart", true);
+    let (code, out, err) = site.ctl(&["server", "restart"]);
+    assert_eq!(code, Some(0), "{out}{err}");
+    site.healthy();
+    assert_eq!(proxy.count(), "1 4");
+
+    site.stop(&[site.leader() % 3 + 1]);
+    wait_for("exit code 3", || (site.ctl(&["server", "status"]).0 == Some(3)).then_some(()));
+    site.stop(&ALL);
+    assert_eq!(["status", "restart"].map(|it| site.ctl(&["server", it]).0), [Some(4); 2]);
+}
+
+/// Makes the server spin with `command`. Returns the index that `health` names, and the server's processes.
+fn spin(site: &Site, proxy: Proxy, command: &str, advice: &str) -> (String, Vec<Value>) {
+    let rows = status_with(site, "phase", "listening");
+    let mut socket = connect(proxy.address);
+    socket.write_all(command.as_bytes()).unwrap();
+    (
+        index_in(&site.advises(0, "entry", advice)),
+        rows.iter().map(|row| row["pid"].clone()).collect(),
+    )
+}
+
+fn await_end_of(process: &Value) {
+    let is_alive = || fs::read(format!("/proc/{process}/cmdline")).is_ok_and(|it| !it.is_empty());
+    wait_for("end of the spinning server", || (!is_alive()).then_some(()));
+}
+
+/// Returns the server's counters after the recovery.
+fn skip(command: &str) -> String {
+    let mut site = serving(true);
+    let proxy = Proxy::start(&site);
+    assert_eq!([proxy.count(), proxy.count()], ["1 1", "2 2"]);
+    let (index, processes) = spin(&site, proxy, command, "hovercraft-node recover --skip");
+    site.nodes.values().for_each(|node| node.signal("-TERM"));
+    site.nodes.values_mut().for_each(|node| assert!(node.end().is_some()));
+    processes.iter().for_each(await_end_of);
+    site.run(Step::Skip, 1, &[DIRS, ("INDEX", &index)]);
+    site.restore();
+    site.healthy();
+    let counters = Proxy::start(&site).count();
+    assert_eq!(site.ctl(&["compare"]).0, Some(0));
+    counters
+}
+
+/// These run with `deploy/test.sh --long`.
+mod more_servers {
+    use super::*;
+
+    #[test]
+    fn a_skipped_request_leaves_the_server_running() {
+        assert_eq!(skip("S"), "3 3");
+    }
+
+    #[test]
+    fn a_skipped_timer_restarts_the_server_on_its_files() {
+        assert_eq!(skip("T"), "1 3");
+    }
+
+    #[test]
+    fn in_memory_the_last_backup_is_restored() {
+        let mut site = serving(false);
+        let proxy = Proxy::start(&site);
+        assert_eq!(proxy.count(), "1 1");
+        site.run(Step::SaveForNewCluster, 1, &[]);
+        assert_eq!(proxy.count(), "2 2");
+        let (_, processes) = spin(&site, proxy, "S", "the last backup");
+        site.restore();
+        processes.iter().for_each(await_end_of);
+        site.healthy();
+        assert_eq!(Proxy::start(&site).count(), "2 2");
+    }
+}
