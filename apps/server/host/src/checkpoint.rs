@@ -31,6 +31,11 @@ pub(crate) const ENTRY: u8 = 2;
 pub(crate) const CONTENT: u8 = 3;
 pub(crate) const TRAILER: u8 = 4;
 
+/// No run of pages is longer.
+const RUN_MAX: usize = 1 << 20;
+const COPY_ENDED: &str =
+    "the frozen copy of a server process has ended. The machine may be out of memory";
+
 /// Adds a record to the hash in the trailer.
 pub(crate) fn checksum(hash: u64, record: Record<'_>) -> u64 {
     mix_bytes([record.kind.into(), record.a, record.b].into_iter().fold(hash, mix), record.bytes)
@@ -136,18 +141,16 @@ impl Pending {
     }
 
     fn read_memory(&mut self, bytes: &mut [u8]) -> io::Result<()> {
-        self.memory.read_exact(bytes).map_err(|_| {
-            io::Error::other(
-                "the frozen copy of a server process has ended. The machine may be out of memory",
-            )
-        })
+        self.memory.read_exact(bytes).map_err(|_| io::Error::other(COPY_ENDED))
     }
 
     /// Reads the next run of pages with its address and length. Returns whether it has any pages.
     fn read_run(&mut self, run: &mut Vec<u8>) -> io::Result<bool> {
         run.resize(16, 0);
         self.read_memory(run)?;
-        run.resize(16 + usize::try_from(word(&run[8..])).map_err(io::Error::other)?, 0);
+        // If a frozen copy is killed, the next one's bytes appear in the middle of a run.
+        let len = usize::try_from(word(&run[8..])).ok().filter(|&len| len <= RUN_MAX);
+        run.resize(16 + len.ok_or_else(|| io::Error::other(COPY_ENDED))?, 0);
         self.read_memory(&mut run[16..]).map(|()| run.len() > 16)
     }
 

@@ -267,6 +267,9 @@ impl Instance {
                 }
                 p::DONE => {
                     self.step = Step::of(record);
+                    if self.step.exit.is_some() && !self.line.is_empty() {
+                        keep(&std::mem::take(&mut self.line), false);
+                    }
                     let id = word(record.bytes.get(16..).unwrap_or_default());
                     self.process_id = id.try_into().unwrap_or_default();
                 }

@@ -13,6 +13,8 @@ use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::thread;
 
+use rustix::io::Errno;
+
 use crate::Error;
 
 /// The runtime of this build. It is empty on other architectures than x86-64.
@@ -143,10 +145,17 @@ impl Process {
             io::Result::Ok((child.recv().map_err(io::Error::other)??, socket))
         };
         let (child, socket) = spawn().map_err(|error| {
-            Error::new(format!(
-                "cannot start the server's runtime in {}: {error}. The file system must not be mounted with noexec",
-                directory.path.display()
-            ))
+            let remedy = match Errno::from_io_error(&error) {
+                Some(Errno::ACCESS | Errno::PERM) => {
+                    ". The file system must not be mounted with noexec"
+                }
+                Some(Errno::NOEXEC) => {
+                    ". This machine must run programs for x86-64 without an emulator"
+                }
+                _ => "",
+            };
+            let path = directory.path.display();
+            Error::new(format!("cannot start the server's runtime in {path}: {error}{remedy}"))
         })?;
         let (socket, directory) = (Arc::new(socket), Arc::new(directory));
         Ok(Self { child, socket, buffer: vec![0; 64 << 10], reply_end: 4, directory })

@@ -1,5 +1,6 @@
 //! Unpacks a [`Checkpoint`](crate::Checkpoint) into a work directory.
 
+use std::io::ErrorKind::{AlreadyExists, FileTooLarge, InvalidInput};
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 
@@ -39,13 +40,17 @@ pub(crate) fn unpack(source: &mut dyn Read, directory: &WorkDirectory) -> Result
                 directory.create_file(name).and_then(|new| file.insert(new).set_len(record.b))
             }
             (CONTENT, _, Some(file)) => file.write_all_at(record.bytes, record.a),
-            (TRAILER, ..) if record.a == hash => {
+            (TRAILER, ..) if (record.a, record.b, record.bytes.len()) == (hash, 0, 0) => {
                 let cpu = cpu.ok_or_else(|| damaged("is damaged"))?;
                 return cpu.check_host().map(|()| cpu);
             }
             _ => return Err(damaged("is damaged")),
         };
-        written.map_err(|error| directory.describe(&error))?;
+        written.map_err(|error| match error.kind() {
+            // The record has a wrong name, size or offset.
+            AlreadyExists | FileTooLarge | InvalidInput => damaged("is damaged"),
+            _ => directory.describe(&error),
+        })?;
         hash = checksum(hash, record);
     }
 }

@@ -1,12 +1,14 @@
 //! Faults of the server, and the instructions whose results would differ between nodes.
 
-use crate::abi::{RAX, RBX, RCX, RDX, RIP, SIGSEGV};
+use crate::abi::{RAX, RBX, RCX, RDX, RIP, SIGBUS, SIGSEGV};
 use crate::kernel::Kernel;
 use crate::protocol::{mix, word};
 use crate::sys::read_user;
 
 /// `si_code` of a general protection fault.
 const SI_KERNEL: i32 = 0x80;
+/// `si_code` of an unaligned access.
+const BUS_ADRALN: i32 = 1;
 
 /// `eax`, `ebx`, `ecx` and `edx` of a CPU with one core and these optional features.
 fn cpuid(leaf: u32, subleaf: u32, features: u64) -> [u32; 4] {
@@ -35,6 +37,9 @@ fn cpuid(leaf: u32, subleaf: u32, features: u64) -> [u32; 4] {
 
 impl Kernel {
     pub(crate) fn fault(&mut self, signal: u8, code: i32, address: u64) {
+        if signal == SIGBUS && !matches!(code, SI_KERNEL | BUS_ADRALN) {
+            self.check_bus_error(address);
+        }
         let (at, mut bytes) = (self.me().registers.general[RIP], [0; 3]);
         self.reply.call_hash = mix(self.reply.call_hash, at);
         // The instruction may end at the end of a mapping.

@@ -11,6 +11,7 @@ use crate::fs::InodeId;
 use crate::kernel::Kernel;
 use crate::net::Socket;
 use crate::poll::Epoll;
+use crate::process::Process;
 use crate::scheduler::ThreadId;
 use crate::sys::{read_u32, write_u32};
 use crate::time::{Period, Timer};
@@ -82,6 +83,8 @@ pub(crate) struct Description {
     pub(crate) kind: Kind,
     pub(crate) flags: u64,
     pub(crate) references: u32,
+    /// Unlike its ID, this number is never reused.
+    pub(crate) serial: u64,
     /// The threads to wake at its next change.
     pub(crate) waiters: Vec<ThreadId>,
     /// The epoll instances that watch it, each with the descriptor that was registered.
@@ -101,13 +104,19 @@ impl Kernel {
         self.descriptor(fd).map(|descriptor| descriptor.id)
     }
 
+    pub(crate) fn has_serial(&mut self, fd: u64, serial: u64) -> bool {
+        self.description(fd).is_ok_and(|id| self.descriptions[id].serial == serial)
+    }
+
     /// Creates a description with one reference.
     pub(crate) fn add_description(&mut self, kind: Kind, flags: u64) -> DescriptionId {
         let flags = flags & (O_ACCMODE | O_APPEND | O_NONBLOCK | O_PATH);
+        self.last_serial += 1;
         self.descriptions.insert(Description {
             kind,
             flags,
             references: 1,
+            serial: self.last_serial,
             waiters: Vec::new(),
             watchers: Vec::new(),
         })
@@ -121,7 +130,7 @@ impl Kernel {
     /// The lowest free descriptor from `lowest` on.
     pub(crate) fn free_descriptor(&self, lowest: usize) -> Result<usize> {
         let process = &self.processes[self.process];
-        (lowest..process.files_max as usize)
+        (lowest.max(process.used_below)..process.files_max as usize)
             .find(|&fd| process.descriptors.get(fd).is_none_or(Option::is_none))
             .ok_or(EMFILE)
     }
@@ -129,7 +138,10 @@ impl Kernel {
     /// Gives a reference to a new descriptor. It releases the reference if there is none.
     pub(crate) fn install(&mut self, id: DescriptionId, flags: u64, lowest: usize) -> Result {
         let fd = self.free_descriptor(lowest).inspect_err(|_| self.release(id))?;
-        let descriptors = &mut self.processes[self.process].descriptors;
+        let Process { descriptors, used_below, .. } = &mut self.processes[self.process];
+        if lowest <= *used_below {
+            *used_below = fd + 1;
+        }
         descriptors.resize(descriptors.len().max(fd + 1), None);
         descriptors[fd] = Some(Descriptor { id, closes_on_exec: flags & O_CLOEXEC != 0 });
         Ok(fd as u64)
@@ -158,7 +170,8 @@ impl Kernel {
 
     pub(crate) fn close(&mut self, fd: u64) -> Result {
         let id = self.description(fd)?;
-        self.processes[self.process].descriptors[fd as u32 as usize] = None;
+        let (process, fd) = (&mut self.processes[self.process], fd as u32 as usize);
+        (process.descriptors[fd], process.used_below) = (None, process.used_below.min(fd));
         self.descriptions[id].kind.inode().inspect(|&inode| self.unlock_process(inode));
         self.release(id);
         Ok(0)

@@ -80,7 +80,7 @@ pub(crate) fn read_vectors(at: u64, count: u64) -> Result<Vec<[u64; 2]>> {
 }
 
 impl Kernel {
-    /// Blocks until a description changes.
+    /// Blocks until a description changes. The call's first argument must be its descriptor.
     pub(crate) fn wait_for(
         &mut self,
         id: DescriptionId,
@@ -91,6 +91,7 @@ impl Kernel {
             return EAGAIN;
         }
         self.watch(id);
+        self.call().serial = Some(self.descriptions[id].serial);
         match self.block(self.clock.after(timeout)) {
             crate::abi::ETIMEDOUT => EAGAIN,
             stop => stop,

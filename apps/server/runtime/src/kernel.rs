@@ -108,6 +108,7 @@ pub(crate) struct Kernel {
     pub(crate) host_process_id: u64,
 
     pub(crate) descriptions: Table<Description>,
+    pub(crate) last_serial: u64,
     pub(crate) connections: BTreeMap<u64, DescriptionId>,
     pub(crate) listeners: Vec<DescriptionId>,
     pub(crate) have_listeners_changed: bool,

@@ -114,7 +114,8 @@ impl Kernel {
     /// Creates the first process. If that fails, the server has exited with status 127.
     pub(crate) fn start_server(&mut self) {
         self.claim_host();
-        (self.exit, self.last_id, self.last_port) = (None, FIRST_ID - 1, 0);
+        (self.exit, self.last_id, self.last_port) = (None, FIRST_ID, 0);
+        self.reply.forget_notices();
         let mut process = Process::default();
         (process.id, process.group, process.umask, process.files_max) =
             (FIRST_ID, FIRST_ID, 0o022, 16_384);
@@ -125,7 +126,6 @@ impl Kernel {
             let _ = self.open_description(Kind::Device(device), O_RDWR);
         }
         if let Err(reason) = self.enter_data_directory().and_then(|()| self.execute_command()) {
-            self.reply.forget_notices();
             self.reply.notice(format_args!("{reason}"));
             self.end_server(127 << 8);
         }

@@ -9,11 +9,12 @@ use crate::abi::{
     page_up,
 };
 use crate::descriptors::{Device, Kind};
+use crate::entry;
 use crate::fs::{InodeId, content};
 use crate::kernel::Kernel;
 use crate::patch::Stubs;
 use crate::sys::ffi::{MemoryCall, RUNTIME_END, USER_END, is_user, memory_call, move_mapping};
-use crate::sys::{must, write_user};
+use crate::sys::{fatal, must, write_user};
 
 /// Linux maps nothing below this address.
 const LOWEST: u64 = 0x1_0000;
@@ -109,6 +110,7 @@ impl Memory {
     }
 
     pub(crate) fn place(&self, len: u64) -> Result {
+        ensure(self.regions.len() < REGIONS_MAX, ENOMEM)?;
         self.find_gap(len, RUNTIME_END, self.top).ok_or(ENOMEM)
     }
 
@@ -160,6 +162,18 @@ pub(crate) fn protect_region(start: u64, len: u64, protection: u64) {
     must("protect memory", memory_call(MemoryCall::Protect, start, len, [protection, 0, 0, 0]));
 }
 
+/// Moves and extends a part of a region. The host may hold it as several mappings, and moves only one at a time.
+fn move_region(from: u64, len: u64, to: u64, new_len: u64) {
+    match move_mapping(from, len, to, new_len) {
+        Err(14) if len > PAGE => {
+            let half = page_up(len / 2);
+            move_region(from, half, to, half);
+            move_region(from + half, len - half, to + half, new_len - half);
+        }
+        result => _ = must("move memory", result),
+    }
+}
+
 fn checked_range(start: u64, len: u64) -> Result<(u64, u64)> {
     ensure(start.is_multiple_of(PAGE), EINVAL)?;
     ensure(is_user(start, page_up(len)), ENOMEM).map(|()| (start, start + page_up(len)))
@@ -168,6 +182,23 @@ fn checked_range(start: u64, len: u64) -> Result<(u64, u64)> {
 impl Kernel {
     pub(crate) fn memory(&mut self) -> &mut Memory {
         &mut self.processes[self.process].memory
+    }
+
+    /// Ends the runtime unless the address is beyond the end of a mapped file. Only that `SIGBUS` is on all nodes (D4).
+    pub(crate) fn check_bus_error(&self, address: u64) {
+        let region = self.processes[self.process].memory.region_at(address);
+        match region.map(|(start, it)| it.backing.advanced(address - start)) {
+            Some(Backing::Private { inode, offset } | Backing::Shared { inode, offset, .. })
+                if offset >= page_up(self.fs[inode].size) => {}
+            _ => {
+                fatal(format_args!("a mapped file cannot be read or written. The disk may be full"))
+            }
+        }
+    }
+
+    /// Checks the copies since the last call. It must run before the server continues, and before its regions vanish.
+    pub(crate) fn check_copies(&self) {
+        entry::take_bus_error().inspect(|&address| self.check_bus_error(address));
     }
 
     fn forget(&mut self, start: u64, end: u64) {
@@ -195,12 +226,19 @@ impl Kernel {
 
     pub(crate) fn munmap(&mut self, start: u64, len: u64) -> Result {
         let (start, end) = checked_range(start, len).ok().filter(|_| len > 0).ok_or(EINVAL)?;
+        let memory = self.memory();
+        let is_hole = |(first, region): (u64, Region)| first < start && end < region.end;
+        ensure(
+            memory.regions.len() < REGIONS_MAX || !memory.region_at(start).is_some_and(is_hole),
+            ENOMEM,
+        )?;
         self.forget(start, end);
         Ok(must("unmap memory", memory_call(MemoryCall::Unmap, start, end - start, [0; 4])))
     }
 
     /// Unmaps everything but the runtime from this process.
     pub(crate) fn unmap_all(&mut self) {
+        self.check_copies();
         for (start, region) in core::mem::take(self.memory()).regions {
             must("unmap memory", memory_call(MemoryCall::Unmap, start, region.end - start, [0; 4]));
         }
@@ -276,17 +314,20 @@ impl Kernel {
         let (first, region) =
             self.memory().region_at(start).filter(|it| end <= it.1.end).ok_or(EFAULT)?;
         if new_len <= end - start && flags & 2 == 0 {
-            let _ = self.munmap(start + new_len, end - start - new_len);
+            if start + new_len < end {
+                self.munmap(start + new_len, end - start - new_len)?;
+            }
             return Ok(start);
         }
-        ensure(flags & 1 != 0, ENOMEM)?;
+        ensure(flags & 1 != 0 && self.memory().regions.len() < REGIONS_MAX, ENOMEM)?;
         let target = if flags & 2 == 0 {
             self.memory().place(new_len)?
         } else {
             checked_range(target, new_len)?.0
         };
         ensure(target >= LOWEST && (target >= end || target + new_len <= start), EINVAL)?;
-        must("move memory", move_mapping(start, end - start, target, new_len));
+        move_region(start, new_len.min(end - start), target, new_len);
+        must("unmap memory", memory_call(MemoryCall::Unmap, start, end - start, [0; 4]));
         self.forget(target, target + new_len);
         self.forget(start, end);
         let backing = region.backing.advanced(start - first);

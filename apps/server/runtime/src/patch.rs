@@ -22,8 +22,8 @@ const REACH: u64 = 1 << 30;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stubs {
     areas: Vec<(u64, u64)>,
-    /// The calls that cannot be patched.
-    refused: alloc::collections::BTreeSet<u64>,
+    /// The calls that are patched, or cannot be.
+    tried: alloc::collections::BTreeSet<u64>,
 }
 
 fn jump(from: u64, to: u64) -> [u8; 5] {
@@ -51,13 +51,9 @@ fn may_be_target(target: u64, region: (u64, u64)) -> bool {
 impl Kernel {
     /// Patches the call that ends at `next`. Returns the address at which the thread continues after the call.
     pub(crate) fn patch(&mut self, next: u64, number: u64) -> u64 {
-        if self.memory().stubs.refused.contains(&next) {
-            return next;
-        }
-        self.try_patch(next, number).unwrap_or_else(|| {
-            self.memory().stubs.refused.insert(next);
-            next
-        })
+        // A patched call traps again if other code jumps to it. A second patch would overwrite the first one's return.
+        let is_new = self.memory().stubs.tried.insert(next);
+        is_new.then(|| self.try_patch(next, number)).flatten().unwrap_or(next)
     }
 
     fn try_patch(&mut self, next: u64, number: u64) -> Option<u64> {
@@ -137,5 +133,6 @@ impl Stubs {
     /// Stops using the areas that the server is about to replace.
     pub(crate) fn forget(&mut self, start: u64, end: u64) {
         self.areas.retain(|area| area.1 <= start || area.0 >= end);
+        self.tried.extract_if(start..end, |_| true).for_each(drop);
     }
 }

@@ -19,6 +19,7 @@ pub(crate) const FIRST_ID: u32 = 100;
 const PROCESSES_MAX: usize = 2_048;
 const THREADS_MAX: usize = 32_768;
 
+const SA_NOCLDWAIT: u64 = 2;
 const CLONE_VM: u64 = 0x100;
 const CLONE_VFORK: u64 = 0x4000;
 const CLONE_THREAD: u64 = 0x1_0000;
@@ -49,6 +50,8 @@ pub(crate) struct Process {
     pub(crate) loaded: Option<ThreadId>,
     pub(crate) memory: Memory,
     pub(crate) descriptors: Vec<Option<Descriptor>>,
+    /// All descriptors below this one are in use.
+    pub(crate) used_below: usize,
     pub(crate) directory: InodeId,
     pub(crate) umask: u32,
     pub(crate) executable: Vec<u8>,
@@ -82,6 +85,7 @@ impl Kernel {
             return self.unsupported(format_args!("clone with the flags {flags:#x}"), EINVAL);
         }
         ensure(is_thread || self.processes.len() < PROCESSES_MAX, EAGAIN)?;
+        self.choose_id();
         let process = if is_thread { self.process } else { self.fork() };
         let (components, parent) = (self.components(), self.me());
         let (mut registers, fs_base, mask, alternate) =
@@ -130,7 +134,7 @@ impl Kernel {
             unreachable!("there are twice as many turns as processes")
         };
         let child = Process {
-            id: self.last_id + 1,
+            id: self.last_id,
             parent: Some(self.process),
             turn,
             vfork_waiter: None,
@@ -166,6 +170,7 @@ impl Kernel {
 
     /// Ends the current process with a wait status.
     pub(crate) fn end_process(&mut self, status: u32) {
+        self.check_copies();
         let me = self.process;
         if self.processes[me].id == FIRST_ID {
             return self.end_server(status);
@@ -186,9 +191,8 @@ impl Kernel {
         (process.memory, process.status, self.leaving) =
             (Memory::default(), Some(status), Some(process.turn));
         let (info, parent) = (child_info(process.id, status), process.parent);
-        if parent
-            .is_none_or(|it| self.processes[it].actions[usize::from(SIGCHLD) - 1].handler == IGNORE)
-        {
+        let action = parent.map(|it| self.processes[it].actions[usize::from(SIGCHLD) - 1]);
+        if action.is_none_or(|it| it.handler == IGNORE || it.flags & SA_NOCLDWAIT != 0) {
             self.processes.remove(me);
         }
         if let Some(parent) = parent {

@@ -10,7 +10,7 @@
 use alloc::vec::Vec;
 
 /// Nodes must run the same revision. Raise it for any change that a server can observe.
-pub(crate) const REVISION: u64 = 1;
+pub(crate) const REVISION: u64 = 2;
 /// The most bytes that a connection holds in each direction.
 pub(crate) const WINDOW: u64 = 256 << 10;
 /// The unit in which files are hashed and preserved for a checkpoint.

@@ -3,15 +3,15 @@
 use alloc::boxed::Box;
 
 use crate::abi::{
-    EINTR, ETIMEDOUT, R8, R9, R10, R11, RAX, RCX, RDI, RDX, RIP, RSI, Registers, Stop,
+    EBADF, EINTR, ETIMEDOUT, R8, R9, R10, R11, RAX, RCX, RDI, RDX, RIP, RSI, Registers, Stop,
 };
 use crate::entry;
 use crate::futex::Wait;
 use crate::kernel::{Kernel, Phase};
-use crate::process::ProcessId;
+use crate::process::{FIRST_ID, ProcessId};
 use crate::protocol::{self as p, mix, put};
 use crate::signals::ThreadSignals;
-use crate::sys::ffi::{self, ExtendedState};
+use crate::sys::ffi::{self, ExtendedState, USER_END};
 use crate::sys::write_u32;
 use crate::time::{NEVER, Timer};
 
@@ -19,6 +19,8 @@ use crate::time::{NEVER, Timer};
 const STREAK_MAX: u32 = 2_000;
 /// A step ends after this many calls, so that a busy server still gets new input and sees time pass.
 const STEP_CALLS_MAX: u32 = 50_000;
+/// The largest ID on Linux. libc keeps flags in the higher bits.
+const ID_MAX: u32 = (1 << 22) - 1;
 
 pub(crate) type ThreadId = usize;
 
@@ -54,6 +56,8 @@ pub(crate) struct Call {
     pub(crate) deadline: Option<u64>,
     /// What earlier attempts have achieved, such as a number of bytes.
     pub(crate) progress: u64,
+    /// The description that its first argument named when it blocked. The descriptor may name another client by now.
+    pub(crate) serial: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -85,8 +89,21 @@ impl Kernel {
         self.me().call.get_or_insert_default()
     }
 
+    /// Chooses the ID of the next thread, and of its process if that is new.
+    pub(crate) fn choose_id(&mut self) {
+        loop {
+            let id = if self.last_id < ID_MAX { self.last_id + 1 } else { FIRST_ID };
+            self.last_id = id;
+            if self.threads.find(|it| it.id == id).is_none()
+                && self.processes.find(|it| it.id == id || it.group == id).is_none()
+            {
+                return;
+            }
+        }
+    }
+
+    /// Adds a thread with the ID that was chosen last.
     pub(crate) fn add_thread(&mut self, process: ProcessId, registers: Registers) -> ThreadId {
-        self.last_id += 1;
         let thread = self.threads.insert(Thread {
             id: self.last_id,
             process,
@@ -175,20 +192,40 @@ impl Kernel {
             self.runnable.push_back(self.thread);
             return false;
         }
+        self.fill_frame(frame);
+        true
+    }
+
+    /// Prepares the return to the current thread.
+    fn fill_frame(&mut self, frame: &mut Registers) {
         self.load_registers();
         *frame = self.me().registers;
-        true
+        // A jump to an address that is not canonical would fault in the gate, and not in the server.
+        if frame.general[RIP] >= USER_END {
+            frame.general[RIP] = 0;
+        }
+    }
+
+    /// Ends the step as soon as the current call returns.
+    pub(crate) fn end_step(&mut self) {
+        self.step_calls = STEP_CALLS_MAX;
     }
 
     /// Executes the current thread's call, if it has one, and delivers its signals. Returns whether it can run.
     fn advance(&mut self) -> bool {
         let mut interrupted = None;
-        if let Some(thread) = self.threads.get(self.thread).filter(|thread| thread.call.is_some()) {
-            let (registers, id) = (&thread.registers.general, u64::from(thread.id));
-            let number = registers[RAX];
-            let result = match self
-                .dispatch(number, [RDI, RSI, RDX, R10, R8, R9].map(|index| registers[index]))
-            {
+        if let Some(&Thread { call: Some(call), id, ref registers, .. }) =
+            self.threads.get(self.thread)
+        {
+            let (number, id) = (registers.general[RAX], u64::from(id));
+            let arguments = [RDI, RSI, RDX, R10, R8, R9].map(|index| registers.general[index]);
+            let result = if call.serial.is_some_and(|it| !self.has_serial(arguments[0], it)) {
+                Some(call.progress).filter(|&done| done > 0).ok_or(EBADF)
+            } else {
+                self.dispatch(number, arguments)
+            };
+            self.check_copies();
+            let result = match result {
                 Err(Stop::Blocked) => return false,
                 Err(Stop::Diverted) => None,
                 Err(Stop::Error(error)) => Some(u64::from(error).wrapping_neg()),
@@ -251,8 +288,7 @@ impl Kernel {
         if !self.advance() {
             return Next::Again;
         }
-        self.load_registers();
-        *frame = self.me().registers;
+        self.fill_frame(frame);
         Next::Return
     }
 

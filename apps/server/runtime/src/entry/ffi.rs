@@ -13,7 +13,7 @@ use super::supervisor::ffi as supervisor;
 use crate::abi::{R11, RCX, RIP, Registers, SIGBUS, SIGCHLD, SIGPIPE, SIGSYS};
 use crate::kernel::Kernel;
 use crate::scheduler::{Next, Trap};
-use crate::sys::ffi::{RUNTIME_END, RUNTIME_START, exit, extended_components, process_id, syscall};
+use crate::sys::ffi::{RUNTIME_START, exit, extended_components, process_id, syscall};
 use crate::sys::{File, fatal, must};
 
 /// The gate replaces the instruction `syscall`. It takes the return address in `rcx`.
@@ -21,6 +21,8 @@ pub(crate) const GATE: u64 = RUNTIME_START;
 /// The number of words on which processes wait for their turn.
 pub(crate) const TURNS: usize = 4096;
 const TURNS_START: u64 = heap::START - (1 << 20);
+/// The runtime's code is below this address.
+const PROGRAM_END: u64 = RUNTIME_START + (16 << 20);
 const GO: u32 = 1;
 const LEAVE: u32 = 2;
 const STACK_SIZE: usize = 1 << 20;
@@ -37,6 +39,8 @@ static mut TRAP: Option<(Trap, [u64; 2])> = None;
 static TURN: AtomicU64 = AtomicU64::new(0);
 static SUPERVISOR: AtomicU64 = AtomicU64::new(0);
 static FEATURES: AtomicU64 = AtomicU64::new(0);
+/// The address at which a copy from or to the server has raised `SIGBUS`, or 0.
+static BUS_ERROR: AtomicU64 = AtomicU64::new(0);
 
 global_asm!(
     ".section .gate, \"ax\"",
@@ -92,6 +96,7 @@ global_asm!(
     ".globl memcpy, memmove, memset, memcmp, bcmp, strlen, rust_eh_personality, _Unwind_Resume",
     "memmove: mov rax, rdi; sub rax, rsi; cmp rax, rdx; jae memcpy",
     "mov rax, rdi",
+    "6: cmp rdx, 8; jb 2f; sub rdx, 8; mov rcx, [rsi + rdx]; mov [rdi + rdx], rcx; jmp 6b",
     "2: sub rdx, 1; jb 3f; mov cl, [rsi + rdx]; mov [rdi + rdx], cl; jmp 2b",
     "memcpy: mov rax, rdi; mov rcx, rdx; rep movsb",
     "3: ret",
@@ -122,6 +127,12 @@ unsafe extern "C" {
 pub(crate) fn features() -> (u8, bool) {
     let features = FEATURES.load(Ordering::Relaxed);
     (features as u8, features >> 8 != 0)
+}
+
+/// The address of the last `SIGBUS` in a copy from or to the server, once.
+pub(crate) fn take_bus_error() -> Option<u64> {
+    let address = Some(BUS_ERROR.load(Ordering::Relaxed)).filter(|&address| address != 0);
+    address.inspect(|_| BUS_ERROR.store(0, Ordering::Relaxed))
 }
 
 /// # Safety
@@ -191,11 +202,12 @@ unsafe extern "C" fn on_signal(signal: i32, info: *const [u64; 3], context: *mut
     let (signal, code, at) = (signal as u8, code as i32, registers[RIP]);
     if code <= 0 {
         fatal(format_args!("signal {signal} from outside ended it"));
-    } else if signal == SIGBUS {
-        fatal(format_args!("a mapped file cannot be read or written. The disk may be full"));
     } else if at == copy_instruction as *const () as u64 {
+        if signal == SIGBUS {
+            BUS_ERROR.store(address, Ordering::Relaxed);
+        }
         registers[RIP] = copy_failed as *const () as u64;
-    } else if (RUNTIME_START..RUNTIME_END).contains(&at) {
+    } else if (RUNTIME_START..PROGRAM_END).contains(&at) {
         fatal(format_args!(
             "a bug in the runtime: signal {signal} at {at:#x} for address {address:#x}"
         ));

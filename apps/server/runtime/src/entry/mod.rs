@@ -7,4 +7,5 @@ mod supervisor;
 
 pub(crate) use ffi::{
     GATE, TURNS, dismiss, features, fork_frozen, fork_process, is_turn_free, save_heap,
+    take_bus_error,
 };

@@ -67,7 +67,7 @@ impl Kernel {
             self.look_up(id, &name)?;
         }
         let directory = self.fs.directory(id)?;
-        directory.lower = None;
+        (directory.lower, directory.covered, directory.absent) = Default::default();
         directory.entries.retain(|_, &mut entry| entry != MISSING);
         Ok(())
     }
@@ -76,7 +76,7 @@ impl Kernel {
     pub(crate) fn import(&mut self, id: InodeId) -> Result<()> {
         let Body::HostFile(path) = &self.fs[id].body else { return Ok(()) };
         let path = path.clone();
-        let Ok(source) = File::open(&path, crate::abi::O_NONBLOCK) else {
+        let Some(source) = sys::if_readable(File::open(&path, crate::abi::O_NONBLOCK)) else {
             self.report(&path, p::FACT_CONTENT, 0);
             return Err(EACCES);
         };

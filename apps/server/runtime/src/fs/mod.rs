@@ -5,7 +5,7 @@
 //!
 //! The server owns every file, and there are no permission checks.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
@@ -42,6 +42,10 @@ struct Directory {
     entries: BTreeMap<Vec<u8>, InodeId>,
     /// Where names are looked up that `entries` lacks.
     lower: Option<Lower>,
+    /// The names that the lower layer has or may have. Their entries become [`MISSING`] when they are removed.
+    covered: BTreeSet<Vec<u8>>,
+    /// Recent names that the lower layer lacks.
+    absent: BTreeSet<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -143,9 +147,11 @@ impl FileSystem {
     /// Sets a directory's entry to an inode or to [`MISSING`].
     fn set_entry(&mut self, parent: InodeId, name: &[u8], id: InodeId) -> Result<()> {
         let directory = self.directory(parent)?;
-        let old = match (id, &directory.lower) {
-            (MISSING, None) => directory.entries.remove(name),
-            _ => directory.entries.insert(name.to_vec(), id),
+        let is_covered = directory.lower.is_some() && directory.covered.contains(name);
+        let old = if id == MISSING && !is_covered {
+            directory.entries.remove(name)
+        } else {
+            directory.entries.insert(name.to_vec(), id)
         };
         if id != MISSING {
             self[id].links += 1;
@@ -159,6 +165,12 @@ impl FileSystem {
             }
         }
         Ok(())
+    }
+
+    /// Like [`Self::set_entry`], and the lower layer is never asked for this name again.
+    fn cover(&mut self, parent: InodeId, name: &[u8], id: InodeId) -> Result<()> {
+        self.directory(parent)?.covered.insert(name.to_vec());
+        self.set_entry(parent, name, id)
     }
 
     fn orphan(&mut self, id: InodeId) {

@@ -7,6 +7,8 @@ use crate::abi::{AT_FDCWD, ELOOP, ENAMETOOLONG, ENOENT, ENOTDIR, Result, ensure}
 use crate::kernel::Kernel;
 
 const LINKS_MAX: u32 = 40;
+/// The most absent names that a directory remembers. The clients of a web server can ask for any number of them.
+const ABSENT_MAX: usize = 256;
 
 /// The last name of a path, in its directory.
 #[derive(Debug)]
@@ -25,10 +27,20 @@ impl Kernel {
             (b"..", ..) => directory.parent,
             (_, Some(&id), _) => id,
             (_, None, None) => MISSING,
+            _ if directory.absent.contains(name) => MISSING,
             (_, None, Some(lower)) => {
                 let lower = lower.clone();
                 let id = self.look_up_on_host(&lower, name);
-                self.fs.set_entry(parent, name, id).map(|()| id)?
+                if id == MISSING {
+                    let absent = &mut self.fs.directory(parent)?.absent;
+                    if absent.len() >= ABSENT_MAX {
+                        absent.clear();
+                    }
+                    absent.insert(name.to_vec());
+                } else {
+                    self.fs.cover(parent, name, id)?;
+                }
+                id
             }
         };
         Ok(Some(id).filter(|&id| id != MISSING))

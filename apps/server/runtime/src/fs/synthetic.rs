@@ -68,7 +68,7 @@ impl Kernel {
         let (parent, name) = path.rsplit_once('/').unwrap_or_default();
         let parent =
             if parent.is_empty() { Ok(ROOT) } else { self.make_directories(parent.as_bytes()) };
-        let _ = parent.and_then(|parent| self.fs.set_entry(parent, name.as_bytes(), id));
+        let _ = parent.and_then(|parent| self.fs.cover(parent, name.as_bytes(), id));
     }
 
     fn put_text(&mut self, path: &str, text: &[u8]) {
@@ -161,7 +161,7 @@ impl Kernel {
                     let lower =
                         Lower { path: directory.trim_end_matches('/').into(), hides_files: false };
                     let id = self.look_up_on_host(&lower, name);
-                    let _ = self.fs.set_entry(parent, name, id);
+                    let _ = self.fs.cover(parent, name, id);
                 }
             }
         }

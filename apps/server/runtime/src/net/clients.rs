@@ -11,6 +11,9 @@ use crate::protocol::{self as p, Record, WINDOW, put};
 /// A connection to a port on which the server does not listen yet.
 pub(crate) type Waiting = DescriptionId;
 
+/// A longer backlog drops connections when they are reset. It would grow forever if the server stopped accepting.
+const BACKLOG_MAX: usize = 128;
+
 impl Kernel {
     pub(crate) fn apply_to_connection(
         &mut self,
@@ -66,7 +69,16 @@ impl Kernel {
         self.abandon(id);
         if let Some(index) = self.waiting.iter().position(|&waiting| waiting == id) {
             self.waiting.remove(index);
-            self.release(id);
+            return self.release(id);
+        }
+        for index in 0..self.listeners.len() {
+            if let State::Listening(backlog) = &mut self.socket_at(self.listeners[index]).state
+                && backlog.len() > BACKLOG_MAX
+                && let Some(place) = backlog.iter().rposition(|&other| other == id)
+            {
+                backlog.remove(place);
+                return self.release(id);
+            }
         }
     }
 

@@ -20,6 +20,10 @@ const MSG_WAITALL: u64 = 0x100;
 const MSG_NOSIGNAL: u64 = 0x4000;
 /// The level and the type of `SCM_RIGHTS`.
 const RIGHTS: u64 = 1 | 1 << 32;
+/// The most bytes of control messages in one call.
+const CONTROL_MAX: u64 = 64 << 10;
+/// A step ends after this much output. The heap never shrinks, and each checkpoint copies it.
+const STEP_OUTPUT_MAX: usize = 15 << 20;
 
 impl Kernel {
     /// The result of a call that cannot go on. It returns the bytes that it has transferred, unless it blocks.
@@ -39,6 +43,10 @@ impl Kernel {
     ) -> Result {
         ensure(flags & MSG_OOB == 0, EINVAL)?;
         let (done, peeks) = (self.call().progress, flags & MSG_PEEK != 0);
+        // Another thread may have shortened the buffers while the call was blocked.
+        if done > 0 && done >= to.len() {
+            return Ok(done);
+        }
         let socket = self.socket_at(id);
         if !socket.has_input() {
             return match socket.state {
@@ -110,6 +118,8 @@ impl Kernel {
         let (done, total, socket) = (self.call().progress, from.len(), self.socket_ref(id));
         let (room, is_stream) = (self.room(socket) as u64, socket.style == SOCK_STREAM);
         match socket.state {
+            // The file of a blocked `sendfile` may have shrunk.
+            _ if done > 0 && done >= total => return Ok(done),
             State::Unconnected | State::Listening(_) if !is_stream => return Err(ENETUNREACH),
             State::Local(_) | State::Client(_) if !socket.is_shut => {}
             _ if done > 0 => return Ok(done),
@@ -131,6 +141,9 @@ impl Kernel {
             State::Client(client) if len > 0 => {
                 client.sent += len;
                 put(&mut self.reply.clients, p::DATA, client.connection, 0, bytes);
+                if self.reply.clients.len() >= STEP_OUTPUT_MAX {
+                    self.end_step();
+                }
             }
             &mut State::Local(peer_id) if len > 0 || !is_stream => {
                 let Kind::Socket(peer) = &mut self.descriptions[peer_id].kind else {
@@ -175,6 +188,7 @@ impl Kernel {
     pub(crate) fn sendmsg(&mut self, fd: u64, at: u64, flags: u64) -> Result {
         let (id, [_, _, vectors, count, mut control, control_len]) =
             (self.socket_id(fd)?, read_words(at)?);
+        ensure(control_len <= CONTROL_MAX, EINVAL)?;
         let (mut rights, end) = (Vec::new(), control.saturating_add(control_len));
         while control + 16 <= end {
             let [len, kind] = read_words(control)?;

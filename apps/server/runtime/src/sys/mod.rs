@@ -40,6 +40,14 @@ pub(crate) fn must<T>(action: &str, result: core::result::Result<T, u16>) -> T {
     })
 }
 
+/// The result of a call on a host file. A lack of resources must not look like a missing file to the server (D4).
+pub(crate) fn if_readable<T>(result: core::result::Result<T, u16>) -> Option<T> {
+    match result {
+        Err(5 | 12 | 23 | 24) => Some(must("read a host file", result)),
+        _ => result.ok(),
+    }
+}
+
 pub(crate) fn terminated(path: &[u8]) -> Vec<u8> {
     [path, &[0]].concat()
 }
@@ -106,16 +114,18 @@ pub(crate) fn truncate(fd: u64, len: u64) {
 /// The mode, the size and the modification time in nanoseconds. It does not follow a symbolic link.
 pub(crate) fn status(path: &[u8]) -> Option<(u32, u64, u64)> {
     let mut stat = [0; 144];
-    file_call(FileCall::Status, [Input(&terminated(path)), Output(&mut stat)]).ok()?;
+    if_readable(file_call(FileCall::Status, [Input(&terminated(path)), Output(&mut stat)]))?;
     let [mode, size, seconds, nanoseconds] = [24, 48, 88, 96].map(|at| word(&stat[at..]));
     Some((mode as u32, size, seconds * 1_000_000_000 + nanoseconds))
 }
 
 /// The sorted names in a host directory.
 pub(crate) fn list(path: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (directory, mut names, mut buffer) = (File::open(path, 0).ok()?, Vec::new(), [0; 8192]);
+    let (directory, mut names, mut buffer) =
+        (if_readable(File::open(path, 0))?, Vec::new(), [0; 8192]);
     loop {
-        let len = file_call(FileCall::List, [Number(directory.0), Output(&mut buffer)]).ok()?;
+        let len =
+            if_readable(file_call(FileCall::List, [Number(directory.0), Output(&mut buffer)]))?;
         let mut rest = &buffer[..len as usize];
         if rest.is_empty() {
             names.sort();
