@@ -200,6 +200,23 @@ fn a_restart_keeps_all_files_or_only_the_data_directory() {
 }
 
 #[test]
+fn an_upgrade_does_not_depend_on_the_data_directory_of_the_host() {
+    let mut server = Server::start();
+    let data = server.directory.0.join("data");
+    server.program.data = Some(data.to_str().unwrap().to_owned());
+    let checkpoint = server.save();
+    let upgrade = || {
+        let mut instance = Instance::restore(&mut &checkpoint[..], &server.options).unwrap();
+        instance.restart(&server.program, &origin(0), Keep::Data).unwrap();
+        instance.run(1).unwrap()
+    };
+    let without = upgrade();
+    fs::create_dir(data).unwrap();
+    assert!(without.is_listening);
+    assert_eq!(upgrade(), without);
+}
+
+#[test]
 fn a_signal_from_outside_is_a_local_failure() {
     for signal in [Signal::KILL, Signal::SEGV] {
         let mut server = Server::start();

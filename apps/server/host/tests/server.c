@@ -104,6 +104,8 @@ static pthread_t blocked(void *(*function)(void *)) {
     pthread_t thread;
     pthread_create(&thread, 0, function, 0);
     usleep(1);
+    // The first call after a sleep lets other threads run.
+    sched_yield();
     return thread;
 }
 

@@ -44,6 +44,7 @@ impl Kernel {
         self.reply.call_hash = mix(self.reply.call_hash, at);
         // The instruction may end at the end of a mapping.
         let _ = read_user(at, &mut bytes).or_else(|_| read_user(at, &mut bytes[..2]));
+        self.check_copies();
         let registers = &mut self.threads[self.thread].registers.general;
         match bytes {
             _ if (signal, code) != (SIGSEGV, SI_KERNEL) => self.signal_fault(signal, code, address),

@@ -109,6 +109,23 @@ impl Kernel {
         Ok(())
     }
 
+    /// The path of the data directory, if the host must not be asked for it. A node that has joined from a checkpoint
+    /// may lack it. A symbolic link stays visible, because the server may use its target too.
+    pub(super) fn hidden_data_path(&self) -> Option<Vec<u8>> {
+        let data = &self.program.data;
+        let path = &data[..=data.iter().rposition(|&byte| byte != b'/')?];
+        let is_link = || sys::status(path).is_some_and(|(mode, ..)| mode & S_IFMT == S_IFLNK);
+        (self.program.data_source != p::DATA_FROM_HOST && !is_link()).then(|| path.to_vec())
+    }
+
+    fn hide_host_data(&mut self) -> Option<()> {
+        let path = self.hidden_data_path()?;
+        let (parent, name) = path.split_at(path.iter().rposition(|&byte| byte == b'/')? + 1);
+        let parent = self.make_directories(parent).ok()?;
+        let is_known = self.fs.directory(parent).ok()?.entries.contains_key(name);
+        (!is_known).then(|| _ = self.fs.cover(parent, name, MISSING))
+    }
+
     /// Makes the data directory the current one. At the first start it builds the file system.
     pub(crate) fn enter_data_directory(&mut self) -> core::result::Result<(), String> {
         let (data, is_first) = (self.program.data.clone(), self.fs.inodes.is_empty());
@@ -116,6 +133,7 @@ impl Kernel {
         if is_first {
             self.fs.started = self.clock.date() / crate::time::SECOND * crate::time::SECOND;
             self.build_synthetic_files();
+            self.hide_host_data();
         }
         let top = self
             .make_directories(&data)

@@ -160,7 +160,7 @@ impl FileSystem {
         if let Some(old) = old.filter(|&old| old != MISSING) {
             self[old].links -= 1;
             if self[old].links == 0 {
-                let _ = self.directory(old).map(|directory| directory.parent = ROOT);
+                let _ = self.directory(old).map(|it| (it.parent, it.lower) = (ROOT, None));
                 self.orphan(old);
             }
         }

@@ -136,7 +136,7 @@ impl Kernel {
 
     /// The host's temporary files are hidden, except for those that the server's description names.
     fn show_named_temporary_files(&mut self) {
-        let program = &self.program;
+        let (program, hidden) = (&self.program, self.hidden_data_path());
         let texts: Vec<Vec<u8>> = program
             .arguments
             .iter()
@@ -156,6 +156,7 @@ impl Kernel {
                 };
                 if name != b"."
                     && name != b".."
+                    && hidden != Some([directory.as_bytes(), name].concat())
                     && self.fs.directory(parent).is_ok_and(|it| !it.entries.contains_key(name))
                 {
                     let lower =
