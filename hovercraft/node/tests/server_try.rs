@@ -75,7 +75,8 @@ fn memcached_is_deterministic_with_full_windows() {
         out.contains(r#"server: (command: ["memcached", "-p", "11211"], ports: [11211])"#),
         "{out}"
     );
-    assert!(!out.contains("restores:     0"), "{out}");
+    let restores = out.split_once("restores:").unwrap().1.split_whitespace().next().unwrap();
+    assert!(restores.parse::<u64>().unwrap() >= 2, "{out}");
 }
 
 #[test]

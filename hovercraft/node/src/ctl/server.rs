@@ -101,12 +101,13 @@ impl Target {
 }
 
 fn restart(cli: &Context<'_>, target: &Target, grace: Duration) -> Result<u8, Failure> {
-    if target.seen.leader().is_none() {
-        return Err(super::service::no_leader());
-    }
+    let (leader, _) = target.seen.leader().ok_or_else(super::service::no_leader)?;
     // A request may have to wait for an election, or for a step of the starting server.
     let control = target.control(cli.timeout.max(Duration::from_secs(15)));
     let mut control = control.map_err(|why| (WRONG, why))?;
+    control.status_of(leader).map_err(|error| {
+        (REFUSED, format!("cannot read the server's status: {error}. Run `hovercraft-ctl health`"))
+    })?;
     let warnings = control.restart(grace).map_err(|error| (REFUSED, error.to_string()))?;
     let warnings = printable_lines(warnings);
     if cli.json {

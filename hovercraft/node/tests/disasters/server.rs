@@ -129,6 +129,7 @@ fn skip(command: &str) -> String {
     let proxy = Proxy::start(&site);
     assert_eq!([proxy.count(), proxy.count()], ["1 1", "2 2"]);
     let (index, processes) = spin(&site, proxy, command, "hovercraft-node recover --skip");
+    assert!(!site.ctl(&["health"]).1.contains("hovercraft-ctl upgrade"), "a note is outdated");
     site.nodes.values().for_each(|node| node.signal("-TERM"));
     site.nodes.values_mut().for_each(|node| assert!(node.end().is_some()));
     processes.iter().for_each(await_end_of);

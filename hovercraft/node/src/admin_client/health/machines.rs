@@ -7,7 +7,8 @@ use crate::admin_client::names;
 use crate::machine::MachineReport;
 
 fn report(member: &Verdict) -> Option<&MachineReport> {
-    member.noticed.as_ref()?.machine.as_ref()
+    // A member whose service hangs has no status, and its report may be as old as its start.
+    member.status.as_ref().and(member.noticed.as_ref())?.machine.as_ref()
 }
 
 /// The report of the member that has applied the most.

@@ -62,10 +62,11 @@ impl Instances {
         &self.all[0]
     }
 
-    fn restore(&mut self) -> Result<(), Error> {
+    fn restore(&mut self, outcome: &mut Outcome) -> Result<(), Error> {
         let (began, [.., last]) = (Instant::now(), &mut self.all);
         *last = Instance::restore(&mut last.checkpoint()?, &self.options)?;
         self.restore_at = Instant::now() + RESTORE_PAUSE_MIN.max(began.elapsed() * RESTORE_SHARE);
+        outcome.restores += 1;
         Ok(())
     }
 
@@ -81,8 +82,7 @@ impl Instances {
         let has_traffic =
             events.iter().any(|it| !matches!(it.input(), server_host::Input::Open { .. }));
         if has_traffic && Instant::now() >= self.restore_at {
-            self.restore()?;
-            outcome.restores += 1;
+            self.restore(outcome)?;
         }
         outcome.entries += 1;
         for (number, instance) in (1..).zip(&mut self.all) {
@@ -124,8 +124,11 @@ impl Instances {
         }
     }
 
-    /// Records which instances have other memory or files than the first.
+    /// Records whether memory and files are equal, after a last restore.
     pub(super) fn compare_states(&mut self, outcome: &mut Outcome) -> Result<(), Error> {
+        if outcome.connections > 0 {
+            self.restore(outcome)?;
+        }
         let digests = self.all.iter_mut().map(|instance| instance.checkpoint()?.digest());
         let digests = digests.collect::<Result<Vec<_>, Error>>()?;
         let first = &digests[0];

@@ -70,7 +70,7 @@ impl Outcome {
         report
     }
 
-    pub(super) fn text(&self, program: &Program) -> String {
+    fn comparison(&self) -> String {
         let Self { entries, connections, restores, .. } = self;
         let mut text = format!(
             "entries:      {entries}\nconnections:  {connections}\nrestores:     {restores}\n"
@@ -103,7 +103,12 @@ impl Outcome {
         let [memory, files] = [self.memory_equal, self.files_equal].map(|it| {
             it.map_or("not compared", |is_equal| if is_equal { "equal" } else { "DIFFERENT" })
         });
-        text += &format!("memory:       {memory}\nfiles:        {files}\n");
+        text + &format!("memory:       {memory}\nfiles:        {files}\n")
+    }
+
+    pub(super) fn text(&self, program: &Program) -> String {
+        let has_results = !self.ports.is_empty() || self.differs();
+        let mut text = if has_results { self.comparison() } else { String::new() };
         if let Some(exit) = &self.exit {
             text += &format!("server:       {exit}\n");
         }
