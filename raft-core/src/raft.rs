@@ -107,6 +107,8 @@ pub struct Raft<E, C> {
     pub(crate) commit: Commit,
     pub(crate) disk: Durability,
     pub(crate) leading: Leading,
+    /// See [`Self::set_replay_floor`].
+    pub(crate) replay_floor: LogIndex,
     pub(crate) outputs: Outputs,
     pub(crate) counters: Counters,
 }
@@ -169,6 +171,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             commit: Commit::new(start.base),
             disk: Durability::new(log.last()),
             leading: Leading::new(),
+            replay_floor: LogIndex::ZERO,
             outputs: Outputs::with_capacity(outputs),
             counters: Counters::default(),
             log,

@@ -129,10 +129,23 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         }
     }
 
+    /// Makes a leader treat the committed entries up to `index` as compacted: a follower that lacks one of them needs
+    /// a snapshot. The log keeps them.
+    pub fn set_replay_floor(&mut self, index: LogIndex) {
+        self.replay_floor = index.min(self.commit());
+    }
+
+    /// The last entry that a follower can get only as part of a snapshot.
+    #[must_use]
+    #[inline]
+    pub fn snapshot_floor(&self) -> LogIndex {
+        self.log.base().max(self.replay_floor)
+    }
+
     /// Resumes replication to a follower that needed a snapshot and reports having applied up to `index`. The leader
     /// probes the next entry, and counts nothing as replicated until the follower replies.
     pub fn resume(&mut self, member: Member, index: LogIndex) {
-        let (base, last) = (self.log.base(), self.log.last());
+        let (base, last) = (self.snapshot_floor(), self.log.last());
         let Some(progress) = self.leading.follower(member) else { return };
         if progress.needs_snapshot && index >= base && index <= last {
             progress.resume(index.next());
@@ -154,7 +167,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
             let progress = &self.leading.followers[at];
             let next = if progress.keeps_up() { progress.matched.next() } else { progress.next };
             let counts = progress.reachable && (progress.votes || progress.outgoing);
-            let is_in_log = next > self.log.base() && next <= self.disk.written();
+            let is_in_log = next > self.snapshot_floor() && next <= self.disk.written();
             if counts && progress.matched < index && is_in_log {
                 self.send_append(NodeSet::only(progress.member.id), self.append_from(next));
                 appends += 1;
@@ -317,7 +330,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
 
     /// The next entry of the first follower that can accept one. Marks followers that need a snapshot.
     fn first_to_serve(&mut self) -> Option<LogIndex> {
-        let (base, last) = (self.log.base(), self.log.last());
+        let (base, last) = (self.snapshot_floor(), self.log.last());
         let mut wanted = None;
         for progress in &mut self.leading.followers {
             progress.needs_snapshot = progress.next <= base;
@@ -402,7 +415,7 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     /// resume.
     pub(crate) fn send_heartbeats(&mut self) {
         self.leading.settle();
-        let base = self.log.base();
+        let base = self.snapshot_floor();
         let mut served = NodeSet::EMPTY;
         for at in 0..self.leading.followers.len() {
             let first = &self.leading.followers[at];

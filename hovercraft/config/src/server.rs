@@ -5,7 +5,7 @@
 //! 2. Equal fields give the same text in every release.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use hovercraft_types::SETTINGS_MAX;
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,8 @@ pub struct Server {
     pub work_dir: Option<String>,
     /// The file from which the random seed is derived. The path may differ between nodes.
     pub secret_file: Option<String>,
+    /// The path of the cluster's `key_file`, which takes the place of a missing `secret_file`.
+    pub cluster_key_file: Option<PathBuf>,
 }
 
 /// When the output of a replicated server is compared between nodes.
@@ -209,6 +211,7 @@ impl Check<'_> {
             check: self.choice(&field("check"), &file.check, &CHECKS)?,
             work_dir: file.work_dir.clone(),
             secret_file: file.secret_file.clone(),
+            cluster_key_file: None,
         })
     }
 }

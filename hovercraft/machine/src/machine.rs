@@ -105,6 +105,15 @@ pub trait Machine {
         None
     }
 
+    /// The index of the last applied entry whose execution depends on the host, for example on an installed file.
+    ///
+    /// A node that lacks this entry then gets a snapshot, even if the leader's log still has it. A machine with an
+    /// [`output_hash`](Self::output_hash) also has the snapshots on disk replaced by later ones.
+    #[inline(always)]
+    fn replay_floor(&self) -> u64 {
+        0
+    }
+
     /// Reports metrics, like [`Service::export_metrics`](r2p2::service::Service::export_metrics).
     fn export_metrics(&self, _report: &mut dyn FnMut(Metric)) {}
 }

@@ -370,6 +370,7 @@ impl<M: Machine> MachineInfo for Runtime<M> {
         status.version = self.env.version;
         status.next_timer_us = self.env.timers.next_us();
         status.has_sessions = !self.sessions.is_empty();
+        status.replay_floor = self.machine.replay_floor();
         status
     }
 

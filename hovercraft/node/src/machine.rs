@@ -32,6 +32,7 @@ pub(crate) struct SharedStatus {
     /// The complement of the next timer's time, so that 0 means none.
     next_timer: AtomicU64,
     has_sessions: AtomicBool,
+    replay_floor: AtomicU64,
 }
 
 impl SharedStatus {
@@ -41,6 +42,7 @@ impl SharedStatus {
         // A timer at the end of time is still a timer.
         self.next_timer.store(status.next_timer_us.map_or(0, |due| (!due).max(1)), Relaxed);
         self.has_sessions.store(status.has_sessions, Relaxed);
+        self.replay_floor.store(status.replay_floor, Relaxed);
     }
 
     #[inline]
@@ -49,6 +51,7 @@ impl SharedStatus {
         status.version = self.version.load(Relaxed);
         status.next_timer_us = Some(!self.next_timer.load(Relaxed)).filter(|&due| due != u64::MAX);
         status.has_sessions = self.has_sessions.load(Relaxed);
+        status.replay_floor = self.replay_floor.load(Relaxed);
         status
     }
 }

@@ -121,6 +121,7 @@ pub(crate) struct View {
     pub(crate) log_end: (Term, LogIndex),
     pub(crate) suspicions: Suspicions,
     pub(crate) repair: RepairStatus,
+    pub(crate) replay_floor: LogIndex,
 }
 
 impl View {
@@ -147,6 +148,7 @@ impl View {
             log_end: replica.log_end(),
             suspicions: replica.suspicions(now),
             repair: replica.repair_status(),
+            replay_floor: replica.replay_floor(),
         }
     }
 }

@@ -130,6 +130,8 @@ pub struct MachineStatus {
     pub next_timer_us: Option<u64>,
     /// Whether the machine awaits the end of a session.
     pub has_sessions: bool,
+    /// The index of the last entry that a node should take from a snapshot instead of executing it later, or 0.
+    pub replay_floor: u64,
 }
 
 /// The parts of a state machine that a node can inspect.

@@ -1,12 +1,14 @@
 //! Receives the proxy's event stream: from any node, or from all members with `check: before`.
 
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail};
 use hovercraft_client::{Listen, ListenError, Listener, Notification, Options, Sources, Start};
 use hovercraft_config::{Cluster, Group};
+use server_service::members::Members;
 use server_service::wire::Attached;
 
 use crate::votes::Votes;
@@ -17,11 +19,14 @@ const BURST: usize = 64;
 /// A node's difference is logged at most this often.
 const REPORT_EVERY: Duration = Duration::from_secs(10);
 
+/// With `check: before`, the interval at which the cluster is asked for its members.
+const MEMBERS_EVERY: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 struct Source {
     listener: Listener,
-    /// The member's ID, with `check: before`.
-    node: Option<u8>,
+    /// The member's name, with `check: before`.
+    node: Option<String>,
     due: Instant,
     /// Why it has no node.
     trouble: Option<ListenError>,
@@ -32,6 +37,22 @@ struct Source {
 pub(crate) struct Events {
     sources: Vec<Source>,
     votes: Option<Votes>,
+    /// With `check: before`, the members after each change, and `None` in between.
+    changes: Option<Receiver<Option<Members>>>,
+    cluster: Cluster,
+    options: Options,
+    stream: u64,
+}
+
+/// Asking for the members blocks, so a thread does it. The thread ends after the receiver is dropped.
+fn watch(mut members: Members) -> std::io::Result<Receiver<Option<Members>>> {
+    let (sender, changes) = mpsc::sync_channel(1);
+    thread::Builder::new().name("members".to_owned()).spawn(move || {
+        while sender.send(members.refresh(0).then(|| members.clone())).is_ok() {
+            thread::sleep(MEMBERS_EVERY);
+        }
+    })?;
+    Ok(changes)
 }
 
 impl Events {
@@ -43,20 +64,23 @@ impl Events {
         attached: &Attached,
     ) -> anyhow::Result<Self> {
         let began = Instant::now();
-        let source = |node, sources| {
-            let listen = Listen::stream(attached.stream).start(Start::Oldest);
-            let listener = Listener::connect_lazily(cluster, options, listen, &sources)?;
-            anyhow::Ok(Source { listener, node, due: began, trouble: None, reported_at: None })
+        let mut events = Self {
+            sources: Vec::new(),
+            votes: None,
+            changes: None,
+            cluster: cluster.clone(),
+            options: *options,
+            stream: attached.stream,
         };
-        let mut events = if attached.checks_before {
-            let members = group.members.iter();
-            let sources =
-                members.map(|it| source(Some(it.id.number()), Sources::only(vec![it.admin])));
-            let votes = Votes::new(group.members.len(), group.limits.session_expiry);
-            Self { sources: sources.collect::<Result<_, _>>()?, votes: Some(votes) }
+        if attached.checks_before {
+            let mut members = Members::new(cluster, options);
+            members.refresh(0);
+            events.votes = Some(Votes::new(0, group.limits.session_expiry));
+            events.listen_to(&members)?;
+            events.changes = Some(watch(members)?);
         } else {
-            Self { sources: vec![source(None, Sources::default())?], votes: None }
-        };
+            events.sources.push(events.source(None, &Sources::default())?);
+        }
         // The stream is empty, because the proxy has no connection yet.
         while events.sources.iter().filter(|it| it.listener.node().is_some()).count()
             <= events.sources.len() / 2
@@ -75,6 +99,28 @@ impl Events {
             events.receive(now, |_, _| Ok(()))?;
         }
         Ok(events)
+    }
+
+    fn source(&self, node: Option<String>, sources: &Sources) -> anyhow::Result<Source> {
+        let listen = Listen::stream(self.stream).start(Start::Oldest);
+        let listener = Listener::connect_lazily(&self.cluster, &self.options, listen, sources)?;
+        Ok(Source { listener, node, due: Instant::now(), trouble: None, reported_at: None })
+    }
+
+    fn listen_to(&mut self, members: &Members) -> anyhow::Result<()> {
+        let source = |&admin| self.source(Some(members.name(admin)), &Sources::only(vec![admin]));
+        self.sources = members.addresses().iter().map(source).collect::<Result<_, _>>()?;
+        self.votes.iter_mut().for_each(|votes| votes.set_members(self.sources.len()));
+        Ok(())
+    }
+
+    /// Returns whether the members changed. All descriptors are then new.
+    pub(crate) fn follow_members(&mut self) -> anyhow::Result<bool> {
+        let Some(members) = self.changes.as_ref().and_then(|it| it.try_recv().ok()?) else {
+            return Ok(false);
+        };
+        log!("the cluster's members are now {:?}", members.addresses());
+        self.listen_to(&members).map(|()| true)
     }
 
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
@@ -126,9 +172,9 @@ impl Events {
             let source = &mut self.sources[place];
             if source.reported_at.is_none_or(|at| now >= at + REPORT_EVERY) {
                 source.reported_at = Some(now);
-                let node = source.node.unwrap_or(0);
+                let node = source.node.as_deref().unwrap_or_default();
                 log!(
-                    "node {node} differs from the majority at log index {index}. Clients get the majority's output"
+                    "{node} differs from the majority at log index {index}. Clients get the majority's output"
                 );
             }
         }
@@ -150,7 +196,7 @@ impl Source {
             Err(error) => {
                 if self.trouble.is_none() {
                     let from =
-                        self.node.map(|node| format!(" from node {node}")).unwrap_or_default();
+                        self.node.as_ref().map(|node| format!(" from {node}")).unwrap_or_default();
                     log!("warning: cannot receive the server's output{from}: {error}");
                 }
                 self.trouble = Some(error);

@@ -157,9 +157,7 @@ impl Session {
                 EventFlags::IN | EventFlags::ET,
             )?;
             epoll::add(&epoll, &link.client, EventData::new_u64(CLUSTER), EventFlags::IN)?;
-            for (token, descriptor) in (EVENTS..).zip(events.descriptors()) {
-                epoll::add(&epoll, descriptor, EventData::new_u64(token), EventFlags::IN)?;
-            }
+            register(&epoll, &events)?;
             Ok((epoll, events, port))
         };
         match prepare() {
@@ -214,6 +212,9 @@ impl Session {
                 id => self.clients.notice(id, flags),
             }
         }
+        if self.events.follow_members()? {
+            register(&self.epoll, &self.events)?;
+        }
         if has_arrivals {
             self.accept(listener);
         }
@@ -244,6 +245,12 @@ impl Session {
         }
         self.is_crowded = accepted.is_err();
     }
+}
+
+fn register(epoll: &OwnedFd, events: &Events) -> rustix::io::Result<()> {
+    (EVENTS..).zip(events.descriptors()).try_for_each(|(token, descriptor)| {
+        epoll::add(epoll, descriptor, EventData::new_u64(token), EventFlags::IN)
+    })
 }
 
 fn deliver(clients: &mut Clients, mut records: &[u8], now: Instant) -> anyhow::Result<()> {

@@ -48,6 +48,11 @@ impl Votes {
         }
     }
 
+    /// Drops the pending votes, because the members changed. The new ones send all unreleased events again.
+    pub(crate) fn set_members(&mut self, members: usize) {
+        (self.queues, self.disputed_since) = (vec![VecDeque::new(); members], None);
+    }
+
     /// Adds a member's next event.
     pub(crate) fn add(&mut self, member: usize, number: u64, vote: Vote) {
         if number >= self.next {

@@ -1,6 +1,7 @@
 //! The service and the proxy with real nodes and memcached.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod starts;
 mod support;
 
 use std::fs::{self, File};
@@ -179,6 +180,24 @@ fn check_before_withholds_a_planted_difference() {
 }
 
 #[test]
+fn check_later_finds_a_planted_difference_and_repairs_the_node() {
+    let nodes = Nodes::new(MEMCACHED, r#"durability: disk, data_dir: "d{id}""#);
+    let (_proxy, address) = nodes.proxy("proxy");
+    let (client, wrong) = (connect(address), nodes.leader());
+    assert_eq!(ask(&client, "set a 0 0 12\r\nfirst-marker\r\n", 1), "STORED");
+    plant(&nodes, wrong, b"first-marker", b'X');
+    assert!(ask(&client, "get a\r\n", 3).ends_with("irst-marker|END"));
+    let is_repaired = |id: usize| nodes.log(&id.to_string()).contains("restored this node's state");
+    wait_for("repair", || is_repaired(wrong).then_some(()));
+    let image = fs::read(nodes.directory.join(format!("d{wrong}/diverged.snapshot"))).unwrap();
+    assert!(image.windows(12).any(|it| it == b"Xirst-marker"));
+    for _ in 0..50 {
+        assert_eq!(ask(&client, "get a\r\n", 3), "VALUE a 0 12|first-marker|END");
+    }
+    assert_eq!((1..=3).filter(|&id| is_repaired(id)).count(), 1);
+}
+
+#[test]
 fn a_connection_outlives_a_restart_of_all_nodes_from_their_snapshots() {
     let mut nodes =
         Nodes::new(MEMCACHED, r#"durability: disk, data_dir: "d{id}", snapshot_after: "1MiB""#);
@@ -186,12 +205,7 @@ fn a_connection_outlives_a_restart_of_all_nodes_from_their_snapshots() {
     let client = connect(address);
     assert_eq!(ask(&client, "set n 0 0 1\r\n7\r\n", 1), "STORED");
     transfer(address, 4, || {});
-    for id in 1..=3 {
-        let files = || fs::read_dir(nodes.directory.join(format!("d{id}"))).unwrap().flatten();
-        wait_for("snapshot", || {
-            files().find(|it| it.file_name().to_string_lossy().contains("snap"))
-        });
-    }
+    nodes.wait_for_snapshots();
     nodes.processes = [None, None, None];
     (1..=3).for_each(|id| nodes.start(id));
     assert_eq!(ask(&client, "incr n 1\r\n", 1), "8");

@@ -3,7 +3,8 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
-use std::path::PathBuf;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 use std::process::{self, Child, Command};
 use std::time::{Duration, Instant};
 use std::{env, thread};
@@ -51,6 +52,13 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// `server` is the content of that section, and `fields` are more fields of the group.
     pub(crate) fn new(server: &str, fields: &str) -> Self {
+        let mut nodes = Self::stopped(server, fields);
+        (1..=3).for_each(|id| nodes.start(id));
+        nodes
+    }
+
+    /// `@` in `server` stands for the directory.
+    pub(crate) fn stopped(server: &str, fields: &str) -> Self {
         if let Ok(words) = env::var(NODE) {
             let _ = hovercraft_node::follow(
                 "node",
@@ -68,20 +76,25 @@ impl Nodes {
         let ip = format!("127.{second}.{third}");
         let members = [1, 2, 3]
             .map(|id| format!(r#"(id: {id}, data: "{ip}.{id}:8300", admin: "{ip}.{id}:9300")"#));
+        let server = server.replace('@', directory.to_str().unwrap());
+        let key = File::options().write(true).create(true).truncate(true).mode(0o600).clone();
+        writeln!(key.open(directory.join("key")).unwrap(), "{}", "5a".repeat(32)).unwrap();
         let text = format!(
-            r#"(groups: [(service: server, server: ({server}, work_dir: {directory:?}), members: [{}],
+            r#"(key_file: "key", groups: [(service: server, server: ({server}, work_dir: {directory:?}), members: [{}],
             timing: (heartbeat: "20ms", election_min: "600ms", election_max: "800ms"), {fields})])"#,
             members.join(", ")
         );
         fs::write(directory.join("cluster.ron"), text).unwrap();
         let cluster = Cluster::load(&directory.join("cluster.ron")).unwrap();
-        let mut nodes = Self { cluster, directory, processes: [None, None, None], _reservation };
-        (1..=3).for_each(|id| nodes.start(id));
-        nodes
+        Self { cluster, directory, processes: [None, None, None], _reservation }
     }
 
     pub(crate) fn start(&mut self, id: usize) {
-        let words = format!("--udp\n--\n--config\n{}\n--id\n{id}", self.cluster.file.display());
+        self.start_with(id, &self.cluster.file.clone());
+    }
+
+    pub(crate) fn start_with(&mut self, id: usize, config: &Path) {
+        let words = format!("--udp\n--\n--config\n{}\n--id\n{id}", config.display());
         let log = File::create(self.directory.join(format!("{id}.log"))).unwrap();
         let mut command = Command::new(env::current_exe().unwrap());
         command
@@ -89,6 +102,16 @@ impl Nodes {
             .env(NODE, words);
         self.processes[id - 1] =
             Some(Process(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap()));
+    }
+
+    /// Waits until each node has a complete snapshot in its data directory `d{id}`.
+    pub(crate) fn wait_for_snapshots(&self) {
+        for id in 1..=3 {
+            let files = || fs::read_dir(self.directory.join(format!("d{id}"))).unwrap().flatten();
+            wait_for("snapshot", || {
+                files().find(|it| it.path().extension().is_some_and(|it| it == "snapshot"))
+            });
+        }
     }
 
     pub(crate) fn admin(&self, id: usize) -> SocketAddr {

@@ -10,9 +10,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use hovercraft_client::{Client, Kind, ListenError, Options, Reader, Sources};
-use hovercraft_config::{Cluster, Member};
+use hovercraft_config::Cluster;
 
 use crate::NAME;
+use crate::members::Members;
 use crate::wire::{self, Code, Description, Launch, Phase, Request, STATUS, Status, Take};
 
 /// The usual time between SIGTERM and the kill.
@@ -56,7 +57,7 @@ type Described = Result<Result<Description, ControlError>, ListenError>;
 pub struct Control {
     cluster: Cluster,
     options: Options,
-    members: Vec<Member>,
+    members: Members,
     client: Option<Client>,
 }
 
@@ -67,14 +68,16 @@ impl Control {
     ///
     /// The group runs another service.
     pub fn new(cluster: &Cluster, options: &Options) -> Result<Self, ControlError> {
-        let group = cluster.group(options.group).filter(|group| group.service == NAME).ok_or_else(|| {
+        cluster.group(options.group).filter(|group| group.service == NAME).ok_or_else(|| {
             let file = cluster.file.display();
-            failed(format!("{file}: the group does not have `service: {NAME}`. Select another one with --group"))
+            failed(format!(
+                "{file}: the group does not have `service: {NAME}`. Select another one with --group"
+            ))
         })?;
         Ok(Self {
             cluster: cluster.clone(),
             options: *options,
-            members: group.members.clone(),
+            members: Members::new(cluster, options),
             client: None,
         })
     }
@@ -193,19 +196,20 @@ impl Control {
 
     /// Describes all members at once. With `is_strict`, every member that answers must agree.
     fn negotiate(
-        &self,
+        &mut self,
         index: u64,
         is_strict: bool,
     ) -> Result<(Launch, Vec<String>), ControlError> {
-        let (majority, done) = (self.members.len() / 2 + 1, AtomicUsize::new(0));
-        let answers: Vec<OnceLock<Described>> =
-            self.members.iter().map(|_| OnceLock::new()).collect();
+        self.members.refresh(index);
+        let members = self.members.addresses();
+        let (majority, done) = (members.len() / 2 + 1, AtomicUsize::new(0));
+        let answers: Vec<OnceLock<Described>> = members.iter().map(|_| OnceLock::new()).collect();
         let (cluster, options) = (&self.cluster, self.options);
         thread::scope(|scope| {
-            for (member, answer) in self.members.iter().zip(&answers) {
+            for (&admin, answer) in members.iter().zip(&answers) {
                 let done = &done;
                 scope.spawn(move || {
-                    let described = describe(cluster, &options, member.admin, index, || {
+                    let described = describe(cluster, &options, admin, index, || {
                         done.load(Relaxed) >= majority
                     });
                     done.fetch_add(described.is_ok().into(), Relaxed);
@@ -220,7 +224,7 @@ impl Control {
             |one: &Description| all().filter(|it| it.difference(one).is_none()).collect::<Vec<_>>();
         let agreed = all().map(agreeing).max_by_key(Vec::len).unwrap_or_default();
         let (mut warnings, mut is_disputed) = (Vec::new(), false);
-        for (member, answer) in self.members.iter().zip(&answers) {
+        for (&admin, answer) in members.iter().zip(&answers) {
             let trouble = match answer {
                 Ok(Ok(own)) => agreed
                     .first()
@@ -231,7 +235,7 @@ impl Control {
             };
             is_disputed |= trouble.is_some() && answer.is_ok();
             warnings
-                .extend(trouble.map(|trouble| format!("node {} {trouble}", member.id.number())));
+                .extend(trouble.map(|trouble| format!("{} {trouble}", self.members.name(admin))));
         }
         if agreed.len() < majority || (is_strict && is_disputed) {
             let (verb, who) = if is_strict {

@@ -14,6 +14,7 @@
 pub mod control;
 mod local;
 mod machine;
+pub mod members;
 mod proxies;
 mod secret;
 mod snapshot;

@@ -32,6 +32,7 @@ const TRIALS_MAX: usize = 8;
 pub(crate) struct Local {
     work_dir: PathBuf,
     secret_file: Option<String>,
+    key_file: Option<PathBuf>,
     options: Options,
     directory: OnceCell<Arc<Directory>>,
     trials: RefCell<VecDeque<(u64, Trial)>>,
@@ -50,6 +51,7 @@ impl Local {
         Self {
             work_dir: server.work_dir.as_deref().unwrap_or(WORK_DIR).into(),
             secret_file: server.secret_file,
+            key_file: server.cluster_key_file,
             options: Options::default(),
             directory: OnceCell::new(),
             trials: RefCell::default(),
@@ -87,8 +89,9 @@ impl Local {
         Ok(options)
     }
 
-    pub(crate) fn secret(&self) -> Result<Secret, String> {
-        Secret::load(self.secret_file.as_deref())
+    /// There is at least one.
+    pub(crate) fn secrets(&self) -> Result<Vec<Secret>, String> {
+        Secret::load(self.secret_file.as_deref(), self.key_file.as_deref())
     }
 
     /// The result of the trial start with this token, or `None` while it is pending. It runs on a thread of its own,
@@ -117,7 +120,7 @@ impl Local {
     }
 
     fn begin_trial(&self, settings: &ServerSettings, is_restart: bool) -> Result<Trial, String> {
-        let (options, fingerprint) = (self.options()?, self.secret()?.fingerprint());
+        let (options, fingerprint) = (self.options()?, self.secrets()?[0].fingerprint());
         let (program, settings) = (program(&settings.server), settings.text.clone());
         let (trial, directory) = (Trial::default(), self.directory());
         let result = Arc::clone(&trial);

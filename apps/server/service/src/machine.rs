@@ -283,6 +283,10 @@ impl Machine for Server {
         }))
     }
 
+    fn replay_floor(&self) -> u64 {
+        self.supervisor.as_ref().map_or(0, |supervisor| supervisor.state.agreed_index)
+    }
+
     fn snapshot(&self, _version: u16) -> Box<dyn Snapshot> {
         Box::new(snapshot::Image::of(self))
     }

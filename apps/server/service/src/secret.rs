@@ -1,13 +1,17 @@
 //! Derives the server's seeds.
 //!
-//! A start mixes `server.secret_file` and a nonce from the log into a key, which is replicated state. Only a start or
-//! a restart therefore needs the file. The cluster key is unsuitable, because a node may replay a start after a
-//! rotation.
+//! A start mixes a secret and a nonce from the log into a key, which is replicated state. Only a start or a restart
+//! therefore needs the secret. It is the content of `server.secret_file`, or else the cluster key.
 
 use std::fs::File;
 use std::io::Read;
+use std::path::Path;
 
+use hovercraft_config::KeyFile;
 use sha2::{Digest, Sha256};
+
+pub(crate) const DIFFERS: &str = "its server.secret_file, or else the first key of its key_file, is not that of the \
+                                  other nodes. Copy the file from one of them";
 
 const SECRET_MIN: usize = 32;
 const SECRET_MAX: u64 = 4_096;
@@ -22,13 +26,29 @@ pub(crate) fn derive(purpose: &str, values: &[&[u8]]) -> [u8; 32] {
     hasher.finalize().into()
 }
 
-/// The content of `server.secret_file`. It is empty without that setting.
+/// It is empty if the cluster has neither file.
 pub(crate) struct Secret(Vec<u8>);
 
 impl Secret {
-    pub(crate) fn load(path: Option<&str>) -> Result<Self, String> {
+    /// The secrets that this node knows, the current one first. It knows two during a key rotation.
+    pub(crate) fn load(
+        secret_file: Option<&str>,
+        key_file: Option<&Path>,
+    ) -> Result<Vec<Self>, String> {
+        match (secret_file, key_file) {
+            (Some(path), _) => Ok(vec![Self::read(path)?]),
+            (None, Some(path)) => {
+                let (keys, _) = KeyFile::load(path)
+                    .map_err(|error| format!("key_file {}: {error}", path.display()))?;
+                let keys = [keys.first].into_iter().chain(keys.second);
+                Ok(keys.map(|key| Self(key.bytes().to_vec())).collect())
+            }
+            (None, None) => Ok(vec![Self(Vec::new())]),
+        }
+    }
+
+    fn read(path: &str) -> Result<Self, String> {
         let mut bytes = Vec::new();
-        let Some(path) = path else { return Ok(Self(bytes)) };
         let cause =
             match File::open(path).and_then(|it| it.take(SECRET_MAX).read_to_end(&mut bytes)) {
                 Ok(SECRET_MIN..) => return Ok(Self(bytes)),
@@ -38,6 +58,10 @@ impl Secret {
         Err(format!(
             "server.secret_file {path} {cause}. Create it with `head -c 32 /dev/urandom`, and copy it to every node"
         ))
+    }
+
+    pub(crate) fn is_public(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(crate) fn fingerprint(&self) -> [u8; 32] {

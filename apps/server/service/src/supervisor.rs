@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use crate::local::Local;
 use crate::proxies::Proxies;
-use crate::secret::derive;
+use crate::secret::{DIFFERS, derive};
 use crate::wire::{Launch, Phase, Put, Record, Take};
 use crate::{Env, ServerSettings, or_exit, program};
 
@@ -68,6 +68,8 @@ pub(crate) struct State {
     pub(crate) last_exit: String,
     pub(crate) started_index: u64,
     pub(crate) started_us: u64,
+    /// The entry at which the nodes last read their hosts' files and secrets for a start.
+    pub(crate) agreed_index: u64,
 }
 
 impl State {
@@ -81,15 +83,20 @@ impl State {
         let check = || {
             agreed.cpu.check_host().map_err(|error| error.to_string())?;
             agreed.manifest.check_host().map_err(|error| error.to_string())?;
-            let secret = local.secret()?;
-            if secret.fingerprint() != agreed.fingerprint {
-                return Err("server.secret_file differs from the cluster's. Copy the file from another node".to_owned());
-            }
-            Ok((secret, ServerSettings::from_text(&agreed.settings)?))
+            let mut secrets = local.secrets()?.into_iter();
+            let secret =
+                secrets.find(|it| it.fingerprint() == agreed.fingerprint).ok_or(DIFFERS)?;
+            Ok::<_, String>((secret, ServerSettings::from_text(&agreed.settings)?))
         };
         let refuse =
             |why| format!("this node cannot run the server of log entry {}: {why}", env.index());
         let (secret, settings) = or_exit(check().map_err(refuse));
+        if secret.is_public() {
+            warn!(
+                "anybody who reads the log can compute the server's random numbers. Set key_file or \
+                 server.secret_file, and run `hovercraft-ctl server restart`"
+            );
+        }
         Self {
             settings: settings.text,
             program: program(&settings.server),
@@ -103,6 +110,7 @@ impl State {
             last_exit: String::new(),
             started_index: 0,
             started_us: 0,
+            agreed_index: env.index(),
         }
     }
 
@@ -127,6 +135,7 @@ impl State {
         for number in [date_offset_us, starts, crashes, started_index, started_us] {
             to.put_u64(number);
         }
+        to.put_u64(self.agreed_index);
         to.put_u32(self.streak);
         to.put_bytes(self.last_exit.as_bytes());
         match &self.stage {
@@ -155,6 +164,7 @@ impl State {
             crashes: from.u64()?,
             started_index: from.u64()?,
             started_us: from.u64()?,
+            agreed_index: from.u64()?,
             streak: from.u32()?,
             last_exit: from.text()?,
             stage: match from.u8()? {

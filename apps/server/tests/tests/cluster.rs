@@ -8,14 +8,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use serde_json::Value;
-
 use crate::addresses::network_of_our_own;
 use crate::load::{Connection, Load};
 use crate::site::{Process, Site, free_ports, local, wait_for};
-
-/// The log is short, so that a new node needs a snapshot.
-const LOG_ENTRIES: u64 = 2_048;
 
 /// A program from `HOVERCRAFT_PROGRAMS`, or else from the build that this test belongs to.
 fn program(name: &str) -> Command {
@@ -64,13 +59,12 @@ impl<'a> Cluster<'a> {
         });
         let (members, command, ports, data) =
             (members.join(", "), site.command(), &site.ports, &site.data);
+        let check = site.server.check;
         let text = format!(
             r#"(key_file: "cluster.key", groups: [(
                 members: [{members}], multicast: "239.{network}.7:8200", idle: sleep,
                 timing: (heartbeat: "20ms", election_min: "600ms", election_max: "800ms"),
-                resources: (log_entries: {LOG_ENTRIES}, unordered_max: 512, in_system_max: 1024),
-                limits: (plain_ids_max: 1024),
-                service: server, server: (command: {command:?}, ports: {ports:?}, data: {data:?}),
+                service: server, server: (command: {command:?}, ports: {ports:?}, data: {data:?}, check: {check}),
                 {fields}
             )])"#
         );
@@ -122,11 +116,6 @@ impl<'a> Cluster<'a> {
         assert!(verdict.ends_with("nodes 1, 2, 3\nequal\n"), "{verdict}");
     }
 
-    fn committed(&self) -> u64 {
-        let status: Value = serde_json::from_str(&self.ctl("status --json")).unwrap();
-        status.as_array().unwrap().iter().filter_map(|node| node["commit"].as_u64()).max().unwrap()
-    }
-
     /// The value of the first metric whose line contains `name`, or 0.
     fn metric(&self, id: u8, name: &str) -> u64 {
         let [_, admin] = self.addresses(id);
@@ -144,9 +133,7 @@ pub(crate) fn survives_the_loss_of_each_node(site: &Site) {
     let mut cluster = Cluster::new(site, "");
     cluster.start_nodes(&[]);
     let mut load = Load::start(site, &cluster.start_proxies());
-    while cluster.committed() <= LOG_ENTRIES {
-        load.advance();
-    }
+    load.advance();
     for id in 1..=3 {
         cluster.ctl(&format!("transfer --to {id}"));
         cluster.nodes.remove(&id);

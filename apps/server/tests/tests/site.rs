@@ -30,6 +30,8 @@ pub(crate) struct Server {
     pub(crate) command: &'static str,
     /// A shell script that runs against the server before the clients start. It is retried until it succeeds.
     pub(crate) setup: &'static str,
+    /// The value of `check` in a cluster.
+    pub(crate) check: &'static str,
     pub(crate) clients: &'static [fn(&Client)],
 }
 

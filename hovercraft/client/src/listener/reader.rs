@@ -1,5 +1,6 @@
 //! Reads at or after a log index, from a member or an observer.
 
+use core::net::SocketAddr;
 use core::time::Duration;
 
 use hovercraft_config::Cluster;
@@ -21,6 +22,7 @@ pub struct Reader {
     timeout: Duration,
     /// The cluster and the log index of the last reply.
     seen: (u64, u64),
+    members: Vec<SocketAddr>,
 }
 
 impl Reader {
@@ -36,7 +38,7 @@ impl Reader {
         sources: &Sources,
     ) -> Result<Self, ListenError> {
         let link = Link::new(cluster, options, sources)?;
-        Ok(Self { link, timeout: options.request_timeout, seen: (0, 0) })
+        Ok(Self { link, timeout: options.request_timeout, seen: (0, 0), members: Vec::new() })
     }
 
     /// Answers a read-only request of up to 64 KiB from a state that includes the log up to `index`. The index of a
@@ -57,11 +59,20 @@ impl Reader {
         self.wait_for_reply(&read).inspect_err(|_| self.link.disconnect())
     }
 
+    /// The admin addresses of the members, according to the node that answered last. They can be a few seconds old.
+    #[must_use]
+    pub fn members(&self) -> &[SocketAddr] {
+        &self.members
+    }
+
     fn wait_for_reply(&mut self, read: &Operation) -> Result<Answer, ListenError> {
         loop {
             let (mut cluster, mut reply) = (0, None);
             self.link.turn(|record| match *record {
-                Record::Accepted { cluster: id, .. } => cluster = id,
+                Record::Accepted { cluster: id, ref members } => {
+                    cluster = id;
+                    self.members.clone_from(members);
+                }
                 Record::Reply { index, is_failed, body } => {
                     let outcome = if is_failed { Outcome::Failed } else { Outcome::Done };
                     reply = Some((index, outcome, Body::copy_from(body)));

@@ -20,7 +20,7 @@ use crossbeam::channel::{Receiver, RecvTimeoutError};
 use hovercraft::replica::{RepairStatus, Role};
 use hovercraft::snapshot::BLOCK_LEN;
 use r2p2::service::Snapshot;
-use raft_core::ids::NodeSet;
+use raft_core::ids::{LogIndex, NodeSet};
 use tracing::{info, warn};
 
 use super::hashes::OUTPUT_TIMEOUT;
@@ -48,9 +48,12 @@ pub(super) fn start(handle: Handle, ended: Receiver<()>) -> io::Result<()> {
     let run = move || {
         let mut compared = Instant::now();
         while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            if compared.elapsed() + POLL_INTERVAL / 2 >= COMPARE_EVERY && checker.leads() {
+            if compared.elapsed() + POLL_INTERVAL / 2 >= COMPARE_EVERY {
                 compared = Instant::now();
-                checker.compare();
+                checker.follow_replay_floor();
+                if checker.leads() {
+                    checker.compare();
+                }
             }
             checker.repair();
         }
@@ -86,6 +89,16 @@ struct Checker {
 impl Checker {
     fn leads(&self) -> bool {
         self.handle.boards().network.read().get("role") == Role::Leader as u64
+    }
+
+    /// HC26d.
+    fn follow_replay_floor(&self) {
+        if let Some(disk) = &self.handle.boards().disk
+            && let Ok(view) = self.handle.view()
+            && view.replay_floor > LogIndex::ZERO
+        {
+            disk.replace_snapshot_after(view.replay_floor);
+        }
     }
 
     fn compare(&self) {

@@ -46,7 +46,7 @@ struct Numbers {
     snapshots: u64,
     free: Option<u64>,
     failed: bool,
-    /// A snapshot on disk must cover at least this index, because older ones may hold a diverged state.
+    /// A snapshot on disk must cover at least this index, because the node must not start from an older one.
     trusted_from: LogIndex,
 }
 
@@ -92,9 +92,10 @@ impl Meter {
         self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has the snapshot on disk replaced by one from after `index`, at which the state was repaired (HC26c).
+    /// Has the snapshot on disk replaced by one from after `index` (HC26c, HC26d).
     pub(crate) fn replace_snapshot_after(&self, index: LogIndex) {
-        self.numbers().trusted_from = index.next();
+        let trusted_from = &mut self.numbers().trusted_from;
+        *trusted_from = index.next().max(*trusted_from);
     }
 
     /// The index that the next snapshot must cover, if one is due.

@@ -67,7 +67,7 @@ impl Replica {
         core.end_burst(now);
         self.drain_core(now, now);
         let core = &self.core;
-        let (term, before) = (core.term(), core.first_index().prev());
+        let (term, before) = (core.term(), core.snapshot_floor());
         let mut packet = [0; PACKET_MAX];
         let len = self.encoder.snapshot_needed(&mut packet, &self.head(now), term, before);
         self.outbox.to_nodes(to, &packet[..len], Seq::ZERO);

@@ -147,7 +147,16 @@ impl Replica {
     /// before [`Self::completed`].
     #[inline]
     pub fn set_machine_status(&mut self, status: MachineStatus) {
+        if status.replay_floor != self.machine.status.replay_floor {
+            self.core.set_replay_floor(LogIndex::from_wire(status.replay_floor)); // HC26d
+        }
         self.machine.status = status;
+    }
+
+    /// The machine's [`MachineStatus::replay_floor`].
+    #[must_use]
+    pub fn replay_floor(&self) -> LogIndex {
+        LogIndex::from_wire(self.machine.status.replay_floor)
     }
 
     /// Sets whether this node has listeners. The leader then tells it of each commit without delay (HC24e).

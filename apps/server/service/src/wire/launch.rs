@@ -3,7 +3,7 @@
 use server_host::{Cpu, Manifest};
 
 use super::{Put, Take};
-use crate::secret::derive;
+use crate::secret::{DIFFERS, derive};
 
 /// What a node would run.
 #[derive(Clone)]
@@ -38,7 +38,7 @@ impl Description {
         if self.settings != other.settings {
             Some("it has not applied the same settings".to_owned())
         } else if self.fingerprint != other.fingerprint {
-            Some("its server.secret_file differs".to_owned())
+            Some(DIFFERS.to_owned())
         } else {
             self.manifest.difference(&other.manifest)
         }

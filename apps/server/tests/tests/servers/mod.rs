@@ -20,6 +20,7 @@ const DEFAULT: Server = Server {
     prepare: "",
     command: "",
     setup: "",
+    check: "later",
     clients: &[],
 };
 

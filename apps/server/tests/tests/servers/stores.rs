@@ -33,6 +33,7 @@ fn memcached(client: &Client) {
 pub(crate) static REDIS: Server = Server {
     packages: &["redis-server", "redis-tools"],
     command: "redis-server --bind 127.0.0.1 --port @PORT",
+    check: "before",
     clients: &[redis, redis, |client| {
         let script = "redis-benchmark -p @PORT -c 4 -n 40 -r 1000 -t set,get,sadd,spop --csv";
         client.repeat_script(script, "\"SPOP\"");
