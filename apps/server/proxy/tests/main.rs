@@ -15,6 +15,7 @@ use server_service::control::GRACE;
 use support::{MEMCACHED, Nodes, PATIENCE, ask, connect, wait_for};
 
 const VALUE: usize = 500_000;
+const PAGE: usize = 4_096;
 
 fn set_request(round: usize) -> (String, String) {
     let value: String = (0..VALUE / 10).map(|it| format!("{round:03}{it:07}")).collect();
@@ -151,10 +152,15 @@ fn plant(nodes: &Nodes, id: usize, text: &[u8], byte: u8) {
             let [from, to] = [from, to].map(|it| u64::from_str_radix(it, 16).unwrap());
             let mut bytes = vec![0; usize::try_from((to - from).min(2 << 20)).unwrap()];
             let len = memory.read_at(&mut bytes, from).unwrap_or(0);
-            for (at, _) in
-                (from..).zip(bytes[..len].windows(text.len())).filter(|(_, it)| *it == text)
-            {
-                found = memory.write_all_at(&[byte], at).ok();
+            // Most pages are empty.
+            for page in (0..len / PAGE).map(|it| it * PAGE) {
+                if bytes[page..page + PAGE] == [0; PAGE] {
+                    continue;
+                }
+                let windows = bytes[page..len].windows(text.len()).take(PAGE);
+                for (at, _) in (from + page as u64..).zip(windows).filter(|(_, it)| *it == text) {
+                    found = memory.write_all_at(&[byte], at).ok();
+                }
             }
         }
         found
@@ -171,10 +177,10 @@ fn check_before_withholds_a_planted_difference() {
         "STORED|STORED"
     );
     plant(&nodes, 2, b"first-marker", b'X');
+    assert_eq!(ask(&client, "get a\r\n", 3), "VALUE a 0 12|first-marker|END");
+    wait_for("repair", || nodes.log("2").contains("states are equal again").then_some(()));
     plant(&nodes, 2, b"other-marker", b'X');
     plant(&nodes, 3, b"other-marker", b'Y');
-    assert_eq!(ask(&client, "get a\r\n", 3), "VALUE a 0 12|first-marker|END");
-    wait_for("report", || nodes.log("proxy").contains("node 2 differs").then_some(()));
     assert_eq!(ask(&client, "get b\r\n", 3), "");
     assert!(nodes.log("proxy").contains("no majority"));
 }
