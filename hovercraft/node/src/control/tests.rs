@@ -61,7 +61,7 @@ fn view(role: Role, leader: Option<u8>) -> View {
     };
     View {
         repair: hovercraft::replica::RepairStatus::default(),
-        replay_floor: raft_core::ids::LogIndex::ZERO,
+        replay_floor: LogIndex::ZERO,
         is_founder: false,
         limits: hovercraft::limits::Limits::default(),
         log_end: Default::default(),
