@@ -36,7 +36,8 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 if [ -n "${HOVERCRAFT_PROGRAMS-}" ]; then
     programs=$HOVERCRAFT_PROGRAMS
 elif [ -n "$plain" ]; then
-    cargo build --locked --release --features "$features" -p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis
+    cargo build --locked --release --features "$features" \
+        -p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis -p hovercraft-proxy
     programs=$target/release
 else
     # Standard output is for the id of the image.
@@ -46,9 +47,9 @@ fi
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 cp deploy/containers/Dockerfile deploy/containers/rates.sh "$context"
-deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis >"$context/copyright"
+deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis hovercraft-proxy >"$context/copyright"
 mkdir "$context/bin"
-for program in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis lancet kvctl; do
+for program in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis hovercraft-proxy lancet kvctl; do
     strip -o "$context/bin/$program" "$programs/$program"
 done
 docker build --quiet --build-arg "PACKAGES=$packages" --tag "${tag:-$name}" "$context"

@@ -107,16 +107,16 @@ build() {
     # The profile does not cover these two.
     local crates=(-p manual -p hovercraft-c)
     if [ -n "$plain" ]; then
-        crates+=(-p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis)
+        crates+=(-p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis -p hovercraft-proxy)
     else
         CARGO_TARGET_DIR=$target deploy/release.sh
     fi
     CARGO_TARGET_DIR=$target cargo build --locked --release "${crates[@]}"
-    deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis hovercraft-c >"$target/copyright"
+    deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis hovercraft-proxy hovercraft-c >"$target/copyright"
     unset CC "$linker"
 }
 
-programs=(hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis lancet kvctl)
+programs=(hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis hovercraft-proxy lancet kvctl)
 
 # put MODE FROM TO: copies a file into a package. packages.sh redefines `install`.
 put() { command install -D -m "$1" "$2" "$3"; }
@@ -139,10 +139,11 @@ stage() {
         put 644 "$page" "$root/usr/share/man/man1/$(basename "$page")"
     done
     gzip -9n "$root"/usr/share/man/man1/*.1
-    for program in node@ switch@ redis; do
+    for program in node@ switch@ redis proxy@; do
         put 644 "deploy/package/hovercraft-$program.service" "$root/usr/lib/systemd/system/hovercraft-$program.service"
     done
     put 644 deploy/package/xdp.conf "$root/usr/share/hovercraft/xdp.conf"
+    put 644 deploy/package/server.conf "$root/usr/share/hovercraft/server.conf"
     put 644 deploy/package/sysusers.conf "$root/usr/lib/sysusers.d/hovercraft.conf"
     put 644 deploy/package/sysctl.conf "$root/usr/lib/sysctl.d/10-hovercraft.conf"
     put 644 deploy/package/cluster.ron.example "$root/etc/hovercraft/cluster.ron.example"
@@ -187,8 +188,8 @@ Suggests: redis-server (>= 5:7.0) | valkey-server
 Description: low-latency replication for request/reply services
  Raft inside the R2P2 protocol (HovercRaft): clients send each request to all
  nodes, the leader orders them, and any node replies. This package contains the
- node with its bundled services, the software switch, the Redis proxy, the
- operator's tools and a load generator."
+ node with its bundled services, the software switch, the proxies for Redis and
+ for unmodified servers, the operator's tools and a load generator."
 
 root=$target/root/libhovercraft-dev libdir=/usr/lib/$machine-linux-gnu
 rm -rf "$root"

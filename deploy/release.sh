@@ -90,7 +90,7 @@ build() {
     local where=(--locked --release --target "$host" --target-dir "$target/building")
     cargo clean --quiet --workspace "${where[@]}"
     RUSTC_WORKSPACE_WRAPPER=$target/rustc.sh HOVERCRAFT_PROFILE=$1 cargo build "${where[@]}" "${features[@]}" --bins "${examples[@]}" \
-        -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-bench
+        -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-proxy -p hovercraft-bench
 }
 
 printf '== 1 of 3: building instrumented programs\n'

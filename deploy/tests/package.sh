@@ -52,9 +52,11 @@ cp "${packages[0]}" "$root/hovercraft.deb"
 install_package() { inside dpkg -i /hovercraft.deb >"$work/dpkg.log" 2>&1 || fail "dpkg: $(tail -3 "$work/dpkg.log")"; }
 
 install_package
-inside systemd-analyze verify hovercraft-node@1.service hovercraft-switch@1.service 2>"$work/units" || true
+inside systemd-analyze verify hovercraft-node@1.service hovercraft-switch@1.service hovercraft-proxy@11211.service \
+    2>"$work/units" || true
 ! grep hovercraft "$work/units" || fail 'systemd reports problems in the units'
-for page in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis lancet kvctl; do
+[ -s "$root/usr/share/hovercraft/server.conf" ] || fail 'the drop-in for the service server is missing'
+for page in hovercraft-node hovercraft-ctl hovercraft-switch hovercraft-redis hovercraft-proxy lancet kvctl; do
     inside "$page" --version >/dev/null || fail "$page does not run"
     [ -s "$root/usr/share/man/man1/$page.1.gz" ] || fail "$page has no manual"
 done

@@ -28,6 +28,7 @@ fn commands() -> Vec<Command> {
     let mut commands = hovercraft_node::commands();
     commands.push(lancet_rs::program::command());
     commands.push(hovercraft_redis::arguments::Arguments::command());
+    commands.push(hovercraft_proxy::arguments::Arguments::command());
     commands.push(kvctl::cli::command());
     commands
 }
@@ -69,6 +70,7 @@ mod tests {
             "hovercraft-ctl",
             "hovercraft-switch",
             "hovercraft-redis",
+            "hovercraft-proxy",
             "lancet",
             "kvctl",
         ] {
