@@ -29,13 +29,20 @@ const FEATURES: [(&str, u32); 14] = [
     ("sha_ni", 32 + 29),
 ];
 
+/// The prefixes of further flags for instructions that a server can use. The remaining flags depend on the kernel and
+/// the microcode, whose upgrade must not make a node incompatible.
+const INSTRUCTIONS: [&str; 12] = [
+    "abm", "amx", "avx", "f16c", "fma", "gfni", "rdrand", "rdseed", "rtm", "vaes", "vpclmul",
+    "xsave",
+];
+
 /// A CPU as a server sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Cpu {
     pub(crate) features: u64,
     /// Whether `cpuid` is not intercepted.
     pub(crate) is_native: bool,
-    /// The hash of the model and all its flags.
+    /// The hash of the model and its instruction sets.
     model: u64,
     /// Approximate instructions such as `rsqrtps` give different results on CPUs of different vendors.
     vendor: String,
@@ -59,11 +66,15 @@ impl Cpu {
         };
         let flags: BTreeSet<&str> = field("flags").split(' ').collect();
         let present = FEATURES.iter().filter(|(name, _)| flags.contains(name));
-        let model = ["cpu family", "model", "stepping", "cache size", "flags"].map(field);
+        let features = present.fold(0, |bits, (_, bit)| bits | 1 << bit);
+        let further =
+            flags.iter().filter(|flag| INSTRUCTIONS.iter().any(|it| flag.starts_with(it)));
+        let model = ["cpu family", "model", "stepping", "cache size"].map(field);
+        let model = model.iter().chain(further);
         Self {
-            features: present.fold(0, |bits, (_, bit)| bits | 1 << bit),
+            features,
             is_native: !flags.contains("cpuid_fault"),
-            model: model.iter().fold(0, |hash, text| mix_bytes(hash, text.as_bytes())),
+            model: model.fold(features, |hash, text| mix_bytes(hash, text.as_bytes())),
             vendor: field("vendor_id").to_owned(),
             name: field("model name").to_owned(),
         }
@@ -82,13 +93,30 @@ impl Cpu {
     ///
     /// The difference, and its remedy.
     pub fn check_host(&self) -> Result<(), Error> {
-        let (host, theirs) = (&*HOST, &self.name);
+        if !cfg!(target_arch = "x86_64") {
+            return Err(Error::incompatible("`service: server` runs only on x86-64"));
+        }
+        let Some(difference) = self.unmet_by(&HOST) else { return Ok(()) };
+        Err(Error::incompatible(format!(
+            "this machine's CPU ({}) does not match the cluster's ({}): {difference}. Run the node on a CPU like the \
+             cluster's",
+            HOST.name, self.name
+        )))
+    }
+
+    /// Describes why this CPU cannot serve in a cluster that has the other one.
+    #[must_use]
+    pub fn difference(&self, other: &Self) -> Option<String> {
+        let difference = other.common(self).unmet_by(self)?;
+        let (ours, theirs) = (&self.name, &other.name);
+        Some(format!("its CPU ({ours}) does not match the cluster's ({theirs}): {difference}"))
+    }
+
+    fn unmet_by(&self, host: &Self) -> Option<String> {
         let missing =
             FEATURES.iter().filter(|(_, bit)| (self.features & !host.features) >> bit & 1 != 0);
         let missing: Vec<&str> = missing.map(|&(name, _)| name).collect();
-        let difference = if !cfg!(target_arch = "x86_64") {
-            return Err(Error::incompatible("`service: server` runs only on x86-64"));
-        } else if self.vendor != host.vendor {
+        Some(if self.vendor != host.vendor {
             format!("its vendor is {} instead of {}", host.vendor, self.vendor)
         } else if !missing.is_empty() {
             format!("it lacks the features {}", missing.join(", "))
@@ -97,13 +125,8 @@ impl Cpu {
         } else if host.is_native && !self.is_native {
             "it cannot intercept `cpuid` (flag cpuid_fault), as the cluster's CPU does".to_owned()
         } else {
-            return Ok(());
-        };
-        Err(Error::incompatible(format!(
-            "this machine's CPU ({}) does not match the cluster's ({theirs}): {difference}. Run the node on a CPU like \
-             the cluster's",
-            host.name
-        )))
+            return None;
+        })
     }
 
     /// The form for log entries and checkpoints.

@@ -6,7 +6,7 @@ use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{self, Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Sender};
@@ -21,6 +21,7 @@ use crate::Error;
 pub(crate) const RUNTIME: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/runtime"));
 
 const PREFIX: &str = "hovercraft-server-";
+const SIGSYS: i32 = 31;
 
 /// A private directory with the runtime's program, the server's files and open checkpoints. Dropping it removes it.
 #[derive(Debug)]
@@ -203,8 +204,14 @@ impl Process {
     }
 
     fn cause_of_death(&mut self) -> Error {
-        let status =
-            self.stop().map_or_else(|error| error.to_string(), |status| status.to_string());
+        let status = match self.stop() {
+            Ok(status) if status.signal() == Some(SIGSYS) => {
+                "a system call filter killed it. Under systemd, install the drop-in /usr/share/hovercraft/server.conf"
+                    .to_owned()
+            }
+            Ok(status) => status.to_string(),
+            Err(error) => error.to_string(),
+        };
         let errors = fs::read_to_string(self.directory.path.join("errors")).unwrap_or_default();
         let (cause, path) =
             (errors.lines().next().unwrap_or(&status), self.directory.path.display());

@@ -29,7 +29,10 @@ pub(crate) fn fatal(cause: fmt::Arguments<'_>) -> ! {
 pub(crate) fn must<T>(action: &str, result: core::result::Result<T, u16>) -> T {
     result.unwrap_or_else(|error| {
         let reason = match error {
-            1 | 13 => "permission denied. A noexec mount or a security policy may forbid it",
+            1 | 13 => {
+                "permission denied. A noexec mount or a security policy may forbid it. Under systemd, install the \
+                 drop-in /usr/share/hovercraft/server.conf"
+            }
             12 => "out of memory, or at the limit vm.max_map_count",
             11 => "too many processes",
             23 | 24 => "too many open files",

@@ -40,7 +40,7 @@ impl Description {
         } else if self.fingerprint != other.fingerprint {
             Some(DIFFERS.to_owned())
         } else {
-            self.manifest.difference(&other.manifest)
+            self.cpu.difference(&other.cpu).or_else(|| self.manifest.difference(&other.manifest))
         }
     }
 }
