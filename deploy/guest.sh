@@ -6,6 +6,7 @@
 #   --nic MODEL      e1000, e1000e, igb, vmxnet3, virtio, or virtio-mq (four queue pairs); may be repeated.
 #                    NIC number N is the PCI device 0000:0N:00.0, the interface ethN, and nicN at QEMU's monitor
 #   --kernel NAME    6.1 (Debian 12, the default), 6.12 (Debian 13), or the name of a Debian release such as trixie-backports
+#   --netns NAME     create the switches in this empty namespace of `ip netns`, whose programs can then reach the guest
 #   --no-iommu       leave the IOMMU out
 #   --systemd        boot with systemd
 #   --root DIR       use this root file system instead of this machine's
@@ -34,7 +35,7 @@ wrong() {
     exit 2
 }
 
-nics=() shares=() kernel=6.1 iommu=yes init=/bin/bash root=/ seconds=900
+nics=() shares=() kernel=6.1 iommu=yes init=/bin/bash root=/ seconds=900 namespace=(unshare --net)
 while [ $# -gt 0 ] && [ "$1" != -- ]; do
     case $1 in
     -h | --help)
@@ -44,7 +45,7 @@ while [ $# -gt 0 ] && [ "$1" != -- ]; do
     --check) exit 0 ;;
     --no-iommu) iommu='' ;;
     --systemd) init=/lib/systemd/systemd ;;
-    --nic | --kernel | --root | --share | --seconds)
+    --nic | --kernel | --netns | --root | --share | --seconds)
         [ $# -gt 1 ] || wrong "$1 needs a value"
         case $1 in
         --nic)
@@ -53,6 +54,7 @@ while [ $# -gt 0 ] && [ "$1" != -- ]; do
             nics+=("$2")
             ;;
         --kernel) kernel=$2 ;;
+        --netns) namespace=(ip netns exec "$2") ;;
         --root) root=$(realpath -e "$2") ;;
         --share) shares+=("$(realpath -e "$2")") ;;
         --seconds) seconds=$2 ;;
@@ -112,7 +114,7 @@ fi
 export_directory "$work/control" /.guest rw
 for share in "${shares[@]}"; do export_directory "$share" "$share" rw; done
 
-# The switches are bridges in a network namespace that ends with QEMU.
+# The switches are bridges in a network namespace. Without --netns, it ends with QEMU.
 network='link set lo up
 link add admin up type bridge
 address add 10.1.0.254/24 dev admin
@@ -149,8 +151,10 @@ qemu+=(-monitor 'tcp:10.1.0.254:4444,server=on,wait=off')
 # A failed boot says nothing about the command, which has not started yet. So it can be repeated.
 for attempt in 1 2 3; do
     status=0
+    # With --netns, the switches remain from an earlier attempt.
     # shellcheck disable=SC2016
-    timeout "$seconds" unshare --net bash -c 'ip -batch - <<<"$0" && exec "$@"' "$network" "${qemu[@]}" </dev/null &
+    timeout "$seconds" "${namespace[@]}" bash -c '{ ip link show tap0 &>/dev/null || ip -batch - <<<"$0"; } && exec "$@"' \
+        "$network" "${qemu[@]}" </dev/null &
     qemu_pid=$! deadline=$((SECONDS + 120 * attempt))
     until [ -e "$work/control/booted" ] || ! kill -0 "$qemu_pid" 2>/dev/null || ((SECONDS > deadline)); do sleep 0.5; done
     [ ! -e "$work/control/booted" ] || break

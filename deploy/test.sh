@@ -316,6 +316,7 @@ if [ "$size" = long ]; then
     step 'quickstart' deploy/quickstart.sh --seconds 10
     guest_step 'quickstart on emulated NICs' deploy/quickstart.sh --wire pci
     guest_step 'emulated NICs' deploy/tests/nics.sh "$target/release" all
+    guest_step 'memcached on another kernel and CPU, and under systemd' deploy/tests/server-guest.sh "$target/release"
     guest_step 'DPDK of Debian 13' deploy/tests/debian13.sh
     step 'instructions, release' instructions release reference.json
     step 'benchmark, small' deploy/benchmark.sh --quick --output "$target/benchmark-quick.tar.gz"

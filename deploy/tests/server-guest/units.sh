@@ -1,0 +1,73 @@
+#!/usr/bin/env bash
+# Runs in the guest of ../server-guest.sh: three nodes and a proxy under the package's units, first without the drop-in
+# for the service `server`, and then with it. cluster.ron is in the current directory.
+set -euo pipefail
+[ -e /.guest/booted ] || {
+    printf 'units.sh: only for the guest of deploy/tests/server-guest.sh\n' >&2
+    exit 2
+}
+programs=$1 package=$(dirname "$(readlink -f "$0")")/../../package
+nodes=(hovercraft-node@{1,2,3})
+
+fail() {
+    printf 'FAILED: %s\n' "$*"
+    cat /tmp/output
+    journalctl --no-pager -n 60 -u 'hovercraft-*'
+    exit 1
+}
+eventually() {
+    local deadline=$((SECONDS + 300))
+    until "$@" >/tmp/output 2>&1; do
+        ((SECONDS < deadline)) || fail "not within five minutes: $*"
+        sleep 1
+    done
+}
+ctl() { "$programs/hovercraft-ctl" --timeout 20s "$@"; }
+proxy_says() { journalctl --no-pager -o cat -u hovercraft-proxy@11211 | grep -- "$1"; }
+
+# ask REQUEST REPLY: all requests use one connection.
+ask() {
+    local reply=''
+    printf '%b\r\n' "$1" >&"$connection"
+    read -r -t 120 -u "$connection" reply || true
+    [ "$reply" = "$2"$'\r' ] || fail "the reply to $1 is \"$reply\" instead of $2"
+}
+
+for program in hovercraft-node hovercraft-proxy; do
+    touch "/usr/bin/$program"
+    mount --bind "$programs/$program" "/usr/bin/$program"
+done
+systemd-sysusers "$(realpath "$package/sysusers.conf")"
+install -m 644 "$package"/hovercraft-{node,proxy}@.service /etc/systemd/system/
+install -D -m 644 cluster.ron /etc/hovercraft/cluster.ron
+systemctl daemon-reload
+systemctl start "${nodes[@]}"
+eventually ctl health
+systemctl start hovercraft-proxy@11211
+eventually proxy_says 'cannot run the server.*install the drop-in /usr/share/hovercraft/server.conf'
+head -1 /tmp/output
+systemctl stop hovercraft-proxy@11211 "${nodes[@]}"
+
+install -D -m 644 "$package/server.conf" /etc/systemd/system/hovercraft-node@.service.d/server.conf
+systemctl daemon-reload
+systemctl start "${nodes[@]}"
+eventually ctl health
+systemctl start hovercraft-proxy@11211
+eventually proxy_says 'listening at'
+exec {connection}<>/dev/tcp/127.0.0.1/11211
+ask 'set count 0 0 1\r\n0' STORED
+# The log becomes too long to replay, so the killed leader restores a checkpoint.
+for count in {1..1100}; do ask 'incr count 1' "$count"; done
+eventually ctl transfer --to 1
+systemctl kill --signal KILL hovercraft-node@1
+for count in {1101..1150}; do ask 'incr count 1' "$count"; done
+eventually ctl health
+eventually ctl compare
+cat /tmp/output
+grep -q 'nodes 1, 2, 3$' /tmp/output || fail 'not all nodes were compared'
+for id in 1 2 3; do
+    /.guest/busybox wget -qO /tmp/output "http://10.1.0.1:900$id/metrics"
+    grep -q '^hovercraft_repairs_total.* 0$' /tmp/output || fail "node $id has diverged"
+    [ "$id" != 1 ] || grep -q '^hovercraft_snapshots_total.*installed.* 1$' /tmp/output || fail 'node 1 restored no checkpoint'
+done
+systemctl stop hovercraft-proxy@11211 "${nodes[@]}"
