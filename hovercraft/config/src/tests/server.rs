@@ -26,7 +26,7 @@ fn the_replicated_fields_are_the_groups_settings() {
     assert_eq!(group.settings.as_deref(), Some(text));
     let server = group.server.clone().unwrap();
     assert_eq!((server.check, server.work_dir.as_deref()), (OutputCheck::Before, Some("/w")));
-    let replicated = Server { work_dir: None, secret_file: None, ..server };
+    let replicated = Server { work_dir: None, secret_file: None, cluster_key_file: None, ..server };
     assert_eq!(Server::from_settings(text), Ok(replicated));
     assert_eq!(read(&cluster.to_ron()).unwrap(), cluster);
 }
