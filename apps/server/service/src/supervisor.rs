@@ -93,8 +93,8 @@ impl State {
         let (secret, settings) = or_exit(check().map_err(refuse));
         if secret.is_public() {
             warn!(
-                "anybody who reads the log can compute the server's random numbers. Set key_file or \
-                 server.secret_file, and run `hovercraft-ctl server restart`"
+                "anybody who reads the log can compute the server's random numbers. Set server.secret_file, restart \
+                 the nodes one at a time, and then run `hovercraft-ctl server restart`"
             );
         }
         Self {
