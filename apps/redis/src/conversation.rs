@@ -39,12 +39,14 @@ pub(crate) struct House {
     pub(crate) job_bytes: usize,
     /// A node of an older release answered when the proxy started.
     pub(crate) has_old_node: bool,
+    /// The cluster's [`rules`], as far as the proxy knows them.
+    pub(crate) rules: u8,
 }
 
 impl House {
     /// Looks up the command for these arguments, or returns the error for the client.
     fn check(&self, words: &[&[u8]]) -> Result<&Command, String> {
-        let command = self.commands.check(words)?;
+        let command = self.commands.check_under(self.rules, words)?;
         if self.has_old_node && rules::are_set_by(&command.name, words) {
             // Old nodes would refuse it now, and obey it when they replay their log after an upgrade.
             return Err(format!(
@@ -118,6 +120,8 @@ impl Steps {
 pub(crate) struct Conversation {
     pub(crate) id: u64,
     pub(crate) phase: Phase,
+    /// The job is in one of the proxy's queues.
+    pub(crate) is_queued: bool,
     pub(crate) output: Vec<u8>,
     /// No more commands are accepted.
     pub(crate) is_over: bool,
@@ -147,6 +151,11 @@ pub(crate) struct Conversation {
 impl Conversation {
     pub(crate) fn new(id: u64) -> Self {
         Self { id, ..Self::default() }
+    }
+
+    /// Makes the steps the next job. The conversation must be idle.
+    pub(crate) fn submit(&mut self, steps: Vec<u8>, writes: bool) {
+        (self.job, self.phase) = (Steps { bytes: steps, writes, ..Steps::default() }, Phase::Ready);
     }
 
     pub(crate) fn is_unauthenticated(&self, house: &House) -> bool {

@@ -13,11 +13,14 @@
 #![forbid(unsafe_code)]
 
 pub mod arguments;
+mod clients;
 mod connection;
+mod control;
 mod conversation;
 mod door;
 mod input;
 mod link;
 pub mod rdb;
+mod wakeups;
 
 pub use door::{Door, Settings};

@@ -42,6 +42,13 @@ impl Log {
         (log, all)
     }
 
+    /// Like [`Self::begin`], with rules 3.
+    pub(crate) fn upgraded<const N: usize>() -> (Self, [Redis; N]) {
+        let (log, mut all) = Self::begin();
+        all.iter_mut().for_each(Redis::upgrade);
+        (log, all)
+    }
+
     pub(crate) fn greet(&mut self, redis: &mut Redis) {
         for (door, head) in (1..).zip(&mut self.heads) {
             *head = Head { door, wall_us: BIRTH_US, reply_max: 1 << 20, ..Head::default() };
@@ -117,6 +124,9 @@ fn m1_replicas_stay_equal_whatever_they_read_however_batches_are_cut_and_after_s
     for mut draw in Draw::seeds() {
         let (mut log, [mut reader, mut batched, mut restored]) = Log::begin();
         for round in 1..=150 {
+            if round == 50 {
+                [&mut reader, &mut batched, &mut restored].into_iter().for_each(Redis::upgrade);
+            }
             let mut batch = Vec::new();
             for _ in 0..=draw.below(20) {
                 log.context.log_time_us += draw.below(3_000) as u64;

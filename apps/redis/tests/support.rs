@@ -16,7 +16,7 @@ use redis_service::Redis;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) fn server() -> TestServer {
-    TestServer::start(Mode::Raft, Box::new(Redis::start().unwrap()), 4_096)
+    TestServer::start(Mode::Raft, Box::new(Redis::start().unwrap().into_machine()), 4_096)
 }
 
 pub(crate) struct Running(SocketAddr, Arc<AtomicBool>, Option<JoinHandle<()>>);

@@ -3,7 +3,7 @@
 use core::ops::RangeInclusive;
 
 use r2p2::service::events::Caller;
-use r2p2::service::{ChangesState, Metric, Outcome, Reply, RestoreError, Snapshot};
+use r2p2::service::{ChangesState, Metric, Outcome, Reply, RestoreError, Snapshot, Upcoming};
 
 use crate::Env;
 
@@ -98,6 +98,18 @@ pub trait Machine {
     fn undo_panicked(&mut self) -> bool {
         false
     }
+
+    /// Whether the node should call [`Self::begin_batch`]. The value must be constant.
+    #[inline(always)]
+    fn takes_batches(&self) -> bool {
+        false
+    }
+
+    /// Announces the next requests, like [`Service::begin_batch`](r2p2::service::Service::begin_batch).
+    ///
+    /// Timers and session events of these entries are still delivered between the requests. The result must not depend
+    /// on whether a request was started before them.
+    fn begin_batch(&mut self, _batch: &mut dyn Iterator<Item = Upcoming<'_>>) {}
 
     /// A running hash of the machine's output, like [`Service::output_hash`](r2p2::service::Service::output_hash).
     #[inline(always)]

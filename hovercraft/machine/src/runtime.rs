@@ -17,7 +17,7 @@ use planted::Bug;
 use r2p2::request_id::ClientAddress;
 use r2p2::service::events::{Caller, Event, MachineInfo, MachineStatus, Support};
 use r2p2::service::{
-    ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot,
+    ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
 };
 
 use crate::snapshot::{self, Header};
@@ -312,6 +312,17 @@ impl<M: Machine> Service for Runtime<M> {
             "Changes of version or settings that it ignored, because it rejects the settings";
         report(Metric::counter("settings_rejected", help, self.settings_rejected));
         self.machine.export_metrics(report);
+    }
+
+    #[inline(always)]
+    fn takes_batches(&self) -> bool {
+        self.machine.takes_batches()
+    }
+
+    fn begin_batch(&mut self, batch: &mut dyn Iterator<Item = Upcoming<'_>>) {
+        if self.env.version >= *M::VERSIONS.start() {
+            self.machine.begin_batch(batch);
+        }
     }
 
     #[inline(always)]

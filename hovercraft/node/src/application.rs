@@ -240,7 +240,11 @@ impl<S: Service + Send + 'static, Q: Queue> ApplicationHalf<S, Q> {
         if self.gathering.goes_on(now, may_wait, front.iter().chain(back)) {
             return 0;
         }
-        let begun = self.application.begin_batch(front.iter().chain(back), self.at_index.wanted());
+        // A machine can change its state at a tick or a new version, so it must not have worked beyond one.
+        let is_machine = self.application.service().machine_info().is_some();
+        let commands = front.iter().chain(back);
+        let commands = commands.take_while(|it| !(is_machine && matches!(it, Command::Tell(_))));
+        let begun = self.application.begin_batch(commands, self.at_index.wanted());
         // A command that cannot be batched gets its own turn.
         begun.max(waiting.min(1))
     }

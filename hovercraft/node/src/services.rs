@@ -108,7 +108,7 @@ impl Services {
     pub fn with_ours(self) -> Self {
         self.with("kv", |_| hovercraft_machine::Runtime::<kv::Store>::default())
             .with("synthetic", |_| synthetic::Synthetic::new(synthetic::Pace::measure()))
-            .with("redis", |_| redis_service::Redis::start_or_end())
+            .with("redis", |_| redis_service::Redis::start_or_end().into_machine())
             .with(server_service::NAME, |group| {
                 hovercraft_machine::Runtime::new(server_service::Server::new(group))
             })

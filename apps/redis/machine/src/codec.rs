@@ -26,6 +26,17 @@ macro_rules! coded {
 }
 pub(crate) use coded;
 
+/// A field that is not encoded.
+#[derive(Debug, Default)]
+pub(crate) struct Local<T>(pub(crate) T);
+
+impl<T: Default> Coded for Local<T> {
+    fn put(&self, _: &mut Vec<u8>) {}
+    fn take(_: &mut &[u8]) -> Option<Self> {
+        Some(Self::default())
+    }
+}
+
 /// Appends a string.
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     bytes.len().put(out);

@@ -5,6 +5,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use crate::codec::{Coded, coded};
 use crate::resp::{Value, integer};
+use crate::rules;
 
 /// Longest name, with its subcommand.
 const NAME_MAX: usize = 48;
@@ -47,6 +48,10 @@ const REFUSED: [(&str, &str); 8] = [
     ),
 ];
 
+/// Refused commands, or all subcommands of one, that work with rules 3. The table still marks them as refused, because
+/// older proxies read it too.
+const SINCE_RULES_3: [&str; 0] = [];
+
 /// One command, or subcommand.
 #[derive(Clone, Debug)]
 pub struct Command {
@@ -60,7 +65,7 @@ pub struct Command {
     /// Its reply may differ between nodes with equal data.
     pub(crate) is_unsteady: bool,
     pub(crate) is_for_scripts: bool,
-    pub(crate) refusal: Option<String>,
+    refusal: Option<String>,
 }
 coded!(Command: name, words_min, takes_more, has_subcommands, is_write, may_block, is_unsteady, is_for_scripts, refusal);
 
@@ -107,6 +112,17 @@ impl Command {
     #[must_use]
     pub fn writes(&self, words: &[&[u8]]) -> bool {
         self.is_write || self.blocks(words)
+    }
+
+    /// The error for this command under these rules, if it is refused.
+    pub(crate) fn refusal(&self, rules: u8) -> Option<&str> {
+        let refusal = self.refusal.as_deref()?;
+        (rules < rules::OF_VERSION_1 || !self.needs_rules_3()).then_some(refusal)
+    }
+
+    fn needs_rules_3(&self) -> bool {
+        let family = self.name.split('|').next().unwrap_or_default();
+        SINCE_RULES_3.iter().any(|&name| name == self.name || name == family)
     }
 
     pub(crate) fn takes(&self, words: usize) -> bool {
@@ -217,11 +233,26 @@ impl Commands {
     ///
     /// The error for the client: the command is unknown, has the wrong number of arguments, or is refused.
     pub fn check(&self, words: &[&[u8]]) -> Result<&Command, String> {
+        self.check_under(rules::in_force(), words)
+    }
+
+    /// Like [`Self::check`], outside a server, for a cluster with these [`rules`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::check`].
+    pub fn check_under(&self, rules: u8, words: &[&[u8]]) -> Result<&Command, String> {
         let command = self.find(words).ok_or_else(|| self.unknown(words))?;
         if !command.takes(words.len()) {
             return Err(format!("ERR wrong number of arguments for '{}' command", command.name));
         }
-        command.refusal.clone().map_or(Ok(command), Err)
+        match command.refusal(rules) {
+            None => Ok(command),
+            Some(_) if command.needs_rules_3() => {
+                Err(rules::needs_upgrade(&format!("'{}'", command.name)))
+            }
+            Some(refusal) => Err(refusal.to_owned()),
+        }
     }
 
     fn unknown(&self, words: &[&[u8]]) -> String {

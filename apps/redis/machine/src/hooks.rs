@@ -23,11 +23,12 @@ const WRITE: &str = "hc.write";
 const PUBLISH: &str = "hc.publish";
 
 /// The module's commands with their flags.
-pub(crate) const OWN: [(&str, &str); 7] = [
+pub(crate) const OWN: [(&str, &str); 8] = [
     (wire::ENTRY, "write deny-script"),
     (wire::CLOCK, "deny-script"),
     (wire::BEGIN, "deny-script"),
     (wire::FORK, "deny-script"),
+    (wire::UPGRADE, "deny-script"),
     (READ, "readonly"),
     (WRITE, "write"),
     (PUBLISH, "may-replicate"),
@@ -200,13 +201,13 @@ fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
                 .iter()
                 .any(|option| chance::has_option(&filter.words().collect::<Vec<_>>(), option))
     };
-    let is_ours = command.refusal.is_some()
+    let is_ours = command.refusal(rules::in_force()).is_some()
         || channels::is_answered(&command.name)
         || chance::draws_too_many(&command.name, Some(filter.word(2)))
         || (may_write && (command.is_unsteady || ties()))
         || (may_write && lexical::has_range(&command.name, filter.words()))
         || (may_write
-            && rules::are_latest()
+            && rules::at_least(2)
             && rules::refusal(&command.name, filter.words()).is_some());
     (is_ours && command.is_for_scripts && command.takes(filter.len())).then_some(command)
 }
@@ -228,6 +229,10 @@ pub(crate) fn command(server: &Server, words: &[&[u8]]) {
                 },
                 (wire::CLOCK, _) => return server.reply(server.ask(&[b"time"]).at(1)),
                 (wire::BEGIN, name) => machine.begin(server, &name.concat()),
+                (wire::UPGRADE, _) => {
+                    machine.raise_rules(rules::OF_VERSION_1);
+                    Ok(())
+                }
                 (wire::FORK, [folder]) => {
                     machine.fork(server, folder).map_err(|error| error.to_string())
                 }
@@ -243,8 +248,8 @@ fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
     let Some(command) = DIVERTED.take() else { return Value::error("ERR unknown command") };
     let mut words = words.to_vec();
     words[0] = command.name.as_bytes();
-    match &command.refusal.clone().or_else(|| rules::refusal(&command.name, words.iter().copied()))
-    {
+    let refusal = command.refusal(rules::in_force()).map(str::to_owned);
+    match &refusal.or_else(|| rules::refusal(&command.name, words.iter().copied())) {
         Some(refusal) => Value::error(refusal),
         None if channels::is_answered(&command.name) => {
             CHANNELS.with_borrow(|channels| channels.answer(&command.name, &words))

@@ -17,6 +17,7 @@
 #![deny(unsafe_code)]
 #![allow(unexpected_cfgs, reason = "`preloaded` is set for the shared library alone")]
 
+pub mod actions;
 mod budget;
 mod chance;
 mod channels;

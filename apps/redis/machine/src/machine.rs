@@ -16,15 +16,20 @@ use crate::{Bytes, Client, Key, chance, rules};
 mod blocking;
 mod effects;
 mod expiry;
+mod extended;
 mod image;
+mod info;
+mod internal;
 mod jobs;
 mod proxies;
 mod reads;
 mod settings;
+mod timers;
 mod watches;
 
 use blocking::Waiters;
 use expiry::Expiry;
+use extended::Extended;
 use proxies::Proxies;
 use reads::LongReads;
 use watches::Watches;
@@ -90,6 +95,7 @@ struct Turn {
 #[derive(Debug, Default)]
 pub(crate) struct Machine {
     state: State,
+    extended: Extended,
     /// By proxy and write number.
     kept: BTreeMap<(u64, u64), Kept>,
     /// Flavour and version of this node's server.
@@ -106,6 +112,8 @@ pub(crate) struct Machine {
     long_reads: LongReads,
     // The remaining fields belong to the current entry.
     log_us: u64,
+    /// The server's clock. A step of the calendar counts from the next entry.
+    now_us: u64,
     is_read: bool,
     /// See [`crate::extension`].
     is_extended: bool,
@@ -154,7 +162,11 @@ impl Machine {
         out.clear();
         out.shrink_to(BUFFER);
         (self.log_us, self.is_read) = (place.log_us, place.is_read);
+        self.now_us = self.time_us(place.log_us);
         self.long_reads.drop_unused(place.log_us);
+        if !place.is_read && rules::at_least(3) {
+            self.tick(server, place.index);
+        }
         let asked = extension::take_request(&mut request).ok_or(Said::Refused);
         let done = asked.and_then(|(kind, is_extended, head)| {
             (self.head, self.is_extended, self.last_reply) = (head, is_extended, None);
@@ -168,6 +180,8 @@ impl Machine {
                 out.extend_from_slice(b"this is the service redis: it takes requests of hovercraft-redis, version 1, from 4096 doors at most");
             }
         }
+        self.collect_wakes(done.is_ok().then_some(self.head.door));
+        self.put_actions(&mut out);
         self.out = out;
     }
 
@@ -231,18 +245,20 @@ impl Machine {
 
     fn write(&mut self, server: &Server, jobs: &[u8], out: &mut Bytes) -> Result<(), Said> {
         let Head { door, number, floor, reply_max, .. } = self.head;
-        // The server has read its clock already: a step that this entry makes counts from the next one.
-        let now_us = self.time_us(self.log_us);
         self.state.proxies.admit_write(&self.head, self.log_us)?;
         self.kept.extract_if((door, 0)..(door, floor), |_, _| true).for_each(drop);
         if self.kept.contains_key(&(door, number)) {
             return self.repeat(&BTreeMap::new(), out);
         }
         self.forget_silent_proxies();
-        while let Some(key) = self.expiry.take_due(now_us) {
-            server.look_up(&key);
-            self.follow_events(server);
+        if let Some(&recipient) = self.extended.throttled.get(&door) {
+            if self.state.proxies.is_congested(recipient, self.log_us) && !jobs.is_empty() {
+                return Err(Said::Later);
+            }
+            self.extended.throttled.remove(&door);
         }
+        // In proportion to the keys that the jobs can create, so that expiry keeps up.
+        self.expire(server, if rules::at_least(3) { jobs.len() / 16 } else { usize::MAX });
         if self.state.waiters.are_at(door) {
             // M4: do not pop for a client that this same entry reports as disconnected.
             for job in Job::all(jobs).filter(|job| job.task == Task::Reset) {
@@ -251,6 +267,11 @@ impl Machine {
         }
         self.attend_waiters(server);
         self.jobs(server, jobs, out)?;
+        let proxies = &self.state.proxies;
+        let congested = proxies.recipients().find(|&it| proxies.is_congested(it, self.log_us));
+        self.extended
+            .throttled
+            .extend(congested.filter(|_| rules::at_least(3)).map(|it| (door, it)));
         if out.len() <= reply_max {
             self.kept.insert((door, number), Kept { hash: 0, reply: out.clone() });
             return Ok(());
@@ -308,6 +329,7 @@ impl Machine {
         let State { proxies, waiters, watches, parts, .. } = &mut self.state;
         proxies.forget(door);
         waiters.forget_proxy(door);
+        self.extended.throttled.remove(&door);
         self.kept.retain(|(of, _), _| *of != door);
         let clients: Vec<Client> = CHANNELS.with_borrow(|channels| {
             let all = channels

@@ -1,12 +1,12 @@
 //! Versioned changes to how logged commands execute, where the old behaviour was also deterministic.
 //!
-//! Old logs and old nodes need the old behaviour, and a service cannot see which release the other nodes run. A cluster
-//! therefore starts with rules 1, those of release 0.1.0. An operator raises them with `CONFIG SET hovercraft-rules 2`.
-//! That is a logged write, and is included in snapshots and digests like any setting. An older node cannot load a
-//! snapshot that contains it.
+//! Old logs and old nodes need the old behaviour, so the rules in force are replicated state.
 //!
-//! With rules 2, a writing script's budget counts data, nodes apply [`refusal`] as proxies do, and a negative `LIMIT`
-//! offset in a sorted set selects nothing.
+//! - Rules 1 are those of release 0.1.0.
+//! - With rules 2, a writing script's budget counts data, nodes apply [`refusal`] as proxies do, and a negative `LIMIT`
+//!   offset in a sorted set selects nothing. `CONFIG SET hovercraft-rules 2` enables them.
+//! - Rules 3 come with version 1 of the service, which the cluster enters only if all members support it. They add
+//!   timers, wake-up events, the proxy's internal steps, and all features that need more replicated state.
 
 use std::cell::Cell;
 
@@ -17,8 +17,11 @@ use crate::server::Filter;
 /// The name of the setting.
 pub const SETTING: &str = "hovercraft-rules";
 
-/// The newest rules.
+/// The newest rules that `CONFIG SET` can enable.
 pub const LATEST: u8 = 2;
+
+/// The rules of version 1 of the service.
+pub const OF_VERSION_1: u8 = 3;
 
 /// Types of hashes with expiring fields in an RDB file or a `DUMP` payload: 22 to 25 in Redis, 22 in Valkey.
 const EXPIRING_HASHES: std::ops::RangeInclusive<u8> = 22..=25;
@@ -32,12 +35,20 @@ pub(crate) fn in_force() -> u8 {
     IN_FORCE.get()
 }
 
-pub(crate) fn are_latest() -> bool {
-    in_force() == LATEST
+pub(crate) fn at_least(rules: u8) -> bool {
+    in_force() >= rules
 }
 
-pub(crate) fn raise() {
-    IN_FORCE.set(LATEST);
+pub(crate) fn raise(rules: u8) {
+    IN_FORCE.set(rules.max(in_force()));
+}
+
+/// The error for a feature that needs rules 3.
+#[must_use]
+pub fn needs_upgrade(what: &str) -> String {
+    format!(
+        "ERR {what} needs version 1 of the service: upgrade all nodes, then run `hovercraft-ctl upgrade`"
+    )
 }
 
 /// Whether a command sets the rules.
@@ -95,7 +106,7 @@ pub(crate) fn replace_negative_offset(filter: &mut Filter) {
         "zrevrangebylex",
     ];
     if filter.len() < 7
-        || !are_latest()
+        || !at_least(2)
         || !RANGES.iter().any(|name| is_option(filter.word(0), name))
     {
         return;

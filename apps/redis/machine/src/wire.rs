@@ -12,13 +12,16 @@ pub const VERSION: u8 = 1;
 /// Longest command or transaction, in bytes.
 pub const COMMAND_MAX: usize = 128 << 20;
 
-/// `hc.entry PLACE REQUEST` executes a log entry. See [`Place`].
+/// `hc.entry PLACE REQUEST` executes a log entry. See [`Place`]. The reply ends with [`crate::actions`]. An empty
+/// request is a timer's tick.
 pub const ENTRY: &str = "hc.entry";
 /// `hc.clock MICROSECONDS` sets the clock, and returns the time that the server then reads.
 pub const CLOCK: &str = "hc.clock";
 /// `hc.begin NAME` prepares the server for entries, and loads [`STATE_FILE`] if it exists. `NAME` is its flavour and
 /// version.
 pub const BEGIN: &str = "hc.begin";
+/// `hc.upgrade ""` enables [`crate::rules::OF_VERSION_1`].
+pub const UPGRADE: &str = "hc.upgrade";
 /// The code of the error with which [`BEGIN`] rejects an RDB file.
 pub const UNSUPPORTED_DATA: &str = "UNSUPPORTED";
 /// `hc.fork DIRECTORY` forks the server. The child connects to [`SOCKET`] in that directory and waits for [`SAVE`] or
@@ -94,7 +97,7 @@ tags! {
     /// The kind of a job.
     Task {
         /// Steps in RESP. A command is executed, a one-line reply is echoed, and `#3` makes the next 3 commands a
-        /// transaction. Only the last step may block.
+        /// transaction. Only the last step may block. With rules 3, [`INTERNAL`] precedes a command of the proxy itself.
         Run,
         /// A leading fragment of steps that do not fit one request.
         Part,
@@ -149,6 +152,12 @@ coded!(Head: door, number, floor, mail, wall_us, clients, reply_max);
 
 /// A placeholder mail number that indicates a large amount of mail. A request without jobs fetches that mail.
 pub const MORE_MAIL: u64 = u64::MAX;
+
+/// The first byte of an internal step, which no client can send.
+pub const INTERNAL: u8 = b'!';
+
+/// The client number of a proxy's own jobs, and of messages for the proxy itself.
+pub const PROXY_ITSELF: u64 = 0;
 
 /// Maximum size of a single-job request, excluding the job's steps.
 pub const OVERHEAD: usize = 128;

@@ -17,21 +17,25 @@ use std::cell::RefCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use hovercraft_machine::Runtime;
 use r2p2::service::{
     ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
 };
+use redis_machine::actions::Actions;
 use redis_machine::extension::OTHER_SERVER;
-use redis_machine::wire::Said;
+use redis_machine::wire::{Said, UPGRADE};
 use thiserror::Error;
 use tracing::error;
 
 mod folder;
 mod image;
+mod machine;
 mod process;
 mod server;
 
 use folder::Folder;
 pub use image::is_rdb;
+pub use machine::RedisMachine;
 use server::Server;
 
 /// An error in starting or running the server.
@@ -98,9 +102,29 @@ impl Redis {
         Self::start().unwrap_or_else(|error| end(&error))
     }
 
-    fn complete(&self, entry: Upcoming<'_>, reply: &mut Reply<'_>) -> Outcome {
+    /// Adds service versions, timers and wake-up events. Nodes run the service in this form.
+    #[must_use]
+    pub fn into_machine(self) -> Runtime<RedisMachine> {
+        Runtime::new(RedisMachine(self))
+    }
+
+    /// Enables the rules of version 1. All replicas must do this at the same position in the log, as
+    /// [`RedisMachine`] does.
+    pub fn upgrade(&mut self) {
+        self.server.get_mut().command(UPGRADE);
+    }
+
+    fn complete(
+        &self,
+        entry: Upcoming<'_>,
+        reply: &mut Reply<'_>,
+        act: impl FnOnce(Actions<'_>),
+    ) -> Outcome {
         let mut server = self.server.borrow_mut();
-        let bytes = server.complete(entry);
+        let Some((bytes, actions)) = Actions::split(server.complete(entry)) else {
+            end(&ServerError::Failed(self.program.clone(), "sent a truncated reply".to_owned()));
+        };
+        act(actions);
         if let [OTHER_SERVER, recorded @ ..] = bytes {
             let recorded = String::from_utf8_lossy(recorded).into_owned();
             end(&ServerError::OtherVersion(self.program.clone(), server.name.clone(), recorded));
@@ -118,7 +142,7 @@ fn end(error: &ServerError) -> ! {
 
 impl Service for Redis {
     fn execute(&mut self, context: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
-        self.complete(Upcoming { context: *context, request, is_read: false }, reply)
+        self.complete(Upcoming { context: *context, request, is_read: false }, reply, |_| ())
     }
 
     fn query(
@@ -127,7 +151,7 @@ impl Service for Redis {
         request: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<Outcome, ChangesState> {
-        Ok(self.complete(Upcoming { context: *context, request, is_read: true }, reply))
+        Ok(self.complete(Upcoming { context: *context, request, is_read: true }, reply, |_| ()))
     }
 
     fn takes_batches(&self) -> bool {

@@ -97,6 +97,16 @@ impl Server {
         self.receive()
     }
 
+    /// A command without an argument, which cannot fail while the server works.
+    pub(crate) fn command(&mut self, command: &str) {
+        self.ask(command, b"").unwrap_or_else(|error| end(&self.process.blame(&error)));
+    }
+
+    /// Whether the server has entries whose replies are not read.
+    pub(crate) fn is_in_batch(&self) -> bool {
+        self.begun > 0
+    }
+
     /// Reads a string.
     fn receive(&mut self) -> io::Result<()> {
         self.bytes.clear();

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::Machine;
 use crate::channels::leave;
-use crate::codec::coded;
+use crate::codec::{Local, coded};
 use crate::commands::stream_options;
 use crate::resp::{self, integer};
 use crate::server::{Server, Type};
@@ -51,8 +51,10 @@ pub(super) struct Waiters {
     called: BTreeMap<u64, (u64, BTreeSet<Key>)>,
     /// When a queue stops waiting for a notified proxy.
     held: BTreeSet<(u64, Key)>,
+    /// The proxies from which the current entry asks for a write.
+    woken: Local<BTreeSet<u64>>,
 }
-coded!(Waiters: all, queues, tickets, ends, called, held);
+coded!(Waiters: all, queues, tickets, ends, called, held, woken);
 
 impl Waiters {
     fn add(&mut self, client: Client, waiter: Waiter) {
@@ -108,16 +110,41 @@ impl Waiters {
             || self.timed_out(door, log_us).is_some()
     }
 
+    /// The first timeout after `after_us`, or the end of a queue's wait.
+    pub(super) fn next_us(&self, after_us: u64) -> Option<u64> {
+        let timeouts = self.ends.values().filter_map(|ends| first_after(ends, after_us));
+        timeouts.chain(self.held.first().map(|(until_us, _)| *until_us)).min()
+    }
+
+    pub(super) fn wake_timed_out(&mut self, after_us: u64, log_us: u64) {
+        for (&proxy, ends) in &self.ends {
+            if first_after(ends, after_us).is_some_and(|until_us| until_us <= log_us) {
+                self.woken.0.insert(proxy);
+            }
+        }
+    }
+
+    pub(super) fn take_woken(&mut self) -> BTreeSet<u64> {
+        mem::take(&mut self.woken.0)
+    }
+
     /// Notifies a proxy. Returns whether the queue waits for it.
     fn call(&mut self, door: u64, key: &Key, log_us: u64) -> bool {
         let (until_us, keys) =
             self.called.entry(door).or_insert((log_us + GRACE_US, BTreeSet::new()));
-        keys.insert(key.clone());
+        if keys.insert(key.clone()) {
+            self.woken.0.insert(door);
+        }
         if log_us < *until_us {
             self.held.insert((*until_us, key.clone()));
         }
         log_us < *until_us
     }
+}
+
+fn first_after(ends: &BTreeSet<(u64, u64)>, after_us: u64) -> Option<u64> {
+    let (until_us, _) = ends.range((after_us.saturating_add(1), 0)..).next()?;
+    Some(*until_us).filter(|&until_us| until_us != u64::MAX)
 }
 
 pub(super) fn is_null(reply: &[u8]) -> bool {
@@ -213,10 +240,7 @@ impl Machine {
                 self.ready.push(key);
             }
         }
-        while waiters.is_released(self.log_us) {
-            self.ready.extend(waiters.held.pop_first().map(|(_, key)| key));
-        }
-        self.serve_waiters(server);
+        self.release_held_keys(server);
         while let Some(client) = self.state.waiters.timed_out(door, self.log_us) {
             // A client must not time out while an element is held for another proxy.
             let keys: Vec<Key> = self.state.waiters.all[&client].tries.keys().cloned().collect();
@@ -224,6 +248,15 @@ impl Machine {
             self.unblock(client, None);
             self.serve_waiters(server);
         }
+    }
+
+    /// Serves the queues that have waited long enough for a proxy, and all other ready keys.
+    pub(super) fn release_held_keys(&mut self, server: &Server) {
+        let waiters = &mut self.state.waiters;
+        while waiters.is_released(self.log_us) {
+            self.ready.extend(waiters.held.pop_first().map(|(_, key)| key));
+        }
+        self.serve_waiters(server);
     }
 
     /// After each command outside a transaction, and after each transaction.

@@ -1,10 +1,19 @@
-//! Key expiry. The server would find expired keys by random sampling. Here each write first deletes all expired keys in
-//! order (M1).
+//! Key expiry. The server would find expired keys by random sampling. Here writes delete them in order (M1).
+//!
+//! With rules 3, an entry deletes a limited number, so that a mass expiry does not stall clients. While more are due,
+//! reads become writes, and a job first deletes the expired keys that it could see.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::key;
+use super::Machine;
+use crate::server::Server;
+use crate::wire::INTERNAL;
+use crate::{hooks, key, resp};
+
+/// Commands that can see keys which their arguments do not name in the job's database.
+const SEE_OTHER_KEYS: &str = "scan keys randomkey dbsize info select swapdb sort sort_ro \
+    eval eval_ro evalsha evalsha_ro fcall fcall_ro";
 
 /// Each key with its last valid millisecond, indexed in both directions.
 #[derive(Debug, Default)]
@@ -36,7 +45,12 @@ impl Expiry {
         self.by_time.first().is_some_and(|(when, _)| *when < now_us / 1_000)
     }
 
-    pub(super) fn take_due(&mut self, now_us: u64) -> Option<Rc<[u8]>> {
+    /// The first time at which [`Self::is_due`] holds.
+    pub(super) fn next_us(&self) -> Option<u64> {
+        self.by_time.first()?.0.checked_add(1)?.checked_mul(1_000)
+    }
+
+    fn take_due(&mut self, now_us: u64) -> Option<Rc<[u8]>> {
         let (_, key) = self.is_due(now_us).then(|| self.by_time.pop_first())??;
         self.by_key.remove(&key);
         Some(key)
@@ -60,5 +74,45 @@ impl Expiry {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &(u64, Rc<[u8]>)> {
         self.by_time.iter()
+    }
+}
+
+impl Machine {
+    /// Deletes up to `limit` expired keys, oldest first.
+    pub(super) fn expire(&mut self, server: &Server, limit: usize) {
+        for _ in 0..limit {
+            let Some(key) = self.expiry.take_due(self.now_us) else { return };
+            server.look_up(&key);
+            self.follow_events(server);
+        }
+    }
+
+    /// Deletes the expired keys that these steps could see. A step must not do that itself, because some nodes may
+    /// postpone it (M5).
+    pub(super) fn expire_for(&mut self, server: &Server, mut steps: &[u8]) {
+        let mut words = Vec::new();
+        while self.expiry.is_due(self.now_us) && !steps.is_empty() {
+            steps = steps.strip_prefix(&[INTERNAL]).unwrap_or(steps);
+            if steps.first() != Some(&b'*') {
+                let Some(line) = resp::line(&mut steps) else { return };
+                if line.starts_with(b"#") && self.state.watches.has(self.turn.client) {
+                    self.expire(server, usize::MAX);
+                }
+                continue;
+            }
+            let Some(()) = resp::words(&mut steps, &mut words) else { return };
+            let name = hooks::commands(server).find(&words).map_or("", |command| &command.name);
+            if SEE_OTHER_KEYS.split(' ').any(|other| other == name) {
+                self.expire(server, usize::MAX);
+            }
+            for word in &words[1..] {
+                let key = key(self.turn.db, word);
+                if self.expiry.by_key.get(&key[..]).is_some_and(|&when| when < self.now_us / 1_000)
+                {
+                    server.look_up(&key);
+                    self.follow_events(server);
+                }
+            }
+        }
     }
 }

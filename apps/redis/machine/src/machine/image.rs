@@ -12,10 +12,12 @@ use super::Machine;
 use crate::channels::CHANNELS;
 use crate::codec::{Coded, put_bytes};
 use crate::hooks::{self, EVENTS};
-use crate::resp::{OK, Value};
+use crate::resp::{OK, Value, integer};
 use crate::server::Server;
 use crate::wire::{DIGEST, MAGIC, RDB_FILE, SOCKET, STATE_FILE, UNSUPPORTED_DATA};
 use crate::{Bytes, DATABASES, budget, chance, extension, preload, rules};
+
+const NOT_UNDERSTOOD: &str = "the snapshot's state is not understood";
 
 fn must(server: &Server, words: &[&[u8]]) -> Result<Value, String> {
     let reply = server.ask(words);
@@ -53,20 +55,25 @@ impl Machine {
         };
         let mut rest = &bytes[..];
         let channels;
-        (self.state, (channels, self.kept)) =
-            Coded::take(&mut rest).ok_or("the snapshot's state is not understood")?;
+        (self.state, (channels, self.kept)) = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
         CHANNELS.set(channels);
+        if let Some(value) = self.state.settings.get(rules::SETTING.as_bytes()) {
+            let known = integer(value).and_then(|it| u8::try_from(it).ok());
+            rules::raise(known.filter(|&it| it <= rules::OF_VERSION_1).ok_or(NOT_UNDERSTOOD)?);
+        }
+        if rules::at_least(3) {
+            self.extended = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
+        }
         self.recorded_server = extension::recorded_server(rest).map(<[u8]>::to_vec);
         for script in &self.state.scripts {
             must(server, &[b"script", b"load", script])?;
         }
         for (name, value) in self.state.settings.clone() {
-            let mut reply = Vec::new();
             if name == rules::SETTING.as_bytes() {
-                self.set_rules(&[&name, &value], &mut reply);
-            } else {
-                self.configure(server, &[&name, &value], &mut reply);
+                continue;
             }
+            let mut reply = Vec::new();
+            self.configure(server, &[&name, &value], &mut reply);
             if reply != OK {
                 return Err(reply.escape_ascii().to_string());
             }
@@ -108,11 +115,18 @@ impl Machine {
         bytes
     }
 
+    fn put_extended(&self, out: &mut Bytes) {
+        if rules::at_least(3) {
+            self.extended.put(out);
+        }
+    }
+
     fn save(&self, server: &Server) -> Result<(Bytes, Option<File>), String> {
         must(server, &[b"save"])?;
         let file = File::open(RDB_FILE).map_err(|error| error.to_string())?;
         let mut state = self.equal_state();
         self.kept.put(&mut state);
+        self.put_extended(&mut state);
         if let Some(name) = &self.recorded_server {
             extension::put_recorded_server(name, &mut state);
         }
@@ -122,6 +136,7 @@ impl Machine {
     /// The server's own digest, plus what that omits: expiry times, functions and stream readers.
     fn digest(&self, server: &Server) -> Result<Bytes, String> {
         let mut out = self.equal_state();
+        self.put_extended(&mut out);
         must(server, &[b"debug", b"digest"])?.put(&mut out, false);
         for (when, key) in self.expiry.iter() {
             when.put(&mut out);

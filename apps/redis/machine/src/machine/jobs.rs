@@ -10,7 +10,7 @@ use crate::commands::{Command, unsupported};
 use crate::hooks::{self, Caller};
 use crate::resp::{self, OK, integer};
 use crate::server::{Server, Type};
-use crate::wire::{COMMAND_MAX, Finished, Job, Said, Task};
+use crate::wire::{COMMAND_MAX, Finished, INTERNAL, Job, Said, Task};
 use crate::{Bytes, chance, key, lexical, rules};
 
 /// How a job's steps ended.
@@ -78,7 +78,8 @@ impl Machine {
         out: &mut Bytes,
     ) -> Result<End, Said> {
         let mut is_blocked = false;
-        while let Some(kind) = steps.first() {
+        self.expire_for(server, steps);
+        while let Some(&kind) = steps.first() {
             let (left, at, db) = (steps.len(), out.len(), self.turn.db);
             if self.postpones(server, steps, used + at) {
                 return Ok(End::Postponed(left));
@@ -103,6 +104,11 @@ impl Machine {
                     }
                 }
                 b'#' => self.transaction(server, &mut steps, words, out)?,
+                INTERNAL if rules::at_least(3) => {
+                    steps = &steps[1..];
+                    resp::words(&mut steps, words).ok_or(Said::Refused)?;
+                    self.internal(server, words, out)?;
+                }
                 _ => {
                     out.extend_from_slice(resp::line(&mut steps).ok_or(Said::Refused)?);
                     out.extend_from_slice(b"\r\n");
@@ -163,7 +169,7 @@ impl Machine {
         if self.is_read && command.writes(words) {
             return Err(Said::AsWrite); // M2
         }
-        if rules::are_latest()
+        if rules::at_least(2)
             && let Some(error) = rules::refusal(&command.name, words.iter().copied())
         {
             resp::put_error(out, &error);
@@ -275,7 +281,7 @@ impl Machine {
             out.truncate(at);
         }
         // Where a script that cannot write is stopped makes no difference to the state.
-        let counts_data = caller == Caller::ReadingScript || rules::are_latest();
+        let counts_data = caller == Caller::ReadingScript || rules::at_least(2);
         budget::within(engine, limit_ms, counts_data, || {
             hooks::called_by(caller, || server.call(words, self.turn.resp3, out))
         });

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Bytes;
-use crate::codec::{Coded, coded};
+use crate::codec::{Coded, Local, coded};
 use crate::wire::{Head, MORE_MAIL, Mail, News, Said};
 
 const PROXIES_MAX: usize = 4_096;
@@ -25,6 +25,8 @@ const SKEW_US: u64 = 250_000;
 const DATE_MAX_US: u64 = 1 << 53;
 /// If a proxy's mail exceeds this size, its subscribers are dropped.
 const MAIL_MAX: usize = 64 << 20;
+/// With rules 3, those who add to more mail than this wait until its proxy has fetched some.
+const MAIL_CONGESTED: usize = 8 << 20;
 /// Up to this much mail is attached to any reply.
 const MAIL_BESIDE: usize = 32 << 10;
 
@@ -63,8 +65,10 @@ pub(super) struct Proxies {
     start_us: u64,
     /// When to check for silent proxies next.
     look_us: u64,
+    /// The proxies to which the current entry has sent mail.
+    recipients: Local<BTreeSet<u64>>,
 }
-coded!(Proxies: proxies, start_us, look_us);
+coded!(Proxies: proxies, start_us, look_us, recipients);
 
 fn start_us(head: &Head, log_us: u64) -> u64 {
     head.wall_us.min(DATE_MAX_US).saturating_sub(log_us)
@@ -152,8 +156,24 @@ impl Proxies {
         self.proxies.get(&door).is_some_and(|door| door.mail_bytes > MAIL_MAX)
     }
 
-    pub(super) fn send(&mut self, door: u64, mail: Mail) {
-        let Some(door) = self.proxies.get_mut(&door) else { return };
+    /// Whether a proxy is alive and far behind with its mail.
+    pub(super) fn is_congested(&self, proxy: u64, log_us: u64) -> bool {
+        self.proxies
+            .get(&proxy)
+            .is_some_and(|it| it.mail_bytes > MAIL_CONGESTED && log_us < it.heard_us + HEARD_US)
+    }
+
+    pub(super) fn recipients(&self) -> impl Iterator<Item = u64> {
+        self.recipients.0.iter().copied()
+    }
+
+    pub(super) fn take_recipients(&mut self) -> BTreeSet<u64> {
+        core::mem::take(&mut self.recipients.0)
+    }
+
+    pub(super) fn send(&mut self, proxy: u64, mail: Mail) {
+        let Some(door) = self.proxies.get_mut(&proxy) else { return };
+        self.recipients.0.insert(proxy);
         door.mail_bytes += mail.bytes.len();
         door.mail.insert(door.next_mail, mail);
         door.next_mail += 1;
@@ -176,7 +196,10 @@ impl Proxies {
     ) {
         let Some(door) = self.proxies.get(&head.door) else { return };
         let unread = || door.mail.range(head.mail..);
-        if unread().map(|(_, mail)| mail.bytes.len()).sum::<usize>() > MAIL_BESIDE {
+        if unread()
+            .try_fold(MAIL_BESIDE, |left, (_, it)| left.checked_sub(it.bytes.len()))
+            .is_none()
+        {
             let clients: BTreeSet<u64> = clients.collect();
             let mut receivers = unread().flat_map(|(_, mail)| &mail.clients);
             if !clients.is_empty() && !receivers.any(|one| clients.contains(one)) {

@@ -10,7 +10,7 @@ use std::mem;
 
 use super::{Kept, Machine};
 use crate::server::Server;
-use crate::wire::Said;
+use crate::wire::{INTERNAL, Said};
 use crate::{Bytes, hooks, resp};
 
 /// A long reply is dropped if it has not been requested for this long.
@@ -54,7 +54,7 @@ impl Machine {
             Some(reply) => reply,
             None => {
                 self.state.proxies.admit_read(&head, self.log_us)?;
-                let expires = self.expiry.is_due(self.time_us(self.log_us));
+                let expires = self.expiry.is_due(self.now_us);
                 if expires || self.state.waiters.is_due(head.door, self.log_us) {
                     return Err(Said::AsWrite); // M2
                 }
@@ -99,6 +99,7 @@ impl Machine {
                 // A transaction ends its client's watches.
                 b'#' => resp::length(&mut steps, kind)
                     .map(|_| self.state.watches.has(self.turn.client))?,
+                INTERNAL => true,
                 _ => resp::line(&mut steps).map(|_| false)?,
             };
             if writes {

@@ -1,7 +1,6 @@
-//! `CONFIG SET` for settings that can be equal on all nodes, and `INFO` with values that the server does not know.
+//! `CONFIG SET` and `CONFIG GET` for settings that can be equal on all nodes.
 
 use super::Machine;
-use crate::channels::CHANNELS;
 use crate::commands::{is_option, unsupported};
 use crate::resp::{self, OK, Value, integer};
 use crate::server::Server;
@@ -93,8 +92,7 @@ impl Machine {
     pub(super) fn set_rules(&mut self, pair: &[&[u8]], out: &mut Bytes) {
         let wanted = if let [_, value] = pair { integer(value) } else { None };
         if wanted == Some(rules::LATEST.into()) {
-            self.state.settings.insert(rules::SETTING.into(), pair[1].to_vec());
-            rules::raise();
+            self.raise_rules(rules::LATEST);
         } else if wanted != Some(rules::in_force().into()) {
             let (name, latest) = (rules::SETTING, rules::LATEST);
             return resp::put_error(
@@ -105,6 +103,12 @@ impl Machine {
             );
         }
         out.extend_from_slice(OK);
+    }
+
+    /// The rules never fall.
+    pub(crate) fn raise_rules(&mut self, wanted: u8) {
+        rules::raise(wanted);
+        self.state.settings.insert(rules::SETTING.into(), rules::in_force().to_string().into());
     }
 
     pub(super) fn script_limit_ms(&self) -> u64 {
@@ -131,29 +135,5 @@ impl Machine {
             }
         }
         reply.put(out, self.turn.resp3);
-    }
-
-    pub(super) fn info(&self, server: &Server, words: &[&[u8]], out: &mut Bytes) {
-        let [channels, patterns, shards] = CHANNELS.with_borrow(|channels| channels.counts());
-        let mut text = String::new();
-        for line in String::from_utf8_lossy(server.ask(words).bytes()).split_inclusive('\n') {
-            let name = line.split(':').next().unwrap_or_default();
-            let number = match name {
-                "connected_clients" => self.state.proxies.clients(&self.head),
-                "blocked_clients" => self.state.waiters.clients().len() as u64,
-                "number_of_cached_scripts" => self.state.scripts.len() as u64,
-                "pubsub_channels" => channels as u64,
-                "pubsub_patterns" => patterns as u64,
-                "pubsubshard_channels" => shards as u64,
-                "uptime_in_seconds" => self.log_us / 1_000_000,
-                "uptime_in_days" => self.log_us / 86_400_000_000,
-                _ => {
-                    text.push_str(line);
-                    continue;
-                }
-            };
-            text.push_str(&format!("{name}:{number}\r\n"));
-        }
-        resp::put_text(out, &text, self.turn.resp3);
     }
 }

@@ -1,0 +1,32 @@
+//! Internal steps: the commands of a proxy itself. They exist with rules 3.
+
+use super::Machine;
+use crate::Bytes;
+use crate::resp;
+use crate::server::Server;
+use crate::wire::{Mail, News, PROXY_ITSELF, Said};
+
+impl Machine {
+    /// A step in a proxy's own job writes exactly one reply.
+    pub(super) fn internal(
+        &mut self,
+        server: &Server,
+        words: &[&[u8]],
+        out: &mut Bytes,
+    ) -> Result<(), Said> {
+        match words {
+            _ => resp::put_error(out, "ERR unknown internal command"),
+        }
+        Ok(())
+    }
+
+    /// Sends a proxy a message, whose first word is its topic. Only a write may do this.
+    pub(super) fn tell_proxy(&mut self, proxy: u64, words: &[&[u8]]) {
+        let mut bytes = Vec::new();
+        resp::put_strings(&mut bytes, words);
+        bytes.remove(0);
+        self.state
+            .proxies
+            .send(proxy, Mail { news: News::Message, clients: vec![PROXY_ITSELF], bytes });
+    }
+}

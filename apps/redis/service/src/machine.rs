@@ -1,0 +1,94 @@
+//! The service as a state machine with versions, one timer and one event stream.
+//!
+//! Version 0 is the service of earlier releases. Version 1 has rules 3. The server decides whom to wake and when the
+//! timer is due, and this file only passes that on.
+
+use core::ops::RangeInclusive;
+
+use hovercraft_machine::{Env, Machine, StreamOptions};
+use r2p2::service::{
+    ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
+};
+use redis_machine::actions::{Actions, STREAM};
+
+use crate::Redis;
+
+const TIMER: u64 = 0;
+
+/// Room for about 2,000 events. A proxy that misses some polls once instead.
+const STREAM_BYTES: u64 = 64 << 10;
+
+/// See [`Redis::into_machine`].
+#[derive(Debug)]
+pub struct RedisMachine(pub(crate) Redis);
+
+fn context(env: &Env) -> Context {
+    Context { index: env.index(), log_time_us: env.log_time_us() }
+}
+
+/// The errors cannot occur: the stream drops old events, and there is only one timer.
+fn act(env: &mut Env, actions: Actions<'_>) {
+    for (proxy, reason) in actions.events() {
+        let _ = env.emit(STREAM, proxy, reason);
+    }
+    match actions.timer_us() {
+        due_us if due_us == env.timer(TIMER) => {}
+        Some(due_us) => drop(env.set_timer(TIMER, due_us)),
+        None => drop(env.cancel_timer(TIMER)),
+    }
+}
+
+impl Machine for RedisMachine {
+    type Settings = ();
+
+    const VERSIONS: RangeInclusive<u16> = 0..=1;
+    const TRACKS_CLIENTS_FROM: Option<u16> = None;
+
+    fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
+        let entry = Upcoming { context: context(env), request, is_read: false };
+        self.0.complete(entry, reply, |actions| act(env, actions))
+    }
+
+    fn query(
+        &self,
+        env: &Env,
+        request: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<Outcome, ChangesState> {
+        self.0.query(&context(env), request, reply)
+    }
+
+    /// Within a batch, the entry is a write, and the server has begun it with the same tick.
+    fn on_timer(&mut self, env: &mut Env, _: u64) {
+        if !self.0.server.get_mut().is_in_batch() {
+            self.execute(env, &[], &mut Reply::new(&mut Vec::new(), 0));
+        }
+    }
+
+    fn on_configure(&mut self, env: &mut Env, previous_version: u16) {
+        if previous_version == 0 {
+            self.0.upgrade();
+            let _ = env.open_stream(STREAM, StreamOptions::newest(STREAM_BYTES));
+        }
+    }
+
+    fn takes_batches(&self) -> bool {
+        true
+    }
+
+    fn begin_batch(&mut self, batch: &mut dyn Iterator<Item = Upcoming<'_>>) {
+        self.0.begin_batch(batch);
+    }
+
+    fn snapshot(&self, _: u16) -> Box<dyn Snapshot> {
+        self.0.snapshot()
+    }
+
+    fn restore(&mut self, _: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+        self.0.restore(snapshot)
+    }
+
+    fn export_metrics(&self, report: &mut dyn FnMut(Metric)) {
+        self.0.export_metrics(report);
+    }
+}

@@ -1,0 +1,72 @@
+//! The proxy's own work: periodic jobs, their replies, messages from the cluster, and wake-up events.
+
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use redis_machine::resp::{Value, integer};
+use redis_machine::rules;
+
+use super::{BEAT, Door, EVENTS, enqueue};
+use crate::control::Received;
+
+const RULES: &str = "rules";
+
+impl Door {
+    /// Returns when it is due again.
+    pub(super) fn own_work(&mut self, now: Instant) -> Instant {
+        for received in self.control.take_received() {
+            match received {
+                Received::Reply(topic, reply) => self.on_control(topic, &reply),
+                Received::Message(words) => self.on_message(&words),
+            }
+        }
+        if !self.link.is_known {
+            return now + BEAT;
+        }
+        let registration = (self.link.head.door, self.house.rules);
+        let has_events = self.house.rules >= rules::OF_VERSION_1;
+        if self.registered.replace(registration) != Some(registration) && has_events {
+            self.on_registered(now);
+        }
+        if now >= self.second_at {
+            self.second_at = now + BEAT;
+            self.every_second();
+        }
+        if has_events && now >= self.wakeups.due {
+            self.wakeups.turn(self.link.head.door, &self.epoll, EVENTS, now);
+        }
+        self.attend();
+        self.control.advance();
+        let own = &mut self.control.conversation;
+        enqueue(&mut self.queues, own, self.link.steps_max, VecDeque::push_back);
+        if has_events { self.second_at.min(self.wakeups.due) } else { self.second_at }
+    }
+
+    /// The cluster has rules 3, and has registered the proxy under a new name or has just got these rules. Steps that
+    /// were sent under an earlier name get no reply.
+    fn on_registered(&mut self, now: Instant) {
+        self.wakeups.due = now;
+    }
+
+    fn every_second(&mut self) {
+        if self.house.rules < rules::OF_VERSION_1 && !self.control.awaits(RULES) {
+            self.control.send_command(RULES, &["config", "get", rules::SETTING], false);
+        }
+    }
+
+    fn on_control(&mut self, topic: &str, reply: &Value) {
+        match topic {
+            RULES => {
+                let told = integer(reply.at(1).bytes()).and_then(|it| it.try_into().ok());
+                self.house.rules = told.unwrap_or(self.house.rules);
+            }
+            _ => {}
+        }
+    }
+
+    fn on_message(&mut self, words: &[Value]) {
+        match words.first().map(Value::bytes) {
+            _ => {}
+        }
+    }
+}
