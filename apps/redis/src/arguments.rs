@@ -4,14 +4,47 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use app_common::proxy::parse_duration;
-use clap::Parser;
+use clap::builder::ArgPredicate;
+use clap::{Args, Parser};
+
+use crate::listener::{ListenOptions, NO_ADDRESS};
+use crate::tls::TlsOptions;
 
 /// A proxy that connects Redis clients (RESP2 and RESP3) to a cluster with `service: redis`.
 ///
-/// Run one proxy next to each application, or on the nodes.
+/// Run one proxy next to each application, or on the nodes. SIGHUP reloads the TLS certificates.
 ///
 /// Exit status: 0 after SIGTERM or SIGINT, 1 if it cannot listen or reach the cluster, 2 for an invalid command line or
 /// configuration.
+#[derive(Clone, Debug, Parser)]
+#[command(name = "hovercraft-redis", version, mut_arg("listen", |listen| {
+    // A proxy that is set up for TLS or a Unix socket must not open a plain port by default.
+    let others = ["tls_listen", "unix_socket"];
+    listen.default_value_ifs(others.map(|other| (other, ArgPredicate::IsPresent, NO_ADDRESS)))
+}))]
+#[non_exhaustive]
+pub struct CommandLine {
+    /// The basic options.
+    #[command(flatten)]
+    pub arguments: Arguments,
+    /// All other options.
+    #[command(flatten)]
+    pub options: ProxyOptions,
+}
+
+/// The options of a proxy that are not in [`Arguments`].
+#[derive(Clone, Debug, Default, Args)]
+#[non_exhaustive]
+pub struct ProxyOptions {
+    /// Further addresses.
+    #[command(flatten)]
+    pub listen: ListenOptions,
+    /// Certificates.
+    #[command(flatten)]
+    pub tls: TlsOptions,
+}
+
+/// The basic options of a proxy. [`CommandLine`] has all options.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "hovercraft-redis", version)]
 pub struct Arguments {
@@ -21,7 +54,8 @@ pub struct Arguments {
     /// Name of the group. Default: the first group with the service redis.
     #[arg(long, value_name = "NAME")]
     pub group: Option<String>,
-    /// Address to listen on. Port 0 selects a free port and prints it.
+    /// Address to listen on for plain TCP, or `none`. Port 0 selects a free port and prints it. With --tls-listen or
+    /// --unix-socket, the default is `none`.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6379")]
     pub listen: String,
     /// Require authentication. The first line of this file is the password for AUTH.

@@ -2,8 +2,7 @@
 
 use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::io;
 use std::time::Instant;
 
 use redis_machine::commands::Fnv;
@@ -11,6 +10,7 @@ use rustix::event::epoll::EventFlags;
 
 use crate::conversation::{Conversation, House, OUTPUT_FULL, Phase};
 use crate::input::{Input, drop_front};
+use crate::stream::Stream;
 
 /// The proxy stops reading from a client that is this many bytes ahead of the cluster.
 const INPUT_AHEAD: usize = 1 << 20;
@@ -23,7 +23,7 @@ pub(crate) type Connections = HashMap<u64, Connection, BuildHasherDefault<Fnv>>;
 
 #[derive(Debug)]
 pub(crate) struct Connection {
-    pub(crate) socket: TcpStream,
+    pub(crate) socket: Stream,
     pub(crate) conversation: Conversation,
     /// The epoll events that the proxy waits for.
     pub(crate) interest: EventFlags,
@@ -39,33 +39,32 @@ pub(crate) struct Connection {
     pub(crate) since: Instant,
 }
 
-fn is_transient(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
-}
-
 impl Connection {
-    pub(crate) fn new(id: u64, socket: TcpStream) -> io::Result<Self> {
-        app_common::proxy::prepare_client(&socket)?;
+    pub(crate) fn new(id: u64, mut socket: Stream) -> io::Result<Self> {
+        let mut input = Input::default();
+        let is_open = socket.read_first(|bytes| input.bytes.extend_from_slice(bytes));
         Ok(Self {
-            addresses: [socket.peer_addr()?.to_string(), socket.local_addr()?.to_string()],
+            addresses: socket.addresses()?,
             socket,
             conversation: Conversation::new(id),
             interest: EventFlags::empty(),
-            input: Input::default(),
+            input,
             written: 0,
-            has_ended: false,
+            has_ended: !is_open,
             is_deaf: false,
             since: Instant::now(),
         })
     }
 
     pub(crate) fn read(&mut self, buffer: &mut [u8]) {
-        match self.socket.read(buffer) {
-            Err(error) if is_transient(&error) => {}
-            Ok(0) | Err(_) => self.has_ended = true,
-            Ok(_) if self.conversation.is_over => {}
-            Ok(_) if self.input.waiting() > INPUT_MAX => self.cut(),
-            Ok(len) => self.input.bytes.extend_from_slice(&buffer[..len]),
+        let is_over = self.conversation.is_over;
+        self.has_ended |= !self.socket.read(buffer, |bytes| {
+            if !is_over {
+                self.input.bytes.extend_from_slice(bytes);
+            }
+        });
+        if !is_over && self.input.waiting() > INPUT_MAX {
+            self.cut();
         }
     }
 
@@ -75,10 +74,10 @@ impl Connection {
 
     fn write(&mut self) {
         let output = &mut self.conversation.output;
-        if !output.is_empty() && !self.is_deaf {
+        if !self.is_deaf {
             match self.socket.write(&output[self.written..]) {
                 Ok(len) => self.written += len,
-                Err(error) => self.is_deaf = !is_transient(&error),
+                Err(_) => self.is_deaf = true,
             }
         }
         if self.is_deaf {
@@ -109,14 +108,21 @@ impl Connection {
             let was_full = talk.output.len() >= OUTPUT_FULL;
             self.write();
             if !was_full || self.conversation.output.len() >= OUTPUT_FULL {
-                return;
+                break;
             }
         }
+        if self.is_done() && !self.is_deaf {
+            self.socket.finish();
+        }
+    }
+
+    fn has_output(&self) -> bool {
+        !self.conversation.output.is_empty() || (self.socket.has_unsent() && !self.is_deaf)
     }
 
     pub(crate) fn is_done(&self) -> bool {
         let talk = &self.conversation;
-        talk.is_over && talk.phase == Phase::Idle && talk.output.is_empty()
+        talk.is_over && talk.phase == Phase::Idle && !self.has_output()
     }
 
     pub(crate) fn wants(&self) -> EventFlags {
@@ -126,7 +132,7 @@ impl Connection {
             && matches!(self.conversation.phase, Phase::Ready | Phase::Sent);
         let mut wants = EventFlags::empty();
         wants.set(EventFlags::IN, !self.has_ended && !is_ahead);
-        wants.set(EventFlags::OUT, !self.conversation.output.is_empty());
+        wants.set(EventFlags::OUT, self.has_output());
         wants
     }
 }

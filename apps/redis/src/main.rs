@@ -1,35 +1,43 @@
 //! The `hovercraft-redis` binary. See the crate documentation.
 #![forbid(unsafe_code)]
 
-use std::fs;
+use std::io::{self, Read};
+use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
+use std::{fs, thread};
 
 use anyhow::{Context, ensure};
-use app_common::proxy::{self, find_group, stop_flag};
+use app_common::proxy::{find_group, stop_flag};
 use clap::Parser;
 use hovercraft_config::{Cluster, cluster_file};
-use hovercraft_redis::arguments::Arguments;
+use hovercraft_redis::arguments::{Arguments, CommandLine};
+use hovercraft_redis::listener::{Listeners, raise_open_files_limit};
+use hovercraft_redis::tls::Tls;
 use hovercraft_redis::{Door, Settings};
+use signal_hook::consts::SIGHUP;
 use stdio::eprintln;
 
 const FAILED: u8 = 1;
 const WRONG: u8 = 2;
 
 fn main() -> ExitCode {
-    stdio::run(Arguments::try_parse(), WRONG, |arguments| {
-        let Err((error, status)) = follow(&arguments) else { return ExitCode::SUCCESS };
+    stdio::run(CommandLine::try_parse(), WRONG, |line| {
+        let Err((error, status)) = follow(&line) else { return ExitCode::SUCCESS };
         eprintln!("hovercraft-redis: {error:#}");
         ExitCode::from(status)
     })
 }
 
 /// An error includes the exit status.
-fn follow(arguments: &Arguments) -> Result<(), (anyhow::Error, u8)> {
+fn follow(line: &CommandLine) -> Result<(), (anyhow::Error, u8)> {
+    let CommandLine { arguments, options, .. } = line;
     if let [snapshot, dump] = &arguments.extract_rdb[..] {
         return hovercraft_redis::rdb::extract(snapshot, dump).map_err(|error| (error, FAILED));
     }
     let (cluster, settings) = read(arguments).map_err(|error| (error, WRONG))?;
-    serve(&arguments.listen, &cluster, settings).map_err(|error| (error, FAILED))
+    let tls = options.listen.tls_listen.as_ref().map(|_| Tls::load(&options.tls));
+    let tls = tls.transpose().map_err(|error| (error, WRONG))?;
+    serve(line, &cluster, settings, tls.as_ref()).map_err(|error| (error, FAILED))
 }
 
 fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {
@@ -52,14 +60,35 @@ fn read(arguments: &Arguments) -> anyhow::Result<(Cluster, Settings)> {
     Ok((cluster, settings))
 }
 
-fn serve(listen: &str, cluster: &Cluster, settings: Settings) -> anyhow::Result<()> {
+fn serve(
+    line: &CommandLine,
+    cluster: &Cluster,
+    settings: Settings,
+    tls: Option<&Tls>,
+) -> anyhow::Result<()> {
+    if let Err(error) = raise_open_files_limit() {
+        eprintln!(
+            "hovercraft-redis: warning: cannot raise the limit of open files: {error}. Each client \
+             needs one. See `ulimit -n`"
+        );
+    }
+    reload_at_sighup(tls.cloned())?;
     // Listen first, so that early clients wait instead of being refused.
-    let listener = proxy::listen(listen)?;
-    let address = listener.local_addr()?;
-    let is_open = !address.ip().is_loopback() && settings.password.is_none();
-    let door = Door::open(listener, cluster, settings)?;
+    let listeners = Listeners::open(&line.arguments.listen, &line.options.listen, tls)?;
+    let (plain, secure) = (listeners.plain_address(), listeners.tls_address());
+    let unchecked = [plain, secure.filter(|_| !tls.is_some_and(Tls::authenticates_clients))];
+    let is_open = unchecked.iter().flatten().any(|address| !address.ip().is_loopback())
+        && settings.password.is_none();
+    let door = Door::open_with(listeners, cluster, settings, &line.options)?;
     let stop = stop_flag()?;
-    eprintln!("hovercraft-redis: listening at {address}");
+    let addresses = [
+        plain.map(|address| address.to_string()),
+        secure.map(|address| format!("{address} (TLS)")),
+        line.options.listen.unix_socket.as_ref().map(|path| path.display().to_string()),
+    ];
+    for address in addresses.iter().flatten() {
+        eprintln!("hovercraft-redis: listening at {address}");
+    }
     if is_open {
         eprintln!(
             "hovercraft-redis: warning: authentication is off, so any client that reaches this address can read \
@@ -67,4 +96,23 @@ fn serve(listen: &str, cluster: &Cluster, settings: Settings) -> anyhow::Result<
         );
     }
     Ok(door.run(&stop)?)
+}
+
+/// A separate thread reads the files, so that a slow file system delays no client.
+fn reload_at_sighup(tls: Option<Tls>) -> io::Result<()> {
+    let (mut signals, sender) = UnixStream::pair()?;
+    signal_hook::low_level::pipe::register(SIGHUP, sender)?;
+    thread::Builder::new().name("hc-redis-reload".into()).spawn(move || {
+        while signals.read_exact(&mut [0]).is_ok() {
+            match tls.as_ref().map(Tls::reload) {
+                None => eprintln!("hovercraft-redis: nothing to reload, because TLS is off"),
+                Some(Ok(())) => eprintln!("hovercraft-redis: reloaded the TLS certificates"),
+                Some(Err(error)) => eprintln!(
+                    "hovercraft-redis: the reload failed, so the previous TLS certificates stay in \
+                     use: {error:#}"
+                ),
+            }
+        }
+    })?;
+    Ok(())
 }

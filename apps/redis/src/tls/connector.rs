@@ -1,0 +1,108 @@
+//! Outgoing TLS connections, to a Redis server.
+
+use std::io;
+use std::net::TcpStream;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::sign::SingleCertAndKey;
+use rustls::{
+    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error,
+    SignatureScheme, StreamOwned,
+};
+
+use super::{explain, files, provider};
+
+pub(crate) type ClientStream = StreamOwned<ClientConnection, TcpStream>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Connector(Arc<ClientConfig>);
+
+impl Connector {
+    /// `identity` has the files of a client certificate and its key. Without `checks_name`, any server with a
+    /// certificate from the CA is accepted, as by a Redis replica.
+    pub(crate) fn new(
+        ca: &Path,
+        identity: Option<(&Path, &Path)>,
+        checks_name: bool,
+    ) -> anyhow::Result<Self> {
+        let roots = Arc::new(files::authorities(ca)?);
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build()?;
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?;
+        let builder = if checks_name {
+            builder.with_webpki_verifier(verifier)
+        } else {
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyName(verifier)))
+        };
+        Ok(Self(Arc::new(match identity {
+            Some((certificate, key)) => builder.with_client_cert_resolver(Arc::new(
+                SingleCertAndKey::from(files::identity(certificate, key)?),
+            )),
+            None => builder.with_no_client_auth(),
+        })))
+    }
+
+    /// Completes the handshake on a blocking socket, within the socket's timeouts.
+    pub(crate) fn connect(&self, host: &str, mut socket: TcpStream) -> io::Result<ClientStream> {
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+            .map_err(|_| io::Error::other(format!("{host} is not a host name or an IP address")))?;
+        let mut tls = ClientConnection::new(Arc::clone(&self.0), name).map_err(io::Error::other)?;
+        while tls.is_handshaking() {
+            tls.complete_io(&mut socket).map_err(|error| {
+                let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
+                let cause = cause.map_or_else(|| error.to_string(), explain);
+                io::Error::new(error.kind(), format!("the TLS handshake failed: {cause}"))
+            })?;
+        }
+        Ok(StreamOwned::new(tls, socket))
+    }
+}
+
+/// Checks everything but the server's name.
+#[derive(Debug)]
+struct AnyName(Arc<WebPkiServerVerifier>);
+
+impl ServerCertVerifier for AnyName {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        // The name is checked last, so this error implies a valid chain.
+        match self.0.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) => Ok(ServerCertVerified::assertion()),
+            verdict => verdict,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
+}
