@@ -256,6 +256,7 @@ need_dpdk
 command -v valgrind >/dev/null || install valgrind
 command -v jq >/dev/null || install jq
 command -v redis-server >/dev/null || install redis-server
+command -v openssl >/dev/null || install openssl
 command -v memcached >/dev/null || install_server memcached memcached
 command -v memcslap >/dev/null || install libmemcached-tools
 # The tests of `hovercraft-lab figures --hosts` start their own sshd.

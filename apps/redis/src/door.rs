@@ -7,7 +7,6 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use app_common::proxy::{accept_all, prepare_listener};
 use hovercraft_client::Options;
 use hovercraft_config::Cluster;
 use redis_machine::rules;
@@ -17,11 +16,13 @@ use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::io::Errno;
 use stdio::eprintln;
 
+use crate::arguments::ProxyOptions;
 use crate::clients;
 use crate::connection::{Connection, Connections};
 use crate::control::Control;
 use crate::conversation::{House, JOB_BYTES};
 use crate::link::Link;
+use crate::listener::Listeners;
 use crate::wakeups::Wakeups;
 
 mod own;
@@ -70,7 +71,7 @@ impl Default for Settings {
 /// The proxy that serves Redis clients.
 #[derive(Debug)]
 pub struct Door {
-    listener: TcpListener,
+    listener: Listeners,
     epoll: OwnedFd,
     link: Link,
     house: House,
@@ -107,15 +108,23 @@ impl Door {
         cluster: &Cluster,
         settings: Settings,
     ) -> anyhow::Result<Self> {
-        prepare_listener(&listener)?;
-        let (link, commands) = Link::open(cluster, &settings)?;
+        Self::open_with(listener.into(), cluster, settings, &ProxyOptions::default())
+    }
+
+    /// Like [`Self::open`], with any listeners and all options.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::open`].
+    pub fn open_with(
+        listener: Listeners,
+        cluster: &Cluster,
+        settings: Settings,
+        _options: &ProxyOptions,
+    ) -> anyhow::Result<Self> {
         let (epoll, now) = (epoll::create(epoll::CreateFlags::CLOEXEC)?, Instant::now());
-        epoll::add(
-            &epoll,
-            &listener,
-            EventData::new_u64(LISTENER),
-            EventFlags::IN | EventFlags::ET,
-        )?;
+        listener.register(&epoll, LISTENER)?;
+        let (link, commands) = Link::open(cluster, &settings)?;
         epoll::add(&epoll, &link.client, EventData::new_u64(CLUSTER), EventFlags::IN)?;
         Ok(Self {
             house: House {
@@ -162,7 +171,7 @@ impl Door {
         while !stop.load(Ordering::Relaxed) {
             self.turn(&mut events, &mut buffer)?;
         }
-        epoll::delete(&self.epoll, &self.listener)?;
+        self.listener.close();
         self.connections.values_mut().for_each(|one| one.conversation.is_over = true);
         self.stirred.extend(self.connections.keys());
         self.attend();
@@ -218,7 +227,7 @@ impl Door {
     }
 
     fn accept(&mut self) {
-        let accepted = accept_all(&self.listener, |socket| {
+        let accepted = self.listener.accept(|socket, _is_sentinel| {
             self.ids += 1;
             self.connections.extend(Connection::new(self.ids, socket).map(|one| (self.ids, one)));
             self.stirred.push(self.ids);
@@ -228,7 +237,7 @@ impl Door {
         {
             eprintln!(
                 "hovercraft-redis: cannot accept more than {} clients, so new connections wait: {error}. See \
-                 `ulimit -n`",
+                 `ulimit -Hn`",
                 self.connections.len()
             );
         }

@@ -1,7 +1,7 @@
 //! `hovercraft-redis`: a proxy between Redis clients (RESP) and a cluster with the service `redis`. See
 //! docs/guide/redis.md.
 //!
-//! The proxy is single-threaded. A client's pipelined commands form one *job*, and one request carries the jobs of many
+//! One thread serves all clients. A client's pipelined commands form one *job*, and one request carries the jobs of many
 //! clients. Reads whose replies do not fit are returned unexecuted and sent again.
 //!
 //! Invariants:
@@ -20,7 +20,10 @@ mod conversation;
 mod door;
 mod input;
 mod link;
+pub mod listener;
 pub mod rdb;
+mod stream;
+pub mod tls;
 mod wakeups;
 
 pub use door::{Door, Settings};

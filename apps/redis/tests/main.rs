@@ -2,6 +2,7 @@
 #![cfg(test)]
 
 mod commands;
+mod connecting;
 mod determinism;
 mod door;
 mod reads;

@@ -27,7 +27,7 @@ fn main() -> ExitCode {
 fn commands() -> Vec<Command> {
     let mut commands = hovercraft_node::commands();
     commands.push(lancet_rs::program::command());
-    commands.push(hovercraft_redis::arguments::Arguments::command());
+    commands.push(hovercraft_redis::arguments::CommandLine::command());
     commands.push(hovercraft_proxy::arguments::Arguments::command());
     commands.push(kvctl::cli::command());
     commands
