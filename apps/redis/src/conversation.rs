@@ -7,6 +7,7 @@ use redis_machine::wire::{COMMAND_MAX, Finished, Job, News, Task};
 use redis_machine::{resp, rules};
 
 use crate::input::{Input, ROOM};
+use crate::pacing::Pace;
 
 mod local;
 
@@ -122,6 +123,7 @@ pub(crate) struct Conversation {
     pub(crate) phase: Phase,
     /// The job is in one of the proxy's queues.
     pub(crate) is_queued: bool,
+    pub(crate) pace: Pace,
     pub(crate) output: Vec<u8>,
     /// No more commands are accepted.
     pub(crate) is_over: bool,

@@ -86,6 +86,8 @@ pub struct Door {
     ids: u64,
     /// Connections with pending events.
     stirred: Vec<u64>,
+    /// The clients of the replies that are being received.
+    answered: Vec<u64>,
     /// Reads, then writes.
     queues: [Queue; 2],
     /// Clients that wait for mail.
@@ -146,6 +148,7 @@ impl Door {
             connections: Connections::default(),
             ids: LISTENER,
             stirred: Vec::new(),
+            answered: Vec::new(),
             queues: [(); 2].map(|()| Queue::new(now)),
             listeners: BTreeSet::new(),
             mail_at: now,
@@ -174,7 +177,7 @@ impl Door {
         self.listener.close();
         self.connections.values_mut().for_each(|one| one.conversation.is_over = true);
         self.stirred.extend(self.connections.keys());
-        self.attend();
+        self.attend(Instant::now());
         let end = Instant::now() + END_MAX;
         while !self.connections.is_empty() && Instant::now() < end {
             self.turn(&mut events, &mut buffer)?;
@@ -216,12 +219,12 @@ impl Door {
         if has_guests {
             self.accept();
         }
-        self.attend();
+        self.attend(now);
         if has_news {
             self.receive(now);
             // Send the batched jobs first, so that the nodes work while the replies are written.
             self.dispatch(now);
-            self.attend();
+            self.attend(now);
         }
         Ok(())
     }
@@ -245,7 +248,7 @@ impl Door {
     }
 
     /// Processes the connections in the order of their events.
-    fn attend(&mut self) {
+    fn attend(&mut self, now: Instant) {
         let mut next = 0;
         while let Some(&id) = self.stirred.get(next) {
             next += 1;
@@ -267,7 +270,7 @@ impl Door {
             } else {
                 self.listeners.remove(&id)
             };
-            enqueue(&mut self.queues, talk, self.link.steps_max, VecDeque::push_back);
+            enqueue(&mut self.queues, talk, &mut self.link, now, VecDeque::push_back);
             if let Some(question) = one.conversation.question.take() {
                 self.stirred.extend(clients::answer(&mut self.connections, id, &question));
                 self.stirred.push(id);

@@ -21,6 +21,7 @@ mod door;
 mod input;
 mod link;
 pub mod listener;
+mod pacing;
 pub mod rdb;
 mod stream;
 pub mod tls;

@@ -13,6 +13,7 @@ use redis_machine::extension::{self, CONTINUE_READ, Postponed, RECORD_SERVER};
 use redis_machine::wire::{Ask, Head, Job, OVERHEAD, Piece, Said};
 
 use crate::Settings;
+use crate::pacing::Pacing;
 
 /// Delay before retrying a request that the cluster deferred or refused.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -66,6 +67,7 @@ pub(crate) struct Cargo {
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) client: Client,
+    pub(crate) pacing: Pacing,
     /// The header of the next request. `number` is that of the last write.
     pub(crate) head: Head,
     /// Bytes of steps that fit a request.
@@ -113,6 +115,7 @@ impl Link {
         let (_, commands) = said.context(STRANGE)?;
         let mut link = Self {
             client,
+            pacing: Pacing::new(Instant::now()),
             head,
             steps_max: request_max.min(256 << 10) - OVERHEAD - VERSIONS_BYTES,
             is_known: false,
@@ -328,6 +331,7 @@ impl Link {
         landed(&flight.cargo.clients, &postponed, reply, &mut self.head.mail)
             .ok_or(STRANGE_REPLY)?;
         (self.is_known, self.trouble) = (true, None);
+        self.pacing.measured(now.saturating_duration_since(flight.since));
         flight.cargo.bytes.clear();
         flight.cargo.clients.clear();
         self.spare.extend(self.flights.remove(&tag).map(|flight| flight.cargo));

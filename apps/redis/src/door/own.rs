@@ -35,10 +35,10 @@ impl Door {
         if has_events && now >= self.wakeups.due {
             self.wakeups.turn(self.link.head.door, &self.epoll, EVENTS, now);
         }
-        self.attend();
+        self.attend(now);
         self.control.advance();
         let own = &mut self.control.conversation;
-        enqueue(&mut self.queues, own, self.link.steps_max, VecDeque::push_back);
+        enqueue(&mut self.queues, own, &mut self.link, now, VecDeque::push_back);
         if has_events { self.second_at.min(self.wakeups.due) } else { self.second_at }
     }
 

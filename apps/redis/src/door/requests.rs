@@ -11,13 +11,17 @@ use super::{BEAT, Door, SLEEP_MAX};
 use crate::connection::Connections;
 use crate::control::Control;
 use crate::conversation::{Conversation, Phase};
+use crate::link::Link;
 
 /// After this many bytes of mail, a write acknowledges it so that the nodes can drop it.
 const MAIL_READ: usize = 1 << 20;
 
-/// While several requests of the same kind are in flight, jobs are batched until a request is full or this time passes.
-const GATHER: Duration = Duration::from_millis(1);
+/// With this many requests of one kind in flight, jobs wait until their request is full or a round trip has passed.
 const OPEN_FREELY: usize = 2;
+/// A request with this many jobs does not wait for more clients, so that the proxy and the nodes work in parallel.
+const JOBS_ENOUGH: usize = 64;
+/// The shortest interval between polls.
+const POLL_MIN: Duration = Duration::from_micros(500);
 const WRITES_MAX: usize = 32;
 /// A request is full at this size or at this weight. The weight spreads reads over the nodes and limits the reads in a
 /// write.
@@ -43,7 +47,8 @@ impl Queue {
 pub(super) fn enqueue(
     queues: &mut [Queue; 2],
     talk: &mut Conversation,
-    steps_max: usize,
+    link: &mut Link,
+    now: Instant,
     push: fn(&mut VecDeque<u64>, u64),
 ) {
     if talk.phase == Phase::Ready
@@ -51,9 +56,10 @@ pub(super) fn enqueue(
         && !core::mem::replace(&mut talk.is_queued, true)
     {
         let (queue, (bytes, weight)) =
-            (&mut queues[usize::from(talk.writes(steps_max))], talk.size());
+            (&mut queues[usize::from(talk.writes(link.steps_max))], talk.size());
         push(&mut queue.clients, talk.id);
         (queue.bytes, queue.weight) = (queue.bytes + bytes, queue.weight + weight);
+        link.pacing.queued(&mut talk.pace, now);
     }
 }
 
@@ -72,6 +78,7 @@ impl Door {
     /// Sends the requests that are due. Returns when the next one is due.
     pub(super) fn dispatch(&mut self, now: Instant) -> Instant {
         self.link.head.clients = self.connections.len() as u64;
+        self.link.pacing.expire(now);
         let mut next = now + SLEEP_MAX;
         for writes in [true, false] {
             while let Some(due) = self.due(writes, now) {
@@ -99,7 +106,10 @@ impl Door {
             None
         } else if !queue.clients.is_empty() {
             let is_full = queue.bytes >= REQUEST_BYTES || queue.weight >= READ_WEIGHT;
-            Some(if open < OPEN_FREELY || is_full { now } else { queue.sent_at + GATHER })
+            let pacing = &self.link.pacing;
+            let expected = pacing.wait_until().filter(|_| queue.clients.len() < JOBS_ENOUGH);
+            let crowded = (open >= OPEN_FREELY).then(|| queue.sent_at + pacing.round_trip());
+            Some(expected.max(crowded).filter(|_| !is_full).unwrap_or(now))
         } else if writes {
             let is_wanted = self.wakeups.wanted[1] || self.mail_read > MAIL_READ;
             (open == 0 || (is_wanted && open < OPEN_FREELY))
@@ -110,7 +120,7 @@ impl Door {
             // Every reply carries the mail. If mail arrived recently, more is likely.
             let asked_at = queue.sent_at.max(self.queues[1].sent_at);
             let pause = (asked_at.saturating_duration_since(self.mail_at) / 16)
-                .max(GATHER / 2)
+                .max(POLL_MIN)
                 .min(self.poll);
             (self.link.is_idle() && !self.listeners.is_empty()).then(|| asked_at + pause)
         }
@@ -130,6 +140,7 @@ impl Door {
             }
             talk.send(max).put(&mut cargo.bytes);
             talk.is_queued = false;
+            self.link.pacing.sent(&mut talk.pace, now);
             cargo.clients.extend(queue.clients.pop_front());
             (queue.bytes, queue.weight, weights) =
                 (queue.bytes - bytes, queue.weight - weight, weights + weight);
@@ -143,7 +154,7 @@ impl Door {
 
     pub(super) fn receive(&mut self, now: Instant) {
         let Self { link, connections, control, stirred, mail_at, mail_read, wakeups, .. } = self;
-        let mut unserved = Vec::new();
+        let (mut unserved, answered) = (Vec::new(), &mut self.answered);
         let received = link.receive(now, |clients, postponed, mut jobs, next_mail| {
             // The mail follows the jobs in the reply, but some of it is older than they are.
             let mut rest = jobs;
@@ -162,6 +173,7 @@ impl Door {
                 }
             }
             stirred.extend(clients);
+            answered.extend(clients);
             clients.iter().enumerate().try_for_each(|(position, id)| {
                 let left = postponed.get(&position).copied().unwrap_or(0);
                 let talk = conversation(connections, control, *id)?;
@@ -171,6 +183,10 @@ impl Door {
                 Some(())
             })
         });
+        for id in answered.drain(..) {
+            let Some(one) = connections.get_mut(&id) else { continue };
+            link.pacing.answered(&mut one.conversation.pace, now);
+        }
         for id in link.released.drain(..) {
             conversation(connections, control, id).into_iter().for_each(Conversation::resend);
             stirred.push(id);
@@ -179,7 +195,7 @@ impl Door {
         // They go first, so that no client with long replies can starve them.
         for id in unserved.iter().rev() {
             let Some(talk) = conversation(connections, control, *id) else { continue };
-            enqueue(&mut self.queues, talk, link.steps_max, VecDeque::push_front);
+            enqueue(&mut self.queues, talk, link, now, VecDeque::push_front);
         }
         self.house.nodes = self.link.client.servers().len();
         match received {

@@ -1,4 +1,5 @@
-//! `bench-redis`: compares the `redis` service with standalone Redis and Redis with `WAIT 1`, then runs YCSB-E.
+//! `bench-redis`: compares the `redis` service with standalone Redis and Redis with `WAIT 1`, then runs large reads
+//! and YCSB-E.
 //!
 //! One client thread runs a closed loop on loopback. The systems alternate within each round, and the round with the
 //! median throughput is reported. YCSB-E runs on clusters of several sizes.
@@ -28,6 +29,9 @@ use work::Work;
 /// The connections for YCSB-E. They are enough to saturate seven nodes.
 const SCANNERS: usize = 256;
 
+/// The connections that read a large value.
+const READERS: usize = 50;
+
 /// The options of `bench-redis`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Arguments {
@@ -40,6 +44,9 @@ pub struct Arguments {
     /// Pipeline depths to measure, as with `redis-benchmark -P`. Redis with replicas gets one WAIT per pipeline.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16], value_parser = clap::value_parser!(u16).range(1..=1_024))]
     pipeline: Vec<u16>,
+    /// Size of the value that 50 connections read. 0 skips that workload.
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(..=10_000_000))]
+    read_bytes: u32,
     /// Cluster sizes for YCSB-E. Give no value to skip it.
     #[arg(long, value_delimiter = ',', num_args = 0..=1, default_values_t = [1, 3, 5, 7], value_parser = clap::value_parser!(u8).range(1..=9))]
     ycsb_nodes: Vec<u8>,
@@ -189,6 +196,11 @@ pub fn run(arguments: &Arguments, plan: &Plan) -> anyhow::Result<String> {
                     .map(|(target, waits)| (target, Work::sets(pipeline.into(), waits)));
                 rows.extend(arguments.medians(&mut turns, connections.into())?);
             }
+        }
+        if let bytes @ 1.. = arguments.read_bytes as usize {
+            eprintln!("GET of {bytes} bytes");
+            let works = (Work::gets(alone.address, bytes)?, Work::gets(ours.address, bytes)?);
+            rows.extend(arguments.medians(&mut [(&alone, works.0), (ours, works.1)], READERS)?);
         }
         Ok(())
     })?;

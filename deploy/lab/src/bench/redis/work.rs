@@ -26,6 +26,8 @@ end}";
 pub(super) enum Work {
     /// `SET` commands with 24-byte values.
     Sets { pipeline: usize, waits: bool, key: u32 },
+    /// `GET` commands for one large value.
+    Gets,
     /// YCSB-E: 95 % scans of 1 to 10 records from a Zipf-distributed key (0.99), and 5 % inserts.
     Ycsb { draw: Box<StdRng>, shares: Vec<f64>, records: u32 },
 }
@@ -50,6 +52,12 @@ impl Work {
         Self::Sets { pipeline, waits, key: 0 }
     }
 
+    /// Stores a value of this size in the server.
+    pub(super) fn gets(address: SocketAddr, bytes: usize) -> anyhow::Result<Self> {
+        Client::to(address)?.ask(&["set", "large", &"v".repeat(bytes)])?;
+        Ok(Self::Gets)
+    }
+
     /// Loads the initial records into the server.
     pub(super) fn ycsb(address: SocketAddr) -> anyhow::Result<Self> {
         let mut client = Client::to(address)?;
@@ -71,7 +79,11 @@ impl Work {
     }
 
     pub(super) fn name(&self) -> &'static str {
-        if matches!(self, Self::Sets { .. }) { "SET" } else { "YCSB-E" }
+        match self {
+            Self::Sets { .. } => "SET",
+            Self::Gets => "GET",
+            Self::Ycsb { .. } => "YCSB-E",
+        }
     }
 
     /// Operations per pipeline.
@@ -91,6 +103,10 @@ impl Work {
                     put_strings(out, &["WAIT", "1", "5000"]);
                 }
                 *pipeline + usize::from(*waits)
+            }
+            Self::Gets => {
+                put_strings(out, &["GET", "large"]);
+                1
             }
             Self::Ycsb { draw, shares, records } => {
                 if draw.random_range(0..100) < 5 {
