@@ -10,3 +10,4 @@ mod replicas;
 mod scripts;
 mod servers;
 mod support;
+mod timers;

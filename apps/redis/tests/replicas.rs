@@ -24,7 +24,11 @@ pub(crate) struct Log {
     pub(crate) is_old: bool,
 }
 
-pub(crate) fn apply(redis: &mut Redis, (context, request): &Entry, is_read: bool) -> Vec<u8> {
+pub(crate) fn apply(
+    redis: &mut impl Service,
+    (context, request): &Entry,
+    is_read: bool,
+) -> Vec<u8> {
     let mut bytes = Vec::new();
     let reply = &mut Reply::new(&mut bytes, usize::MAX);
     if is_read {
@@ -49,7 +53,7 @@ impl Log {
         (log, all)
     }
 
-    pub(crate) fn greet(&mut self, redis: &mut Redis) {
+    pub(crate) fn greet(&mut self, redis: &mut impl Service) {
         for (door, head) in (1..).zip(&mut self.heads) {
             *head = Head { door, wall_us: BIRTH_US, reply_max: 1 << 20, ..Head::default() };
             let mut request = Vec::new();
@@ -105,7 +109,7 @@ impl Log {
 
     pub(crate) fn say(
         &mut self,
-        redis: &mut Redis,
+        redis: &mut impl Service,
         client: usize,
         commands: &str,
         is_read: bool,
@@ -114,7 +118,12 @@ impl Log {
         self.read(client, &apply(redis, &entry, is_read))
     }
 
-    pub(crate) fn write(&mut self, redis: &mut Redis, client: usize, commands: &str) -> String {
+    pub(crate) fn write(
+        &mut self,
+        redis: &mut impl Service,
+        client: usize,
+        commands: &str,
+    ) -> String {
         self.say(redis, client, commands, false)
     }
 }

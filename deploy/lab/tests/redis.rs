@@ -51,6 +51,24 @@ fn is_equal_and_saved(folder: &Path) {
     assert!(run(Path::new("redis-check-rdb"), "dump.rdb").contains(" 1 keys read"));
 }
 
+/// `listener` is subscribed to `c`. If only the proxies' heartbeats woke clients, the loop would take over 10 s.
+fn is_woken_without_polling(lab: &Lab, config: &Path, listener: &mut Client) {
+    let other = Door::start(&program(DOOR), config).unwrap();
+    let (mut client, began) = (Client::to(other.address).unwrap(), Instant::now());
+    for _ in 0..12 {
+        client.ask(&["blpop", "q2", "0.01"]).unwrap();
+        client.ask(&["publish", "c", "m"]).unwrap();
+        assert_eq!(listener.reply().unwrap().0.at(2).bytes(), b"m");
+    }
+    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    // A proxy that polls appends about 100 entries per second.
+    until(|| {
+        let before = lab.view.status(1).unwrap().last;
+        sleep(Duration::from_millis(500));
+        lab.view.status(1).unwrap().last < before + 10
+    });
+}
+
 #[test]
 fn a_cluster_begins_with_a_dump_and_its_clients_outlive_each_of_its_servers() {
     let (_alone, idle) = (alone(), Idle::new("redis", 3, true));
@@ -96,6 +114,7 @@ fn a_cluster_begins_with_a_dump_and_its_clients_outlive_each_of_its_servers() {
     );
     watcher.ask(&["multi"]).and_then(|_| watcher.send(&["exec"])).unwrap();
     assert_eq!(watcher.reply().unwrap().1, b"*-1\r\n");
+    is_woken_without_polling(&lab, &config, &mut listener);
     is_equal_and_saved(&lab.view.path);
     let server = server_of(lab.view.process(1).unwrap()).unwrap();
     drop(door);
