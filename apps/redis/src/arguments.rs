@@ -9,6 +9,7 @@ use clap::{Args, Parser};
 
 use crate::listener::{ListenOptions, NO_ADDRESS};
 use crate::tls::TlsOptions;
+use crate::users::UserOptions;
 
 /// A proxy that connects Redis clients (RESP2 and RESP3) to a cluster with `service: redis`.
 ///
@@ -42,6 +43,9 @@ pub struct ProxyOptions {
     /// Certificates.
     #[command(flatten)]
     pub tls: TlsOptions,
+    /// The ACL file.
+    #[command(flatten)]
+    pub users: UserOptions,
 }
 
 /// The basic options of a proxy. [`CommandLine`] has all options.

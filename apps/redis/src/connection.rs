@@ -90,7 +90,9 @@ impl Connection {
     pub(crate) fn work(&mut self, house: &House) {
         let talk = &self.conversation;
         if (talk.is_subscribed && talk.output.len() - self.written > MESSAGES_MAX)
-            || (talk.is_unauthenticated(house) && self.input.waiting() > INPUT_AHEAD)
+            || (talk.is_unauthenticated(house)
+                && !talk.is_logging_in()
+                && self.input.waiting() > INPUT_AHEAD)
         {
             self.cut();
         }

@@ -8,8 +8,10 @@ use redis_machine::{resp, rules};
 
 use crate::input::{Input, ROOM};
 use crate::pacing::Pace;
+use crate::users::Users;
 
 mod local;
+mod users;
 
 /// A job accepts no more commands above this size.
 pub(crate) const JOB_BYTES: usize = 32 << 10;
@@ -42,6 +44,7 @@ pub(crate) struct House {
     pub(crate) has_old_node: bool,
     /// The cluster's [`rules`], as far as the proxy knows them.
     pub(crate) rules: u8,
+    pub(crate) users: Users,
 }
 
 impl House {
@@ -85,6 +88,8 @@ enum Replies {
 #[derive(Debug, Default)]
 struct Steps {
     bytes: Vec<u8>,
+    /// The length of the leading step that names the user. It stays in front of postponed steps.
+    header_len: usize,
     count: usize,
     weight: usize,
     writes: bool,
@@ -135,6 +140,7 @@ pub(crate) struct Conversation {
     name: String,
     library: [String; 2],
     has_password: bool,
+    login: users::Login,
     watches: bool,
     replies: Replies,
     /// The replies of the last job are not wanted.
@@ -161,7 +167,7 @@ impl Conversation {
     }
 
     pub(crate) fn is_unauthenticated(&self, house: &House) -> bool {
-        house.password.is_some() && !self.has_password
+        !self.has_password && (house.password.is_some() || house.users.are_in_use)
     }
 
     /// Parses commands until a job is complete. Returns whether it stopped because it needs more input.
@@ -170,6 +176,7 @@ impl Conversation {
         while !(self.is_over || self.job.ends_job || self.question.is_some())
             && self.job.bytes.len() < house.job_bytes
             && self.output.len() < OUTPUT_FULL
+            && self.begin_login(house)
         {
             let rest = &input.bytes[input.at..];
             match input.scanner.next(
@@ -198,6 +205,7 @@ impl Conversation {
         }
         input.tidy();
         if !self.job.bytes.is_empty() {
+            self.put_user(house);
             self.phase = Phase::Ready;
         }
         starves
@@ -232,7 +240,7 @@ impl Conversation {
             self.replies = Replies::On;
         }
         let at = self.output.len();
-        if !self.sort(frame, words, house) {
+        if !self.authorize(frame, words, house) {
             self.replies = before;
             return false;
         }
@@ -275,7 +283,7 @@ impl Conversation {
         } else if matches!(name, "multi" | "exec" | "discard")
             || (self.transaction.is_some() && !leaves)
         {
-            self.transact(command, words, frame);
+            self.transact(command, words, frame, house);
         } else if is_of_door(name) || (only_listens && name == "ping") {
             if name != "wait" && !self.job.bytes.is_empty() {
                 return false;
@@ -300,7 +308,7 @@ impl Conversation {
         }
     }
 
-    fn transact(&mut self, command: &Command, words: &[&[u8]], frame: &[u8]) {
+    fn transact(&mut self, command: &Command, words: &[&[u8]], frame: &[u8], house: &House) {
         match (command.name.as_str(), &mut self.transaction) {
             ("multi", None) => {
                 self.transaction = Some(Default::default());
@@ -333,7 +341,7 @@ impl Conversation {
             }
             (_, Some((queued, _))) => {
                 queued.add(command, words, frame);
-                self.lines().extend_from_slice(b"+QUEUED\r\n");
+                self.confirm_queued(words, house);
             }
         }
     }
@@ -379,22 +387,24 @@ impl Conversation {
     /// The last `postponed` bytes of the job were not executed. Returns whether any were.
     pub(crate) fn finished(&mut self, finished: &Finished<'_>, postponed: usize) -> bool {
         (self.db, self.is_subscribed) = (finished.db, finished.is_subscribed);
-        let executed = self.job.bytes.len().saturating_sub(postponed);
+        let (header, mut is_for_proxy) = (self.job.header_len, false);
+        let executed = self.job.bytes.len().saturating_sub(header + postponed);
         if postponed > 0 {
-            self.job.bytes.drain(..executed);
+            self.job.bytes.drain(header..header + executed);
             (self.job.writes, self.job.is_remainder) = (false, true);
             (self.phase, self.sent) = (Phase::Ready, 0);
         } else if self.sent < self.job.bytes.len() {
             self.phase = Phase::Ready;
         } else {
             self.drop_job();
+            is_for_proxy = self.takes_replies(finished.replies);
             self.phase = if finished.is_blocked { Phase::Blocked } else { Phase::Idle };
         }
         let held = mem::take(&mut self.held);
         let (before, after) =
             held.split_at(held.partition_point(|(number, ..)| *number < finished.mail));
         before.iter().for_each(|(number, news, bytes)| self.mail(*number, *news, bytes));
-        if !self.is_muted {
+        if !self.is_muted && !is_for_proxy {
             self.output.extend_from_slice(finished.replies);
         }
         after.iter().for_each(|(number, news, bytes)| self.mail(*number, *news, bytes));

@@ -23,10 +23,12 @@ use crate::control::Control;
 use crate::conversation::{House, JOB_BYTES};
 use crate::link::Link;
 use crate::listener::Listeners;
+use crate::users::Users;
 use crate::wakeups::Wakeups;
 
 mod own;
 mod requests;
+mod users;
 
 use requests::{Queue, enqueue};
 
@@ -122,13 +124,12 @@ impl Door {
         listener: Listeners,
         cluster: &Cluster,
         settings: Settings,
-        _options: &ProxyOptions,
+        options: &ProxyOptions,
     ) -> anyhow::Result<Self> {
         let (epoll, now) = (epoll::create(epoll::CreateFlags::CLOEXEC)?, Instant::now());
-        listener.register(&epoll, LISTENER)?;
         let (link, commands) = Link::open(cluster, &settings)?;
         epoll::add(&epoll, &link.client, EventData::new_u64(CLUSTER), EventFlags::IN)?;
-        Ok(Self {
+        let mut proxy = Self {
             house: House {
                 commands,
                 password: settings.password,
@@ -136,6 +137,7 @@ impl Door {
                 job_bytes: JOB_BYTES.min(link.steps_max / 2),
                 has_old_node: link.rules.is_none(),
                 rules: link.rules.unwrap_or(1),
+                users: Users::new(&options.users),
             },
             listener,
             epoll,
@@ -155,7 +157,10 @@ impl Door {
             mail_read: 0,
             is_crowded: false,
             is_cut_off: false,
-        })
+        };
+        proxy.start_users(&options.users, settings.timeout)?;
+        proxy.listener.register(&proxy.epoll, LISTENER)?;
+        Ok(proxy)
     }
 
     /// Serves clients until `stop` is set. Then completes the requests in flight and deregisters from the cluster.

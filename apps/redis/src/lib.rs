@@ -25,6 +25,7 @@ mod pacing;
 pub mod rdb;
 mod stream;
 pub mod tls;
+pub mod users;
 mod wakeups;
 
 pub use door::{Door, Settings};

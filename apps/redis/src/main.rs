@@ -89,7 +89,7 @@ fn serve(
     for address in addresses.iter().flatten() {
         eprintln!("hovercraft-redis: listening at {address}");
     }
-    if is_open {
+    if is_open && !door.cluster_requires_login() {
         eprintln!(
             "hovercraft-redis: warning: authentication is off, so any client that reaches this address can read \
              and write. See --password-file"

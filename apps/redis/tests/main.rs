@@ -11,3 +11,4 @@ mod scripts;
 mod servers;
 mod support;
 mod timers;
+mod users;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use hovercraft_client::test_server::TestServer;
 use hovercraft_config::Mode;
+use hovercraft_redis::arguments::ProxyOptions;
 use hovercraft_redis::{Door, Settings};
 use redis_machine::resp::{self, Value};
 use redis_service::Redis;
@@ -27,10 +28,18 @@ impl Running {
     }
 
     pub(crate) fn with(server: &TestServer, settings: Settings) -> Self {
+        Self::try_with(server, settings, &ProxyOptions::default()).unwrap()
+    }
+
+    pub(crate) fn try_with(
+        server: &TestServer,
+        settings: Settings,
+        options: &ProxyOptions,
+    ) -> anyhow::Result<Self> {
         let (listener, stop) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
         let (address, stopped) = (listener.local_addr().unwrap(), Arc::clone(&stop));
-        let door = Door::open(listener, &server.cluster(&[]), settings).unwrap();
-        Self(address, stop, Some(thread::spawn(move || door.run(&stopped).unwrap())))
+        let door = Door::open_with(listener.into(), &server.cluster(&[]), settings, options)?;
+        Ok(Self(address, stop, Some(thread::spawn(move || door.run(&stopped).unwrap()))))
     }
 
     pub(crate) fn client(&self) -> Client<TcpStream> {

@@ -99,6 +99,20 @@ impl Channels {
             .flat_map(|register| register.by_client.keys())
     }
 
+    /// At least the number of clients with subscriptions.
+    pub(crate) fn subscribers_max(&self) -> usize {
+        self.plain.by_client.len() + self.patterns.by_client.len() + self.shards.by_client.len()
+    }
+
+    /// A client's channels, and whether each is a pattern.
+    pub(crate) fn subscriptions(&self, client: Client) -> impl Iterator<Item = (&Bytes, bool)> {
+        let registers = [(&self.plain, false), (&self.patterns, true), (&self.shards, false)];
+        registers.into_iter().flat_map(move |(register, is_pattern)| {
+            let names = register.by_client.get(&client).into_iter().flatten();
+            names.map(move |name| (name, is_pattern))
+        })
+    }
+
     pub(crate) fn forget(&mut self, client: Client) {
         for register in [&mut self.plain, &mut self.patterns, &mut self.shards] {
             for name in register.by_client.remove(&client).unwrap_or_default() {

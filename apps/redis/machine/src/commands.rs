@@ -11,7 +11,8 @@ use crate::rules;
 const NAME_MAX: usize = 48;
 
 /// The server does not flag these as writes, but each changes replicated state.
-const ALSO_WRITES: &str = "eval evalsha eval_ro fcall script|load script|flush pfcount pfdebug publish spublish subscribe psubscribe \
+const ALSO_WRITES: &str = "acl|setuser acl|deluser acl|log \
+    eval evalsha eval_ro fcall script|load script|flush pfcount pfdebug publish spublish subscribe psubscribe \
     ssubscribe unsubscribe punsubscribe sunsubscribe watch unwatch discard config|set config|resetstat client|unblock";
 
 /// Harmless administrative commands.
@@ -32,7 +33,7 @@ const REFUSED: [(&str, &str); 8] = [
         "the nodes run and replicate the servers; see `hovercraft-ctl`",
     ),
     ("migrate", "every node would send the keys; use DUMP and RESTORE"),
-    ("acl", "there is one user; the door takes --password-file"),
+    ("acl", "this proxy is too old for users; upgrade it"),
     (
         "object|idletime object|freq monitor slowlog latency",
         "each node sees only its share of the reads",
@@ -50,14 +51,14 @@ const REFUSED: [(&str, &str); 8] = [
 
 /// Refused commands, or all subcommands of one, that work with rules 3. The table still marks them as refused, because
 /// older proxies read it too.
-const SINCE_RULES_3: [&str; 0] = [];
+const SINCE_RULES_3: [&str; 1] = ["acl"];
 
 /// One command, or subcommand.
 #[derive(Clone, Debug)]
 pub struct Command {
     /// In lower case: `get`, `config|get`.
     pub name: String,
-    words_min: usize,
+    pub(crate) words_min: usize,
     takes_more: bool,
     has_subcommands: bool,
     is_write: bool,

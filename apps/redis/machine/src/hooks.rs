@@ -14,7 +14,7 @@ use crate::machine::Machine;
 use crate::resp::{Value, integer};
 use crate::server::{Filter, Server};
 use crate::wire::{self, Place};
-use crate::{Bytes, Client, budget, chance, key, lexical, preload, rules};
+use crate::{Bytes, Client, acl, budget, chance, key, lexical, preload, rules};
 
 /// Replacement commands for scripts. They differ in the flags that the server needs to reject them in read-only
 /// scripts.
@@ -153,6 +153,9 @@ pub(crate) fn filter(filter: &mut Filter) {
         Caller::Node => {}
         script => {
             budget::spend_on_command(filter.words());
+            if acl::refuses_in_script(filter, || find(filter)) {
+                return filter.replace(0, READ);
+            }
             DIVERTED.set(diverted(filter, script == Caller::WritingScript));
             match DIVERTED.get().map(|command| command.name.as_str()) {
                 None => {}
@@ -192,9 +195,13 @@ fn is_zero(number: &[u8]) -> bool {
     digits.all(|digit| b"0.".contains(&digit)) && number.parse::<f64>().is_ok()
 }
 
+fn find(filter: &Filter) -> Option<&'static Command> {
+    COMMANDS.get()?.find(&[filter.word(0), filter.word(1)][..filter.len().min(2)])
+}
+
 /// The script's command if it must be replaced. `None` if the server can run it unchanged.
 fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
-    let command = COMMANDS.get()?.find(&[filter.word(0), filter.word(1)][..filter.len().min(2)])?;
+    let command = find(filter)?;
     let ties = || {
         command.name.starts_with("sort")
             && ["alpha", "by"]
@@ -245,6 +252,9 @@ pub(crate) fn command(server: &Server, words: &[&[u8]]) {
 }
 
 fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
+    if let Some(error) = acl::script_error(server, words) {
+        return error;
+    }
     let Some(command) = DIVERTED.take() else { return Value::error("ERR unknown command") };
     let mut words = words.to_vec();
     words[0] = command.name.as_bytes();

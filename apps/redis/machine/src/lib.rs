@@ -17,6 +17,7 @@
 #![deny(unsafe_code)]
 #![allow(unexpected_cfgs, reason = "`preloaded` is set for the shared library alone")]
 
+mod acl;
 pub mod actions;
 mod budget;
 mod chance;
@@ -34,6 +35,7 @@ mod ranked;
 pub mod resp;
 pub mod rules;
 mod server;
+pub mod users;
 pub mod wire;
 
 /// A Redis string.

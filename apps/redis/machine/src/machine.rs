@@ -25,6 +25,7 @@ mod proxies;
 mod reads;
 mod settings;
 mod timers;
+mod users;
 mod watches;
 
 use blocking::Waiters;
@@ -121,6 +122,7 @@ pub(crate) struct Machine {
     last_reply: Option<usize>,
     head: Head,
     turn: Turn,
+    login: users::Login,
     /// Messages for the current client. They follow the reply that is being written.
     own_messages: Bytes,
     /// Changed keys that have blocked clients.
@@ -329,6 +331,7 @@ impl Machine {
         let State { proxies, waiters, watches, parts, .. } = &mut self.state;
         proxies.forget(door);
         waiters.forget_proxy(door);
+        self.extended.users.forget_proxy(door);
         self.extended.throttled.remove(&door);
         self.kept.retain(|(of, _), _| *of != door);
         let clients: Vec<Client> = CHANNELS.with_borrow(|channels| {

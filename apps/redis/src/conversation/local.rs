@@ -172,9 +172,10 @@ impl Conversation {
             flags.iter().filter(|(is_set, _)| *is_set).map(|(_, letter)| letter).collect();
         let Self { name, db, library: [library, version], .. } = self;
         let (flags, resp) = (if flags.is_empty() { "N" } else { &flags }, 2 + u8::from(self.resp3));
+        let user = self.user();
         let multi = self.transaction.as_ref().map_or(-1, |(queued, _)| queued.count.cast_signed());
         format!(
-            "name={name} flags={flags} db={db} multi={multi} user=default resp={resp} lib-name={library} lib-ver={version}"
+            "name={name} flags={flags} db={db} multi={multi} user={user} resp={resp} lib-name={library} lib-ver={version}"
         )
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use redis_machine::resp::{Value, integer};
-use redis_machine::rules;
+use redis_machine::{rules, users};
 
 use super::{BEAT, Door, EVENTS, enqueue};
 use crate::control::Received;
@@ -46,6 +46,7 @@ impl Door {
     /// were sent under an earlier name get no reply.
     fn on_registered(&mut self, now: Instant) {
         self.wakeups.due = now;
+        self.control.send(users::USERS, &[users::USERS], true);
     }
 
     fn every_second(&mut self) {
@@ -56,6 +57,8 @@ impl Door {
 
     fn on_control(&mut self, topic: &str, reply: &Value) {
         match topic {
+            users::USERS => self.on_users_state(reply),
+            users::LOAD => self.house.users.load_reply = Some(reply.clone()),
             RULES => {
                 let told = integer(reply.at(1).bytes()).and_then(|it| it.try_into().ok());
                 self.house.rules = told.unwrap_or(self.house.rules);
@@ -66,6 +69,7 @@ impl Door {
 
     fn on_message(&mut self, words: &[Value]) {
         match words.first().map(Value::bytes) {
+            Some(topic) if topic == users::USERS.as_bytes() => self.on_users_changed(&words[1..]),
             _ => {}
         }
     }

@@ -94,6 +94,11 @@ impl Waiters {
         self.all.keys()
     }
 
+    /// A blocked client's command, in its form for each single key.
+    pub(super) fn commands(&self, client: Client) -> impl Iterator<Item = &Vec<Bytes>> {
+        self.all.get(&client).into_iter().flat_map(|waiter| waiter.tries.values())
+    }
+
     fn timed_out(&self, door: u64, log_us: u64) -> Option<Client> {
         let &(until_us, client) = self.ends.get(&door)?.first()?;
         (until_us <= log_us).then_some((door, client))

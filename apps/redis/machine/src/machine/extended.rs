@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::timers::Timers;
+use super::users::Users;
 use crate::codec::coded;
 
 #[derive(Debug, Default)]
@@ -10,5 +11,6 @@ pub(super) struct Extended {
     pub(super) timers: Timers,
     /// By proxy: the congested proxy for which its writes wait.
     pub(super) throttled: BTreeMap<u64, u64>,
+    pub(super) users: Users,
 }
-coded!(Extended: timers, throttled);
+coded!(Extended: users, timers, throttled);

@@ -15,7 +15,7 @@ use crate::hooks::{self, EVENTS};
 use crate::resp::{OK, Value, integer};
 use crate::server::Server;
 use crate::wire::{DIGEST, MAGIC, RDB_FILE, SOCKET, STATE_FILE, UNSUPPORTED_DATA};
-use crate::{Bytes, DATABASES, budget, chance, extension, preload, rules};
+use crate::{Bytes, DATABASES, acl, budget, chance, extension, preload, rules, users};
 
 const NOT_UNDERSTOOD: &str = "the snapshot's state is not understood";
 
@@ -48,6 +48,7 @@ impl Machine {
         must(server, &[b"debug", b"set-active-expire", b"0"])?;
         hooks::commands(server);
         budget::begin_anew(server);
+        acl::install(server, users::DEFAULT.as_bytes(), &acl::Profile::initial())?;
         EVENTS.take();
         let bytes = match fs::read(STATE_FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return check_import(server),
@@ -65,6 +66,7 @@ impl Machine {
             self.extended = Coded::take(&mut rest).ok_or(NOT_UNDERSTOOD)?;
         }
         self.recorded_server = extension::recorded_server(rest).map(<[u8]>::to_vec);
+        self.install_users(server)?;
         for script in &self.state.scripts {
             must(server, &[b"script", b"load", script])?;
         }

@@ -15,6 +15,7 @@ impl Machine {
         out: &mut Bytes,
     ) -> Result<(), Said> {
         match words {
+            [first, ..] if Self::is_users_step(first) => self.users_step(server, words, out)?,
             _ => resp::put_error(out, "ERR unknown internal command"),
         }
         Ok(())

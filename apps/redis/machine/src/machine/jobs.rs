@@ -61,6 +61,9 @@ impl Machine {
         };
         let is_subscribed = CHANNELS.with_borrow(|channels| channels.has(client));
         let is_blocked = end == End::Blocked;
+        if (is_subscribed || is_blocked) && job.task != Task::Part {
+            self.note_listener();
+        }
         Finished { db: self.turn.db, is_subscribed, is_blocked, mail, replies: &replies }.put(out);
         replies.clear();
         replies.shrink_to(BUFFER);
@@ -77,6 +80,9 @@ impl Machine {
         used: usize,
         out: &mut Bytes,
     ) -> Result<End, Said> {
+        if !self.identify(&mut steps)? {
+            return Ok(End::Done);
+        }
         let mut is_blocked = false;
         self.expire_for(server, steps);
         while let Some(&kind) = steps.first() {
@@ -140,18 +146,23 @@ impl Machine {
         if self.is_read && self.state.watches.has(self.turn.client) {
             return Err(Said::AsWrite);
         }
-        let is_spoilt = self.state.watches.end(self.turn.client);
-        if is_spoilt {
+        let is_aborted = mem::take(&mut self.login.is_aborted) && count > 0;
+        let is_spoilt = self.state.watches.end(self.turn.client) || is_aborted;
+        if is_aborted {
+            resp::put_error(out, "EXECABORT Transaction discarded because of previous errors.")
+        } else if is_spoilt {
             resp::put_null(out, b'*', self.turn.resp3)
         } else {
             resp::put_number(out, b'*', count)
         }
+        self.login.is_in_exec = true;
         for _ in 0..count {
             resp::words(steps, words).ok_or(Said::Refused)?;
             if !is_spoilt {
                 self.command(server, words, out)?;
             }
         }
+        self.login.is_in_exec = false;
         Ok(())
     }
 
@@ -169,6 +180,9 @@ impl Machine {
         if self.is_read && command.writes(words) {
             return Err(Said::AsWrite); // M2
         }
+        if self.denies(server, command, words, out)? {
+            return Ok(None);
+        }
         if rules::at_least(2)
             && let Some(error) = rules::refusal(&command.name, words.iter().copied())
         {
@@ -181,9 +195,16 @@ impl Machine {
         Ok(Some(command))
     }
 
-    fn execute(&mut self, server: &Server, name: &str, words: &[&[u8]], out: &mut Bytes) {
+    pub(super) fn execute(
+        &mut self,
+        server: &Server,
+        name: &str,
+        words: &[&[u8]],
+        out: &mut Bytes,
+    ) {
         let (Turn { client, db, resp3 }, at) = (self.turn, out.len());
         match name {
+            _ if Self::is_about_users(name, words) => self.users_command(server, name, words, out),
             "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro" => {
                 self.script(server, name, words, out)
             }
@@ -283,7 +304,7 @@ impl Machine {
         // Where a script that cannot write is stopped makes no difference to the state.
         let counts_data = caller == Caller::ReadingScript || rules::at_least(2);
         budget::within(engine, limit_ms, counts_data, || {
-            hooks::called_by(caller, || server.call(words, self.turn.resp3, out))
+            hooks::called_by(caller, || self.call_script(server, name, words, out))
         });
     }
 

@@ -89,6 +89,10 @@ impl Proxies {
         Ok(())
     }
 
+    pub(super) fn names(&self) -> impl Iterator<Item = u64> {
+        self.proxies.keys().copied()
+    }
+
     pub(super) fn knows(&self, door: u64) -> bool {
         self.proxies.contains_key(&door)
     }

@@ -84,6 +84,7 @@ impl Machine {
     /// Whether `steps` wait for another request, when the reply has `used` bytes. The next reply is expected to be as long as the last.
     pub(super) fn postpones(&self, server: &Server, steps: &[u8], used: usize) -> bool {
         self.last_reply.is_some_and(|last| used + last > self.reply_limit())
+            && !self.login.is_aborted
             && (self.is_read || self.only_read(server, steps) == Some(true))
     }
 

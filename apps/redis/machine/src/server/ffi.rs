@@ -153,6 +153,11 @@ impl Server {
         }
     }
 
+    /// The context, for other bindings to the module API.
+    pub(crate) fn context(&self) -> *mut c_void {
+        self.0
+    }
+
     pub(crate) fn select(&self, db: u8) {
         // SAFETY: a context that lives; the server checks the number.
         unsafe { (api().select)(self.0, db.into()) };
