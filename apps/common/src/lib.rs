@@ -2,4 +2,5 @@
 #![forbid(unsafe_code)]
 
 pub mod directory;
+pub mod pacing;
 pub mod proxy;

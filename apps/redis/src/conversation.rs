@@ -2,12 +2,12 @@
 
 use std::mem;
 
+use app_common::pacing::Pace;
 use redis_machine::commands::{Command, Commands, is_of_door, unsupported};
 use redis_machine::wire::{COMMAND_MAX, Finished, Job, News, Task};
 use redis_machine::{resp, rules};
 
 use crate::input::{Input, ROOM};
-use crate::pacing::Pace;
 use crate::users::Users;
 
 mod local;

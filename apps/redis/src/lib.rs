@@ -21,7 +21,6 @@ mod door;
 mod input;
 mod link;
 pub mod listener;
-mod pacing;
 pub mod rdb;
 mod stream;
 pub mod tls;

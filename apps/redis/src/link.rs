@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, ensure};
+use app_common::pacing::Pacing;
 use hovercraft_client::{CallError, Client, Kind, Options};
 use hovercraft_config::Cluster;
 use r2p2::refusal::Reason;
@@ -13,7 +14,6 @@ use redis_machine::extension::{self, CONTINUE_READ, Postponed, RECORD_SERVER};
 use redis_machine::wire::{Ask, Head, Job, OVERHEAD, Piece, Said};
 
 use crate::Settings;
-use crate::pacing::Pacing;
 
 /// Delay before retrying a request that the cluster deferred or refused.
 const PAUSE: Duration = Duration::from_millis(10);

@@ -1,4 +1,4 @@
-//! Decides how long jobs wait for others, so that they share a request.
+//! Decides how long a proxy holds a client's input (a *job*), so that several jobs share a request.
 //!
 //! A request costs the cluster far more than a job. Many clients send their next command as soon as they have a reply.
 //! The proxy measures which clients do, and waits for those only. A lone client therefore never waits.
@@ -10,16 +10,16 @@ const STREAK: u8 = 4;
 
 /// What is known about one client.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub struct Pace {
     answered_at: Option<Instant>,
     streak: u8,
     /// The [`Pacing::period`] in which the client is expected.
     expected_in: Option<u64>,
 }
 
+/// The measurements of one proxy.
 #[derive(Debug)]
-pub(crate) struct Pacing {
-    /// The smoothed duration of a request.
+pub struct Pacing {
     round_trip: Duration,
     /// The number of expected clients whose next job is missing.
     expected: usize,
@@ -30,21 +30,26 @@ pub(crate) struct Pacing {
 }
 
 impl Pacing {
-    pub(crate) fn new(now: Instant) -> Self {
+    /// Starts without a measurement.
+    #[must_use]
+    pub fn new(now: Instant) -> Self {
         Self { round_trip: Duration::ZERO, expected: 0, period: 0, progress_at: now }
     }
 
-    pub(crate) fn round_trip(&self) -> Duration {
+    /// The smoothed duration of a request.
+    #[must_use]
+    pub fn round_trip(&self) -> Duration {
         self.round_trip
     }
 
-    /// A failover or a slow script counts as at most twice the usual time.
-    pub(crate) fn measured(&mut self, sample: Duration) {
+    /// Adds the duration of a request. A failover or a slow script counts as at most twice the usual time.
+    pub fn measured(&mut self, sample: Duration) {
         let sample = sample.min((2 * self.round_trip).max(Duration::from_micros(100)));
         self.round_trip = (7 * self.round_trip + sample) / 8;
     }
 
-    pub(crate) fn queued(&mut self, client: &mut Pace, now: Instant) {
+    /// The client has a job that waits for a request.
+    pub fn queued(&mut self, client: &mut Pace, now: Instant) {
         let is_prompt = client.answered_at.take().is_some_and(|at| now <= at + 2 * self.round_trip);
         client.streak = if is_prompt { client.streak.saturating_add(1) } else { 0 };
         if client.expected_in.take() == Some(self.period) {
@@ -52,14 +57,16 @@ impl Pacing {
         }
     }
 
-    pub(crate) fn sent(&mut self, client: &mut Pace, now: Instant) {
+    /// The client's job is in a request.
+    pub fn sent(&mut self, client: &mut Pace, now: Instant) {
         if client.streak >= STREAK {
             client.expected_in = Some(self.period);
             (self.expected, self.progress_at) = (self.expected + 1, now);
         }
     }
 
-    pub(crate) fn answered(&mut self, client: &mut Pace, now: Instant) {
+    /// The client has its reply.
+    pub fn answered(&mut self, client: &mut Pace, now: Instant) {
         client.answered_at = Some(now);
         if client.expected_in == Some(self.period) {
             self.progress_at = now;
@@ -67,12 +74,13 @@ impl Pacing {
     }
 
     /// Until when a request waits for expected clients.
-    pub(crate) fn wait_until(&self) -> Option<Instant> {
+    #[must_use]
+    pub fn wait_until(&self) -> Option<Instant> {
         (self.expected > 0).then(|| self.progress_at + 2 * self.round_trip)
     }
 
     /// Stops expecting the clients that are late.
-    pub(crate) fn expire(&mut self, now: Instant) {
+    pub fn expire(&mut self, now: Instant) {
         if self.wait_until().is_some_and(|until| until <= now) {
             (self.expected, self.period) = (0, self.period + 1);
         }
