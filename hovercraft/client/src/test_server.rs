@@ -35,6 +35,7 @@ use r2p2::request_id::RequestId;
 use r2p2::server::{Server, ServerConfig};
 use r2p2::service::events::{Caller, Event};
 use r2p2::service::{Context, Outcome, Reply, Service};
+use socket2::{Domain, Socket, Type};
 
 mod machine;
 
@@ -89,6 +90,8 @@ pub struct TestServer {
     mode: Mode,
     address: SocketAddr,
     group: SocketAddr,
+    /// Reserves the admin port, and refuses connections. A listener must not reach another program there.
+    admin: (Socket, u16),
     faults: Arc<Faults>,
     controls: Arc<Controls>,
     stop: Arc<AtomicBool>,
@@ -200,7 +203,8 @@ impl TestServer {
         };
         let stopping = Arc::clone(&stop);
         let thread = thread::spawn(move || serving.run(queue, &stopping));
-        Self { mode, address, group, faults, controls, stop, thread: Some(thread) }
+        let admin = reserve_port().expect("a free TCP port");
+        Self { mode, address, group, admin, faults, controls, stop, thread: Some(thread) }
     }
 
     /// The faults to inject, and the counters.
@@ -245,7 +249,7 @@ impl TestServer {
         let members: String = (1_u16..)
             .zip(before.iter().chain([&self.address]))
             .map(|(id, data)| {
-                format!("(id: {id}, data: \"{data}\", admin: \"127.0.0.1:{}\"), ", 19_000 + id)
+                format!("(id: {id}, data: \"{data}\", admin: \"127.0.0.{id}:{}\"), ", self.admin.1)
             })
             .collect();
         let multicast = match self.mode {
@@ -270,6 +274,13 @@ impl TestServer {
         Cluster::from_str_at(Path::new("test.ron"), &self.config(before))
             .expect("a valid configuration")
     }
+}
+
+fn reserve_port() -> std::io::Result<(Socket, u16)> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.bind(&SocketAddr::from(([0, 0, 0, 0], 0)).into())?;
+    let port = socket.local_addr()?.as_socket().map_or(0, |address| address.port());
+    Ok((socket, port))
 }
 
 impl Drop for TestServer {
