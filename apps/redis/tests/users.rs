@@ -228,7 +228,6 @@ fn an_acl_file_seeds_a_cluster_and_is_loaded_again_only_on_request() {
         let mut options = ProxyOptions::default();
         (options.users.acl_file, options.users.replace_users) = (Some(file.clone()), replaces);
         Running::try_with(&server, Settings::default(), &options)
-            .map_err(|error| format!("{error:#}"))
     };
     let error = start("user ann on\n\nuser bob +nothing", false).err().unwrap();
     assert!(
