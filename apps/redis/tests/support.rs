@@ -35,10 +35,11 @@ impl Running {
         server: &TestServer,
         settings: Settings,
         options: &ProxyOptions,
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self, String> {
         let (listener, stop) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
         let (address, stopped) = (listener.local_addr().unwrap(), Arc::clone(&stop));
-        let door = Door::open_with(listener.into(), &server.cluster(&[]), settings, options)?;
+        let door = Door::open_with(listener.into(), &server.cluster(&[]), settings, options)
+            .map_err(|error| format!("{error:#}"))?;
         Ok(Self(address, stop, Some(thread::spawn(move || door.run(&stopped).unwrap()))))
     }
 
