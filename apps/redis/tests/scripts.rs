@@ -1,4 +1,6 @@
-//! What a script's time limit counts. The tests count rounds of a loop, never time.
+//! Scripts: what their time limit counts, scans, flags and the script cache. The tests count work, never time.
+
+use std::collections::BTreeSet;
 
 use r2p2::service::{Service, state_hash};
 use redis_service::Redis;
@@ -81,5 +83,162 @@ fn m1_os_clock_is_the_same_on_every_node() {
     let script = "local~n=0~while~os.clock()<0.01~do~n=n+1~end~redis.call('set','k',n..os.clock())~return~redis.call('get','k')";
     let reply = on_both(&mut log, &mut nodes, &format!("eval {script} 0"));
     assert!(reply.contains("0.01") || reply.contains("global variable 'os'"), "{reply}");
+    assert_eq!(state_hash(&nodes[0]), state_hash(&nodes[1]));
+}
+
+/// Two nodes with rules 3 and equal data. The second has restored a snapshot, so its tables have other sizes.
+fn unlike_nodes(fill: &str) -> (Log, [Redis; 2]) {
+    let (mut log, mut nodes) = Log::upgraded::<2>();
+    on_both(&mut log, &mut nodes, &format!("eval {fill} 0"));
+    let mut snapshot = nodes[0].snapshot();
+    nodes[1].restore(&mut *snapshot).unwrap();
+    (log, nodes)
+}
+
+/// Each scan, the command that adds an element `e` to its table, and the command that removes it.
+const TABLES: [(&str, &str, &str); 4] = [
+    ("'scan'", "'set',e,1", "'del',e"),
+    ("'sscan','t'", "'sadd','t',e", "'srem','t',e"),
+    ("'hscan','t'", "'hset','t',e,1", "'hdel','t',e"),
+    ("'zscan','t'", "'zadd','t',1,e", "'zrem','t',e"),
+];
+
+/// Adds the elements `e1` to `e2000`, in a table that was larger.
+fn fill(add: &str, remove: &str) -> String {
+    format!(
+        "for~i=1,9000~do~local~e='e'..i~redis.call({add})~end~for~i=2001,9000~do~local~e='e'..i~redis.call({remove})~end"
+    )
+}
+
+#[test]
+fn p2_a_scan_in_a_script_pages_and_returns_each_element_once_while_the_table_changes() {
+    for (scan, add, remove) in TABLES {
+        let (mut log, mut nodes) = unlike_nodes(&fill(add, remove));
+        // It removes each original element that it finds, and adds others at first.
+        let script = format!(
+            "local~c,found,longest,trace=0,0,0,''~repeat~local~page=redis.call({scan},c,'count',20)~\
+            c=tonumber(page[1])~trace=redis.sha1hex(trace..cjson.encode(page))~longest=math.max(longest,#page[2])~\
+            for~_,e~in~ipairs(page[2])~do~if~e:sub(1,1)=='e'~then~found=found+1~redis.call({remove})~\
+            if~found<300~then~for~i=1,9~do~local~e='n'..i..e~redis.call({add})~end~end~end~end~\
+            until~c==0~return~{{found,longest,trace}}"
+        );
+        let reply = on_both(&mut log, &mut nodes, &format!("eval {script} 0"));
+        let longest = if add.contains("set',e") || add.contains("sadd") { 20 } else { 40 };
+        assert!(reply.starts_with(&format!("*[:2000 :{longest} ")), "{scan}: {reply}");
+        assert_eq!(state_hash(&nodes[0]), state_hash(&nodes[1]));
+    }
+}
+
+#[test]
+fn p3_a_page_or_a_random_choice_reads_only_a_small_part_of_the_table() {
+    for ((scan, add, remove), choice) in
+        TABLES.into_iter().zip(["'randomkey'", "'spop','t'", "'hrandfield','t'"])
+    {
+        let fill = format!("for~i=1,30000~do~local~e='e'..i~redis.call({add})~end");
+        let (mut log, mut nodes) = unlike_nodes(&fill);
+        let script = format!("return~{{redis.call({scan},77),redis.call({choice})}}");
+        on_both(&mut log, &mut nodes, &format!("config resetstat; eval {script} 0"));
+        // A full scan takes 30 calls.
+        let stats = log.write(&mut nodes[0], 0, "info commandstats");
+        let calls = stats.split("scan:calls=").nth(1).unwrap().split(',').next().unwrap();
+        assert!(calls.parse::<u32>().unwrap() < 25, "{remove}: {stats}");
+        assert!(
+            !["_keys", "_smembers", "_hkeys"]
+                .iter()
+                .any(|all| stats.contains(&format!("cmdstat{all}:")))
+        );
+    }
+}
+
+#[test]
+fn p1_options_small_collections_and_expired_keys_in_a_scan() {
+    let (mut log, mut nodes) = unlike_nodes(&fill("'set',e,1", "'del',e"));
+    let mut call = |words: &str| {
+        on_both(&mut log, &mut nodes, &format!("eval return~redis.pcall(unpack(ARGV)) 0 {words}"))
+    };
+    call("zadd z 1.5 b 2 a");
+    assert_eq!(call("zscan z 0 count 1"), "*[0 *[a 2 b 1.5]]");
+    assert_eq!(call("sscan missing 0"), "*[0 *[]]");
+    assert_eq!(call("scan 0 count 9223372036854775807 match e199[12]"), "*[0 *[e1991 e1992]]");
+    assert_eq!(call("scan 0 TYPE ZSET COUNT 5000"), "*[0 *[z]]");
+    for wrong in ["scan x", "scan 0 count 0", "scan 0 match", "hscan z 0", "zscan z 0 type zset"] {
+        assert!(call(wrong).starts_with('-'), "{wrong}");
+    }
+    let script = "for~i=1,500~do~redis.call('set','old'..i,1,'pxat',5)~end~redis.call('scan',0)~return~redis.call('dbsize')";
+    assert_eq!(on_both(&mut log, &mut nodes, &format!("eval {script} 0")), ":2001");
+}
+
+#[test]
+fn m1_random_choices_from_large_tables_are_equal_on_all_nodes_and_fair() {
+    let (mut log, mut nodes) = unlike_nodes(&fill("'sadd','t',e", "'srem','t',e"));
+    let script = "for~i=1,199~do~redis.call('set',i,1)~end~local~seen,keys,sum={},0,0~for~i=1,6000~do~\
+        local~k=redis.call('randomkey')~seen[k]=(seen[k]~or~0)+1~end~\
+        for~_,n~in~pairs(seen)~do~keys=keys+1~sum=sum+(n-30)^2/30~end~return~{keys,sum<300}";
+    // The sum is chi-squared with 199 degrees of freedom.
+    assert_eq!(on_both(&mut log, &mut nodes, &format!("eval {script} 0")), "*[:200 :1]");
+    let mut popped = String::new();
+    for count in [1, 100, 1, 600, 200, 100, 2000] {
+        popped += &on_both(&mut log, &mut nodes, &format!("spop t {count}"))
+            .replace(['*', '[', ']'], " ");
+    }
+    let distinct: BTreeSet<&str> = popped.split_whitespace().collect();
+    assert_eq!((popped.split_whitespace().count(), distinct.len()), (2000, 2000));
+    // A scan that has deleted most members leaves the others in a narrow range of positions.
+    let script = "for~i=1,60000~do~redis.call('sadd','t',i)~end~local~c=0~for~i=1,58~do~\
+        local~page=redis.call('sscan','t',c,'count',1000)~c=page[1]~redis.call('srem','t',unpack(page[2]))~end~\
+        local~before=redis.call('scard','t')~return~{#redis.call('spop','t',150),before-redis.call('scard','t')}";
+    assert_eq!(on_both(&mut log, &mut nodes, &format!("eval {script} 0")), "*[:150 :150]");
+}
+
+#[test]
+fn a_script_that_declares_no_writes_may_use_commands_that_differ_between_nodes() {
+    const BODY: &str = "return~redis.call('memory','usage','k')>0";
+    let (mut log, mut nodes) = unlike_nodes("redis.call('set','k','v')");
+    let mut both = |commands: &str| on_both(&mut log, &mut nodes, commands);
+    assert!(both(&format!("eval {BODY} 0")).contains("Declare the flag no-writes"));
+    both(&format!("evalsha {} 0", "0".repeat(40)));
+    let script = format!("#!lua~flags=no-writes\n{BODY}");
+    let digest = both(&format!("script load {script}")).to_uppercase();
+    let library = |flags| {
+        format!(
+            "function load replace #!lua~name=l\nredis.register_function{{function_name='f',\
+            callback=function()~{BODY}~end,flags={{{flags}}}}}"
+        )
+    };
+    let calls = format!("eval {script} 0; evalsha {digest} 0; fcall f 0");
+    assert_eq!(both(&format!("{}; {calls}", library("'no-writes'"))), "l; :1; :1; :1");
+    let mut snapshot = nodes[0].snapshot();
+    nodes[1].restore(&mut *snapshot).unwrap();
+    let mut both = |commands: &str| on_both(&mut log, &mut nodes, commands);
+    assert_eq!(both(&calls), ":1; :1; :1");
+    assert!(both(&format!("{}; fcall f 0", library(""))).contains("not supported"));
+    for write in ["'del','k'", "'spop','s'", "'publish','c','m'"] {
+        assert!(
+            both(&format!("eval #!lua~flags=no-writes\nredis.call({write}) 0"))
+                .contains("read-only")
+        );
+    }
+}
+
+#[test]
+fn scripts_of_eval_are_dropped_if_the_server_alone_would_drop_them() {
+    let (mut log, mut nodes) = unlike_nodes("return");
+    let drops = log.say(&mut nodes[0], 0, "info stats", true).contains("evicted_scripts");
+    let [pinned, used, unused] = ["pinned", "used", "unused"].map(|name| {
+        let script = format!("return~redis.sha1hex(ARGV[1])--{name}");
+        on_both(&mut log, &mut nodes, &format!("eval {script} 0 {script}"))
+    });
+    on_both(&mut log, &mut nodes, "script load return~redis.sha1hex(ARGV[1])--pinned");
+    for round in 0..12 {
+        let scripts: String =
+            (0..100).map(|one| format!("eval return~{round}.{one} 0; ")).collect();
+        on_both(&mut log, &mut nodes, &format!("{scripts}evalsha {used} 0 x"));
+        if round == 7 {
+            let mut snapshot = nodes[0].snapshot();
+            nodes[1].restore(&mut *snapshot).unwrap();
+        }
+    }
+    let exist = on_both(&mut log, &mut nodes, &format!("script exists {pinned} {used} {unused}"));
+    assert_eq!(exist, format!("*[:1 :1 :{}]", u8::from(!drops)));
     assert_eq!(state_hash(&nodes[0]), state_hash(&nodes[1]));
 }

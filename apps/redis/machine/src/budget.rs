@@ -93,6 +93,7 @@ pub(crate) fn within(engine: Engine, limit_ms: u64, counts_data: bool, script: i
 /// Called at startup, and after each command that may have replaced an interpreter. Does not change the data.
 pub(crate) fn begin_anew(server: &Server) {
     ffi::forget_interpreters();
+    crate::machine::scripts::forget_flags();
     prepare(server, Engine::Scripts);
     prepare(server, Engine::Functions);
 }

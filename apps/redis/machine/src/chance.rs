@@ -2,23 +2,30 @@
 //! reply to a script that may write (M1).
 //!
 //! Members are ordered bytewise. Random numbers are derived from the log entry, and select members uniformly by rank in
-//! that order.
+//! that order. With rules 3, scans and choices from large tables use [`crate::paging`] instead.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use crate::commands::unsupported;
+use crate::paging::{self, Kind, Table};
 use crate::ranked::Ranked;
 use crate::resp::{Value, integer};
 use crate::server::{Server, Type};
-use crate::{Bytes, Key, hooks, key};
+use crate::{Bytes, Key, budget, hooks, key, rules};
 
 /// After a larger set has been sampled, a sorted copy of it is cached.
 const SMALL: usize = 32;
 
+/// With rules 3, a larger set is sampled without a sorted copy. Making the copy would stall the server.
+const LARGE: usize = 1_024;
+
 /// Maximum number of members that one command may sample with replacement. Otherwise a tiny request could exhaust every
 /// node's memory.
 const DRAWN_MAX: i64 = 1 << 20;
+
+/// `RANDOMKEY` looks at about ten keys.
+const DRAW_STEPS: u64 = 10 * budget::ELEMENT;
 
 thread_local! {
     static DICE: Cell<u64> = const { Cell::new(0) };
@@ -28,7 +35,9 @@ thread_local! {
     static NAMED: RefCell<Option<Vec<Bytes>>> = const { RefCell::new(None) };
 }
 
+/// Called at the start of each entry.
 pub(crate) fn seed(seed: u64) {
+    paging::begin_entry();
     DICE.set(seed);
 }
 
@@ -41,7 +50,7 @@ pub(crate) fn below(bound: usize) -> usize {
 }
 
 /// Draws `count` ranks below `len`.
-fn ranks(len: usize, count: usize, may_repeat: bool) -> Vec<usize> {
+pub(crate) fn ranks(len: usize, count: usize, may_repeat: bool) -> Vec<usize> {
     if may_repeat {
         return (0..count).map(|_| below(len)).collect();
     }
@@ -57,6 +66,10 @@ fn ranks(len: usize, count: usize, may_repeat: bool) -> Vec<usize> {
 
 /// Called before a command is executed.
 pub(crate) fn before<'a>(name: &[u8], words: impl Iterator<Item = &'a [u8]>) {
+    if name.eq_ignore_ascii_case(b"set") {
+        NAMED.set(None);
+        return paging::before_set(words.skip(1));
+    }
     if SORTED.with_borrow(BTreeMap::is_empty) {
         return;
     }
@@ -87,11 +100,19 @@ pub(crate) fn changed(key: &[u8], event: &[u8]) {
 /// Called when a command has changed whole databases.
 pub(crate) fn forget_all() {
     SORTED.take();
+    paging::databases_changed();
 }
 
 fn members(server: &Server, name: &[u8], count: usize, may_repeat: bool) -> Vec<Value> {
     let key = key(server.db(), name);
-    let set = SORTED.with_borrow_mut(|sorted| sorted.remove(&key)).unwrap_or_else(|| {
+    let cached = SORTED.with_borrow_mut(|sorted| sorted.remove(&key));
+    if rules::at_least(3) && cached.as_ref().is_none_or(|set| set.len() > LARGE) {
+        let table = Table::open(server, Kind::Set, name);
+        if table.len > LARGE {
+            return table.draw(count, may_repeat);
+        }
+    }
+    let set = cached.unwrap_or_else(|| {
         Ranked::new(server.ask(&[b"smembers", name]).elements().iter().map(Value::bytes).collect())
     });
     let len = set.len();
@@ -176,7 +197,28 @@ fn sort(server: &Server, words: &[&[u8]], resp3: bool) -> Value {
     server.value(words, resp3)
 }
 
-/// A command's reply, made identical on every node.
+/// Executes a script's command like [`steady`], and counts its steps.
+pub(crate) fn for_script(server: &Server, name: &str, words: &[&[u8]]) -> Value {
+    let pages = rules::at_least(3);
+    if let Some(kind) = Kind::scanned_by(name).filter(|_| pages) {
+        return paging::scan(server, kind, words);
+    }
+    if pages && name == "randomkey" {
+        budget::spend(DRAW_STEPS);
+        return Table::open(server, Kind::Keys, b"").draw(1, false).pop().unwrap_or(Value::Null);
+    }
+    let reply = steady(server, name, words, server.speaks_resp3());
+    let elements = match name {
+        "keys" | "scan" | "randomkey" => {
+            integer(server.ask(&[b"dbsize"]).bytes()).unwrap_or(0).unsigned_abs()
+        }
+        _ => (reply.elements().len() + reply.at(1).elements().len()) as u64,
+    };
+    budget::spend(elements * budget::ELEMENT);
+    reply
+}
+
+/// A command's reply, made identical on every node. A scan returns everything.
 pub(crate) fn steady(server: &Server, name: &str, words: &[&[u8]], resp3: bool) -> Value {
     match name {
         "spop" => pop(server, words, resp3),
@@ -202,7 +244,12 @@ pub(crate) fn steady(server: &Server, name: &str, words: &[&[u8]], resp3: bool) 
         "scan" | "sscan" | "hscan" | "zscan" => scan(server, name, words),
         _ => Value::error(&unsupported(
             &format!("'{name}' in a script that may write"),
-            "each node would get another reply; use EVALSHA_RO or FCALL_RO",
+            // A script can store this text, so it changes only with the rules.
+            if rules::at_least(3) {
+                "each node would get another reply. Declare the flag no-writes or use EVALSHA_RO, without CLIENT TRACKING"
+            } else {
+                "each node would get another reply; use EVALSHA_RO or FCALL_RO"
+            },
         )),
     }
 }
@@ -227,6 +274,9 @@ fn sample(server: &Server, name: &str, words: &[&[u8]], resp3: bool) -> Value {
     let (key, may_repeat) = (words[1], words.get(2).is_some_and(|count| count.starts_with(b"-")));
     let mut drawn: Vec<Value> = match name {
         "srandmember" => members(server, key, count, may_repeat),
+        "hrandfield" if rules::at_least(3) => {
+            Table::open(server, Kind::Hash, key).draw(count, may_repeat)
+        }
         "hrandfield" => {
             let all = sorted(server.ask(&[b"hkeys", key]), 1);
             ranks(all.elements().len(), count, may_repeat)
