@@ -11,6 +11,7 @@ use crate::input::{Input, ROOM};
 use crate::users::Users;
 
 mod local;
+pub(crate) mod tracking;
 mod users;
 
 /// A job accepts no more commands above this size.
@@ -142,6 +143,7 @@ pub(crate) struct Conversation {
     has_password: bool,
     login: users::Login,
     watches: bool,
+    tracking: tracking::Tracking,
     replies: Replies,
     /// The replies of the last job are not wanted.
     pub(crate) is_muted: bool,
@@ -174,6 +176,7 @@ impl Conversation {
     pub(crate) fn advance(&mut self, input: &mut Input, house: &House) -> bool {
         let (mut words, mut starves) = (Vec::new(), false);
         while !(self.is_over || self.job.ends_job || self.question.is_some())
+            && !self.tracking.is_waiting()
             && self.job.bytes.len() < house.job_bytes
             && self.output.len() < OUTPUT_FULL
             && self.begin_login(house)
@@ -244,6 +247,7 @@ impl Conversation {
             self.replies = before;
             return false;
         }
+        self.end_caching(words[0]);
         if self.is_muted {
             self.output.truncate(at);
         }
@@ -285,7 +289,7 @@ impl Conversation {
         {
             self.transact(command, words, frame, house);
         } else if is_of_door(name) || (only_listens && name == "ping") {
-            if name != "wait" && !self.job.bytes.is_empty() {
+            if !matches!(name, "wait" | "client|caching") && !self.job.bytes.is_empty() {
                 return false;
             }
             if let Err(error) = self.answer(name, &words[1..], house) {
@@ -293,6 +297,7 @@ impl Conversation {
             }
         } else {
             self.watches = name == "watch" || (self.watches && name != "unwatch");
+            self.track_command(command, words);
             self.job.add(command, words, frame);
         }
         true
@@ -302,13 +307,14 @@ impl Conversation {
         match &self.transaction {
             Some((queued, _)) => {
                 matches!(command.name.as_str(), "exec" | "discard")
-                    && (queued.writes || self.watches)
+                    && (queued.writes || self.watches || self.tracking.records_reads())
             }
-            None => command.writes(words),
+            None => command.writes(words) || self.tracking.records_reads(),
         }
     }
 
     fn transact(&mut self, command: &Command, words: &[&[u8]], frame: &[u8], house: &House) {
+        self.track_transaction(command);
         match (command.name.as_str(), &mut self.transaction) {
             ("multi", None) => {
                 self.transaction = Some(Default::default());
@@ -430,10 +436,14 @@ impl Conversation {
             _ if self.phase == Phase::Sent => {
                 return self.held.push((number, news, bytes.to_vec()));
             }
+            News::Message if self.take_invalidation(bytes) => return,
             News::Message => self.output.push(if self.resp3 { b'>' } else { b'*' }),
             News::Reply if self.phase == Phase::Blocked => self.phase = Phase::Idle,
             News::Reply => {}
-            News::Overflow => self.is_over = true,
+            News::Overflow => {
+                self.is_over = true;
+                self.tracking.overflow();
+            }
         }
         if news == News::Message || !self.is_muted {
             self.output.extend_from_slice(bytes);
@@ -442,7 +452,7 @@ impl Conversation {
 
     /// Whether the client can receive mail.
     pub(crate) fn listens(&self) -> bool {
-        self.is_subscribed || self.phase == Phase::Blocked
+        self.is_subscribed || self.phase == Phase::Blocked || self.tracking.is_used()
     }
 
     /// Whether the cluster may hold state for this client, or its next job may rely on such state.
@@ -456,6 +466,7 @@ impl Conversation {
         if self.is_known() {
             (self.phase, self.resets, self.watches) = (Phase::Ready, true, false);
         }
+        self.tracking.end();
     }
 
     /// Fails the client, because the cluster will no longer answer for it (D3).

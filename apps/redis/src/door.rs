@@ -20,7 +20,7 @@ use crate::arguments::ProxyOptions;
 use crate::clients;
 use crate::connection::{Connection, Connections};
 use crate::control::Control;
-use crate::conversation::{House, JOB_BYTES};
+use crate::conversation::{House, JOB_BYTES, tracking};
 use crate::link::Link;
 use crate::listener::Listeners;
 use crate::users::Users;
@@ -279,6 +279,8 @@ impl Door {
             if let Some(question) = one.conversation.question.take() {
                 self.stirred.extend(clients::answer(&mut self.connections, id, &question));
                 self.stirred.push(id);
+            } else if one.conversation.redirects() {
+                tracking::redirect(&mut self.connections, id, &mut self.stirred);
             } else if one.is_done() {
                 self.connections.remove(&id);
             }

@@ -11,4 +11,5 @@ mod scripts;
 mod servers;
 mod support;
 mod timers;
+mod tracking;
 mod users;

@@ -51,7 +51,8 @@ const REFUSED: [(&str, &str); 8] = [
 
 /// Refused commands, or all subcommands of one, that work with rules 3. The table still marks them as refused, because
 /// older proxies read it too.
-const SINCE_RULES_3: [&str; 1] = ["acl"];
+const SINCE_RULES_3: [&str; 5] =
+    ["acl", "client|tracking", "client|caching", "client|trackinginfo", "client|getredir"];
 
 /// One command, or subcommand.
 #[derive(Clone, Debug)]

@@ -14,7 +14,7 @@ use crate::machine::Machine;
 use crate::resp::{Value, integer};
 use crate::server::{Filter, Server};
 use crate::wire::{self, Place};
-use crate::{Bytes, Client, acl, budget, chance, key, lexical, preload, rules};
+use crate::{Bytes, Client, acl, budget, chance, key, lexical, preload, rules, tracking};
 
 /// Replacement commands for scripts. They differ in the flags that the server needs to reject them in read-only
 /// scripts.
@@ -156,6 +156,7 @@ pub(crate) fn filter(filter: &mut Filter) {
             if acl::refuses_in_script(filter, || find(filter)) {
                 return filter.replace(0, READ);
             }
+            tracking::before_script_command(filter);
             DIVERTED.set(diverted(filter, script == Caller::WritingScript));
             match DIVERTED.get().map(|command| command.name.as_str()) {
                 None => {}
@@ -267,16 +268,6 @@ fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
         None if lexical::has_range(&command.name, words.iter().copied()) => {
             lexical::execute(server, &command.name, &words, server.speaks_resp3())
         }
-        None => {
-            let reply = chance::steady(server, &command.name, &words, server.speaks_resp3());
-            let elements = match command.name.as_str() {
-                "keys" | "scan" | "randomkey" => {
-                    integer(server.ask(&[b"dbsize"]).bytes()).unwrap_or(0).unsigned_abs()
-                }
-                _ => (reply.elements().len() + reply.at(1).elements().len()) as u64,
-            };
-            budget::spend(elements * budget::ELEMENT);
-            reply
-        }
+        None => chance::for_script(server, &command.name, &words),
     }
 }

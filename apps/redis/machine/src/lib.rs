@@ -29,12 +29,15 @@ mod glob;
 mod hooks;
 mod lexical;
 mod machine;
+mod paging;
 #[doc(hidden)]
 pub mod preload;
 mod ranked;
 pub mod resp;
 pub mod rules;
 mod server;
+mod siphash;
+pub mod tracking;
 pub mod users;
 pub mod wire;
 

@@ -23,8 +23,10 @@ mod internal;
 mod jobs;
 mod proxies;
 mod reads;
+pub(crate) mod scripts;
 mod settings;
 mod timers;
+mod tracking;
 mod users;
 mod watches;
 
@@ -91,6 +93,8 @@ struct Turn {
     client: Client,
     db: u8,
     resp3: bool,
+    /// How many of the next commands are tracked for client-side caching.
+    tracked: usize,
 }
 
 #[derive(Debug, Default)]
@@ -182,6 +186,7 @@ impl Machine {
                 out.extend_from_slice(b"this is the service redis: it takes requests of hovercraft-redis, version 1, from 4096 doors at most");
             }
         }
+        self.send_broadcasts();
         self.collect_wakes(done.is_ok().then_some(self.head.door));
         self.put_actions(&mut out);
         self.out = out;
@@ -296,6 +301,7 @@ impl Machine {
             }
             position += 1;
         }
+        self.finish_tracking();
         let clients = Job::all(all).map(|job| job.client);
         let limit = if all.is_empty() { self.reply_limit() } else { usize::MAX };
         self.state.proxies.put_mail(&self.head, clients, limit, out);
@@ -333,6 +339,7 @@ impl Machine {
         waiters.forget_proxy(door);
         self.extended.users.forget_proxy(door);
         self.extended.throttled.remove(&door);
+        self.extended.tracking.forget_proxy(door);
         self.kept.retain(|(of, _), _| *of != door);
         let clients: Vec<Client> = CHANNELS.with_borrow(|channels| {
             let all = channels
@@ -348,6 +355,7 @@ impl Machine {
     fn forget_client(&mut self, client: Client) {
         self.state.waiters.remove(client);
         self.state.watches.end(client);
+        self.extended.tracking.forget(client);
         self.state.parts.remove(&client);
         CHANNELS.with_borrow_mut(|channels| channels.forget(client));
     }

@@ -53,6 +53,10 @@ impl Conversation {
                 resp::put_null(&mut self.output, b'$', self.resp3)
             }
             ("client|getname", _) => resp::put_string(&mut self.output, self.name.as_bytes()),
+            (
+                "client|tracking" | "client|caching" | "client|getredir" | "client|trackinginfo",
+                _,
+            ) => self.answer_tracking(name, &words[1..])?,
             ("client|info" | "client|list" | "client|kill", _) => {
                 self.question = Some(
                     words.iter().map(|word| String::from_utf8_lossy(word).to_lowercase()).collect(),
@@ -168,14 +172,18 @@ impl Conversation {
             (self.transaction.is_some(), 'x'),
             (self.phase == Phase::Blocked, 'b'),
         ];
-        let flags: String =
-            flags.iter().filter(|(is_set, _)| *is_set).map(|(_, letter)| letter).collect();
+        let flags: String = flags
+            .iter()
+            .chain(&self.tracking.flags())
+            .filter(|(is_set, _)| *is_set)
+            .map(|(_, letter)| letter)
+            .collect();
         let Self { name, db, library: [library, version], .. } = self;
         let (flags, resp) = (if flags.is_empty() { "N" } else { &flags }, 2 + u8::from(self.resp3));
-        let user = self.user();
+        let (user, redirect) = (self.user(), self.tracking.target());
         let multi = self.transaction.as_ref().map_or(-1, |(queued, _)| queued.count.cast_signed());
         format!(
-            "name={name} flags={flags} db={db} multi={multi} user={user} resp={resp} lib-name={library} lib-ver={version}"
+            "name={name} flags={flags} db={db} multi={multi} user={user} redir={redirect} resp={resp} lib-name={library} lib-ver={version}"
         )
     }
 }

@@ -13,7 +13,7 @@ use super::{Conversation, House};
 use crate::users::{self, hash, is};
 
 /// Commands whose permission is remembered until a user changes, so that they do not interrupt a pipeline.
-const REMEMBERED: [&str; 4] = ["multi", "exec", "discard", "wait"];
+const REMEMBERED: [&str; 5] = ["multi", "exec", "discard", "wait", "client|caching"];
 
 /// Besides the connection commands, the proxy may answer these and their subcommands without a node.
 const ANSWERED_HERE: [&str; 10] = [

@@ -35,6 +35,7 @@ impl Machine {
                 if !name.starts_with(b"xgroup-") && name != b"xsetid" {
                     self.state.watches.changed(key);
                 }
+                self.invalidate(&key[1..], name);
                 if self.state.waiters.wait_for(key)
                     && self.ready.last().is_none_or(|last| last != key)
                 {
@@ -45,12 +46,14 @@ impl Machine {
                 }
             }
             Event::Flush(flushed) => {
+                self.invalidate_all();
                 let is_hit = |db| flushed.is_none_or(|flushed| flushed == db);
                 (0..DATABASES).filter(|&db| is_hit(db)).for_each(|db| drop(self.expiry.flush(db)));
                 self.state.watches.review(|key, was_there| is_hit(key[0]) && was_there);
                 self.ready.extend(self.state.waiters.keys().cloned());
             }
             Event::Swap(one, other) => {
+                self.invalidate_all();
                 self.expiry.swap(*one, *other);
                 self.state.watches.review(|key, was_there| {
                     [*one, *other].contains(&key[0])

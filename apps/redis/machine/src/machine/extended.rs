@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::scripts::Evictable;
 use super::timers::Timers;
+use super::tracking::Tracking;
 use super::users::Users;
 use crate::codec::coded;
 
@@ -12,5 +14,7 @@ pub(super) struct Extended {
     /// By proxy: the congested proxy for which its writes wait.
     pub(super) throttled: BTreeMap<u64, u64>,
     pub(super) users: Users,
+    pub(super) tracking: Tracking,
+    pub(super) evictable_scripts: Evictable,
 }
-coded!(Extended: users, timers, throttled);
+coded!(Extended: users, timers, throttled, tracking, evictable_scripts);

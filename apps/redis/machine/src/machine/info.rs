@@ -20,6 +20,7 @@ impl Machine {
                 "pubsubshard_channels" => shards as u64,
                 "uptime_in_seconds" => self.log_us / 1_000_000,
                 "uptime_in_days" => self.log_us / 86_400_000_000,
+                _ if let Some(number) = self.extended.tracking.info(name) => number,
                 _ => {
                     text.push_str(line);
                     continue;

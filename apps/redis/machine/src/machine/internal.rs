@@ -16,6 +16,7 @@ impl Machine {
     ) -> Result<(), Said> {
         match words {
             [first, ..] if Self::is_users_step(first) => self.users_step(server, words, out)?,
+            [b"tracking", words @ ..] => self.tracking_step(words)?,
             _ => resp::put_error(out, "ERR unknown internal command"),
         }
         Ok(())

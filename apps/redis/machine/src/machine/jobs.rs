@@ -33,7 +33,7 @@ impl Machine {
         out: &mut Bytes,
     ) -> Result<usize, Said> {
         let client = (self.head.door, job.client);
-        self.turn = Turn { client, db: job.db, resp3: job.resp3 };
+        self.turn = Turn { client, db: job.db, resp3: job.resp3, tracked: 0 };
         if self.is_read && (job.task != Task::Run || self.state.parts.contains_key(&client)) {
             return Err(Said::AsWrite);
         }
@@ -191,7 +191,7 @@ impl Machine {
         }
         server.select(self.turn.db);
         self.execute(server, &command.name, words, out);
-        self.follow_events(server);
+        self.follow_command(server, &command.name, words);
         Ok(Some(command))
     }
 
@@ -202,7 +202,7 @@ impl Machine {
         words: &[&[u8]],
         out: &mut Bytes,
     ) {
-        let (Turn { client, db, resp3 }, at) = (self.turn, out.len());
+        let (Turn { client, db, resp3, .. }, at) = (self.turn, out.len());
         match name {
             _ if Self::is_about_users(name, words) => self.users_command(server, name, words, out),
             "eval" | "eval_ro" | "evalsha" | "evalsha_ro" | "fcall" | "fcall_ro" => {
@@ -216,9 +216,9 @@ impl Machine {
                         self.turn.db =
                             integer(words[1]).and_then(|db| db.try_into().ok()).unwrap_or(db)
                     }
-                    "script|load" => self.state.scripts.extend([words[2].to_vec()]),
+                    "script|load" => self.pin_script(words[2], &out[at..]),
                     _ => {
-                        self.state.scripts.clear();
+                        self.forget_scripts();
                         budget::begin_anew(server);
                     }
                 }
@@ -285,16 +285,8 @@ impl Machine {
             let why = "this build of the server does not let its steps be counted; CONFIG SET busy-reply-threshold 0 lifts the limit";
             return resp::put_error(out, &unsupported("a script", why));
         }
-        let scripts = &mut self.state.scripts;
-        // Load the script explicitly. Newer servers evict `EVAL` scripts by recent use, which differs between nodes.
-        if matches!(name, "eval" | "eval_ro")
-            && !scripts.contains(words[1])
-            && !server.ask(&[b"script", b"load", words[1]]).is_error()
-        {
-            scripts.insert(words[1].to_vec());
-        }
-        let caller =
-            if name.ends_with("_ro") { Caller::ReadingScript } else { Caller::WritingScript };
+        self.keep_script(server, name, words[1]);
+        let caller = self.script_caller(server, name, words[1]);
         if caller == Caller::WritingScript {
             // Lua's random generator keeps its state between scripts, including scripts that only one node has run.
             let (seed, at) = (chance::below(1 << 31).to_string(), out.len());

@@ -85,6 +85,7 @@ impl Machine {
     pub(super) fn postpones(&self, server: &Server, steps: &[u8], used: usize) -> bool {
         self.last_reply.is_some_and(|last| used + last > self.reply_limit())
             && !self.login.is_aborted
+            && self.turn.tracked == 0
             && (self.is_read || self.only_read(server, steps) == Some(true))
     }
 

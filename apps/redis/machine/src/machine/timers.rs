@@ -40,6 +40,7 @@ impl Machine {
         self.release_held_keys(server);
         let after_us = mem::replace(&mut self.extended.timers.woken_until_us, self.log_us);
         self.state.waiters.wake_timed_out(after_us, self.log_us);
+        self.finish_tracking();
         self.collect_wakes(None);
     }
 
