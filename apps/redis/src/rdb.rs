@@ -1,22 +1,29 @@
-//! Extracts the RDB file from a snapshot, for use with a standalone Redis.
+//! RDB files: extracts one from a snapshot, and adds a [setup](redis_machine::setup) to one.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::ops::RangeInclusive;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context as _, anyhow};
+use app_common::directory::Directory;
 use hovercraft::snapshot::Beginning;
-use r2p2::service::{Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes};
+use hovercraft_machine::{Env, Machine, Runtime};
+use r2p2::service::{Outcome, Reply, RestoreError, Snapshot, SnapshotBytes};
+use redis_machine::setup::{self, Front};
 use redis_machine::wire::MAGIC;
+
+mod checksum;
+pub(crate) mod reader;
 
 /// The first I/O error on either file. The snapshot reader's interface cannot return it.
 type Trouble = Arc<OnceLock<io::Error>>;
 
-struct Source(BufReader<File>, Trouble);
+struct Source<R>(BufReader<R>, Trouble);
 
-impl Snapshot for Source {
+impl<R: Read + Send> Snapshot for Source<R> {
     fn read(&mut self, buffer: &mut [u8]) -> usize {
         self.0.read(buffer).map_err(|error| self.1.set(error)).unwrap_or(0)
     }
@@ -31,7 +38,11 @@ impl Read for Part<'_> {
 }
 
 /// A stub service that receives the service's part of the snapshot.
-struct Sink(File, Trouble);
+struct Sink {
+    to: File,
+    adds_setup: bool,
+    trouble: Trouble,
+}
 
 impl Sink {
     fn copy(&mut self, mut part: Part<'_>) -> io::Result<()> {
@@ -39,48 +50,123 @@ impl Sink {
         if part.read_exact(front.as_flattened_mut()).is_err() || front[0] != MAGIC {
             return Err(io::Error::other("it is not a snapshot of the service redis"));
         }
-        io::copy(&mut part.by_ref().take(u64::from_be_bytes(front[1])), &mut io::sink())?;
-        io::copy(&mut part, &mut self.0)?;
-        self.0.sync_all()
+        let mut state = Vec::new();
+        part.by_ref().take(u64::from_be_bytes(front[1])).read_to_end(&mut state)?;
+        if !self.adds_setup {
+            return io::copy(&mut part, &mut self.to).map(drop);
+        }
+        let setup = setup::of_state(&state).ok_or_else(|| {
+            io::Error::other("it is corrupt, or from a newer release than this program")
+        })?;
+        add_setup(part, &setup, &self.to)
     }
 }
 
-impl Service for Sink {
-    fn execute(&mut self, _: &Context, _: &[u8], _: &mut Reply<'_>) -> Outcome {
+impl Machine for Sink {
+    type Settings = ();
+
+    const VERSIONS: RangeInclusive<u16> = 0..=1;
+
+    fn execute(&mut self, _: &mut Env, _: &[u8], _: &mut Reply<'_>) -> Outcome {
         Outcome::Failed
     }
 
-    fn snapshot(&self) -> Box<dyn Snapshot> {
+    fn snapshot(&self, _: u16) -> Box<dyn Snapshot> {
         Box::new(SnapshotBytes::default())
     }
 
-    fn restore(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
+    fn restore(&mut self, _: u16, snapshot: &mut dyn Snapshot) -> Result<(), RestoreError> {
         self.copy(Part(snapshot))
-            .map_err(|error| self.1.set(error))
+            .map_err(|error| self.trouble.set(error))
             .or(Err(RestoreError { offset: 0 }))
     }
 }
 
-/// Writes the snapshot's RDB file to `dump`, which must not exist.
+fn unpack(snapshot: impl Read + Send, to: File, adds_setup: bool) -> anyhow::Result<()> {
+    let trouble = Trouble::default();
+    let read = Beginning::read(
+        Runtime::new(Sink { to, adds_setup, trouble: Arc::clone(&trouble) }),
+        &mut Source(BufReader::new(snapshot), Arc::clone(&trouble)),
+    );
+    read.map(drop)
+        .map_err(|error| anyhow!(trouble.get().map_or(error.to_string(), io::Error::to_string)))
+}
+
+/// Copies an RDB file, appends `commands` to its setup, and replaces its checksum.
+fn add_setup(mut from: impl Read, commands: &[u8], to: &File) -> io::Result<()> {
+    const CHECKSUM: usize = 8;
+    let invalid = || io::Error::other("it is no complete RDB file. Check it with redis-check-rdb");
+    let front = Front::read(&mut from)?;
+    if !front.bytes().starts_with(b"REDIS") && !front.bytes().starts_with(b"VALKEY") {
+        return Err(invalid());
+    }
+    // The last bytes are held back, because they may be the checksum.
+    let (mut to, mut held) = (BufWriter::new(to), front.with(commands).ok_or_else(invalid)?);
+    let (mut new_sum, mut old_sum, mut old) = (0, 0, front.bytes().to_vec());
+    loop {
+        let before = held.len();
+        let len = from.by_ref().take(256 << 10).read_to_end(&mut held)?;
+        old.extend_from_slice(&held[before..]);
+        let (new_done, old_done) = (held.len() - CHECKSUM, old.len().saturating_sub(CHECKSUM));
+        new_sum = checksum::update(new_sum, &held[..new_done]);
+        old_sum = checksum::update(old_sum, &old[..old_done]);
+        to.write_all(&held[..new_done])?;
+        held.drain(..new_done);
+        old.drain(..old_done);
+        if len == 0 {
+            break;
+        }
+    }
+    // A file without a checksum has zeros there, and so does its copy.
+    match &old[..] {
+        [0, 0, 0, 0, 0, 0, 0, 0] => to.write_all(&old)?,
+        stated if stated == old_sum.to_le_bytes() => to.write_all(&new_sum.to_le_bytes())?,
+        _ => return Err(invalid()),
+    }
+    to.flush()
+}
+
+/// Creates a file that only its owner can read, and removes it if `fill` fails.
+fn create(path: &Path, fill: impl FnOnce(&File) -> anyhow::Result<()>) -> anyhow::Result<File> {
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path);
+    let file = file.with_context(|| path.display().to_string())?;
+    fill(&file).inspect_err(|_| drop(fs::remove_file(path)))?;
+    Ok(file)
+}
+
+/// Writes the snapshot's RDB file to `dump`, which must not exist. The file also carries the cluster's settings, users
+/// and scripts for `hovercraft-node --restore`.
 ///
 /// # Errors
 ///
 /// The snapshot is corrupt or belongs to another service, or a file cannot be accessed. No dump is left behind.
 pub fn extract(snapshot: &Path, dump: &Path) -> anyhow::Result<()> {
     let from = File::open(snapshot).with_context(|| snapshot.display().to_string())?;
-    let to = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(dump)
-        .with_context(|| dump.display().to_string())?;
-    let trouble = Trouble::default();
-    let read = Beginning::read(
-        Sink(to, Arc::clone(&trouble)),
-        &mut Source(BufReader::new(from), Arc::clone(&trouble)),
-    );
-    let Err(error) = read else { return Ok(()) };
-    let _ = fs::remove_file(dump);
-    let why = trouble.get().map_or(error.to_string(), io::Error::to_string);
-    Err(anyhow!("cannot extract an RDB file from {}: {why}", snapshot.display()))
+    let fill = |to: &File| {
+        (unpack(from, to.try_clone()?, true).and_then(|()| Ok(to.sync_all()?)))
+            .with_context(|| format!("cannot extract an RDB file from {}", snapshot.display()))
+    };
+    create(dump, fill).map(drop)
+}
+
+/// Writes a copy of `dump` whose setup ends with `commands`.
+pub(crate) fn prepare(dump: &Path, prepared: &Path, commands: &[u8]) -> anyhow::Result<()> {
+    let from = File::open(dump).with_context(|| dump.display().to_string())?;
+    let fill = |to: &File| {
+        (add_setup(from, commands, to).and_then(|()| to.sync_all()))
+            .with_context(|| format!("cannot copy {}", dump.display()))
+    };
+    create(prepared, fill).map(drop)
+}
+
+/// Extracts the RDB file without a setup, into a temporary file that has no name.
+pub(crate) fn stage(snapshot: impl Read + Send) -> anyhow::Result<File> {
+    let parent = std::env::temp_dir();
+    let advice = || format!("cannot stage it in {}, which TMPDIR selects", parent.display());
+    let directory = Directory::new(&parent, "hovercraft-rdb-").with_context(advice)?;
+    let mut file = create(&directory.path().join("export"), |_| Ok(()))?;
+    drop(directory);
+    unpack(snapshot, file.try_clone()?, false).with_context(advice)?;
+    file.rewind()?;
+    Ok(file)
 }

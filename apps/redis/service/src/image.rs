@@ -1,13 +1,15 @@
 //! Snapshots. They are read from a fork of the server, and unpacked into a directory for a new server.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
 use std::{env, panic};
 
 use r2p2::service::Snapshot;
 use redis_machine::extension::{self, SERVER_RECORD_MAX};
+use redis_machine::setup::{self, Front};
 use redis_machine::wire::{DIGEST, FORK, MAGIC, RDB_FILE, SAVE, STATE_FILE};
 use tracing::error;
 
@@ -127,4 +129,17 @@ pub(crate) fn recorded_server(folder: &Folder) -> io::Result<Option<String>> {
     file.seek(SeekFrom::Start(len.saturating_sub(SERVER_RECORD_MAX as u64)))?;
     file.read_to_end(&mut end)?;
     Ok(extension::recorded_server(&end).map(|name| String::from_utf8_lossy(name).into_owned()))
+}
+
+/// The commands that set the settings of the unpacked snapshot or RDB file in a server's directory, if any.
+pub(crate) fn setup(directory: &Path) -> io::Result<Vec<u8>> {
+    let (state, dump) = (directory.join(STATE_FILE), directory.join(RDB_FILE));
+    if state.exists() {
+        // The server reports a corrupt state.
+        Ok(setup::settings_of_state(&fs::read(state)?).unwrap_or_default())
+    } else if dump.exists() {
+        Ok(Front::read(&mut File::open(dump)?)?.setup().to_vec())
+    } else {
+        Ok(Vec::new())
+    }
 }

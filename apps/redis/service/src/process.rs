@@ -12,12 +12,13 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{env, thread};
 
+use redis_machine::setup;
 use redis_machine::wire::{SOCKET, UNSUPPORTED_DATA};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::io::Errno;
 use tracing::{debug, info};
 
-use crate::{ServerError, end};
+use crate::{ServerError, end, image};
 
 const MACHINE: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/machine.so"));
 
@@ -120,12 +121,15 @@ fn executable_memfd<T>(create: impl Fn(MemfdFlags) -> Result<T, Errno>) -> io::R
 
 impl Process {
     pub(crate) fn start(program: &Path, folder: &Path) -> io::Result<Self> {
+        // Settings that come later would not change how the RDB file's values are stored.
+        let encodings = setup::server_arguments(&image::setup(folder)?);
         let mut library =
             File::from(executable_memfd(|flags| memfd_create("hovercraft-redis-machine", flags))?);
         library.write_all(MACHINE)?;
         let (log, output) = io::pipe()?;
         let mut command = Command::new(program);
         command.args(SETTINGS.iter().flat_map(|(name, value)| [name, value]));
+        command.args(encodings);
         command.args(["--loadmodule", LIBRARY, &std::process::id().to_string()]);
         // No locale, because it would affect sorting. No Ctrl-C, because the node still needs the server during
         // shutdown.

@@ -1,0 +1,77 @@
+//! Creates and executes the [setup](crate::setup) of an RDB file.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+
+use super::extended::Extended;
+use super::{Kept, Machine, State};
+use crate::channels::Channels;
+use crate::codec::Coded;
+use crate::resp::{self, integer};
+use crate::server::Server;
+use crate::setup::Front;
+use crate::wire::{RDB_FILE, UNSUPPORTED_DATA};
+use crate::{Bytes, hooks, rules};
+
+impl State {
+    fn put_settings(&self, out: &mut Bytes) {
+        for (name, value) in &self.settings {
+            if name != rules::SETTING.as_bytes() {
+                resp::put_strings(out, &[&b"config"[..], b"set", name, value]);
+            }
+        }
+    }
+}
+
+impl Machine {
+    /// See [`crate::setup::settings_of_state`].
+    pub(crate) fn settings_of(mut bytes: &[u8]) -> Option<Bytes> {
+        let mut setup = Vec::new();
+        State::take(&mut bytes)?.put_settings(&mut setup);
+        Some(setup)
+    }
+
+    /// See [`crate::setup::of_state`]. This needs no server.
+    pub(crate) fn setup_of(mut bytes: &[u8]) -> Option<Bytes> {
+        type Rest = (Channels, BTreeMap<(u64, u64), Kept>);
+        let ((state, _), mut setup) = (<(State, Rest)>::take(&mut bytes)?, Vec::new());
+        state.put_settings(&mut setup);
+        let rules = state.settings.get(rules::SETTING.as_bytes());
+        if rules.and_then(|rules| integer(rules)).is_some_and(|rules| rules >= 3) {
+            Extended::take(&mut bytes)?.users.put_setup(&mut setup);
+        }
+        for script in &state.scripts {
+            resp::put_strings(&mut setup, &[&b"script"[..], b"load", script]);
+        }
+        Some(setup)
+    }
+
+    /// Executes the setup of an imported RDB file, if it has one.
+    pub(super) fn set_up(&mut self, server: &Server) -> Result<(), String> {
+        let Ok(mut file) = File::open(RDB_FILE) else { return Ok(()) };
+        let front = Front::read(&mut file).map_err(|error| error.to_string())?;
+        let (mut setup, mut words, mut reply) = (front.setup(), Vec::new(), Vec::new());
+        if !setup.is_empty() {
+            // The new cluster gets these rules anyway, but its users must be in force before its first client.
+            self.raise_rules(rules::OF_VERSION_1);
+        }
+        while resp::words(&mut setup, &mut words).is_some() {
+            reply.clear();
+            match hooks::commands(server).check(&words).map(|command| command.name.as_str()) {
+                Ok(name @ ("config|set" | "acl|setuser" | "script|load")) => {
+                    self.execute(server, name, &words, &mut reply);
+                }
+                Ok(_) => resp::put_error(&mut reply, "it does not belong in a setup"),
+                Err(error) => resp::put_error(&mut reply, &error),
+            }
+            if let Some(error) = reply.strip_prefix(b"-") {
+                return Err(format!(
+                    "{UNSUPPORTED_DATA} refused `{}` from the RDB file: {}. Correct it, and create the file again",
+                    words[..words.len().min(3)].join(&b' ').escape_ascii(),
+                    String::from_utf8_lossy(error.trim_ascii_end())
+                ));
+            }
+        }
+        Ok(())
+    }
+}

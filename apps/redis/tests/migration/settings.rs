@@ -1,0 +1,119 @@
+//! Settings from a redis.conf, in an RDB file, and in a snapshot.
+
+use std::fs;
+use std::process::Command;
+
+use r2p2::service::{Service, SnapshotBytes};
+use redis_service::Redis;
+
+use super::support::{Scratch, Standalone, Target};
+use crate::replicas::Log;
+use crate::support::eventually;
+
+const CONF: &str = "\u{feff}# A comment with an 'open quote\r\n\
+    bind 10.1.2.3 -::1\r\n\
+    port 7000\r\n\
+    tls-port 7001\n\
+    unixsocket \"/run/my redis.sock\"\n\
+    maxmemory 1mb\n\
+    \tMAXMEMORY   2GB\n\
+    notify-keyspace-events \"Ex\"\n\
+    include conf.d/*.conf\n\
+    appendonly yes\n\
+    rename-command flushall ''\n\
+    requirepass \"se\\x63ret\"\n\
+    user worker on >job ~job:* +get (+set ~log)\n";
+
+#[test]
+fn a_redis_conf_is_explained_and_applied() {
+    let target = Target::start();
+    target.files.write("redis.conf", CONF);
+    target.files.write("conf.d/a.conf", "hash-max-ziplist-entries 5\nslowlog-max-len 7");
+    target
+        .files
+        .write("conf.d/b.conf", "hash-max-listpack-entries 1k\nmaxmemory-policy allkeys-lru");
+    let mut client = target.client();
+    let address = client.0.peer_addr().unwrap();
+    let said = target.files.run(&format!("--redis-conf redis.conf --apply-to {address}"), 0, "");
+    let expected = "command: config set maxmemory 2147483648
+command: config set notify-keyspace-events Ex
+command: config set slowlog-max-len 7
+command: config set hash-max-listpack-entries 1000
+command: config set maxmemory-policy allkeys-lru
+command: acl setuser worker reset on >(hidden) '~job:*' +get '(+set' '~log)'
+command: acl setuser default resetpass >(hidden)
+proxy option: --listen 10.1.2.3:7000
+proxy option: --tls-listen 10.1.2.3:7001
+proxy option: --unix-socket '/run/my redis.sock'
+ignored: appendonly (redis.conf:10): `durability` in cluster.ron decides about persistence
+ignored: rename-command (redis.conf:11): WARNING: the command is available under its own name. Deny it with an ACL rule
+ignored: bind (redis.conf:2): a proxy has one address, so only the first one is used
+applied 7 commands
+";
+    assert_eq!(said, expected);
+    assert_eq!(client.ask("auth secret; config get maxmemory"), "+OK; *[maxmemory 2147483648]");
+    assert!(client.ask("auth worker job; set log 1; set job:1 1").starts_with("+OK; +OK; -NOPERM"));
+    eventually(|| target.client().ask("ping").starts_with("-NOAUTH").then_some(()));
+    target.files.write("password", "secret");
+    target.files.write("redis.conf", "maxmemory-policy newest\nslowlog-max-len 8");
+    let arguments =
+        format!("--redis-conf redis.conf --apply-to {address} --remote-password-file password");
+    assert!(
+        target.files.run(&arguments, 1, "1 of 2 commands were refused").contains("redis.conf:1: ")
+    );
+}
+
+#[test]
+fn mistakes_in_a_redis_conf_are_reported_with_their_line() {
+    let files = Scratch::new();
+    files.write("users.acl", "user default on >\"a\nuser other off");
+    for (text, status, part) in [
+        ("port 1\nmaxmemory 1.5gb", 1, "redis.conf:2: maxmemory is \"1.5gb\""),
+        ("maxmemory 1gb # cache", 1, "redis.conf:1: maxmemory takes one value"),
+        ("maxmemory=1gb", 1, "redis.conf:1: the line must start with"),
+        ("requirepass \"a", 1, "redis.conf:1: a quote is not closed"),
+        ("# nothing", 1, "has no directives"),
+        ("tls-protocols TLSv1.3", 0, "--tls-min-version 1.3"),
+        ("include redis.conf", 1, "the includes form a cycle"),
+        ("include absent.conf", 1, "cannot read absent.conf"),
+        ("p\0o\0r\0t\0", 1, "Save it as UTF-8"),
+        (
+            "aclfile users.acl",
+            0,
+            "other reset off\ncommand: acl setuser default reset on >(hidden)\n",
+        ),
+    ] {
+        files.write("redis.conf", text);
+        files.run("--redis-conf redis.conf", status, part);
+    }
+}
+
+#[test]
+fn values_keep_their_encoding_through_a_prepared_rdb_file_and_a_snapshot() {
+    let plain = Standalone::start("hash-max-listpack-value 500");
+    plain.client().ask(&format!("hset h f {}; save", "v".repeat(400)));
+    let files = &plain.files;
+    files.run("--redis-conf redis.conf --prepare-rdb dump.rdb first.rdb", 0, "listpack-value 500");
+    files.write("more.conf", "maxmemory 1gb\nuser worker on >job");
+    files.run("--redis-conf more.conf --prepare-rdb first.rdb second.rdb", 0, "");
+    let checked = Command::new("redis-check-rdb").arg(files.path("second.rdb")).output().unwrap();
+    assert!(String::from_utf8_lossy(&checked.stdout).contains("Checksum OK"), "{checked:?}");
+    let prepared = fs::read(files.path("second.rdb")).unwrap();
+    files.write("cut.rdb", &prepared[..prepared.len() - 1]);
+    files.run("--redis-conf more.conf --prepare-rdb cut.rdb third.rdb", 1, "no complete RDB file");
+    assert!(!files.path("third.rdb").exists());
+
+    let (mut log, [mut first, mut second]) = Log::begin();
+    first.restore(&mut SnapshotBytes::new(prepared)).unwrap();
+    log.greet(&mut first);
+    second.restore(&mut *first.snapshot()).unwrap();
+    for redis in [&mut first, &mut second] {
+        let said = log.write(redis, 0, "object encoding h; config get maxmemory; acl users");
+        assert_eq!(said, "listpack; *[maxmemory 1073741824]; *[default worker]");
+        log.heads[0].number -= 1;
+    }
+    files.write("wrong.conf", "maxmemory-policy newest");
+    files.run("--redis-conf wrong.conf --prepare-rdb dump.rdb wrong.rdb", 0, "");
+    let wrong = fs::read(files.path("wrong.rdb")).unwrap();
+    assert!(Redis::start().unwrap().restore(&mut SnapshotBytes::new(wrong)).is_err());
+}

@@ -1,0 +1,164 @@
+//! A standalone Redis as the source, and `hovercraft-redis` as a child process.
+
+use std::fs::{self, File};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use app_common::directory::Directory;
+use hovercraft_client::test_server::TestServer;
+
+use crate::support::{Client, Running, eventually, server};
+
+pub(super) struct Scratch(Directory);
+
+impl Scratch {
+    pub(super) fn new() -> Self {
+        Self(Directory::new(&std::env::temp_dir(), "migration-test-").unwrap())
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    pub(super) fn write(&self, name: &str, text: impl AsRef<[u8]>) {
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        fs::write(self.path(name), text).unwrap();
+    }
+
+    /// Starts `hovercraft-redis` in this directory.
+    pub(super) fn spawn(&self, arguments: &str) -> Tool {
+        let log = self.path(&format!("log-{}", rand::random::<u64>()));
+        let file = File::create(&log).unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_hovercraft-redis"));
+        command.args(arguments.split(' ')).env("HOVERCRAFT_CONFIG", "cluster.ron");
+        command.current_dir(self.0.path()).stdout(file.try_clone().unwrap()).stderr(file);
+        Tool(command.spawn().unwrap(), log)
+    }
+
+    /// Runs it, and checks its exit status and a part of its output.
+    #[track_caller]
+    pub(super) fn run(&self, arguments: &str, status: i32, part: &str) -> String {
+        self.spawn(arguments).ends(status, part)
+    }
+}
+
+/// Dropping it sends `SIGKILL`.
+pub(super) struct Tool(Child, PathBuf);
+
+impl Tool {
+    pub(super) fn output(&self) -> String {
+        fs::read_to_string(&self.1).unwrap()
+    }
+
+    pub(super) fn prints(&mut self, part: &str) {
+        eventually(|| {
+            let has_ended = self.0.try_wait().unwrap().is_some();
+            let is_printed = self.output().contains(part);
+            assert!(is_printed || !has_ended, "{}", self.output());
+            is_printed.then_some(())
+        });
+    }
+
+    #[track_caller]
+    pub(super) fn ends(mut self, status: i32, part: &str) -> String {
+        let (ended, output) = (eventually(|| self.0.try_wait().unwrap()), self.output());
+        assert!(ended.code() == Some(status) && output.contains(part), "{ended}: {output}");
+        output
+    }
+}
+
+impl Drop for Tool {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+/// A standalone Redis on a TCP port.
+pub(super) struct Standalone {
+    child: Child,
+    pub(super) files: Scratch,
+    pub(super) address: String,
+}
+
+impl Standalone {
+    /// `PORT` in the settings stands for its port.
+    pub(super) fn start(settings: &str) -> Self {
+        let files = Scratch::new();
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let common = "bind 127.0.0.1\nport PORT\nunixsocket socket\nsave ''\nrepl-diskless-sync-delay 0\nhz 100\n\
+            enable-debug-command yes\n";
+        files.write(
+            "redis.conf",
+            [common, settings].concat().replace("PORT", &address.port().to_string()),
+        );
+        let mut command = Command::new("redis-server");
+        command.arg("./redis.conf").current_dir(files.path("")).stdout(Stdio::null());
+        let server = Self { child: command.spawn().unwrap(), files, address: address.to_string() };
+        server.client();
+        server
+    }
+
+    pub(super) fn client(&self) -> Client<UnixStream> {
+        Client(eventually(|| UnixStream::connect(self.files.path("socket")).ok()), Vec::new())
+    }
+}
+
+impl Drop for Standalone {
+    fn drop(&mut self) {
+        let _ = (self.child.kill(), self.child.wait());
+    }
+}
+
+/// A server with a proxy, and a directory with their cluster.ron.
+pub(super) struct Target {
+    pub(super) proxy: Running,
+    pub(super) server: TestServer,
+    pub(super) files: Scratch,
+}
+
+impl Target {
+    pub(super) fn start() -> Self {
+        let (server, files) = (server(), Scratch::new());
+        files.write("cluster.ron", server.config(&[]).replace("mode:", "service: redis, mode:"));
+        Self { proxy: Running::before(&server), server, files }
+    }
+
+    pub(super) fn client(&self) -> Client<TcpStream> {
+        self.proxy.client()
+    }
+
+    /// Starts a follower, and waits until the cluster has caught up.
+    pub(super) fn follow(&self, source: &Standalone, options: &str) -> Tool {
+        let mut follower = self.files.spawn(&format!("--follow {}{options}", source.address));
+        follower.prints("in sync");
+        follower
+    }
+}
+
+/// A description of all keys in the databases 0 and 3, with their values and expiry times.
+pub(super) fn contents<S: std::io::Read + std::io::Write>(client: &mut Client<S>) -> Vec<String> {
+    let sorted = |list: String| {
+        let mut words: Vec<String> =
+            list[2..list.len() - 1].split_whitespace().map(str::to_owned).collect();
+        words.sort();
+        words
+    };
+    let mut all = Vec::new();
+    for db in [3, 0] {
+        client.ask(&format!("select {db}"));
+        for key in sorted(client.ask("keys *")) {
+            let value = match client.ask(&format!("type {key}")).as_str() {
+                "+string" => client.ask(&format!("get {key}")),
+                "+list" => client.ask(&format!("lrange {key} 0 -1")),
+                "+zset" => client.ask(&format!("zrange {key} 0 -1 withscores")),
+                "+set" => sorted(client.ask(&format!("smembers {key}"))).join(" "),
+                "+hash" => sorted(client.ask(&format!("hgetall {key}"))).join(" "),
+                _ => client.ask(&format!("xrange {key} - +; xpending {key} g")),
+            };
+            all.push(format!("{db} {key} {} {value}", client.ask(&format!("pexpiretime {key}"))));
+        }
+    }
+    all
+}

@@ -1,0 +1,235 @@
+//! Moving data into a cluster of real nodes, out of it, and on to a new cluster.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+use hovercraft_lab::action::{Action, Target};
+use hovercraft_lab::cluster::{Lab, Plan};
+use hovercraft_lab::redis::{Client, DOOR, Door, SERVICE};
+use hovercraft_lab::run::ELECTION;
+
+use crate::support::{Idle, alone, in_full, program};
+
+/// Dropping it sends `SIGKILL`.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(began.elapsed() < Duration::from_secs(if in_full() { 900 } else { 60 }));
+        sleep(Duration::from_millis(20));
+    }
+}
+
+fn run(directory: &Path, program: &Path, words: &str) -> String {
+    let output =
+        Command::new(program).args(words.split(' ')).current_dir(directory).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn ask(client: &mut Client, words: &str) -> String {
+    let reply = client.ask(&words.split(' ').collect::<Vec<_>>()).unwrap();
+    String::from_utf8_lossy(reply.bytes()).into()
+}
+
+/// Starts three nodes with these additional arguments.
+fn cluster(idle: &Idle, arguments: &str) -> Lab {
+    let script = format!("#!/bin/sh\nexec {:?} \"$@\" {arguments}\n", program("hovercraft-node"));
+    fs::write(&idle.plan.node_program, script).unwrap();
+    let plan = Plan {
+        service: SERVICE.to_owned(),
+        idle: "sleep".to_owned(),
+        wire: None,
+        ..idle.plan.clone()
+    };
+    let lab = Lab::up(&plan, &mut |_| {}).unwrap();
+    lab.wait_for_leader(ELECTION, &|| false).unwrap();
+    lab
+}
+
+/// Starts a standalone server with this RDB file, and returns its digest once it has loaded the file.
+fn standalone(directory: &Path, file: &str) -> (Process, SocketAddr, String) {
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let mut command = Command::new("redis-server");
+    command.args(["--bind", "127.0.0.1", "--port", &address.port().to_string(), "--save", ""]);
+    command.args([
+        "--dbfilename",
+        file,
+        "--enable-debug-command",
+        "yes",
+        "--repl-backlog-size",
+        "64mb",
+    ]);
+    command.args(["--repl-diskless-sync-delay", "0"]).current_dir(directory).stdout(Stdio::null());
+    let server = Process(command.spawn().unwrap());
+    let digest = until(|| Client::to(address).and_then(|mut it| it.ask(&["debug", "digest"])).ok());
+    (server, address, String::from_utf8_lossy(digest.bytes()).into())
+}
+
+/// Appends consecutive numbers to a list, and changes other keys, until the socket is closed.
+fn write(mut socket: &TcpStream, keys: u64, acknowledged: &AtomicU64) {
+    let mut replies = BufReader::new(socket).lines();
+    for round in 0.. {
+        let pair = |n: u64| format!("append key:{} {n}\r\nrpush numbers {n}\r\n", n * 7_919 % keys);
+        let commands: String = (10 * round..10 * round + 10).map(pair).collect();
+        if socket.write_all(commands.as_bytes()).is_err() {
+            return;
+        }
+        for _ in 0..20 {
+            let Some(Ok(reply)) = replies.next() else { return };
+            assert!(reply.starts_with(':'), "{reply}");
+            acknowledged.fetch_add(1, Relaxed);
+        }
+        sleep(Duration::from_millis(4));
+    }
+}
+
+struct Closing<'a>(&'a TcpStream);
+
+impl Drop for Closing<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.shutdown(Shutdown::Both);
+    }
+}
+
+/// Follows the source through the deaths of the leader and of the follower, and cuts over.
+fn move_in(lab: &mut Lab, source: SocketAddr, acknowledged: &AtomicU64) {
+    let (directory, began) = (lab.view.path.clone(), Instant::now());
+    let follow = |log: &str| {
+        let mut command = Command::new(program(DOOR));
+        command
+            .args(["--config", "cluster.ron", "--follow", &source.to_string()])
+            .current_dir(&directory);
+        Process(command.stderr(File::create(directory.join(log)).unwrap()).spawn().unwrap())
+    };
+    let prints = |follower: &mut Process, log: &str, part: &str| {
+        until(|| {
+            let text = fs::read_to_string(directory.join(log)).unwrap();
+            assert!(follower.0.try_wait().unwrap().is_none(), "{text}");
+            text.contains(part).then_some(text)
+        })
+    };
+    let mut follower = follow("first");
+    prints(&mut follower, "first", if in_full() { "copying" } else { "preparing" });
+    lab.act(&Action::Kill { node: Target::Leader }).unwrap();
+    until(|| (lab.view.dead().len() == 1).then_some(()));
+    lab.act(&Action::Restart { node: Target::Dead }).unwrap();
+    let log = prints(&mut follower, "first", "in sync");
+    let status = fs::read_to_string(format!("/proc/{}/status", follower.0.id())).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    let peak_kib: u64 = peak.trim_end_matches("kB").trim().parse().unwrap();
+    println!("{log}in sync after {:.1?}, follower's peak memory {peak_kib} KiB", began.elapsed());
+    assert!(peak_kib < 64 << 10);
+    drop(follower);
+    let mut follower = follow("second");
+    assert!(prints(&mut follower, "second", "in sync").contains("resuming"));
+    let before = acknowledged.load(Relaxed);
+    until(|| (acknowledged.load(Relaxed) > before + 100).then_some(()));
+    print!(
+        "{}",
+        run(&directory, &program(DOOR), &format!("--config cluster.ron --cut-over {source}"))
+    );
+    assert!(follower.0.wait().unwrap().success());
+}
+
+/// With `--long`, the source has a million keys of 1 kB.
+#[test]
+fn a_live_redis_moves_in_without_losing_a_write_and_is_exported_again() {
+    let (_alone, idle) = (alone(), Idle::new("redis-move", 3, true));
+    let (mut lab, keys) = (cluster(&idle, ""), if in_full() { 1_000_000 } else { 2_000 });
+    let directory = lab.view.path.clone();
+    let (_server, source, _) = standalone(&directory, "none.rdb");
+    let mut old = Client::to(source).unwrap();
+    // The values must not shrink in the RDB file.
+    ask(&mut old, "config set rdbcompression no");
+    ask(&mut old, &format!("debug populate {keys} key 1000"));
+    let (socket, acknowledged) = (TcpStream::connect(source).unwrap(), AtomicU64::new(0));
+    thread::scope(|scope| {
+        let _closing = Closing(&socket);
+        scope.spawn(|| write(&socket, keys, &acknowledged));
+        move_in(&mut lab, source, &acknowledged);
+    });
+    let proxy = Door::start(&program(DOOR), &directory.join("cluster.ron")).unwrap();
+    let (mut new, writes) = (Client::to(proxy.address).unwrap(), acknowledged.load(Relaxed));
+    assert!(ask(&mut new, "llen numbers").parse::<u64>().unwrap() >= writes / 2);
+    let began = Instant::now();
+    let export = format!("-p {} --rdb export.rdb", proxy.address.port());
+    let longest = thread::scope(|scope| {
+        let (export, mut longest) =
+            (scope.spawn(|| run(&directory, Path::new("redis-cli"), &export)), Duration::ZERO);
+        while !export.is_finished() {
+            let asked = Instant::now();
+            ask(&mut new, "get key:0");
+            longest = longest.max(asked.elapsed());
+            sleep(Duration::from_millis(5));
+        }
+        longest
+    });
+    println!(
+        "{writes} writes; export in {:.1?}, longest GET meanwhile {longest:.1?}",
+        began.elapsed()
+    );
+    assert_eq!(standalone(&directory, "export.rdb").2, ask(&mut old, "debug digest"));
+    until(|| {
+        (1..=3)
+            .all(|node| lab.view.status(node).is_ok_and(|it| it.applied == it.last && it.last > 0))
+            .then_some(())
+    });
+    assert!(
+        run(&directory, &program("hovercraft-ctl"), "--config cluster.ron compare")
+            .ends_with("equal\n")
+    );
+    drop(proxy);
+    lab.down().unwrap();
+}
+
+/// The procedure of "Upgrading the servers" in docs/guide/redis-migration.md.
+#[test]
+fn a_new_cluster_takes_over_keys_settings_users_and_scripts() {
+    let (_alone, idle) = (alone(), Idle::new("redis-upgrade", 3, true));
+    let (lab, dump) = (cluster(&idle, ""), idle.plan.node_program.with_extension("rdb"));
+    let start_proxy =
+        |lab: &Lab| Door::start(&program(DOOR), &lab.view.path.join("cluster.ron")).unwrap();
+    let proxy = start_proxy(&lab);
+    let mut client = Client::to(proxy.address).unwrap();
+    until(|| client.ask(&["config", "set", "maxmemory", "1gb", "slowlog-max-len", "7"]).ok());
+    ask(&mut client, "set k v ex 1000");
+    let script = ask(&mut client, "script load return(redis.call('get','k'))");
+    ask(&mut client, "acl setuser worker on >job ~* +evalsha +get");
+    ask(&mut client, "config set requirepass secret");
+    drop(proxy);
+    run(&lab.view.path, &program("hovercraft-ctl"), "--config cluster.ron snapshot save backup");
+    run(&lab.view.path, &program(DOOR), &format!("--extract-rdb backup {}", dump.display()));
+    lab.down().unwrap();
+    let lab = cluster(&idle, &format!("--restore {dump:?}"));
+    let proxy = start_proxy(&lab);
+    let mut client = Client::to(proxy.address).unwrap();
+    assert!(client.ask(&["get", "k"]).unwrap_err().to_string().contains("NOAUTH"));
+    let mut client = Client::to(proxy.address).unwrap();
+    ask(&mut client, "auth secret");
+    assert!((900..=1_000).contains(&ask(&mut client, "ttl k").parse().unwrap()));
+    for (name, value) in [("maxmemory", "1073741824"), ("slowlog-max-len", "7")] {
+        assert_eq!(client.ask(&["config", "get", name]).unwrap().at(1).bytes(), value.as_bytes());
+    }
+    ask(&mut client, "auth worker job");
+    assert_eq!(ask(&mut client, &format!("evalsha {script} 0")), "v");
+    drop(proxy);
+    lab.down().unwrap();
+    fs::remove_file(dump).unwrap();
+}
