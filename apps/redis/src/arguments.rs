@@ -8,6 +8,7 @@ use clap::builder::ArgPredicate;
 use clap::{Args, Parser};
 
 use crate::listener::{ListenOptions, NO_ADDRESS};
+use crate::migration::MigrationOptions;
 use crate::tls::TlsOptions;
 use crate::users::UserOptions;
 
@@ -46,6 +47,9 @@ pub struct ProxyOptions {
     /// The ACL file.
     #[command(flatten)]
     pub users: UserOptions,
+    /// The modes that move data in and out.
+    #[command(flatten)]
+    pub migration: MigrationOptions,
 }
 
 /// The basic options of a proxy. [`CommandLine`] has all options.

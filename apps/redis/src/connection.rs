@@ -8,6 +8,7 @@ use std::time::Instant;
 use redis_machine::commands::Fnv;
 use rustix::event::epoll::EventFlags;
 
+use crate::conversation::export::Export;
 use crate::conversation::{Conversation, House, OUTPUT_FULL, Phase};
 use crate::input::{Input, drop_front};
 use crate::stream::Stream;
@@ -113,7 +114,7 @@ impl Connection {
                 break;
             }
         }
-        if self.is_done() && !self.is_deaf {
+        if self.is_done() && !self.is_deaf && self.conversation.export != Export::Requested {
             self.socket.finish();
         }
     }

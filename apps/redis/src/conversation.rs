@@ -10,6 +10,7 @@ use redis_machine::{resp, rules};
 use crate::input::{Input, ROOM};
 use crate::users::Users;
 
+pub(crate) mod export;
 mod local;
 pub(crate) mod tracking;
 mod users;
@@ -135,6 +136,7 @@ pub(crate) struct Conversation {
     pub(crate) is_over: bool,
     /// A command about other clients, which the proxy's main loop handles.
     pub(crate) question: Option<Vec<String>>,
+    pub(crate) export: export::Export,
     pub(crate) resp3: bool,
     pub(crate) is_subscribed: bool,
     db: u8,
@@ -256,6 +258,9 @@ impl Conversation {
 
     /// Answers a command, queues it, or adds it to the job. Returns false like [`Self::take`].
     fn sort(&mut self, frame: &[u8], words: &[&[u8]], house: &House) -> bool {
+        if self.exports(words, house) {
+            return true;
+        }
         let command = match house.check(words) {
             Ok(command) => command,
             Err(error) => {

@@ -23,6 +23,7 @@ use crate::control::Control;
 use crate::conversation::{House, JOB_BYTES, tracking};
 use crate::link::Link;
 use crate::listener::Listeners;
+use crate::migration::export::Exports;
 use crate::users::Users;
 use crate::wakeups::Wakeups;
 
@@ -99,6 +100,7 @@ pub struct Door {
     /// Accepting a connection failed. It is retried in every iteration.
     is_crowded: bool,
     is_cut_off: bool,
+    exports: Exports,
 }
 
 impl Door {
@@ -157,6 +159,7 @@ impl Door {
             mail_read: 0,
             is_crowded: false,
             is_cut_off: false,
+            exports: Exports::new(cluster, settings.options.group),
         };
         proxy.start_users(&options.users, settings.timeout)?;
         proxy.listener.register(&proxy.epoll, LISTENER)?;
@@ -282,7 +285,7 @@ impl Door {
             } else if one.conversation.redirects() {
                 tracking::redirect(&mut self.connections, id, &mut self.stirred);
             } else if one.is_done() {
-                self.connections.remove(&id);
+                self.exports.adopt(self.connections.remove(&id), &self.epoll);
             }
         }
         self.stirred.clear();

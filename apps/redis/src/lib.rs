@@ -21,6 +21,7 @@ mod door;
 mod input;
 mod link;
 pub mod listener;
+pub mod migration;
 pub mod rdb;
 mod stream;
 pub mod tls;

@@ -34,7 +34,14 @@ fn follow(line: &CommandLine) -> Result<(), (anyhow::Error, u8)> {
     if let [snapshot, dump] = &arguments.extract_rdb[..] {
         return hovercraft_redis::rdb::extract(snapshot, dump).map_err(|error| (error, FAILED));
     }
+    if let Some(result) = options.migration.run_alone() {
+        return result.map_err(|error| (error, FAILED));
+    }
     let (cluster, settings) = read(arguments).map_err(|error| (error, WRONG))?;
+    if let Some(result) = options.migration.run(&cluster, settings.options.group, settings.timeout)
+    {
+        return result.map_err(|error| (error, FAILED));
+    }
     let tls = options.listen.tls_listen.as_ref().map(|_| Tls::load(&options.tls));
     let tls = tls.transpose().map_err(|error| (error, WRONG))?;
     serve(line, &cluster, settings, tls.as_ref()).map_err(|error| (error, FAILED))

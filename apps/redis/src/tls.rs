@@ -22,7 +22,7 @@ use stdio::eprintln;
 mod connector;
 mod files;
 
-pub(crate) use connector::{ClientStream, Connector};
+pub(crate) use connector::Connector;
 
 /// Whether clients need a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

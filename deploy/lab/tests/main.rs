@@ -13,6 +13,7 @@ mod output;
 mod papers;
 mod quickstart;
 mod redis;
+mod redis_migration;
 mod signals;
 mod soak;
 mod support;

@@ -100,7 +100,7 @@ impl Profile {
     }
 
     /// The arguments of `ACL SETUSER` that give a new user these rules, with the selectors that `keeps` accepts.
-    fn words(&self, keeps: impl Fn(&[Bytes]) -> bool) -> Vec<Bytes> {
+    pub(crate) fn words(&self, keeps: impl Fn(&[Bytes]) -> bool) -> Vec<Bytes> {
         let mut words = self.flags.clone();
         words.extend(self.passwords.iter().map(|hash| named(b"#", hash)));
         for (position, rules) in self.selectors.iter().enumerate() {

@@ -1,6 +1,7 @@
 //! Pattern matching for `PSUBSCRIBE`. The run time is bounded by the product of both lengths.
 
-pub(crate) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+#[must_use]
+pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     // As in Redis, not even a star matches the empty name.
     if text.is_empty() {
         return pattern.is_empty();

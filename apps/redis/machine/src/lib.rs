@@ -25,7 +25,8 @@ mod channels;
 pub mod codec;
 pub mod commands;
 pub mod extension;
-mod glob;
+#[doc(hidden)]
+pub mod glob;
 mod hooks;
 mod lexical;
 mod machine;
@@ -36,6 +37,7 @@ mod ranked;
 pub mod resp;
 pub mod rules;
 mod server;
+pub mod setup;
 mod siphash;
 pub mod tracking;
 pub mod users;

@@ -18,6 +18,7 @@ mod effects;
 mod expiry;
 mod extended;
 mod image;
+mod import;
 mod info;
 mod internal;
 mod jobs;
@@ -25,6 +26,7 @@ mod proxies;
 mod reads;
 pub(crate) mod scripts;
 mod settings;
+mod setup;
 mod timers;
 mod tracking;
 mod users;
@@ -139,7 +141,7 @@ pub(crate) struct Machine {
 impl Machine {
     /// The server's clock at a log time.
     pub(crate) fn time_us(&self, log_us: u64) -> u64 {
-        self.state.proxies.time_us(log_us)
+        self.extended.import.hold_back(self.state.proxies.time_us(log_us))
     }
 
     /// Called for each key with an expiry in the RDB file.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::import::Import;
 use super::scripts::Evictable;
 use super::timers::Timers;
 use super::tracking::Tracking;
@@ -11,10 +12,11 @@ use crate::codec::coded;
 #[derive(Debug, Default)]
 pub(super) struct Extended {
     pub(super) timers: Timers,
+    pub(super) import: Import,
     /// By proxy: the congested proxy for which its writes wait.
     pub(super) throttled: BTreeMap<u64, u64>,
     pub(super) users: Users,
     pub(super) tracking: Tracking,
     pub(super) evictable_scripts: Evictable,
 }
-coded!(Extended: users, timers, throttled, tracking, evictable_scripts);
+coded!(Extended: users, timers, throttled, tracking, evictable_scripts, import);

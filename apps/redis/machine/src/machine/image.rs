@@ -51,7 +51,9 @@ impl Machine {
         acl::install(server, users::DEFAULT.as_bytes(), &acl::Profile::initial())?;
         EVENTS.take();
         let bytes = match fs::read(STATE_FILE) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return check_import(server),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return check_import(server).and_then(|()| self.set_up(server));
+            }
             read => read.map_err(|error| error.to_string())?,
         };
         let mut rest = &bytes[..];

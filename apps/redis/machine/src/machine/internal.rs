@@ -17,6 +17,7 @@ impl Machine {
         match words {
             [first, ..] if Self::is_users_step(first) => self.users_step(server, words, out)?,
             [b"tracking", words @ ..] => self.tracking_step(words)?,
+            [b"import", rest @ ..] => self.import(server, rest, out)?,
             _ => resp::put_error(out, "ERR unknown internal command"),
         }
         Ok(())

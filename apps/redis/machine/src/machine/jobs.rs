@@ -189,6 +189,10 @@ impl Machine {
             resp::put_error(out, &error);
             return Ok(None);
         }
+        if let Some(error) = self.extended.import.refusal(command, words) {
+            resp::put_error(out, error);
+            return Ok(None);
+        }
         server.select(self.turn.db);
         self.execute(server, &command.name, words, out);
         self.follow_command(server, &command.name, words);

@@ -67,6 +67,8 @@ impl Machine {
             let due_us = due_us.saturating_sub(self.state.proxies.time_us(0));
             due_us.checked_next_multiple_of(EXPIRY_STEP_US)
         });
+        // During an import, only the follower's writes advance the clock.
+        let expiry = expiry.filter(|_| !self.is_importing());
         let waiters = self.state.waiters.next_us(self.extended.timers.woken_until_us);
         expiry.into_iter().chain(waiters).min()
     }

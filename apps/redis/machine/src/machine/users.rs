@@ -60,6 +60,17 @@ pub(super) struct Users {
 coded!(Users: all, last_id, listeners, proxies, log, grants_channels);
 
 impl Users {
+    /// Appends the commands that give a new cluster these users and their settings.
+    pub(super) fn put_setup(&self, out: &mut Bytes) {
+        for (name, user) in &self.all {
+            let front = [b"acl".to_vec(), b"setuser".to_vec(), name.clone(), b"reset".to_vec()];
+            resp::put_strings(out, &[&front[..], &user.profile.words(|_| true)].concat());
+        }
+        let channels = if self.grants_channels { "allchannels" } else { "resetchannels" };
+        resp::put_strings(out, &["config", "set", "acl-pubsub-default", channels]);
+        resp::put_strings(out, &["config", "set", "acllog-max-len", &self.log.len_max.to_string()]);
+    }
+
     pub(super) fn forget_proxy(&mut self, proxy: u64) {
         self.proxies.remove(&proxy);
         self.listeners.retain(|client, _| client.0 != proxy);
