@@ -9,6 +9,7 @@ use clap::{Args, Parser};
 
 use crate::listener::{ListenOptions, NO_ADDRESS};
 use crate::migration::MigrationOptions;
+use crate::sentinel::SentinelOptions;
 use crate::tls::TlsOptions;
 use crate::users::UserOptions;
 
@@ -50,6 +51,9 @@ pub struct ProxyOptions {
     /// The modes that move data in and out.
     #[command(flatten)]
     pub migration: MigrationOptions,
+    /// Sentinel discovery.
+    #[command(flatten)]
+    pub sentinel: SentinelOptions,
 }
 
 /// The basic options of a proxy. [`CommandLine`] has all options.

@@ -6,11 +6,13 @@ use std::io;
 use std::time::Instant;
 
 use redis_machine::commands::Fnv;
+use redis_machine::statistics::Total;
 use rustix::event::epoll::EventFlags;
 
 use crate::conversation::export::Export;
 use crate::conversation::{Conversation, House, OUTPUT_FULL, Phase};
 use crate::input::{Input, drop_front};
+use crate::statistics;
 use crate::stream::Stream;
 
 /// The proxy stops reading from a client that is this many bytes ahead of the cluster.
@@ -38,12 +40,14 @@ pub(crate) struct Connection {
     /// The client's address and the proxy's.
     pub(crate) addresses: [String; 2],
     pub(crate) since: Instant,
+    pub(crate) read_at: Instant,
 }
 
 impl Connection {
     pub(crate) fn new(id: u64, mut socket: Stream) -> io::Result<Self> {
         let mut input = Input::default();
         let is_open = socket.read_first(|bytes| input.bytes.extend_from_slice(bytes));
+        statistics::count(Total::InputBytes, input.bytes.len());
         Ok(Self {
             addresses: socket.addresses()?,
             socket,
@@ -54,12 +58,15 @@ impl Connection {
             has_ended: !is_open,
             is_deaf: false,
             since: Instant::now(),
+            read_at: Instant::now(),
         })
     }
 
-    pub(crate) fn read(&mut self, buffer: &mut [u8]) {
+    pub(crate) fn read(&mut self, buffer: &mut [u8], now: Instant) {
+        self.read_at = now;
         let is_over = self.conversation.is_over;
         self.has_ended |= !self.socket.read(buffer, |bytes| {
+            statistics::count_read(bytes.len());
             if !is_over {
                 self.input.bytes.extend_from_slice(bytes);
             }
@@ -77,7 +84,10 @@ impl Connection {
         let output = &mut self.conversation.output;
         if !self.is_deaf {
             match self.socket.write(&output[self.written..]) {
-                Ok(len) => self.written += len,
+                Ok(len) => {
+                    statistics::count_write(len);
+                    self.written += len;
+                }
                 Err(_) => self.is_deaf = true,
             }
         }
@@ -91,7 +101,7 @@ impl Connection {
     pub(crate) fn work(&mut self, house: &House) {
         let talk = &self.conversation;
         if (talk.is_subscribed && talk.output.len() - self.written > MESSAGES_MAX)
-            || (talk.is_unauthenticated(house)
+            || (talk.has_small_commands(house)
                 && !talk.is_logging_in()
                 && self.input.waiting() > INPUT_AHEAD)
         {

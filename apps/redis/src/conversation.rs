@@ -7,9 +7,12 @@ use redis_machine::commands::{Command, Commands, is_of_door, unsupported};
 use redis_machine::wire::{COMMAND_MAX, Finished, Job, News, Task};
 use redis_machine::{resp, rules};
 
+use crate::clients::Question;
 use crate::input::{Input, ROOM};
+use crate::sentinel::{Sentinel, Session};
 use crate::users::Users;
 
+mod activity;
 pub(crate) mod export;
 mod local;
 pub(crate) mod tracking;
@@ -47,6 +50,7 @@ pub(crate) struct House {
     /// The cluster's [`rules`], as far as the proxy knows them.
     pub(crate) rules: u8,
     pub(crate) users: Users,
+    pub(crate) sentinel: Option<Sentinel>,
 }
 
 impl House {
@@ -135,7 +139,10 @@ pub(crate) struct Conversation {
     /// No more commands are accepted.
     pub(crate) is_over: bool,
     /// A command about other clients, which the proxy's main loop handles.
-    pub(crate) question: Option<Vec<String>>,
+    pub(crate) question: Option<Question>,
+    /// Set for a client of the Sentinel port, whose commands never reach the cluster.
+    pub(crate) sentinel: Option<Box<Session>>,
+    pub(crate) last_command: String,
     pub(crate) export: export::Export,
     pub(crate) resp3: bool,
     pub(crate) is_subscribed: bool,
@@ -181,12 +188,12 @@ impl Conversation {
             && !self.tracking.is_waiting()
             && self.job.bytes.len() < house.job_bytes
             && self.output.len() < OUTPUT_FULL
-            && self.begin_login(house)
+            && (self.sentinel.is_some() || self.begin_login(house))
         {
             let rest = &input.bytes[input.at..];
             match input.scanner.next(
                 rest,
-                if self.is_unauthenticated(house) { UNAUTHENTICATED_MAX } else { COMMAND_MAX },
+                if self.has_small_commands(house) { UNAUTHENTICATED_MAX } else { COMMAND_MAX },
             ) {
                 Ok(Some(frame)) => {
                     let is_taken = match &frame.typed {
@@ -233,6 +240,10 @@ impl Conversation {
         if resp::words(&mut &*frame, words).is_none() {
             return true;
         }
+        if let Some(session) = &mut self.sentinel {
+            self.is_over = !session.answer(words, house, &mut self.output);
+            return true;
+        }
         // Subscriptions are confirmed in any case.
         let subscribes =
             || words[0].to_ascii_lowercase().ends_with(b"subscribe") && self.transaction.is_none();
@@ -244,12 +255,13 @@ impl Conversation {
         if before == Replies::Skip {
             self.replies = Replies::On;
         }
-        let at = self.output.len();
+        let (at, mark) = (self.output.len(), self.mark());
         if !self.authorize(frame, words, house) {
             self.replies = before;
             return false;
         }
         self.end_caching(words[0]);
+        self.count_command(mark, words, house);
         if self.is_muted {
             self.output.truncate(at);
         }
@@ -300,6 +312,8 @@ impl Conversation {
             if let Err(error) = self.answer(name, &words[1..], house) {
                 self.refuse(&error);
             }
+        } else if !self.prepare_counters(name, words, house) {
+            return false;
         } else {
             self.watches = name == "watch" || (self.watches && name != "unwatch");
             self.track_command(command, words);
@@ -449,6 +463,9 @@ impl Conversation {
                 self.is_over = true;
                 self.tracking.overflow();
             }
+        }
+        if news == News::Reply {
+            self.count_late_reply(bytes);
         }
         if news == News::Message || !self.is_muted {
             self.output.extend_from_slice(bytes);

@@ -17,20 +17,25 @@ use rustix::io::Errno;
 use stdio::eprintln;
 
 use crate::arguments::ProxyOptions;
-use crate::clients;
+use crate::clients::Question;
 use crate::connection::{Connection, Connections};
 use crate::control::Control;
 use crate::conversation::{House, JOB_BYTES, tracking};
 use crate::link::Link;
 use crate::listener::Listeners;
 use crate::migration::export::Exports;
+use crate::sentinel::Sentinel;
 use crate::users::Users;
 use crate::wakeups::Wakeups;
 
+mod heartbeat;
 mod own;
+mod questions;
 mod requests;
 mod users;
 
+use heartbeat::{Heartbeat, welcome};
+use questions::Questions;
 use requests::{Queue, enqueue};
 
 /// Epoll tokens that are not client numbers.
@@ -84,6 +89,8 @@ pub struct Door {
     /// The proxy's name and the rules at the last call of [`Self::on_registered`].
     registered: Option<(u64, u8)>,
     wakeups: Wakeups,
+    heartbeat: Heartbeat,
+    questions: Questions,
     poll: Duration,
     connections: Connections,
     ids: u64,
@@ -140,6 +147,7 @@ impl Door {
                 has_old_node: link.rules.is_none(),
                 rules: link.rules.unwrap_or(1),
                 users: Users::new(&options.users),
+                sentinel: Sentinel::open(&listener, &options.sentinel, link.client.servers())?,
             },
             listener,
             epoll,
@@ -148,6 +156,8 @@ impl Door {
             second_at: now,
             registered: None,
             wakeups: Wakeups::new(cluster, settings.options, now),
+            heartbeat: Heartbeat::default(),
+            questions: Questions::default(),
             poll: settings.poll,
             connections: Connections::default(),
             ids: LISTENER,
@@ -219,7 +229,7 @@ impl Door {
                         .get_mut(&id)
                         .filter(|_| flags != EventFlags::OUT)
                         .into_iter()
-                        .for_each(|one| one.read(buffer));
+                        .for_each(|one| one.read(buffer, now));
                     self.stirred.push(id);
                 }
             }
@@ -238,9 +248,11 @@ impl Door {
     }
 
     fn accept(&mut self) {
-        let accepted = self.listener.accept(|socket, _is_sentinel| {
+        let accepted = self.listener.accept(|socket, is_sentinel| {
             self.ids += 1;
-            self.connections.extend(Connection::new(self.ids, socket).map(|one| (self.ids, one)));
+            let sentinel = self.house.sentinel.as_ref().filter(|_| is_sentinel);
+            let one = Connection::new(self.ids, socket).map(|one| welcome(one, sentinel));
+            self.connections.extend(one.map(|one| (self.ids, one)));
             self.stirred.push(self.ids);
         });
         if let Err(error) = &accepted
@@ -279,9 +291,8 @@ impl Door {
                 self.listeners.remove(&id)
             };
             enqueue(&mut self.queues, talk, &mut self.link, now, VecDeque::push_back);
-            if let Some(question) = one.conversation.question.take() {
-                self.stirred.extend(clients::answer(&mut self.connections, id, &question));
-                self.stirred.push(id);
+            if let Some(words) = talk.question.as_mut().and_then(Question::take_words) {
+                self.ask_about_clients(id, &words);
             } else if one.conversation.redirects() {
                 tracking::redirect(&mut self.connections, id, &mut self.stirred);
             } else if one.is_done() {

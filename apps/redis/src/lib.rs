@@ -23,6 +23,8 @@ mod link;
 pub mod listener;
 pub mod migration;
 pub mod rdb;
+pub mod sentinel;
+mod statistics;
 mod stream;
 pub mod tls;
 pub mod users;

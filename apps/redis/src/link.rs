@@ -11,9 +11,10 @@ use r2p2::refusal::Reason;
 use redis_machine::codec::Coded;
 use redis_machine::commands::Commands;
 use redis_machine::extension::{self, CONTINUE_READ, Postponed, RECORD_SERVER};
+use redis_machine::statistics::TRAILER_MAX;
 use redis_machine::wire::{Ask, Head, Job, OVERHEAD, Piece, Said};
 
-use crate::Settings;
+use crate::{Settings, statistics};
 
 /// Delay before retrying a request that the cluster deferred or refused.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -104,7 +105,11 @@ impl Link {
             Options { connect_timeout: settings.timeout, request_timeout, ..settings.options };
         let mut client = Client::connect(cluster, &options)?;
         let (head, mut request) = (
-            Head { door: rand::random(), reply_max: reply_max.min(1 << 20), ..Head::default() },
+            Head {
+                door: rand::random(),
+                reply_max: reply_max.min(1 << 20) - TRAILER_MAX,
+                ..Head::default()
+            },
             Vec::new(),
         );
         head.ask(Ask::Commands, &mut request);
@@ -288,7 +293,7 @@ impl Link {
         landed: &mut impl FnMut(&[u64], &Postponed, &[u8], &mut u64) -> Option<()>,
     ) -> Result<(), String> {
         let Some(flight) = self.flights.get_mut(&tag) else { return Ok(()) };
-        let mut reply = answer;
+        let mut reply = statistics::take_measurements(answer);
         let (mut said, mut postponed) = extension::take_reply(&mut reply).ok_or(STRANGE_REPLY)?;
         let whole;
         if said == Said::Long {

@@ -85,12 +85,18 @@ pub struct Listeners {
     all: Vec<(Listener, bool)>,
     plain_address: Option<SocketAddr>,
     tls_address: Option<SocketAddr>,
+    pub(crate) sentinel_address: Option<SocketAddr>,
 }
 
 impl From<TcpListener> for Listeners {
     fn from(listener: TcpListener) -> Self {
         let plain_address = listener.local_addr().ok();
-        Self { all: vec![(Listener::Plain(listener), false)], plain_address, tls_address: None }
+        Self {
+            all: vec![(Listener::Plain(listener), false)],
+            plain_address,
+            tls_address: None,
+            sentinel_address: None,
+        }
     }
 }
 
@@ -101,7 +107,12 @@ impl Listeners {
     ///
     /// An address is invalid or in use, there is no address, or there is a TLS address without `tls`.
     pub fn open(listen: &str, options: &ListenOptions, tls: Option<&Tls>) -> anyhow::Result<Self> {
-        let mut listeners = Self { all: Vec::new(), plain_address: None, tls_address: None };
+        let mut listeners = Self {
+            all: Vec::new(),
+            plain_address: None,
+            tls_address: None,
+            sentinel_address: None,
+        };
         if listen != NO_ADDRESS {
             let (listener, address) = Listener::tcp("--listen", listen, None)?;
             listeners.all.push((listener, false));
@@ -132,6 +143,7 @@ impl Listeners {
     pub fn add_sentinel(&mut self, address: &str, tls: Option<&Tls>) -> anyhow::Result<SocketAddr> {
         let (listener, address) = Listener::tcp("--sentinel-listen", address, tls)?;
         self.all.push((listener, true));
+        self.sentinel_address = Some(address);
         Ok(address)
     }
 

@@ -42,6 +42,7 @@ fn follow(line: &CommandLine) -> Result<(), (anyhow::Error, u8)> {
     {
         return result.map_err(|error| (error, FAILED));
     }
+    options.sentinel.check().map_err(|error| (error, WRONG))?;
     let tls = options.listen.tls_listen.as_ref().map(|_| Tls::load(&options.tls));
     let tls = tls.transpose().map_err(|error| (error, WRONG))?;
     serve(line, &cluster, settings, tls.as_ref()).map_err(|error| (error, FAILED))
@@ -81,7 +82,9 @@ fn serve(
     }
     reload_at_sighup(tls.cloned())?;
     // Listen first, so that early clients wait instead of being refused.
-    let listeners = Listeners::open(&line.arguments.listen, &line.options.listen, tls)?;
+    let mut listeners = Listeners::open(&line.arguments.listen, &line.options.listen, tls)?;
+    let sentinel = line.options.sentinel.sentinel_listen.as_ref();
+    let sentinel = sentinel.map(|address| listeners.add_sentinel(address, tls)).transpose()?;
     let (plain, secure) = (listeners.plain_address(), listeners.tls_address());
     let unchecked = [plain, secure.filter(|_| !tls.is_some_and(Tls::authenticates_clients))];
     let is_open = unchecked.iter().flatten().any(|address| !address.ip().is_loopback())
@@ -92,6 +95,7 @@ fn serve(
         plain.map(|address| address.to_string()),
         secure.map(|address| format!("{address} (TLS)")),
         line.options.listen.unix_socket.as_ref().map(|path| path.display().to_string()),
+        sentinel.map(|address| format!("{address} (Sentinel)")),
     ];
     for address in addresses.iter().flatten() {
         eprintln!("hovercraft-redis: listening at {address}");

@@ -24,25 +24,26 @@ use rustls::{
 use crate::support::{Client, encoded, eventually, server};
 
 const PATIENCE: Duration = Duration::from_secs(30);
-const TLS: &str = "--tls-listen 127.0.0.1:0 --tls-cert-file server.crt --tls-key-file server.key";
+pub(crate) const TLS: &str =
+    "--tls-listen 127.0.0.1:0 --tls-cert-file server.crt --tls-key-file server.key";
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 
-type TlsClient = Client<StreamOwned<ClientConnection, TcpStream>>;
+pub(crate) type TlsClient = Client<StreamOwned<ClientConnection, TcpStream>>;
 
 /// A server, and a directory with its cluster.ron, a CA `ca`, and the certificates `server` and `client`.
-struct Setup {
+pub(crate) struct Setup {
     directory: PathBuf,
-    _server: TestServer,
+    pub(crate) server: TestServer,
 }
 
 impl Setup {
-    fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
         let directory = std::env::temp_dir().join(format!("redis-{name}-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
         let server = server();
         let config = server.config(&[]).replace("mode:", "service: redis, mode:");
         fs::write(directory.join("cluster.ron"), config).unwrap();
-        let setup = Self { directory, _server: server };
+        let setup = Self { directory, server };
         setup.authority("ca");
         setup.issue("server", "ca");
         setup.issue("client", "ca");
@@ -55,7 +56,7 @@ impl Setup {
         command
     }
 
-    fn run(&self, script: &str) {
+    pub(crate) fn run(&self, script: &str) {
         let output = self.shell(script).output().unwrap();
         assert!(output.status.success(), "{script}: {output:?}");
     }
@@ -80,7 +81,7 @@ impl Setup {
     }
 
     /// `before` is a shell command that runs first, in the proxy's process.
-    fn start(&self, before: &str, options: &str) -> Proxy {
+    pub(crate) fn start(&self, before: &str, options: &str) -> Proxy {
         let mut child = self.command(before, options).stderr(Stdio::piped()).spawn().unwrap();
         let (lines, (sender, log)) =
             (BufReader::new(child.stderr.take().unwrap()).lines(), mpsc::channel());
@@ -89,7 +90,7 @@ impl Setup {
     }
 
     /// The exit status and the message of a proxy that does not start.
-    fn refusal(&self, options: &str) -> (i32, String) {
+    pub(crate) fn refusal(&self, options: &str) -> (i32, String) {
         let output = self.command("", options).output().unwrap();
         (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
     }
@@ -119,7 +120,7 @@ impl Setup {
         Client(StreamOwned::new(tls, connect(address)), Vec::new())
     }
 
-    fn client(&self, address: &str, ca: &str, identity: Option<&str>) -> TlsClient {
+    pub(crate) fn client(&self, address: &str, ca: &str, identity: Option<&str>) -> TlsClient {
         self.client_with(address, ca, identity, &TLS13)
     }
 }
@@ -130,14 +131,14 @@ impl Drop for Setup {
     }
 }
 
-struct Proxy {
+pub(crate) struct Proxy {
     child: Child,
     log: Receiver<String>,
 }
 
 impl Proxy {
     /// Waits for a log line that contains `part`, and returns the rest of the line.
-    fn logs(&self, part: &str) -> String {
+    pub(crate) fn logs(&self, part: &str) -> String {
         let mut seen = Vec::new();
         while let Ok(line) = self.log.recv_timeout(PATIENCE) {
             if let Some((_, rest)) = line.split_once(part) {
@@ -148,7 +149,7 @@ impl Proxy {
         panic!("no line has {part:?}: {seen:#?}");
     }
 
-    fn next_address(&self) -> String {
+    pub(crate) fn next_address(&self) -> String {
         self.logs("listening at ").trim_end_matches(" (TLS)").to_owned()
     }
 
@@ -164,7 +165,7 @@ impl Drop for Proxy {
     }
 }
 
-fn connect(address: &str) -> TcpStream {
+pub(crate) fn connect(address: &str) -> TcpStream {
     let socket = TcpStream::connect(address).unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     socket.set_nodelay(true).unwrap();

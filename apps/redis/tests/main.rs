@@ -14,3 +14,4 @@ mod support;
 mod timers;
 mod tracking;
 mod users;
+mod view;

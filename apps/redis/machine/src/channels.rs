@@ -93,6 +93,11 @@ impl Channels {
         self.plain.count(client) + self.patterns.count(client) + self.shards.count(client) > 0
     }
 
+    /// A client's channels, patterns and shard channels.
+    pub(crate) fn counts_of(&self, client: Client) -> [usize; 3] {
+        [&self.plain, &self.patterns, &self.shards].map(|register| register.count(client))
+    }
+
     pub(crate) fn clients(&self) -> impl Iterator<Item = &Client> {
         [&self.plain, &self.patterns, &self.shards]
             .into_iter()

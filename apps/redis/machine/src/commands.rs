@@ -11,7 +11,7 @@ use crate::rules;
 const NAME_MAX: usize = 48;
 
 /// The server does not flag these as writes, but each changes replicated state.
-const ALSO_WRITES: &str = "acl|setuser acl|deluser acl|log \
+const ALSO_WRITES: &str = "acl|setuser acl|deluser acl|log slowlog|reset \
     eval evalsha eval_ro fcall script|load script|flush pfcount pfdebug publish spublish subscribe psubscribe \
     ssubscribe unsubscribe punsubscribe sunsubscribe watch unwatch discard config|set config|resetstat client|unblock";
 
@@ -51,8 +51,14 @@ const REFUSED: [(&str, &str); 8] = [
 
 /// Refused commands, or all subcommands of one, that work with rules 3. The table still marks them as refused, because
 /// older proxies read it too.
-const SINCE_RULES_3: [&str; 5] =
-    ["acl", "client|tracking", "client|caching", "client|trackinginfo", "client|getredir"];
+const SINCE_RULES_3: [&str; 6] = [
+    "acl",
+    "slowlog",
+    "client|tracking",
+    "client|caching",
+    "client|trackinginfo",
+    "client|getredir",
+];
 
 /// One command, or subcommand.
 #[derive(Clone, Debug)]
@@ -220,7 +226,8 @@ impl Commands {
     }
 
     /// Looks up the command named by the first two arguments.
-    pub(crate) fn find(&self, words: &[&[u8]]) -> Option<&Command> {
+    #[must_use]
+    pub fn find(&self, words: &[&[u8]]) -> Option<&Command> {
         let first = *words.first().filter(|first| !first.contains(&b'|'))?;
         let command = self.named(&[first])?;
         match words.get(1) {

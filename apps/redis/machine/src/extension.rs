@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::codec::Coded;
+use crate::statistics::HAS_TRAILER;
 use crate::wire::{Ask, Head, Said, VERSION};
 
 /// A read that requests more of its long reply. Followed by the bytes that the proxy has of each version, by hash, and
@@ -44,11 +45,10 @@ pub fn put_request(head: &Head, kind: u8, out: &mut Vec<u8>) {
 
 /// Decodes the header of a reply to an extended request.
 pub fn take_reply(bytes: &mut &[u8]) -> Option<(Said, Postponed)> {
-    if let [PARTIAL, rest @ ..] = *bytes {
-        *bytes = rest;
-        return Some((Said::Done, Coded::take(bytes)?));
+    match *bytes.split_off_first()? & !HAS_TRAILER {
+        PARTIAL => Some((Said::Done, Coded::take(bytes)?)),
+        said => Some((Said::take(&mut &[said][..])?, Postponed::new())),
     }
-    Some((Said::take(bytes)?, Postponed::new()))
 }
 
 /// The server that a snapshot's state records, if any.

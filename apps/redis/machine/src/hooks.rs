@@ -14,7 +14,7 @@ use crate::machine::Machine;
 use crate::resp::{Value, integer};
 use crate::server::{Filter, Server};
 use crate::wire::{self, Place};
-use crate::{Bytes, Client, acl, budget, chance, key, lexical, preload, rules, tracking};
+use crate::{Bytes, Client, acl, budget, chance, key, lexical, meter, preload, rules, tracking};
 
 /// Replacement commands for scripts. They differ in the flags that the server needs to reject them in read-only
 /// scripts.
@@ -114,6 +114,9 @@ pub(crate) fn tell(event: Event) {
 }
 
 pub(crate) fn key_changed(server: &Server, class: i32, event: &[u8], name: &[u8]) {
+    if class == meter::KEY_MISS {
+        return meter::count_miss();
+    }
     if class == LOADED {
         if let (_, Some(when)) = server.look(name) {
             MACHINE.with_borrow_mut(|machine| machine.loaded(&key(server.db(), name), when));
@@ -203,6 +206,7 @@ fn find(filter: &Filter) -> Option<&'static Command> {
 /// The script's command if it must be replaced. `None` if the server can run it unchanged.
 fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
     let command = find(filter)?;
+    meter::count_script_command(command, filter.len(), |place| filter.word(place));
     let ties = || {
         command.name.starts_with("sort")
             && ["alpha", "by"]
@@ -210,6 +214,7 @@ fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
                 .any(|option| chance::has_option(&filter.words().collect::<Vec<_>>(), option))
     };
     let is_ours = command.refusal(rules::in_force()).is_some()
+        || command.name.starts_with("slowlog")
         || channels::is_answered(&command.name)
         || chance::draws_too_many(&command.name, Some(filter.word(2)))
         || (may_write && (command.is_unsteady || ties()))
@@ -262,6 +267,9 @@ fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
     let refusal = command.refusal(rules::in_force()).map(str::to_owned);
     match &refusal.or_else(|| rules::refusal(&command.name, words.iter().copied())) {
         Some(refusal) => Value::error(refusal),
+        None if command.name.starts_with("slowlog") => {
+            Value::error("ERR SLOWLOG is not allowed in a script")
+        }
         None if channels::is_answered(&command.name) => {
             CHANNELS.with_borrow(|channels| channels.answer(&command.name, &words))
         }

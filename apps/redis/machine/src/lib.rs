@@ -30,7 +30,9 @@ pub mod glob;
 mod hooks;
 mod lexical;
 mod machine;
+mod meter;
 mod paging;
+pub mod peers;
 #[doc(hidden)]
 pub mod preload;
 mod ranked;
@@ -39,6 +41,7 @@ pub mod rules;
 mod server;
 pub mod setup;
 mod siphash;
+pub mod statistics;
 pub mod tracking;
 pub mod users;
 pub mod wire;

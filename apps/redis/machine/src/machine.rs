@@ -11,9 +11,10 @@ use crate::extension::{self, Kind, OTHER_SERVER, PARTIAL, Postponed};
 use crate::hooks::{self, Events};
 use crate::server::Server;
 use crate::wire::{Ask, Head, Job, OVERHEAD, Piece, Place, Said, Task};
-use crate::{Bytes, Client, Key, chance, rules};
+use crate::{Bytes, Client, Key, chance, meter, rules};
 
 mod blocking;
+mod clock;
 mod effects;
 mod expiry;
 mod extended;
@@ -22,11 +23,14 @@ mod import;
 mod info;
 mod internal;
 mod jobs;
+mod peers;
 mod proxies;
 mod reads;
 pub(crate) mod scripts;
 mod settings;
 mod setup;
+mod slowlog;
+mod statistics;
 mod timers;
 mod tracking;
 mod users;
@@ -124,6 +128,8 @@ pub(crate) struct Machine {
     is_read: bool,
     /// See [`crate::extension`].
     is_extended: bool,
+    /// The duration from which a command goes to the slow log.
+    slow_threshold: Duration,
     /// Length of the reply to the last step.
     last_reply: Option<usize>,
     head: Head,
@@ -179,6 +185,7 @@ impl Machine {
         let done = asked.and_then(|(kind, is_extended, head)| {
             (self.head, self.is_extended, self.last_reply) = (head, is_extended, None);
             chance::seed(head.door ^ place.index.rotate_left(32));
+            self.begin_measuring(server, matches!(kind, Kind::ContinueRead));
             self.answer(server, kind, request, &mut out)
         });
         if let Err(said) = done {
@@ -189,6 +196,7 @@ impl Machine {
             }
         }
         self.send_broadcasts();
+        meter::end_entry(done.is_ok().then_some(&mut out));
         self.collect_wakes(done.is_ok().then_some(self.head.door));
         self.put_actions(&mut out);
         self.out = out;
@@ -342,6 +350,7 @@ impl Machine {
         self.extended.users.forget_proxy(door);
         self.extended.throttled.remove(&door);
         self.extended.tracking.forget_proxy(door);
+        self.extended.peers.forget(door);
         self.kept.retain(|(of, _), _| *of != door);
         let clients: Vec<Client> = CHANNELS.with_borrow(|channels| {
             let all = channels

@@ -4,6 +4,7 @@ use redis_machine::commands::unsupported;
 use redis_machine::resp::{self, OK, integer};
 
 use super::{Conversation, House, Phase, Replies};
+use crate::clients::Question;
 
 const SYNTAX: &str = "ERR syntax error";
 
@@ -58,9 +59,7 @@ impl Conversation {
                 _,
             ) => self.answer_tracking(name, &words[1..])?,
             ("client|info" | "client|list" | "client|kill", _) => {
-                self.question = Some(
-                    words.iter().map(|word| String::from_utf8_lossy(word).to_lowercase()).collect(),
-                );
+                self.question = Some(Question::new(words));
             }
             _ => {
                 self.set(name, words, house)?;

@@ -6,6 +6,8 @@ use std::time::Instant;
 use redis_machine::resp::{Value, integer};
 use redis_machine::{rules, users};
 
+use super::heartbeat::HEARTBEAT;
+use super::questions::{ANSWER, QUESTION};
 use super::{BEAT, Door, EVENTS, enqueue};
 use crate::control::Received;
 
@@ -20,7 +22,10 @@ impl Door {
                 Received::Message(words) => self.on_message(&words),
             }
         }
+        self.follow_contact(now);
+        self.attend_questions(now);
         if !self.link.is_known {
+            self.attend(now);
             return now + BEAT;
         }
         let registration = (self.link.head.door, self.house.rules);
@@ -47,9 +52,11 @@ impl Door {
     fn on_registered(&mut self, now: Instant) {
         self.wakeups.due = now;
         self.control.send(users::USERS, &[users::USERS], true);
+        self.restart_heartbeat();
     }
 
     fn every_second(&mut self) {
+        self.send_heartbeat();
         if self.house.rules < rules::OF_VERSION_1 && !self.control.awaits(RULES) {
             self.control.send_command(RULES, &["config", "get", rules::SETTING], false);
         }
@@ -63,6 +70,8 @@ impl Door {
                 let told = integer(reply.at(1).bytes()).and_then(|it| it.try_into().ok());
                 self.house.rules = told.unwrap_or(self.house.rules);
             }
+            HEARTBEAT => self.on_heartbeat(reply),
+            QUESTION => self.on_question_sent(reply),
             _ => {}
         }
     }
@@ -70,6 +79,8 @@ impl Door {
     fn on_message(&mut self, words: &[Value]) {
         match words.first().map(Value::bytes) {
             Some(topic) if topic == users::USERS.as_bytes() => self.on_users_changed(&words[1..]),
+            Some(topic) if topic == QUESTION.as_bytes() => self.on_question(words),
+            Some(topic) if topic == ANSWER.as_bytes() => self.on_answer(words),
             _ => {}
         }
     }

@@ -12,6 +12,7 @@ use crate::connection::Connections;
 use crate::control::Control;
 use crate::conversation::{Conversation, Phase};
 use crate::link::Link;
+use crate::statistics;
 
 /// After this many bytes of mail, a write acknowledges it so that the nodes can drop it.
 const MAIL_READ: usize = 1 << 20;
@@ -77,7 +78,7 @@ fn conversation<'a>(
 impl Door {
     /// Sends the requests that are due. Returns when the next one is due.
     pub(super) fn dispatch(&mut self, now: Instant) -> Instant {
-        self.link.head.clients = self.connections.len() as u64;
+        self.link.head.clients = self.count_clients();
         self.link.pacing.expire(now);
         let mut next = now + SLEEP_MAX;
         for writes in [true, false] {
@@ -187,6 +188,7 @@ impl Door {
             let Some(one) = connections.get_mut(&id) else { continue };
             link.pacing.answered(&mut one.conversation.pace, now);
         }
+        statistics::name_slow_clients(connections);
         for id in link.released.drain(..) {
             conversation(connections, control, id).into_iter().for_each(Conversation::resend);
             stirred.push(id);

@@ -31,6 +31,7 @@ impl Machine {
         match event {
             Event::Key { key, name, class } => {
                 let (key, name) = (&bytes[key.clone()], &bytes[name.clone()]);
+                self.count_event(name);
                 // As in Redis, a change that concerns only a stream's readers does not abort a transaction.
                 if !name.starts_with(b"xgroup-") && name != b"xsetid" {
                     self.state.watches.changed(key);

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::import::Import;
+use super::peers::Peers;
 use super::scripts::Evictable;
+use super::slowlog::SlowLog;
+use super::statistics::Statistics;
 use super::timers::Timers;
 use super::tracking::Tracking;
 use super::users::Users;
@@ -16,7 +19,10 @@ pub(super) struct Extended {
     /// By proxy: the congested proxy for which its writes wait.
     pub(super) throttled: BTreeMap<u64, u64>,
     pub(super) users: Users,
+    pub(super) peers: Peers,
+    pub(super) statistics: Statistics,
+    pub(super) slowlog: SlowLog,
     pub(super) tracking: Tracking,
     pub(super) evictable_scripts: Evictable,
 }
-coded!(Extended: users, timers, throttled, tracking, evictable_scripts, import);
+coded!(Extended: users, timers, throttled, tracking, evictable_scripts, import, peers, statistics, slowlog);

@@ -2,9 +2,9 @@
 
 use super::Machine;
 use crate::Bytes;
-use crate::resp;
 use crate::server::Server;
 use crate::wire::{Mail, News, PROXY_ITSELF, Said};
+use crate::{peers, resp};
 
 impl Machine {
     /// A step in a proxy's own job writes exactly one reply.
@@ -18,6 +18,9 @@ impl Machine {
             [first, ..] if Self::is_users_step(first) => self.users_step(server, words, out)?,
             [b"tracking", words @ ..] => self.tracking_step(words)?,
             [b"import", rest @ ..] => self.import(server, rest, out)?,
+            [peers::REPORT | peers::HEARTBEAT | peers::ASK_PROXIES | peers::TELL_PROXY, ..] => {
+                self.peer_step(server, words, out)?
+            }
             _ => resp::put_error(out, "ERR unknown internal command"),
         }
         Ok(())

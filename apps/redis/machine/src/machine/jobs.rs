@@ -3,7 +3,7 @@
 use std::mem;
 
 use super::blocking::is_null;
-use super::{BUFFER, Machine, Turn};
+use super::{BUFFER, Machine, Turn, clock};
 use crate::budget::{self, Engine};
 use crate::channels::{self, CHANNELS};
 use crate::commands::{Command, unsupported};
@@ -11,7 +11,7 @@ use crate::hooks::{self, Caller};
 use crate::resp::{self, OK, integer};
 use crate::server::{Server, Type};
 use crate::wire::{COMMAND_MAX, Finished, INTERNAL, Job, Said, Task};
-use crate::{Bytes, chance, key, lexical, rules};
+use crate::{Bytes, chance, key, lexical, meter, rules};
 
 /// How a job's steps ended.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -180,7 +180,9 @@ impl Machine {
         if self.is_read && command.writes(words) {
             return Err(Said::AsWrite); // M2
         }
+        let at = out.len();
         if self.denies(server, command, words, out)? {
+            meter::count_rejection(command, &out[at..]);
             return Ok(None);
         }
         if rules::at_least(2)
@@ -191,10 +193,11 @@ impl Machine {
         }
         if let Some(error) = self.extended.import.refusal(command, words) {
             resp::put_error(out, error);
+            meter::count_rejection(command, &out[at..]);
             return Ok(None);
         }
         server.select(self.turn.db);
-        self.execute(server, &command.name, words, out);
+        self.measure(command, words, out, |it, out| it.execute(server, &command.name, words, out));
         self.follow_command(server, &command.name, words);
         Ok(Some(command))
     }
@@ -269,6 +272,9 @@ impl Machine {
             _ if self.is_extended && rules::are_set_by(name, words) => {
                 self.set_rules(&words[2..], out)
             }
+            "config|set" if clock::is_set_by(&words[2..]) => self.reset_clock(&words[2..], out),
+            "config|resetstat" if rules::at_least(3) => self.reset_statistics(out),
+            "slowlog|get" | "slowlog|len" | "slowlog|reset" => self.slowlog(name, words, out),
             "config|set" => self.configure(server, &words[2..], out),
             "config|get" => self.show_settings(server, words, out),
             "info" => self.info(server, words, out),
@@ -304,7 +310,7 @@ impl Machine {
         });
     }
 
-    /// `CLIENT UNBLOCK`, among the clients of one proxy.
+    /// `CLIENT UNBLOCK`.
     fn unblock_other(&mut self, words: &[&[u8]], out: &mut Bytes) {
         let reply = match &words[1..] {
             [] => None,
@@ -323,7 +329,7 @@ impl Machine {
             Some(id) => resp::put_number(
                 out,
                 b':',
-                u8::from(self.unblock((self.head.door, id.cast_unsigned()), reply)),
+                u8::from(self.unblock(self.blocked_client(id.cast_unsigned()), reply)),
             ),
             None => resp::put_error(out, "ERR value is not an integer or out of range"),
         }

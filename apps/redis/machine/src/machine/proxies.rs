@@ -102,6 +102,11 @@ impl Proxies {
         self.start_us = self.start_us.max(heard.map(|door| door.start_us).min().unwrap_or(0));
     }
 
+    /// Sets the date to the clock of the request's proxy, if that is earlier.
+    pub(super) fn set_calendar_back(&mut self, head: &Head, log_us: u64) {
+        self.start_us = self.start_us.min(start_us(head, log_us));
+    }
+
     pub(super) fn admit_read(&self, head: &Head, log_us: u64) -> Result<(), Said> {
         let door =
             self.proxies.get(&head.door).filter(|door| door.is_as(head)).ok_or(Said::Forgotten)?;

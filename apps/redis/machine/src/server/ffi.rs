@@ -28,8 +28,8 @@ const SWAP: u64 = 11;
 #[repr(C)]
 struct Databases(u64, i32, i32);
 
-/// The keyspace event classes: all except key misses, including those of types in newer servers.
-const CLASSES: c_int = !(1 << 11);
+/// The keyspace event classes: all, including those of types in newer servers.
+const CLASSES: c_int = !0;
 const READ_UNTOUCHED: c_int = 1 | 1 << 16;
 const RESP3: c_int = 1 << 22;
 
