@@ -1,0 +1,308 @@
+//! Keeps each key's recorded size equal to its contents, at a cost proportional to the command.
+//!
+//! Before a command runs, [`expect`] notes the elements that it can add, and reads those that it can remove. Afterward,
+//! [`refresh`] applies that to the record. A key that changed in any other way is measured in full.
+
+use std::collections::BTreeSet;
+
+use super::ledger::Ledger;
+use super::size::{Kind, Record, Tally, share};
+use super::streams::{self, Id, Stream};
+use crate::Bytes;
+use crate::commands::{is_option, stream_options};
+use crate::resp::{self, Value, integer};
+use crate::server::Server;
+
+/// Elements that are read from the server at a time.
+const PAGE: i64 = 4_096;
+
+/// What a command is about to do to a key.
+#[derive(Debug)]
+pub(super) enum Change {
+    /// It adds or removes exactly these elements, or any number of elements of their common length.
+    Elements(Tally),
+    /// It changes only what this command reads, which had this many bytes before.
+    Within(Vec<Bytes>, u64),
+    /// It adds an entry of this size to a stream, deletes these entries, or trims the stream.
+    Entries(Option<u64>, Vec<(Id, u64)>),
+    /// It changes a stream's consumer groups. The server has no event for that.
+    Groups,
+    /// It sets the idle time in seconds, or the LFU counter.
+    Restore(Option<u64>, Option<u8>),
+}
+
+/// The changes that a command would make, by key name. It must have a valid number of arguments.
+pub(super) fn expect<'a>(
+    server: &Server,
+    name: &str,
+    words: &[&'a [u8]],
+) -> Vec<(&'a [u8], Change)> {
+    let [_, key, rest @ ..] = words else { return Vec::new() };
+    let elements = |elements: &[&[u8]]| Change::Elements(Tally::of(elements.iter().copied()));
+    // Options come before the pairs or triples, so they may be mistaken for members. That is harmless.
+    let last_of = |width| rest.rchunks_exact(width).map(move |group| group[width - 1]);
+    let change = match (name, rest) {
+        ("lpush" | "rpush" | "lpushx" | "rpushx", _) => elements(rest),
+        ("linsert" | "lrem" | "zincrby", [.., element]) => elements(&[element]),
+        ("lset", [index, _]) => within(server, b"lindex", key, [*index]),
+        ("sadd" | "srem", _) => members(server, b"smismember", key, rest.iter().copied()),
+        ("zadd", _) => members(server, b"zmscore", key, last_of(2)),
+        ("geoadd", _) => members(server, b"zmscore", key, last_of(3)),
+        ("zrem", _) => members(server, b"zmscore", key, rest.iter().copied()),
+        ("hset" | "hmset" | "hsetnx" | "hincrby" | "hincrbyfloat", _) => {
+            within(server, b"hmget", key, rest.iter().copied().step_by(2))
+        }
+        ("hdel" | "hgetdel", _) => within(server, b"hmget", key, rest.iter().copied()),
+        ("smove", [to, member]) => {
+            return vec![(key, elements(&[member])), (to, elements(&[member]))];
+        }
+        ("ltrim", [first, last]) => match trimmed(server, key, first, last) {
+            Some(tally) => Change::Elements(tally),
+            None => return Vec::new(),
+        },
+        ("zremrangebyrank" | "zremrangebyscore" | "zremrangebylex", [min, max]) => {
+            let read = name.replace("rem", "").replace("byrank", "");
+            Change::Elements(read_all(server, &[read.as_bytes(), key, min, max]))
+        }
+        ("xadd", _) => Change::Entries(Some(streams::entry_size(fields(rest))), Vec::new()),
+        ("xtrim", _) => Change::Entries(None, Vec::new()),
+        ("xdel", _) => {
+            let ids: BTreeSet<Id> = rest.iter().filter_map(|id| streams::parse_id(id)).collect();
+            Change::Entries(
+                None,
+                ids.iter().filter_map(|&id| streams::find(server, key, id)).collect(),
+            )
+        }
+        ("xack" | "xclaim" | "xautoclaim" | "xsetid", _) => Change::Groups,
+        (_, [key, ..]) if name.starts_with("xgroup|") => return vec![(key, Change::Groups)],
+        ("xreadgroup", _) => {
+            let keys = words.get(stream_options(words).1..).unwrap_or_default();
+            return keys[..keys.len() / 2].iter().map(|&key| (key, Change::Groups)).collect();
+        }
+        ("restore" | "restore-asking", [_, _, options @ ..]) => {
+            let option =
+                |name| integer(options.windows(2).find(|pair| is_option(pair[0], name))?[1]);
+            let frequency = option("freq").and_then(|count| count.try_into().ok());
+            Change::Restore(option("idletime").map(i64::unsigned_abs), frequency)
+        }
+        _ => return popped(server, name, &words[1..]).unwrap_or_default(),
+    };
+    vec![(key, change)]
+}
+
+/// The elements that a command pops from a list or a sorted set.
+fn popped<'a>(server: &Server, name: &str, words: &[&'a [u8]]) -> Option<Vec<(&'a [u8], Change)>> {
+    let is_front = |word: &[u8]| is_option(word, "left") || is_option(word, "min");
+    let is_named_front = name.ends_with("lpop") || name.ends_with("min");
+    let (mut keys, mut count, mut target) = (&words[..1], None, None);
+    let at_front = match name {
+        "lpop" | "rpop" | "zpopmin" | "zpopmax" => {
+            count = words.get(1);
+            is_named_front
+        }
+        "blpop" | "brpop" | "bzpopmin" | "bzpopmax" => {
+            keys = words.split_last()?.1;
+            is_named_front
+        }
+        "rpoplpush" | "brpoplpush" | "lmove" | "blmove" => {
+            target = words.get(1).copied();
+            name.ends_with("move") && is_front(words.get(2)?)
+        }
+        "lmpop" | "zmpop" | "blmpop" | "bzmpop" => {
+            let (len, rest) = words.get(usize::from(name.starts_with('b'))..)?.split_first()?;
+            let options;
+            (keys, options) = rest.split_at_checked(integer(len)?.try_into().ok()?)?;
+            count = options.get(2);
+            is_front(options.first()?)
+        }
+        _ => return None,
+    };
+    let count = count.map_or(Some(1), |count| integer(count)).filter(|&count| count > 0)?;
+    let read: &[u8] = if name.contains('z') { b"zrange" } else { b"lrange" };
+    let (first, last) = if at_front { (0, count - 1) } else { (-count, -1) };
+    let (first, last) = (first.to_string(), last.to_string());
+    keys.iter().find_map(|&key| {
+        let tally = read_all(server, &[read, key, first.as_bytes(), last.as_bytes()]);
+        let both = [key].into_iter().chain(target);
+        (tally.count > 0).then(|| both.map(|key| (key, Change::Elements(tally))).collect())
+    })
+}
+
+/// The elements that `LTRIM` removes. `None` if it is cheaper to measure those that it keeps.
+fn trimmed(server: &Server, name: &[u8], first: &[u8], last: &[u8]) -> Option<Tally> {
+    let len = integer(server.ask(&[b"llen", name]).bytes())?;
+    let rank = |word| integer(word).map(|rank| if rank < 0 { rank + len } else { rank });
+    let (first, end) = (rank(first)?.clamp(0, len), rank(last)?.saturating_add(1).clamp(0, len));
+    let mut tally = Tally::default();
+    (2 * (end - first) >= len).then(|| {
+        read_ranks(server, b"lrange", name, 0..first, &mut tally);
+        read_ranks(server, b"lrange", name, end..len, &mut tally);
+        tally
+    })
+}
+
+/// The fields and values of `XADD`, which follow its options and its ID.
+fn fields<'a>(words: &[&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
+    let mut words = words.iter().copied();
+    let is_any = |word: &[u8], options: &[&str]| options.iter().any(|one| is_option(word, one));
+    while let Some(word) = words.next() {
+        if is_any(word, &["maxlen", "minid", "limit"]) {
+            if words.next().is_some_and(|next| is_any(next, &["~", "="])) {
+                words.next();
+            }
+        } else if !is_any(word, &["nomkstream", "keepref", "delref", "acked"]) {
+            break;
+        }
+    }
+    words
+}
+
+fn members<'a>(
+    server: &Server,
+    read: &[u8],
+    key: &[u8],
+    members: impl Iterator<Item = &'a [u8]> + Clone,
+) -> Change {
+    let tally = Tally::of(members.clone());
+    if tally.is_uniform() { Change::Elements(tally) } else { within(server, read, key, members) }
+}
+
+fn within<'a>(
+    server: &Server,
+    read: &[u8],
+    key: &[u8],
+    names: impl IntoIterator<Item = &'a [u8]>,
+) -> Change {
+    let mut names: Vec<&[u8]> = names.into_iter().collect();
+    names.sort_unstable();
+    names.dedup();
+    let words: Vec<Bytes> = [read, key].into_iter().chain(names).map(<[u8]>::to_vec).collect();
+    let before = read_named(server, &words).bytes;
+    Change::Within(words, before)
+}
+
+/// Runs `LINDEX`, `HMGET`, `SMISMEMBER` or `ZMSCORE`, and sums up the elements that exist.
+fn read_named(server: &Server, words: &[Bytes]) -> Tally {
+    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let (reply, mut tally) = (server.ask(&words), Tally::default());
+    if let Value::String(element) = &reply {
+        tally.add(element);
+    }
+    for (name, found) in words[2..].iter().zip(reply.elements()) {
+        match found {
+            Value::String(value) if words[0] == b"hmget" => {
+                tally.add(name);
+                tally.add(value);
+            }
+            Value::String(_) => tally.add(name),
+            Value::Line(_, flag) if flag == b"1" => tally.add(name),
+            _ => {}
+        }
+    }
+    tally
+}
+
+fn read_all(server: &Server, words: &[&[u8]]) -> Tally {
+    let mut tally = Tally::default();
+    for_each_string(server, words, |element| tally.add(element));
+    tally
+}
+
+fn read_ranks(
+    server: &Server,
+    read: &[u8],
+    name: &[u8],
+    mut ranks: std::ops::Range<i64>,
+    tally: &mut Tally,
+) {
+    while !ranks.is_empty() {
+        let end = ranks.end.min(ranks.start + PAGE);
+        let (first, last) = (ranks.start.to_string(), (end - 1).to_string());
+        for_each_string(server, &[read, name, first.as_bytes(), last.as_bytes()], |element| {
+            tally.add(element)
+        });
+        ranks.start = end;
+    }
+}
+
+/// Runs a command whose reply is an array of strings.
+pub(super) fn for_each_string(server: &Server, words: &[&[u8]], visit: impl FnMut(&[u8])) {
+    let (mut reply, mut strings) = (Vec::new(), Vec::new());
+    server.call(words, false, &mut reply);
+    resp::words(&mut &reply[..], &mut strings);
+    strings.into_iter().for_each(visit);
+}
+
+fn measure(server: &Server, name: &[u8], kind: Kind, len: u64) -> Tally {
+    let (mut tally, all) = (Tally::default(), 0..len.cast_signed());
+    match kind {
+        Kind::List => read_ranks(server, b"lrange", name, all, &mut tally),
+        Kind::SortedSet => read_ranks(server, b"zrange", name, all, &mut tally),
+        // A scan may return an element twice, depending on the state of this node's hash table.
+        Kind::Hash => tally = read_all(server, &[b"hgetall", name]),
+        Kind::Set => tally = read_all(server, &[b"smembers", name]),
+        Kind::String | Kind::Stream => tally.bytes = len,
+    }
+    tally
+}
+
+/// Updates the record of a key in the selected database. If `keeps_value`, only its name or expiry has changed.
+pub(super) fn refresh(
+    server: &Server,
+    ledger: &mut Ledger,
+    key: &[u8],
+    (change, keeps_value): (Option<&Change>, bool),
+    log_us: u64,
+) {
+    let name = &key[1..];
+    let Some((kind, len, expires)) = server.inspect(name) else {
+        ledger.remove(key);
+        return;
+    };
+    let (kind, known) = (Kind::of(kind), ledger.get(key));
+    let old = known.unwrap_or_else(|| ledger.new_record(log_us));
+    let mut record = Record { kind, expires, count: len.try_into().unwrap_or(u32::MAX), ..old };
+    if keeps_value && known.is_some() {
+        return ledger.set(key, record);
+    }
+    if let Some(Change::Restore(idle, frequency)) = change {
+        record.used_us = old.used_us.saturating_sub(idle.unwrap_or(0).saturating_mul(1_000_000));
+        record.frequency = frequency.unwrap_or(old.frequency);
+    }
+    if kind == Kind::Stream {
+        let stream = ledger.streams.entry(key.to_vec()).or_default();
+        match change {
+            Some(Change::Entries(added, deleted)) => {
+                added.iter().for_each(|&size| stream.add(server, name, size));
+                deleted.iter().for_each(|&(id, size)| stream.delete(id, size));
+                stream.trim(len);
+            }
+            Some(Change::Groups) => stream.measure_groups(server, name),
+            _ => *stream = Stream::measure(server, name),
+        }
+        record.bytes = stream.bytes();
+        return ledger.set(key, record);
+    }
+    if old.kind == Kind::Stream {
+        ledger.streams.remove(key);
+    }
+    let before = u64::from(old.count);
+    let (gained, lost) = match change {
+        Some(Change::Elements(tally)) if len > before => {
+            let mut gained = *tally;
+            gained.bytes = share(tally.bytes, len - before, tally.count);
+            (gained, 0)
+        }
+        Some(Change::Elements(tally)) => {
+            (Tally::default(), share(tally.bytes, before - len, tally.count))
+        }
+        Some(Change::Within(words, lost)) => (read_named(server, words), *lost),
+        _ => {
+            record.is_table = false;
+            (measure(server, name, kind, len), old.bytes)
+        }
+    };
+    record.bytes = (old.bytes + gained.bytes).saturating_sub(lost);
+    record.is_table |= ledger.encodings.need_table(kind, len, &gained);
+    ledger.set(key, record);
+}

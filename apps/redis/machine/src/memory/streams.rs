@@ -1,0 +1,142 @@
+//! The size of a stream.
+//!
+//! Only the server knows how many entries an approximate trim will remove, so they cannot be read beforehand. A stream
+//! is therefore recorded as runs of consecutive entries. A trim removes whole runs exactly, and a part of a run by its
+//! mean. The error is less than [`RUN_BYTES`], and it ends with that run.
+
+use std::collections::BTreeMap;
+
+use super::size::share;
+use crate::codec::coded;
+use crate::resp::{Value, integer};
+use crate::server::Server;
+
+const RUN_BYTES: u64 = 16 << 10;
+
+/// The ID, flags and lengths of an entry, and the header of each field and value.
+const ENTRY: u64 = 8;
+const WORD: u64 = 1;
+const GROUP: u64 = 256;
+const CONSUMER: u64 = 192;
+const PENDING: u64 = 96;
+
+/// Entries that are read from the server at a time.
+const PAGE: usize = 1_024;
+
+pub(super) type Id = (u64, u64);
+
+pub(super) fn parse_id(text: &[u8]) -> Option<Id> {
+    let text = str::from_utf8(text).ok()?;
+    let (time, sequence) = text.split_once('-').unwrap_or((text, "0"));
+    Some((time.parse().ok()?, sequence.parse().ok()?))
+}
+
+/// The size of an entry with these fields and values.
+pub(super) fn entry_size<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+    words.into_iter().fold(ENTRY, |sum, word| sum + WORD + word.len() as u64)
+}
+
+/// The ID and size of each entry in a reply to `XRANGE`.
+fn entries(reply: &Value) -> impl Iterator<Item = (Id, u64)> {
+    reply.elements().iter().filter_map(|entry| {
+        let words = entry.at(1).elements().iter().map(Value::bytes);
+        Some((parse_id(entry.at(0).bytes())?, entry_size(words)))
+    })
+}
+
+/// The ID and size of an entry, if it exists.
+pub(super) fn find(server: &Server, name: &[u8], (time, sequence): Id) -> Option<(Id, u64)> {
+    let id = format!("{time}-{sequence}");
+    entries(&server.ask(&[b"xrange", name, id.as_bytes(), id.as_bytes()])).next()
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Run {
+    count: u64,
+    bytes: u64,
+}
+coded!(Run: count, bytes);
+
+#[derive(Debug, Default)]
+pub(super) struct Stream {
+    /// By the ID of the entry that began the run.
+    runs: BTreeMap<Id, Run>,
+    /// The sums over all runs.
+    all: Run,
+    /// The size of the consumer groups and their pending entries.
+    groups: u64,
+}
+coded!(Stream: runs, all, groups);
+
+impl Stream {
+    pub(super) fn measure(server: &Server, name: &[u8]) -> Self {
+        let (mut stream, mut from, count) = (Self::default(), b"-".to_vec(), PAGE.to_string());
+        loop {
+            let page = server.ask(&[b"xrange", name, &from, b"+", b"count", count.as_bytes()]);
+            entries(&page).for_each(|(id, size)| stream.append(size, || id));
+            let Some(last) = page.elements().get(PAGE - 1) else { break };
+            from = [b"(", last.at(0).bytes()].concat();
+        }
+        stream.measure_groups(server, name);
+        stream
+    }
+
+    pub(super) fn measure_groups(&mut self, server: &Server, name: &[u8]) {
+        let size = |group: &Value| {
+            let number = |field| integer(group.field(field).bytes()).map_or(0, i64::unsigned_abs);
+            GROUP + number("consumers") * CONSUMER + number("pending") * PENDING
+        };
+        self.groups = server.ask(&[b"xinfo", b"groups", name]).elements().iter().map(size).sum();
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.all.bytes + self.groups
+    }
+
+    /// Records the entry that `XADD` has just added.
+    pub(super) fn add(&mut self, server: &Server, name: &[u8], size: u64) {
+        self.append(size, || {
+            let last = server.ask(&[b"xrevrange", name, b"+", b"-", b"count", b"1"]);
+            // If the same command has trimmed all entries, all runs are about to be removed.
+            entries(&last).next().map_or((u64::MAX, u64::MAX), |(id, _)| id)
+        });
+    }
+
+    fn append(&mut self, size: u64, id: impl FnOnce() -> Id) {
+        let run = match self.runs.last_entry().filter(|run| run.get().bytes + size <= RUN_BYTES) {
+            Some(run) => run.into_mut(),
+            None => self.runs.entry(id()).or_default(),
+        };
+        for run in [run, &mut self.all] {
+            run.count += 1;
+            run.bytes += size;
+        }
+    }
+
+    pub(super) fn delete(&mut self, id: Id, size: u64) {
+        if let Some((&first, _)) = self.runs.range(..=id).next_back() {
+            self.shrink(first, 1, size);
+        }
+    }
+
+    /// Removes the oldest entries until `len` are left.
+    pub(super) fn trim(&mut self, len: u64) {
+        while let Some((&first, run)) = self.runs.first_key_value().filter(|_| self.all.count > len)
+        {
+            let count = run.count.min(self.all.count - len);
+            self.shrink(first, count, share(run.bytes, count, run.count));
+        }
+    }
+
+    fn shrink(&mut self, first: Id, count: u64, bytes: u64) {
+        let Some(mut run) = self.runs.remove(&first) else { return };
+        let bytes = if count == run.count { run.bytes } else { bytes.min(run.bytes) };
+        for run in [&mut run, &mut self.all] {
+            run.count -= count;
+            run.bytes -= bytes;
+        }
+        if run.count > 0 {
+            self.runs.insert(first, run);
+        }
+    }
+}

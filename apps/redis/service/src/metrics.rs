@@ -1,0 +1,24 @@
+//! The metrics of `maxmemory`. `hovercraft-ctl health` uses the three gauges.
+
+use r2p2::service::Metric;
+use redis_machine::memory::STATUS;
+
+use crate::server::Server;
+
+#[expect(clippy::cast_precision_loss, reason = "Prometheus stores all values as floats")]
+pub(crate) fn export(server: &mut Server, report: &mut dyn FnMut(Metric)) {
+    let status = String::from_utf8_lossy(server.command(STATUS));
+    let mut numbers = status.split(' ').map(|number| number.parse::<u64>().unwrap_or(0));
+    let mut next = || numbers.next().unwrap_or(0);
+    for (name, help) in [
+        ("redis_maxmemory_bytes", "The setting maxmemory, or 0 without a limit"),
+        (
+            "redis_used_memory_bytes",
+            "Memory that counts toward maxmemory, or 0 if it is not tracked",
+        ),
+        ("redis_evictable_bytes", "The part of the used memory that maxmemory-policy may evict"),
+    ] {
+        report(Metric::gauge(name, help, next() as f64));
+    }
+    report(Metric::counter("redis_evicted_keys", "Keys evicted because of maxmemory", next()));
+}
