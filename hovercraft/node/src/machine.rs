@@ -16,7 +16,7 @@ use r2p2::service::{Metric, Service};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::metrics::describe;
-use crate::admin_client::responses::ServerReport;
+use crate::admin_client::responses::{MemoryReport, ServerReport};
 
 /// A metric of the node's own, which has the prefix of the service's.
 const RESERVED: &str = "serving";
@@ -93,14 +93,26 @@ impl ServiceView {
         self.machine.is_none() && self.metrics.is_empty()
     }
 
-    /// The state of a replicated server, from the metrics of the service `server`.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "they are counts")]
+    fn count(&self, name: &str) -> Option<u64> {
+        Some(self.metrics.iter().find(|it| it.name == name)?.value as u64)
+    }
+
+    /// The state of a replicated server, from the metrics of the service `server`.
     pub(crate) fn server(&self) -> Option<ServerReport> {
-        let count = |name| Some(self.metrics.iter().find(|it| it.name == name)?.value as u64);
         Some(ServerReport {
-            is_listening: count("server_listening")? != 0,
-            starts: count("server_starts")?,
-            crashes: count("server_crashes")?,
+            is_listening: self.count("server_listening")? != 0,
+            starts: self.count("server_starts")?,
+            crashes: self.count("server_crashes")?,
+        })
+    }
+
+    /// The memory in use, from the metrics of the service `redis`.
+    pub(crate) fn memory(&self) -> Option<MemoryReport> {
+        Some(MemoryReport {
+            limit: self.count("redis_maxmemory_bytes")?,
+            used: self.count("redis_used_memory_bytes")?,
+            evictable: self.count("redis_evictable_bytes")?,
         })
     }
 

@@ -102,6 +102,7 @@ impl Notices {
             nic: handle.boards().nic.all().clone(),
             service_versions: handle.boards().service_versions,
             machine: service.as_ref().and_then(|service| service.machine.clone()),
+            memory: service.as_ref().and_then(|service| service.memory()),
             server: service.and_then(|service| service.server()),
             repairs: handle.boards().divergence.repairs(),
         }

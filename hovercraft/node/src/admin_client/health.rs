@@ -3,6 +3,7 @@
 mod data;
 mod disks;
 mod machines;
+mod memory;
 mod network;
 mod releases;
 mod safety;
@@ -135,6 +136,7 @@ pub(crate) fn check(group: &Group, timeout: Duration, seen: &Survey) -> Health {
     cluster.extend(disks::findings(&members).chain(data::wrong_address(&members)));
     // Without a majority the server cannot make progress, and other findings say why.
     cluster.extend(server::finding(group, &members).filter(|_| serves));
+    cluster.extend(memory::finding(group, &members));
     let notes = safety::notes(&members).into_iter().chain(data::notes(group, &members));
     let notes = notes.chain(server::note(group, &members));
     Health {

@@ -45,6 +45,17 @@ pub(crate) struct Noticed {
     pub(crate) repairs: Option<Repairs>,
     /// The state of its server, if it runs the service `server`.
     pub(crate) server: Option<ServerReport>,
+    /// The memory in use, if it runs the service `redis`.
+    pub(crate) memory: Option<MemoryReport>,
+}
+
+/// The metrics of the service `redis` that `health` uses, in bytes.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct MemoryReport {
+    /// 0 is no limit.
+    pub(crate) limit: u64,
+    pub(crate) used: u64,
+    pub(crate) evictable: u64,
 }
 
 /// The metrics of the service `server` that `health` uses.
