@@ -83,7 +83,9 @@ fn program((arguments, extra): (WithLoad<Arguments>, bench::Options)) -> ExitCod
 }
 
 fn dispatch(
-    WithLoad { arguments: Arguments { name, command, nics }, load, .. }: WithLoad<Arguments>,
+    WithLoad { arguments: Arguments { name, command, nics }, load, maxmemory, .. }: WithLoad<
+        Arguments,
+    >,
     extra: &bench::Options,
 ) -> anyhow::Result<ExitCode> {
     let is_run = matches!(&command, AnyCommand::Released(it) if matches!(**it, Command::Run(_)));
@@ -143,7 +145,7 @@ fn dispatch(
         },
         Command::Exec { command } => return exec(&View::of(&name)?, &command),
         Command::Run(options) => return run(&name, &options, &load, &nics),
-        Command::Torment(options) => return chaos(&name, &options),
+        Command::Torment(options) => return chaos(&name, &options, maxmemory),
         Command::Bench(options) if extra.failures => return bench_failures(&name, &options, extra),
         Command::Bench(options) => bench(&name, &options, extra)?,
         Command::BenchRedis(options) => bench_redis(&name, &options)?,
@@ -276,7 +278,11 @@ fn headline(name: &str, options: &cli::Run) -> anyhow::Result<String> {
     Ok(bench::headline(&rows, nodes) + synced)
 }
 
-fn chaos(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
+fn chaos(
+    name: &str,
+    options: &cli::Torment,
+    maxmemory: Option<redis::Pressure>,
+) -> anyhow::Result<ExitCode> {
     ffi::catch_signals()?;
     let mut cluster = options.cluster.clone();
     cluster.faults = cluster.faults.or(Some(options.seed));
@@ -288,6 +294,10 @@ fn chaos(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     ensure!(
         cluster.mode != cli::ModeName::Unreplicated,
         "--mode unreplicated: the chaos test needs a replicated cluster"
+    );
+    ensure!(
+        maxmemory.is_none() || cluster.service == redis::SERVICE,
+        "--maxmemory: only with --service redis"
     );
     let (spare, small_log) = (cluster::SPARE, Some(torment::LOG));
     // With disks, about one fault in four is a power cut.
@@ -307,7 +317,8 @@ fn chaos(name: &str, options: &cli::Torment) -> anyhow::Result<ExitCode> {
     };
     let mut say = |line: &str| eprintln!("{line}");
     stdio::can_write(&options.json)?;
-    let summary = torment::run(&plan, &mut say, &|| ffi::caught().is_some())?;
+    let more = maxmemory.map(redis::Pressure::arguments).unwrap_or_default();
+    let summary = torment::run_with(&plan, &more, &mut say, &|| ffi::caught().is_some())?;
     if let Some(file) = &options.json {
         let json = serde_json::to_vec_pretty(&summary)?;
         std::fs::write(file, json).with_context(|| format!("cannot write {}", file.display()))?;

@@ -16,6 +16,9 @@ use crate::process::Identity;
 
 pub(crate) mod check;
 pub mod load;
+pub(crate) mod pressure;
+
+pub use pressure::Pressure;
 
 /// The service's name in cluster.ron.
 pub const SERVICE: &str = "redis";
@@ -95,6 +98,11 @@ pub fn server_of(node: Identity) -> anyhow::Result<Identity> {
     servers.max_by_key(|server| server.start).context("a node has no server")
 }
 
+/// Whether a command was refused because of `maxmemory`.
+fn is_oom(reply: &Value) -> bool {
+    reply.is_error() && reply.bytes().starts_with(b"OOM ")
+}
+
 /// A blocking Redis client.
 #[derive(Debug)]
 pub struct Client {
@@ -133,11 +141,18 @@ impl Client {
     ///
     /// If the connection is broken, or the reply is an error.
     pub fn reply(&mut self) -> anyhow::Result<(Value, Vec<u8>)> {
+        let (value, bytes) = self.reply_or_oom()?;
+        ensure!(!value.is_error(), "a client received an error: {}", value.bytes().escape_ascii());
+        Ok((value, bytes))
+    }
+
+    /// Like [`Self::reply`], but accepts the error `OOM`.
+    pub(crate) fn reply_or_oom(&mut self) -> anyhow::Result<(Value, Vec<u8>)> {
         loop {
             let mut rest = &self.came[..];
             if let Some(value) = Value::take(&mut rest) {
                 ensure!(
-                    !value.is_error(),
+                    !value.is_error() || is_oom(&value),
                     "a client received an error: {}",
                     String::from_utf8_lossy(value.bytes())
                 );

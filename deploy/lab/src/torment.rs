@@ -100,6 +100,7 @@ const SPARED: usize = 2;
 
 struct Chaos<'a> {
     plan: &'a Plan,
+    load_arguments: &'a [String],
     lab: Lab,
     auditor: Auditor,
     draw: Draw,
@@ -121,6 +122,20 @@ pub fn run(
     say: &mut dyn FnMut(&str),
     interrupted: &dyn Fn() -> bool,
 ) -> anyhow::Result<Summary> {
+    run_with(plan, &[], say, interrupted)
+}
+
+/// Like [`run`], with more arguments for the load.
+///
+/// # Errors
+///
+/// As [`run`].
+pub fn run_with(
+    plan: &Plan,
+    load_arguments: &[String],
+    say: &mut dyn FnMut(&str),
+    interrupted: &dyn Fn() -> bool,
+) -> anyhow::Result<Summary> {
     let cuts_power = plan.kinds.iter().any(|kind| draw::OF_DISKS.contains(kind));
     ensure!(
         !cuts_power || plan.cluster.disks != Disks::None,
@@ -133,6 +148,7 @@ pub fn run(
     kinds.retain(|&kind| kind != Kind::Aggregator || plan.cluster.has_aggregator());
     let mut chaos = Chaos {
         plan,
+        load_arguments,
         auditor,
         draw: Draw::new(plan.seed, &kinds),
         killed: BTreeSet::new(),
@@ -238,12 +254,13 @@ impl Chaos<'_> {
             ("--seed", (self.plan.seed ^ number as u64).to_string()),
             ("--idle", "sleep".to_owned()),
         ];
+        let more = more.into_iter().flat_map(|(name, value)| [name.to_owned(), value]);
         let load = load::Plan {
             program: self.plan.load_program.clone(),
             rate,
             workload: "kv".to_owned(),
             phases: vec![("torment".to_owned(), length)],
-            more: more.into_iter().flat_map(|(name, value)| [name.to_owned(), value]).collect(),
+            more: more.chain(self.load_arguments.iter().cloned()).collect(),
         };
         Load::start(&mut self.lab, &load)
     }

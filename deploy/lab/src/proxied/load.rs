@@ -5,7 +5,8 @@
 
 use std::io::Write;
 use std::path::Path;
-use std::thread;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -20,6 +21,7 @@ use crate::ffi;
 use crate::floor::{FloorReport, sum_up};
 use crate::load::Phase;
 use crate::redis::load::Arguments;
+use crate::redis::pressure::Filler;
 use crate::redis::{Client, Door};
 
 const CLIENTS: u32 = 8;
@@ -130,6 +132,8 @@ pub(crate) fn run(protocol: &'static Protocol, arguments: &Arguments) -> anyhow:
             seen: Vec::new(),
         });
     }
+    let fill = |pressure| Filler::start(pressure, proxies[1].address, arguments.seed);
+    let (filler, stop) = (arguments.maxmemory.map(fill).transpose()?, AtomicBool::new(false));
     (0..KEYS).try_for_each(|key| connections[0].pipeline(protocol.resets, key, 0))?;
     connections[0].seen.clear();
     let began = ffi::monotonic();
@@ -140,9 +144,13 @@ pub(crate) fn run(protocol: &'static Protocol, arguments: &Arguments) -> anyhow:
             .iter_mut()
             .map(|one| scope.spawn(move || one.work(arguments, began, end)))
             .collect();
-        threads
-            .into_iter()
-            .try_for_each(|thread| thread.join().map_err(|_| anyhow!("a client panicked"))?)
+        let filler = filler.map(|filler| scope.spawn(|| filler.run(&stop)));
+        let join = |thread: ScopedJoinHandle<'_, _>| {
+            thread.join().map_err(|_| anyhow!("a client panicked"))?
+        };
+        let worked: anyhow::Result<()> = threads.into_iter().try_for_each(join);
+        stop.store(true, Ordering::Relaxed);
+        worked.and(filler.map_or(Ok(()), join))
     })?;
     (0..KEYS).try_for_each(|key| connections[0].pipeline(protocol.reads, key, 0))?;
     let history: Vec<Operation> = connections.into_iter().flat_map(|one| one.seen).collect();

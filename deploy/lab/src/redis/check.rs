@@ -12,6 +12,9 @@ pub(super) const ROTATE: &str =
 pub(super) const DRAW: &str = "local all = redis.call('smembers', KEYS[1]) if not all[1] then return false end \
     local e = all[math.random(table.getn(all))] redis.call('srem', KEYS[1], e) return e";
 
+/// The name of any command that got `OOM`. It must have no effect.
+const REFUSED: &str = "refused";
+
 pub(crate) struct Step<'a> {
     /// The command, or the script.
     name: &'a str,
@@ -28,7 +31,8 @@ impl<'a> Command<'a> for Step<'a> {
             return None;
         };
         let reply = Value::take(&mut &operation.reply[..])?;
-        Some((key, Self { name: str::from_utf8(name).ok()?, words: words.to_vec(), reply }))
+        let name = if super::is_oom(&reply) { REFUSED } else { str::from_utf8(name).ok()? };
+        Some((key, Self { name, words: words.to_vec(), reply }))
     }
 
     fn name(&self) -> &str {
@@ -46,6 +50,7 @@ impl<'a> Command<'a> for Step<'a> {
         let counts = |count: usize| said.and_then(integer) == count.try_into().ok();
         let mut listed: Model<'_> = reply.elements().iter().map(Value::bytes).collect();
         let fits = match self.name {
+            REFUSED => true,
             "get" => said == first,
             "psetex" => said == Some(b"OK"),
             "set" | "getset" => {
@@ -135,6 +140,8 @@ mod tests {
         }
         let counted = |reply| verdict(&[(1, 0, "incr n", ":1"), (1, 20, "get n", reply)]);
         assert_eq!((counted("_").acknowledged_lost, counted("+2").executed_twice), (1, 1));
+        let refused = |reply| verdict(&[(1, 0, "set k v", "-OOM full"), (1, 20, "get k", reply)]);
+        assert_eq!(["_", "+v"].map(|it| refused(it).linearizable), [Truth::True, Truth::False]);
         let states =
             [1, 2].map(|node| NodeState { node, applied: 9, state_hash: node, scan: None });
         assert_eq!(check::<Step<'_>>(&[], &states).linearizable, Truth::False);

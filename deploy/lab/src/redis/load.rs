@@ -8,13 +8,13 @@ use hovercraft_config::Span;
 use redis_machine::resp;
 
 use super::check::{DRAW, MIX, ROTATE};
-use super::{DOOR, Door};
+use super::{DOOR, Door, Pressure};
 use crate::proxied::load::{self, Protocol, Template};
 
 /// The subcommand that runs this load.
 pub const LOAD: &str = "load-redis";
 
-static REDIS: Protocol = Protocol {
+const REDIS: Protocol = Protocol {
     proxy: DOOR,
     start: Door::start,
     resets: &[&["del", "s@", "n@", "m@", "l@", "t@"]],
@@ -27,6 +27,9 @@ static REDIS: Protocol = Protocol {
     },
     reply: |client| Ok(client.reply()?.1),
 };
+
+/// With full queues, any write may get `OOM`.
+const FULL: Protocol = Protocol { reply: |client| Ok(client.reply_or_oom()?.1), ..REDIS };
 
 const READS: [Template; 5] = [
     &["get", "s@"],
@@ -71,6 +74,8 @@ pub struct Arguments {
     pub(crate) value: usize,
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
+    #[arg(long)]
+    pub(crate) maxmemory: Option<Pressure>,
     /// Accepted and ignored, like `--progress` and `--idle`.
     #[arg(long = "workload", aliases = ["progress", "idle"])]
     _others: Vec<String>,
@@ -87,5 +92,5 @@ fn phase(text: &str) -> anyhow::Result<(String, Duration)> {
 ///
 /// If a proxy does not start, a client receives an error, or a file cannot be written.
 pub fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    load::run(&REDIS, arguments)
+    load::run(if arguments.maxmemory == Some(Pressure::Queue) { &FULL } else { &REDIS }, arguments)
 }

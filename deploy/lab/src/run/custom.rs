@@ -24,6 +24,7 @@ use stdio::println;
 use super::{Plan, Progress, with_lab};
 use crate::cluster::{Lab, View};
 use crate::network::Nics;
+use crate::redis::Pressure;
 use crate::report::Taken;
 use crate::slowdown::stretched;
 use crate::wire::Wire;
@@ -77,13 +78,21 @@ pub struct WithLoad<P> {
     pub arguments: P,
     /// The added options.
     pub load: Options,
+    /// `chaos --maxmemory`.
+    pub maxmemory: Option<Pressure>,
 }
 
 impl<P: Parser> Parser for WithLoad<P> {}
 
 impl<P: Parser> CommandFactory for WithLoad<P> {
     fn command() -> clap::Command {
-        P::command().mut_subcommand("run", |run| {
+        let maxmemory = clap::Arg::new("maxmemory")
+            .long("maxmemory")
+            .value_name("WORKLOAD")
+            .help("With --service redis, set a memory limit and keep the memory full")
+            .value_parser(clap::value_parser!(Pressure));
+        let command = P::command().mut_subcommand("chaos", |chaos| chaos.arg(maxmemory));
+        command.mut_subcommand("run", |run| {
             // `augment_args` replaces the description with the comment on `Options`.
             let about = run.get_about().cloned().unwrap_or_default();
             Options::augment_args(run).about(about)
@@ -98,7 +107,13 @@ impl<P: Parser> CommandFactory for WithLoad<P> {
 impl<P: Parser> FromArgMatches for WithLoad<P> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let load = matches.subcommand_matches("run").map(Options::from_arg_matches).transpose()?;
-        Ok(Self { arguments: P::from_arg_matches(matches)?, load: load.unwrap_or_default() })
+        let chaos = matches.subcommand_matches("chaos");
+        let maxmemory = chaos.and_then(|chaos| chaos.get_one("maxmemory").copied());
+        Ok(Self {
+            arguments: P::from_arg_matches(matches)?,
+            load: load.unwrap_or_default(),
+            maxmemory,
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
