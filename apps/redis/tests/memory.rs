@@ -14,6 +14,8 @@ use crate::commands::{Draw, PLAIN, UNSTEADY};
 use crate::replicas::{Entry, Log, apply};
 use crate::support::{Client, Running, encoded, eventually, server, shown};
 
+mod resident;
+
 const POLICIES: [&str; 8] = [
     "allkeys-lru",
     "allkeys-lfu",
