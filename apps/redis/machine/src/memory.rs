@@ -101,6 +101,8 @@ pub(crate) struct Current {
     pub(crate) is_full: bool,
     /// The database that the running script has selected.
     pub(crate) script_db: u8,
+    /// Every node runs the script.
+    pub(crate) is_script_logged: bool,
     /// The running script's next write must not add data.
     pub(crate) restricts_script: bool,
     /// The script's last command gets [`OUT_OF_MEMORY`].
@@ -285,7 +287,7 @@ fn observe(server: &Server, filter: &Filter, caller: Caller) -> bool {
                 current.script_db = db.filter(|&db| db < DATABASES).unwrap_or(current.script_db);
             }
             server.select(current.script_db);
-            current.note_uses(server, &flags, &words, may_write);
+            current.note_uses(server, &flags, &words, may_write && current.is_script_logged);
         }
         if flags.is_write && may_write && !current.is_read {
             let changes = change::expect(server, &command.name, &words).into_iter();
@@ -299,7 +301,7 @@ fn observe(server: &Server, filter: &Filter, caller: Caller) -> bool {
 /// The reply to a script's command, if [`filter`] has refused it.
 pub(crate) fn refusal() -> Option<Value> {
     let is_refused = CURRENT.with_borrow_mut(|current| mem::take(&mut current.is_refused));
-    is_refused.then(|| Value::error(OUT_OF_MEMORY))
+    (is_refused && is_active()).then(|| Value::error(OUT_OF_MEMORY))
 }
 
 /// Records or reports the keys of a client's command, in the selected database.
@@ -319,7 +321,7 @@ impl Current {
         if self.is_untouching && !words[0].eq_ignore_ascii_case(b"touch") {
             return;
         }
-        flags.visit_keys(server, words, |name| {
+        flags.visit_keys(words, |name| {
             let key = key(server.db(), name);
             if is_logged && !self.is_read {
                 LEDGER.with_borrow_mut(|ledger| ledger.touch(&key, 1, self.log_us));

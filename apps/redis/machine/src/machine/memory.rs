@@ -129,8 +129,11 @@ impl Machine {
         }
     }
 
+    /// Like a Redis replica, a cluster that follows another server ignores its limit.
     fn is_over_limit(&self) -> bool {
-        memory::is_active() && LEDGER.with_borrow(|ledger| ledger.is_over_limit())
+        memory::is_active()
+            && LEDGER.with_borrow(|ledger| ledger.is_over_limit())
+            && !self.is_importing()
     }
 
     /// Before each step. As in Redis, a transaction or a script is judged by the memory in use at its start.
@@ -181,6 +184,7 @@ impl Machine {
         }
         CURRENT.with_borrow_mut(|current| {
             current.script_db = self.turn.db;
+            current.is_script_logged = name != "evalsha_ro" && name != "fcall_ro";
             current.restricts_script = restriction == Script::Undeclared;
         });
         memory::note_uses(server, &Flags::of(server, name), words);

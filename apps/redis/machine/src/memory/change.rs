@@ -4,17 +4,15 @@
 //! [`refresh`] applies that to the record. A key that changed in any other way is measured in full.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::ledger::Ledger;
-use super::size::{Kind, Record, Tally, share};
+use super::size::{FIRST_PAGE, Kind, Record, Tally, next_page, share};
 use super::streams::{self, Id, Stream};
 use crate::Bytes;
 use crate::commands::{is_option, stream_options};
 use crate::resp::{self, Value, integer};
 use crate::server::Server;
-
-/// Elements that are read from the server at a time.
-const PAGE: i64 = 4_096;
 
 /// What a command is about to do to a key.
 #[derive(Debug)]
@@ -56,13 +54,9 @@ pub(super) fn expect<'a>(
         ("smove", [to, member]) => {
             return vec![(key, elements(&[member])), (to, elements(&[member]))];
         }
-        ("ltrim", [first, last]) => match trimmed(server, key, first, last) {
-            Some(tally) => Change::Elements(tally),
-            None => return Vec::new(),
-        },
-        ("zremrangebyrank" | "zremrangebyscore" | "zremrangebylex", [min, max]) => {
-            let read = name.replace("rem", "").replace("byrank", "");
-            Change::Elements(read_all(server, &[read.as_bytes(), key, min, max]))
+        ("ltrim" | "zremrangebyrank" | "zremrangebyscore" | "zremrangebylex", [from, to]) => {
+            let Some(tally) = removed_range(server, name, key, from, to) else { return Vec::new() };
+            Change::Elements(tally)
         }
         ("xadd", _) => Change::Entries(Some(streams::entry_size(fields(rest))), Vec::new()),
         ("xtrim", _) => Change::Entries(None, Vec::new()),
@@ -128,15 +122,29 @@ fn popped<'a>(server: &Server, name: &str, words: &[&'a [u8]]) -> Option<Vec<(&'
     })
 }
 
-/// The elements that `LTRIM` removes. `None` if it is cheaper to measure those that it keeps.
-fn trimmed(server: &Server, name: &[u8], first: &[u8], last: &[u8]) -> Option<Tally> {
-    let len = integer(server.ask(&[b"llen", name]).bytes())?;
+/// The elements that `LTRIM` or `ZREMRANGEBY…` removes. `None` if it is cheaper to measure those that it keeps.
+fn removed_range(server: &Server, name: &str, key: &[u8], from: &[u8], to: &[u8]) -> Option<Tally> {
+    let number = |words: &[&[u8]]| integer(server.ask(words).bytes());
+    let (count, read): (&[u8], &[u8]) =
+        if name == "ltrim" { (b"llen", b"lrange") } else { (b"zcard", b"zrange") };
+    let len = number(&[count, key])?;
+    let by_value = |count: &[u8], highest: &[u8]| {
+        let within = number(&[count, key, from, to]).filter(|&within| within > 0);
+        let Some(within) = within else { return Some(0..0) };
+        let first = len - number(&[count, key, from, highest])?;
+        Some(first..first + within)
+    };
     let rank = |word| integer(word).map(|rank| if rank < 0 { rank + len } else { rank });
-    let (first, end) = (rank(first)?.clamp(0, len), rank(last)?.saturating_add(1).clamp(0, len));
-    let mut tally = Tally::default();
-    (2 * (end - first) >= len).then(|| {
-        read_ranks(server, b"lrange", name, 0..first, &mut tally);
-        read_ranks(server, b"lrange", name, end..len, &mut tally);
+    let named = match name {
+        "zremrangebyscore" => by_value(b"zcount", b"+inf")?,
+        "zremrangebylex" => by_value(b"zlexcount", b"+")?,
+        _ => rank(from)?.clamp(0, len)..rank(to)?.saturating_add(1).clamp(0, len),
+    };
+    let removed = if name == "ltrim" { [0..named.start, named.end..len] } else { [named, 0..0] };
+    let (count, mut tally) =
+        (removed.iter().map(|it| it.end - it.start).sum::<i64>(), Tally::default());
+    (2 * count < len).then(|| {
+        removed.into_iter().for_each(|ranks| read_ranks(server, read, key, ranks, &mut tally));
         tally
     })
 }
@@ -208,25 +216,21 @@ fn read_all(server: &Server, words: &[&[u8]]) -> Tally {
     tally
 }
 
-fn read_ranks(
-    server: &Server,
-    read: &[u8],
-    name: &[u8],
-    mut ranks: std::ops::Range<i64>,
-    tally: &mut Tally,
-) {
+fn read_ranks(server: &Server, read: &[u8], name: &[u8], mut ranks: Range<i64>, tally: &mut Tally) {
+    let mut count = FIRST_PAGE;
     while !ranks.is_empty() {
-        let end = ranks.end.min(ranks.start + PAGE);
+        let (end, before) = (ranks.end.min(ranks.start + count.cast_signed()), tally.bytes);
+
         let (first, last) = (ranks.start.to_string(), (end - 1).to_string());
         for_each_string(server, &[read, name, first.as_bytes(), last.as_bytes()], |element| {
             tally.add(element)
         });
-        ranks.start = end;
+        (ranks.start, count) = (end, next_page(count, tally.bytes - before));
     }
 }
 
 /// Runs a command whose reply is an array of strings.
-pub(super) fn for_each_string(server: &Server, words: &[&[u8]], visit: impl FnMut(&[u8])) {
+fn for_each_string(server: &Server, words: &[&[u8]], visit: impl FnMut(&[u8])) {
     let (mut reply, mut strings) = (Vec::new(), Vec::new());
     server.call(words, false, &mut reply);
     resp::words(&mut &reply[..], &mut strings);

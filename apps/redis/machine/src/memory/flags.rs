@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 use std::sync::OnceLock;
 
-use crate::commands::Fnv;
+use crate::commands::{Fnv, stream_options};
 use crate::resp::{Value, integer};
 use crate::server::Server;
 
@@ -20,7 +20,10 @@ pub(crate) struct Flags {
     pub(super) is_write: bool,
     /// The positions of the first and the last key, and the distance between keys.
     keys: [i64; 3],
-    has_movable_keys: bool,
+    /// The position of the number of keys that follow it, if any.
+    key_count: Option<usize>,
+    /// Its keys follow the word `STREAMS`.
+    reads_streams: bool,
 }
 
 type Table = HashMap<Vec<u8>, Flags, BuildHasherDefault<Fnv>>;
@@ -56,7 +59,13 @@ impl Flags {
             is_write: has(b"write"),
             keys: [3, 4, 5]
                 .map(|at| integer(entry.at(at).bytes()).filter(|_| uses_keys).unwrap_or(0)),
-            has_movable_keys: uses_keys && has(b"movablekeys"),
+            key_count: match family {
+                b"zunion" | b"zinter" | b"zdiff" | b"zintercard" | b"sintercard" | b"lmpop"
+                | b"zmpop" => Some(1),
+                b"zunionstore" | b"zinterstore" | b"zdiffstore" | b"blmpop" | b"bzmpop" => Some(2),
+                _ => None,
+            },
+            reads_streams: family.starts_with(b"xread"),
         }
     }
 
@@ -65,11 +74,16 @@ impl Flags {
     }
 
     /// Visits the names of the keys that a command uses.
-    pub(super) fn visit_keys(&self, server: &Server, words: &[&[u8]], visit: impl FnMut(&[u8])) {
-        if self.has_movable_keys {
-            let ask = [&[&b"command"[..], b"getkeys"], words].concat();
-            return super::change::for_each_string(server, &ask, visit);
-        }
+    pub(super) fn visit_keys(&self, words: &[&[u8]], mut visit: impl FnMut(&[u8])) {
+        let (start, count) = match self.key_count {
+            Some(at) => (at + 1, words.get(at).and_then(|count| integer(count)?.try_into().ok())),
+            None if self.reads_streams => {
+                let start = stream_options(words).1;
+                (start, Some((words.len() - start) / 2))
+            }
+            None => (0, None),
+        };
+        words.iter().skip(start).take(count.unwrap_or(0)).for_each(|name| visit(name));
         let [first, last, step] = self.keys;
         let last = if last < 0 { last + (words.len() as u64).cast_signed() } else { last };
         if let [Ok(first @ 1..), Ok(last), Ok(step @ 1..)] =
@@ -106,8 +120,7 @@ impl Script {
             return Self::Undeclared;
         }
         let line = source.split(|&byte| byte == b'\n').next().unwrap_or_default();
-        let lists = line.split(u8::is_ascii_whitespace).filter_map(|it| it.strip_prefix(b"flags="));
-        Self::with(lists.flat_map(|list| list.split(|&byte| byte == b',')))
+        Self::with(line.split(|byte| b"=,\"'".contains(byte) || byte.is_ascii_whitespace()))
     }
 
     pub(crate) fn of_function(server: &Server, name: &[u8]) -> Self {

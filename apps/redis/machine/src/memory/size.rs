@@ -87,6 +87,15 @@ pub(super) fn share(bytes: u64, part: u64, count: u64) -> u64 {
     share.try_into().unwrap_or(u64::MAX)
 }
 
+/// The number of elements to read at first. See [`next_page`].
+pub(super) const FIRST_PAGE: u64 = 16;
+
+/// The number of elements to read after a page of `count` elements had `bytes`. A server that is nearly full must not
+/// copy much at once.
+pub(super) fn next_page(count: u64, bytes: u64) -> u64 {
+    share(count, 1 << 20, bytes + 16 * count).clamp(1, 4 * count.max(1))
+}
+
 /// The limits of the compact encodings: numbers of elements, and lengths of an element.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Encodings {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::size::share;
+use super::size::{FIRST_PAGE, next_page, share};
 use crate::codec::coded;
 use crate::resp::{Value, integer};
 use crate::server::Server;
@@ -19,9 +19,6 @@ const WORD: u64 = 1;
 const GROUP: u64 = 256;
 const CONSUMER: u64 = 192;
 const PENDING: u64 = 96;
-
-/// Entries that are read from the server at a time.
-const PAGE: usize = 1_024;
 
 pub(super) type Id = (u64, u64);
 
@@ -70,12 +67,15 @@ coded!(Stream: runs, all, groups);
 
 impl Stream {
     pub(super) fn measure(server: &Server, name: &[u8]) -> Self {
-        let (mut stream, mut from, count) = (Self::default(), b"-".to_vec(), PAGE.to_string());
+        let (mut stream, mut from, mut count) = (Self::default(), b"-".to_vec(), FIRST_PAGE);
         loop {
-            let page = server.ask(&[b"xrange", name, &from, b"+", b"count", count.as_bytes()]);
+            let (limit, before) = (count.to_string(), stream.all);
+            let page = server.ask(&[b"xrange", name, &from, b"+", b"count", limit.as_bytes()]);
             entries(&page).for_each(|(id, size)| stream.append(size, || id));
-            let Some(last) = page.elements().get(PAGE - 1) else { break };
+            let is_full = stream.all.count - before.count == count;
+            let Some(last) = page.elements().last().filter(|_| is_full) else { break };
             from = [b"(", last.at(0).bytes()].concat();
+            count = next_page(count, stream.all.bytes - before.bytes);
         }
         stream.measure_groups(server, name);
         stream
