@@ -69,6 +69,23 @@ fn is_woken_without_polling(lab: &Lab, config: &Path, listener: &mut Client) {
     });
 }
 
+/// The finding appears while writes still succeed, and its remedy for a cache ends it.
+fn health_warns_before_the_limit(directory: &Path, client: &mut Client) {
+    let warns = || {
+        let mut health = Command::new(program("hovercraft-ctl"));
+        let output =
+            health.args(["--config", "cluster.ron", "health"]).current_dir(directory).output();
+        String::from_utf8(output.unwrap().stdout).unwrap().contains("cluster: memory: ")
+    };
+    client.ask(&["config", "set", "maxmemory", "4mb"]).unwrap();
+    assert!(!warns());
+    client.ask(&["setrange", "large", "2600000", "x"]).unwrap();
+    until(warns);
+    client.ask(&["set", "small", "x"]).unwrap();
+    client.ask(&["config", "set", "maxmemory-policy", "allkeys-lru"]).unwrap();
+    until(|| !warns());
+}
+
 #[test]
 fn a_cluster_begins_with_a_dump_and_its_clients_outlive_each_of_its_servers() {
     let (_alone, idle) = (alone(), Idle::new("redis", 3, true));
@@ -116,6 +133,7 @@ fn a_cluster_begins_with_a_dump_and_its_clients_outlive_each_of_its_servers() {
     assert_eq!(watcher.reply().unwrap().1, b"*-1\r\n");
     is_woken_without_polling(&lab, &config, &mut listener);
     is_equal_and_saved(&lab.view.path);
+    health_warns_before_the_limit(&lab.view.path, &mut writer);
     let server = server_of(lab.view.process(1).unwrap()).unwrap();
     drop(door);
     lab.view.kill(1, libc::SIGKILL).unwrap();
