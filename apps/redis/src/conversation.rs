@@ -1,5 +1,6 @@
 //! The protocol state of one client, without its socket. It turns input into jobs, and job results into output.
 
+use std::cell::RefCell;
 use std::mem;
 
 use app_common::pacing::Pace;
@@ -9,12 +10,14 @@ use redis_machine::{resp, rules};
 
 use crate::clients::Question;
 use crate::input::{Input, ROOM};
+use crate::memory::Memory;
 use crate::sentinel::{Sentinel, Session};
 use crate::users::Users;
 
 mod activity;
 pub(crate) mod export;
 mod local;
+mod memory;
 pub(crate) mod tracking;
 mod users;
 
@@ -47,6 +50,7 @@ pub(crate) struct House {
     pub(crate) job_bytes: usize,
     /// A node of an older release answered when the proxy started.
     pub(crate) has_old_node: bool,
+    pub(crate) memory: RefCell<Memory>,
     /// The cluster's [`rules`], as far as the proxy knows them.
     pub(crate) rules: u8,
     pub(crate) users: Users,
@@ -153,6 +157,8 @@ pub(crate) struct Conversation {
     login: users::Login,
     watches: bool,
     tracking: tracking::Tracking,
+    /// `CLIENT NO-TOUCH`.
+    no_touch: bool,
     replies: Replies,
     /// The replies of the last job are not wanted.
     pub(crate) is_muted: bool,
@@ -304,7 +310,9 @@ impl Conversation {
         } else if matches!(name, "multi" | "exec" | "discard")
             || (self.transaction.is_some() && !leaves)
         {
-            self.transact(command, words, frame, house);
+            if self.prepare_transaction(name, house) {
+                self.transact(command, words, frame, house);
+            }
         } else if is_of_door(name) || (only_listens && name == "ping") {
             if !matches!(name, "wait" | "client|caching") && !self.job.bytes.is_empty() {
                 return false;
@@ -316,6 +324,7 @@ impl Conversation {
             return false;
         } else {
             self.watches = name == "watch" || (self.watches && name != "unwatch");
+            self.prepare_command(name, words, house);
             self.track_command(command, words);
             self.job.add(command, words, frame);
         }

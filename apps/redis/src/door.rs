@@ -144,6 +144,7 @@ impl Door {
                 password: settings.password,
                 nodes: link.client.servers().len(),
                 job_bytes: JOB_BYTES.min(link.steps_max / 2),
+                memory: Default::default(),
                 has_old_node: link.rules.is_none(),
                 rules: link.rules.unwrap_or(1),
                 users: Users::new(&options.users),

@@ -21,6 +21,7 @@ mod door;
 mod input;
 mod link;
 pub mod listener;
+mod memory;
 pub mod migration;
 pub mod rdb;
 pub mod sentinel;

@@ -51,13 +51,15 @@ const REFUSED: [(&str, &str); 8] = [
 
 /// Refused commands, or all subcommands of one, that work with rules 3. The table still marks them as refused, because
 /// older proxies read it too.
-const SINCE_RULES_3: [&str; 6] = [
+const SINCE_RULES_3: [&str; 8] = [
     "acl",
     "slowlog",
     "client|tracking",
     "client|caching",
     "client|trackinginfo",
     "client|getredir",
+    "object|idletime",
+    "object|freq",
 ];
 
 /// One command, or subcommand.
@@ -205,7 +207,12 @@ impl Commands {
     /// Builds the table from the reply to `COMMAND`.
     pub(crate) fn of(version: String, said: &Value) -> Self {
         let all = said.elements().iter().flat_map(|one| one.at(9).elements().iter().chain([one]));
-        Self::new(version, all.map(Command::of).collect())
+        let mut all: Vec<Command> = all.map(Command::of).collect();
+        // The proxy provides `CLIENT NO-TOUCH` for Redis 7.0 too. The server's own entry replaces this one.
+        if let Some(similar) = all.iter().find(|one| one.name == "client|no-evict") {
+            all.insert(0, Command { name: "client|no-touch".to_owned(), ..similar.clone() });
+        }
+        Self::new(version, all)
     }
 
     fn new(version: String, all: Vec<Command>) -> Self {

@@ -14,7 +14,7 @@ use crate::machine::Machine;
 use crate::resp::{Value, integer};
 use crate::server::{Filter, Server};
 use crate::wire::{self, Place};
-use crate::{Bytes, Client, acl, budget, chance, key, lexical, meter, preload, rules, tracking};
+use crate::{Bytes, Client, acl, budget, chance, key, lexical, memory, meter, preload, rules, tracking};
 
 /// Replacement commands for scripts. They differ in the flags that the server needs to reject them in read-only
 /// scripts.
@@ -23,12 +23,13 @@ const WRITE: &str = "hc.write";
 const PUBLISH: &str = "hc.publish";
 
 /// The module's commands with their flags.
-pub(crate) const OWN: [(&str, &str); 8] = [
+pub(crate) const OWN: [(&str, &str); 9] = [
     (wire::ENTRY, "write deny-script"),
     (wire::CLOCK, "deny-script"),
     (wire::BEGIN, "deny-script"),
     (wire::FORK, "deny-script"),
     (wire::UPGRADE, "deny-script"),
+    (memory::STATUS, "deny-script"),
     (READ, "readonly"),
     (WRITE, "write"),
     (PUBLISH, "may-replicate"),
@@ -107,6 +108,7 @@ pub(crate) fn renaming_event(
 }
 
 pub(crate) fn tell(event: Event) {
+    memory::databases_changed(&event);
     if matches!(event, Event::Flush(_) | Event::Swap(..)) {
         chance::forget_all();
     }
@@ -128,6 +130,7 @@ pub(crate) fn key_changed(server: &Server, class: i32, event: &[u8], name: &[u8]
         bytes.push(server.db());
         bytes.extend_from_slice(name);
         chance::changed(&bytes[key.clone()], event);
+        memory::key_changed(&bytes[key.clone()], event);
         let renamed = RENAMED.get().filter(|(from, _)| from.as_bytes() == event);
         bytes.extend_from_slice(renamed.map_or(event, |(_, to)| to.as_bytes()));
         list.push(Event::Key { name: key.end..bytes.len(), key, class });
@@ -136,6 +139,11 @@ pub(crate) fn key_changed(server: &Server, class: i32, event: &[u8], name: &[u8]
 
 /// Before any command, and before the server reads the clock for it.
 pub(crate) fn filter(filter: &mut Filter) {
+    // This comes first, because it may run commands of its own.
+    if memory::filter(filter, CALLER.get()) {
+        budget::spend_on_command(filter.words());
+        return filter.replace(0, WRITE);
+    }
     drop_signs_of_zero(filter);
     rules::replace_negative_offset(filter);
     let name = filter.word(0);
@@ -216,6 +224,7 @@ fn diverted(filter: &Filter, may_write: bool) -> Option<&'static Command> {
     let is_ours = command.refusal(rules::in_force()).is_some()
         || command.name.starts_with("slowlog")
         || channels::is_answered(&command.name)
+        || memory::is_answered(&command.name)
         || chance::draws_too_many(&command.name, Some(filter.word(2)))
         || (may_write && (command.is_unsteady || ties()))
         || (may_write && lexical::has_range(&command.name, filter.words()))
@@ -242,6 +251,7 @@ pub(crate) fn command(server: &Server, words: &[&[u8]]) {
                 },
                 (wire::CLOCK, _) => return server.reply(server.ask(&[b"time"]).at(1)),
                 (wire::BEGIN, name) => machine.begin(server, &name.concat()),
+                (memory::STATUS, _) => return server.reply_string(&memory::status()),
                 (wire::UPGRADE, _) => {
                     machine.raise_rules(rules::OF_VERSION_1);
                     Ok(())
@@ -258,7 +268,7 @@ pub(crate) fn command(server: &Server, words: &[&[u8]]) {
 }
 
 fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
-    if let Some(error) = acl::script_error(server, words) {
+    if let Some(error) = memory::refusal().or_else(|| acl::script_error(server, words)) {
         return error;
     }
     let Some(command) = DIVERTED.take() else { return Value::error("ERR unknown command") };
@@ -273,6 +283,7 @@ fn stand_in(server: &Server, words: &[&[u8]]) -> Value {
         None if channels::is_answered(&command.name) => {
             CHANNELS.with_borrow(|channels| channels.answer(&command.name, &words))
         }
+        None if memory::is_answered(&command.name) => memory::object(server, &command.name, &words),
         None if lexical::has_range(&command.name, words.iter().copied()) => {
             lexical::execute(server, &command.name, &words, server.speaks_resp3())
         }

@@ -30,6 +30,7 @@ pub mod glob;
 mod hooks;
 mod lexical;
 mod machine;
+pub mod memory;
 mod meter;
 mod paging;
 pub mod peers;

@@ -23,6 +23,7 @@ mod import;
 mod info;
 mod internal;
 mod jobs;
+mod memory;
 mod peers;
 mod proxies;
 mod reads;
@@ -177,6 +178,7 @@ impl Machine {
         out.shrink_to(BUFFER);
         (self.log_us, self.is_read) = (place.log_us, place.is_read);
         self.now_us = self.time_us(place.log_us);
+        crate::memory::begin_entry(place.log_us, place.is_read);
         self.long_reads.drop_unused(place.log_us);
         if !place.is_read && rules::at_least(3) {
             self.tick(server, place.index);
@@ -283,6 +285,7 @@ impl Machine {
             }
         }
         self.attend_waiters(server);
+        self.evict(server);
         self.jobs(server, jobs, out)?;
         let proxies = &self.state.proxies;
         let congested = proxies.recipients().find(|&it| proxies.is_congested(it, self.log_us));
@@ -312,6 +315,7 @@ impl Machine {
             position += 1;
         }
         self.finish_tracking();
+        self.put_memory_report(server, out);
         let clients = Job::all(all).map(|job| job.client);
         let limit = if all.is_empty() { self.reply_limit() } else { usize::MAX };
         self.state.proxies.put_mail(&self.head, clients, limit, out);

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use hovercraft_machine::Runtime;
 use r2p2::service::{
-    ChangesState, Context, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
+    ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
 };
 use redis_machine::actions::Actions;
 use redis_machine::extension::OTHER_SERVER;
@@ -30,6 +30,7 @@ use tracing::error;
 mod folder;
 mod image;
 mod machine;
+mod metrics;
 mod process;
 mod server;
 
@@ -160,6 +161,10 @@ impl Service for Redis {
 
     fn begin_batch(&mut self, batch: &mut dyn Iterator<Item = Upcoming<'_>>) {
         self.server.get_mut().begin(batch);
+    }
+
+    fn export_metrics(&self, report: &mut dyn FnMut(Metric)) {
+        metrics::export(&mut self.server.borrow_mut(), report);
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot> {

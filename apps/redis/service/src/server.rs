@@ -98,8 +98,9 @@ impl Server {
     }
 
     /// A command without an argument, which cannot fail while the server works.
-    pub(crate) fn command(&mut self, command: &str) {
+    pub(crate) fn command(&mut self, command: &str) -> &[u8] {
         self.ask(command, b"").unwrap_or_else(|error| end(&self.process.blame(&error)));
+        &self.bytes
     }
 
     /// Whether the server has entries whose replies are not read.

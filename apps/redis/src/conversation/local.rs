@@ -88,9 +88,11 @@ impl Conversation {
             ("client|setinfo", [_, what, version]) if is(what, "lib-ver") => {
                 self.library[1] = label(version)?
             }
-            // Neither clients nor keys are ever evicted.
-            ("client|no-evict" | "client|no-touch", [_, how])
-                if is(how, "on") || is(how, "off") => {}
+            // Clients are never evicted.
+            ("client|no-evict", [_, how]) if is(how, "on") || is(how, "off") => {}
+            ("client|no-touch", [_, how]) if is(how, "on") || is(how, "off") => {
+                self.no_touch = is(how, "on")
+            }
             ("client|reply", [_, how]) => {
                 self.replies = match self.replies {
                     _ if is(how, "on") => Replies::On,

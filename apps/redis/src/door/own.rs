@@ -41,10 +41,13 @@ impl Door {
             self.wakeups.turn(self.link.head.door, &self.epoll, EVENTS, now);
         }
         self.attend(now);
+        let has_write = !self.queues[1].is_empty();
+        let uses_at = self.house.memory.get_mut().forward(&mut self.control, has_write, now);
         self.control.advance();
         let own = &mut self.control.conversation;
         enqueue(&mut self.queues, own, &mut self.link, now, VecDeque::push_back);
-        if has_events { self.second_at.min(self.wakeups.due) } else { self.second_at }
+        let due = uses_at.map_or(self.second_at, |at| at.min(self.second_at));
+        if has_events { due.min(self.wakeups.due) } else { due }
     }
 
     /// The cluster has rules 3, and has registered the proxy under a new name or has just got these rules. Steps that

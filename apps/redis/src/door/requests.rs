@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use redis_machine::codec::Coded;
+use redis_machine::memory::REPORT;
 use redis_machine::wire::{Ask, Finished, MORE_MAIL, Mail, PROXY_ITSELF};
 use stdio::eprintln;
 
@@ -39,6 +40,10 @@ pub(super) struct Queue {
 }
 
 impl Queue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.clients.is_empty()
+    }
+
     pub(super) fn new(now: Instant) -> Self {
         Self { clients: VecDeque::new(), bytes: 0, weight: 0, sent_at: now }
     }
@@ -156,14 +161,17 @@ impl Door {
     pub(super) fn receive(&mut self, now: Instant) {
         let Self { link, connections, control, stirred, mail_at, mail_read, wakeups, .. } = self;
         let (mut unserved, answered) = (Vec::new(), &mut self.answered);
+        let memory = self.house.memory.get_mut();
         let received = link.receive(now, |clients, postponed, mut jobs, next_mail| {
             // The mail follows the jobs in the reply, but some of it is older than they are.
-            let mut rest = jobs;
+            let (mut rest, mut report) = (jobs, None);
             clients.iter().try_for_each(|_| Finished::take(&mut rest).map(drop))?;
             while !rest.is_empty() {
                 let (number, mail): (u64, Mail) = Coded::take(&mut rest)?;
                 wakeups.wanted[0] |= number == MORE_MAIL;
-                if number == *next_mail {
+                if number == REPORT {
+                    report = Some(mail.bytes);
+                } else if number == *next_mail {
                     (*next_mail, *mail_at, *mail_read) =
                         (number + 1, now, *mail_read + mail.bytes.len());
                     for id in mail.clients {
@@ -173,6 +181,7 @@ impl Door {
                     }
                 }
             }
+            memory.receive(report, now);
             stirred.extend(clients);
             answered.extend(clients);
             clients.iter().enumerate().try_for_each(|(position, id)| {

@@ -16,6 +16,7 @@ const OF_ELEMENTS: i32 = 0x4f0;
 impl Machine {
     /// After each command that may have changed something.
     pub(super) fn follow_events(&mut self, server: &Server) {
+        crate::memory::update(server);
         // Looking up a key may delete it, which causes another event.
         while EVENTS.with_borrow(|events| !events.list.is_empty()) {
             let mut events = EVENTS.replace(mem::take(&mut self.events));
@@ -24,6 +25,7 @@ impl Machine {
             events.list.clear();
             events.bytes.clear();
             self.events = events;
+            crate::memory::update(server);
         }
     }
 

@@ -11,11 +11,13 @@ use super::timers::Timers;
 use super::tracking::Tracking;
 use super::users::Users;
 use crate::codec::coded;
+use crate::memory::SavedLedger;
 
 #[derive(Debug, Default)]
 pub(super) struct Extended {
     pub(super) timers: Timers,
     pub(super) import: Import,
+    ledger: SavedLedger,
     /// By proxy: the congested proxy for which its writes wait.
     pub(super) throttled: BTreeMap<u64, u64>,
     pub(super) users: Users,
@@ -25,4 +27,4 @@ pub(super) struct Extended {
     pub(super) tracking: Tracking,
     pub(super) evictable_scripts: Evictable,
 }
-coded!(Extended: users, timers, throttled, tracking, evictable_scripts, import, peers, statistics, slowlog);
+coded!(Extended: users, timers, throttled, tracking, evictable_scripts, import, peers, statistics, slowlog, ledger);

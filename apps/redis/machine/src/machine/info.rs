@@ -33,7 +33,7 @@ impl Machine {
                 let _ = self.begin_section(section, &mut text);
                 continue;
             };
-            let known = self.info_field(name);
+            let known = self.info_field(name).or_else(|| super::memory::info_field(name));
             let counter = || rules::at_least(3).then(|| self.counter(section, name)).flatten();
             if !(rules::at_least(3) && REPLACED.contains(&section)) {
                 text.extend([

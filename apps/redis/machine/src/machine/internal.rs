@@ -2,6 +2,7 @@
 
 use super::Machine;
 use crate::Bytes;
+use crate::memory::{NO_TOUCH, USED};
 use crate::server::Server;
 use crate::wire::{Mail, News, PROXY_ITSELF, Said};
 use crate::{peers, resp};
@@ -21,6 +22,8 @@ impl Machine {
             [peers::REPORT | peers::HEARTBEAT | peers::ASK_PROXIES | peers::TELL_PROXY, ..] => {
                 self.peer_step(server, words, out)?
             }
+            [name, pairs @ ..] if *name == USED.as_bytes() => self.record_uses(pairs, out)?,
+            [name] if *name == NO_TOUCH.as_bytes() => super::memory::set_no_touch(true),
             _ => resp::put_error(out, "ERR unknown internal command"),
         }
         Ok(())

@@ -11,7 +11,7 @@ use crate::hooks::{self, Caller};
 use crate::resp::{self, OK, integer};
 use crate::server::{Server, Type};
 use crate::wire::{COMMAND_MAX, Finished, INTERNAL, Job, Said, Task};
-use crate::{Bytes, chance, key, lexical, meter, rules};
+use crate::{Bytes, chance, key, lexical, memory, meter, rules};
 
 /// How a job's steps ended.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -85,11 +85,13 @@ impl Machine {
         }
         let mut is_blocked = false;
         self.expire_for(server, steps);
+        super::memory::set_no_touch(false);
         while let Some(&kind) = steps.first() {
             let (left, at, db) = (steps.len(), out.len(), self.turn.db);
             if self.postpones(server, steps, used + at) {
                 return Ok(End::Postponed(left));
             }
+            self.check_memory();
             match kind {
                 b'*' => {
                     resp::words(&mut steps, words).ok_or(Said::Refused)?;
@@ -130,6 +132,7 @@ impl Machine {
                 return Ok(End::Postponed(left));
             }
             self.serve_waiters(server);
+            self.evict(server);
             out.append(&mut self.own_messages);
         }
         Ok(if is_blocked { End::Blocked } else { End::Done })
@@ -147,9 +150,12 @@ impl Machine {
             return Err(Said::AsWrite);
         }
         let is_aborted = mem::take(&mut self.login.is_aborted) && count > 0;
+        let is_refused = !is_aborted && !self.has_memory_for_all(server, steps, count, out);
         let is_spoilt = self.state.watches.end(self.turn.client) || is_aborted;
         if is_aborted {
             resp::put_error(out, "EXECABORT Transaction discarded because of previous errors.")
+        } else if is_refused {
+            // The error is the whole reply.
         } else if is_spoilt {
             resp::put_null(out, b'*', self.turn.resp3)
         } else {
@@ -158,7 +164,7 @@ impl Machine {
         self.login.is_in_exec = true;
         for _ in 0..count {
             resp::words(steps, words).ok_or(Said::Refused)?;
-            if !is_spoilt {
+            if !is_spoilt && !is_refused {
                 self.command(server, words, out)?;
             }
         }
@@ -197,7 +203,9 @@ impl Machine {
             return Ok(None);
         }
         server.select(self.turn.db);
+        if self.has_memory_for(server, &command.name, words, out) {
         self.measure(command, words, out, |it, out| it.execute(server, &command.name, words, out));
+}
         self.follow_command(server, &command.name, words);
         Ok(Some(command))
     }
@@ -275,7 +283,8 @@ impl Machine {
             "config|set" if clock::is_set_by(&words[2..]) => self.reset_clock(&words[2..], out),
             "config|resetstat" if rules::at_least(3) => self.reset_statistics(out),
             "slowlog|get" | "slowlog|len" | "slowlog|reset" => self.slowlog(name, words, out),
-            "config|set" => self.configure(server, &words[2..], out),
+            "config|set" => self.configure_with_limit(server, &words[2..], out),
+            _ if memory::is_answered(name) => memory::object(server, name, words).put(out, resp3),
             "config|get" => self.show_settings(server, words, out),
             "info" => self.info(server, words, out),
             _ if channels::is_answered(name) => {

@@ -34,18 +34,18 @@ fn objection(name: &[u8], value: &[u8]) -> Option<&'static str> {
         (!is_known).then_some("the classes are AKEg$lshzxetdn; a miss is seen by one node only")
     } else if name == budget::SETTING.as_bytes() {
         integer(value).is_none_or(i64::is_negative).then_some("it takes a number of milliseconds")
-    } else if name == crate::tracking::SETTING.as_bytes() && rules::at_least(3) {
+    } else if (name == crate::tracking::SETTING.as_bytes() && rules::at_least(3))
+        || super::memory::is_stored(name, value)
+    {
         None
     } else if super::slowlog::is_setting(name) {
         None
     } else if name.starts_with(b"maxmemory") {
-        Some(
-            "nodes differ in the memory they use, and would evict other keys; give keys a time to live",
-        )
+        Some("clients connect to the proxy, which has its own limits for their buffers")
     } else {
         let is_harmless = OF_STORAGE.iter().any(|front| name.starts_with(front.as_bytes()));
         (!is_harmless)
-            .then_some("only notify-keyspace-events, busy-reply-threshold and the encodings of values can be set")
+            .then_some("only maxmemory with its settings, notify-keyspace-events, busy-reply-threshold and the encodings of values can be set")
     }
 }
 
@@ -125,6 +125,7 @@ impl Machine {
         let mut reply = server.value(words, self.turn.resp3);
         if let Value::Many(_, pairs) = &mut reply {
             for pair in pairs.chunks_exact_mut(2) {
+                super::memory::show_setting(pair);
                 if [budget::SETTING, budget::OLDER_NAME]
                     .map(str::as_bytes)
                     .contains(&pair[0].bytes())

@@ -103,6 +103,7 @@ impl Machine {
 
     /// `CONFIG RESETSTAT`. As in Redis, the CPU time stays.
     pub(super) fn reset_statistics(&mut self, out: &mut Bytes) {
+        super::memory::reset_statistics();
         let statistics = &mut self.extended.statistics;
         (statistics.counters, statistics.expired_keys) = (Counters::default(), 0);
         out.extend_from_slice(OK);

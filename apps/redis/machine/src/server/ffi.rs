@@ -5,6 +5,7 @@
 
 use core::ffi::{CStr, c_char, c_int, c_long, c_void};
 use core::{mem, ptr, slice};
+use std::cell::Cell;
 use std::ffi::CString;
 use std::sync::OnceLock;
 
@@ -70,6 +71,7 @@ interface! {
     flags = "GetContextFlags": (Object) -> c_int;
     open = "OpenKey": (Object, Object, c_int) -> Object;
     key_type = "KeyType": (Object) -> c_int;
+    length = "ValueLength": (Object) -> usize;
     expiry = "GetAbsExpire": (Object) -> i64;
     close = "CloseKey": (Object) -> ();
     say_string = "ReplyWithStringBuffer": (Object, *const u8, usize) -> c_int;
@@ -80,6 +82,11 @@ interface! {
     say_array = "ReplyWithArray": (Object, c_long) -> c_int;
     say_set = "ReplyWithSet": (Object, c_long) -> c_int;
     say_map = "ReplyWithMap": (Object, c_long) -> c_int;
+}
+
+thread_local! {
+    /// The context of the module's innermost running command, or null.
+    static CONTEXT: Cell<Object> = const { Cell::new(ptr::null_mut()) };
 }
 
 static INTERFACE: OnceLock<Interface> = OnceLock::new();
@@ -196,6 +203,23 @@ impl Server {
         (kind, expiry.try_into().ok())
     }
 
+    /// A key's type number, its length in bytes or elements, and whether it expires. Like [`Self::look`], it deletes an
+    /// expired key.
+    pub(crate) fn inspect(&self, name: &[u8]) -> Option<(u64, u64, bool)> {
+        let name = string(name);
+        // SAFETY: as in `look`.
+        unsafe {
+            let key = (api().open)(self.0, name, READ_UNTOUCHED);
+            let found = (!key.is_null()).then(|| {
+                let kind = (api().key_type)(key).unsigned_abs().into();
+                (kind, (api().length)(key) as u64, (api().expiry)(key) >= 0)
+            });
+            (api().close)(key);
+            (api().free_string)(ptr::null_mut(), name);
+            found
+        }
+    }
+
     pub(crate) fn reply_string(&self, bytes: &[u8]) {
         // SAFETY: a context that lives; it copies the slice.
         unsafe { (api().say_string)(self.0, bytes.as_ptr(), bytes.len()) };
@@ -227,6 +251,12 @@ impl Server {
 pub(crate) struct Filter(Object);
 
 impl Filter {
+    /// Lends out the context of the module's command within which this command runs, if there is one.
+    pub(crate) fn with_server<T>(&self, work: impl FnOnce(&Server) -> T) -> Option<T> {
+        let context = CONTEXT.get();
+        (!context.is_null()).then(|| work(&Server(context)))
+    }
+
     pub(crate) fn len(&self) -> usize {
         // SAFETY: a filter's context that lives.
         usize::try_from(unsafe { (api().filter_len)(self.0) }).unwrap_or(0)
@@ -261,7 +291,9 @@ unsafe extern "C" fn on_command(context: Object, words: *const Object, count: c_
             .map(|&word| bytes(word))
             .collect()
     };
+    let outer = CONTEXT.replace(context);
     hooks::command(&Server(context), &words);
+    CONTEXT.set(outer);
     0
 }
 
