@@ -35,6 +35,9 @@ pub(crate) const OWN: [(&str, &str); 9] = [
     (PUBLISH, "may-replicate"),
 ];
 
+/// Those of [`OWN`] that release 0.1.0 lacks.
+const ADDED: [&str; 2] = [wire::UPGRADE, memory::STATUS];
+
 /// The event class for a key loaded from an RDB file.
 pub(crate) const LOADED: i32 = 1 << 12;
 
@@ -162,6 +165,11 @@ pub(crate) fn filter(filter: &mut Filter) {
         // Reads have advanced only this node's clock, so no key may expire in its fork.
         Caller::Node if name == wire::FORK.as_bytes() => preload::set_clock(preload::EARLY_US),
         Caller::Node => {}
+        // A script can store the error, which must be that of a release without these commands.
+        _ if ADDED.iter().any(|added| name.eq_ignore_ascii_case(added.as_bytes())) => {
+            budget::spend_on_command(filter.words());
+            filter.replace(0, "hc.unknown");
+        }
         script => {
             budget::spend_on_command(filter.words());
             if acl::refuses_in_script(filter, || find(filter)) {

@@ -85,6 +85,9 @@ impl Machine {
         }
         let mut is_blocked = false;
         self.expire_for(server, steps);
+        // Before the first step, which some nodes may postpone (M5).
+        self.serve_waiters(server);
+        out.append(&mut self.own_messages);
         super::memory::set_no_touch(false);
         while let Some(&kind) = steps.first() {
             let (left, at, db) = (steps.len(), out.len(), self.turn.db);
