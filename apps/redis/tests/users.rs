@@ -78,6 +78,10 @@ fn rules_hold_at_every_proxy_also_for_the_commands_that_it_answers() {
         ann.ask("client getname; client kill id 1; wait 0 0; acl list"),
         format!("n; {}", ["client|kill", "wait", "acl|list"].map(no_command).join("; "))
     );
+    assert_eq!(
+        ann.ask("replconf rdb-only 1; sync; slowlog get"),
+        ["replconf", "sync", "slowlog|get"].map(no_command).join("; ")
+    );
     assert!(ann.ask("publish news m; publish other m").starts_with(":0; -NOPERM"));
     assert_eq!(
         ann.ask("watch c; sort a:2 by w*"),
@@ -198,6 +202,7 @@ fn the_default_user_has_a_password_and_a_password_file_only_adds_a_check() {
         client.ask("auth ann secret; acl whoami; auth file; acl whoami"),
         "+OK; ann; +OK; default"
     );
+    assert_eq!(admin.ask("config set slowlog-log-slower-than 0"), "+OK");
     assert!(admin.ask("config set requirepass secret nothing 1").starts_with("-ERR"));
     assert_eq!(open.client().ask("ping"), "+PONG");
     assert_eq!(admin.ask("config set requirepass secret; ping"), "+OK; +PONG");
@@ -205,6 +210,10 @@ fn the_default_user_has_a_password_and_a_password_file_only_adds_a_check() {
         open.client().ask("ping; auth file; auth secret; ping; reset; ping"),
         format!("{NO_LOGIN}; {WRONG}; +OK; +PONG; +RESET; {NO_LOGIN}")
     );
+    set_user(&mut admin, "ann >secret");
+    let slow = admin.ask("slowlog get");
+    assert!(slow.contains("setuser") && slow.contains("requirepass"), "{slow}");
+    assert!(!slow.contains("secret") && !slow.contains(SECRET), "{slow}");
     guarded.client().until("auth file", WRONG);
     assert_eq!(guarded.client().ask("auth secret"), WRONG);
     // A pipeline may exceed the limits for unauthenticated clients while its `AUTH` is in flight.
@@ -311,4 +320,18 @@ fn a_restored_node_has_the_same_users_rules_and_digest() {
     run(&mut log, &mut all, 0, &admin("acl setuser ann resetchannels"));
     assert_ne!(state_hash(&all[0]), before);
     assert!(run(&mut log, &mut all, 0, &admin("publish c m")).starts_with("+PONG; :0"));
+}
+
+#[test]
+fn acl_log_does_not_depend_on_what_may_differ_between_nodes() {
+    let (mut log, mut all) = Log::upgraded::<1>();
+    run(&mut log, &mut all, 0, &literal("acl setuser ann on ~a +@all"));
+    run(&mut log, &mut all, 0, &encoded("setrange a 700000 v"));
+    // A read-only script could name a random key.
+    let script = "eval #!lua~flags=no-writes\nreturn~redis.call('get','b') 0";
+    assert!(run(&mut log, &mut all, 0, &as_user("ann 1", script)).contains("can't access"));
+    assert_eq!(run(&mut log, &mut all, 0, &encoded("acl log")), "*[]");
+    // Nodes need not agree on where a long reply ends, so only permitted reads may be postponed.
+    assert!(run(&mut log, &mut all, 0, &as_user("ann 1", "get a; get a")).ends_with("bytes left"));
+    assert!(run(&mut log, &mut all, 0, &as_user("ann 1", "get a; get b")).ends_with(NO_KEY));
 }

@@ -294,14 +294,18 @@ fn may_run<'a>(prefix: &[u8], name: &[u8], words: impl Iterator<Item = &'a [u8]>
 }
 
 /// Checks a command with a valid arity.
+pub(crate) fn permits(name: &[u8], words: &[&[u8]]) -> bool {
+    may_run(EXACT, name, words.iter().copied())
+}
+
+/// Like [`permits`], with the reason.
 pub(crate) fn denial(
     server: &Server,
     name: &[u8],
     command: &Command,
     words: &[&[u8]],
 ) -> Option<Denial> {
-    (!may_run(EXACT, name, words.iter().copied()))
-        .then(|| Denial::explain(server, name, command, words))
+    (!permits(name, words)).then(|| Denial::explain(server, name, command, words))
 }
 
 pub(crate) fn may_subscribe(name: &[u8], channel: &[u8], is_pattern: bool) -> bool {

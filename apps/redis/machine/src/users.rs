@@ -2,8 +2,6 @@
 //!
 //! Each constant is the first word of an internal step. Passwords appear only as SHA-256 hashes in hexadecimal.
 
-use crate::commands::Commands;
-
 /// The name of the user that always exists. Its ID is 0.
 pub const DEFAULT: &str = "default";
 
@@ -50,9 +48,3 @@ pub const SAVE: &str = "users-save";
 
 /// Replaces `requirepass` in `CONFIG SET`. Its value is the hash, or empty for no password.
 pub const HASHED_SETTING: &str = "requirepass-sha256";
-
-/// The name of a command that the server knows, even if it is refused or has the wrong number of arguments.
-#[must_use]
-pub fn command_name<'a>(commands: &'a Commands, words: &[&[u8]]) -> Option<&'a str> {
-    commands.find(words).map(|command| command.name.as_str())
-}

@@ -183,7 +183,7 @@ impl Conversation {
     }
 
     fn authorize_slowly(&mut self, frame: &[u8], words: &[&[u8]], house: &House) -> bool {
-        let name = steps::command_name(&house.commands, words).unwrap_or_default();
+        let name = house.commands.find(words).map_or("", |command| &command.name);
         let only_listens = self.is_subscribed && !self.resp3;
         if matches!(name, "auth" | "hello") && self.transaction.is_none() && !only_listens {
             return self.authenticate(frame, words, house);

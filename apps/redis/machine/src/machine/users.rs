@@ -15,7 +15,7 @@ use crate::acl::{self, Denial, OBJECT_MAX, Profile, Reason};
 use crate::channels::CHANNELS;
 use crate::codec::coded;
 use crate::commands::Command;
-use crate::hooks;
+use crate::hooks::{self, Caller};
 use crate::resp::{self, Value, integer};
 use crate::server::Server;
 use crate::users::{self as steps, DEFAULT};
@@ -184,6 +184,11 @@ impl Machine {
         Ok(error.map(|error| resp::put_error(out, &error)).is_some())
     }
 
+    /// Whether a command would be denied. It then changes `ACL LOG`, so a write must not postpone it (M5).
+    pub(super) fn would_deny(&self, words: &[&[u8]]) -> bool {
+        self.login.access == Access::Restricted && !acl::permits(&self.login.name, words)
+    }
+
     /// The error for a denied command.
     fn check(
         &mut self,
@@ -231,6 +236,7 @@ impl Machine {
         &mut self,
         server: &Server,
         name: &str,
+        caller: Caller,
         words: &[&[u8]],
         out: &mut Bytes,
     ) {
@@ -239,9 +245,11 @@ impl Machine {
         }
         let denials = acl::run_script(server, &self.login.name, words, self.turn.resp3, out);
         // A read-only script may take a different course on each node (M1).
-        for denial in denials.into_iter().filter(|_| !name.ends_with("_ro")) {
-            let logged = self.log_denial(denial, "lua", name);
-            assert!(logged.is_ok(), "a script that may write runs in a write");
+        if caller == Caller::WritingScript && !self.is_read {
+            for denial in denials {
+                let logged = self.log_denial(denial, "lua", name);
+                assert!(logged.is_ok(), "a write can always log");
+            }
         }
     }
 
