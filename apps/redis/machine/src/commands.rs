@@ -33,7 +33,8 @@ const REFUSED: [(&str, &str); 8] = [
         "the nodes run and replicate the servers; see `hovercraft-ctl`",
     ),
     ("migrate", "every node would send the keys; use DUMP and RESTORE"),
-    ("acl", "this proxy is too old for users; upgrade it"),
+    // A script can store this text through ACL HELP, so old logs depend on it.
+    ("acl", "there is one user; the door takes --password-file"),
     (
         "object|idletime object|freq monitor slowlog latency",
         "each node sees only its share of the reads",

@@ -95,6 +95,7 @@ impl Machine {
                 return Ok(End::Postponed(left));
             }
             self.check_memory();
+            let was_aborted = self.login.is_aborted;
             match kind {
                 b'*' => {
                     resp::words(&mut steps, words).ok_or(Said::Refused)?;
@@ -129,7 +130,8 @@ impl Machine {
                 return Err(Said::AsWrite);
             }
             let is_first = self.last_reply.replace(out.len() - at).is_none();
-            if self.is_read && !is_first && used + out.len() > self.reply_limit() {
+            let must_finish = is_first || was_aborted || self.login.is_aborted;
+            if self.is_read && !must_finish && used + out.len() > self.reply_limit() {
                 out.truncate(at);
                 self.turn.db = db;
                 return Ok(End::Postponed(left));
@@ -207,8 +209,10 @@ impl Machine {
         }
         server.select(self.turn.db);
         if self.has_memory_for(server, &command.name, words, out) {
-        self.measure(command, words, out, |it, out| it.execute(server, &command.name, words, out));
-}
+            self.measure(command, words, out, |it, out| {
+                it.execute(server, &command.name, words, out)
+            });
+        }
         self.follow_command(server, &command.name, words);
         Ok(Some(command))
     }
@@ -318,7 +322,7 @@ impl Machine {
         // Where a script that cannot write is stopped makes no difference to the state.
         let counts_data = caller == Caller::ReadingScript || rules::at_least(2);
         budget::within(engine, limit_ms, counts_data, || {
-            hooks::called_by(caller, || self.call_script(server, name, words, out))
+            hooks::called_by(caller, || self.call_script(server, name, caller, words, out))
         });
     }
 

@@ -96,7 +96,9 @@ impl Machine {
             let writes = match kind {
                 b'*' => {
                     resp::words(&mut steps, &mut words)?;
-                    commands.check(&words).is_ok_and(|command| command.writes(&words))
+                    commands
+                        .check(&words)
+                        .is_ok_and(|command| command.writes(&words) || self.would_deny(&words))
                 }
                 // A transaction ends its client's watches.
                 b'#' => resp::length(&mut steps, kind)
