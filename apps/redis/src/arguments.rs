@@ -76,8 +76,8 @@ pub struct Arguments {
     /// How long a command waits for an unresponsive cluster before the client gets CLUSTERDOWN.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     pub timeout: Duration,
-    /// Maximum polling interval for messages and pushes made through other proxies, while a client is subscribed or
-    /// blocked.
+    /// Maximum polling interval for subscribed and blocked clients. The proxy polls only while it cannot receive the
+    /// cluster's events.
     #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = parse_duration)]
     pub poll: Duration,
     /// Extract the RDB file from a snapshot written by `hovercraft-ctl snapshot save`, and exit.

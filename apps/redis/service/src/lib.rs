@@ -62,7 +62,7 @@ pub enum ServerError {
     #[error(
         "{} is {}, but this cluster's data belongs to {recorded}, and different servers would make replicas differ. \
         Put {recorded} first on this node's PATH, and start the node again. \
-        To move the whole cluster to another server, follow \"Upgrading the servers\" in docs/guide/redis.md",
+        To move the whole cluster to another server, follow \"Upgrading the servers\" in docs/guide/redis-migration.md",
         .0.display(), .1, recorded = .2
     )]
     OtherVersion(PathBuf, String, String),
