@@ -128,6 +128,10 @@ pub(crate) fn is_active() -> bool {
     IS_ACTIVE.load(Ordering::Relaxed)
 }
 
+pub(crate) fn is_measuring() -> bool {
+    is_active() && IS_MEASURING.get()
+}
+
 /// Runs this module's own commands. They are not a script's, and they leave the selected database as it was.
 fn unobserved<T>(server: &Server, work: impl FnOnce() -> T) -> T {
     let (before, db) = (IS_MEASURING.replace(true), server.db());
