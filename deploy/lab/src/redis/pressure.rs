@@ -115,11 +115,9 @@ impl Filler {
                 .map(drop);
         }
         let queue = self.draw.random_range(0..3);
-        self.client.send(match queue {
-            0 => &["rpush", "list", &value],
-            1 => &["zadd", "zset", "0", &value],
-            _ => &["xadd", "stream", "*", "job", &value],
-        })?;
+        let commands: [&[&str]; 3] =
+            [&["rpush", "list"], &["zadd", "zset", "0"], &["xadd", "stream", "*", "job"]];
+        self.client.send(&[commands[queue], &[value.as_str()]].concat())?;
         if self.client.reply_or_oom()?.0.is_error() {
             self.refused += 1;
         } else {
