@@ -14,7 +14,9 @@ use crate::machine::Machine;
 use crate::resp::{Value, integer};
 use crate::server::{Filter, Server};
 use crate::wire::{self, Place};
-use crate::{Bytes, Client, acl, budget, chance, key, lexical, memory, meter, preload, rules, tracking};
+use crate::{
+    Bytes, Client, acl, budget, chance, key, lexical, memory, meter, preload, rules, tracking,
+};
 
 /// Replacement commands for scripts. They differ in the flags that the server needs to reject them in read-only
 /// scripts.
@@ -120,7 +122,10 @@ pub(crate) fn tell(event: Event) {
 
 pub(crate) fn key_changed(server: &Server, class: i32, event: &[u8], name: &[u8]) {
     if class == meter::KEY_MISS {
-        return meter::count_miss();
+        if !memory::is_measuring() {
+            meter::count_miss();
+        }
+        return;
     }
     if class == LOADED {
         if let (_, Some(when)) = server.look(name) {

@@ -208,7 +208,10 @@ impl Machine {
             return Ok(None);
         }
         server.select(self.turn.db);
-        if self.has_memory_for(server, &command.name, words, out) {
+        let at = out.len();
+        if !self.has_memory_for(server, &command.name, words, out) {
+            meter::count_rejection(command, &out[at..]);
+        } else {
             self.measure(command, words, out, |it, out| {
                 it.execute(server, &command.name, words, out)
             });

@@ -36,9 +36,8 @@ fn objection(name: &[u8], value: &[u8]) -> Option<&'static str> {
         integer(value).is_none_or(i64::is_negative).then_some("it takes a number of milliseconds")
     } else if (name == crate::tracking::SETTING.as_bytes() && rules::at_least(3))
         || super::memory::is_stored(name, value)
+        || super::slowlog::is_setting(name)
     {
-        None
-    } else if super::slowlog::is_setting(name) {
         None
     } else if name.starts_with(b"maxmemory") {
         Some("clients connect to the proxy, which has its own limits for their buffers")
