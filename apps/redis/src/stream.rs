@@ -33,14 +33,6 @@ pub(crate) fn is_transient(error: &io::Error) -> bool {
 }
 
 impl Stream {
-    pub(crate) fn is_tls(&self) -> bool {
-        matches!(self, Self::Tls(_))
-    }
-
-    pub(crate) fn is_unix(&self) -> bool {
-        matches!(self, Self::Unix(_))
-    }
-
     /// The client's address and the proxy's. For a Unix socket both are `PATH:0`, as in Redis.
     pub(crate) fn addresses(&self) -> io::Result<[String; 2]> {
         let socket = match self {
