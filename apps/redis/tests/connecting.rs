@@ -268,6 +268,7 @@ fn sighup_replaces_all_certificates_or_none() {
     let address = proxy.next_address();
     let mut old = setup.client(&address, "ca", Some("client"));
     assert_eq!(old.ask("INCR n"), ":1");
+    assert!(old.ask("CONFIG SET tls-cert-file new.crt").contains("SIGHUP makes it reload"));
     setup.authority("new-ca");
     setup.issue("new", "new-ca");
     let expired = "openssl x509 -req -in new.csr -CA new-ca.crt -CAkey new-ca.key -set_serial 2 \
