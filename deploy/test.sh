@@ -324,6 +324,7 @@ if [ "$size" = long ]; then
     root_step 'chaos test' chaos "$seed" memory
     root_step 'chaos test with power cuts' chaos "$seed" disk
     root_step 'chaos test of Redis' chaos "$seed" disk redis
+    step 'Redis client libraries' deploy/tests/redis-clients.sh "$target/release"
     root_step 'chaos test of memcached' chaos "$seed" disk memcached
     step 'faults planted in BPF programs' deploy/tests/bpf-planted.sh
     root_step 'firewall and NAT' deploy/tests/firewall.sh "$target/release"

@@ -39,6 +39,8 @@ fn objection(name: &[u8], value: &[u8]) -> Option<&'static str> {
         || super::slowlog::is_setting(name)
     {
         None
+    } else if name.starts_with(b"tls-") {
+        Some("each proxy has its own TLS options. SIGHUP makes it reload its certificate files")
     } else if name.starts_with(b"maxmemory") {
         Some("clients connect to the proxy, which has its own limits for their buffers")
     } else {
