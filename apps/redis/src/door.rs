@@ -107,6 +107,8 @@ pub struct Door {
     /// Accepting a connection failed. It is retried in every iteration.
     is_crowded: bool,
     is_cut_off: bool,
+    /// The cluster had rules 3, and was bootstrapped again without them.
+    is_downgraded: bool,
     exports: Exports,
 }
 
@@ -170,6 +172,7 @@ impl Door {
             mail_read: 0,
             is_crowded: false,
             is_cut_off: false,
+            is_downgraded: false,
             exports: Exports::new(cluster, settings.options.group),
         };
         proxy.start_users(&options.users, settings.timeout)?;
@@ -181,7 +184,7 @@ impl Door {
     ///
     /// # Errors
     ///
-    /// Polling the sockets fails.
+    /// Polling the sockets fails, or the cluster was replaced by one with an older version of the service.
     pub fn run(mut self, stop: &AtomicBool) -> io::Result<()> {
         if self.house.rules < rules::OF_VERSION_1 {
             eprintln!(
@@ -211,6 +214,11 @@ impl Door {
     fn turn(&mut self, events: &mut Vec<Event>, buffer: &mut [u8]) -> io::Result<()> {
         let now = Instant::now();
         let own = self.own_work(now).min(self.dispatch(now));
+        if self.is_downgraded {
+            return Err(io::Error::other(
+                "the cluster now runs an older version of the service. Start the proxy again",
+            ));
+        }
         let due = self.link.deadline(now).unwrap_or(now + SLEEP_MAX);
         let sleep = due.min(own).saturating_duration_since(now).min(SLEEP_MAX);
         events.clear();

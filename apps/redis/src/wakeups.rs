@@ -51,6 +51,11 @@ impl Wakeups {
         self.has_started && self.listener.as_ref().is_some_and(|(it, _)| it.node().is_some())
     }
 
+    /// Closes the listener, which also removes it from epoll. The next turn opens a new one.
+    pub(crate) fn close(&mut self) {
+        self.listener = None;
+    }
+
     /// Reads the events for the proxy with this name. A new listener is added to `epoll` under `token`.
     pub(crate) fn turn(&mut self, name: u64, epoll: &OwnedFd, token: u64, now: Instant) {
         self.due = now + PAUSE;

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Instant;
 
 use redis_machine::resp::{Value, integer};
+use redis_machine::wire::INTERNAL;
 use redis_machine::{rules, users};
 
 use super::heartbeat::HEARTBEAT;
@@ -67,8 +68,14 @@ impl Door {
 
     fn on_control(&mut self, topic: &str, reply: &Value) {
         match topic {
+            // Nodes without rules 3 echo an internal step.
+            _ if matches!(reply, Value::Line(INTERNAL, _)) => self.is_downgraded = true,
             users::USERS => self.on_users_state(reply),
             users::LOAD => self.house.users.load_reply = Some(reply.clone()),
+            // Only a cluster with users denies the command, and users need rules 3.
+            RULES if [&b"NOAUTH"[..], b"NOPERM"].iter().any(|it| reply.bytes().starts_with(it)) => {
+                self.house.rules = rules::OF_VERSION_1;
+            }
             RULES => {
                 let told = integer(reply.at(1).bytes()).and_then(|it| it.try_into().ok());
                 self.house.rules = told.unwrap_or(self.house.rules);
@@ -80,6 +87,7 @@ impl Door {
     }
 
     fn on_message(&mut self, words: &[Value]) {
+        self.house.rules = self.house.rules.max(rules::OF_VERSION_1);
         match words.first().map(Value::bytes) {
             Some(topic) if topic == users::USERS.as_bytes() => self.on_users_changed(&words[1..]),
             Some(topic) if topic == QUESTION.as_bytes() => self.on_question(words),

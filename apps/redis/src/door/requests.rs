@@ -234,6 +234,7 @@ impl Door {
             (queue.bytes, queue.weight) = (0, 0);
         }
         self.control = Control::new();
+        self.wakeups.close();
         self.link.begin_anew(now);
     }
 }
