@@ -44,8 +44,8 @@ use proxies::Proxies;
 use reads::LongReads;
 use watches::Watches;
 
-/// Capacity that a buffer retains between entries.
-const BUFFER: usize = 1 << 20;
+/// Capacity that a buffer retains between entries. A full reply of 1 MiB can double it.
+const BUFFER: usize = 2 << 20;
 
 /// A read that takes this long may be retried many times meanwhile. The last few such reads are cached instead of
 /// executed again.

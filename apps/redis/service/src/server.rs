@@ -27,8 +27,10 @@ pub(crate) struct Server {
     socket: BufReader<UnixStream>,
     /// Entries that were sent, and whose replies are not read.
     begun: usize,
-    /// What is being sent, or was read last.
+    /// What is being sent, or the first line of an answer.
     bytes: Vec<u8>,
+    /// Begins with the last answer. It keeps its length, so that it is not filled with zeros again.
+    answer: Vec<u8>,
     place: Vec<u8>,
 }
 
@@ -53,8 +55,15 @@ impl Server {
                 Err(_) => process.survives(LOOK_EVERY)?,
             }
         };
-        let mut server =
-            Self { name, process, socket, begun: 0, bytes: Vec::new(), place: Vec::new() };
+        let mut server = Self {
+            name,
+            process,
+            socket,
+            begun: 0,
+            bytes: Vec::new(),
+            answer: Vec::new(),
+            place: Vec::new(),
+        };
         server.prepare().map_err(|error| server.process.blame(&error))?;
         drop(folder); // R2
         server.process.rely()?;
@@ -78,8 +87,7 @@ impl Server {
             .for_each(|time| resp::put_strings(&mut self.bytes, &[CLOCK, &format!("1{time}")]));
         self.socket.get_ref().write_all(&self.bytes)?;
         for time in times {
-            self.receive()?;
-            if self.bytes != time.as_bytes() {
+            if self.receive()? != time.as_bytes() {
                 return Err(io::Error::other(
                     "its clock does not follow the replicated log. See docs/guide/redis.md for supported servers",
                 ));
@@ -90,17 +98,21 @@ impl Server {
 
     /// A command outside of any batch.
     pub(crate) fn ask(&mut self, command: &str, argument: &[u8]) -> io::Result<()> {
+        self.send(command, argument)?;
+        self.receive().map(drop)
+    }
+
+    fn send(&mut self, command: &str, argument: &[u8]) -> io::Result<()> {
         assert_eq!(self.begun, 0, "a batch is completed before anything else is asked");
         self.bytes.clear();
         resp::put_strings(&mut self.bytes, &[command.as_bytes(), argument]);
-        self.socket.get_ref().write_all(&self.bytes)?;
-        self.receive()
+        self.socket.get_ref().write_all(&self.bytes)
     }
 
     /// A command without an argument, which cannot fail while the server works.
     pub(crate) fn command(&mut self, command: &str) -> &[u8] {
-        self.ask(command, b"").unwrap_or_else(|error| end(&self.process.blame(&error)));
-        &self.bytes
+        self.send(command, b"").unwrap_or_else(|error| end(&self.process.blame(&error)));
+        self.receive_or_end()
     }
 
     /// Whether the server has entries whose replies are not read.
@@ -108,8 +120,13 @@ impl Server {
         self.begun > 0
     }
 
+    fn receive_or_end(&mut self) -> &[u8] {
+        let len = self.receive().map(<[u8]>::len);
+        &self.answer[..len.unwrap_or_else(|error| end(&self.process.blame(&error)))]
+    }
+
     /// Reads a string.
-    fn receive(&mut self) -> io::Result<()> {
+    fn receive(&mut self) -> io::Result<&[u8]> {
         self.bytes.clear();
         if self.socket.read_until(b'\n', &mut self.bytes)? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -117,10 +134,9 @@ impl Server {
         let len = resp::length(&mut &self.bytes[..], b'$');
         let len =
             len.ok_or_else(|| io::Error::other(String::from_utf8_lossy(&self.bytes).trim()))?;
-        self.bytes.resize(len + 2, 0);
-        self.socket.read_exact(&mut self.bytes)?;
-        self.bytes.truncate(len);
-        Ok(())
+        self.answer.resize(self.answer.len().max(len + 2), 0);
+        self.socket.read_exact(&mut self.answer[..len + 2])?;
+        Ok(&self.answer[..len])
     }
 
     /// Sends entries. The server keeps reading while its replies are pending.
@@ -145,7 +161,6 @@ impl Server {
             self.begin([entry].into_iter());
         }
         self.begun -= 1;
-        self.receive().unwrap_or_else(|error| end(&self.process.blame(&error)));
-        &self.bytes
+        self.receive_or_end()
     }
 }
