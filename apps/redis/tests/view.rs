@@ -230,6 +230,10 @@ fn counters_count_the_commands_of_clients_and_outlast_a_proxy() {
     assert_eq!(field(&later, "cmdstat_get"), field(&seen, "cmdstat_get"));
     assert_eq!(number(&later, "total_connections_received"), 2.0);
     assert!(number(&later, "used_cpu_user") + number(&later, "used_cpu_sys") > 0.0);
+    other.ask("config set maxmemory 1; set k v; multi; set k v; exec; config set maxmemory 0");
+    let full = other.ask("info everything");
+    assert!(field(&full, "cmdstat_set").contains("rejected_calls=1,"), "{full}");
+    assert_eq!(number(&full, "total_error_replies"), 6.0);
     let reset = other.ask("get k; config resetstat; info everything");
     assert_eq!(
         ["total_commands_processed", "keyspace_hits"].map(|it| number(&reset, it)),

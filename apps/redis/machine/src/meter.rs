@@ -186,6 +186,13 @@ pub(crate) fn count_rejection(command: &'static Command, reply: &[u8]) {
     });
 }
 
+/// Counts the error of a transaction that a node aborts. The proxy has counted its `EXEC`.
+pub(crate) fn count_error(reply: &[u8]) {
+    if let Some(code) = error_code(reply) {
+        METER.with_borrow_mut(|meter| meter.errors.add(&Record::Error(code, 1)));
+    }
+}
+
 /// Before a script's command. Its time and its error count for the script.
 pub(crate) fn count_script_command<'a>(
     command: &'static Command,
