@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::os::fd::{AsFd, AsRawFd};
 
+use redis_machine::peers::ID_BLOCK;
 use redis_machine::resp::integer;
 use rustix::event::epoll::EventFlags;
 
@@ -141,7 +142,7 @@ impl Selection {
         Ok(all)
     }
 
-    /// This proxy's clients that match, in the order of their IDs.
+    /// This proxy's clients that match, in the order of their IDs. `asker` is `None` if it is at another proxy.
     pub(crate) fn select(&self, all: &Connections, asker: Option<u64>) -> Vec<u64> {
         let is_selected = |one: &&Connection| {
             let talk = &one.conversation;
@@ -155,6 +156,8 @@ impl Selection {
             }
             None => all.values().filter(is_selected).map(id_of).collect(),
         };
+        // An ID that is not unique names a client of the asker's proxy.
+        ids.retain(|&id| id >= ID_BLOCK || asker.is_some() || self.ids().is_none());
         ids.sort_unstable();
         ids
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
 use hovercraft_client::{Kind, Options};
+use hovercraft_redis::Settings;
 use r2p2::service::{Service, state_hash};
 use redis_machine::resp;
 use redis_machine::statistics::{Record, split_trailer};
@@ -189,6 +190,19 @@ fn clients_of_all_proxies_are_listed_unblocked_and_killed() {
     assert_eq!(admin.ask("client kill type normal; ping"), ":97; +PONG");
     assert_eq!(admin.ask("client kill skipme no; ping"), ":2; closed");
     assert_eq!(remote.reply(), "closed");
+}
+
+#[test]
+fn a_proxy_that_is_cut_off_refuses_to_list_clients_and_recovers() {
+    let server = server();
+    let settings = Settings { timeout: Duration::from_secs(2), ..Settings::default() };
+    let proxy = Running::with(&server, settings);
+    let mut admin = proxy.client();
+    server.faults().silent.store(true, Relaxed);
+    let told = admin.ask("client list; client kill type pubsub; client list; client info");
+    assert!(told.matches("-CLUSTERDOWN").count() == 3 && told.contains("; id="), "{told}");
+    server.faults().silent.store(false, Relaxed);
+    admin.until("client list; client list", "\n; id=");
 }
 
 #[test]

@@ -16,10 +16,11 @@ use super::Door;
 use crate::clients::{Action, NO_SUBSCRIPTIONS, Selection};
 
 /// The topics of steps, and of the messages that they send. A question has its number and the command's words. An
-/// answer has that number, `more` or the count of clients, and lines.
+/// answer has that number, `more`, `busy` or the count of clients, and lines.
 pub(super) const QUESTION: &str = "clients-question";
 pub(super) const ANSWER: &str = "clients-answer";
 const MORE: &str = "more";
+const BUSY: &str = "busy";
 
 /// A proxy without an event stream sees a question only with its next heartbeat, after up to 1 s.
 const PATIENCE: Duration = Duration::from_millis(1_500);
@@ -27,11 +28,16 @@ const PATIENCE: Duration = Duration::from_millis(1_500);
 /// A long list is sent in parts of about this size, so that heartbeats can pass and the asker sees progress.
 const PART_BYTES: usize = 128 << 10;
 
+/// With more unsent bytes than this, a proxy lists no further clients.
+const OUTBOX_MAX: usize = 16 << 20;
+
 #[derive(Debug)]
 struct Pending {
     asker: u64,
     action: Action,
     kills_asker: bool,
+    /// Another proxy was too busy to answer.
+    is_refused: bool,
     count: usize,
     /// By proxy.
     lines: BTreeMap<u64, String>,
@@ -82,6 +88,10 @@ impl Pending {
     fn reply(&self, resp3: bool) -> Vec<u8> {
         let mut reply = Vec::new();
         match self.action {
+            _ if self.is_refused => resp::put_error(
+                &mut reply,
+                "TRYAGAIN another proxy is still sending earlier lists of its clients. Send CLIENT LIST less often",
+            ),
             Action::List => resp::put_text(&mut reply, &self.list(), resp3),
             Action::Kill => resp::put_number(&mut reply, b':', self.count),
             Action::KillAddress if self.count > 0 => reply.extend_from_slice(resp::OK),
@@ -106,6 +116,7 @@ impl Door {
             asker,
             action: selection.action,
             kills_asker: selection.action != Action::List && selected.contains(&asker),
+            is_refused: false,
             count: selected.len(),
             lines: [(self.link.head.door, self.apply(selection.action, &selected, Some(asker)))]
                 .into(),
@@ -116,15 +127,15 @@ impl Door {
         if is_local {
             return self.finish_question(&pending);
         }
-        self.questions.last_number += 1;
-        let number = self.questions.last_number;
-        self.questions.pending.insert(number, pending);
-        if self.link.is_known {
-            let number = number.to_string();
-            let mut step = vec![ASK_PROXIES, QUESTION.as_bytes(), number.as_bytes()];
-            step.extend(words.iter().map(String::as_bytes));
-            self.control.send(QUESTION, &step, true);
+        if !self.link.is_known {
+            return self.fail_question(&pending);
         }
+        self.questions.last_number += 1;
+        self.questions.pending.insert(self.questions.last_number, pending);
+        let number = self.questions.last_number.to_string();
+        let mut step = vec![ASK_PROXIES, QUESTION.as_bytes(), number.as_bytes()];
+        step.extend(words.iter().map(String::as_bytes));
+        self.control.send(QUESTION, &step, true);
     }
 
     /// Lists or kills clients of this proxy. The asker is killed only after its reply.
@@ -147,6 +158,17 @@ impl Door {
         one.conversation.is_over |= pending.kills_asker;
         let reply = pending.reply(one.conversation.resp3);
         self.reply_to(pending.asker, &reply);
+    }
+
+    fn fail_question(&mut self, pending: &Pending) {
+        let outcome = match pending.action {
+            Action::List => "It cannot list the clients of other proxies",
+            Action::Kill | Action::KillAddress => {
+                "It has killed its own matching clients, but other proxies may not have"
+            }
+        };
+        let error = format!("CLUSTERDOWN this proxy does not reach the cluster. {outcome}");
+        self.refuse_question(pending.asker, &error);
     }
 
     fn refuse_question(&mut self, asker: u64, error: &str) {
@@ -183,13 +205,17 @@ impl Door {
     pub(super) fn on_question(&mut self, message: &[Value]) {
         let [_, proxy, number, words @ ..] = message else { return };
         let words: Vec<String> = words.iter().map(text).collect();
-        let (count, lines) = match Selection::parse(&words, PROXY_ITSELF, |_| true) {
+        let unsent: usize = self.questions.outbox.iter().flatten().map(String::len).sum();
+        let (last, lines) = match Selection::parse(&words, PROXY_ITSELF, |_| true) {
+            Ok(selection) if selection.action == Action::List && unsent > OUTBOX_MAX => {
+                (BUSY.to_owned(), String::new())
+            }
             Ok(selection) => {
                 let selected = selection.select(&self.connections, None);
-                (selected.len(), self.apply(selection.action, &selected, None))
+                (selected.len().to_string(), self.apply(selection.action, &selected, None))
             }
             // A newer proxy may know more filters.
-            Err(_) => (0, String::new()),
+            Err(_) => ("0".to_owned(), String::new()),
         };
         let mut send = |last: String, lines: String| {
             self.questions.outbox.push_back([
@@ -207,7 +233,7 @@ impl Door {
             }
             part.push_str(line);
         }
-        send(count.to_string(), part);
+        send(last, part);
     }
 
     /// Another proxy answers.
@@ -218,6 +244,9 @@ impl Door {
         pending.lines.entry(proxy).or_default().push_str(&text(lines));
         if let Some(count) = number(count.bytes()) {
             pending.count = pending.count.saturating_add(count.try_into().unwrap_or(0));
+            pending.answered.insert(proxy);
+        } else if count.bytes() == BUSY.as_bytes() {
+            pending.is_refused = true;
             pending.answered.insert(proxy);
         } else if let Some((_, until)) = &mut pending.awaited {
             *until = Instant::now() + PATIENCE;
@@ -256,18 +285,7 @@ impl Door {
             self.listeners.insert(PROXY_ITSELF)
         };
         for (_, pending) in settled {
-            match pending.action {
-                _ if !is_cut_off => self.finish_question(&pending),
-                Action::List => self.refuse_question(
-                    pending.asker,
-                    "CLUSTERDOWN this proxy does not reach the cluster, so it cannot list other proxies' clients",
-                ),
-                Action::Kill | Action::KillAddress => self.refuse_question(
-                    pending.asker,
-                    "CLUSTERDOWN this proxy does not reach the cluster. It has killed its own matching clients, \
-                     but other proxies may not have",
-                ),
-            }
+            if is_cut_off { self.fail_question(&pending) } else { self.finish_question(&pending) }
         }
     }
 }
