@@ -115,7 +115,10 @@ impl Machine {
                         }
                     }
                 }
-                b'#' => self.transaction(server, &mut steps, words, out)?,
+                b'#' => {
+                    self.transaction(server, &mut steps, words, out)?;
+                    meter::count_error(&out[at..]);
+                }
                 INTERNAL if rules::at_least(3) => {
                     steps = &steps[1..];
                     resp::words(&mut steps, words).ok_or(Said::Refused)?;
@@ -215,6 +218,8 @@ impl Machine {
             self.measure(command, words, out, |it, out| {
                 it.execute(server, &command.name, words, out)
             });
+        } else {
+            meter::count_rejection(command, &out[at..]);
         }
         self.follow_command(server, &command.name, words);
         Ok(Some(command))
