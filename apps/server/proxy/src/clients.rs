@@ -9,6 +9,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
+use app_common::pacing::{Pace, Pacing};
 use app_common::proxy::prepare_client;
 use foldhash::fast::FixedState;
 use rustix::event::epoll::{self, EventData, EventFlags};
@@ -50,6 +51,7 @@ struct Connection {
     reported: u64,
     output: VecDeque<u8>,
     server: ServerSide,
+    pace: Pace,
     may_read: bool,
     may_write: bool,
     /// The client has sent its last byte, so a short read does not mean that nothing follows.
@@ -154,6 +156,8 @@ pub(crate) struct Clients {
     last_id: u64,
     /// The connections that have something for the next batch, or that are done. They take turns.
     readers: VecDeque<u64>,
+    /// The connections that have records in the next batch.
+    batched: Vec<u64>,
     /// The connections that may have something to write.
     writers: Vec<u64>,
     /// The connections that the server has closed, each with the end of its [`LINGER`].
@@ -195,6 +199,7 @@ impl Clients {
             reported: 0,
             output: VecDeque::new(),
             server: ServerSide::Open,
+            pace: Pace::default(),
             may_read: false,
             may_write: true,
             has_hung_up: false,
@@ -242,7 +247,13 @@ impl Clients {
     }
 
     /// Appends records to a batch, until their data exceeds `room`.
-    pub(crate) fn collect(&mut self, batch: &mut Vec<u8>, room: usize) {
+    pub(crate) fn collect(
+        &mut self,
+        batch: &mut Vec<u8>,
+        room: usize,
+        pacing: &mut Pacing,
+        now: Instant,
+    ) {
         let end = batch.len() + room;
         self.buffer.resize(self.buffer.len().max(room), 0);
         // Discarded input fills no batch, so each connection gets one turn.
@@ -255,6 +266,10 @@ impl Clients {
                     record.put(batch);
                 }
             });
+            if end.checked_sub(batch.len()) != Some(left) {
+                pacing.queued(&mut one.pace, now);
+                self.batched.push(id);
+            }
             one.is_reader = false;
             if one.is_done() {
                 self.connections.remove(&id);
@@ -264,12 +279,26 @@ impl Clients {
         }
     }
 
+    /// Notes that the records collected so far are on their way.
+    pub(crate) fn seal(&mut self, pacing: &mut Pacing, now: Instant) {
+        for id in self.batched.drain(..) {
+            if let Some(one) = self.connections.get_mut(&id) {
+                pacing.sent(&mut one.pace, now);
+            }
+        }
+    }
+
     /// Writes the pending output, and closes the connections that have lingered long enough.
-    pub(crate) fn write(&mut self, now: Instant) {
+    pub(crate) fn write(&mut self, pacing: &mut Pacing, now: Instant) {
         for id in self.writers.drain(..) {
             let Some(one) = self.connections.get_mut(&id) else { continue };
             one.is_writer = false;
+            let before = one.written;
             one.is_broken |= one.write().is_err();
+            if one.written > before {
+                // Writing to many sockets takes longer than a round trip, so `now` is too early.
+                pacing.answered(&mut one.pace, Instant::now());
+            }
             enqueue(&mut self.readers, id, one);
         }
         while let Some((_, id)) = self.lingering.pop_front_if(|(end, _)| *end <= now) {

@@ -7,11 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use app_common::pacing::Pacing;
 use hovercraft_client::{CallError, Client, Kind, Options, Reason, SessionOptions, SubmitError};
 use hovercraft_config::{Cluster, Group};
 use server_service::wire::{
     self, Attach, Attached, BATCH_OVERHEAD, BATCHES_MAX, Batch, Code, Record,
 };
+
+use crate::clients::Clients;
 
 pub(crate) const FOREIGN: &str =
     "cannot parse the cluster's reply. Check that the nodes run `service: server` of this release";
@@ -19,9 +22,12 @@ pub(crate) const FOREIGN: &str =
 /// The usual limit of a batch, in bytes.
 const BATCH_BYTES: usize = 32 << 10;
 
-/// With this many batches in flight, the next one waits until it is full or [`GATHER`] has passed.
-const OPEN_FREELY: usize = 2;
-const GATHER: Duration = Duration::from_millis(1);
+/// With this many batches in flight, the next one waits until it is full, or for the measured round trip divided by
+/// this number.
+const OPEN_FREELY: u32 = 2;
+
+/// The delay after the client had no room for a batch.
+const FULL_PAUSE: Duration = Duration::from_millis(1);
 
 /// The longest time without a batch. Batches renew the session, acknowledge events and carry the date.
 const BEAT: Duration = Duration::from_secs(1);
@@ -72,6 +78,7 @@ impl Frames {
 #[derive(Debug)]
 struct Flight {
     records: Vec<u8>,
+    sealed_at: Instant,
     is_answered: bool,
 }
 
@@ -79,6 +86,7 @@ struct Flight {
 pub(crate) struct Link {
     pub(crate) client: Client,
     pub(crate) frames: Frames,
+    pub(crate) pacing: Pacing,
     proxy: u32,
     /// The most bytes of records in a batch.
     records_max: usize,
@@ -129,6 +137,7 @@ impl Link {
         let link = Self {
             client,
             frames: Frames::default(),
+            pacing: Pacing::new(now),
             proxy: attached.proxy,
             records_max,
             open: Vec::new(),
@@ -170,10 +179,12 @@ impl Link {
             None
         } else if !is_wanted {
             self.flights.is_empty().then(|| self.sealed_at + BEAT)
-        } else if self.flights.len() < OPEN_FREELY || self.room() == 0 {
+        } else if self.room() == 0 {
             Some(self.sealed_at)
         } else {
-            Some(self.sealed_at + GATHER)
+            let is_free = self.flights.len() < OPEN_FREELY as usize;
+            let gap = if is_free { Duration::ZERO } else { self.pacing.round_trip() / OPEN_FREELY };
+            self.pacing.wait_until().max(Some(self.sealed_at + gap))
         }
     }
 
@@ -185,16 +196,18 @@ impl Link {
         [client, resume, self.seal_at()].into_iter().flatten().fold(now + BEAT, Instant::min)
     }
 
-    /// Lets `collect` fill batches up to their room, and sends those that are due.
-    pub(crate) fn send(&mut self, now: Instant, mut collect: impl FnMut(&mut Vec<u8>, usize)) {
+    /// Fills batches with the clients' records, and sends those that are due.
+    pub(crate) fn send(&mut self, now: Instant, clients: &mut Clients) {
         loop {
             let room = self.room();
-            collect(&mut self.open, room);
+            clients.collect(&mut self.open, room, &mut self.pacing, now);
+            self.pacing.expire(now);
             if self.seal_at().is_none_or(|at| at > now) {
                 break;
             }
             let records = core::mem::replace(&mut self.open, self.spare.pop().unwrap_or_default());
-            self.flights.push_back(Flight { records, is_answered: false });
+            self.flights.push_back(Flight { records, sealed_at: now, is_answered: false });
+            clients.seal(&mut self.pacing, now);
             (self.sealed_at, self.unacknowledged) = (now, 0);
         }
         if self.submitted == self.flights.len() || now < self.resume_at {
@@ -210,7 +223,7 @@ impl Link {
             if !flight.is_answered
                 && self.client.submit(Kind::Write, &self.request, tag) == Err(SubmitError::Full)
             {
-                self.resume_at = now + GATHER;
+                self.resume_at = now + FULL_PAUSE;
                 break;
             }
             self.submitted += 1;
@@ -240,6 +253,7 @@ impl Link {
             match completion.result.as_ref().map(|answer| Code::split(&answer.body)) {
                 Ok(Some((Code::Done, frame))) => {
                     (flight.is_answered, self.trouble) = (true, None);
+                    self.pacing.measured(now.saturating_duration_since(flight.sealed_at));
                     if !frame.is_empty() {
                         self.frames.add(frame, now, &mut deliver)?;
                     }

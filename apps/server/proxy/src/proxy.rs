@@ -227,8 +227,8 @@ impl Session {
             link.frames.add(frame, now, |records| deliver(clients, records, now))
         })?;
         // Send first, so that the nodes work while the clients' sockets are written.
-        link.send(now, |batch, room| clients.collect(batch, room));
-        clients.write(now);
+        link.send(now, clients);
+        clients.write(&mut link.pacing, now);
         Ok(())
     }
 
