@@ -259,6 +259,11 @@ fn rare_calls_work_as_on_linux() {
 }
 
 #[test]
+fn ready_descriptors_take_turns_after_many_others_were_closed() {
+    assert_eq!(Server::start().ask("close_ready"), 12_345_612);
+}
+
+#[test]
 fn a_blocked_transfer_moves_no_foreign_bytes() {
     let mut server = Server::start();
     assert_eq!(server.ask("reuse_descriptor"), failure(Errno::BADF));

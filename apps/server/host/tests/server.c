@@ -8,7 +8,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/epoll.h>
+#include <sys/eventfd.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/sendfile.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
@@ -174,6 +177,25 @@ static long flood(void) {
         if (write(accept(listener, 0, 0), buffer, 200000) < 0) return -errno;
 }
 
+// Closes all but every 10,000th of many ready descriptors. Returns the positions that epoll then reports, as digits.
+static long close_ready(void) {
+    static int ready[60000];
+    int epoll = epoll_create1(0);
+    if (setrlimit(RLIMIT_NOFILE, &(struct rlimit){65000, 65000}) < 0) return -errno;
+    for (int at = 0; at < 60000; at++) {
+        struct epoll_event event = {.events = EPOLLIN, .data.u32 = at / 10000 + 1};
+        if (epoll_ctl(epoll, EPOLL_CTL_ADD, ready[at] = eventfd(1, 0), &event) < 0) return -errno;
+    }
+    for (int at = 0; at < 60000; at++)
+        if (at % 10000 != 0) close(ready[at]);
+    long digits = 0;
+    struct epoll_event events[4];
+    for (int round = 0; round < 2; round++)
+        for (int at = 0, count = epoll_wait(epoll, events, 4, 0); at < count; at++)
+            digits = 10 * digits + events[at].data.u32;
+    return digits;
+}
+
 #define ENTRY(name) {#name "\n", name}
 static const struct {
     const char *name;
@@ -183,6 +205,7 @@ static const struct {
     ENTRY(read_beyond_file), ENTRY(pass_beyond_file), ENTRY(bad_stack), ENTRY(bad_handler), ENTRY(bad_jump),
     ENTRY(long_control), ENTRY(many_holes), ENTRY(grow_joined), ENTRY(shared_call), ENTRY(reuse_descriptor),
     ENTRY(shrink_source), ENTRY(lowest_descriptor), ENTRY(no_zombie), ENTRY(child), ENTRY(many_names), ENTRY(flood),
+    ENTRY(close_ready),
 };
 
 int main(void) {

@@ -1,6 +1,6 @@
 //! Readiness: `epoll`, `poll` and `select`.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
 
 use crate::abi::{
     EEXIST, EINVAL, ENOENT, EPERM, ETIMEDOUT, POLLERR, POLLHUP, POLLIN, POLLOUT, Result, ensure,
@@ -22,14 +22,22 @@ type Key = (DescriptionId, u32);
 struct Interest {
     events: u32,
     data: u64,
-    is_queued: bool,
+    /// Its key in [`Epoll::queue`], if it is there.
+    place: Option<u64>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Epoll {
     interests: BTreeMap<Key, Interest>,
-    /// The interests that may be ready.
-    queue: VecDeque<Key>,
+    /// The interests that may be ready, in the order of their arrival.
+    queue: BTreeMap<u64, Key>,
+}
+
+/// Adds an interest at the end of a queue, and returns its place.
+fn enqueue(queue: &mut BTreeMap<u64, Key>, key: Key) -> u64 {
+    let place = queue.last_key_value().map_or(0, |(last, _)| last + 1);
+    queue.insert(place, key);
+    place
 }
 
 impl Kernel {
@@ -44,7 +52,7 @@ impl Kernel {
                 let is_ready = |key: &Key| {
                     self.readiness_within(key.0, depth - 1) & epoll.interests[key].events != 0
                 };
-                readable(depth > 0 && epoll.queue.iter().any(is_ready))
+                readable(depth > 0 && epoll.queue.values().any(is_ready))
             }
             _ => POLLIN | POLLOUT,
         };
@@ -103,16 +111,14 @@ impl Kernel {
         else {
             return false;
         };
-        if !core::mem::replace(&mut interest.is_queued, true) {
-            epoll.queue.push_back(key);
-        }
+        interest.place.get_or_insert_with(|| enqueue(&mut epoll.queue, key));
         true
     }
 
     fn remove_interest(&mut self, epoll_id: DescriptionId, key: Key) -> Result {
         let epoll = self.epoll(epoll_id)?;
-        if epoll.interests.remove(&key).ok_or(ENOENT)?.is_queued {
-            epoll.queue.retain(|&other| other != key);
+        if let Some(place) = epoll.interests.remove(&key).ok_or(ENOENT)?.place {
+            epoll.queue.remove(&place);
         }
         self.descriptions[key.0].watchers.retain(|&watcher| watcher != (epoll_id, key.1));
         Ok(0)
@@ -148,7 +154,7 @@ impl Kernel {
         let interests = &mut self.epoll(id)?.interests;
         match (operation as u32, interests.get_mut(&key)) {
             (1, None) => {
-                interests.insert(key, Interest { events, data, is_queued: false });
+                interests.insert(key, Interest { events, data, place: None });
                 self.descriptions[key.0].watchers.push((id, key.1));
             }
             (1, Some(_)) => return Err(EEXIST),
@@ -166,8 +172,8 @@ impl Kernel {
         let (id, mut count) = (self.description(fd)?, 0);
         ensure(most as i32 > 0, EINVAL)?;
         for _ in 0..self.epoll(id)?.queue.len() {
-            let Some(key) = (count < u64::from(most as u32))
-                .then(|| self.epoll(id).ok()?.queue.pop_front())
+            let Some((_, key)) = (count < u64::from(most as u32))
+                .then(|| self.epoll(id).ok()?.queue.pop_first())
                 .flatten()
             else {
                 break;
@@ -175,8 +181,8 @@ impl Kernel {
             let (ready, epoll) = (self.readiness(key.0), self.epoll(id)?);
             let Some(interest) = epoll.interests.get_mut(&key) else { continue };
             let (events, data) = (ready & interest.events, interest.data);
-            interest.is_queued = events != 0 && interest.events & (EDGE_TRIGGERED | ONE_SHOT) == 0;
-            epoll.queue.extend(interest.is_queued.then_some(key));
+            let stays = events != 0 && interest.events & (EDGE_TRIGGERED | ONE_SHOT) == 0;
+            interest.place = stays.then(|| enqueue(&mut epoll.queue, key));
             if events != 0 {
                 interest.events *= u32::from(interest.events & ONE_SHOT == 0);
                 write_user(
