@@ -66,7 +66,7 @@ pub(crate) struct Pending {
 
 impl Pending {
     pub(crate) fn new(work: Arc<WorkDirectory>, id: u64) -> Result<Self, Error> {
-        let path = work.path.join(format!("checkpoint-{id}"));
+        let path = work.path().join(format!("checkpoint-{id}"));
         let open = || {
             fs::create_dir(&path)?;
             mknodat(CWD, path.join("memory"), FileType::Fifo, Mode::RUSR | Mode::WUSR, 0)?;
@@ -94,9 +94,11 @@ impl Pending {
                 files.push((format!("files/{a}"), b, Some(word(bytes)).filter(|&hash| hash != 0)));
             }
         }
-        let own = [("heap", &self.path), ("runtime", &self.work.path)].map(|(name, directory)| {
-            Ok((name.to_owned(), fs::metadata(directory.join(name))?.len(), Some(0)))
-        });
+        let own = [("heap", self.path.as_path()), ("runtime", self.work.path())].map(
+            |(name, directory)| {
+                Ok((name.to_owned(), fs::metadata(directory.join(name))?.len(), Some(0)))
+            },
+        );
         for file in own {
             files.push(file.map_err(|error| self.work.describe(&error))?);
         }
@@ -137,7 +139,7 @@ impl Pending {
     }
 
     fn open(&self, name: &str) -> io::Result<File> {
-        File::open(if name == "heap" { &self.path } else { &self.work.path }.join(name))
+        File::open(if name == "heap" { &self.path } else { self.work.path() }.join(name))
     }
 
     fn read_memory(&mut self, bytes: &mut [u8]) -> io::Result<()> {

@@ -175,13 +175,13 @@ impl Instance {
             self.command(p::EXPORT, 0)?;
             let process = spawn(&self.options)?;
             let [from, to] =
-                [&self.process, &process].map(|it| it.directory.path.join(p::EXPORT_DIRECTORY));
+                [&self.process, &process].map(|it| it.directory.path().join(p::EXPORT_DIRECTORY));
             fs::rename(from, to).map_err(|error| process.directory.describe(&error))?;
             self.interrupter.attach(&process);
             (self.process, self.cpu) = (process, origin.cpu.clone());
         }
         self.launch(program, origin, p::DATA_EXPORTED)?;
-        let _ = fs::remove_dir_all(self.process.directory.path.join(p::EXPORT_DIRECTORY));
+        let _ = fs::remove_dir_all(self.process.directory.path().join(p::EXPORT_DIRECTORY));
         Ok(())
     }
 

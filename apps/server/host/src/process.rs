@@ -1,19 +1,21 @@
-//! The runtime's work directory and processes, and the socket to them.
+//! The runtime's work directory and processes, and the socket and the pipe to them.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Write};
+use std::fs::{self, File};
+use std::io::{self, PipeReader, Read, Write};
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::{self, Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
+use std::process::{Child, Command};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::thread;
 
-use rustix::io::Errno;
+use app_common::directory::Directory;
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::{Errno, retry_on_intr};
 
 use crate::Error;
 
@@ -25,11 +27,7 @@ const SIGSYS: i32 = 31;
 
 /// A private directory with the runtime's program, the server's files and open checkpoints. Dropping it removes it.
 #[derive(Debug)]
-pub(crate) struct WorkDirectory {
-    pub(crate) path: PathBuf,
-    /// A directory without this lock is abandoned.
-    _lock: File,
-}
+pub(crate) struct WorkDirectory(Directory);
 
 impl WorkDirectory {
     pub(crate) fn new(parent: &Path) -> Result<Self, Error> {
@@ -40,38 +38,26 @@ impl WorkDirectory {
     }
 
     fn create(parent: &Path) -> io::Result<Self> {
-        for entry in fs::read_dir(parent)?.flatten() {
-            let is_ours = entry.file_name().to_string_lossy().starts_with(PREFIX);
-            // `files` is created after the lock is taken.
-            if is_ours && entry.path().join("files").exists() {
-                let lock = File::open(entry.path()).ok().filter(|it| it.try_lock().is_ok());
-                let _ = lock.map(|_lock| fs::remove_dir_all(entry.path()));
-            }
-        }
-        let path = path::absolute(parent)?.join(format!("{PREFIX}{:016x}", rand::random::<u64>()));
-        DirBuilder::new().mode(0o700).create(&path)?;
-        let lock = File::open(&path)?;
-        lock.lock()?;
-        fs::create_dir(path.join("files"))?;
-        Ok(Self { path, _lock: lock })
+        Directory::remove_abandoned(parent, PREFIX);
+        let directory = Directory::new(parent, PREFIX)?;
+        fs::create_dir(directory.path().join("files"))?;
+        Ok(Self(directory))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.0.path()
     }
 
     /// Creates a file that only this user can use.
     pub(crate) fn create_file(&self, name: &str) -> io::Result<File> {
-        File::options().write(true).create_new(true).mode(0o700).open(self.path.join(name))
+        File::options().write(true).create_new(true).mode(0o700).open(self.path().join(name))
     }
 
     pub(crate) fn describe(&self, error: &io::Error) -> Error {
         Error::new(format!(
             "cannot use the server's work directory {}: {error}",
-            self.path.display()
+            self.path().display()
         ))
-    }
-}
-
-impl Drop for WorkDirectory {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.path);
     }
 }
 
@@ -116,11 +102,25 @@ impl Interrupter {
     }
 }
 
+/// Where the runtime's replies arrive.
+///
+/// A thread that waits on the socket is also woken when the runtime takes the command from it. The pipe saves those two
+/// context switches.
+#[derive(Debug)]
+enum Replies {
+    /// The first reply decides.
+    Unknown(PipeReader),
+    Pipe(PipeReader),
+    /// The runtime comes from the checkpoint of an earlier node.
+    Socket,
+}
+
 /// The runtime's supervisor, which kills the server's processes when the socket closes (H2).
 #[derive(Debug)]
 pub(crate) struct Process {
     child: Child,
     socket: Arc<UnixStream>,
+    replies: Replies,
     /// The last reply and its length prefix, followed by unused bytes.
     buffer: Vec<u8>,
     reply_end: usize,
@@ -131,21 +131,25 @@ impl Process {
     /// Starts the program `runtime` in the directory.
     pub(crate) fn spawn(directory: WorkDirectory) -> Result<Self, Error> {
         let spawn = || {
-            let (socket, theirs) = UnixStream::pair()?;
-            let mut command = Command::new(directory.path.join("runtime"));
+            let ((socket, theirs), (pipe, output)) = (UnixStream::pair()?, io::pipe()?);
+            let mut command = Command::new(directory.path().join("runtime"));
             // Its own process group keeps Ctrl-C away from the server.
             command
                 .arg0("hovercraft-server")
                 .env_clear()
-                .current_dir(&directory.path)
+                .current_dir(directory.path())
                 .process_group(0);
-            command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null());
+            command.stdin(OwnedFd::from(theirs)).stdout(output);
             command.stderr(directory.create_file("errors")?);
             let (reply, child) = mpsc::channel();
             let _ = SPAWNER.send((command, reply));
-            io::Result::Ok((child.recv().map_err(io::Error::other)??, socket))
+            io::Result::Ok((
+                child.recv().map_err(io::Error::other)??,
+                socket,
+                Replies::Unknown(pipe),
+            ))
         };
-        let (child, socket) = spawn().map_err(|error| {
+        let (child, socket, replies) = spawn().map_err(|error| {
             let remedy = match Errno::from_io_error(&error) {
                 Some(Errno::ACCESS | Errno::PERM) => {
                     ". The file system must not be mounted with noexec"
@@ -155,11 +159,11 @@ impl Process {
                 }
                 _ => "",
             };
-            let path = directory.path.display();
+            let path = directory.path().display();
             Error::new(format!("cannot start the server's runtime in {path}: {error}{remedy}"))
         })?;
         let (socket, directory) = (Arc::new(socket), Arc::new(directory));
-        Ok(Self { child, socket, buffer: vec![0; 64 << 10], reply_end: 4, directory })
+        Ok(Self { child, socket, replies, buffer: vec![0; 64 << 10], reply_end: 4, directory })
     }
 
     pub(crate) fn id(&self) -> u32 {
@@ -182,9 +186,20 @@ impl Process {
         message[..4].copy_from_slice(&len.to_le_bytes());
         let mut socket = &*self.socket;
         socket.write_all(message)?;
+        if let Replies::Unknown(pipe) = &self.replies {
+            let mut both = [PollFd::new(socket, PollFlags::IN), PollFd::new(pipe, PollFlags::IN)];
+            retry_on_intr(|| poll(&mut both, None))?;
+            let uses_pipe = both[0].revents().is_empty();
+            self.replies =
+                if uses_pipe { Replies::Pipe(pipe.try_clone()?) } else { Replies::Socket };
+        }
+        let source: &mut dyn Read = match &mut self.replies {
+            Replies::Pipe(pipe) => pipe,
+            _ => &mut socket,
+        };
         let (mut filled, mut end) = (0, 4);
         while filled < end {
-            filled += match socket.read(&mut self.buffer[filled..]) {
+            filled += match source.read(&mut self.buffer[filled..]) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
                 result => result?,
@@ -212,9 +227,9 @@ impl Process {
             Ok(status) => status.to_string(),
             Err(error) => error.to_string(),
         };
-        let errors = fs::read_to_string(self.directory.path.join("errors")).unwrap_or_default();
+        let errors = fs::read_to_string(self.directory.path().join("errors")).unwrap_or_default();
         let (cause, path) =
-            (errors.lines().next().unwrap_or(&status), self.directory.path.display());
+            (errors.lines().next().unwrap_or(&status), self.directory.path().display());
         Error::new(format!("the server's runtime in {path} has stopped: {cause}"))
     }
 }

@@ -222,7 +222,7 @@ impl Kernel {
         out.extend_from_slice(&((clients.len() + others.len()) as u32).to_le_bytes());
         out.append(clients);
         out.append(others);
-        if sys::write_all(0, out).is_err() {
+        if sys::write_all(1, out).is_err() {
             ffi::exit(1);
         }
         self.phase = Phase::Idle;

@@ -3,6 +3,9 @@
 //! A message is a 32-bit length and a sequence of [`Record`]s, all little-endian. The node sends a message that ends
 //! with a command, and the runtime answers with one that ends with [`DONE`].
 //!
+//! Commands arrive on standard input, which is a socket. Replies go to standard output if that is a pipe. Otherwise,
+//! and from earlier runtimes, they go to the socket.
+//!
 //! A checkpoint contains the runtime that wrote it. Later nodes therefore talk to earlier runtimes, and the meaning of
 //! an existing record must never change.
 #![allow(dead_code, reason = "each side uses a part of the constants")]

@@ -332,7 +332,7 @@ pub(crate) fn fork_frozen(body: impl FnOnce()) {
     unsafe {
         if fork() {
             let _ = syscall(11, [heap::START, heap::SIZE]).and(syscall(109, [0, 0]));
-            let _ = syscall(3, [0]).and(syscall(141, [0, 0, 10]));
+            let _ = syscall(3, [0]).and(syscall(3, [1])).and(syscall(141, [0, 0, 10]));
             body();
             exit(0);
         }

@@ -26,13 +26,17 @@ pub(crate) fn intercept() {
     }
 }
 
-/// Closes inherited files, and holds back `SIGCHLD` until [`supervise`] reads it.
+/// Closes inherited files, chooses the descriptor for replies, and holds back `SIGCHLD` until [`supervise`] reads it.
 pub(crate) fn prepare() {
     let (children, no_core) = (1_u64 << (SIGCHLD - 1), [0_u64; 2]);
-    // SAFETY: The calls read only these values. They are `close_range`, `rt_sigaction`, `rt_sigprocmask`,
-    // `setrlimit` and `umask`.
+    // SAFETY: The calls read only these values. They are `close_range`, `lseek`, `dup2`, `rt_sigaction`,
+    // `rt_sigprocmask`, `setrlimit` and `umask`.
     unsafe {
         let _ = syscall(436, [3, u32::MAX.into(), 0]);
+        // Seeking fails on a pipe. An earlier node passes /dev/null instead.
+        if syscall(8, [1, 0, 1]).is_ok() {
+            must("duplicate the socket", syscall(33, [0, 1]));
+        }
         // An ignored `SIGCHLD` is inherited, and would hide the end of a child.
         must("handle a signal", syscall(13, [SIGCHLD.into(), [0_u64; 4].as_ptr() as u64, 0, 8]));
         must("block a signal", syscall(14, [2, &raw const children as u64, 0, 8]));
