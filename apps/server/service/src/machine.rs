@@ -1,5 +1,7 @@
 //! Executes the requests and callbacks.
 
+use core::ops::RangeInclusive;
+
 use hovercraft_config::OutputCheck;
 use hovercraft_machine::{Caller, CloseReason, Machine};
 use r2p2::service::{ChangesState, Metric, Outcome, Reply, RestoreError, Snapshot};
@@ -206,6 +208,9 @@ impl Server {
 
 impl Machine for Server {
     type Settings = ServerSettings;
+
+    /// Version 2 postpones the timer when a request has run the server.
+    const VERSIONS: RangeInclusive<u16> = 1..=2;
 
     fn execute(&mut self, env: &mut Env, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
         match Request::parse(request) {

@@ -281,9 +281,10 @@ impl Supervisor {
             };
             next_us.map(paced).into_iter().chain(deadline_us).min()
         };
-        // An earlier timer stays, and only costs an idle step. That keeps changes of timers off the request path.
+        // Each step fires the server's due timers. While requests keep coming, the timer moves and never fires.
+        let moves = |set, due_us| if env.version() >= 2 { due_us != set } else { due_us < set };
         if let Some(due_us) =
-            due_us.filter(|&due_us| env.timer(TIMER).is_none_or(|set| due_us < set))
+            due_us.filter(|&due_us| env.timer(TIMER).is_none_or(|set| moves(set, due_us)))
         {
             or_exit(env.set_timer(TIMER, due_us));
         }
