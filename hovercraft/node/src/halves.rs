@@ -95,7 +95,7 @@ pub(crate) fn halves<S: Service + Send + 'static, Q: Queue>(
     network.set_apart(!inline);
     application.set_apart(!inline);
     if !inline {
-        shared.part();
+        shared.set_apart(true);
     }
     let boards = Boards {
         network: network.board(),

@@ -155,9 +155,9 @@ impl Handle {
         !self.0.shared.is_apart()
     }
 
-    /// Records that each half now has its own thread.
-    pub(crate) fn parts(&self) {
-        self.0.shared.part();
+    /// Records whether each half has its own thread.
+    pub(crate) fn set_apart(&self, is_apart: bool) {
+        self.0.shared.set_apart(is_apart);
     }
 
     /// Whether the service is running. False after a panic has stopped it.

@@ -105,9 +105,9 @@ impl Shared {
         self.heard.load(Ordering::Relaxed)
     }
 
-    /// Each half has a thread of its own from now on.
-    pub(crate) fn part(&self) {
-        self.apart.store(true, Ordering::Relaxed);
+    /// Records whether each half has a thread of its own.
+    pub(crate) fn set_apart(&self, is_apart: bool) {
+        self.apart.store(is_apart, Ordering::Relaxed);
     }
 
     /// Whether each half has a thread of its own.

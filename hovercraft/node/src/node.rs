@@ -216,8 +216,8 @@ impl Node {
         if handle.is_inline() {
             let wanted = wanted("hc-inline", 0);
             let idling = Idling::new(wanted.idle, window).of_network(durability);
-            let relief = Relief::new();
-            node.threads.push(stand_by(&handle, Arc::clone(&relief), idling)?);
+            let (thread, relief) = stand_by(&handle, idling)?;
+            node.threads.push(thread);
             let body = move || turn::run_inline(network, application, idling, &relief);
             node.threads.push(threads::spawn(wanted, started, body)?);
         } else {
@@ -317,22 +317,26 @@ impl Drop for Node {
 /// pinned, because it would share the busy core.
 fn stand_by<Q: Queue + 'static>(
     handle: &Handle,
-    relief: Arc<Relief<Q>>,
     idling: Idling,
-) -> io::Result<JoinHandle<()>> {
+) -> io::Result<(JoinHandle<()>, Arc<Relief<Q>>)> {
     let handle = handle.clone();
     // Short enough that no peer misses heartbeats.
     let pause = (handle.plan().group.timing.election_min / 6).max(Duration::from_millis(5));
-    let body = move || {
-        relief.stand_by(pause, idling, || {
-            handle.parts();
+    let on_change = move |is_apart| {
+        handle.set_apart(is_apart);
+        if is_apart {
             info!(
                 ?pause,
                 "a service call exceeded this time. The network half now runs on its own thread"
             );
-        });
+        } else {
+            info!("service calls are short again. One thread runs both halves");
+        }
     };
-    thread::Builder::new().name("hc-relief".to_owned()).spawn(body)
+    let relief = Relief::new(pause);
+    let own = Arc::clone(&relief);
+    let body = move || own.stand_by(idling, on_change);
+    Ok((thread::Builder::new().name("hc-relief".to_owned()).spawn(body)?, relief))
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! The poll loops that run the halves on threads. A turn is one iteration of a half.
 //!
 //! `threads: split` gives each half its own thread. With `threads: inline`, one thread alternates between them, using
-//! the same ring. If an execution takes long, a standby thread takes over the network half ([`Relief`]). After an idle
-//! turn, the `idle` setting decides whether to poll again, yield, or wait for a packet.
+//! the same ring. If an execution takes long, a standby thread takes over the network half ([`Relief`]) until
+//! executions are short again. After an idle turn, the `idle` setting decides whether to poll again, yield, or wait for
+//! a packet.
 
 use core::time::Duration;
 use std::sync::{Arc, OnceLock};
@@ -28,6 +29,11 @@ const POLLS_FOR_DISK: Duration = Duration::from_micros(500);
 
 /// Application work that takes this long may let more than one burst of packets queue up.
 const LONG_WORK: Duration = Duration::from_micros(100);
+
+/// After a takeover, one thread runs both halves again when no execution has been long for this time. It doubles with
+/// each takeover, up to the maximum, so that a service with regular long executions keeps two threads.
+const CALM_FIRST: Duration = Duration::from_secs(1);
+const CALM_MAX: Duration = Duration::from_secs(64);
 
 /// The longest sleep between two turns (HC8).
 pub(crate) fn longest_sleep(plain_window: Duration) -> Duration {
@@ -92,11 +98,20 @@ impl Idling {
 }
 
 /// `threads: split`, the network's thread.
-pub(crate) fn run_network<Q: Queue>(network: &mut Network<Q>, mut idling: Idling) {
+pub(crate) fn run_network<Q: Queue>(network: &mut Network<Q>, idling: Idling) {
+    run_network_until(network, idling, || false);
+}
+
+/// Returns true when `is_done` does, and false when the half must stop.
+fn run_network_until<Q: Queue>(
+    network: &mut Network<Q>,
+    mut idling: Idling,
+    is_done: impl Fn() -> bool,
+) -> bool {
     loop {
         let turn = network.turn();
-        if turn.stop {
-            return;
+        if turn.stop || is_done() {
+            return !turn.stop;
         }
         let deadline = network.deadline();
         idling.after(turn, || deadline, |time| network.wait(time));
@@ -106,12 +121,21 @@ pub(crate) fn run_network<Q: Queue>(network: &mut Network<Q>, mut idling: Idling
 /// `threads: split`, the application's thread.
 pub(crate) fn run_application<S: Service + Send + 'static, Q: Queue>(
     mut application: ApplicationHalf<S, Signing<Q>>,
-    mut idling: Idling,
+    idling: Idling,
 ) {
+    run_application_until(&mut application, idling, &mut |_| false);
+}
+
+/// Returns true when `is_done` does, and false when the half must stop.
+fn run_application_until<S: Service + Send + 'static, Q: Queue>(
+    application: &mut ApplicationHalf<S, Signing<Q>>,
+    mut idling: Idling,
+    is_done: &mut dyn FnMut(Turn) -> bool,
+) -> bool {
     loop {
         let turn = application.turn();
-        if turn.stop {
-            return;
+        if turn.stop || is_done(turn) {
+            return !turn.stop;
         }
         let deadline = application.deadline();
         idling.after(turn, || deadline, |time| application.wait(time));
@@ -128,8 +152,13 @@ pub(crate) fn run_application<S: Service + Send + 'static, Q: Queue>(
 /// - F2. The half is taken only if one application turn lasted from one check to the next.
 /// - F3. No turn with work starts unwatched: `worked` is incremented before `dozes` is read, and `dozes` is set before
 ///   `worked` is read.
+/// - F4. The standby thread returns the half only while the other thread waits for it.
 pub(crate) struct Relief<Q> {
     network: AtomicCell<Option<Box<Network<Q>>>>,
+    /// The interval of the checks.
+    pause: Duration,
+    /// The other thread waits for the half (F4).
+    is_wanted: AtomicBool,
     /// How often the half was placed here.
     put: AtomicU64,
     /// How often the application half then had work.
@@ -137,6 +166,7 @@ pub(crate) struct Relief<Q> {
     /// The standby thread is parked until there is work.
     dozes: AtomicBool,
     looker: OnceLock<Thread>,
+    /// One of the two threads has exited.
     ended: AtomicBool,
 }
 
@@ -144,9 +174,11 @@ pub(crate) struct Relief<Q> {
 const LOOKS_IN_VAIN: u32 = 20;
 
 impl<Q: Queue> Relief<Q> {
-    pub(crate) fn new() -> Arc<Self> {
+    pub(crate) fn new(pause: Duration) -> Arc<Self> {
         Arc::new(Self {
             network: AtomicCell::new(None),
+            pause,
+            is_wanted: AtomicBool::new(false),
             put: AtomicU64::new(0),
             worked: AtomicU64::new(0),
             dozes: AtomicBool::new(false),
@@ -178,8 +210,9 @@ impl<Q: Queue> Relief<Q> {
         self.dozes.store(false, Ordering::SeqCst);
     }
 
-    /// Checks after each pause. Runs the network half once it has to be taken over.
-    pub(crate) fn stand_by(&self, pause: Duration, idling: Idling, taken: impl FnOnce()) {
+    /// Checks after each pause. Runs the network half while it is taken over, and tells `on_change` whether it is.
+    pub(crate) fn stand_by(&self, idling: Idling, on_change: impl Fn(bool)) {
+        let _ends = Ends(self);
         let _ = self.looker.set(thread::current());
         let (mut seen, mut worked, mut in_vain) = (0, 0, 0);
         while !self.ended.load(Ordering::Acquire) {
@@ -189,21 +222,62 @@ impl<Q: Queue> Relief<Q> {
             if in_vain > LOOKS_IN_VAIN {
                 self.doze(worked);
             }
-            thread::park_timeout(pause);
+            thread::park_timeout(self.pause);
             let put = self.put.load(Ordering::Acquire);
             if put == seen
                 && let Some(mut network) = self.network.take()
             {
-                taken();
+                on_change(true);
                 network.set_apart(true);
-                return run_network(&mut network, idling);
+                let is_wanted = || self.is_wanted.load(Ordering::SeqCst);
+                if !run_network_until(&mut network, idling, is_wanted) {
+                    return;
+                }
+                network.set_apart(false);
+                self.network.store(Some(network));
+                on_change(false);
+                in_vain = 0;
             }
             seen = put;
         }
     }
+
+    /// Runs only the application half after a takeover. Returns the network half at the first idle turn after a period
+    /// of `calm` without a long one. Returns `None` when the application half must stop.
+    #[cold]
+    fn run_apart<S: Service + Send + 'static>(
+        &self,
+        application: &mut ApplicationHalf<S, Signing<Q>>,
+        idling: Idling,
+        calm: Duration,
+    ) -> Option<Box<Network<Q>>> {
+        let (mut calm_since, mut works_since) = (None, None);
+        let mut is_calm = |turn: Turn| {
+            if works_since.is_some_and(|since| turn.now >= since + self.pause / 2) {
+                calm_since = None;
+            }
+            works_since = turn.busy.then_some(turn.now);
+            turn.now >= *calm_since.get_or_insert(turn.now) + calm && !turn.busy
+        };
+        application.set_apart(true);
+        run_application_until(application, idling, &mut is_calm).then_some(())?;
+        self.is_wanted.store(true, Ordering::SeqCst);
+        // This wakes the standby thread.
+        application.set_apart(true);
+        while !self.ended.load(Ordering::SeqCst) {
+            if let Some(network) = self.network.take() {
+                self.is_wanted.store(false, Ordering::SeqCst);
+                application.set_apart(false);
+                return Some(network);
+            }
+            thread::sleep(POLLS_FOR);
+        }
+        run_application_until(application, idling, &mut |_| false);
+        None
+    }
 }
 
-/// `threads: inline`. Returns when either half must stop. After a takeover, it runs only the application half.
+/// `threads: inline`. Returns when either half must stop. During a takeover, it runs only the application half.
 pub(crate) fn run_inline<S: Service + Send + 'static, Q: Queue>(
     network: Network<Q>,
     mut application: ApplicationHalf<S, Signing<Q>>,
@@ -212,7 +286,7 @@ pub(crate) fn run_inline<S: Service + Send + 'static, Q: Queue>(
 ) {
     let mut network = Box::new(network);
     let _ends = Ends(relief);
-    let (mut put, mut works_since) = (0, None);
+    let (mut put, mut works_since, mut calm) = (0, None, CALM_FIRST);
     loop {
         let first = catch_up(&mut network, works_since);
         if first.stop {
@@ -222,17 +296,16 @@ pub(crate) fn run_inline<S: Service + Send + 'static, Q: Queue>(
         relief.put.store(put, Ordering::Release);
         relief.network.store(Some(network));
         let second = application.turn_telling(|| relief.works());
-        let Some(back) = relief.network.take() else {
-            application.set_apart(true);
-            if !second.stop {
-                run_application(application, idling);
-            }
-            return;
-        };
-        network = back;
+        let back = relief.network.take();
         if second.stop {
             return;
         }
+        let Some(back) = back else {
+            let Some(back) = relief.run_apart(&mut application, idling, calm) else { return };
+            (network, works_since, calm) = (back, None, CALM_MAX.min(2 * calm));
+            continue;
+        };
+        network = back;
         works_since = second.busy.then_some(second.now);
         let requests = first.requests || second.requests;
         let turn = Turn { busy: first.busy || second.busy, requests, ..first };

@@ -50,6 +50,8 @@ pub(super) struct PendingRead {
 pub(super) struct Connection {
     pub(super) socket: TcpStream,
     pub(super) state: State,
+    /// Its listener was sent more than a heartbeat. The hub resets this.
+    pub(super) has_got_events: bool,
     peer: SocketAddr,
     nonce: [u8; 16],
     /// `None` before the first request.
@@ -74,6 +76,7 @@ impl Connection {
             peer: socket.peer_addr()?,
             socket,
             state: State::Idle(now + HANDSHAKE_TIMEOUT),
+            has_got_events: false,
             nonce,
             channel: None,
             key: None,
@@ -220,6 +223,7 @@ impl Connection {
         // The acceptance goes ahead of the events, whose frame may take long on a slow link.
         let limit = if self.records.is_empty() { FRAME_LEN.into() } else { 0 };
         let fill = feed.fill(mirror, limit, &mut self.records);
+        self.has_got_events |= !self.records.is_empty();
         if fill == Fill::Ended {
             self.state = State::Ending(now + HANDSHAKE_TIMEOUT);
         } else if self.records.is_empty() && now >= self.sent_at + self.heartbeat {

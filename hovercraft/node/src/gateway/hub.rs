@@ -41,6 +41,10 @@ const REPLY_BYTES_MAX: usize = 256 << 20;
 /// How long the mirror is kept after the last listener has gone.
 const LINGER: Duration = Duration::from_secs(5);
 
+/// After this many entries without an event for any listener, the node stops asking for prompt commit notifications
+/// (HC24e). They cost a message and a wake-up per entry.
+const SILENT_ENTRIES: u64 = 256;
+
 /// The bytes of journals that are applied before the listeners are fed.
 const JOURNALS_AT_ONCE: usize = 64 << 10;
 
@@ -74,6 +78,8 @@ pub(super) struct Hub {
     stalled_since: Option<Instant>,
     /// When it last had a listener.
     listened_at: Option<Instant>,
+    /// The applied index in the first status after a listener last got an event. It is `None` until that status.
+    event_index: Option<u64>,
 }
 
 impl Hub {
@@ -100,6 +106,7 @@ impl Hub {
             checked_at: Instant::now(),
             stalled_since: None,
             listened_at: None,
+            event_index: None,
         })
     }
 
@@ -167,7 +174,12 @@ impl Hub {
     }
 
     fn refresh_status(&mut self, now: Instant) {
-        (self.status, self.status_at) = (self.host.status(self.listened_at.is_some()), now);
+        let is_silent = self
+            .event_index
+            .is_some_and(|index| self.status.applied.saturating_sub(index) >= SILENT_ENTRIES);
+        self.status = self.host.status(self.listened_at.is_some() && !is_silent);
+        self.status_at = now;
+        self.event_index.get_or_insert(self.status.applied);
         self.stalled_since = self.status.stall.as_ref().map(|_| self.stalled_since.unwrap_or(now));
     }
 
@@ -260,6 +272,9 @@ impl Hub {
             {
                 wait = Duration::ZERO;
             }
+            if core::mem::take(&mut connection.has_got_events) {
+                self.event_index = None;
+            }
             match &connection.state {
                 State::Listening(_) => {
                     listeners += 1;
@@ -345,4 +360,49 @@ fn connections_max() -> usize {
     }
     let free = files.saturating_sub(DESCRIPTORS_RESERVED).max(files / 4);
     usize::try_from(free.min(CONNECTIONS_MAX)).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, AtomicU64};
+
+    use super::*;
+    use crate::access::Access;
+
+    #[derive(Default)]
+    struct Recorder {
+        applied: AtomicU64,
+        has_listeners: AtomicBool,
+    }
+
+    impl Host for Recorder {
+        fn status(&self, has_listeners: bool) -> HostStatus {
+            self.has_listeners.store(has_listeners, Relaxed);
+            HostStatus { applied: self.applied.load(Relaxed), ..HostStatus::default() }
+        }
+
+        fn access(&self) -> Access {
+            Access::default()
+        }
+
+        fn ask(&self, _: Question) {}
+    }
+
+    #[test]
+    fn hc24e_listeners_are_not_announced_after_many_entries_without_an_event() {
+        let (host, now) = (Arc::new(Recorder::default()), Instant::now());
+        let mut hub = Hub::new(host.clone(), Arc::default(), Bell::new().unwrap().into()).unwrap();
+        hub.listened_at = Some(now);
+        // The second check knows the index.
+        let announces_after = |hub: &mut Hub, entries| {
+            host.applied.fetch_add(entries, Relaxed);
+            (0..2).for_each(|_| hub.check(now));
+            host.has_listeners.load(Relaxed)
+        };
+        assert!(announces_after(&mut hub, 5_000));
+        assert!(announces_after(&mut hub, SILENT_ENTRIES - 1));
+        assert!(!announces_after(&mut hub, 1));
+        hub.event_index = None;
+        assert!(announces_after(&mut hub, 5_000));
+    }
 }

@@ -42,7 +42,7 @@ const BACKLOG: usize = 4_096;
 
 /// The member or observer that a gateway belongs to.
 pub(crate) trait Host: Send + Sync + 'static {
-    /// Its present state. The gateway asks up to once per millisecond, and says whether it has listeners.
+    /// Its present state. The gateway asks up to once per millisecond, and says whether it has active listeners.
     fn status(&self, has_listeners: bool) -> HostStatus;
 
     /// The access list in force. The gateway asks before it sends anything new, so this must be quick.

@@ -112,6 +112,28 @@ fn a_stuck_application_fails_readyz_by_name_and_livez_and_metrics_still_answer()
 }
 
 #[test]
+fn one_thread_runs_both_halves_again_after_a_long_call_and_is_still_watched() {
+    let (node, mut client, go_on) = waiting("inline");
+    let becomes = |client: &mut Client, is_inline: bool| {
+        let begin = Wall::now();
+        while node.handle().is_inline() != is_inline {
+            assert_eq!(client.poll(Duration::from_millis(1)).count(), 0);
+            // A busy machine causes more takeovers, and each one doubles the wait.
+            assert!(begin.elapsed() < 6 * NOTICED_WITHIN, "inline is not {is_inline}");
+        }
+    };
+    for is_last in [false, true] {
+        client.submit(Kind::Write, b"wait", 0).unwrap();
+        becomes(&mut client, false);
+        go_on.send(()).unwrap();
+        assert!(client.poll(NOTICED_WITHIN).next().expect("an answer").result.is_ok());
+        if !is_last {
+            becomes(&mut client, true);
+        }
+    }
+}
+
+#[test]
 fn a_stuck_network_thread_is_named_too() {
     let plan = Plan::new(read(&text(1, "mode: unreplicated")), None, Some(1)).unwrap();
     let network = Udp::open(plan.udp.clone()).unwrap();
