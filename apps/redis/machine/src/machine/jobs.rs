@@ -218,8 +218,6 @@ impl Machine {
             self.measure(command, words, out, |it, out| {
                 it.execute(server, &command.name, words, out)
             });
-        } else {
-            meter::count_rejection(command, &out[at..]);
         }
         self.follow_command(server, &command.name, words);
         Ok(Some(command))
