@@ -31,17 +31,19 @@ fn all_types_and_later_writes_arrive_from_disk_and_diskless_sources() {
     for (settings, options) in [
         ("repl-diskless-sync no\nrequirepass secret\nmaxmemory-policy allkeys-lfu", ""),
         (
-            "repl-diskless-sync yes\nrequirepass other\nmaxmemory-policy allkeys-lru\nrdbchecksum no\n\
-             user mover on >secret +psync +replconf +info +client|pause +client|unpause +pubsub|numsub",
+            "repl-diskless-sync yes\nrequirepass secret\nmaxmemory-policy allkeys-lru\nrdbchecksum no\n\
+             user mover on >other +psync +replconf +info +client|pause +client|unpause +pubsub|numsub",
             " --remote-user mover",
         ),
     ] {
         let (source, target) = (Standalone::start(settings), Target::start());
         let (mut old, mut new) = (source.client(), target.client());
-        let said = old.ask(&format!("auth secret; auth other; {DATA}"));
+        let said = old.ask(&format!("auth secret; {DATA}"));
         assert!(!said.contains("-ERR") && !said.contains("-NOAUTH"), "{said}");
         target.files.run(&format!("--follow {}", source.address), 1, "Check --remote-user and");
-        target.files.write("password", "secret\n");
+        target.files.write("password", if options.is_empty() { "secret\n" } else { "other" });
+        // Only the source may evict.
+        assert_eq!(new.ask("config set maxmemory 10000 maxmemory-policy allkeys-lru"), "+OK");
         let options = format!("{options} --remote-password-file password");
         let follower = target.follow(&source, &options);
         assert!(new.ask("set text changed").starts_with("-READONLY"));
@@ -50,6 +52,7 @@ fn all_types_and_later_writes_arrive_from_disk_and_diskless_sources() {
         subscriber.ask("subscribe news");
         assert!(old.ask(&format!("{WRITES}; publish news hello; wait 1 0")).ends_with(":1"));
         assert_eq!(subscriber.reply(), "*[message news hello]");
+        assert_eq!(new.ask("config set maxmemory 1gb"), "+OK");
         target.files.run("--follow-status", 0, "following 127.0.0.1");
         target.files.run(&format!("--cut-over {}{options}", source.address), 0, "every write");
         follower.ends(0, "the import has ended");

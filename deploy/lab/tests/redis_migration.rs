@@ -58,7 +58,7 @@ fn cluster(idle: &Idle, arguments: &str) -> Lab {
         wire: None,
         ..idle.plan.clone()
     };
-    let lab = Lab::up(&plan, &mut |_| {}).unwrap();
+    let mut lab = Lab::up(&plan, &mut |_| {}).unwrap();
     lab.wait_for_leader(ELECTION, &|| false).unwrap();
     lab
 }
@@ -186,14 +186,16 @@ fn a_live_redis_moves_in_without_losing_a_write_and_is_exported_again() {
         began.elapsed()
     );
     assert_eq!(standalone(&directory, "export.rdb").2, ask(&mut old, "debug digest"));
-    until(|| {
-        (1..=3)
-            .all(|node| lab.view.status(node).is_ok_and(|it| it.applied == it.last && it.last > 0))
-            .then_some(())
+    // The status is 3 while the restarted node is too far behind for a comparison.
+    let compared = until(|| {
+        let mut ctl = Command::new(program("hovercraft-ctl"));
+        let output =
+            ctl.args(["--config", "cluster.ron", "compare"]).current_dir(&directory).output();
+        output.ok().filter(|output| output.status.code() != Some(3))
     });
     assert!(
-        run(&directory, &program("hovercraft-ctl"), "--config cluster.ron compare")
-            .ends_with("equal\n")
+        compared.status.success() && compared.stdout.ends_with(b"nodes 1, 2, 3\nequal\n"),
+        "{compared:?}"
     );
     drop(proxy);
     lab.down().unwrap();
@@ -208,7 +210,7 @@ fn a_new_cluster_takes_over_keys_settings_users_and_scripts() {
         |lab: &Lab| Door::start(&program(DOOR), &lab.view.path.join("cluster.ron")).unwrap();
     let proxy = start_proxy(&lab);
     let mut client = Client::to(proxy.address).unwrap();
-    until(|| client.ask(&["config", "set", "maxmemory", "1gb", "slowlog-max-len", "7"]).ok());
+    ask(&mut client, "config set maxmemory 1gb slowlog-max-len 7");
     ask(&mut client, "set k v ex 1000");
     let script = ask(&mut client, "script load return(redis.call('get','k'))");
     ask(&mut client, "acl setuser worker on >job ~* +evalsha +get");

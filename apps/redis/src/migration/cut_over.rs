@@ -38,6 +38,11 @@ pub(super) fn run(source: &Source, session: &mut Session, timeout: Duration) -> 
     let paused = link.ask(&["client", "pause", PAUSE_MS, "write"]).and_then(|_| link.sample());
     let last = match paused.and_then(|last| reach(session, &last, timeout).map(|()| last)) {
         Ok(last) => last,
+        Err(error) if session.status().is_ok_and(|status| !status.is_active()) => {
+            return Err(
+                error.context("another command has ended the import, and the source stays paused")
+            );
+        }
         Err(error) => {
             let resumed = source.connect().and_then(|mut link| link.ask(&["client", "unpause"]));
             return Err(error.context(match resumed {

@@ -225,7 +225,7 @@ impl<R: Read> Reader<R> {
             }
         }
         if revision >= 4 {
-            // The settings and IDs for deduplication.
+            // The settings, IDs and counters for deduplication.
             self.skip_lengths(2)?;
             for _producer in 0..self.length()? {
                 self.text()?;
@@ -234,6 +234,7 @@ impl<R: Read> Reader<R> {
                     self.skip_lengths(2)?;
                 }
             }
+            self.skip_lengths(2)?;
         }
         Ok(())
     }

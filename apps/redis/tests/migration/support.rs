@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use app_common::directory::Directory;
 use hovercraft_client::test_server::TestServer;
@@ -101,7 +102,9 @@ impl Standalone {
     }
 
     pub(super) fn client(&self) -> Client<UnixStream> {
-        Client(eventually(|| UnixStream::connect(self.files.path("socket")).ok()), Vec::new())
+        let socket = eventually(|| UnixStream::connect(self.files.path("socket")).ok());
+        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        Client(socket, Vec::new())
     }
 }
 

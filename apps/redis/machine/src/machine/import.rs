@@ -211,6 +211,8 @@ impl Machine {
         if overwrite != b"1" {
             check_empty(server)?;
         }
+        // Reads have selected a different database on each node.
+        server.select(0);
         let scratch = self.scratch_key();
         let restored = checked(server.ask(&[b"restore", &scratch, b"0", sample]));
         restored.map_err(|error| format!("VERSION {error}"))?;

@@ -11,7 +11,7 @@ use crate::resp::{self, integer};
 use crate::server::Server;
 use crate::setup::Front;
 use crate::wire::{RDB_FILE, UNSUPPORTED_DATA};
-use crate::{Bytes, hooks, rules};
+use crate::{Bytes, hooks, memory, rules};
 
 impl State {
     fn put_settings(&self, out: &mut Bytes) {
@@ -39,6 +39,9 @@ impl Machine {
         let rules = state.settings.get(rules::SETTING.as_bytes());
         if rules.and_then(|rules| integer(rules)).is_some_and(|rules| rules >= 3) {
             Extended::take(&mut bytes)?.users.put_setup(&mut setup);
+            // Decoding has put the ledger into this thread's variable.
+            let limit = memory::LEDGER.take().limit.to_string();
+            resp::put_strings(&mut setup, &["config", "set", "maxmemory", &limit]);
         }
         for script in &state.scripts {
             resp::put_strings(&mut setup, &[&b"script"[..], b"load", script]);
