@@ -78,8 +78,9 @@ fn standalone(directory: &Path, file: &str) -> (Process, SocketAddr, String) {
     ]);
     command.args(["--repl-diskless-sync-delay", "0"]).current_dir(directory).stdout(Stdio::null());
     let server = Process(command.spawn().unwrap());
-    let digest = until(|| Client::to(address).and_then(|mut it| it.ask(&["debug", "digest"])).ok());
-    (server, address, String::from_utf8_lossy(digest.bytes()).into())
+    // Unlike `DBSIZE`, `DEBUG DIGEST` also answers while the server loads.
+    until(|| Client::to(address).and_then(|mut it| it.ask(&["dbsize"])).ok());
+    (server, address, ask(&mut Client::to(address).unwrap(), "debug digest"))
 }
 
 /// Appends consecutive numbers to a list, and changes other keys, until the socket is closed.

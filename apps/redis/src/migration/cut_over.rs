@@ -70,6 +70,10 @@ fn reach(session: &mut Session, sample: &Sample, timeout: Duration) -> Result<()
     let deadline = Instant::now() + timeout;
     loop {
         let status = session.status()?;
+        // Another cut-over has finished, so the source must stay paused.
+        if status.phase == "finished" && status.replication_id == sample.replication_id {
+            return Ok(());
+        }
         ensure!(status.phase == "streaming", "{}", describe(&status));
         ensure!(
             status.replication_id == sample.replication_id,

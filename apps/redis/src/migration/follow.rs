@@ -43,13 +43,17 @@ struct Follower<'a> {
 
 /// Follows the source until the import ends.
 pub(super) fn run(source: &Source, session: &mut Session, overwrite: bool) -> Result<()> {
-    let status = session.status()?;
     // A supervisor may restart the follower with its old arguments.
-    ensure!(
-        status.is_active() || status.source != source.address,
-        "the import from {} has ended, and the cluster may have newer writes. To import again, run --reset-import first",
-        source.address
-    );
+    let check = |status: Status| -> Result<Status> {
+        ensure!(
+            status.is_active() || status.source != source.address,
+            "the import from {} has ended, and the cluster may have newer writes. To import again, run \
+             --reset-import first",
+            source.address
+        );
+        Ok(status)
+    };
+    check(session.status()?)?;
     // A wrong address or password must not displace a running follower.
     source.connect()?.sample().map_err(|error| match error.is::<io::Error>() {
         true => {
@@ -58,7 +62,8 @@ pub(super) fn run(source: &Source, session: &mut Session, overwrite: bool) -> Re
         false => error,
     })?;
     let name = rand::random_range(1..i64::MAX).to_string();
-    let status = session.import(&[b"claim", name.as_bytes()])?;
+    // A cut-over may have finished meanwhile. One that finishes later revokes the claim.
+    let status = check(session.import(&[b"claim", name.as_bytes()])?)?;
     session.is_patient = true;
     let reported_at = Instant::now();
     let mut follower =
