@@ -102,7 +102,7 @@ impl Connection {
         let talk = &self.conversation;
         if (talk.is_subscribed && talk.output.len() - self.written > MESSAGES_MAX)
             || (talk.has_small_commands(house)
-                && !talk.is_logging_in()
+                && !talk.awaits_login()
                 && self.input.waiting() > INPUT_AHEAD)
         {
             self.cut();

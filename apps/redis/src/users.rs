@@ -57,19 +57,28 @@ pub(crate) fn hash(password: &[u8]) -> Vec<u8> {
     hex(&Sha256::digest(password))
 }
 
-/// Replaces `>password` and `<password` with the rules that add and remove its hash.
+/// Replaces `>password` and `<password` with the rules that add and remove its hash. A password is invalid in a selector
+/// or after a space, but is still a secret.
 fn hashed_rule(rule: &[u8]) -> Vec<u8> {
-    match rule {
-        [b'>', password @ ..] => [b"#", &hash(password)[..]].concat(),
-        [b'<', password @ ..] => [b"!", &hash(password)[..]].concat(),
-        // A password is invalid in a selector or among other rules in one argument, but is still a secret.
-        [b'(', rest @ ..] if !rest.starts_with(b"(") => [b"(", &hashed_rule(rest)[..]].concat(),
-        _ if rule.contains(&b' ') => {
-            let words = rule.split(|&byte| byte == b' ');
-            words.map(hashed_rule).collect::<Vec<_>>().join(&b' ')
-        }
-        _ => rule.to_vec(),
-    }
+    let begins_password = |at: &usize| {
+        b"><".contains(&rule[*at])
+            && matches!(rule[..*at], [] | [b'('] | [.., b' '] | [.., b' ', b'('])
+    };
+    let Some(at) = (0..rule.len()).find(begins_password) else { return rule.to_vec() };
+    let sign = if rule[at] == b'>' { b"#" } else { b"!" };
+    [&rule[..at], sign, &hash(&rule[at + 1..])].concat()
+}
+
+/// Hashing can make a command ten times as long.
+const HASHED_COMMAND_MAX: usize = 1 << 20;
+
+/// The error for a command that may set passwords, and is too long for that.
+pub(crate) fn size_error(name: &str, len: usize) -> Option<String> {
+    (matches!(name, "acl|setuser" | "config|set") && len > HASHED_COMMAND_MAX).then(|| {
+        format!(
+            "ERR '{name}' is limited to {HASHED_COMMAND_MAX} bytes: split it into several commands"
+        )
+    })
 }
 
 /// The command with its passwords hashed. `None` if it is not a command that sets passwords.

@@ -97,6 +97,11 @@ fn rules_hold_at_every_proxy_also_for_the_commands_that_it_answers() {
             .ask("acl list")
             .starts_with(&format!("*[user ann on #{SECRET} ~a:* resetchannels &news +@all"))
     );
+    assert!(
+        admin
+            .ask("acl list")
+            .ends_with("(%R~b:* resetchannels -@all +get) user default on nopass ~* &* +@all]")
+    );
     let log = admin.ask("acl log 1");
     assert!(
         log.starts_with("*[*[count :1 reason key context toplevel object c username ann"),
@@ -107,9 +112,21 @@ fn rules_hold_at_every_proxy_also_for_the_commands_that_it_answers() {
         [admin.ask("acl genpass"), admin.ask("acl genpass"), admin.ask("acl genpass 5")];
     assert_ne!(passwords[0], passwords[1]);
     assert_eq!(passwords.map(|password| password.len()), [64, 64, 2]);
-    for rule in
-        ["%~", "%", "(%~)", "(+get %)", "(\"%~\")", "+select|0_+del", "+nothing", "(>secret)"]
-    {
+    let long = format!("ann {}", "> ".repeat(200_000));
+    assert!(try_user(&mut admin, &long).contains("is limited to 1048576 bytes"));
+    let value = "v".repeat(3 << 20);
+    assert_eq!(ann.ask(&format!("watch k; reset; set k {value}")), "+OK; +RESET; +OK");
+    for rule in [
+        "%~",
+        "%",
+        "(%~)",
+        "(+get %)",
+        "(\"%~\")",
+        "+select|0_+del",
+        "+nothing",
+        "(>secret)",
+        "on_>my_secret",
+    ] {
         let error = try_user(&mut admin, &format!("ann {rule}"));
         assert!(error.starts_with("-ERR") && !error.contains("secret"), "{error}");
     }

@@ -99,6 +99,17 @@ impl Profile {
         self.selectors.first().is_some_and(|root| root.iter().eq(UNRESTRICTED.map(str::as_bytes)))
     }
 
+    /// The user's line of `ACL LIST`. The server would need milliseconds to derive it.
+    pub(crate) fn line(&self, name: &[u8]) -> Bytes {
+        let mut shown = self.clone();
+        for rules in
+            shown.selectors.iter_mut().filter(|rules| rules.iter().any(|rule| rule == b"&*"))
+        {
+            rules.retain(|rule| rule != b"resetchannels");
+        }
+        [vec![b"user".to_vec(), name.to_vec()], shown.words(|_| true)].concat().join(&b' ')
+    }
+
     /// The arguments of `ACL SETUSER` that give a new user these rules, with the selectors that `keeps` accepts.
     pub(crate) fn words(&self, keeps: impl Fn(&[Bytes]) -> bool) -> Vec<Bytes> {
         let mut words = self.flags.clone();
@@ -213,13 +224,6 @@ fn objection(word: &[u8]) -> Option<&'static str> {
 /// `ACL GETUSER`.
 pub(crate) fn describe(server: &Server, name: &[u8], resp3: bool, out: &mut Bytes) {
     server.call(&[b"acl", b"getuser", &named(EXACT, name)], resp3, out);
-}
-
-/// The lines of `ACL LIST`.
-pub(crate) fn list(server: &Server) -> Vec<Bytes> {
-    let (all, front) = (server.ask(&[b"acl", b"list"]), named(b"user ", EXACT));
-    let own = all.elements().iter().filter_map(|line| line.bytes().strip_prefix(&front[..]));
-    own.map(|line| named(b"user ", line)).collect()
 }
 
 /// `ACL DRYRUN`.

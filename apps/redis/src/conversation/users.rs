@@ -9,7 +9,7 @@ use redis_machine::rules;
 use redis_machine::users::{self as steps, DEFAULT};
 use redis_machine::wire::INTERNAL;
 
-use super::{Conversation, House};
+use super::{Conversation, House, OUTPUT_FULL};
 use crate::users::{self, hash, is};
 
 /// Commands whose permission is remembered until a user changes, so that they do not interrupt a pipeline.
@@ -96,8 +96,15 @@ impl Conversation {
         self.login.user.as_ref().map_or(0, |(_, id)| *id)
     }
 
-    /// Whether a query is open, whose reply may authenticate the client.
-    pub(crate) fn is_logging_in(&self) -> bool {
+    /// Whether the client may become authenticated without sending more, so that its waiting input must be kept.
+    pub(crate) fn awaits_login(&self) -> bool {
+        let will_begin =
+            !self.login.has_begun && self.sentinel.is_none() && self.output.len() < OUTPUT_FULL;
+        will_begin || self.is_logging_in()
+    }
+
+    /// Whether a query is open.
+    fn is_logging_in(&self) -> bool {
         !matches!(self.login.query, Query::None)
     }
 
@@ -192,6 +199,10 @@ impl Conversation {
             || matches!(name, "" | "auth" | "hello" | "quit" | "reset")
         {
             return self.sort(frame, words, house);
+        }
+        if let Some(error) = users::size_error(name, frame.len()) {
+            self.refuse(&error);
+            return true;
         }
         let hashed = users::without_passwords(words);
         if hashed.is_some() && house.rules < rules::OF_VERSION_1 {

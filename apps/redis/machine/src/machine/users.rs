@@ -347,7 +347,7 @@ impl Machine {
             }
             (steps::SAVE, []) => {
                 let error = self.check_front(server, &[b"acl", b"save"], false)?;
-                error.unwrap_or_else(|| commands::strings(acl::list(server)))
+                error.unwrap_or_else(|| self.list_users())
             }
             (steps::USERS | steps::LOAD, _) if self.is_read => return Err(Said::AsWrite),
             (steps::USERS, []) => {

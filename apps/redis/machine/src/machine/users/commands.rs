@@ -19,7 +19,7 @@ const SETTINGS: [&str; 3] = [HASHED_SETTING, LOG_LEN, CHANNELS_DEFAULT];
 /// `ACL LOG` is in every snapshot and digest.
 const LOG_LEN_MAX: usize = 10_000;
 
-pub(super) fn strings(all: impl IntoIterator<Item = Bytes>) -> Value {
+fn strings(all: impl IntoIterator<Item = Bytes>) -> Value {
     Value::Many(b'*', all.into_iter().map(Value::String).collect())
 }
 
@@ -59,7 +59,7 @@ impl Machine {
             ("acl|cat" | "acl|help", _) => return server.call(words, resp3, out),
             ("acl|getuser", [user]) => return acl::describe(server, user, resp3, out),
             ("acl|whoami", _) => Ok(Value::String(self.login.name.clone())),
-            ("acl|list", _) => Ok(strings(acl::list(server))),
+            ("acl|list", _) => Ok(self.list_users()),
             ("acl|users", _) if all.is_empty() => Ok(strings([DEFAULT.into()])),
             ("acl|users", _) => Ok(strings(all.keys().cloned())),
             ("acl|dryrun", [user, command @ ..]) => Ok(acl::dry_run(server, user, command)),
@@ -72,6 +72,13 @@ impl Machine {
             _ => Err(format!("ERR '{name}' must be answered by the proxy")),
         };
         reply.unwrap_or_else(|error| Value::error(&error)).put(out, resp3);
+    }
+
+    /// `ACL LIST`.
+    pub(super) fn list_users(&self) -> Value {
+        let all = &self.extended.users.all;
+        let initial = all.is_empty().then(|| Profile::initial().line(DEFAULT.as_bytes()));
+        strings(all.iter().map(|(name, user)| user.profile.line(name)).chain(initial))
     }
 
     fn show_log(&mut self, options: &[&[u8]]) -> Result<Value, String> {
