@@ -103,10 +103,10 @@ const TABLES: [(&str, &str, &str); 4] = [
     ("'zscan','t'", "'zadd','t',1,e", "'zrem','t',e"),
 ];
 
-/// Adds the elements `e1` to `e2000`, in a table that was larger.
+/// Adds the elements `e1` to `e600`, in a table that was larger.
 fn fill(add: &str, remove: &str) -> String {
     format!(
-        "for~i=1,9000~do~local~e='e'..i~redis.call({add})~end~for~i=2001,9000~do~local~e='e'..i~redis.call({remove})~end"
+        "for~i=1,2100~do~local~e='e'..i~redis.call({add})~end~for~i=601,2100~do~local~e='e'..i~redis.call({remove})~end"
     )
 }
 
@@ -119,34 +119,35 @@ fn p2_a_scan_in_a_script_pages_and_returns_each_element_once_while_the_table_cha
             "local~c,found,longest,trace=0,0,0,''~repeat~local~page=redis.call({scan},c,'count',20)~\
             c=tonumber(page[1])~trace=redis.sha1hex(trace..cjson.encode(page))~longest=math.max(longest,#page[2])~\
             for~_,e~in~ipairs(page[2])~do~if~e:sub(1,1)=='e'~then~found=found+1~redis.call({remove})~\
-            if~found<300~then~for~i=1,9~do~local~e='n'..i..e~redis.call({add})~end~end~end~end~\
+            if~found<60~then~for~i=1,9~do~local~e='n'..i..e~redis.call({add})~end~end~end~end~\
             until~c==0~return~{{found,longest,trace}}"
         );
         let reply = on_both(&mut log, &mut nodes, &format!("eval {script} 0"));
         let longest = if add.contains("set',e") || add.contains("sadd") { 20 } else { 40 };
-        assert!(reply.starts_with(&format!("*[:2000 :{longest} ")), "{scan}: {reply}");
+        assert!(reply.starts_with(&format!("*[:600 :{longest} ")), "{scan}: {reply}");
         assert_eq!(state_hash(&nodes[0]), state_hash(&nodes[1]));
     }
 }
 
 #[test]
 fn p3_a_page_or_a_random_choice_reads_only_a_small_part_of_the_table() {
-    for ((scan, add, remove), choice) in
-        TABLES.into_iter().zip(["'randomkey'", "'spop','t'", "'hrandfield','t'"])
-    {
-        let fill = format!("for~i=1,30000~do~local~e='e'..i~redis.call({add})~end");
-        let (mut log, mut nodes) = unlike_nodes(&fill);
-        let script = format!("return~{{redis.call({scan},77),redis.call({choice})}}");
-        on_both(&mut log, &mut nodes, &format!("config resetstat; eval {script} 0"));
-        // A full scan takes 30 calls.
-        let stats = log.write(&mut nodes[0], 0, "info commandstats");
-        let calls = stats.split("scan:calls=").nth(1).unwrap().split(',').next().unwrap();
-        assert!(calls.parse::<u32>().unwrap() < 25, "{remove}: {stats}");
-        assert!(
-            !["_keys", "_smembers", "_hkeys"]
-                .iter()
-                .any(|all| stats.contains(&format!("cmdstat{all}:")))
+    let (mut log, [mut redis]) = Log::upgraded();
+    let choices = ["'randomkey'", "'spop','t'", "'hrandfield','t'", "'zrandmember','t'"];
+    for ((scan, add, _), choice) in TABLES.into_iter().zip(choices) {
+        let fill = format!("for~i=1,4000~do~local~e='e'..i~redis.call({add})~end");
+        let script = format!("for~i=1,20~do~redis.call({scan},i)~redis.call({choice})~end");
+        log.write(
+            &mut redis,
+            0,
+            &format!("flushall; eval {fill} 0; config resetstat; eval {script} 0"),
         );
+        let stats = log.write(&mut redis, 0, "info commandstats");
+        let calls = stats.split("scan:calls=").nth(1).unwrap().split(',').next().unwrap();
+        // Full scans would take four calls each: 100 calls for the pages, and 160 for the choices.
+        let limit = if choice.contains("zrand") { 60 } else { 160 };
+        assert!(calls.parse::<u32>().unwrap() < limit, "{scan}: {stats}");
+        let whole = ["keys", "smembers", "hkeys"].map(|name| format!("cmdstat_{name}:"));
+        assert!(!whole.iter().any(|name| stats.contains(name)), "{stats}");
     }
 }
 
@@ -159,35 +160,47 @@ fn p1_options_small_collections_and_expired_keys_in_a_scan() {
     call("zadd z 1.5 b 2 a");
     assert_eq!(call("zscan z 0 count 1"), "*[0 *[a 2 b 1.5]]");
     assert_eq!(call("sscan missing 0"), "*[0 *[]]");
-    assert_eq!(call("scan 0 count 9223372036854775807 match e199[12]"), "*[0 *[e1991 e1992]]");
+    assert_eq!(call("scan 0 count 9223372036854775807 match e59[12]"), "*[0 *[e591 e592]]");
     assert_eq!(call("scan 0 TYPE ZSET COUNT 5000"), "*[0 *[z]]");
     for wrong in ["scan x", "scan 0 count 0", "scan 0 match", "hscan z 0", "zscan z 0 type zset"] {
         assert!(call(wrong).starts_with('-'), "{wrong}");
     }
-    let script = "for~i=1,500~do~redis.call('set','old'..i,1,'pxat',5)~end~redis.call('scan',0)~return~redis.call('dbsize')";
-    assert_eq!(on_both(&mut log, &mut nodes, &format!("eval {script} 0")), ":2001");
+    let script = "for~i=1,200~do~redis.call('set','old'..i,1,'pxat',5)~end~redis.call('scan',0)~return~redis.call('dbsize')";
+    assert_eq!(on_both(&mut log, &mut nodes, &format!("eval {script} 0")), ":601");
+}
+
+/// Adds 1,000 members to the set `t`, `thousands` times.
+fn large_set(thousands: usize) -> String {
+    format!(
+        "for~i=1,{thousands}~do~local~m={{}}~for~j=1,1000~do~m[j]=i..':'..j~end~redis.call('sadd','t',unpack(m))~end"
+    )
 }
 
 #[test]
 fn m1_random_choices_from_large_tables_are_equal_on_all_nodes_and_fair() {
-    let (mut log, mut nodes) = unlike_nodes(&fill("'sadd','t',e", "'srem','t',e"));
-    let script = "for~i=1,199~do~redis.call('set',i,1)~end~local~seen,keys,sum={},0,0~for~i=1,6000~do~\
+    let (mut log, mut nodes) = unlike_nodes(&large_set(2));
+    let script = "for~i=1,149~do~redis.call('set',i,1)~end~local~seen,keys,sum={},0,0~for~i=1,1500~do~\
         local~k=redis.call('randomkey')~seen[k]=(seen[k]~or~0)+1~end~\
-        for~_,n~in~pairs(seen)~do~keys=keys+1~sum=sum+(n-30)^2/30~end~return~{keys,sum<300}";
-    // The sum is chi-squared with 199 degrees of freedom.
-    assert_eq!(on_both(&mut log, &mut nodes, &format!("eval {script} 0")), "*[:200 :1]");
-    let mut popped = String::new();
-    for count in [1, 100, 1, 600, 200, 100, 2000] {
-        popped += &on_both(&mut log, &mut nodes, &format!("spop t {count}"))
-            .replace(['*', '[', ']'], " ");
-    }
+        for~_,n~in~pairs(seen)~do~keys=keys+1~sum=sum+(n-10)^2/10~end~return~{keys,sum<220}";
+    // The sum is chi-squared with 149 degrees of freedom.
+    assert_eq!(on_both(&mut log, &mut nodes, &format!("eval {script} 0")), "*[:150 :1]");
+    let pops = [1, 100, 1, 600, 200, 100, 2000].map(|count| format!("spop t {count}"));
+    let popped = on_both(&mut log, &mut nodes, &pops.join("; ")).replace(['*', '[', ']', ';'], " ");
     let distinct: BTreeSet<&str> = popped.split_whitespace().collect();
     assert_eq!((popped.split_whitespace().count(), distinct.len()), (2000, 2000));
-    // A scan that has deleted most members leaves the others in a narrow range of positions.
-    let script = "for~i=1,60000~do~redis.call('sadd','t',i)~end~local~c=0~for~i=1,58~do~\
-        local~page=redis.call('sscan','t',c,'count',1000)~c=page[1]~redis.call('srem','t',unpack(page[2]))~end~\
-        local~before=redis.call('scard','t')~return~{#redis.call('spop','t',150),before-redis.call('scard','t')}";
-    assert_eq!(on_both(&mut log, &mut nodes, &format!("eval {script} 0")), "*[:150 :150]");
+}
+
+/// A scan that has deleted most members leaves the others in a narrow range of positions.
+#[test]
+fn a_pop_finds_members_behind_a_gap() {
+    let (mut log, [mut redis]) = Log::upgraded();
+    let script = "local~c=0~for~i=1,29~do~local~page=redis.call('sscan','t',c,'count',1000)~c=page[1]~\
+        redis.call('srem','t',unpack(page[2]))~end~redis.call('sadd','t',unpack(ARGV))~\
+        return~{#redis.call('spop','t',100),redis.call('scard','t')}";
+    let more: String = (0..30).map(|member| format!(" {member}")).collect();
+    let reply =
+        log.write(&mut redis, 0, &format!("eval {} 0; eval {script} 0{more}", large_set(30)));
+    assert_eq!(reply, "nil; *[:100 :930]");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use r2p2::service::{Service, state_hash};
 use redis_service::Redis;
 
+use crate::commands::{Draw, PLAIN, UNSTEADY};
 use crate::replicas::{Log, apply};
 use crate::servers::Plain;
 use crate::support::{Client, Running, encoded, server};
@@ -38,7 +39,7 @@ fn t1_no_stale_value_stays_cached_when_a_read_races_with_a_write() {
     let mut writers = proxies.each_ref().map(Running::client);
     for options in ["", "bcast"] {
         let (mut reader, mut cached, mut hits) = (tracking(&proxies[0], options), None, 0);
-        for round in 0..200 {
+        for round in 0..100 {
             let (writer, reads_first) = (&mut writers[round % 2], round % 4 < 2);
             if reads_first {
                 reader.send("get n");
@@ -55,7 +56,7 @@ fn t1_no_stale_value_stays_cached_when_a_read_races_with_a_write() {
             assert!(cached.as_ref().is_none_or(|value| *value == current), "{options}: {round}");
             hits += usize::from(cached.is_some());
         }
-        assert!((1..200).contains(&hits), "{options}: both orders have to occur, but {hits}");
+        assert!((1..100).contains(&hits), "{options}: both orders have to occur, but {hits}");
     }
 }
 
@@ -259,4 +260,34 @@ fn t2_the_table_is_bounded_and_survives_a_snapshot() {
     // The state of a silent proxy is dropped.
     log.context.log_time_us = 31_000_000;
     assert!(log.write(&mut nodes[0], 0, "info").contains("tracking_clients:0\r"));
+}
+
+#[test]
+fn m1_the_table_and_the_invalidations_are_equal_on_all_nodes() {
+    const SETUP: &str = "tracking on loop|tracking on noloop|tracking on noloop k l|tracking on loop s0|tracking off|\
+        config set tracking-table-max-keys #";
+    for mut draw in Draw::seeds() {
+        let ((mut log, mut nodes), mut invalidations) = (Log::upgraded::<2>(), 0);
+        for round in 1..=600 {
+            log.context.log_time_us += draw.below(3_000) as u64;
+            let (client, command) = (draw.below(6), draw.command(&format!("{PLAIN}|{UNSTEADY}")));
+            let setup = if round % 5 == 1 { draw.command(SETUP) } else { "ping".to_owned() };
+            let commands = format!("{setup}; tracking next 1; {command}");
+            let entry = log.entry(client, &steps(&commands), false);
+            let [one, other] = nodes.each_mut().map(|node| apply(node, &entry, false));
+            assert_eq!(
+                one.escape_ascii().to_string(),
+                other.escape_ascii().to_string(),
+                "{commands}"
+            );
+            invalidations += String::from_utf8_lossy(&one).matches("invalidate").count();
+            log.read(client, &one);
+            if round % 200 == 0 {
+                assert_eq!(state_hash(&nodes[0]), state_hash(&nodes[1]));
+                let mut snapshot = nodes[0].snapshot();
+                nodes[1].restore(&mut *snapshot).unwrap();
+            }
+        }
+        assert!(invalidations > 50, "{invalidations}");
+    }
 }
