@@ -129,26 +129,39 @@ fn p2_a_scan_in_a_script_pages_and_returns_each_element_once_while_the_table_cha
     }
 }
 
+/// How often the server itself has executed a command. Only a script that cannot write sees these counters.
+fn calls(log: &mut Log, redis: &mut Redis, command: &str) -> u32 {
+    let stats = log.write(redis, 0, "eval_ro return~redis.call('info','commandstats') 0");
+    let counted = stats.split(&format!("cmdstat_{command}:calls=")).nth(1);
+    counted.map_or(0, |rest| rest.split(',').next().unwrap().parse().unwrap())
+}
+
 #[test]
 fn p3_a_page_or_a_random_choice_reads_only_a_small_part_of_the_table() {
     let (mut log, [mut redis]) = Log::upgraded();
     let choices = ["'randomkey'", "'spop','t'", "'hrandfield','t'", "'zrandmember','t'"];
     for ((scan, add, _), choice) in TABLES.into_iter().zip(choices) {
         let fill = format!("for~i=1,4000~do~local~e='e'..i~redis.call({add})~end");
+        log.write(&mut redis, 0, &format!("flushall; eval {fill} 0"));
+        let counted = [scan.split('\'').nth(1).unwrap(), "keys", "smembers", "hkeys"];
+        let before = counted.map(|command| calls(&mut log, &mut redis, command));
         let script = format!("for~i=1,20~do~redis.call({scan},i)~redis.call({choice})~end");
-        log.write(
-            &mut redis,
-            0,
-            &format!("flushall; eval {fill} 0; config resetstat; eval {script} 0"),
-        );
-        let stats = log.write(&mut redis, 0, "info commandstats");
-        let calls = stats.split("scan:calls=").nth(1).unwrap().split(',').next().unwrap();
+        assert_eq!(log.write(&mut redis, 0, &format!("eval {script} 0")), "nil");
+        let after = counted.map(|command| calls(&mut log, &mut redis, command));
         // Full scans would take four calls each: 100 calls for the pages, and 160 for the choices.
         let limit = if choice.contains("zrand") { 60 } else { 160 };
-        assert!(calls.parse::<u32>().unwrap() < limit, "{scan}: {stats}");
-        let whole = ["keys", "smembers", "hkeys"].map(|name| format!("cmdstat_{name}:"));
-        assert!(!whole.iter().any(|name| stats.contains(name)), "{stats}");
+        assert!((40..limit).contains(&(after[0] - before[0])), "{scan}: {before:?} {after:?}");
+        assert_eq!(after[1..], before[1..]);
     }
+}
+
+#[test]
+fn m1_a_zero_byte_in_a_name_does_not_hide_a_command_from_the_machine() {
+    let (mut log, [mut redis]) = Log::upgraded();
+    let script = "local~ran=0~for~n=1,2000~do~if~pcall(redis.call,'lolwut\\0'..n)~or~\
+        pcall(redis.call,'memory','stats\\0'..n)~then~ran=ran+1~end~end~\
+        redis.call('set','a\\0b',ran)~return~redis.call('get','a\\0b')";
+    assert_eq!(log.write(&mut redis, 0, &format!("eval {script} 0")), "0");
 }
 
 #[test]

@@ -175,6 +175,10 @@ pub(crate) fn filter(filter: &mut Filter) {
             budget::spend_on_command(filter.words());
             filter.replace(0, "hc.unknown");
         }
+        _ if has_ambiguous_name(filter) => {
+            budget::spend_on_command(filter.words());
+            filter.replace(0, "hc.unknown");
+        }
         script => {
             budget::spend_on_command(filter.words());
             if acl::refuses_in_script(filter, || find(filter)) {
@@ -218,6 +222,13 @@ fn is_zero(number: &[u8]) -> bool {
     };
     let mut digits = number.bytes().take_while(|&letter| letter != b'e');
     digits.all(|digit| b"0.".contains(&digit)) && number.parse::<f64>().is_ok()
+}
+
+/// The server compares a command's name only up to a zero byte, so it may run a command that [`find`] does not know.
+fn has_ambiguous_name(filter: &Filter) -> bool {
+    rules::at_least(3)
+        && (filter.word(0).contains(&0) || filter.word(1).contains(&0))
+        && find(filter).is_none()
 }
 
 fn find(filter: &Filter) -> Option<&'static Command> {
