@@ -191,8 +191,10 @@ impl Conversation {
     /// Parses commands until a job is complete. Returns whether it stopped because it needs more input.
     pub(crate) fn advance(&mut self, input: &mut Input, house: &House) -> bool {
         let (mut words, mut starves) = (Vec::new(), false);
-        while !(self.is_over || self.job.ends_job || self.question.is_some())
-            && !self.tracking.is_waiting()
+        while !(self.is_over
+            || self.job.ends_job
+            || self.question.is_some()
+            || self.tracking.is_waiting())
             && self.job.bytes.len() < house.job_bytes
             && self.output.len() < OUTPUT_FULL
             && (self.sentinel.is_some() || self.begin_login(house))

@@ -66,8 +66,11 @@ fn error_text(reply: &Value) -> String {
     String::from_utf8_lossy(reply.bytes()).into()
 }
 
+/// A user name and a password.
+type Credentials<'a> = [&'a [u8]; 2];
+
 /// The name and password of `HELLO`, and the command without them. `None` if `HELLO` has none, or fails before them.
-fn split_hello<'a>(words: &[&'a [u8]]) -> Option<([&'a [u8]; 2], Vec<&'a [u8]>)> {
+fn split_hello<'a>(words: &[&'a [u8]]) -> Option<(Credentials<'a>, Vec<&'a [u8]>)> {
     let (front, mut rest) = words.split_at_checked(2)?;
     integer(front[1]).filter(|version| matches!(version, 2 | 3))?;
     let (mut credentials, mut others) = (None, front.to_vec());

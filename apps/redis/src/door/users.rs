@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use redis_machine::resp::{Value, integer};
 use redis_machine::rules;
-use redis_machine::users::{self as steps, IF_UNUSED, LOAD, USERS};
+use redis_machine::users::{self as steps, IF_UNUSED, LOAD};
 use stdio::eprintln;
 
 use super::Door;
@@ -60,7 +60,7 @@ impl Door {
         Ok(())
     }
 
-    /// The reply to [`USERS`].
+    /// The reply to [`steps::USERS`].
     pub(super) fn on_users_state(&mut self, reply: &Value) {
         let (users, state) = (&mut self.house.users, integer(reply.bytes()));
         let was_in_use = users.are_in_use;

@@ -81,7 +81,7 @@ impl Session {
         let mut session = Self {
             client: Client::connect(cluster, &options)?,
             head: Head { reply_max: limits.reply_max as usize, ..Head::default() },
-            steps_max: (limits.request_max as usize).min(256 << 10).max(2 * OVERHEAD) - OVERHEAD,
+            steps_max: (limits.request_max as usize).clamp(2 * OVERHEAD, 256 << 10) - OVERHEAD,
             timeout,
             is_patient: false,
         };

@@ -136,7 +136,7 @@ impl<R: Read> Reader<R> {
     fn value(&mut self, kind: u8, key: &[u8], out: &mut Vec<u8>) -> Result<()> {
         match kind {
             // A string, or a small collection that is packed into one.
-            0 | 9..=13 | 16 | 17 | 20 => drop(self.text()?),
+            0 | 9..=13 | 16 | 17 | 20 => _ = self.text()?,
             SET | HASH | SORTED_SET | LIST_OF_ZIPLISTS | LIST => {
                 let (key, left) = (key.to_vec(), self.length()?);
                 self.bytes.clear();
@@ -175,7 +175,7 @@ impl<R: Read> Reader<R> {
             }
             self.text()?;
             match collection.kind {
-                HASH => drop(self.text()?),
+                HASH => _ = self.text()?,
                 SORTED_SET => self.take(8)?,
                 _ => {}
             }
@@ -252,7 +252,7 @@ impl<R: Read> Reader<R> {
                 1 | 2 => self.skip_lengths(1)?,
                 3 => self.take(4)?,
                 4 => self.take(8)?,
-                5 => drop(self.text()?),
+                5 => _ = self.text()?,
                 _ => bail!(CORRUPT),
             }
         }
