@@ -57,7 +57,10 @@ eventually proxy_says 'listening at'
 exec {connection}<>/dev/tcp/127.0.0.1/11211
 ask 'set count 0 0 1\r\n0' STORED
 # The log becomes too long to replay, so the killed leader restores a checkpoint.
-for count in {1..1100}; do ask 'incr count 1' "$count"; done
+for count in {1..1100}; do
+    ask 'incr count 1' "$count"
+    ((count % 100 != 1)) || printf 'request %d of 1100 after %d s\n' "$count" "$SECONDS"
+done
 eventually ctl transfer --to 1
 systemctl kill --signal KILL hovercraft-node@1
 for count in {1101..1150}; do ask 'incr count 1' "$count"; done
