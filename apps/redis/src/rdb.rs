@@ -1,4 +1,4 @@
-//! RDB files: extracts one from a snapshot, and adds a [setup](redis_machine::setup) to one.
+//! RDB files: extracts one from a snapshot, and adds a [setup] to one.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
