@@ -1,7 +1,7 @@
 //! Memory accounting for `maxmemory`. See docs/guide/redis-memory.md.
 //!
 //! The memory that a server really uses differs between nodes. The limit therefore applies to a size that is computed
-//! from the data. This module observes commands and keyspace events, and keeps the [`Ledger`] up to date. Like the
+//! from the data. This module observes commands and keyspace events, and keeps the `Ledger` up to date. Like the
 //! hooks that call it, it runs while the machine is borrowed, so its state is thread-local.
 //!
 //! Invariants:
