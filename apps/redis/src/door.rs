@@ -112,6 +112,9 @@ pub struct Door {
     exports: Exports,
 }
 
+// The released type has this trait. `run` consumes the proxy, so nobody sees its state after a panic.
+impl std::panic::UnwindSafe for Door {}
+
 impl Door {
     /// Connects to the cluster.
     ///
