@@ -129,7 +129,9 @@ impl Auditor {
             }
             return Ok(proxied::check::<memcached::Step<'_>>(&history, &states));
         }
-        if log {
+        if log && group.service == redis::SERVICE {
+            states = digests(view, interrupted)?;
+        } else if log {
             for node in settled(view, interrupted)? {
                 states.push(state(view, node, self.known)?);
                 self.read_audit(view, node)?;
@@ -221,7 +223,7 @@ fn settled(view: &View, interrupted: &dyn Fn() -> bool) -> anyhow::Result<Vec<u8
     }
 }
 
-/// The participating nodes' digests at one index. A server's timers keep extending the log, so the nodes never settle.
+/// The participating nodes' digests at one index. A service's timers keep extending the log, so the nodes never settle.
 fn digests(view: &View, interrupted: &dyn Fn() -> bool) -> anyhow::Result<Vec<NodeState>> {
     let mut nodes = view.living();
     nodes.retain(|&node| view.status(node).map_or(true, |status| takes_part(&status)));
