@@ -1,4 +1,4 @@
-//! A bound on instructions per committed entry: three nodes in one thread, commands of 24 bytes (design 8; peers.md 0).
+//! A bound on instructions per committed entry: three nodes in one thread, commands of 24 bytes (design 8).
 //!
 //! The work is that of `cargo bench -p raft-core`. Callgrind counts it while this program runs again under it, with one
 //! of the two pieces of work below as its only test. The bounds leave 15 percent above what was measured: raise them

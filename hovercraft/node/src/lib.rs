@@ -26,7 +26,7 @@
 //! | feature | default | provides |
 //! |---|---|---|
 //! | `jemalloc` | yes | the macro `use_jemalloc!` |
-//! | `services` | yes | the services `kv`, `synthetic` and `redis` (`Services::with_ours`), and `hovercraft-node` |
+//! | `services` | yes | `kv`, `synthetic`, `redis` and `server` (`Services::with_ours`), and `hovercraft-node` |
 //! | `tools` | yes | `hovercraft-ctl`, `hovercraft-switch` and a node's `doctor` command (implies `xdp`) |
 //! | `xdp` | yes | `--xdp`, and the BPF offloads `fan_out: tc`, `fast_ack` and `kernel_quorum` |
 //! | `dpdk` | no | `--dpdk` |
