@@ -108,7 +108,7 @@ header refusal_t {
     bit<32> text;
 }
 
-// What stands in every message between nodes behind R2P2's header: ARCHITECTURE.md, "Messages between nodes".
+// The fields after the R2P2 header in every message between nodes: docs/internals/wire.md, section 2.
 header node_t {
     bit<8> version;
     bit<8> kind;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT OR Apache-2.0
  *
- * Messages between nodes (ARCHITECTURE.md), and checksums: these programs see a packet before the kernel has checked it.
+ * Messages between nodes (wire.md 2), and checksums: these programs see a packet before the kernel has checked it.
  */
 #include "../../../dataplane/src/bpf/datagram.h"
 

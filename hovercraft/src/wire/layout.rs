@@ -1,4 +1,4 @@
-//! The raw structs of the wire format and the table of message kinds. `ARCHITECTURE.md` documents the layout.
+//! The raw structs of the wire format and the table of message kinds. `docs/internals/wire.md` documents the layout.
 
 use raft_core::ids::{Incarnation, Member, NodeId};
 use zerocopy::byteorder::network_endian::{U16, U32, U64};
@@ -197,7 +197,7 @@ impl Kind {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
     }
 
-    /// The R2P2 type, allowed flags and used fields of this kind, as listed in `ARCHITECTURE.md`.
+    /// The R2P2 type, allowed flags and used fields of this kind, as listed in `docs/internals/wire.md`.
     #[inline(always)]
     const fn shape(self) -> (u8, u16, u8) {
         use uses::{COMMIT, COUNT, EPOCH, PREVIOUS_INDEX, PREVIOUS_TERM, ROUND, TERM};

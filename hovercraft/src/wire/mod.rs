@@ -1,6 +1,6 @@
 //! The wire format of messages between nodes and switches (design, section 5).
 //!
-//! Every message is one big-endian datagram of at most [`PACKET_MAX`] bytes. `ARCHITECTURE.md` in the repository's root
+//! Every message is one big-endian datagram of at most [`PACKET_MAX`] bytes. Section 2 of `docs/internals/wire.md`
 //! documents the header, each message kind and the MAC. The modules [`configuration`] and [`snapshot`] document their
 //! own payloads.
 //!

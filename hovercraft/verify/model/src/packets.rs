@@ -141,7 +141,7 @@ fn fate_of(message: &Message) -> Fate {
     }
 }
 
-/// Places in a message between nodes (ARCHITECTURE, messages between nodes).
+/// Offsets in a message between nodes (wire.md, section 2).
 const ROUND: usize = 72;
 const LOG_TIME: usize = 80;
 const APPLIED: usize = 96;
