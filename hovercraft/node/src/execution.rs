@@ -16,6 +16,8 @@ use r2p2::service::{
     ChangesState, Context, Metric, Outcome, Reply, RestoreError, Service, Snapshot, Upcoming,
 };
 
+use crate::ends::Make;
+
 const FILE: &str = "executing";
 
 /// Bytes of the file: one padded line.
@@ -118,22 +120,28 @@ impl Execution {
     }
 }
 
+/// Any service. The node is compiled once for this type, instead of once for each service and program.
+pub(crate) type AnyService = Box<dyn Service + Send>;
+
 /// A service that reports which entry it executes.
-#[derive(Debug)]
-pub(crate) struct Watched<S> {
-    service: S,
+pub(crate) struct Watched {
+    service: AnyService,
     execution: Arc<Execution>,
     /// Entries that fail without being executed. Only a recovery has any.
     skipped: Vec<u64>,
 }
 
-impl<S> Watched<S> {
-    pub(crate) fn new(service: S, execution: &Arc<Execution>, skipped: &[u64]) -> Self {
+impl Watched {
+    pub(crate) fn new(service: AnyService, execution: &Arc<Execution>, skipped: &[u64]) -> Self {
         Self { service, execution: Arc::clone(execution), skipped: skipped.to_vec() }
     }
-}
 
-impl<S: Service> Watched<S> {
+    /// Wraps each service that `make` creates.
+    pub(crate) fn factory(make: Make<AnyService>, execution: &Arc<Execution>) -> Make<Self> {
+        let execution = Arc::clone(execution);
+        Arc::new(move || Self::new(make(), &execution, &[]))
+    }
+
     /// Only a state machine learns of a skip.
     #[cold]
     fn report_skip(&mut self, context: &Context, is_request: bool) {
@@ -145,7 +153,7 @@ impl<S: Service> Watched<S> {
     }
 }
 
-impl<S: Service> Service for Watched<S> {
+impl Service for Watched {
     #[inline]
     fn execute(&mut self, context: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
         if self.skipped.contains(&context.index) {

@@ -76,7 +76,7 @@ pub(crate) struct ServiceView {
 
 impl ServiceView {
     /// A panic of the service ends its list of metrics.
-    pub(crate) fn of(service: &impl Service, applied: u64) -> Self {
+    pub(crate) fn of(service: &dyn Service, applied: u64) -> Self {
         let mut metrics = Vec::new();
         let _ =
             catch_unwind(AssertUnwindSafe(|| service.export_metrics(&mut |it| metrics.push(it))));
@@ -181,7 +181,7 @@ impl LastView {
 }
 
 /// Checks a new instance of the service against its group's `settings`, and checks the names of its metrics.
-pub(crate) fn check(service: &impl Service, group: &Group) -> Result<(), String> {
+pub(crate) fn check(service: &dyn Service, group: &Group) -> Result<(), String> {
     let (name, text) = (&group.service, group.settings.as_deref().unwrap_or_default());
     let view = ServiceView::of(service, 0);
     if let Some((at, defect)) = (0..view.metrics.len()).find_map(|at| Some((at, view.defect(at)?)))

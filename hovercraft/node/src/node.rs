@@ -70,6 +70,11 @@ impl Node {
         plan: Plan,
         make: impl Fn() -> S + Send + Sync + 'static,
     ) -> Result<Self, StartError> {
+        let service = Watched::factory(Arc::new(move || Box::new(make())), &plan.execution);
+        Self::start_watched(plan, service)
+    }
+
+    pub(crate) fn start_watched(plan: Plan, service: Make<Watched>) -> Result<Self, StartError> {
         crate::features::check_xdp(&plan.group, plan.card.is_some())?;
         let address = plan.member.admin;
         let listener = listen(address).map_err(|cause| StartError::Admin { address, cause })?;
@@ -77,10 +82,8 @@ impl Node {
         if is_replicated && plan.owns_process {
             companion::start(&plan);
         }
-        let execution = Arc::clone(&plan.execution);
         // A replay can take long, or never end.
-        let (admin, stage) = Admin::before_start(listener, Arc::clone(&execution))?;
-        let service = Arc::new(move || Watched::new(make(), &execution, &[]));
+        let (admin, stage) = Admin::before_start(listener, Arc::clone(&plan.execution))?;
         let mut node = Self::start_back_end(plan, service)?;
         stage.open(node.handle())?;
         node.admin = Some(admin);
@@ -90,10 +93,7 @@ impl Node {
         Ok(node)
     }
 
-    fn start_back_end<S: Service + Send + 'static>(
-        plan: Plan,
-        service: Make<S>,
-    ) -> Result<Self, StartError> {
+    fn start_back_end(plan: Plan, service: Make<Watched>) -> Result<Self, StartError> {
         Ok(match plan.dpdk.clone() {
             None => match plan.card.clone() {
                 None => Self::start_on_udp(plan, service)?,
@@ -122,10 +122,7 @@ impl Node {
         })
     }
 
-    fn start_on_udp<S: Service + Send + 'static>(
-        plan: Plan,
-        service: Make<S>,
-    ) -> Result<Self, StartError> {
+    fn start_on_udp(plan: Plan, service: Make<Watched>) -> Result<Self, StartError> {
         let device = rdma::open(&plan)?;
         let mut network =
             take(|| Udp::open_with(plan.udp.clone(), UdpOptions::new(plan.secondary())))?;
@@ -154,11 +151,7 @@ impl Node {
 
     /// Starts on kernel UDP plus AF_XDP.
     #[cfg(feature = "xdp")]
-    fn start_on_xdp<S: Service + Send + 'static>(
-        plan: Plan,
-        service: Make<S>,
-        card: &str,
-    ) -> Result<Self, StartError> {
+    fn start_on_xdp(plan: Plan, service: Make<Watched>, card: &str) -> Result<Self, StartError> {
         let group = &plan.group;
         let direct =
             group.members.iter().map(|member| member.data).chain(group.switches.iter().copied());
@@ -181,9 +174,9 @@ impl Node {
     }
 
     /// Starts on queues that can block in the kernel.
-    fn start_on_kernel<S: Service + Send + 'static, Q: Queue + 'static>(
+    fn start_on_kernel<Q: Queue + 'static>(
         plan: Plan,
-        service: Make<S>,
+        service: Make<Watched>,
         (network, application): (Q, Q),
         wakers: [Waker; 2],
         wire: Wire,

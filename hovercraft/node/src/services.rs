@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use dataplane::udp::BufferSizes;
-use hovercraft::snapshot::Taken;
 use hovercraft_config::{Cluster, Group, Resources, cluster_file};
 use r2p2::service::Service;
 use stdio::eprintln;
@@ -16,11 +15,12 @@ use tracing::{error, info, warn};
 use crate::backup::Output;
 use crate::cli::{self, BackEnd, CliError, NodeArgs};
 use crate::control::{self, Ended};
+use crate::ends::Make;
+use crate::execution::{AnyService, Watched};
 use crate::ffi::Signals;
 use crate::node::{Node, Wire};
 use crate::plan::{self, DpdkOptions, Plan, PlanError};
 use crate::recovery::directories::{self, Recovery};
-use crate::start_error::StartError;
 use crate::stepped::{AnyQueue, Attendant, StepError, Stepped};
 use crate::threads::Started;
 use crate::{allocator, features, logs, machine, notify, observer, starting, stepped, words};
@@ -29,21 +29,6 @@ use crate::{allocator, features, logs, machine, notify, observer, starting, step
 const FAILED: u8 = 1;
 /// The exit code for an invalid command line or configuration.
 pub(crate) const WRONG: u8 = 2;
-
-/// Starts a node with one kind of service.
-type Starter = Box<dyn Fn(Plan) -> Result<Node, StartError>>;
-
-/// Creates a stepped node with one kind of service.
-type Stepper = Box<dyn Fn(Plan, [AnyQueue; 2]) -> Result<(Stepped, Attendant), StartError>>;
-
-/// Executes the log of a stopped node.
-type Recoverer = Box<dyn Fn(&Recovery, &Plan) -> Result<Taken, String>>;
-
-/// Runs an observer with one kind of service.
-type Observing = Box<dyn Fn(Plan, observer::Options) -> Result<(), String>>;
-
-/// Checks a group's settings with a new instance of its service.
-type Checker = Box<dyn Fn(&Group) -> Result<(), String>>;
 
 /// The services that a program can run, by the name that `service` has in cluster.ron.
 #[derive(Default)]
@@ -54,11 +39,15 @@ pub struct Services {
 /// A registered service.
 struct Known {
     name: &'static str,
-    starter: Starter,
-    stepper: Stepper,
-    recoverer: Recoverer,
-    observing: Observing,
-    checker: Checker,
+    make: Arc<dyn Fn(&Group) -> AnyService + Send + Sync>,
+}
+
+impl Known {
+    /// Creates instances of the service for the node of `plan`.
+    fn factory(&self, plan: &Plan) -> Make<Watched> {
+        let (make, group) = (Arc::clone(&self.make), plan.group.clone());
+        Watched::factory(Arc::new(move || make(&group)), &plan.execution)
+    }
 }
 
 impl Services {
@@ -75,30 +64,7 @@ impl Services {
         name: &'static str,
         make: impl Fn(&Group) -> S + Send + Sync + 'static,
     ) -> Self {
-        let make = Arc::new(make);
-        let [again, offline, checked, observed] = [(); 4].map(|()| Arc::clone(&make));
-        let recoverer: Recoverer =
-            Box::new(move |recovery, plan| recovery.execute(plan, &|| offline(&plan.group)));
-        let starter = move |plan: Plan| {
-            let (make, group) = (Arc::clone(&make), plan.group.clone());
-            Node::start(plan, move || make(&group))
-        };
-        let stepper = move |plan: Plan, queues| {
-            let (make, group) = (Arc::clone(&again), plan.group.clone());
-            stepped::start(plan, Arc::new(move || make(&group)), queues)
-        };
-        let observing = move |plan: Plan, options| {
-            let (make, group) = (Arc::clone(&observed), plan.group.clone());
-            observer::run(plan, options, Arc::new(move || make(&group)))
-        };
-        self.known.push(Known {
-            name,
-            starter: Box::new(starter),
-            stepper: Box::new(stepper),
-            recoverer,
-            observing: Box::new(observing),
-            checker: Box::new(move |group| machine::check(&checked(group), group)),
-        });
+        self.known.push(Known { name, make: Arc::new(move |group| Box::new(make(group))) });
         self
     }
 
@@ -125,8 +91,8 @@ impl Services {
         plan: Plan,
         queues: [AnyQueue; 2],
     ) -> Result<(Stepped, Attendant), StepError> {
-        let known = self.find(&plan.cluster, &plan.group)?;
-        Ok((known.stepper)(plan, queues)?)
+        let service = self.find(&plan.cluster, &plan.group)?.factory(&plan);
+        Ok(stepped::start(plan, service, queues)?)
     }
 
     /// Finds the group's service.
@@ -196,7 +162,7 @@ pub fn follow(
     } else if let Some(address) = args.observe {
         observe(services, &args, address)
     } else {
-        plan(services, &args, back_end).map(|(starter, plan)| serve(starter, plan))
+        plan(services, &args, back_end).map(|(known, plan)| serve(known, plan))
     };
     outcome.unwrap_or_else(|error| refuse(&*error))
 }
@@ -209,7 +175,8 @@ fn observe(
 ) -> Result<ExitCode, Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let (plan, options) = observer::plan(cluster, args, address)?;
-    let ended = (services.find(&plan.cluster, &plan.group)?.observing)(plan, options);
+    let service = services.find(&plan.cluster, &plan.group)?.factory(&plan);
+    let ended = observer::run(plan, options, service);
     Ok(ended.map_or_else(|why| fail(&*Box::<dyn Error>::from(why)), |()| ExitCode::SUCCESS))
 }
 
@@ -222,7 +189,8 @@ fn recover(services: &Services, args: directories::Args) -> ExitCode {
         let plan = recovery.plan().map_err(|why| (WRONG, why))?;
         let known =
             services.find(&plan.cluster, &plan.group).map_err(|why| (WRONG, why.to_string()))?;
-        let mut taken = (known.recoverer)(&recovery, &plan).map_err(|why| (FAILED, why))?;
+        let mut taken =
+            recovery.execute(&plan, &|| (known.make)(&plan.group)).map_err(|why| (FAILED, why))?;
         let caveats = recovery.caveats(&taken).join("\n");
         Ok(format!("{}{caveats}\n", output.write(&mut taken)?))
     };
@@ -246,7 +214,8 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
         let known = services.find(&cluster, group)?;
         // Creating a service can start a process, so it is done only if there is something to check.
         if group.settings.is_some() || group.service == "server" {
-            (known.checker)(group).map_err(|why| format!("{}: {why}", cluster.file.display()))?;
+            machine::check(&*(known.make)(group), group)
+                .map_err(|why| format!("{}: {why}", cluster.file.display()))?;
         }
         features::check_xdp(group, false)?;
     }
@@ -260,12 +229,12 @@ fn check_config(services: &Services, args: &NodeArgs) -> Result<ExitCode, Box<dy
     Ok(ExitCode::SUCCESS)
 }
 
-/// Builds the node's plan, and finds the function that starts its service.
+/// Builds the node's plan, and finds its service.
 fn plan<'a>(
     services: &'a Services,
     args: &NodeArgs,
     back_end: BackEnd,
-) -> Result<(&'a Starter, Plan), Box<dyn Error>> {
+) -> Result<(&'a Known, Plan), Box<dyn Error>> {
     let cluster = Cluster::load(&cluster_file(args.config.as_deref())?)?;
     let plan = Plan::new(cluster, args.group.as_deref(), args.id)?;
     let plan = Plan { owns_process: true, ..plan.restoring(args.restore.clone()) };
@@ -280,11 +249,11 @@ fn plan<'a>(
         }
     };
     features::check_xdp(&plan.group, plan.card.is_some())?;
-    Ok((&known.starter, plan))
+    Ok((known, plan))
 }
 
 /// Runs a node until it ends.
-fn serve(starter: &Starter, plan: Plan) -> ExitCode {
+fn serve(known: &Known, plan: Plan) -> ExitCode {
     // Block signals before any thread starts, so that all threads inherit the mask.
     let signals = match Signals::block() {
         Ok(signals) => signals,
@@ -302,7 +271,9 @@ fn serve(starter: &Starter, plan: Plan) -> ExitCode {
     allocator::warn_if_unsuitable();
     let wanted = plan.group.node.resources;
     let execution = Arc::clone(&plan.execution);
-    let (node, reload) = starting::watched(&execution, Some(&signals), || starter(plan));
+    let service = known.factory(&plan);
+    let (node, reload) =
+        starting::watched(&execution, Some(&signals), || Node::start_watched(plan, service));
     let node = match node {
         Ok(node) => node,
         Err(error) => return fail(&error),

@@ -9,12 +9,11 @@ use hovercraft::entry::ENTRY_LEN;
 use hovercraft::snapshot::Taken;
 use hovercraft_config::{Cluster, cluster_file};
 use hovercraft_storage::{Folder, Opened, StorageError};
-use r2p2::service::Service;
 use raft_core::ids::{LogIndex, Member};
 use stdio::eprintln;
 
 use super::completeness;
-use crate::execution::{self, Watched};
+use crate::execution::{self, AnyService, Watched};
 use crate::plan::Plan;
 use crate::replay::{Replay, new_halves};
 use crate::starting;
@@ -198,10 +197,10 @@ impl Recovery {
     }
 
     /// Executes the chosen log.
-    pub(crate) fn execute<S: Service + Send + 'static>(
+    pub(crate) fn execute(
         &self,
         plan: &Plan,
-        make: &dyn Fn() -> S,
+        make: &dyn Fn() -> AnyService,
     ) -> Result<Taken, String> {
         let Survivor { path, opened, .. } = self.chosen();
         let failed = |why: &dyn core::fmt::Display| format!("{}: {why}", path.display());
