@@ -18,23 +18,55 @@ compiles() {
     return "$status"
 }
 
-# install PACKAGE...: installs Debian packages when we may, else says which are missing.
-install() {
-    if [ "$(id -u)" -ne 0 ]; then
-        missing "missing Debian packages: $*; as root: apt-get install $*"
-    fi
-    command -v apt-get >/dev/null || missing "missing: $* (no apt-get here to install them with)"
-    printf 'installing Debian packages: %s\n' "$*" >&2
-    export DEBIAN_FRONTEND=noninteractive
-    apt-get update -qq >&2 || missing "apt-get update failed; missing Debian packages: $*"
-    apt-get install -y -qq --no-install-recommends "$@" >&2 || missing "cannot install: $*"
+deploy_directory=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
+
+# Prints Cargo's target directory.
+target_directory() { (cd "$deploy_directory/.." && realpath -m "${CARGO_TARGET_DIR:-target}"); }
+
+# with_progress LOG WHAT COMMAND...: appends the command's output to a log. Every 20 s, it prints the log's last line.
+with_progress() {
+    local log=$1 what=$2 start=$SECONDS status
+    shift 2
+    mkdir -p "$(dirname "$log")"
+    # The pipe only tells the loop that the command has ended.
+    {
+        "$@" </dev/null >>"$log" 2>&1 || exit
+    } | while read -r -t 20 || [ $? -gt 128 ]; do
+        printf '%s, %d s: %.90s\n' "$what" "$((SECONDS - start))" \
+            "$(tail -c 400 "$log" | tr '\r' '\n' | sed 's/\x1b\[[0-9;]*[Km]//g; s/^ *\(Building \[[^]]*\] \)\?//; s/ *$//; /^$/d' | tail -1)" >&2
+    done && status=${PIPESTATUS[0]} || status=$?
+    [ "$status" -eq 0 ] || printf '%s\n%s failed. The whole output is in %s\n' "$(sed 's/\r$//; s/.*\r//' "$log" | tail -30)" "$what" "$log" >&2
+    return "$status"
 }
 
-# install_server PACKAGE UNIT: tests start their own servers, so the one that Debian starts is stopped.
-install_server() {
-    install "$1"
-    [ ! -d /run/systemd/system ] || systemctl disable --now "$2"
+# apt_install PACKAGE...: the packages' scripts find no-services.sh in place of the programs that enable and start services.
+apt_install() {
+    local shims program status=0
+    shims=$(mktemp -d)
+    for program in deb-systemd-helper deb-systemd-invoke invoke-rc.d update-rc.d; do
+        ln -s "$deploy_directory/no-services.sh" "$shims/$program"
+    done
+    # One unreachable source fails the update, although the others may have the packages.
+    apt-get update -q || true
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 \
+        -o "DPkg::Path=$shims:/usr/sbin:/usr/bin:/sbin:/bin" "$@" || status=$?
+    rm -r "$shims"
+    return "$status"
 }
+
+may_install() { [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; }
+
+# install PACKAGE...: installs Debian packages as root, and otherwise lists them. It enables and starts no service.
+install() {
+    local log
+    may_install || missing "missing Debian packages: $*. Run as root: apt-get update && apt-get install --no-install-recommends $*"
+    log=$(target_directory)/packages.log
+    printf 'installing Debian packages: %s (output in %s)\n' "$*" "$log" >&2
+    with_progress "$log" installing apt_install "$@" || missing "cannot install: $*"
+}
+
+# Whether network namespaces can be created and configured. Root in an unprivileged container cannot.
+has_namespaces() { [ "$(id -u)" -eq 0 ] && unshare --net true 2>/dev/null; }
 
 # The Rust toolchain: named, not installed, for it belongs to the user.
 need_rust() {
@@ -46,43 +78,52 @@ need_rust() {
         missing "cargo is missing: install Rust (version in rust-toolchain.toml) from https://rustup.rs"
 }
 
-# Everything that building and running on this machine needs.
-need_all() {
-    local packages=()
-    need_rust
-    compiles || packages+=(gcc libc6-dev)
-    # The node's allocator is built from its C sources.
-    command -v make >/dev/null || packages+=(make)
-    # Without root the nodes share the host's loopback interface, and nobody sets up a network.
-    if [ "$(id -u)" -eq 0 ]; then
-        command -v ip >/dev/null || packages+=(iproute2)
-        command -v ethtool >/dev/null || packages+=(ethtool)
-    fi
-    if [ "${#packages[@]}" -gt 0 ]; then
-        install "${packages[@]}"
-    fi
+# absent PROGRAM[:PACKAGE]...: prints the Debian package of each program that is not installed.
+absent() {
+    local need
+    for need; do PATH=$PATH:/usr/sbin command -v "${need%:*}" >/dev/null || echo "${need#*:}"; done
 }
 
-# What the DPDK back end (feature `dpdk`) builds against: DPDK with its headers, and what generates bindings from them.
-need_dpdk() {
-    local packages=()
-    command -v pkg-config >/dev/null || packages+=(pkg-config)
-    # Tests of DPDK beside the kernel turn its checksum offload off.
-    command -v ethtool >/dev/null || packages+=(ethtool)
-    pkg-config --atleast-version=22.11 libdpdk 2>/dev/null || packages+=(dpdk libdpdk-dev)
-    command -v clang >/dev/null || packages+=(clang)
-    compgen -G '/usr/lib/llvm-*/lib/libclang*.so*' >/dev/null || packages+=(libclang-dev)
-    if [ "${#packages[@]}" -gt 0 ]; then
-        install "${packages[@]}"
-    fi
+# Prints the missing packages that any build and any local cluster need.
+absent_basics() {
+    compiles || printf '%s\n' gcc libc6-dev
+    # Without namespaces the nodes share the host's loopback interface.
+    ! has_namespaces || absent ip:iproute2 ethtool
 }
+
+# Prints the missing packages of the Cargo feature `dpdk`: DPDK with its headers and drivers, and libclang for the bindings.
+absent_for_dpdk() {
+    absent pkg-config
+    pkg-config --atleast-version=22.11 libdpdk 2>/dev/null || echo libdpdk-dev
+    [ -n "${LIBCLANG_PATH:-}" ] || compgen -G '/usr/lib/llvm-*/lib/libclang.so' >/dev/null ||
+        compgen -G '/usr/lib*/libclang.so*' >/dev/null || echo libclang-dev
+}
+
+# Installs the packages that are listed on standard input, if any.
+install_listed() {
+    local packages
+    mapfile -t packages
+    [ "${#packages[@]}" -eq 0 ] || install "${packages[@]}"
+}
+
+# Everything that a build with default features needs. jemalloc is built with make.
+need_all() {
+    need_rust
+    install_listed < <(absent_basics && absent make)
+}
+
+need_dpdk() { install_listed < <(absent_for_dpdk); }
 
 # What the RDMA back end loads at run time.
 need_rdma() { [ -e /etc/libibverbs.d/rxe.driver ] || install libibverbs1 ibverbs-providers; }
 
 # The Cargo features that build every program with every back end.
-# shellcheck disable=SC2034
 ALL_BACK_ENDS=hovercraft-bench/dpdk,hovercraft-lab/dpdk,hovercraft-node/dpdk,lancet-rs/dpdk
+
+has_dpdk() { [ -z "$(absent_for_dpdk)" ]; }
+
+# Prints those features if this machine can build them.
+available_back_ends() { ! has_dpdk || echo "$ALL_BACK_ENDS"; }
 
 # backend_tests CHECKOUT: builds the program with the tests of the back ends, and prints its path.
 backend_tests() {

@@ -50,19 +50,7 @@ trap clean EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
-packages=()
-command -v jq >/dev/null || packages+=(jq)
-command -v curl >/dev/null || packages+=(curl)
-command -v nft >/dev/null || packages+=(nftables)
-if ! command -v promtool >/dev/null || ! command -v prometheus >/dev/null; then
-    packages+=(prometheus)
-    # The package would start a server of its own, now and at every boot.
-    if [ "$(id -u)" -eq 0 ] && command -v systemctl >/dev/null; then
-        systemctl --quiet mask prometheus.service
-        printf 'the system service prometheus stays off; systemctl unmask prometheus.service lets it run\n'
-    fi
-fi
-[ "${#packages[@]}" -eq 0 ] || install "${packages[@]}"
+install_listed < <(absent jq curl nft:nftables prometheus promtool:prometheus)
 
 promtool check rules "$monitoring/alerts.yml"
 promtool test rules "$monitoring/alerts.test.yml"

@@ -25,7 +25,7 @@ shift
 [ $# -gt 0 ] || set -- refused equal units
 for name; do [[ $name =~ ^(refused|equal|units)$ ]] || missing "unknown case $name; see --help"; done
 [ "$(id -u)" -eq 0 ] || missing 'the guest needs root'
-command -v memcached >/dev/null || install_server memcached memcached
+command -v memcached >/dev/null || install memcached
 
 work=$(mktemp -d)
 cd "$work"
