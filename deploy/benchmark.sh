@@ -114,7 +114,7 @@ pack=$work/hovercraft-benchmark
 mkdir -p "$pack/results"
 cd "$repository"
 target=${CARGO_TARGET_DIR:-target}
-programs=${HOVERCRAFT_PROGRAMS:-$target/release}
+programs=${HOVERCRAFT_PROGRAMS:-$target/dist}
 failed=0
 
 # note NAME STATUS REASON SECONDS COMMAND...: a line of the summary.
@@ -150,7 +150,7 @@ build_all() {
     local features=()
     if has_dpdk; then features=(--features hovercraft-node/dpdk); fi
     if wants operations || wants end-to-end; then
-        cargo build --release --locked "${features[@]}" -p hovercraft-node -p lancet-rs -p hovercraft-lab -p hovercraft-bench ||
+        cargo build --profile dist --locked "${features[@]}" -p hovercraft-node -p lancet-rs -p hovercraft-lab -p hovercraft-bench ||
             return
     fi
     if wants raft-core; then cargo bench --no-run --locked -p raft-core || return; fi

@@ -36,9 +36,9 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 if [ -n "${HOVERCRAFT_PROGRAMS-}" ]; then
     programs=$HOVERCRAFT_PROGRAMS
 elif [ -n "$plain" ]; then
-    cargo build --locked --release --features "$features" \
+    cargo build --locked --profile dist --features "$features" \
         -p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis -p hovercraft-proxy
-    programs=$target/release
+    programs=$target/dist
 else
     # Standard output is for the id of the image.
     "${release[@]}" >&2

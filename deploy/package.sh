@@ -5,11 +5,12 @@
 #   hovercraft-VERSION-linux-MACHINE.tar.gz      the same files, for other distributions
 #   libhovercraft-dev_VERSION_ARCHITECTURE.deb   the C client
 #
-#   deploy/package.sh [--output DIR] [--dpdk] [--plain]
+#   deploy/package.sh [--output DIR] [--dpdk] [--plain | --stage NAME]
 #
 #   --output DIR   the output directory (default: target/package/out)
 #   --dpdk         also build hovercraft-dpdk, the node and switch with DPDK, for this machine's Debian release
-#   --plain        use an ordinary release build instead of the profile-guided one of deploy/release.sh
+#   --plain        use the Cargo profile dist without the profile-guided optimization of deploy/release.sh
+#   --stage NAME   run one stage: profile, optimize, dpdk-profile, dpdk-optimize or pack. Each needs the earlier ones
 #
 # The default build takes about 90 CPU-minutes. The programs need glibc 2.31 or later (Debian 11, Ubuntu 20.04, RHEL 9).
 # They are linked against Debian 11's C library, which apt downloads from this machine's mirror. If the mirror lacks it,
@@ -22,7 +23,7 @@ here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/debian.sh
 . "$here/debian.sh"
 
-output='' dpdk='' plain=''
+output='' dpdk='' plain='' only=''
 while [ $# -gt 0 ]; do
     case $1 in
     -h | --help)
@@ -41,6 +42,14 @@ while [ $# -gt 0 ]; do
         dpdk=yes
         shift
         ;;
+    --stage)
+        [[ ${2:-} =~ ^((dpdk-)?(profile|optimize)|pack)$ ]] || {
+            printf 'package.sh: --stage needs the name of a stage; see --help\n' >&2
+            exit 2
+        }
+        only=$2
+        shift 2
+        ;;
     --plain)
         plain=yes
         shift
@@ -53,6 +62,7 @@ while [ $# -gt 0 ]; do
 done
 cd "$here/.."
 
+[ -z "$plain" ] || [ -z "$only" ] || missing '--stage: not with --plain'
 need_all
 [ -z "$dpdk" ] || need_dpdk
 command -v dpkg-deb >/dev/null || missing 'dpkg-deb is missing: install dpkg'
@@ -67,7 +77,7 @@ export SOURCE_DATE_EPOCH
 mkdir -p "$target" "$output"
 # The location of the programs inside a target directory.
 built=tuned/release
-[ -z "$plain" ] || built=release
+[ -z "$plain" ] || built=dist
 
 # Unpacks Debian 11's C library into a sysroot.
 get_sysroot() {
@@ -108,10 +118,12 @@ build() {
     local crates=(-p manual -p hovercraft-c)
     if [ -n "$plain" ]; then
         crates+=(-p hovercraft-node -p lancet-rs -p kvctl -p hovercraft-redis -p hovercraft-proxy)
-    else
+    elif [ -z "$only" ]; then
         CARGO_TARGET_DIR=$target deploy/release.sh
+    elif [ "$only" != pack ]; then
+        CARGO_TARGET_DIR=$target exec deploy/release.sh --stage "$only"
     fi
-    CARGO_TARGET_DIR=$target cargo build --locked --release "${crates[@]}"
+    CARGO_TARGET_DIR=$target cargo build --locked --profile dist "${crates[@]}"
     deploy/notices.sh hovercraft-node lancet-rs kvctl hovercraft-redis hovercraft-proxy hovercraft-c >"$target/copyright"
     unset CC "$linker"
 }
@@ -126,7 +138,7 @@ stage() {
     local root=$1 program page manual
     manual=$target/manual
     rm -rf "$root" "$manual"
-    "$target/release/manual" "$manual"
+    "$target/dist/manual" "$manual"
     for program in "${programs[@]}"; do
         put 755 "$target/$built/$program" "$root/usr/bin/$program"
         # Symbols stay, for backtraces.
@@ -170,6 +182,7 @@ pack() {
     dpkg-deb --build --root-owner-group -Zxz "$root" "$output/${name}_${version}_$architecture.deb" >/dev/null
 }
 
+[[ $only != dpdk-* ]] || CARGO_TARGET_DIR=$target/dpdk exec deploy/release.sh --dpdk --stage "${only#dpdk-}"
 build
 root=$target/root/hovercraft-$version
 stage "$root"
@@ -194,8 +207,8 @@ Description: low-latency replication for request/reply services
 
 root=$target/root/libhovercraft-dev libdir=/usr/lib/$machine-linux-gnu
 rm -rf "$root"
-soname=$(objdump -p "$target/release/libhovercraft_c.so" | awk '$1 == "SONAME" { print $2 }')
-put 644 "$target/release/libhovercraft_c.so" "$root$libdir/$soname"
+soname=$(objdump -p "$target/dist/libhovercraft_c.so" | awk '$1 == "SONAME" { print $2 }')
+put 644 "$target/dist/libhovercraft_c.so" "$root$libdir/$soname"
 strip --strip-unneeded "$root$libdir/$soname"
 # For the linker, and for programs that were linked before the library had a soname.
 ln -s "$soname" "$root$libdir/libhovercraft_c.so"
@@ -220,9 +233,9 @@ libraries() {
 
 if [ -n "$dpdk" ]; then
     if [ -n "$plain" ]; then
-        CARGO_TARGET_DIR=$target/dpdk cargo build --locked --release -p hovercraft-node --features hovercraft-node/dpdk \
+        CARGO_TARGET_DIR=$target/dpdk cargo build --locked --profile dist -p hovercraft-node --features hovercraft-node/dpdk \
             --bin hovercraft-node --bin hovercraft-switch
-    else
+    elif [ -z "$only" ]; then
         CARGO_TARGET_DIR=$target/dpdk deploy/release.sh --dpdk
     fi
     root=$target/root/hovercraft-dpdk

@@ -1,18 +1,19 @@
 #!/usr/bin/env bash
 # Builds the programs with profile-guided optimization (PGO). Overflow checks and assertions stay enabled.
 #
-#   deploy/release.sh [--native] [--dpdk | --features FEATURES]
+#   deploy/release.sh [--native] [--dpdk | --features FEATURES] [--stage profile|optimize]
 #
 #   --native      optimize for this processor; on an older one the programs fail with "Illegal instruction"
 #   --dpdk        enable DPDK in every program, so that the profile covers that back end too
 #   --features    Cargo features, for example hovercraft-node/dpdk,lancet-rs/dpdk
+#   --stage       only collect the profile, or only build with the profile that was collected last
 #
 # The programs are written to target/tuned/release. The build takes about 70 CPU-minutes.
 # It needs an llvm-profdata that matches the compiler's LLVM. The script tries $LLVM_PROFDATA, then rustup's component
 # llvm-tools, then Debian's package, which it installs when run as root.
 set -euo pipefail
 
-features=()
+features=() stage=''
 while [ $# -gt 0 ]; do
     case $1 in
     -h | --help)
@@ -26,6 +27,14 @@ while [ $# -gt 0 ]; do
     --dpdk)
         features=(--features 'hovercraft-bench/dpdk,hovercraft-lab/dpdk,hovercraft-node/dpdk,lancet-rs/dpdk')
         shift
+        ;;
+    --stage)
+        [[ ${2:-} =~ ^(profile|optimize)$ ]] || {
+            printf 'release.sh: --stage needs profile or optimize; see --help\n' >&2
+            exit 2
+        }
+        stage=$2
+        shift 2
         ;;
     --features)
         [ $# -ge 2 ] || {
@@ -68,7 +77,7 @@ flock --nonblock 9 || {
 rm -rf "$target/probe"
 echo 'fn main() {}' | rustc -Cprofile-generate="$target/probe" -o "$target/probing" -
 "$target/probing"
-"$profdata" merge --output "$target/counts.profdata" "$target/probe" || missing "$profdata cannot read the profiles of LLVM $llvm"
+"$profdata" merge --output "$target/probe/merged" "$target"/probe/*.profraw || missing "$profdata cannot read the profiles of LLVM $llvm"
 rm -rf "$target/probe" "$target/probing" "$target/counts"
 
 # Symbol names contain a hash of Cargo's flags, so the profile matches only if both builds use the same flags. A wrapper
@@ -83,34 +92,39 @@ has() { [[ ${features[*]} == *"$1"* ]]; }
 examples=()
 ! has /dpdk || need_dpdk
 ! has lancet-rs/dpdk || examples=(--example rings)
-built=$target/building/$host/release
+built=$target/building/$host/dist
 
 # build FLAG
 build() {
-    local where=(--locked --release --target "$host" --target-dir "$target/building")
+    local where=(--locked --profile dist --target "$host" --target-dir "$target/building")
     cargo clean --quiet --workspace "${where[@]}"
     RUSTC_WORKSPACE_WRAPPER=$target/rustc.sh HOVERCRAFT_PROFILE=$1 cargo build "${where[@]}" "${features[@]}" --bins "${examples[@]}" \
         -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl -p hovercraft-redis -p hovercraft-proxy -p hovercraft-bench
 }
 
-printf '== 1 of 3: building instrumented programs\n'
-build "-Cprofile-generate=$target/counts"
+if [ "$stage" != optimize ]; then
+    rm -f "$target/counts.profdata"
+    printf '== 1 of 3: building instrumented programs\n'
+    build "-Cprofile-generate=$target/counts"
 
-printf '== 2 of 3: collecting a profile under load\n'
-bench=("$built/hovercraft-bench" --no-instructions --nodes 3 --reply 8 --ops 20000 --rounds 1)
-lab=("$built/hovercraft-lab" --name "tuned-$$")
-{
-    "${bench[@]}" --request 24,512
-    ! has hovercraft-bench/dpdk || "${bench[@]}" --request 24 --wire inproc --mode raft,hovercraft
-    ! has lancet-rs/dpdk || "$built/examples/rings" --rate 500000 --duration 1s
-    # Overload the generator, because it sends full bursts at its limit.
-    ! has lancet-rs/dpdk || "$built/examples/rings" --rate 5000000 --duration 2s 2>&1
-    "${lab[@]}" bench --where loopback --modes raft,hovercraft --rounds 1 --seconds 0.5
-    for mode in raft hovercraft; do
-        "${lab[@]}" run --loopback --mode "$mode" --seconds 6 --rate 20000
-    done
-} >"$target/load.txt"
-"$profdata" merge --output "$target/counts.profdata" "$target/counts"
+    printf '== 2 of 3: collecting a profile under load\n'
+    bench=("$built/hovercraft-bench" --no-instructions --nodes 3 --reply 8 --ops 20000 --rounds 1)
+    lab=("$built/hovercraft-lab" --name "tuned-$$")
+    {
+        "${bench[@]}" --request 24,512
+        ! has hovercraft-bench/dpdk || "${bench[@]}" --request 24 --wire inproc --mode raft,hovercraft
+        ! has lancet-rs/dpdk || "$built/examples/rings" --rate 500000 --duration 1s
+        # Overload the generator, because it sends full bursts at its limit.
+        ! has lancet-rs/dpdk || "$built/examples/rings" --rate 5000000 --duration 2s 2>&1
+        "${lab[@]}" bench --where loopback --modes raft,hovercraft --rounds 1 --seconds 0.5
+        for mode in raft hovercraft; do
+            "${lab[@]}" run --loopback --mode "$mode" --seconds 6 --rate 20000
+        done
+    } >"$target/load.txt"
+    "$profdata" merge --output "$target/counts.profdata" "$target/counts"
+fi
+[ "$stage" != profile ] || exit 0
+[ -e "$target/counts.profdata" ] || missing 'there is no profile: run the stage that collects it first'
 
 printf '== 3 of 3: building optimized programs\n'
 build "-Cprofile-use=$target/counts.profdata"

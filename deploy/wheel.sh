@@ -16,11 +16,11 @@ cd "$here/.."
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 output=$(realpath -m "${1:-$target/wheel}")
 
-cargo build --locked --release -p hovercraft-c
+cargo build --locked --profile dist -p hovercraft-c
 source=$(mktemp -d)
 trap 'rm -rf "$source"' EXIT
 cp -r hovercraft/client/python/. "$source"
-cp "$target/release/libhovercraft_c.so" "$source/hovercraft/"
+cp "$target/dist/libhovercraft_c.so" "$source/hovercraft/"
 strip --strip-unneeded "$source/hovercraft/libhovercraft_c.so"
 deploy/notices.sh hovercraft-c >"$source/LICENSE"
 python3 -m pip wheel --quiet --no-deps --wheel-dir "$output" "$source"

@@ -48,29 +48,29 @@ cluster_commands() {
 On every machine of the cluster, as root, in the same commit of this repository:
 
   deploy/host.sh apply --device $port --cores $cores          # omit \`apply\` for a preview
-  cargo build --release --locked --features hovercraft-node/dpdk -p hovercraft-node
-  target/release/hovercraft-node doctor --for dpdk --config cluster.ron --id N --cores ${cores//-/,}
+  cargo build --profile dist --locked --features hovercraft-node/dpdk -p hovercraft-node
+  target/dist/hovercraft-node doctor --for dpdk --config cluster.ron --id N --cores ${cores//-/,}
 
 Then one node on each (the first core polls the network, the second executes):
 
 END
     while IFS= read -r address; do
         place=$((place + 1))
-        printf '  %-16s target/release/hovercraft-node --dpdk -l %s -a %s -- --config cluster.ron --id %d\n' \
+        printf '  %-16s target/dist/hovercraft-node --dpdk -l %s -a %s -- --config cluster.ron --id %d\n' \
             "$address:" "$cores" "$port" "$place"
     done <<<"$3"
     cat <<END
 
 On another machine of the same network, on kernel UDP (the measured latency includes that machine's kernel):
 
-  target/release/hovercraft-ctl --config cluster.ron status
+  target/dist/hovercraft-ctl --config cluster.ron status
 END
     for n in 1 16 64 256; do
-        printf '  target/release/lancet --config cluster.ron --open %s --duration 30s' "$n"
+        printf '  target/dist/lancet --config cluster.ron --open %s --duration 30s' "$n"
         printf ' --workload stss_0_0_0 --json open-%s.json\n' "$n"
     done
     cat <<END
-  target/release/lancet --config cluster.ron --rate 100000 --duration 30s --workload stss_0_0_0 --json rate-100000.json
+  target/dist/lancet --config cluster.ron --rate 100000 --duration 30s --workload stss_0_0_0 --json rate-100000.json
 
 Do the same with mode raft, and unreplicated with the first member alone. Then, on one of the machines of the cluster:
 

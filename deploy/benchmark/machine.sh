@@ -121,6 +121,6 @@ build() {
     jq -n --arg commit "${commit:-not in git}$changed" --arg rustc "$(rustc -Vv)" --arg cargo "$(cargo -V)" \
         --arg dpdk "$(dpdk_version)" --arg valgrind "$(valgrind --version 2>/dev/null || true)" \
         --arg flags "${RUSTFLAGS:-}" \
-        --arg profile "$(awk '/^\[/ { on = /^\[profile\.release/ } on && NF && !/^#/' Cargo.toml)" \
+        --arg profile "$(awk '/^\[/ { on = /^\[profile\.(release|dist)/ } on && NF && !/^#/' Cargo.toml)" \
         '{commit: $commit, rustc: $rustc, cargo: $cargo, rustflags: $flags, dpdk: $dpdk, valgrind: $valgrind, profile: $profile}'
 }

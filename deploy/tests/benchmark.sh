@@ -44,7 +44,7 @@ card "$root" 0000:05:00.0 mlx5_core enp5s0np0 13
 echo 02:4a:be:ef:00:17 >"$root/sys/class/net/enp5s0np0/address"
 echo 25000 >"$root/sys/bus/pci/devices/0000:05:00.0/net/enp5s0np0/speed"
 
-mkdir -p "$work/bin" "$work/target/release"
+mkdir -p "$work/bin" "$work/target/dist"
 # program NAME: a script, from standard input.
 program() {
     { printf '#!/bin/sh\n'; cat; } >"$1"
@@ -74,8 +74,8 @@ echo "   Compiling x (/home/jane/src/x) on bastion.example.org for jane@bastion,
 echo "peer 10.20.30.40:8000, 02:4A:BE:EF:00:17, [2001:db8::17]:80, fe80::4a:beff:feef:17%eth0, std::fs::read 0000:05:00.0"
 while [ $# -gt 0 ]; do [ "$1" != --json ] || echo '{"rows": [{"ns": 1.5}]}' >"$2"; shift; done
 END
-for name in hovercraft-bench hovercraft-lab; do cp "$work/bin/cargo" "$work/target/release/$name"; done
-program "$work/target/release/hovercraft-node" <<'END'
+for name in hovercraft-bench hovercraft-lab; do cp "$work/bin/cargo" "$work/target/dist/$name"; done
+program "$work/target/dist/hovercraft-node" <<'END'
 echo '{"for": "udp", "failures": 0, "checks": [{"found": "enx024abeef0017 on bastion"}]}'
 END
 program "$work/bin/valgrind" <<'END'
@@ -86,7 +86,7 @@ echo '{"from": "10.20.30.41", "p50_us": 7.5}' >"$work/open-1.json"
 bench 0 --add "$work/open-1.json"
 has steps.json 'length == 8 and all(.[:7][]; .status == "ran") and .[7].status == "added"'
 has steps.json '.[0].command == "cargo bench --locked -p raft-core -- --json RESULTS/hovercraft-benchmark/results/raft-core.json"'
-has steps.json '.[1].command == "TARGET/release/hovercraft-bench --split --json RESULTS/hovercraft-benchmark/results/operations.json"'
+has steps.json '.[1].command == "TARGET/dist/hovercraft-bench --split --json RESULTS/hovercraft-benchmark/results/operations.json"'
 for name in raft-core operations hand-over snapshot end-to-end; do has "results/$name.json" '.rows[0].ns == 1.5'; done
 has machine.json '.boot_arguments == {known: ["isolcpus=2-3", "nohz_full=2-3"], left_out: 3}'
 has machine.json '.governors == {powersave: 4} and .numa_nodes[0].memory_kib == "500" and .cpu == "A Processor @ 3.00GHz"'
@@ -139,7 +139,7 @@ said 'no archive written: these names or addresses of this machine remain in the
     hosts='--hosts 10.0.0.1,10.0.0.2,10.0.0.3 --admin 10.1.0.1,10.1.0.2,10.1.0.3 --port 0000:05:00.0'
     # shellcheck disable=SC2086
     "$here/../benchmark.sh" $hosts --cores 4-5 >"$work/said" 2>&1 || fail 'no commands'
-    said '10.0.0.3:        target/release/hovercraft-node --dpdk -l 4-5 -a 0000:05:00.0 -- --config cluster.ron --id 3'
+    said '10.0.0.3:        target/dist/hovercraft-node --dpdk -l 4-5 -a 0000:05:00.0 -- --config cluster.ron --id 3'
     said 'deploy/host.sh apply --device 0000:05:00.0 --cores 4-5'
     said 'hovercraft-lab figures --hosts'
     grep -qF '(id: 2, data: "10.0.0.2:8000", admin: "10.1.0.2:9000"),' cluster.ron || fail cluster.ron
