@@ -7,12 +7,16 @@
 #                        [--service kv|synthetic|redis|memcached] [--middlebox [LIMIT]] [--switch bmv2]
 #                        [--wire udp|xdp|af_packet|vhost|inproc|pci|rdma] [--ipv6] [--rate REQUESTS_PER_SECOND] [--seconds N]
 #                        [--no-restart] [--durability disk] [--in-kernel tc,quorum,fast_ack] [--keep] [--json FILE]
-#                        [--nic MODEL] [--kernel NAME]
+#                        [--nic MODEL] [--kernel NAME] [--release]
 #
 # As root, each node gets its own network namespace, and uses DPDK if that can be installed. Otherwise the nodes use
 # kernel UDP on loopback addresses. The script prints which wire it chose, and why.
 #
-# With --service memcached, the nodes replicate an unmodified memcached. As root, the script installs it if necessary.
+# The script builds only the programs that its options need, in target/quickstart. It optimizes their request path, and
+# leaves out jemalloc. --release builds in target/release instead, with everything optimized.
+#
+# As root, the script installs missing Debian packages, including Redis or memcached for --service. It enables no system
+# service.
 #
 # With --durability disk, all nodes lose power during the load and are restarted.
 #
@@ -33,7 +37,11 @@ here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/packages.sh
 . "$here/packages.sh"
 
-wire='' service='' nic='' kernel='' nodes=3 json='' given=("$@") for_guest=()
+wire='' service='' nic='' kernel='' nodes=3 json='' profile=quickstart given=() for_guest=()
+for argument; do
+    if [ "$argument" = --release ]; then profile=release; else given+=("$argument"); fi
+done
+set -- "${given[@]}"
 while [ $# -gt 0 ]; do
     [[ $1 != --*=* ]] || set -- "${1%%=*}" "${1#*=}" "${@:2}"
     case $1 in
@@ -80,24 +88,7 @@ run() {
 }
 
 [ -z "${HOVERCRAFT_PROGRAMS:-}" ] || run "$HOVERCRAFT_PROGRAMS"
-need_all
-[[ $service != memcached* ]] || command -v memcached >/dev/null || install_server memcached memcached
-# Build in a subshell, because paths in the arguments are relative to the caller's directory.
-(
-    cd "$here/.."
-    printf 'building (the first time takes some minutes)\n' >&2
-    features=()
-    if (need_dpdk) >&2; then
-        features=(--features 'hovercraft-node/dpdk,hovercraft-lab/dpdk,lancet-rs/dpdk')
-    elif [ "$wire" = pci ]; then
-        missing '--wire pci needs DPDK'
-    else
-        printf 'building without DPDK: nodes will be on kernel UDP\n' >&2
-    fi
-    quiet=()
-    [ -t 2 ] || quiet=(--quiet)
-    cargo build "${quiet[@]}" --release --locked "${features[@]}" -p hovercraft-node -p lancet-rs -p hovercraft-lab -p kvctl \
-        -p hovercraft-redis -p hovercraft-proxy
-)
-target=${CARGO_TARGET_DIR:-$here/../target}
-run "$target/release"
+# shellcheck source=deploy/quickstart/build.sh
+. "$here/quickstart/build.sh"
+build_for "$profile" "${given[@]}"
+run "$(target_directory)/$profile"

@@ -1,0 +1,73 @@
+# shellcheck shell=bash
+# Sourced by ../quickstart.sh, after packages.sh: installs and builds what the quickstart's options need.
+
+# has_option PATTERN: whether build_for was given a matching option. The pattern has no dashes, and may include the value.
+has_option() { [[ $options =~ \ --($1)\  ]]; }
+
+# Succeeds if the build gets DPDK, which it installs. Otherwise it prints the reason for a fallback.
+prepare_dpdk() {
+    if has_option 'wire (af_packet|vhost|inproc|pci)|faults|scenario'; then
+        need_dpdk
+    elif has_option 'wire|loopback|in-kernel|switch bmv2'; then
+        return 1
+    elif ! has_namespaces; then
+        echo 'skipped: DPDK, because its virtual network needs root with the right to create network namespaces' >&2
+        return 1
+    elif ! (need_dpdk); then
+        echo 'skipped: DPDK, because it cannot be installed' >&2
+        return 1
+    fi
+}
+
+# Cargo shows its progress bar on a terminal. Elsewhere, a line reports the progress periodically.
+cargo_with_progress() {
+    local log
+    log=$(target_directory)/quickstart.log
+    rm -f "$log"
+    if [ -t 2 ]; then
+        cargo "$@"
+    else
+        CARGO_TERM_PROGRESS_WHEN=always CARGO_TERM_PROGRESS_WIDTH=120 with_progress "$log" building cargo "$@"
+    fi
+}
+
+# build_for PROFILE OPTION...
+build_for() {
+    local profile=$1 options=" ${*:2} " start=$SECONDS crate overrides=() optimized=() needs=()
+    local crates=(hovercraft-node hovercraft-lab lancet-rs) programs=(hovercraft-node hovercraft-lab lancet)
+    local features=(hovercraft-node/services)
+    options=${options//=/ }
+
+    ! has_option 'wire (af_packet|vhost|xdp|pci|rdma)|ipv6|faults' || has_namespaces ||
+        missing 'these options need root with the right to create network namespaces. Without them, the nodes use loopback addresses'
+    [ "$profile" = quickstart ] || features+=(hovercraft-node/jemalloc) needs+=(make)
+    ! has_option 'wire xdp|in-kernel' || features+=(hovercraft-node/xdp)
+    ! has_option 'wire inproc' || features+=(hovercraft-lab/dpdk) needs+=(make)
+    ! has_option keep || crates+=(kvctl) programs+=(kvctl)
+    if has_option 'mode hovercraft[^ ]+|middlebox|wire vhost|faults|scenario|keep'; then
+        features+=(hovercraft-node/tools) programs+=(hovercraft-switch hovercraft-ctl)
+    fi
+    if has_option 'service redis'; then
+        crates+=(hovercraft-redis) programs+=(hovercraft-redis) needs+=(redis-server)
+        optimized=(app-common hovercraft-redis redis-machine redis-service)
+    elif has_option 'service (memcached[^ ]*|server)'; then
+        crates+=(hovercraft-proxy) programs+=(hovercraft-proxy) needs+=(memcached)
+        optimized=(app-common hovercraft-proxy server-host server-service)
+    fi
+    for crate in "${optimized[@]}"; do overrides+=(--config "profile.quickstart.package.$crate.opt-level=2"); done
+
+    need_rust
+    install_listed < <(absent_basics && absent "${needs[@]}")
+    if prepare_dpdk; then features+=(hovercraft-node/dpdk); fi
+    # Without the question mark, a feature also enables the lab's optional dependency on the node, with its defaults.
+    features=("${features[@]/hovercraft-node/hovercraft-node?}")
+    printf 'building %s (the first time takes a few minutes)\n' "${programs[*]}" >&2
+    # In a subshell, because paths in the options are relative to the caller's directory.
+    (
+        cd "$(dirname "${BASH_SOURCE[0]}")/../.." &&
+            cargo_with_progress build --locked --profile "$profile" "${overrides[@]}" --no-default-features \
+                --features "${features[*]}" "${crates[@]/#/--package=}" "${programs[@]/#/--bin=}"
+    ) || exit 1
+    printf 'ready after %d s\n' "$((SECONDS - start))" >&2
+    [ "$profile" != quickstart ] || echo 'this build optimizes only the request path. Use --release to compare throughput' >&2
+}
