@@ -29,14 +29,14 @@ debian_root() {
         missing "cannot install $* in $root: $(tail -3 "$root.log")"
 }
 
-# debian_apt SUITE DIRECTORY: sets up apt for another Debian release inside a directory. The machine's own apt is not changed.
+# debian_apt SUITE DIRECTORY [deb-src]: sets up apt for another Debian release inside a directory. The machine's own apt is not changed.
 # Use it as `APT_CONFIG=DIRECTORY/apt.conf apt-get download …`. Fails when the mirror does not have the release.
 debian_apt() {
     local suite=$1 apt=$2 mirror
     mirror=$(debian_mirror)
     [ -n "$mirror" ] || return 1
     mkdir -p "$apt/lists/partial" "$apt/cache/archives/partial"
-    printf 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s %s main\n' "$mirror" "$suite" >"$apt/sources.list"
+    printf '%s [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s %s main\n' "${3:-deb}" "$mirror" "$suite" >"$apt/sources.list"
     : >"$apt/status"
     cat >"$apt/apt.conf" <<CONF
 Dir::Etc::SourceList "$apt/sources.list";

@@ -5,8 +5,7 @@
 #   deploy/sanitize.sh [thread|address] [--keep]
 #
 # Builds into target/sanitize, and removes it afterwards unless --keep is given. The standard library is not
-# instrumented, so faults inside it are missed. sanitize-thread.supp lists the false reports that this causes. test.sh
-# does not run this script, because it rebuilds everything.
+# instrumented, so faults inside it are missed. sanitize-thread.supp lists the false reports that this causes.
 set -euo pipefail
 
 cd "$(dirname "$(readlink -f "$0")")/.."

@@ -1,87 +1,123 @@
-# shellcheck shell=bash
-# Sourced by deploy/test.sh: runs steps, and prints their summary when the script ends.
-#
-# The report file has a line for each finished step, skipped check and repeated test: a kind, a tab and a text.
+# shellcheck shell=bash disable=SC2034
+# The variables and functions that the commands in deploy/xtask/src/gate/table.rs use. Each step sources this file in the
+# checkout's root. $0 is the step's name, and SEED is the seed of the run.
 set -euo pipefail
 shopt -s inherit_errexit
 
-testing=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
-# shellcheck source=deploy/testing/skip.sh
-. "$testing/skip.sh"
+. deploy/packages.sh
+. deploy/testing/skip.sh
+. deploy/testing/tools.sh
 
-HOVERCRAFT_TEST_REPORT=$(mktemp)
-export HOVERCRAFT_TEST_REPORT
-running_step='' background_group='' background_log='' step_prefix=''
+TARGET=$(target_directory)
+DEBUG=$TARGET/debug
+# A copy of the release programs, which other builds cannot replace.
+RELEASE=$TARGET/gate/release
+PATH=$PATH:/usr/sbin:$TARGET/tools/bin
+FEATURES=$(available_back_ends)
+# The simulator and the model have their own build, which is optimized and can plant bugs.
+PROOFS=(-p hovercraft-sim -p hovercraft-model --features 'hovercraft-sim/planted,hovercraft-model/planted')
+OTHERS=(--workspace --exclude hovercraft-sim --exclude hovercraft-model --features "$FEATURES")
+PURE=(--package={r2p2,raft-core,hovercraft,hovercraft-types,hovercraft-config,hovercraft-storage,history-checker,kv,synthetic})
+# The tests that neither start a cluster nor read the clock.
+CPU_BOUND='package(/^(r2p2|raft-core(-peers)?|kv|hovercraft(-(types|machine|streams|fuzz|loom))?)$/)'
+# Incremental compilation pays off only in the steps of --quick.
+export CARGO_INCREMENTAL=0
 
-# step NAME COMMAND...: runs a command, and ends the script when it fails.
-#
-# Never call it, or the command, in a condition or before `||`: bash would switch `set -e` off inside the called function.
-step() {
-    local start=$SECONDS
-    running_step=$1
-    shift
-    printf '\n== %s\n' "$running_step"
-    "$@"
-    printf -- '-- %s: %d s\n' "$running_step" "$((SECONDS - start))"
-    printf 'time\t%5d s  %s\n' "$((SECONDS - start))" "$step_prefix$running_step" >>"$HOVERCRAFT_TEST_REPORT"
-    running_step=''
+# skip_step REASON: ends the step, which counts as skipped.
+skip_step() {
+    skip "$0" "$1"
+    echo not-run >>"$HOVERCRAFT_TEST_REPORT"
+    exit 0
 }
 
-# in_background FUNCTION: runs its steps at idle priority, because many tests wait more than they compute.
-in_background() {
-    background_log=$(mktemp)
-    # In its own process group, which ends with this script.
-    set -m
-    (
-        renice -n 19 -p "$BASHPID" >/dev/null
-        chrt --idle --pid 0 "$BASHPID" || printf 'running at the lowest ordinary priority\n'
-        step_prefix='in the background: '
-        trap '[ -z "$running_step" ] || printf "FAILED: %s\n" "$running_step"' EXIT
-        "$1"
-    ) </dev/null >"$background_log" 2>&1 &
-    background_group=$!
-    set +m
+lower_priority() {
+    renice -n 19 -p $$ >/dev/null
+    chrt --idle --pid 0 $$ || echo 'running at the lowest ordinary priority'
 }
 
-# Shows the output of the background steps, and waits for their end.
-join_background() {
-    tail -n +1 -f -s 0.2 --pid "$background_group" "$background_log"
-    wait "$background_group"
-    background_group=''
+# Without git, because a checkout can be a tarball.
+source_checksum() {
+    find . \( -name .git -o -name target -o -name __pycache__ -o -samefile "$TARGET" \) -prune -o -type f -print0 |
+        sort -z | xargs -0 cksum | cksum | cut -d' ' -f1
 }
 
-# Runs cargo-nextest with the runner that decides which tests are repeated.
+# build_tests BUILD CARGO_ARGUMENT...: builds tests and examples. `nextest BUILD` then runs them without Cargo and its lock.
+build_tests() {
+    cargo metadata --locked --format-version 1 --all-features --no-deps >"$TARGET/gate/$1-crates.json"
+    cargo nextest list --locked --list-type binaries-only --message-format json "${@:2}" >"$TARGET/gate/$1-tests.json"
+}
+
+# nextest BUILD ARGUMENT...: runs tests through runner.sh, which decides whether a test is repeated.
 nextest() {
     local host
     host=$(rustc --print host-tuple | tr 'a-z-' 'A-Z_')
-    env "CARGO_TARGET_${host}_RUNNER=$testing/runner.sh" NEXTEST_RETRIES=0 cargo nextest run --locked --no-fail-fast "$@"
+    env "CARGO_TARGET_${host}_RUNNER=$PWD/deploy/testing/runner.sh" NEXTEST_RETRIES=0 cargo nextest run --no-fail-fast \
+        --cargo-metadata "$TARGET/gate/$1-crates.json" --binaries-metadata "$TARGET/gate/$1-tests.json" "${@:2}" 2>&1 |
+        while IFS= read -r line; do
+            printf '%s\n' "$line"
+            [[ $line != *' Summary ['* ]] || printf 'result\t%s\n' "${line#*] }" >>"$HOVERCRAFT_TEST_REPORT"
+        done
 }
 
-reported() { sed -n "s/^$1\t//p" "$HOVERCRAFT_TEST_REPORT"; }
+# in_full COMMAND...: tests then run all their cases instead of a sample.
+in_full() { HOVERCRAFT_TESTS=long FUZZ_RUNS=1000000 FUZZ_SEED=$SEED "$@"; }
 
-# print_section TITLE LINES
-print_section() { [ -z "$2" ] || printf '\n%s\n%s\n' "$1" "$2"; }
+sim() { "$TARGET/proof/hovercraft-sim" "$@"; }
+model() { "$TARGET/proof/hovercraft-model" "$@"; }
+lab() { "$RELEASE/hovercraft-lab" --name "gate-$$" "$@"; }
+chaos() { lab chaos --seed "$SEED" --json "$TARGET/gate/$0.json" "$@"; }
+clippy() { cargo clippy --locked "$@" -- -D warnings; }
 
-summary() {
-    local status=$? unexpected
-    [ -z "$background_group" ] || kill -- "-$background_group" 2>/dev/null || true
-    # After a failure, the log ends with the output of the failed step. A CI service may show only the last lines.
-    if [ "$status" -eq 0 ]; then
-        print_section 'Steps:' "$(reported time)"
-        print_section 'Repeated after a missed time limit:' "$(reported late | sed 's/^/  /')"
-        print_section 'Skipped:' "$(reported skipped | sort -u | sed 's/^/  /')"
-    fi
-    unexpected=$(reported skipped | sort -u | grep -vEf <(grep -v '^#' "$testing/expected-skips.txt") | sed 's/^/  /' || true)
-    rm -f "$HOVERCRAFT_TEST_REPORT" "$background_log"
-    if [ "$status" -ne 0 ]; then
-        printf '\nFAILED after %d s%s\n' "$SECONDS" "${running_step:+: $running_step}"
-    elif [ -n "${CI:-}" ] && [ -n "$unexpected" ]; then
-        print_section 'FAILED: CI must not skip these checks (see deploy/testing/expected-skips.txt):' "$unexpected"
-        status=1
-    else
-        printf '\nall passed in %d s\n' "$SECONDS"
-    fi
-    exit "$status"
+# The test target and the bindings keep the features of external crates as they are in the step `lint`, whose work is reused.
+lint_without_dpdk() { clippy --workspace --features dpdk-sys/bindings --lib --bins --test links; }
+
+simulated_figures() {
+    "$DEBUG/hovercraft-lab" figures --simulated --quick --setting paper --only hovercraft-11,hovercraft-12 \
+        --simulator "$TARGET/proof/hovercraft-sim" --costs deploy/figures/src/reference-costs.json --output "$TARGET/tmp/figures"
 }
-trap summary EXIT
-trap 'exit 130' INT TERM
+
+# exits_with STATUS COMMAND...
+exits_with() {
+    local status=0
+    "${@:2}" || status=$?
+    [ "$status" -eq "$1" ] || missing "the exit status is $status instead of $1"
+}
+
+# instructions PROFILE REFERENCE [ARGUMENT...]: fails if an operation's instruction count has grown.
+instructions() {
+    "$TARGET/$1/hovercraft-bench" --nodes 3 --request 24 --reply 8 --ops 2000 --rounds 1 --against "hovercraft/bench/$2" "${@:3}"
+}
+
+build_release() {
+    cargo build --locked --release --features "$FEATURES" --bins
+    rm -rf "$RELEASE"
+    mkdir "$RELEASE"
+    find "$TARGET/release" -maxdepth 1 -type f -executable -exec cp -t "$RELEASE" {} +
+}
+
+# earlier COMMIT: prints the directory of that release's programs.
+earlier() { echo "$TARGET/earlier/$1/release"; }
+
+# build_earlier COMMIT [CRATE...]: builds a release from the history. Link-time optimization would double the time.
+build_earlier() {
+    local source=$TARGET/earlier/$1/source crates=(hovercraft-node kvctl "${@:2}")
+    git cat-file -e "$1^{commit}" || skip_step "the history lacks $1 (git fetch --unshallow)"
+    rm -rf "$source"
+    mkdir -p "$source"
+    git archive "$1" | tar -x -C "$source"
+    env -C "$source" CARGO_TARGET_DIR=.. CARGO_PROFILE_RELEASE_LTO=false CARGO_PROFILE_RELEASE_DEBUG=false \
+        cargo build --locked --release "${crates[@]/#/--package=}"
+}
+
+# mixed COMMIT [ARGUMENT...]: runs the chaos test on a cluster of that release and this one (HC14).
+mixed() {
+    chaos --minutes 15 --wire udp --node-program "$(earlier "$1")/hovercraft-node" --other-node-program "$RELEASE/hovercraft-node" "${@:2}"
+}
+
+# redis_suite PART PARTS: runs a share of the files of Redis's own test suite.
+redis_suite() {
+    local source files
+    source=$(redis_source)
+    mapfile -t files < <(cd "$source" && tclsh tests/test_helper.tcl --list-tests | sed -n "$1~$2p")
+    deploy/tests/redis-suite.sh "$source" "$RELEASE" "${files[@]}"
+}

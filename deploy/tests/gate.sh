@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the test run itself: a failure is never repeated or hidden, and a skipped check is listed. Needs the built tests.
+# Tests the gate's test runner: a failure is never repeated or hidden, and a skip is reported. Needs the step `build`.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/packages.sh
@@ -17,30 +17,21 @@ fail() {
 }
 said() { grep -qF -- "$1" "$work/said" || fail "not said: $1"; }
 
-# run passes|fails COMMANDS: runs commands as deploy/test.sh runs its steps.
+# run passes|fails COMMAND: runs a command like a step of the gate.
 run() {
     local outcome=passes
-    env -u CI bash -c ". deploy/testing/steps.sh; $2" >"$work/said" 2>&1 || outcome=fails
+    : >"$work/notes"
+    HOVERCRAFT_TEST_REPORT=$work/notes bash -c ". deploy/testing/steps.sh; $2" >"$work/said" 2>&1 || outcome=fails
     [ "$outcome" = "$1" ] || fail "this $outcome: $2"
 }
-
-run fails 'two() { false; echo reached; }; step first two'
-said 'FAILED after'
-! grep -q reached "$work/said" || fail 'a step went on after a failure'
-run fails 'two() { false; true; }; both() { step inner two; true; }; in_background both; step join join_background'
-said 'FAILED: inner'
-run passes 'step first skip browser "no screen"'
-said '  browser: no screen'
-run fails 'CI=true; step first skip browser "no screen"'
-run passes 'CI=true; step first skip torment "runs with --long"'
+reported() { grep -q "^$1"$'\t'".*$2" "$work/notes" || fail "not reported as $1: $2"; }
 
 # planted passes|fails ATTEMPTS FAULTS...: runs a real cluster with these faults in its first attempts, and none afterwards.
 planted() {
     local outcome=$1 attempts=$2
     shift 2
     printf '%s\n' "$@" none none >"$PLANTED_FAULTS"
-    run "$outcome" "step planted nextest --workspace --exclude hovercraft-sim --exclude hovercraft-model --features $ALL_BACK_ENDS \
-        --run-ignored only -E 'test(=quickstart::with_planted_faults)'"
+    run "$outcome" "nextest debug --run-ignored only -E 'binary(labs) & test(=quickstart::with_planted_faults)'"
     [ "$(wc -l <"$PLANTED_FAULTS")" -eq $(($# + 2 - attempts)) ] || fail "not $attempts attempts with the faults $*"
 }
 
@@ -48,11 +39,10 @@ planted() {
 planted fails 1 'loss and stall'
 said 'linearizable: false'
 planted passes 2 stall
-said 'Repeated after a missed time limit'
-said 'a planted stall'
+reported late 'a planted stall'
 
 # The runner alone: a crash is final, a time limit is not missed for ever, and a test's skips are passed on.
-runner() { printf 'step runner deploy/testing/runner.sh sh -c %q' "echo >>$work/attempts; $1"; }
+runner() { printf 'deploy/testing/runner.sh sh -c %q' "echo >>$work/attempts; $1"; }
 # shellcheck disable=SC2016
 late='printf "late\tslow\n" >>"$HOVERCRAFT_TEST_NOTES"'
 run fails "$(runner "$late; kill -SEGV \$\$")"
@@ -60,12 +50,12 @@ run fails "$(runner "$late; kill -SEGV \$\$")"
 run fails "$(runner "$late")"
 said 'in each of 3 attempts'
 run passes "$(runner "${late/late/skipped}")"
-said 'Skipped:'
+reported skipped slow
 
 python_file() {
     mkdir -p "$(dirname "$work/$1")"
     printf '%b\n' "$2" >"$work/$1"
-    printf 'step python deploy/python.sh %q' "$work/$1"
+    printf 'deploy/python.sh %q' "$work/$1"
 }
 run fails "$(python_file unused.py 'import os')"
 said F401

@@ -20,6 +20,27 @@ pub fn skip(reason: impl Display) {
     note("skipped", &reason);
 }
 
+/// Skips the rest of the test unless all these programs are installed.
+#[macro_export]
+macro_rules! needs {
+    ($($program:expr),+) => {
+        if !($($crate::has($program))&&+) {
+            return;
+        }
+    };
+}
+
+/// Returns whether a program is on `PATH`. If it is not, this reports a skip.
+#[must_use]
+pub fn has(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&path).any(|directory| directory.join(program).is_file());
+    if !found {
+        skip(format_args!("{program} is not installed"));
+    }
+    found
+}
+
 /// Checks a condition that depends on the speed of the machine: a duration, a rate, or the absence of a timeout.
 ///
 /// It takes the same arguments as `assert!`, and the message is required. Never use it for an answer, a state or an exit status.

@@ -1,0 +1,44 @@
+# Runs deploy/test.sh on Debian 12. The container is privileged for network namespaces, BPF programs and guests.
+name: gate
+
+on:
+  workflow_call:
+    inputs:
+      only:
+        description: The long steps to run. Without any, this is the ordinary run.
+        type: string
+        default: ''
+
+permissions:
+  contents: read
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade tests build earlier releases.
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - if: inputs.only == ''
+        run: .ci/run
+      - if: inputs.only != ''
+        run: deploy/test.sh --long --only "$ONLY"
+        env:
+          ONLY: ${{ inputs.only }}
+      - if: always()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-${{ job.container.id }}
+          path: |
+            target/gate/*.log
+            target/gate/*.tsv

@@ -1,0 +1,45 @@
+# The long steps of the test gate. Each job draws a new seed. A test in xtask checks that no long step is missing here.
+name: nightly
+
+on:
+  schedule:
+    - cron: 17 1 * * *
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  long:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - only: full-*,html
+          - only: search-*
+          - only: sanitize-*,libfuzzer*,bpf-planted
+          - only: quickstart*
+          - only: lab-*,wheel,redis-*
+          - only: ops-*,soak
+          - only: chaos-*
+          - only: nics-*,debian13
+          - only: rdma-*,server-guest
+          - only: upgrade-*,mixed-*
+          - only: dist-*
+          - only: package-*
+    uses: ./.github/workflows/gate.yml
+    with:
+      only: ${{ matrix.only }}
+
+  # This step needs a Docker engine, so it runs outside a container.
+  containers:
+    runs-on: ubuntu-22.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: docker pull debian:12-slim
+      - run: deploy/test.sh --long --only containers
+        env:
+          # This machine has no DPDK, which would be an unexpected skip.
+          CI: ''
+      - run: "! grep SKIPPED target/gate/containers.log"

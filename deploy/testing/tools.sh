@@ -1,0 +1,61 @@
+# shellcheck shell=bash
+# Sourced by steps.sh: installs the programs that the steps need.
+
+has_venv() { python3 -c 'import ensurepip' 2>/dev/null; }
+
+# require PROGRAM[:PACKAGE]...: installs missing programs as root, and otherwise skips the step.
+require() {
+    local packages
+    packages=$(absent "$@")
+    [ -n "$packages" ] || return 0
+    may_install || skip_step "missing Debian packages: ${packages//$'\n'/ }"
+    install_listed <<<"$packages"
+}
+
+# Installs the packages of the ordinary run in one call. Each step and test reports its own skip if one is missing.
+install_packages() {
+    local packages
+    packages=$(
+        absent_for_dpdk
+        absent clang llvm-strip:llvm valgrind jq redis-server openssl memcached memcslap:libmemcached-tools shellcheck ps:procps
+        has_venv || echo python3-venv
+        ! has_namespaces || absent sshd:openssh-server ssh:openssh-client nft:nftables
+    )
+    if [ -n "$packages" ] && may_install; then
+        install_listed <<<"$packages"
+    elif [ -n "$packages" ]; then
+        skip 'Debian packages' "run as root: apt-get update && apt-get install --no-install-recommends ${packages//$'\n'/ }"
+    fi
+    has_dpdk || skip 'the lints and tests of the DPDK back end' 'DPDK is not installed'
+}
+
+# from_conda PROGRAM VERSION: succeeds if the program is installed, or if micromamba can get it from conda-forge.
+from_conda() {
+    ! command -v "$1" >/dev/null || return 0
+    command -v micromamba >/dev/null && micromamba create --quiet --yes --prefix "$TARGET/tools/$1" --channel conda-forge "$1=$2" &&
+        mkdir -p "$TARGET/tools/bin" && ln -sf "../$1/bin/$1" "$TARGET/tools/bin/"
+}
+
+# cargo_tool PROGRAM VERSION: building one takes about five CPU-minutes, so a prebuilt one is preferred.
+cargo_tool() {
+    from_conda "$@" || CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --root "$TARGET/tools" "$1@$2"
+}
+
+# The servers and clients of the long tests in apps/server/tests. Each test reports its own skip.
+install_servers() {
+    ! may_install || install beanstalkd mosquitto mosquitto-clients nginx apache2-utils slapd ldap-utils clamav-daemon clamdscan \
+        mariadb-server mariadb-client postgresql python3 nodejs openjdk-17-jdk-headless golang-go
+}
+
+# Downloads the source of Debian's Redis, and prints its directory.
+redis_source() {
+    local directory=$TARGET/tools/redis
+    if [ ! -d "$directory/source" ]; then
+        . deploy/debian.sh
+        debian_apt "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$directory" deb-src
+        (cd "$directory" && APT_CONFIG=apt.conf apt-get source --download-only -qq redis) >&2
+        tar -xf "$directory"/redis_*.orig.tar.* -C "$directory"
+        mv "$directory"/redis-*/ "$directory/source"
+    fi
+    echo "$directory/source"
+}

@@ -1,0 +1,102 @@
+//! The gate's output.
+
+use std::fs;
+use std::io::{self, Write};
+
+use super::Workspace;
+use super::journal::{Journal, Outcome, Record};
+use super::step::Step;
+
+/// A longer step should be split, so that a run can be resumed or spread over machines.
+const STEP_SECONDS_MAX: u64 = 20 * 60;
+/// How many lines of a failed step's log are shown.
+const TAIL: usize = 120;
+
+/// Each line starts with the step's name and the shortest run that includes it.
+pub(super) fn list(steps: &[Step], out: &mut dyn Write) -> io::Result<()> {
+    steps.iter().try_for_each(|step| {
+        let mode = step.modes.first().map_or("setup", |mode| mode.name());
+        writeln!(out, "{:28} {mode:9} {}", step.name, step.command)
+    })
+}
+
+pub(super) fn finished(record: &Record, out: &mut dyn Write) -> io::Result<()> {
+    let Record { name, outcome, seconds, cpu_seconds, .. } = record;
+    writeln!(out, "{:8} {name:28} {seconds:5} s {cpu_seconds:5} CPU-s", outcome.name())?;
+    record.notes_of("result").try_for_each(|result| writeln!(out, "{:10} {result}", ""))
+}
+
+/// Prints the summary of `steps`. Returns whether the run has passed.
+pub(super) fn summary(
+    steps: &[Step],
+    journal: &Journal,
+    workspace: &Workspace,
+    out: &mut dyn Write,
+) -> io::Result<bool> {
+    let records: Vec<&Record> = steps.iter().filter_map(|step| journal.get(step.name)).collect();
+    let notes = |kind| records.iter().flat_map(|it| it.notes_of(kind)).collect::<Vec<_>>();
+    let names = |filter: &dyn Fn(&Record) -> bool| -> Vec<&str> {
+        records.iter().filter(|it| filter(it)).map(|it| it.name.as_str()).collect()
+    };
+    let not_run: Vec<&str> =
+        steps.iter().map(|it| it.name).filter(|name| journal.get(name).is_none()).collect();
+    let unexpected: Vec<&str> =
+        notes("skipped").into_iter().filter(|skip| workspace.is_ci && !is_expected(skip)).collect();
+    let [passed, failed, skipped] = [Outcome::Passed, Outcome::Failed, Outcome::Skipped]
+        .map(|outcome| names(&|it| it.outcome == outcome));
+
+    section("Skipped", &notes("skipped"), out)?;
+    section("Repeated after a missed time limit", &notes("late"), out)?;
+    section("Took over 20 minutes", &names(&|it| it.seconds > STEP_SECONDS_MAX), out)?;
+    section(
+        "Ran on an earlier revision of the source",
+        &names(&|it| it.revision != workspace.revision),
+        out,
+    )?;
+    section("Not run because of a failure", &not_run, out)?;
+    // Failures come last, because a CI service may show only the end of the output.
+    for name in &failed {
+        let log = workspace.log(name);
+        let bytes = fs::read(&log).unwrap_or_default();
+        let text = String::from_utf8_lossy(&bytes);
+        let lines: Vec<&str> = text.lines().collect();
+        section(
+            &format!("The end of {}", log.display()),
+            &lines[lines.len().saturating_sub(TAIL)..],
+            out,
+        )?;
+    }
+    section(
+        "FAILED: CI must not skip these checks (see deploy/testing/expected-skips.txt)",
+        &unexpected,
+        out,
+    )?;
+    if !failed.is_empty() {
+        writeln!(
+            out,
+            "\nFAILED. To reproduce: deploy/test.sh --only {} --seed {}",
+            failed.join(","),
+            journal.seed
+        )?;
+    }
+    writeln!(
+        out,
+        "\nsteps: {} passed, {} failed, {} skipped",
+        passed.len(),
+        failed.len(),
+        skipped.len()
+    )?;
+    Ok(failed.is_empty() && not_run.is_empty() && unexpected.is_empty())
+}
+
+fn section(title: &str, lines: &[&str], out: &mut dyn Write) -> io::Result<()> {
+    if !lines.is_empty() {
+        writeln!(out, "\n{title}:")?;
+    }
+    lines.iter().try_for_each(|line| writeln!(out, "  {line:.1000}"))
+}
+
+fn is_expected(skip: &str) -> bool {
+    let mut lines = include_str!("../../../testing/expected-skips.txt").lines();
+    lines.any(|line| !line.is_empty() && !line.starts_with('#') && skip.contains(line))
+}

@@ -1,0 +1,192 @@
+//! The steps of the gate. Among the steps that can start, the first one in the table does.
+//!
+//! A step should take at most 20 minutes on two cores. A new long step also needs a job in the nightly workflow.
+
+use super::step::Mode::{self, Long, Ordinary, Quick};
+use super::step::{Condition, DPDK, Lane, PYTHON, ROOT, Step, X86, step};
+
+#[rustfmt::skip]
+pub(super) const STEPS: &[Step] = &[
+    // Setup.
+    step("packages", "install_packages").modes(&[]),
+    step("setup", "cargo fetch --locked --target host-tuple; cargo_tool cargo-nextest 0.9.132").after("packages").modes(&[]),
+
+    // Checks of the source text.
+    background("format", "cargo fmt --all -- --check").modes(ALL),
+    background("tidy", "deploy/tidy.sh").modes(ALL),
+    background("python", "deploy/python.sh").only_with(&[PYTHON]).modes(ALL),
+    background("bpf", "deploy/bpf.sh --check").programs("clang llvm-strip:llvm").modes(ALL),
+
+    // Incremental builds, for use while editing.
+    step("quick-tests", r#"CARGO_INCREMENTAL=1 build_tests quick --cargo-profile quick "${PURE[@]}" --tests; nextest quick -P quick"#)
+        .after("setup").modes(&[Quick]),
+    background("quick-lint", r#"CARGO_INCREMENTAL=1 clippy --target-dir "$TARGET/quick-lint" --workspace --features "$FEATURES" --all-targets"#)
+        .lane(Lane::Lint).modes(&[Quick]),
+
+    // Tests in real time. Most of them wait for their clusters more than they compute.
+    step("build", r#"build_tests debug "${OTHERS[@]}""#).after("setup").lane(Lane::Build),
+    tested("tests", "skip 'the tests that .config/nextest.toml leaves out of the profile ordinary' 'runs with --long'; nextest debug -P ordinary -j $(($(nproc) * 3)) -E \"not $CPU_BOUND\""),
+    tested("gate", "deploy/tests/gate.sh").only_with(&[DPDK, PYTHON]),
+    tested("p4-bmv2", "nextest debug --run-ignored only -j 1 -E 'binary(bmv2) | test(bmv2)'").only_with(&[BMV2, ROOT]),
+    tested("p4-tofino", "nextest debug --run-ignored only -E 'test(the_programs_fit_tofino)'").only_with(&[TOFINO]),
+    tested("nic", r#"deploy/tests/nics.sh "$DEBUG" headline"#).only_with(GUEST),
+    tested("benchmark", r#"HOVERCRAFT_PROGRAMS=$DEBUG deploy/benchmark.sh --quick --steps operations,end-to-end --output "$TARGET/gate/$0.tar.gz""#)
+        .programs("jq valgrind"),
+
+    // Lints and the API.
+    lint("lint", r#"clippy --workspace --features "$FEATURES" --all-targets"#),
+    lint("api", "deploy/api.sh").only_with(&[DPDK]).programs("jq"),
+    lint("lint-without-dpdk", "lint_without_dpdk").only_with(&[DPDK]),
+    lint("lint-lean", "clippy -p hovercraft-node -p hovercraft-client --no-default-features --lib"),
+    lint("doc-tests", r#"cargo test --locked "${OTHERS[@]}" --doc"#),
+
+    // Tests in virtual time, and other work that does not depend on the clock.
+    background("build-proofs", r#"build_tests proof --cargo-profile proof "${PROOFS[@]}""#),
+    proof("proof-tests", "nextest proof -P background"),
+    proof("planted", "sim plant --seeds 3000 --known hovercraft/verify/sim/planted.json"),
+    proof("sim", "sim run --seeds 64"),
+    proof("progress", "sim progress"),
+    proof("overload", "sim load --short"),
+    proof("model", "exits_with 1 model --states 2000000 --scope figure8 --plant R3"),
+    proof("figures", "simulated_figures").after("build build-proofs"),
+    background("unit-tests", r#"nextest debug -P background -E "$CPU_BOUND""#).after("build"),
+    background("instructions", "instructions debug reference-debug.json --batch 16").after("build").programs("valgrind"),
+    background("host-script", "deploy/tests/host.sh").programs("jq"),
+    background("benchmark-script", "deploy/tests/benchmark.sh").programs("jq"),
+    background("dependencies", "cargo_tool cargo-deny 0.19.0; cargo deny --locked check bans licenses sources"),
+    background("workflows", "actionlint .github/workflows/*.yml").only_with(&[ACTIONLINT]),
+
+    // The long steps. These run all cases of the tests.
+    long("full-node", "in_full nextest debug -E 'package(hovercraft-node)'").after("build").programs("chromium curl"),
+    long("full-servers", "install_servers; in_full nextest debug -E 'package(server-tests)'").after("build"),
+    long("full-fuzz", "in_full nextest debug -P background -E 'package(hovercraft-fuzz)'").after("build"),
+    long("full-rest", "in_full nextest debug -E 'not package(/^(hovercraft-(node|lab|fuzz)|server-tests)$/)'").after("build"),
+    long("html", r#"RUSTDOCFLAGS='-D warnings' document --workspace --features "$FEATURES""#),
+
+    long("search-tests", "in_full nextest proof -P background").after("build-proofs"),
+    long("search-sim", "sim run --from $SEED --minutes 15").after("build-proofs"),
+    long("search-planted", "sim plant --seeds 3000").after("build-proofs"),
+    long("search-model", "model").after("build-proofs"),
+    long("search-overload", "sim load").after("build-proofs"),
+    long("sanitize-thread", "deploy/sanitize.sh thread"),
+    long("sanitize-address", "deploy/sanitize.sh address"),
+    long("libfuzzer", "cargo xtask fuzz"),
+    long("bpf-planted", "deploy/tests/bpf-planted.sh").only_with(&[ROOT]).programs("git"),
+
+    long("quickstart", "deploy/quickstart.sh --seconds 10"),
+    long("quickstart-ipv6", "deploy/quickstart.sh --ipv6 --seconds 10").only_with(&[ROOT]),
+    long("quickstart-pci", "deploy/quickstart.sh --wire pci").only_with(GUEST),
+    long("quickstart-rdma", "deploy/quickstart.sh --wire rdma").only_with(GUEST),
+    long("quickstart-switch", "deploy/quickstart.sh --mode hovercraft++ --wire vhost --seconds 10").only_with(&[ROOT, DPDK]),
+    long("quickstart-redis", "deploy/quickstart.sh --service redis --seconds 10").programs("redis-server"),
+    long("quickstart-memcached", "deploy/quickstart.sh --service memcached --seconds 10").only_with(&[X86]).programs("memcached"),
+
+    // Release programs.
+    long("build-release", "build_release"),
+    release("lab-1", "HOVERCRAFT_PROGRAMS=$RELEASE in_full nextest debug -E 'package(hovercraft-lab)' --partition count:1/2")
+        .after("build build-release").programs("etcd:etcd-server"),
+    release("lab-2", "HOVERCRAFT_PROGRAMS=$RELEASE in_full nextest debug -E 'package(hovercraft-lab)' --partition count:2/2")
+        .after("build build-release").programs("etcd:etcd-server"),
+    rooted("ops-ipv6", r#"deploy/tests/ipv6.sh "$RELEASE" memory; deploy/tests/ipv6.sh "$RELEASE" disk"#),
+    rooted("ops-firewall", r#"deploy/tests/firewall.sh "$RELEASE""#),
+    rooted("ops-rolling", r#"deploy/tests/rolling.sh 100 "$RELEASE""#),
+    rooted("ops-alerts", r#"deploy/tests/alerts.sh "$RELEASE""#),
+    release("containers", r#"deploy/tests/containers.sh "$RELEASE""#),
+    long("ops-manifests", "deploy/tests/manifests.sh").only_with(&[PYTHON]).programs("kubectl:kubernetes-client"),
+    release("ops-restart", r#"cargo build --locked --release --features "$FEATURES" --bins --example heavy; deploy/tests/restart.sh 1024 32 "$TARGET/release""#)
+        .only_with(&[DPDK]),
+    release("wheel", r#"deploy/tests/wheel.sh "$RELEASE""#).only_with(&[PYTHON]),
+    release("redis-clients", r#"deploy/tests/redis-clients.sh "$RELEASE""#).only_with(&[PYTHON]).programs("redis-server"),
+    release("redis-suite-1", "redis_suite 1 3").programs("redis-server tclsh:tcl"),
+    release("redis-suite-2", "redis_suite 2 3").programs("redis-server tclsh:tcl"),
+    release("redis-suite-3", "redis_suite 3 3").programs("redis-server tclsh:tcl"),
+
+    rooted("chaos-memory", "chaos --minutes 10 --wire udp"),
+    rooted("chaos-disk", "chaos --minutes 10 --wire udp --durability disk"),
+    rooted("chaos-redis", "chaos --minutes 10 --wire udp --durability disk --service redis"),
+    rooted("chaos-redis-cache", "chaos --minutes 10 --wire udp --service redis --maxmemory cache"),
+    rooted("chaos-redis-queue", "chaos --minutes 10 --wire udp --durability disk --service redis --maxmemory queue"),
+    rooted("chaos-memcached", "chaos --minutes 10 --wire udp --durability disk --service memcached"),
+    rooted("chaos-ipv6", "chaos --minutes 5 --ipv6"),
+    rooted("soak", "lab soak --minutes 18 --wire af_packet --seed $SEED"),
+
+    guest("nics-6.1", r#"deploy/tests/nics.sh "$RELEASE" 6.1"#),
+    guest("nics-6.12", r#"deploy/tests/nics.sh "$RELEASE" 6.12"#),
+    guest("nics-faults", r#"deploy/tests/nics.sh "$RELEASE" faults"#),
+    guest("nics-no-iommu", r#"deploy/tests/nics.sh "$RELEASE" no-iommu"#),
+    guest("nics-zero-copy", r#"deploy/tests/nics.sh "$RELEASE" zero-copy"#),
+    guest("nics-clsact", r#"deploy/tests/nics.sh "$RELEASE" clsact"#).after("build build-release"),
+    long("debian13", "deploy/tests/debian13.sh").only_with(GUEST),
+    guest("server-guest", r#"deploy/tests/server-guest.sh "$RELEASE""#),
+    guest("rdma-contract", r#"deploy/tests/rdma.sh "$DEBUG" contract"#).after("build"),
+    guest("rdma-cluster", r#"deploy/tests/rdma.sh "$RELEASE" cluster"#),
+    guest("rdma-chaos-3", r#"deploy/tests/rdma.sh "$RELEASE" chaos-3"#),
+    guest("rdma-chaos-5", r#"deploy/tests/rdma.sh "$RELEASE" chaos-5"#),
+
+    // Earlier releases.
+    long("build-799bbda", "build_earlier 799bbda").programs("git"),
+    rooted("upgrade-799bbda-memory", r#"deploy/tests/upgrade.sh "$(earlier 799bbda)" "$RELEASE" memory"#).after("build-release build-799bbda"),
+    rooted("mixed-799bbda", "mixed 799bbda").after("build-release build-799bbda"),
+    long("build-6af5a31", "build_earlier 6af5a31").programs("git"),
+    rooted("upgrade-6af5a31-memory", r#"deploy/tests/upgrade.sh "$(earlier 6af5a31)" "$RELEASE" memory"#).after("build-release build-6af5a31"),
+    rooted("upgrade-6af5a31-disk", r#"deploy/tests/upgrade.sh "$(earlier 6af5a31)" "$RELEASE" disk"#).after("build-release build-6af5a31"),
+    rooted("mixed-6af5a31", "mixed 6af5a31").after("build-release build-6af5a31"),
+    long("build-4cce008", "build_earlier 4cce008").programs("git"),
+    rooted("upgrade-4cce008-memory", r#"deploy/tests/upgrade.sh "$(earlier 4cce008)" "$RELEASE" memory"#).after("build-release build-4cce008"),
+    rooted("upgrade-4cce008-disk", r#"deploy/tests/upgrade.sh "$(earlier 4cce008)" "$RELEASE" disk"#).after("build-release build-4cce008"),
+    rooted("mixed-4cce008", "mixed 4cce008").after("build-release build-4cce008"),
+    rooted("mixed-4cce008-disk", "mixed 4cce008 --durability disk").after("build-release build-4cce008"),
+
+    // Builds with link-time optimization.
+    long("dist-build", r#"cargo build --locked --profile dist --features "$FEATURES" --bin hovercraft-bench"#),
+    long("dist-instructions", "instructions dist reference.json").after("dist-build").programs("valgrind"),
+    long("dist-instructions-rdma", r#"deploy/tests/rdma.sh "$TARGET/dist" instructions"#).after("dist-build").only_with(&[DPDK]).programs("jq valgrind"),
+    release("dist-benchmark", r#"HOVERCRAFT_PROGRAMS=$RELEASE deploy/benchmark.sh --quick --output "$TARGET/gate/$0.tar.gz""#).programs("jq valgrind"),
+    long("package-profile", "deploy/package.sh --stage profile").only_with(&[ROOT]),
+    long("package-optimize", "deploy/package.sh --stage optimize").after("package-profile"),
+    long("package-dpdk-profile", "deploy/package.sh --dpdk --stage dpdk-profile").only_with(&[ROOT]),
+    long("package-dpdk-optimize", "deploy/package.sh --dpdk --stage dpdk-optimize").after("package-dpdk-profile"),
+    long("package-pack", "deploy/package.sh --dpdk --stage pack").after("package-optimize package-dpdk-optimize"),
+    long("package-test", r#"deploy/tests/package.sh "$TARGET/package/out""#).after("package-pack").programs("debootstrap"),
+];
+
+const ALL: &[Mode] = &[Quick, Ordinary, Long];
+/// A guest runs this machine's programs.
+const GUEST: &[Condition] = &[ROOT, X86, DPDK];
+const BMV2: Condition =
+    ("hash p4c-bm2-ss simple_switch simple_switch_CLI", "p4c-bm2-ss and BMv2 are not on PATH");
+const TOFINO: Condition = ("hash p4c-barefoot bfas", "p4c-barefoot and bfas are not on PATH");
+const ACTIONLINT: Condition =
+    ("from_conda actionlint 1.7.12", "needs actionlint, or micromamba to install it");
+
+const fn tested(name: &'static str, command: &'static str) -> Step {
+    step(name, command).after("build")
+}
+
+const fn background(name: &'static str, command: &'static str) -> Step {
+    step(name, command).after("setup").lane(Lane::Background)
+}
+
+const fn lint(name: &'static str, command: &'static str) -> Step {
+    step(name, command).after("setup").lane(Lane::Lint)
+}
+
+const fn proof(name: &'static str, command: &'static str) -> Step {
+    background(name, command).after("build-proofs")
+}
+
+const fn long(name: &'static str, command: &'static str) -> Step {
+    step(name, command).after("setup").lane(Lane::Alone).modes(&[Long])
+}
+
+const fn release(name: &'static str, command: &'static str) -> Step {
+    long(name, command).after("build-release")
+}
+
+const fn rooted(name: &'static str, command: &'static str) -> Step {
+    release(name, command).only_with(&[ROOT, DPDK])
+}
+
+const fn guest(name: &'static str, command: &'static str) -> Step {
+    release(name, command).only_with(GUEST)
+}
