@@ -30,10 +30,15 @@ pub(crate) fn pin_to(core: usize) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Gives the calling thread, and the threads that it starts later, the lowest scheduling priority.
-pub(crate) fn step_back() {
-    // SAFETY: no pointer is passed. On Linux, process 0 is the calling thread. Lowering a priority is always allowed.
-    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, 19) };
+/// Added to the nice value of snapshot threads. Beside a busy request thread, they then get a quarter of the core.
+/// The snapshot processes of the services `redis` and `server` use the same value.
+const NICE_INCREMENT: libc::c_int = 5;
+
+/// Lowers the priority of the calling thread, and of the threads that it starts later. An unprivileged thread cannot
+/// raise it again.
+pub(crate) fn lower_priority() {
+    // SAFETY: no pointer is passed. On Linux, each thread has its own nice value. Increasing it is always allowed.
+    unsafe { libc::nice(NICE_INCREMENT) };
 }
 
 /// The action that a signal requests.
@@ -151,15 +156,15 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_steps_back_and_no_other() {
+    fn a_lower_priority_applies_to_a_thread_and_its_children() {
         // SAFETY: reads a number of the calling thread.
         let nice = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
         let before = nice();
-        let stepped = move || {
-            step_back();
-            (nice(), std::thread::spawn(nice).join().unwrap())
+        let lowered = move || {
+            lower_priority();
+            [nice(), std::thread::spawn(nice).join().unwrap()]
         };
-        assert_eq!(std::thread::spawn(stepped).join().unwrap(), (19, 19));
+        assert_eq!(std::thread::spawn(lowered).join().unwrap(), [(before + 5).min(19); 2]);
         assert_eq!(nice(), before);
     }
 

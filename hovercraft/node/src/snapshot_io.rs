@@ -10,6 +10,7 @@
 //! - C1. Every channel is bounded, and neither half ever blocks on one. Only snapshot threads do slow work.
 //! - C2. A reader or builder exits and frees its memory when its snapshot is no longer needed.
 //! - C3. A replaced or unneeded state is dropped immediately on its own thread, because freeing gigabytes is slow.
+//! - C4. On a shared core, requests get most of the time but never all. A node must catch up under any load.
 
 use core::any::Any;
 use core::fmt;
@@ -236,8 +237,8 @@ impl SnapshotPort {
 impl<S: Service + Send + 'static> Worker<S> {
     /// Runs until both halves are gone.
     fn run(self) {
-        // The threads started here inherit the low priority, so requests go first on shared cores (C1).
-        ffi::step_back();
+        // The threads started here inherit the priority (C4).
+        ffi::lower_priority();
         while let Ok(job) = self.jobs.recv() {
             let started = match job {
                 Job::Read(taken) => self.read(taken),

@@ -8,13 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::site::{PATIENCE, Process, Site, local, shell, wait_for, with_ports};
-
-/// The pause between two rounds of a client.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct Client {
     /// Distinguishes the clients of one test.
@@ -29,11 +25,10 @@ impl Client {
     /// Calls `round` with 1, 2, 3 and so on, until the test ends.
     pub(crate) fn repeat(&self, mut round: impl FnMut(u64)) {
         while !self.is_stopped.load(Relaxed) {
-            let began = Instant::now();
             round(self.rounds.load(Relaxed) + 1);
             self.rounds.fetch_add(1, Relaxed);
-            // Snapshots have the lowest priority, so they need idle time on a small machine.
-            thread::sleep((3 * began.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX));
+            // Leaves CPU time for three replicas on a small machine.
+            thread::sleep(Duration::from_millis(10));
         }
     }
 

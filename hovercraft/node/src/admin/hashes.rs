@@ -74,7 +74,7 @@ impl Routes {
         let State { snapshot, stall } = self.state_at(index)?;
         *quiet_until = Instant::now().checked_add(stall * STALL_SHARE);
         drop(quiet_until);
-        ffi::step_back();
+        ffi::lower_priority();
         let begin = Instant::now();
         let mut counted = Counted { snapshot, letters: 0, bytes: 0 };
         let state_hash = snapshot_hash(&mut counted);

@@ -44,7 +44,7 @@ impl Routes {
 pub(super) fn stream(taken: &mut Taken, out: &mut impl Write) -> io::Result<()> {
     tracing::info!("a snapshot is being saved for the operator");
     // Lowering the priority is safe, because the thread ends with this request.
-    ffi::step_back();
+    ffi::lower_priority();
     write_head(out, Status::Ok, Content::Bytes, &[])?;
     let mut block = vec![0; BLOCK_LEN];
     loop {

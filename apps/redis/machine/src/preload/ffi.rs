@@ -127,7 +127,8 @@ pub(crate) fn in_copy(kept: BorrowedFd<'_>, work: impl FnOnce()) -> io::Result<(
     }
     // The server's log output must not go to a file that reuses a standard descriptor.
     let _standard = [0; 3].map(|_| fs::File::options().write(true).open("/dev/null"));
-    nice(10);
+    // The priority of the node's snapshot threads. A lower one starves catch-up on busy cores.
+    nice(5);
     work();
     _exit(0)
 }

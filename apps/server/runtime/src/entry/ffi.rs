@@ -328,11 +328,15 @@ pub(crate) fn fork_process(index: usize) {
 
 /// Runs `body` in a copy of this process, which outlives the server. The copy has no heap, so any use of it faults.
 pub(crate) fn fork_frozen(body: impl FnOnce()) {
-    // SAFETY: The child unmaps the heap first. The other calls are `setpgid`, `close` and `setpriority`.
+    // SAFETY: The child unmaps the heap first. The other calls are `setpgid`, `close`, `getpriority` and
+    // `setpriority`.
     unsafe {
         if fork() {
             let _ = syscall(11, [heap::START, heap::SIZE]).and(syscall(109, [0, 0]));
-            let _ = syscall(3, [0]).and(syscall(3, [1])).and(syscall(141, [0, 0, 10]));
+            let _ = syscall(3, [0]).and(syscall(3, [1]));
+            // Adds 5 to the nice value, like the node's snapshot threads. `getpriority` returns 20 minus that value.
+            let _ =
+                syscall(140, [0, 0]).and_then(|own| syscall(141, [0, 0, 25_u64.wrapping_sub(own)]));
             body();
             exit(0);
         }
