@@ -138,6 +138,11 @@ impl Connection {
         talk.is_over && talk.phase == Phase::Idle && !self.has_output()
     }
 
+    /// Whether the proxy ends this connection while its client can still send commands and read replies.
+    pub(crate) fn needs_linger(&self) -> bool {
+        !self.has_ended && !self.is_deaf && self.conversation.export != Export::Requested
+    }
+
     pub(crate) fn wants(&self) -> EventFlags {
         // A client may write its whole pipeline before it reads. Blocking its input too would deadlock.
         let is_ahead = self.input.waiting() > INPUT_AHEAD

@@ -28,12 +28,14 @@ use crate::sentinel::Sentinel;
 use crate::users::Users;
 use crate::wakeups::Wakeups;
 
+mod closing;
 mod heartbeat;
 mod own;
 mod questions;
 mod requests;
 mod users;
 
+use closing::Closing;
 use heartbeat::{Heartbeat, welcome};
 use questions::Questions;
 use requests::{Queue, enqueue};
@@ -93,6 +95,7 @@ pub struct Door {
     questions: Questions,
     poll: Duration,
     connections: Connections,
+    closing: Closing,
     ids: u64,
     /// Connections with pending events.
     stirred: Vec<u64>,
@@ -166,6 +169,7 @@ impl Door {
             questions: Questions::default(),
             poll: settings.poll,
             connections: Connections::default(),
+            closing: Closing::default(),
             ids: LISTENER,
             stirred: Vec::new(),
             answered: Vec::new(),
@@ -204,7 +208,9 @@ impl Door {
         self.stirred.extend(self.connections.keys());
         self.attend(Instant::now());
         let end = Instant::now() + END_MAX;
-        while !self.connections.is_empty() && Instant::now() < end {
+        while !(self.connections.is_empty() && self.closing.is_quiet(Instant::now()))
+            && Instant::now() < end
+        {
             self.turn(&mut events, &mut buffer)?;
         }
         let (cargo, now) = (self.link.cargo(), Instant::now());
@@ -237,15 +243,16 @@ impl Door {
                 CLUSTER => has_news = true,
                 EVENTS => self.wakeups.due = now,
                 id => {
-                    self.connections
-                        .get_mut(&id)
-                        .filter(|_| flags != EventFlags::OUT)
-                        .into_iter()
-                        .for_each(|one| one.read(buffer, now));
+                    match self.connections.get_mut(&id) {
+                        Some(_) if flags == EventFlags::OUT => {}
+                        Some(one) => one.read(buffer, now),
+                        None => self.closing.read(id, buffer, now),
+                    }
                     self.stirred.push(id);
                 }
             }
         }
+        self.closing.expire(now);
         if has_guests {
             self.accept();
         }
@@ -308,7 +315,10 @@ impl Door {
             } else if one.conversation.redirects() {
                 tracking::redirect(&mut self.connections, id, &mut self.stirred);
             } else if one.is_done() {
-                self.exports.adopt(self.connections.remove(&id), &self.epoll);
+                match self.connections.remove(&id) {
+                    Some(one) if one.needs_linger() => self.closing.add(id, one.socket, now),
+                    one => self.exports.adopt(one, &self.epoll),
+                }
             }
         }
         self.stirred.clear();

@@ -168,6 +168,24 @@ fn typed_lines_slow_senders_and_wrong_bytes() {
 }
 
 #[test]
+fn a_client_that_sends_after_the_proxy_has_closed_it_gets_all_replies() {
+    let server = server();
+    let proxy = Running::before(&server);
+    // More than the client's receive window, so a part of the reply waits in the proxy's socket.
+    let (mut admin, value) = (proxy.client(), "v".repeat(300_000));
+    assert_eq!(admin.ask(&format!("set k {value}")), "+OK");
+    for (last, reply) in [("quit\r\n", "+OK"), ("*1\r\nx\r\n", "-ERR Protocol error")] {
+        let mut client = proxy.client();
+        assert_eq!(client.ask("client setname slow"), "+OK");
+        client.0.write_all(format!("get k\r\n{last}").as_bytes()).unwrap();
+        eventually(|| (!admin.ask("client list").contains("name=slow")).then_some(()));
+        client.send("del k");
+        assert!(client.reply() == value && client.reply().starts_with(reply));
+        assert_eq!([client.reply(), admin.ask("exists k")], ["closed", ":1"]);
+    }
+}
+
+#[test]
 fn a_password_is_asked_for() {
     let server = server();
     let door =

@@ -50,7 +50,12 @@ fn a_proxy_notices_an_upgrade_although_a_password_denies_its_poll() {
     // The first proxy polls the rules once per second, so its next poll comes after this.
     let late = Running::before(&server);
     late.client().until("config set requirepass secret", "+OK");
-    assert!(early.client().ask("get k").starts_with("-NOAUTH"));
+    // When it learns of the password, it closes the clients that it has admitted without a login.
+    let ask = |command| {
+        let mut replies = (0..2).map(|_| early.client().ask(command));
+        replies.find(|reply| reply != "closed").unwrap()
+    };
+    assert!(ask("get k").starts_with("-NOAUTH"));
     eventually(|| (early.client().ask("auth secret; get k") == "+OK; v").then_some(()));
-    assert!(early.client().ask("client list").starts_with("-NOAUTH"));
+    assert!(ask("client list").starts_with("-NOAUTH"));
 }
