@@ -37,9 +37,11 @@ pub(super) fn wait(node: &Node, signals: &Signals, watch: &mut Watch) -> Waited 
     }
     let begin = Instant::now();
     let (mut told, mut looked) = (Told::default(), begin);
+    told.log_transfer(&handle);
     loop {
         // No reply from the network thread counts as no permission.
         let leaving = handle.wants_leave().unwrap_or(Leaving::Waits(None));
+        told.log_transfer(&handle);
         if leaving == Leaving::Granted {
             info!(took_ms = begin.elapsed().as_millis(), "this node can stop safely");
             return Waited::LetGo;
@@ -93,6 +95,10 @@ impl Told {
             info!(node = id.number(), "waiting until that node is a voter again");
         }
         self.missing = missing;
+    }
+
+    /// Logs if the node has stopped leading since the last call.
+    fn log_transfer(&mut self, handle: &Handle) {
         let Ok(view) = handle.view() else { return };
         let leads = view.status.role == Role::Leader;
         if self.led.replace(leads) == Some(true) && !leads {
