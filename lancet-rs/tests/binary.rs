@@ -8,13 +8,12 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::sync::atomic::Ordering::Relaxed;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use hovercraft_config::Mode;
 use serde_json::Value;
 
-use support::{Folder, kv_server, read, synthetic_server};
+use support::{Folder, kv_server, read, synthetic_server, wait_until};
 
 fn lancet(arguments: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lancet"));
@@ -23,15 +22,6 @@ fn lancet(arguments: &str) -> Output {
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
-}
-
-#[track_caller]
-fn wait_until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        thread::sleep(Duration::from_millis(1));
-    }
 }
 
 #[test]
@@ -83,22 +73,19 @@ fn a_rate_that_no_machine_has_is_not_reported() {
     let (config, json) = (folder.config(&server), folder.file("report.json"));
     let run = |json: &std::path::Path| {
         lancet(&format!(
-            "--config {} --rate 20000000 --duration 500ms --timeout 500ms --json {}",
+            "--config {} --rate 20000000 --duration 500ms --timeout 1s --json {}",
             config.display(),
             json.display()
         ))
     };
     let begin = Instant::now();
     let output = run(&json);
-    // A debug build counts the ten million unsent requests in seconds. Sending them would take minutes.
-    testing::timely!(begin.elapsed() < Duration::from_secs(30), "{:?}", begin.elapsed());
+    testing::timely!(begin.elapsed() < Duration::from_secs(5), "{:?}", begin.elapsed());
     let said = text(&output.stderr);
     let report: Value = serde_json::from_str(&fs::read_to_string(json).expect(&said)).unwrap();
     let total = |name: &str| report["total"][name].as_f64().unwrap();
-    // A stall can outlast the run and its timeout, and a run without any answer ends with status 1.
-    let is_answered = total("answered") > 0.0;
-    testing::timely!(is_answered, "{said}");
-    assert_eq!(output.status.code(), Some(i32::from(!is_answered)), "{said}");
+    assert!(total("answered") > 0.0, "{said}");
+    assert_eq!(output.status.code(), Some(0), "{said}");
     assert!(total("offered_rps") > 1.9e7 && total("achieved_rps") < 5e6, "{report}");
     assert!(total("unsent") > 1e6, "{report}");
     let output = run(&folder.file("nowhere").join("report.json"));
@@ -112,7 +99,7 @@ fn json_lines_on_standard_output_are_for_programs() {
     let (server, folder) = (kv_server(Mode::Raft), Folder::new());
     let config = folder.config(&server);
     let arguments =
-        format!("--config {} --rate 500 --duration 2100ms --progress json", config.display());
+        format!("--config {} --rate 500 --duration 3100ms --progress json", config.display());
     let output = lancet(&arguments);
     assert_eq!(output.status.code(), Some(0));
     let lines: Vec<Value> =
@@ -120,10 +107,10 @@ fn json_lines_on_standard_output_are_for_programs() {
     let events: Vec<&str> = lines.iter().map(|line| line["event"].as_str().unwrap()).collect();
     let [first, between @ .., last] = events.as_slice() else { panic!("{events:?}") };
     assert_eq!((*first, *last), ("begin", "report"));
-    assert!(!between.is_empty() && between.iter().all(|event| *event == "progress"), "{events:?}");
-    testing::timely!(between.len() >= 2, "{events:?}");
+    assert!(between.iter().all(|event| *event == "progress"), "{events:?}");
+    assert!(between.len() >= 2, "{events:?}");
     assert!(lines[0]["monotonic_us"].as_u64().unwrap() > 0);
-    assert_eq!(lines[0]["phases"][0]["end_seconds"], 2.1);
+    assert_eq!(lines[0]["phases"][0]["end_seconds"], 3.1);
     testing::timely!(lines[2]["answered_rps"].as_f64() > Some(300.0), "{}", lines[2]);
     assert_eq!(lines[lines.len() - 1]["phases"][0]["name"], "run");
     assert!(text(&output.stderr).contains("phase "), "the table goes to standard error");
@@ -168,6 +155,7 @@ fn interrupted_it_reports_what_was_done() {
             history.display()
         );
         let (mut child, mut lines) = running(&arguments);
+        wait_until("the load runs", || server.faults().executed.load(Relaxed) > 500);
         signal(&child, name);
         let mut rest = String::new();
         lines.read_to_string(&mut rest).unwrap();
@@ -178,7 +166,7 @@ fn interrupted_it_reports_what_was_done() {
         assert!(rest.lines().last().unwrap().contains(r#""event":"report""#));
         let report: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
         let operations = report["operations"].as_u64().unwrap();
-        testing::timely!(operations > 500, "{operations} operations");
+        assert!(operations > 500, "{operations} operations");
         assert_eq!(
             report["total"]["answered"].as_u64().unwrap(),
             operations,
@@ -186,7 +174,7 @@ fn interrupted_it_reports_what_was_done() {
         );
         assert_eq!(read(&history).len() as u64, operations);
         let seconds = report["interrupted_at_seconds"].as_f64().unwrap();
-        testing::timely!((0.9..30.0).contains(&seconds), "interrupted at {seconds} s");
+        assert!((0.9..30.0).contains(&seconds), "interrupted at {seconds} s");
     }
 }
 
@@ -283,8 +271,5 @@ fn sessions_are_closed_also_when_no_run_comes_of_them() {
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(143), "{}", text(&output.stderr));
     assert_eq!(faults.opened.load(Relaxed), 3);
-    wait_until("a session is closed", || faults.closed.load(Relaxed) > 0);
-    // The program waits 250 ms for a session to close, and then leaves the others to expire.
-    let closed = faults.closed.load(Relaxed);
-    testing::timely!(closed == 3, "{closed} sessions closed");
+    wait_until("all sessions are closed", || faults.closed.load(Relaxed) == 3);
 }

@@ -14,7 +14,9 @@ use kv::Kv;
 use r2p2::service::{Context, Reply, Service};
 
 use lancet_rs::stop::Stop;
-use support::{kv_server, pause, run_on, run_until, run_while, synthetic_server};
+use support::{
+    kv_server, pause, run_on, run_until, run_while, synthetic_server, wait_for_requests, wait_until,
+};
 
 /// For tests that count sessions or refusals: the server opens a session for each copy of an opening, and a request that is refused
 /// after a repetition ends as unknown. No stall is long enough to cause a repetition with these times.
@@ -77,9 +79,7 @@ fn the_rate_is_achieved_the_counts_add_up_and_the_history_is_whole() {
         assert_eq!((counts.bad_replies, counts.unknown, counts.refused), (0, 0, 0));
         assert_eq!(server.faults().executed.load(Relaxed), counts.answered);
         assert_eq!(server.faults().opened.load(Relaxed), 6);
-        // The generator waits 250 ms for a session to close, and then leaves the others to expire.
-        let closed = server.faults().closed.load(Relaxed);
-        testing::timely!(closed == 6, "{closed} sessions closed");
+        wait_until("all sessions are closed", || server.faults().closed.load(Relaxed) == 6);
         let total = run.report().total;
         assert_eq!(total.offered_rps, 4_000.0);
         assert!(total.achieved_rps <= 4_000.0, "{total:?}");
@@ -163,17 +163,18 @@ fn s1_a_full_window_delays_requests_and_ends_what_waited_too_long() {
     let server = TestServer::start(Mode::Raft, Box::new(Kv::default()), 8);
     let run = run_while(
         &server,
-        "--rate 2000 --duration 1s --sessions 1 --timeout 200ms --arrivals fixed",
-        || pause(&server, ms(300), ms(500)),
+        "--rate 2000 --duration 2500ms --sessions 1 --timeout 200ms --arrivals fixed",
+        // Longer than a stall and a timeout together.
+        || pause(&server, ms(100), ms(1_300)),
     );
     let counts = run.counts();
-    assert_eq!(counts.scheduled, 2_000);
-    assert_eq!(counts.ended(), 2_000);
+    assert_eq!(counts.scheduled, 5_000);
+    assert_eq!(counts.ended(), 5_000);
     // Eight were on their way when the server fell silent; what found no room was never sent.
     assert!(counts.unknown <= 100, "{counts:?}");
-    testing::timely!(counts.unsent > 100 && counts.unknown > 0, "{counts:?}");
+    assert!(counts.unsent > 100 && counts.unknown > 0, "{counts:?}");
     let total = run.report().total;
-    testing::timely!(total.p99_us > Some(100_000.0), "{total:?}");
+    assert!(total.p99_us > Some(100_000.0), "{total:?}");
     testing::timely!(total.p99_us > total.from_send_p99_us, "{total:?}");
     let unknown = |o: &&Operation| o.outcome == OperationOutcome::Unknown;
     assert_eq!(run.history.iter().filter(unknown).count() as u64, counts.unknown);
@@ -234,7 +235,7 @@ fn e1_a_run_that_is_asked_to_stop_hands_in_what_it_did() {
         assert_eq!((counts.answered, counts.ended()), (counts.scheduled, counts.scheduled));
         assert_eq!(run.history.len() as u64, counts.scheduled);
         let seconds = report.interrupted_at_seconds.unwrap();
-        testing::timely!((0.5..15.0).contains(&seconds), "{seconds}");
+        assert!((0.5..15.0).contains(&seconds), "{seconds}");
         assert_eq!(
             report.phases.iter().map(|line| line.name.as_str()).collect::<Vec<_>>(),
             ["a", "b"]
@@ -247,13 +248,14 @@ fn e1_a_run_that_is_asked_to_stop_hands_in_what_it_did() {
 #[test]
 fn a_dead_service_leaves_unknown_outcomes_and_a_gap_to_the_end() {
     let server = kv_server(Mode::Hovercraft);
-    let run = run_while(&server, "--rate 1000 --duration 1s --timeout 300ms --reads 0", || {
-        pause(&server, ms(400), ms(1_500));
+    let run = run_while(&server, "--rate 1000 --duration 2s --timeout 300ms --reads 0", || {
+        wait_for_requests(&server, 100);
+        server.faults().silent.store(true, Relaxed);
     });
     let counts = run.counts();
-    testing::timely!(counts.unknown > 300, "{counts:?}");
+    assert!(counts.unknown > 300, "{counts:?}");
     let report = run.report();
-    testing::timely!(report.longest_write_gap_ms.unwrap() > 300.0, "{:?}", report.total);
+    assert!(report.longest_write_gap_ms.unwrap() > 300.0, "{:?}", report.total);
     assert!(run.history.iter().all(|o| match o.outcome {
         OperationOutcome::Answered => o.completed_us.is_some() && o.index > 0,
         OperationOutcome::Unknown => o.completed_us.is_none() && o.index == 0,
@@ -264,17 +266,18 @@ fn a_dead_service_leaves_unknown_outcomes_and_a_gap_to_the_end() {
 #[test]
 fn a_forgotten_session_is_refused_once_and_opened_anew() {
     let server = kv_server(Mode::Hovercraft);
-    let arguments = format!("--rate 1000 --duration 1s --sessions 2 {NO_REPEATS}");
-    let run = run_while(&server, &arguments, || {
-        pause(&server, ms(300), ms(1));
+    let arguments = format!("--rate 1000 --duration 60s --sessions 2 {NO_REPEATS}");
+    let (stop, opened) = (Stop::new(), || server.faults().opened.load(Relaxed));
+    let run = run_until(&server, &arguments, &stop, || {
+        wait_for_requests(&server, 300);
         server.faults().forget_sessions.store(true, Relaxed);
+        wait_until("both sessions are opened again", || opened() >= 4);
+        wait_for_requests(&server, 400);
+        stop.ask(15);
     });
     let counts = run.counts();
-    let opened = server.faults().opened.load(Relaxed);
-    assert!(counts.refused <= 2 && opened <= 4, "{opened} sessions, {counts:?}");
-    // After a stall, the run may end before the sessions are forgotten or opened again.
-    testing::timely!(counts.refused > 0 && opened == 4, "{opened} sessions, {counts:?}");
-    testing::timely!(counts.answered > 600, "{counts:?}");
+    assert_eq!(opened(), 4);
+    assert!((1..=2).contains(&counts.refused) && counts.answered > 600, "{counts:?}");
     assert_sound(&run.history);
 }
 

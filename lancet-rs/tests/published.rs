@@ -75,7 +75,7 @@ fn load(name: &str, silent: u64, more: &str) -> (Output, Seen, String) {
         format!("(groups: [(mode: unreplicated, service: synthetic, members: {members})])"),
     )
     .unwrap();
-    let line = format!("--config {} --rate 500 --duration 800ms {more}", file.display());
+    let line = format!("--config {} --rate 500 --duration 1300ms {more}", file.display());
     let stop = AtomicBool::new(false);
     let (output, seen) = thread::scope(|scope| {
         let server = scope.spawn(|| serve(&socket, &stop, silent));
@@ -96,7 +96,7 @@ fn a_published_server_is_loaded_with_policy_0_and_no_repetitions() {
         let (output, seen, _) = load("served", 10, &more);
         let error = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(0), "{workload}: {error}");
-        testing::timely!(seen.requests > 100, "{workload}: {} requests", seen.requests);
+        assert!(seen.requests > 100, "{workload}: {} requests", seen.requests);
     }
 }
 
@@ -106,7 +106,7 @@ fn nothing_answered_is_an_error_that_says_what_to_look_at() {
         load("silent", 1, "--plain --timeout 200ms --workload stss_0_10_10");
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{error}");
-    testing::timely!(seen.requests > 100, "{} requests", seen.requests);
+    assert!(seen.requests > 100, "{} requests", seen.requests);
     let last = error.lines().last().unwrap();
     assert!(last.starts_with("lancet: nothing was answered: "), "{error}");
     assert!(last.contains(&address) && last.contains("R2P2"), "{error}");

@@ -9,6 +9,7 @@ use dataplane::dpdk::Dpdk;
 use dataplane::dpdk::cable::{PlugConfig, Wire};
 use dataplane::dpdk::port::{Device, Port, PortConfig};
 use dataplane::net::{AddressingEvent, HOLD_FOR, StackEvent};
+use pcap_file::pcapng::PcapNgReader;
 
 use super::host::{acquaint, address, group, host, host_holding};
 use super::support::pool;
@@ -189,10 +190,15 @@ fn a_capture_has_every_frame() {
     wire.settle();
     assert_eq!((a.received().len(), b.received().len()), (1, 3));
     let written = capture.stop().unwrap().written;
-    assert!(written >= 4, "{written}");
-    // A host repeats its IGMP report and its ARP announcement in its first seconds.
-    testing::timely!(written == 4, "{written} frames were captured");
     let bytes = std::fs::read(&file).unwrap();
+    let (mut reader, mut frames) = (PcapNgReader::new(&bytes[..]).unwrap(), Vec::new());
+    while let Some(block) = reader.next_block() {
+        frames.extend(block.unwrap().into_enhanced_packet().map(|packet| packet.data.to_vec()));
+    }
+    assert_eq!(frames.len() as u64, written);
+    // A host repeats its IGMP report and its ARP announcement in its first seconds.
+    let is_arp_or_igmp = |frame: &[u8]| frame[12..14] == [8, 6] || frame[23] == 2;
+    assert_eq!(frames.iter().filter(|frame| !is_arp_or_igmp(frame)).count(), 4);
     let has = |words: &[u8]| bytes.windows(words.len()).any(|window| window == words);
     assert!(has(b"from the network thread") && has(b"from the application") && has(b"to the node"));
     std::fs::remove_file(&file).unwrap();

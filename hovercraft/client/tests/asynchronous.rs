@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use futures_executor::{ThreadPool, block_on};
-use futures_util::future::{Either, join_all, select};
+use futures_util::future::join_all;
 use futures_util::task::SpawnExt as _;
 use hovercraft_client::test_server::TestServer;
 use hovercraft_client::{AsyncClient, CallError, ConnectError, Kind, Options};
@@ -82,13 +82,13 @@ fn f1_what_is_dropped_disturbs_nobody() {
 #[test]
 fn f2_every_call_ends() {
     let server = TestServer::start(Mode::Hovercraft, Box::new(Kv::default()), 4);
-    let patient = Options { request_timeout: Duration::from_millis(200), ..options() };
+    // Longer than a stall, which would leave the calls unsent.
+    let patient = Options { request_timeout: Duration::from_millis(1_500), ..options() };
     let client = block_on(AsyncClient::connect(&server.cluster(&[]), &patient)).unwrap();
     server.faults().silent.store(true, Relaxed);
     let ends = block_on(join_all((0..10).map(|_| add(&client))));
     let of = |error: CallError| ends.iter().filter(|end| **end == Err(error)).count();
-    // A call is not sent if a stall outlasts its timeout.
-    testing::timely!(of(CallError::Unknown) >= 4, "{ends:?}");
+    assert!(of(CallError::Unknown) >= 4, "{ends:?}");
     assert_eq!(of(CallError::Unknown) + of(CallError::NotSent), 10, "{ends:?}");
     let long = vec![0; 64 << 20];
     assert!(matches!(block_on(client.call(Kind::Write, &long)), Err(CallError::Submit(_))));
@@ -115,17 +115,12 @@ fn nobody_there_is_an_error_that_others_need_not_wait_for() {
     server.faults().silent.store(true, Relaxed);
     let hasty = Options { connect_timeout: Duration::from_millis(200), ..options() };
     let cluster = server.cluster(&[]);
-    let connecting = pin!(AsyncClient::connect(&cluster, &hasty));
-    let other = pin!(async { 5 });
-    let connected = match block_on(select(connecting, other)) {
-        Either::Right((_, connecting)) => block_on(connecting),
-        // A stall within the first poll can outlast the timeout too.
-        Either::Left((connected, _)) => {
-            testing::late(
-                "the first poll lasted until the timeout: only a thread may wait, and no task",
-            );
-            connected
-        }
-    };
+    let patient = options();
+    let mut connecting = pin!(AsyncClient::connect(&cluster, &patient));
+    let first_poll = connecting.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    assert!(first_poll.is_pending(), "the task was blocked until the timeout");
+    let connected = block_on(AsyncClient::connect(&cluster, &hasty));
     assert!(matches!(connected, Err(ConnectError::NoAnswer(_))));
+    server.faults().silent.store(false, Relaxed);
+    assert!(block_on(connecting).is_ok());
 }

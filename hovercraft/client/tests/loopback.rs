@@ -196,16 +196,16 @@ fn in_mode_raft_a_dead_member_is_passed_over() {
     // The socket is bound and never read, like a dead node.
     let dead: Vec<UdpSocket> = (0..2).map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()).collect();
     let before: Vec<SocketAddr> = dead.iter().map(|socket| socket.local_addr().unwrap()).collect();
-    // Longer than the live node waits for a CPU on a busy machine.
+    // Longer than a stall of the live node.
     let patient = Options {
-        retry_after: Duration::from_millis(200),
+        retry_after: Duration::from_secs(1),
         retry_max: Duration::from_secs(1),
         ..options()
     };
     let mut client = Client::connect(&server.cluster(&before), &patient).unwrap();
     assert_exactly_once(&increments(&mut client, 500), 500);
     // Only requests that were sent before the live node was found needed a retry.
-    testing::timely!(client.counters().repeated < 500, "{:?}", client.counters());
+    assert!(client.counters().repeated < 500, "{:?}", client.counters());
 }
 
 #[test]

@@ -120,5 +120,5 @@ fn p1_a_late_reply_is_not_taken_for_the_next_and_a_lost_connection_is_replaced()
         total["unknown"].as_u64() > Some(0) && text.contains("connections were lost"),
         "{text}"
     );
-    testing::timely!(total["answered"].as_u64() > Some(200), "{text}");
+    assert!(total["answered"].as_u64() > Some(200), "{text}");
 }

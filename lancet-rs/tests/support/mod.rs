@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Parser as _;
 use evidence::history::Operation;
@@ -132,12 +132,27 @@ pub(crate) fn read(history: &Path) -> Vec<Operation> {
     lines.collect::<Result<_, _>>().unwrap()
 }
 
+#[track_caller]
+pub(crate) fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Waits until the server has executed `count` more requests.
+#[track_caller]
+pub(crate) fn wait_for_requests(server: &TestServer, count: u64) {
+    let executed = || server.faults().executed.load(Relaxed);
+    let wanted = executed() + count;
+    wait_until("more requests are executed", || executed() >= wanted);
+}
+
 /// Says nothing for `length`, once the load has gone on for `after`.
 pub(crate) fn pause(server: &TestServer, after: Duration, length: Duration) {
     let faults = server.faults();
-    while faults.executed.load(Relaxed) == 0 {
-        thread::sleep(Duration::from_millis(1));
-    }
+    wait_until("the load begins", || faults.executed.load(Relaxed) > 0);
     thread::sleep(after);
     faults.silent.store(true, Relaxed);
     thread::sleep(length);

@@ -56,18 +56,19 @@ fn comes_back(eal: &Eal, device: Device) {
     });
     let taken = Arc::new(core::sync::atomic::AtomicU64::new(0));
     let (told, from, count) = (Arc::clone(&ends), pool.clone(), Arc::clone(&taken));
+    let refused = Arc::new(AtomicBool::new(false));
+    let was_refused = Arc::clone(&refused);
     let transmitter = std::thread::spawn(move || {
-        let mut refused = 0_u64;
         while !told.load(Ordering::Relaxed) {
             let Some(packet) = from.take() else { continue };
             match tx[0].transmit_one(packet) {
                 Ok(()) => _ = count.fetch_add(1, Ordering::Relaxed),
-                Err(_) => refused += 1,
+                Err(_) => was_refused.store(true, Ordering::Relaxed),
             }
         }
-        refused
     });
-    for removals in 1..=5 {
+    // A stalled transmitter can miss the first five removals.
+    for removals in (1..=50).take_while(|&count| count <= 5 || !refused.load(Ordering::Relaxed)) {
         let before = received.load(Ordering::Relaxed);
         assert!(until(|| received.load(Ordering::Relaxed) > before), "it carries");
         port.shared.events.removed.store(true, Ordering::Release);
@@ -81,9 +82,8 @@ fn comes_back(eal: &Eal, device: Device) {
     assert!(until(|| taken.load(Ordering::Relaxed) > 0), "it transmits");
     ends.store(true, Ordering::Relaxed);
     receiver.join().unwrap();
-    let refused = transmitter.join().unwrap();
-    // The device is away for less than a second in all, which a stalled thread can miss.
-    testing::timely!(refused > 0, "nothing was transmitted while the device was away");
+    transmitter.join().unwrap();
+    assert!(refused.load(Ordering::Relaxed), "nothing was transmitted while the device was away");
     drop(port);
     assert_eq!(pool.available(), pool.count(), "B1");
 }

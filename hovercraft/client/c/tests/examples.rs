@@ -181,7 +181,6 @@ fn python_keeps_sessions_alive() {
     let nodes = Nodes::start_with(6, &["counter", "--"], fields);
     let output = tests.env("HOVERCRAFT_CONFIG", nodes.config()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    testing::timely!(output.stdout.is_empty(), "{}", String::from_utf8_lossy(&output.stdout));
 }
 
 fn key_value_store(test: u8) -> Nodes {

@@ -29,10 +29,8 @@ class Sessions(unittest.TestCase):
                 with self.assertRaises(hovercraft.SessionEnded):
                     await client.write(b"add 1")
             for other in blocking:
-                if other.ended(0) is None:
-                    other.write(b"add 1")
-                else:
-                    print("a session has ended")
+                self.assertIsNone(other.ended(0))
+                other.write(b"add 1")
 
         with hovercraft.Client(**OPTIONS) as one, hovercraft.Client(**OPTIONS, ordered=True, group="main") as two:
             asyncio.run(run([one, two]))

@@ -37,14 +37,12 @@ fn an_idle_session_outlasts_its_expiry() {
         let mut client = Client::connect_with(&server.cluster(&[]), &options, session).unwrap();
         let session = client.session();
         idle(&mut client, EXPIRY * 3 / 2);
-        testing::timely!(client.session_end().is_none(), "{:?}", client.session_end());
-        if client.session_end().is_none() {
-            assert!((3..=12).contains(&server.faults().executed.load(Relaxed)));
-            assert_eq!(write(&mut client), format!("v1 lot 1 Some({session})"));
-            assert!(client.close(SOON));
-            let expected = [format!("open {session}"), format!("Client {session}")];
-            assert_eq!(reports.try_iter().collect::<Vec<_>>(), expected);
-        }
+        assert_eq!(client.session_end(), None);
+        assert!((3..=12).contains(&server.faults().executed.load(Relaxed)));
+        assert_eq!(write(&mut client), format!("v1 lot 1 Some({session})"));
+        assert!(client.close(SOON));
+        let expected = [format!("open {session}"), format!("Client {session}")];
+        assert_eq!(reports.try_iter().collect::<Vec<_>>(), expected);
     };
     thread::scope(|scope| {
         for session in [SessionOptions::KEEP_ALIVE, SessionOptions::ORDERED.kept_alive()] {
@@ -57,15 +55,17 @@ fn an_idle_session_outlasts_its_expiry() {
 
 #[test]
 fn a_busy_session_needs_no_probes() {
-    let (server, _) = server(EXPIRY);
+    // An idle session would send a probe after a quarter of this, which is longer than a stall.
+    let expiry = 2 * EXPIRY;
+    let (server, _) = server(expiry);
     let session = SessionOptions::KEEP_ALIVE;
     let mut client = Client::connect_with(&server.cluster(&[]), &options(), session).unwrap();
-    let (until, mut writes) = (client.now() + EXPIRY * 3 / 5, 0);
+    let (until, mut writes) = (client.now() + expiry * 3 / 5, 0);
     while client.now() < until {
         writes += u64::from(client.call(Kind::Write, b"w").is_ok());
         idle(&mut client, Duration::from_millis(10));
     }
-    testing::timely!(server.faults().executed.load(Relaxed) == writes, "no probe was sent");
+    assert_eq!(server.faults().executed.load(Relaxed), writes, "a probe was sent");
 }
 
 #[test]
@@ -102,13 +102,14 @@ fn an_unreachable_cluster_ends_the_session() {
 
 #[test]
 fn an_idle_async_client_hears_of_the_end() {
-    let (server, _) = server(EXPIRY);
+    // The first probe has three quarters of this time to learn the reason.
+    let (server, _) = server(2 * EXPIRY);
     let (cluster, options) = (server.cluster(&[]), options());
     let client = AsyncClient::connect_with(&cluster, &options, SessionOptions::KEEP_ALIVE);
     let client = block_on(client).unwrap();
-    server.let_pass(EXPIRY * 2);
+    server.let_pass(4 * EXPIRY);
     let end = block_on(client.ended());
-    testing::timely!(end == SessionEnd::Expired, "{end:?}");
+    assert_eq!(end, SessionEnd::Expired);
     assert_eq!(block_on(client.ended()), end);
     assert_eq!(block_on(client.call(Kind::Write, b"w")), Err(ENDED));
 }
