@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use hovercraft_lab::{cluster, network};
+use hovercraft_lab::network;
 use serde_json::Value;
 use testing::timely;
 
@@ -15,7 +15,7 @@ fn figure(row: &Value, name: &str) -> f64 {
     row[name].as_f64().unwrap_or_else(|| panic!("{name}: {row}"))
 }
 
-/// A stall can cover a whole round, or fall between a round and the reading of its CPU time. Most figures are therefore time limits.
+/// A stall can cover most of a round, or fall between a round and the reading of its CPU time.
 fn check(row: &Value) {
     for name in [
         "rate",
@@ -28,7 +28,7 @@ fn check(row: &Value) {
         "floor_p99_us",
         "floor_cpu_us_per_op",
     ] {
-        timely!(figure(row, name) > 0.0, "{name}: {row}");
+        assert!(figure(row, name) > 0.0, "{name}: {row}");
     }
     assert!(figure(row, "p50_us") <= figure(row, "p99_us"), "{row}");
     assert!(figure(row, "floor_p50_us") <= figure(row, "floor_p99_us"), "{row}");
@@ -52,15 +52,11 @@ fn a_short_bench_measures_every_cell_beside_the_floor() {
     let mut command = Command::new(support::program("hovercraft-lab"));
     command.args(["--name", &name, "bench", "--modes", "unreplicated,hovercraft"]);
     command.args(["--clients", "4"]);
-    command.args(["--open", "1,16", "--rounds", "1", "--seconds", "0.3", "--json"]).arg(&file);
+    // The bench fails if a stall covers a whole round.
+    command.args(["--open", "1,16", "--rounds", "1", "--seconds", "0.8", "--json"]).arg(&file);
     let output = command.stdin(Stdio::null()).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
     let complained = String::from_utf8_lossy(&output.stderr);
-    // The bench gives up when a stall covers a whole round.
-    if output.status.code() == Some(1) && complained.contains("no request was answered within") {
-        cluster::down(&name).unwrap();
-        return testing::late(complained);
-    }
     assert!(output.status.success(), "{said}\n{complained}");
     let rows: Vec<Value> = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
     std::fs::remove_file(file).unwrap();

@@ -107,12 +107,16 @@ fn hc15c_hc15e_a_silent_disk_costs_the_leadership_and_a_failed_sync_the_node() {
     lab.view.cut_power(&[leader], || ()).unwrap();
     lab.restart(leader).unwrap();
     // A stall during a sync makes a disk count as slow for a minute.
-    let (mut well, mut said) = (false, String::new());
-    until("the cluster is healthy", || {
-        (well, said) = health(&lab.view);
-        well || (said.matches("(voter): well").count() == 3 && said.contains("is slow"))
+    until("the cluster is healthy, apart from slow disks", || {
+        let said = ask(&lab.view, "hovercraft-ctl", &["health", "--json"]).1;
+        let report: serde_json::Value = serde_json::from_str(&said).unwrap();
+        let members = report["members"].as_array().unwrap();
+        let lists = members.iter().map(|member| &member["findings"]).chain([&report["cluster"]]);
+        lists
+            .flat_map(|list| list.as_array().unwrap())
+            .all(|finding| finding["check"] == "disk-speed")
+            && health(&lab.view).1.matches("(voter): well").count() == 3
     });
-    testing::timely!(well, "{said}");
     assert!(ask(&lab.view, "kvctl", &["get", "k"]).1.contains("kept"));
     lab.view.tell_disks("fail", &[leader]).unwrap();
     assert!(ask(&lab.view, "kvctl", &["get", "k"]).1.contains("kept"));

@@ -9,19 +9,29 @@ use std::time::{Duration, Instant};
 
 use crate::support::{Idle, alone, program, real};
 use history_checker::Truth;
+use hovercraft_config::Settings;
 use hovercraft_lab::action::{Action, Target};
 use hovercraft_lab::cluster::{self, Lab};
 use hovercraft_lab::evidence::{Auditor, read_history};
 use hovercraft_lab::faults::{Cut, Way};
 use hovercraft_lab::load::{self, Load};
 use hovercraft_lab::wire::Wire;
-use testing::timely;
 
 /// The timeout for an expected event.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// How long to watch for an event that must not happen.
-const WATCH: Duration = Duration::from_millis(600);
+/// Longer than a stall of the machine, so that only a fault causes an election.
+const ELECTION_MIN: Duration = Duration::from_secs(1);
+const ELECTION_MAX: Duration = Duration::from_millis(1_250);
+
+#[track_caller]
+fn until(what: &str, condition: impl Fn() -> bool) {
+    let begin = Instant::now();
+    while !condition() {
+        assert!(begin.elapsed() < PATIENCE, "timed out waiting until {what}");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
 
 struct Cluster {
     lab: Lab,
@@ -39,6 +49,18 @@ fn up(test: &str, wire: Wire) -> Option<Cluster> {
 }
 
 impl Cluster {
+    /// Bootstraps the cluster again with long election timeouts.
+    fn steady(mut self) -> Self {
+        let mut settings = Settings::from(&self.lab.view.cluster);
+        let timing = &mut settings.groups[0].timing;
+        (timing.election_min.0, timing.election_max.0) = (ELECTION_MIN, ELECTION_MAX);
+        std::fs::write(self.lab.view.path.join("cluster.ron"), settings.to_ron()).unwrap();
+        (1..=3).for_each(|node| assert!(self.lab.view.kill(node, libc::SIGKILL).unwrap()));
+        (1..=3).for_each(|node| self.lab.restart(node).unwrap());
+        self.look_who_leads();
+        self
+    }
+
     fn act(&mut self, action: &Action) -> String {
         self.lab.act(action).unwrap().words
     }
@@ -61,22 +83,28 @@ impl Cluster {
         self.lab.view.status(node).unwrap().applied
     }
 
-    /// Until this node has applied what the leader has now.
+    /// Waits until this node has applied what the leader has now.
+    #[track_caller]
     fn catches_up(&self, node: u8) {
-        let (wanted, begin) = (self.applied(self.leader), Instant::now());
-        while self.applied(node) < wanted {
-            assert!(begin.elapsed() < PATIENCE, "node {node} stays behind {wanted}");
-            thread::sleep(Duration::from_millis(20));
-        }
+        let wanted = self.applied(self.leader);
+        until("the node has caught up", || self.applied(node) >= wanted);
     }
 
-    /// Whether the leader applies more, and whether this node does. A stall, or the election that it causes, changes the result.
-    fn progress(&self, node: u8) -> (bool, bool) {
-        // Let packets in flight arrive.
-        thread::sleep(WATCH / 6);
-        let before = (self.applied(self.leader), self.applied(node));
-        thread::sleep(WATCH);
-        (self.applied(self.leader) > before.0, self.applied(node) > before.1)
+    /// Waits until the leader and this node have applied entries that do not exist yet.
+    #[track_caller]
+    fn advances(&self, node: u8) {
+        let wanted = self.lab.view.status(self.leader).unwrap().last + 100;
+        until("both nodes advance", || self.applied(self.leader).min(self.applied(node)) >= wanted);
+    }
+
+    /// Asserts that this node applies none of the leader's new entries, even after its election timeout.
+    #[track_caller]
+    fn stays_behind(&self, node: u8) {
+        let last = self.lab.view.status(self.leader).unwrap().last;
+        thread::sleep(ELECTION_MAX);
+        self.advances(self.leader);
+        let applied = self.applied(node);
+        assert!(applied <= last, "node {node} applied {applied}, but was cut off before {last}");
     }
 
     /// The leader may be another one after a fault.
@@ -91,9 +119,9 @@ fn one_way(cluster: &mut Cluster) {
     let (leader, deaf) = (cluster.leader, cluster.followers[0]);
     cluster.partition(format!("{leader}>{deaf}"), false);
     let before = (cluster.way(leader, deaf), cluster.way(deaf, leader));
-    timely!(cluster.progress(deaf) == (true, false), "{leader} leads, {deaf} is deaf");
+    cluster.stays_behind(deaf);
     let after = (cluster.way(leader, deaf), cluster.way(deaf, leader));
-    timely!(after.0.cut_frames > before.0.cut_frames, "{after:?}");
+    assert!(after.0.cut_frames > before.0.cut_frames, "{after:?}");
     assert_eq!(after.0.passed_frames, before.0.passed_frames, "in force when the command returned");
     assert_eq!(after.1.cut_frames, 0, "one way");
     cluster.heal();
@@ -105,10 +133,11 @@ fn partial(cluster: &mut Cluster) {
     let (leader, follower, other) = (cluster.leader, cluster.followers[0], cluster.followers[1]);
     let before = cluster.way(leader, other);
     cluster.partition(format!("{leader}-{follower}"), false);
-    timely!(cluster.progress(other) == (true, true), "a majority is left");
-    timely!(cluster.way(follower, leader).cut_frames > 0, "the follower sends");
+    until("the follower sends", || cluster.way(follower, leader).cut_frames > 0);
+    cluster.stays_behind(follower);
+    cluster.advances(other);
     assert_eq!(cluster.way(leader, other).cut_frames, before.cut_frames);
-    timely!(cluster.way(leader, other).passed_frames > before.passed_frames, "the leader sends");
+    assert!(cluster.way(leader, other).passed_frames > before.passed_frames, "the leader sends");
     cluster.heal();
     cluster.look_who_leads();
 }
@@ -118,10 +147,10 @@ fn part_of_a_multicast(cluster: &mut Cluster) {
     let (leader, left_out) = (cluster.leader, cluster.followers[0]);
     cluster.partition(format!("clients>{left_out}"), true);
     let before = cluster.way(0, left_out);
-    timely!(cluster.progress(left_out) == (true, true), "bodies are recovered");
+    cluster.advances(left_out);
+    until("requests are cut", || cluster.way(0, left_out).cut_frames > before.cut_frames + 20);
     let after = cluster.way(0, left_out);
     assert_eq!(after.cut, Cut::Groups);
-    timely!(after.cut_frames > before.cut_frames + 20, "{after:?}");
     assert_eq!(cluster.way(0, leader).cut_frames, 0);
     cluster.heal();
 }
@@ -130,16 +159,16 @@ fn part_of_a_multicast(cluster: &mut Cluster) {
 fn clients_or_nodes_only(cluster: &mut Cluster) {
     let apart = cluster.followers[0];
     cluster.partition(format!("{apart}-clients"), false);
-    timely!(cluster.progress(apart) == (true, true), "nodes still talk to it");
-    timely!(cluster.way(0, apart).cut_frames > 0, "clients send");
+    cluster.advances(apart);
+    assert!(cluster.way(0, apart).cut_frames > 0, "clients send");
     cluster.heal();
     cluster.look_who_leads();
     let (leader, apart) = (cluster.leader, cluster.followers[0]);
     cluster.partition(format!("{apart}-nodes"), false);
     let before = cluster.way(0, apart);
-    timely!(cluster.progress(apart) == (true, false), "clients alone bring it no order");
-    timely!(cluster.way(leader, apart).cut_frames > 0, "the leader sends");
-    timely!(cluster.way(0, apart).passed_frames > before.passed_frames, "clients reach it");
+    cluster.stays_behind(apart);
+    assert!(cluster.way(leader, apart).cut_frames > 0, "the leader sends");
+    assert!(cluster.way(0, apart).passed_frames > before.passed_frames, "clients reach it");
     cluster.heal();
     cluster.look_who_leads();
     cluster.catches_up(apart);
@@ -153,11 +182,7 @@ fn loss_and_delay(cluster: &mut Cluster) {
         (sum(|way| way.lost_frames), sum(|way| way.passed_frames), sum(|way| way.delayed_frames))
     };
     let sums_when = |cluster: &Cluster, is_enough: &dyn Fn((u64, u64, u64)) -> bool| {
-        let begin = Instant::now();
-        while !is_enough(sums(cluster)) {
-            assert!(begin.elapsed() < PATIENCE, "too few frames: {:?}", sums(cluster));
-            thread::sleep(Duration::from_millis(20));
-        }
+        until("enough frames are counted", || is_enough(sums(cluster)));
         sums(cluster)
     };
     cluster.act(&Action::Loss { per_mille: 100, links: Vec::new() });
@@ -179,35 +204,22 @@ fn loss_and_delay(cluster: &mut Cluster) {
 
 /// A leader that is stopped for longer than its followers wait, and goes on in the belief that it leads.
 fn pause(cluster: &mut Cluster) {
-    // There is no leader during an election.
-    let begin = Instant::now();
-    let said = loop {
-        match cluster.lab.act(&Action::Pause { node: Target::Leader }) {
-            Ok(done) => break done.words,
-            Err(why) => assert!(
-                why.to_string().contains("has no leader") && begin.elapsed() < PATIENCE,
-                "{why:#}"
-            ),
-        }
-    };
+    let said = cluster.act(&Action::Pause { node: Target::Leader });
     let [old] = cluster.lab.view.paused()[..] else { panic!("{said}") };
     assert_eq!(said, format!("stopped node {old}"));
-    timely!(old == cluster.leader, "an election came before the pause");
-    let begin = Instant::now();
-    while cluster.lab.view.latest_leader().is_none_or(|leader| leader == old) {
-        assert!(begin.elapsed() < PATIENCE, "nobody follows a stopped leader");
-    }
+    assert_eq!(old, cluster.leader, "an election came before the pause");
+    until("another node leads", || cluster.lab.view.latest_leader().is_some_and(|new| new != old));
     cluster.act(&Action::Resume { node: Target::Paused });
     assert!(cluster.lab.view.paused().is_empty());
     cluster.look_who_leads();
-    timely!(cluster.leader != old, "another election followed the pause");
+    assert_ne!(cluster.leader, old, "another election followed the pause");
     cluster.catches_up(old);
 }
 
 fn every_fault_is_what_it_says(wire: Wire) {
     let _alone = alone();
     let name = format!("faults-{}", format!("{wire:?}").to_lowercase());
-    let Some(mut cluster) = up(&name, wire) else { return };
+    let Some(mut cluster) = up(&name, wire).map(Cluster::steady) else { return };
     let load = load::Plan {
         program: program("lancet"),
         rate: 300,
@@ -268,7 +280,7 @@ fn lab(arguments: &[&str]) -> (Option<i32>, String) {
 #[test]
 fn two_labs_side_by_side_have_faults_of_their_own() {
     let _alone = alone();
-    let Some(first) = up("side-a", Wire::Udp) else { return };
+    let Some(first) = up("side-a", Wire::Udp).map(Cluster::steady) else { return };
     let Some(second) = up("side-b", Wire::Udp) else { return };
     let name =
         |cluster: &Cluster| cluster.lab.view.path.file_name().unwrap().to_str().unwrap().to_owned();
@@ -287,14 +299,7 @@ fn two_labs_side_by_side_have_faults_of_their_own() {
     put(&b);
     let (code, pid) = lab(&["--name", &a, "exec", "--", "sh", "-c", "echo $PPID; exit 7"]);
     assert_eq!((code, pid), (Some(7), format!("{}\n", std::process::id())), "nobody is between");
-    // After an election, the old leader may have nothing to send that way.
-    let is_cut = || first.way(first.leader, first.followers[0]).cut_frames > 0;
-    let begin = Instant::now();
-    while !is_cut() && first.lab.view.latest_leader().is_none_or(|now| now == first.leader) {
-        assert!(begin.elapsed() < PATIENCE, "nothing is cut on {cut}");
-        thread::sleep(Duration::from_millis(20));
-    }
-    timely!(is_cut(), "an election came before the cut");
+    until("frames are cut", || first.way(first.leader, first.followers[0]).cut_frames > 0);
     let status = lab(&["--name", &a, "status", "--json"]).1;
     let ways = status.lines().last().unwrap();
     assert!(ways.starts_with(r#"{"ways":[{"#) && ways.contains(r#""cut":"all""#), "{status}");

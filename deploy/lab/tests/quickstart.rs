@@ -79,10 +79,7 @@ fn kills_leader_and_loses_nothing(test: &str, wire: &str, arguments: &str) {
         let (offered, achieved) = (&phase["offered_rps"], &phase["achieved_rps"]);
         let share = achieved.as_f64().unwrap() / offered.as_f64().unwrap();
         timely!(share > 0.9, "{arguments}: {json}");
-        // There is no median if a stall left the phase without requests.
-        let median = phase["p50_us"].as_f64();
-        timely!(median.is_some(), "{arguments}: {json}");
-        assert!(median.is_none_or(|median| median > 0.0), "{arguments}: {json}");
+        assert!(phase["p50_us"].as_f64() > Some(0.0), "{arguments}: {json}");
     }
     for nothing in ["undecided", "acknowledged_lost", "executed_twice"] {
         assert_eq!(json[nothing], 0, "{arguments}: {json}");

@@ -41,14 +41,15 @@ fn a_scenario_is_played() {
     let deaf = first.strip_prefix("cut multicast on clients>").unwrap();
     // The wire says so, too.
     let ways = outcome["ways"].as_array().unwrap();
-    let cut = |from: u64| {
-        let to: u64 = deaf.parse().unwrap();
+    let cut = |from: u64, to: &str| {
+        let to: u64 = to.parse().unwrap();
         let way = ways.iter().find(|way| way["from"] == from && way["to"] == to);
         way.and_then(|way| way["cut_frames"].as_u64()).unwrap_or(0)
     };
-    // A stall shortens a cut, and after an election the second cut may hit another node.
-    timely!(cut(0) > 300, "{outcome}");
-    timely!((1..=3).any(|node| cut(node) > 0), "{outcome}");
+    assert!(cut(0, deaf) > 300, "{outcome}");
+    // After an election, the second cut may hit another node.
+    let (_, isolated) = steps[2]["what"].as_str().unwrap().rsplit_once('>').unwrap();
+    assert!((1..=3).any(|node| cut(node, isolated) > 0), "{outcome}");
     let names = ["before", "faults", "after"];
     let phases = outcome["phases"].as_array().unwrap();
     assert!(phases.iter().zip(names).all(|(phase, name)| phase["name"] == name), "{outcome}");
@@ -96,6 +97,7 @@ pub(crate) fn survives(mut cluster: Plan, kinds: &[Kind]) {
     assert!(summary.holds(), "{}", summary.text());
     assert_eq!(summary.linearizable, Truth::True);
     assert!(summary.operations > 2_000, "{}", summary.text());
+    assert!(!summary.faults.is_empty(), "{}", summary.text());
     // The machine decides how many faults fit, and one that is drawn during an election is passed over.
     timely!(summary.faults.values().sum::<u64>() >= 2, "{}", summary.text());
     assert!(summary.faults.keys().all(|kind| kinds.contains(kind)), "{}", summary.text());

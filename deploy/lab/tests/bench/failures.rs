@@ -5,7 +5,6 @@ use std::process::{Command, Stdio};
 use hovercraft_lab::bench::System;
 use hovercraft_lab::network;
 use serde_json::Value;
-use testing::timely;
 
 use crate::support;
 
@@ -46,12 +45,10 @@ fn cases(rows: &[Value]) -> Vec<&str> {
     cases
 }
 
-/// Only a time limit may fail a figure. The reason then says "within".
+/// Every figure must be measured. Only the speed of a catch-up under full load depends on the machine.
 fn check_measured(rows: &[Value]) {
     for error in errors(rows) {
-        assert!(error.contains(" within "), "{error}");
-        // To catch up under full load is a matter of speed, even on a quiet machine.
-        timely!(error.starts_with("under load: "), "{error}");
+        assert!(error.starts_with("under load: ") && error.contains(" within "), "{error}");
     }
 }
 

@@ -141,15 +141,11 @@ fn a_figure_is_measured_over_ssh() {
     let Some(hosts) = Hosts::start("ssh", &["node", "client"]) else { return };
     let arguments = "--only hovercraft-10 --setting shipped";
     let (status, text) = run(&mut hosts.figures(arguments, &support::programs()));
-    // A stall can be longer than a step.
-    if text.contains("nothing was answered") {
-        return testing::late(text);
-    }
     assert_eq!(status, Some(0), "{text}");
     let rows = hosts.scratch.rows("hovercraft-10", "measured");
     assert_eq!(rows.len(), 3, "{rows:?}");
     let has_latency = |row: &super::Row| row["p50_us"].parse().is_ok_and(|us: f64| us > 0.0);
-    testing::timely!(rows.iter().all(has_latency), "{rows:?}");
+    assert!(rows.iter().all(has_latency), "{rows:?}");
     assert!(rows[0]["method"].contains("ssh. Nodes: kernel UDP"), "{rows:?}");
     let skipped = hosts.scratch.rows("hovercraft-10", "skipped");
     assert_eq!(skipped[1]["note"], "it needs 5 nodes, and the hosts file has 1");
@@ -174,7 +170,7 @@ fn agents_measure_a_leader_failure_over_ssh() {
         rows.map(|row| number(row, "achieved_rps")).sum::<f64>()
     };
     assert!(replies(-1.0) > 0.0, "{rows:?}");
-    testing::timely!(replies(1.0) > 0.0, "{rows:?}");
+    assert!(replies(1.0) > 0.0, "{rows:?}");
     assert!(
         rows[0]["method"].contains("Aggregator: hovercraft-switch with kernel UDP"),
         "{rows:?}"
@@ -195,7 +191,7 @@ fn transactions_are_measured_over_ssh() {
     let mut rows = hosts.scratch.rows("electrode-7", "measured");
     rows.retain(|row| row["series"] == "3 nodes, Linux");
     assert_eq!(rows.len(), 6, "{text}");
-    testing::timely!(rows.iter().all(|row| number(row, "achieved_rps") > 0.0), "{rows:?}");
+    assert!(rows.iter().all(|row| number(row, "achieved_rps") > 0.0), "{rows:?}");
     hosts.wait_until_clean();
 }
 

@@ -70,9 +70,8 @@ pub(crate) fn directory(name: &str) -> PathBuf {
     runtime.map_or_else(shared, |path| path.join("hovercraft-lab")).join(name)
 }
 
-/// Longest gap between acknowledged writes that is still a fail-over and not a stall: ten election timeouts, for the
-/// machine may be busy with other things.
-pub(crate) const FAILOVER_MAX_MS: f64 = 3_000.0;
+/// The longest gap between acknowledged writes. A fail-over that waits for the election timeout of 150 ms exceeds it.
+pub(crate) const FAILOVER_MAX_MS: f64 = 140.0;
 
 /// Each cluster wants the machine for itself.
 pub(crate) fn alone() -> MutexGuard<'static, ()> {
@@ -108,7 +107,7 @@ pub(crate) fn real(test: &str, wire: Wire) -> Option<Plan> {
         spare: 0,
         service: "kv".to_owned(),
         threads: "inline".to_owned(),
-        idle: "yield".to_owned(),
+        idle: if wire == Wire::Udp { "sleep" } else { "yield" }.to_owned(),
         audit: true,
         small_log: None,
         loopback: false,
