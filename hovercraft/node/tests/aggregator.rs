@@ -74,7 +74,9 @@ fn write_keys(clusters: &[&Files], keys: [u8; 2]) {
 fn two_groups_share_a_switch_that_takes_new_keys_while_it_runs() {
     let fields = |name: &str, switch: &str| {
         let mode = format!("name: \"{name}\", mode: \"hovercraft++\", switches: [\"{switch}\"]");
-        format!("{mode}, idle: sleep, {STEADY_TIMING}")
+        // A leader waits a third of `election_min` for its aggregator, which must outlast a stall.
+        let timing = r#"timing: (heartbeat: "20ms", election_min: "3s", election_max: "3750ms")"#;
+        format!("{mode}, idle: sleep, {timing}")
     };
     let one = Files::new(3, &fields("one", "SWITCH"));
     let at = one.cluster.groups[0].switches[0];
@@ -128,7 +130,6 @@ fn two_groups_share_a_switch_that_takes_new_keys_while_it_runs() {
             (total(files, leader, "appends_aggregated") > before).then_some(())
         });
         files.equal_states(&[1, 2, 3]);
-        let lost = total(files, leader, "aggregator_lost");
-        testing::timely!(lost == 0, "the aggregator timed out {lost} times");
+        assert_eq!(total(files, leader, "aggregator_lost"), 0, "the aggregator timed out");
     }
 }

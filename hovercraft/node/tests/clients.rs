@@ -109,7 +109,11 @@ fn each_key_may_what_the_file_says_and_strangers_nothing() {
     let (code, _, why) = under(&files, "write", "reload");
     assert!(code != Some(0) && why.contains("needs a key that may operate"), "{why}");
     for (key, args) in [("read", "status"), ("read", "compare"), ("operate", "reload")] {
-        wait_for(args, || (under(&files, key, args).0 == Some(0)).then_some(()));
+        wait_for(args, || {
+            let (code, out, err) = under(&files, key, args);
+            eprintln!("{out}{err}");
+            (code == Some(0)).then_some(())
+        });
     }
 }
 

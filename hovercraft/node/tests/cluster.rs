@@ -14,7 +14,8 @@ use r2p2::service::{
     SnapshotReader,
 };
 use support::{
-    Files, PATIENCE, PATIENT_LIMITS, STEADY_TIMING, increment, increment_once, wait_for,
+    Files, PATIENCE, PATIENT_LIMITS, STEADY_TIMING, concurrently, increment, increment_once,
+    wait_for,
 };
 
 /// Serves some hundred writes and a read; then all nodes have the same state and audit.
@@ -57,27 +58,24 @@ fn serves(mode: &str, threads: &str, idle: &str) {
     }
 }
 
-fn serves_in_both_thread_forms(mode: &str) {
-    for threads in ["split", "inline"] {
-        for idle in ["spin", "yield", "sleep"] {
-            serves(mode, threads, idle);
-        }
-    }
+/// Each thread form with each idle policy.
+fn thread_forms() -> impl Iterator<Item = (&'static str, &'static str)> {
+    ["spin", "yield", "sleep"].into_iter().flat_map(|idle| [("split", idle), ("inline", idle)])
 }
 
 #[test]
 fn unreplicated_serves_in_both_thread_forms_and_all_idle_policies() {
-    serves_in_both_thread_forms("unreplicated");
+    thread_forms().for_each(|(threads, idle)| serves("unreplicated", threads, idle));
 }
 
 #[test]
 fn raft_serves_in_both_thread_forms_and_all_idle_policies() {
-    serves_in_both_thread_forms("raft");
+    concurrently(thread_forms(), |(threads, idle)| serves("raft", threads, idle));
 }
 
 #[test]
 fn hovercraft_serves_in_both_thread_forms_and_all_idle_policies() {
-    serves_in_both_thread_forms("hovercraft");
+    concurrently(thread_forms(), |(threads, idle)| serves("hovercraft", threads, idle));
 }
 
 #[test]
@@ -139,7 +137,10 @@ struct Fragile {
 impl Service for Fragile {
     fn execute(&mut self, _: &Context, request: &[u8], reply: &mut Reply<'_>) -> Outcome {
         self.count += 1;
-        assert!(request != b"panic", "as asked");
+        if request == b"panic" {
+            // This prints no backtrace, which can take so long that the node drops the reply as too late.
+            std::panic::resume_unwind(Box::new("as asked"));
+        }
         if request == b"long" {
             reply.fill(0, 1 << 30);
         }
@@ -176,7 +177,7 @@ impl Service for Fragile {
 
 #[test]
 fn a_panic_of_the_service_is_answered_and_ends_its_work_unless_it_survives() {
-    for survives in [false, true] {
+    concurrently([false, true], |survives| {
         let files = Files::new(3, &format!("service: fragile, idle: sleep, {STEADY_TIMING}"));
         let start = |id| {
             let plan = Plan::new(files.cluster.clone(), None, Some(id)).unwrap();
@@ -210,7 +211,7 @@ fn a_panic_of_the_service_is_answered_and_ends_its_work_unless_it_survives() {
                 ([handle.is_serving(), handle.is_ready()] == [survives; 2]).then_some(())
             });
         }
-    }
+    });
 }
 
 /// A slow service. More than three bursts arrive while it executes. It replies with the number that its node has not

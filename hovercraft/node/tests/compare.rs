@@ -29,7 +29,10 @@ fn compare_all(config: &Path) -> (Option<i32>, Value) {
     wait_for("comparison of all members", || {
         let (code, found) = compare(config);
         let is_whole = found["missing"] == json!([]);
-        testing::timely!(is_whole, "a member is missing: {found}");
+        for missing in found["missing"].as_array().unwrap() {
+            let why = missing["why"].as_str().unwrap();
+            assert!(why.contains("that index") || why.contains("another comparison"), "{found}");
+        }
         // States that differ are never compared again.
         (is_whole || !["equal", "unknown"].iter().any(|&verdict| found["verdict"] == verdict))
             .then_some((code, found))

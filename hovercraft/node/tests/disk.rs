@@ -11,7 +11,7 @@ use kv::Request;
 use serde_json::Value;
 
 use crate::support::processes::{CTL, NODE, Process, ctl, log, said, start};
-use crate::support::{Files, TIMING, increment, increment_once, wait_for};
+use crate::support::{Files, TIMING, concurrently, increment, increment_once, wait_for};
 
 const ALL: [u8; 3] = [1, 2, 3];
 const DISK: &str = "durability: disk, data_dir: \"data/{id}\", snapshot_after: \"1MiB\"";
@@ -68,7 +68,7 @@ fn fill(files: &Files, ids: &[u8]) {
 
 #[test]
 fn hc11d_all_are_killed_at_once_and_go_on_with_their_cluster_and_its_sessions() {
-    for mode in ["hovercraft", "raft"] {
+    concurrently(["hovercraft", "raft"], |mode| {
         let files = with_disks(3, mode);
         let mut nodes = start(&files, &ALL);
         let mut client = files.client();
@@ -94,7 +94,7 @@ fn hc11d_all_are_killed_at_once_and_go_on_with_their_cluster_and_its_sessions() 
         }
         assert_eq!(increment_once(&mut client, b"n"), 201);
         files.equal_states(&ALL);
-    }
+    });
 }
 
 #[test]

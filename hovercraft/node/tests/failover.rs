@@ -7,14 +7,14 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 use crate::support::processes::{Process, log, start};
-use crate::support::{Files, PATIENCE, increment, increment_once, wait_for};
+use crate::support::{Files, PATIENCE, STEADY_TIMING, increment, increment_once, wait_for};
 
-const ELECTION_MIN: Duration = Duration::from_secs(4);
+/// From the kill to the next acknowledged write, in an unoptimized build. Even the default election timeout is longer.
+const FAILOVER_MAX: Duration = Duration::from_millis(100);
 
 /// A cluster with 20 increments, and its leader, which all followers watch.
 fn watched(fields: &str) -> (Files, Vec<Process>, u8) {
-    let timing = r#"timing: (heartbeat: "20ms", election_min: "4s", election_max: "5s")"#;
-    let files = Files::new(3, &format!("idle: sleep, {timing}, {fields}"));
+    let files = Files::new(3, &format!("idle: sleep, {STEADY_TIMING}, {fields}"));
     let nodes = start(&files, &[1, 2, 3]);
     assert_eq!(increment(&mut files.client(), b"n", 20).len(), 20);
     let leader = files.leader(&[1, 2, 3]);
@@ -35,14 +35,18 @@ fn wait_for_watches(files: &Files, leader: u8) {
 }
 
 fn a_killed_leader_is_replaced_before_any_timeout(fields: &str) {
-    let (files, nodes, leader) = watched(fields);
+    let (files, mut nodes, leader) = watched(fields);
     let mut client = files.client();
+    // The client's retry timer follows the round trips that it has measured.
+    (21..=40).for_each(|sum| assert_eq!(increment_once(&mut client, b"n"), sum));
     let begin = Instant::now();
-    nodes[usize::from(leader) - 1].signal("-KILL");
-    files.leader(&followers(leader));
+    nodes[usize::from(leader) - 1].0.kill().unwrap();
+    nodes[usize::from(leader) - 1].0.wait().unwrap();
+    assert_eq!(increment_once(&mut client, b"n"), 41);
     let took = begin.elapsed();
-    testing::timely!(took < ELECTION_MIN * 3 / 4, "the election took {took:?}");
-    assert_eq!(increment_once(&mut client, b"n"), 21);
+    println!("the fail-over took {took:?}");
+    testing::timely!(took < FAILOVER_MAX, "the fail-over took {took:?}");
+    files.leader(&followers(leader));
     wait_for("the evidence in a log", || {
         let names_it = |id| log(&files, id).contains("the leader's process has ended");
         followers(leader).into_iter().any(names_it).then_some(())

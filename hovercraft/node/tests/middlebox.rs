@@ -6,7 +6,7 @@ use crate::support;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use hovercraft_client::{Kind, Options};
+use hovercraft_client::{Client, Kind, Options};
 use hovercraft_node::ctl;
 use support::processes::{Process, start, switch};
 use support::{Files, PATIENCE, PATIENT_LIMITS, TIMING, increment, increment_once, wait_for};
@@ -38,15 +38,23 @@ fn total(admin: SocketAddr, name: &str) -> Option<u64> {
     )
 }
 
-/// Checks that all `count` requests came to the middlebox. Clients pass by one that stalls, so this is a time limit.
-#[track_caller]
+/// Waits until the middlebox has counted `count` requests. It publishes its totals with a delay.
 fn saw_all(admin: SocketAddr, name: &str, count: u64) {
-    let begin = Instant::now();
-    // Totals are published late.
-    let seen = wait_for(name, || {
-        total(admin, name).filter(|&seen| seen >= count || begin.elapsed() > Duration::from_secs(5))
+    wait_for(&format!("{count} {name} requests"), || {
+        total(admin, name).filter(|&seen| seen >= count)
     });
-    testing::timely!(seen >= count, "{name}: {seen} of {count}; the others passed it by");
+}
+
+/// A client that bypasses the middlebox only after a silence of four times `retry_after`.
+fn patient_client(files: &Files, retry_after: Duration) -> Client {
+    let options = Options {
+        connect_timeout: PATIENCE,
+        request_timeout: PATIENCE,
+        retry_after,
+        retry_max: retry_after,
+        ..Options::default()
+    };
+    Client::connect(&files.cluster, &options).unwrap()
 }
 
 #[test]
@@ -58,7 +66,16 @@ fn hc10_what_is_too_much_is_refused_and_comes_again_and_a_dead_middlebox_is_pass
     files.leader(&[1, 2, 3]);
     let mut client = files.client();
     assert_eq!(increment(&mut client, b"n", 2_000).len(), 2_000);
-    saw_all(admin, "admitted", 2_000);
+    // That client bypasses a middlebox that stalls, so another one shows that every request passes through it.
+    let before = total(admin, "admitted").unwrap();
+    let mut patient = patient_client(&files, Duration::from_millis(400));
+    (1..=200).for_each(|sum| assert_eq!(increment_once(&mut patient, b"p"), sum));
+    assert_eq!(patient.counters().ways_changed, 0);
+    saw_all(
+        admin,
+        "admitted",
+        200 + if client.counters().ways_changed == 0 { 2_000 } else { before },
+    );
     for name in ["admitted", "refused", "feedback", "recounts"] {
         wait_for(name, || {
             increment(&mut client, b"m", 20);
@@ -92,17 +109,15 @@ fn requests_without_a_log_are_shared_out_among_servers() {
     let Some((admin, _process)) = middlebox(&files) else { return };
     let _nodes = start(&files, &[1, 2, 3]);
     wait_for("all servers", || (1..=3).all(|id| files.status(id).is_some()).then_some(()));
-    let options =
-        Options { connect_timeout: PATIENCE, request_timeout: PATIENCE, ..Options::default() };
-    let mut client = hovercraft_client::Client::connect(&files.cluster, &options).unwrap();
+    // A retry would go to the next server, so no stall may cause one.
+    let mut client = patient_client(&files, Duration::from_secs(1));
     let mut request = Vec::new();
     kv::Request::Get { key: b"none" }.encode(&mut request).unwrap();
     let (mut submitted, mut from) = (0, std::collections::BTreeMap::new());
     let begin = Instant::now();
-    // Requests to a stalled server are retried, and the other servers answer them.
-    while from.values().sum::<u64>() < 300 || from.len() < 3 {
+    while from.values().sum::<u64>() < 300 {
         assert!(begin.elapsed() < PATIENCE, "{from:?}");
-        while (submitted < 300 || from.len() < 3) && client.open() < 8 {
+        while submitted < 300 && client.open() < 8 {
             client.submit(Kind::Read, &request, submitted).unwrap();
             submitted += 1;
         }
@@ -111,7 +126,6 @@ fn requests_without_a_log_are_shared_out_among_servers() {
         }
     }
     assert_eq!(from.len(), 3, "{from:?}");
-    testing::timely!(from.values().all(|&count| count >= 90), "uneven shares: {from:?}");
-    wait_for("routed requests", || total(admin, "routed").filter(|&routed| routed > 0));
+    assert!(from.values().all(|&count| count >= 90), "uneven shares: {from:?}");
     saw_all(admin, "routed", 300);
 }

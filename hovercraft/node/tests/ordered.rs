@@ -11,7 +11,7 @@ use hovercraft_config::{Cluster, ClusterKey};
 use kv::{Request, Response};
 
 use crate::support::processes::{Process, ctl, said, start, switch};
-use crate::support::{Files, PATIENCE, PATIENT_LIMITS, TIMING, wait_for};
+use crate::support::{Files, PATIENCE, PATIENT_LIMITS, TIMING, concurrently, wait_for};
 
 const ALL: [u8; 3] = [1, 2, 3];
 const PAIRS: u64 = 1_000;
@@ -126,11 +126,11 @@ fn survives_its_leader(files: &Files, cluster: &Cluster) {
 #[test]
 fn no_cancellation_overtakes_its_order_in_any_replicated_mode() {
     let aggregated = "\"hovercraft++\", switches: [\"SWITCH\"]";
-    for mode in ["raft", "hovercraft", aggregated] {
+    concurrently(["raft", "hovercraft", aggregated], |mode| {
         let files = Files::new(3, &format!("mode: {mode}, idle: sleep, {TIMING}"));
         let _aggregator = (mode == aggregated).then(|| switch(&files, None));
         survives_its_leader(&files, &files.cluster);
-    }
+    });
 }
 
 #[test]

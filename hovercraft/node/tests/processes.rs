@@ -9,7 +9,9 @@ use std::thread;
 use std::time::Instant;
 
 use support::processes::{CTL, NODE, Process, ctl, log, said, start};
-use support::{Files, PATIENT_LIMITS, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
+use support::{
+    Files, PATIENT_LIMITS, STEADY_TIMING, TIMING, concurrently, increment, increment_once, wait_for,
+};
 
 fn run(args: &[&str]) -> (Option<i32>, String, String) {
     said(&Command::new(NODE).args(args).output().unwrap())
@@ -98,10 +100,7 @@ fn a_signal_ends_a_node_and_a_leader_hands_over_first() {
     let gap = begin.elapsed();
     assert_eq!(ended.end(), Some(0));
     let said = log(&files, leader);
-    // Only a successor allows a leader to stop. A stalled control thread sees that and misses the earlier transfer.
-    let is_told = said.contains("leadership transferred");
-    assert!(is_told || said.contains("this node can stop safely took_ms"), "{said}");
-    testing::timely!(is_told, "the hand-over was not noticed in time: {said}");
+    assert!(said.contains("leadership transferred"), "{said}");
     testing::timely!(gap < Duration::from_secs(5), "the next write took {gap:?}");
     let others: Vec<u8> = [1, 2, 3].into_iter().filter(|&id| id != leader).collect();
     let next = files.leader(&others);
@@ -123,9 +122,7 @@ fn with_no_time_to_wait_a_node_ends_as_it_did() {
     nodes[usize::from(leader) - 1].signal("-TERM");
     assert_eq!(nodes[usize::from(leader) - 1].end(), Some(0));
     let said = log(&files, leader);
-    let is_done = said.contains("leadership transferred took_ms");
-    assert!(is_done || said.contains("leadership transfer timed out"), "{said}");
-    testing::timely!(is_done, "the hand-over took more than its second: {said}");
+    assert!(said.contains("leadership transferred took_ms"), "{said}");
     assert!(!said.contains("waiting until"), "{said}");
 }
 
@@ -156,7 +153,7 @@ fn a_second_signal_ends_a_node_at_once() {
 
 #[test]
 fn a_killed_leader_costs_no_acknowledged_write_and_comes_back() {
-    for (mode, threads) in [("hovercraft", "split"), ("raft", "inline")] {
+    concurrently([("hovercraft", "split"), ("raft", "inline")], |(mode, threads)| {
         let fields = format!("mode: {mode}, threads: {threads}, idle: sleep, {TIMING}");
         let files = Files::new(3, &fields);
         let mut nodes = start(&files, &[1, 2, 3]);
@@ -184,7 +181,7 @@ fn a_killed_leader_costs_no_acknowledged_write_and_comes_back() {
         });
         assert_eq!(increment_once(&mut client, b"n"), 601);
         files.equal_states(&[1, 2, 3]);
-    }
+    });
 }
 
 #[test]

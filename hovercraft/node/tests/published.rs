@@ -5,16 +5,21 @@ use crate::support;
 
 use std::net::{SocketAddr, UdpSocket};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hovercraft_client::{Client, Kind, Options};
 use hovercraft_config::FanOut;
 use kv::{Request, Response};
 use support::processes::start;
-use support::{Files, PATIENCE, PATIENT_LIMITS, STEADY_TIMING, increment_once, wait_for};
+use support::{
+    Files, PATIENCE, PATIENT_LIMITS, STEADY_TIMING, concurrently, increment_once, wait_for,
+};
 
 /// From the ACK to the rest of a request.
 const SLOW: Duration = Duration::from_millis(20);
+
+/// Most of the default `limits.unordered_expiry`.
+const STALL: Duration = Duration::from_millis(300);
 
 /// Header size 8, type REQUEST.
 fn packet(policy: u8, flags: u8, id: u16, order: u16, payload: &[u8]) -> Vec<u8> {
@@ -61,23 +66,31 @@ fn program(
     Some(answer[8..].to_vec())
 }
 
-/// Runs a client that may be retried until it gets a reply. A node drops a request that a stall has delayed beyond the
-/// default limits, so needing more than `tries` is a missed time limit.
+/// Runs a client until it gets a reply, at most `tries` times. A node drops a request that is older than the default
+/// limits allow, so an attempt does not count if this process, which also runs the nodes, paused for `stall`.
 #[track_caller]
-fn answered(tries: u32, mut run: impl FnMut() -> Option<Vec<u8>>) -> Vec<u8> {
-    let mut tried = 0;
-    let answer = wait_for("answer", || {
-        tried += 1;
-        run()
-    });
-    testing::timely!(tried <= tries, "answered at try {tried}");
-    answer
+fn answered((tries, stall): (u32, Duration), run: impl Fn() -> Option<Vec<u8>> + Sync) -> Vec<u8> {
+    let mut failed = 0;
+    wait_for("answer", || {
+        thread::scope(|scope| {
+            let (mut awake_at, mut has_stalled) = (Instant::now(), false);
+            let client = scope.spawn(&run);
+            while !client.is_finished() {
+                thread::sleep(Duration::from_millis(5));
+                has_stalled |= std::mem::replace(&mut awake_at, Instant::now()).elapsed() > stall;
+            }
+            let answer = client.join().unwrap();
+            failed += u32::from(answer.is_none() && !has_stalled);
+            assert!(failed < tries, "no answer in {tries} attempts");
+            answer
+        })
+    })
 }
 
 #[test]
 fn a_slow_program_is_answered_in_every_mode() {
     let modes = [("unreplicated", 1, 0, 0), ("raft", 3, 2, 3), ("hovercraft", 3, 2, 3)];
-    for (mode, nodes, write, read) in modes {
+    concurrently(modes, |(mode, nodes, write, read)| {
         let files = Files::new(nodes, &format!("mode: {mode}, idle: sleep, {STEADY_TIMING}"));
         let _nodes = files.start_all();
         let ids: Vec<u8> = (1..=nodes).collect();
@@ -96,7 +109,7 @@ fn a_slow_program_is_answered_in_every_mode() {
             let put = Request::Put { key: &key, value: &value };
             // A follower forwards a request only if it is complete within half of `packet_life`, and this machine may
             // be busy.
-            let tries = if mode == "raft" && place > 1 { 5 } else { 1 };
+            let tries = if mode == "raft" && place > 1 { (5, SLOW) } else { (1, STALL) };
             let done = answered(tries, || program((at, 0), server, write, &put));
             assert_eq!(Response::parse(&done), Ok(Response::Done), "{mode}, {server}");
             let put = Request::Put { key: &key, value: b"short" };
@@ -105,46 +118,49 @@ fn a_slow_program_is_answered_in_every_mode() {
                 answered(tries, || program((at, 0), server, read, &Request::Get { key: &key }));
             assert_eq!(Response::parse(&got), Ok(Response::Value(b"short")), "{mode}, {server}");
         }
-    }
+    });
 }
 
 /// Each process begins with the same port and id, and asks for the same.
 #[test]
 fn a_program_that_adds_runs_three_times_in_a_row() {
     let add = Request::Increment { key: b"n", by: 5 };
-    for (mode, nodes, write) in [("unreplicated", 1, 0), ("raft", 3, 2), ("hovercraft", 3, 2)] {
-        // An answer that is dropped as too late would leave a gap in the sums.
-        let files = Files::new(
-            nodes,
-            &format!("mode: {mode}, idle: sleep, {STEADY_TIMING}, {PATIENT_LIMITS}"),
-        );
-        let _nodes = files.start_all();
-        let ids: Vec<u8> = (1..=nodes).collect();
-        let leader = if nodes > 1 { files.leader(&ids) } else { 1 };
-        let group = &files.cluster.groups[0];
-        let server = match mode {
-            "hovercraft" => group.multicast.unwrap(),
-            _ => group.members[usize::from(leader) - 1].data,
-        };
-        let free = UdpSocket::bind((group.members[0].data.ip(), 0)).unwrap();
-        let port = free.local_addr().unwrap();
-        drop(free);
-        let mut sums = Vec::new();
-        // The kernel does not timestamp packets yet. A node that is not scheduled meanwhile cannot detect the restart,
-        // and does not reply.
-        for _ in 0..8 {
-            let answer = program(port, server, write, &add);
-            sums.extend(answer.map(|answer| match Response::parse(&answer) {
-                Ok(Response::Integer(sum)) => sum,
-                other => panic!("{mode}: {other:?}"),
-            }));
-            if sums.len() == 3 {
-                break;
+    concurrently(
+        [("unreplicated", 1, 0), ("raft", 3, 2), ("hovercraft", 3, 2)],
+        |(mode, nodes, write)| {
+            // An answer that is dropped as too late would leave a gap in the sums.
+            let files = Files::new(
+                nodes,
+                &format!("mode: {mode}, idle: sleep, {STEADY_TIMING}, {PATIENT_LIMITS}"),
+            );
+            let _nodes = files.start_all();
+            let ids: Vec<u8> = (1..=nodes).collect();
+            let leader = if nodes > 1 { files.leader(&ids) } else { 1 };
+            let group = &files.cluster.groups[0];
+            let server = match mode {
+                "hovercraft" => group.multicast.unwrap(),
+                _ => group.members[usize::from(leader) - 1].data,
+            };
+            let free = UdpSocket::bind((group.members[0].data.ip(), 0)).unwrap();
+            let port = free.local_addr().unwrap();
+            drop(free);
+            let mut sums = Vec::new();
+            // The kernel does not timestamp packets yet. A node that is not scheduled meanwhile cannot detect the restart,
+            // and does not reply.
+            for _ in 0..8 {
+                let answer = program(port, server, write, &add);
+                sums.extend(answer.map(|answer| match Response::parse(&answer) {
+                    Ok(Response::Integer(sum)) => sum,
+                    other => panic!("{mode}: {other:?}"),
+                }));
+                if sums.len() == 3 {
+                    break;
+                }
+                thread::sleep(Duration::from_millis(2));
             }
-            thread::sleep(Duration::from_millis(2));
-        }
-        assert_eq!(sums, [5, 10, 15], "{mode}");
-    }
+            assert_eq!(sums, [5, 10, 15], "{mode}");
+        },
+    );
 }
 
 /// A node that is not scheduled for longer than a client restart detects that from the kernel's timestamps.
@@ -209,9 +225,10 @@ fn everybody_is_served_where_there_is_no_multicast() {
     for (place, member) in group.members.iter().enumerate() {
         let key = [b'k', u8::try_from(place).unwrap()];
         let write = Request::Put { key: &key, value: b"v" };
-        let done = answered(1, || program((at, 0), member.data, 2, &write));
+        let done = answered((1, STALL), || program((at, 0), member.data, 2, &write));
         assert_eq!(Response::parse(&done), Ok(Response::Done), "{place}");
-        let read = answered(1, || program((at, 0), member.data, 3, &Request::Get { key: &key }));
+        let read =
+            answered((1, STALL), || program((at, 0), member.data, 3, &Request::Get { key: &key }));
         assert_eq!(Response::parse(&read), Ok(Response::Value(b"v")), "{place}");
     }
     // A client whose multicast address has no listener detects that, if it may send copies.

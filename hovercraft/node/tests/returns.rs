@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use hovercraft_node::{Node, Plan};
 use kv::Kv;
 use r2p2::service::{Context, Outcome, Reply, RestoreError, Service, Snapshot};
-use support::{Files, STEADY_TIMING, TIMING, increment, wait_for};
+use support::{Files, STEADY_TIMING, TIMING, concurrently, increment, wait_for};
 
 /// A follower stops, the cluster continues, and the restarted follower rejoins automatically.
 fn comes_back(mode: &str, threads: &str, log: &str, requests: u64) -> u64 {
@@ -37,17 +37,17 @@ fn comes_back(mode: &str, threads: &str, log: &str, requests: u64) -> u64 {
 
 #[test]
 fn hc11a_a_node_started_again_gets_the_log_and_votes() {
-    for (mode, threads) in [("raft", "split"), ("hovercraft", "inline")] {
+    concurrently([("raft", "split"), ("hovercraft", "inline")], |(mode, threads)| {
         comes_back(mode, threads, "", 100);
-    }
+    });
 }
 
 #[test]
 fn hc11a_a_node_started_again_beyond_the_log_gets_a_snapshot_and_votes() {
-    for (mode, threads) in [("hovercraft", "split"), ("raft", "inline")] {
+    concurrently([("hovercraft", "split"), ("raft", "inline")], |(mode, threads)| {
         let log = "log_entries: 1024, log_reserve: 64, in_system_max: 256";
         assert!(comes_back(mode, threads, log, 3_000) > 0, "{mode}: no snapshot was needed");
-    }
+    });
 }
 
 /// A store whose snapshots take long to begin, like a Redis that writes a large RDB file.

@@ -8,7 +8,9 @@ use std::time::Instant;
 
 use hovercraft_node::ctl::{self, AdminError};
 use support::processes::{Process, log, start};
-use support::{Files, PATIENCE, STEADY_TIMING, TIMING, increment, increment_once, wait_for};
+use support::{
+    Files, PATIENCE, STEADY_TIMING, TIMING, concurrently, increment, increment_once, wait_for,
+};
 
 /// The status that a restart script checks.
 fn is_ready(files: &Files, id: u8) -> bool {
@@ -35,7 +37,7 @@ fn counting(fields: &str) -> (Files, Vec<Process>) {
 
 #[test]
 fn each_node_is_killed_as_soon_as_the_one_before_is_ready() {
-    for mode in ["mode: hovercraft", "mode: raft"] {
+    concurrently(["mode: hovercraft", "mode: raft"], |mode| {
         let (files, mut nodes) = counting(&format!("{mode}, {TIMING}"));
         for stop in 0..12 {
             let place = stop % 3;
@@ -46,13 +48,13 @@ fn each_node_is_killed_as_soon_as_the_one_before_is_ready() {
             ready(&files, id);
         }
         assert_eq!(increment_once(&mut files.client(), b"n"), 101, "{mode}");
-    }
+    });
 }
 
 /// Ansible, Kubernetes or a hasty operator may not wait for the previous node to return.
 #[test]
 fn hc11e_all_nodes_are_asked_to_end_and_are_started_again_at_once() {
-    for mode in ["mode: hovercraft", "mode: raft"] {
+    concurrently(["mode: hovercraft", "mode: raft"], |mode| {
         let (files, nodes) = counting(&format!("{mode}, stop_wait: \"50s\", {TIMING}"));
         let cluster = files.status(1).unwrap().cluster_id;
         let again = nodes.into_iter().zip(1..).map(|(mut node, id)| {
@@ -77,7 +79,7 @@ fn hc11e_all_nodes_are_asked_to_end_and_are_started_again_at_once() {
             assert!(!log(&files, id).contains("`stop_wait` expired"), "{}", log(&files, id));
         }
         drop(nodes);
-    }
+    });
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use hovercraft_client::{Client, Kind, Options};
 use serde_json::Value;
-use support::{Files, PATIENT_LIMITS, STEADY_TIMING, increment};
+use support::{Files, PATIENT_LIMITS, STEADY_TIMING, concurrently, increment};
 
 /// Exit code, standard output and standard error of `hovercraft-ctl trace` with these arguments.
 fn trace(files: &Files, args: &[&str]) -> (Option<i32>, String, String) {
@@ -110,11 +110,9 @@ fn follows_requests(mode: &str, threads: &str) {
 
 #[test]
 fn a_requests_way_is_followed_through_all_nodes() {
-    for mode in ["raft", "hovercraft"] {
-        for threads in ["split", "inline"] {
-            follows_requests(mode, threads);
-        }
-    }
+    concurrently(["raft", "hovercraft"], |mode| {
+        concurrently(["split", "inline"], |threads| follows_requests(mode, threads));
+    });
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{fs, thread};
 use hovercraft_client::{Client, Kind, Options, SessionOptions};
 
 use crate::support::processes::{Process, ctl, log, said};
-use crate::support::{Files, PATIENCE, STEADY_TIMING, wait_for};
+use crate::support::{Files, PATIENCE, STEADY_TIMING, concurrently, wait_for};
 
 mod checker;
 mod feed;
@@ -116,31 +116,40 @@ fn lateness(client: &mut Client) -> Vec<u64> {
 
 #[test]
 fn timers_fire_without_requests_in_every_mode() {
-    for (nodes, mode) in [(1, "unreplicated"), (3, "raft"), (3, "hovercraft")] {
-        let site = Site::new(nodes, 1, &format!("mode: {mode}"));
+    // The clusters bootstrap at the same time, and are measured one by one.
+    let modes = [(1, "unreplicated"), (3, "raft"), (3, "hovercraft")];
+    let sites = modes.map(|(nodes, mode)| Site::new(nodes, 1, &format!("mode: {mode}")));
+    let mut leaders = Vec::new();
+    for (site, (nodes, mode)) in sites.iter().zip(modes) {
         let mut client = site.files.client();
         (0..20).for_each(|step| drop(write(&mut client, &format!("timer {}", 300 + 13 * step))));
         write(&mut client, "timer 60000");
         write(&mut client, "cancel 60000");
+        // Requests for metrics would wake the nodes, and compete with the timers for the cores.
+        thread::sleep(Duration::from_millis(560));
         let have_fired = |id| site.metric(id, "service_timers_fired_total") == 20.0;
         wait_for("all timers on all nodes", || (1..=nodes).all(have_fired).then_some(()));
         let mut late = lateness(&mut client);
         late.sort_unstable();
         println!("{mode}: the ticks were late by {late:?} us");
-        // Other tests take the cores for milliseconds. A timer that waited for heartbeats would still fail this.
-        testing::timely!(late[4] < 1_000, "{late:?}");
+        testing::timely!(late[10] < 1_000, "{late:?}");
         assert_eq!((late.len(), site.metric(1, "service_timers")), (20, 0.0));
         assert!(site.metric(1, "service_lines_total") >= 41.0);
 
         assert!(client.close(PATIENCE));
-        let leader = if nodes == 1 { 1 } else { site.files.leader(&[1, 2, 3]) };
-        let applied = || site.files.status(leader).unwrap().applied;
-        // A last tick may be in flight.
-        thread::sleep(Duration::from_millis(100));
-        let before = applied();
-        thread::sleep(Duration::from_millis(1_100));
-        testing::timely!(applied() == before, "an idle cluster appends nothing");
+        leaders.push((site, if nodes == 1 { 1 } else { site.files.leader(&[1, 2, 3]) }));
     }
+    let statuses = || leaders.iter().map(|(site, leader)| site.files.status(*leader).unwrap());
+    // A leader appends ticks until it has applied the end of the last session.
+    let before: Vec<u64> = wait_for("idle leaders", || {
+        statuses()
+            .map(|it| (it.sessions == 0 && it.applied >= it.last).then_some(it.applied))
+            .collect()
+    });
+    // Longer than the interval of ticks.
+    thread::sleep(Duration::from_millis(1_100));
+    let after: Vec<u64> = statuses().map(|it| it.applied).collect();
+    assert_eq!(after, before, "an idle cluster appends nothing");
 }
 
 #[test]
@@ -203,7 +212,9 @@ fn sessions_end_by_their_client_by_expiry_and_by_a_restore() {
     let mut client = site.files.client();
     let ends = [(closed, "Client"), (expired, "Expired"), (restored, "Restored")];
     let ends = ends.map(|(session, reason)| format!("{session} {reason}"));
-    testing::timely!(lines(&mut client, "close ") == ends, "{:?}", lines(&mut client, ""));
+    let found =
+        wait_for("three ends", || Some(lines(&mut client, "close ")).filter(|it| it.len() >= 3));
+    assert_eq!(found, ends, "{:?}", lines(&mut client, ""));
     wait_for("the timer of the backup", || lateness(&mut client).pop());
     let mut opened = lines(&mut client, "open ");
     for end in lines(&mut client, "close ") {
@@ -268,12 +279,12 @@ fn a_service_is_upgraded_node_by_node_and_replayed_under_its_old_rules() {
 
 #[test]
 fn a_new_cluster_starts_with_a_version_that_accepts_its_settings() {
-    for (nodes, mode) in [(1, "unreplicated"), (3, "hovercraft")] {
+    concurrently([(1, "unreplicated"), (3, "hovercraft")], |(nodes, mode)| {
         let site = Site::new(nodes, 2, &format!(r#"mode: {mode}, settings: "5""#));
         let mut client = site.files.client();
         write(&mut client, "w");
         assert_eq!(lines(&mut client, "w"), [" v1 lot 5"]);
-    }
+    });
 }
 
 #[test]

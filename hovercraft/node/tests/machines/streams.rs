@@ -16,7 +16,7 @@ use hovercraft_streams::wire::{UPGRADE, UPGRADED};
 
 use super::feed::FEED;
 use super::{DISK, Site};
-use crate::support::{PATIENCE, wait_for};
+use crate::support::{PATIENCE, concurrently, wait_for};
 
 fn options() -> Options {
     Options { connect_timeout: PATIENCE, request_timeout: PATIENCE, ..Options::default() }
@@ -73,7 +73,7 @@ impl Site {
 
 #[test]
 fn a_listener_gets_the_events_that_it_asks_for_in_every_mode() {
-    for (nodes, mode) in [(1, "unreplicated"), (3, "raft"), (3, "hovercraft")] {
+    concurrently([(1, "unreplicated"), (3, "raft"), (3, "hovercraft")], |(nodes, mode)| {
         let site = Site::new(nodes, FEED, &format!("mode: {mode}"));
         let mut client = site.files.client();
         let mut all = site.listen(Listen::stream(1));
@@ -122,7 +122,7 @@ fn a_listener_gets_the_events_that_it_asks_for_in_every_mode() {
         assert!(matches!(idle.next(PATIENCE), Ok(Some(Notification::Progress { .. }))));
         let mut reopened = Listener::connect(cluster, &options(), earlier, sources).unwrap();
         assert!(matches!(next(&mut reopened), Ok(Notification::Gap { missed: None, .. })));
-    }
+    });
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod addresses;
 pub(crate) mod processes;
 pub(crate) mod server;
 
+use core::fmt::Debug;
 use core::time::Duration;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,7 +15,7 @@ use std::thread;
 use std::time::Instant;
 
 use hovercraft_client::{Client, Kind, Options, SubmitError};
-use hovercraft_config::Cluster;
+use hovercraft_config::{Cluster, Mode};
 use hovercraft_node::report::NodeStatus;
 use hovercraft_node::{Node, Plan, ctl};
 use kv::{Kv, Request, Response};
@@ -150,6 +151,10 @@ impl Files {
 
     /// A client that waits so long for an answer.
     pub(crate) fn client_for(&self, request_timeout: Duration) -> Client {
+        // Without a session, `connect` does not wait for the node, and a request is retried only briefly.
+        if self.cluster.groups[0].mode == Mode::Unreplicated {
+            wait_for("a running node", || self.status(1));
+        }
         let options = Options { connect_timeout: PATIENCE, request_timeout, ..Options::default() };
         Client::connect(&self.cluster, &options).unwrap_or_else(|error| panic!("{error}"))
     }
@@ -162,6 +167,20 @@ impl Drop for Files {
         }
         let _ = std::fs::remove_dir_all(&self.directory);
     }
+}
+
+/// Runs all cases at the same time. Each new cluster waits for three election timeouts, which is most of a short test.
+pub(crate) fn concurrently<T: Debug + Send>(
+    cases: impl IntoIterator<Item = T>,
+    test: impl Fn(T) + Sync,
+) {
+    thread::scope(|scope| {
+        for case in cases {
+            // A panic shows the thread's name.
+            let named = thread::Builder::new().name(format!("{case:?}"));
+            named.spawn_scoped(scope, || test(case)).unwrap();
+        }
+    });
 }
 
 /// Asks again and again.

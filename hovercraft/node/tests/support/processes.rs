@@ -52,6 +52,8 @@ impl Process {
             [&["--udp", "--", "--config", config.to_str().unwrap(), "--id", &id], more].concat();
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["--exact", test, "--ignored", "--nocapture"]).env(WORDS, words.join("\n"));
+        // Some services panic on purpose. A backtrace can take so long that the node drops the reply as too late.
+        command.env("RUST_BACKTRACE", "0");
         Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap())
     }
 
