@@ -87,7 +87,9 @@ fn kills_leader_and_loses_nothing(test: &str, wire: &str, arguments: &str) {
     assert_eq!(json["linearizable"], true, "{arguments}: {json}");
     let failover = json["failover_ms"].as_f64().unwrap();
     assert!(failover > 0.0, "{arguments}: {json}");
-    timely!(failover < FAILOVER_MAX_MS, "{arguments}: {json}");
+    // On `inproc` no process ends, so the followers wait for their election timeout of up to 300 ms.
+    let timeout_ms = if wire == "inproc" { 300.0 } else { 0.0 };
+    timely!(failover < timeout_ms + FAILOVER_MAX_MS, "{arguments}: {json}");
     assert!(json["operations"].as_u64().unwrap() > 2_000, "{arguments}: {json}");
 }
 
