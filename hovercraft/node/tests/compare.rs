@@ -23,16 +23,17 @@ fn compare(config: &Path) -> (Option<i32>, Value) {
     (code, read.unwrap_or_else(|error| panic!("{error}: {code:?} {out}{err}")))
 }
 
-/// A comparison in which all members took part. One that stalls can miss the index, or be busy with the leader's own
-/// comparison.
-fn compare_all(config: &Path) -> (Option<i32>, Value) {
+/// A comparison in which all members took part, except for the `silent` one. A member that stalls can miss the index,
+/// or be busy with the leader's own comparison.
+fn compare_all(config: &Path, silent: Option<u64>) -> (Option<i32>, Value) {
     wait_for("comparison of all members", || {
         let (code, found) = compare(config);
-        let is_whole = found["missing"] == json!([]);
-        for missing in found["missing"].as_array().unwrap() {
-            let why = missing["why"].as_str().unwrap();
+        let mut missing = found["missing"].as_array().unwrap().clone();
+        missing.retain(|member| member["node"].as_u64() != silent);
+        for why in missing.iter().map(|member| member["why"].as_str().unwrap()) {
             assert!(why.contains("that index") || why.contains("another comparison"), "{found}");
         }
+        let is_whole = missing.is_empty();
         // States that differ are never compared again.
         (is_whole || !["equal", "unknown"].iter().any(|&verdict| found["verdict"] == verdict))
             .then_some((code, found))
@@ -45,7 +46,7 @@ fn nodes_that_follow_the_log_are_equal_under_load_and_without() {
     let mut nodes = files.start_all();
     let mut client = files.client();
     increment(&mut client, b"counter", 100);
-    let (code, idle) = compare_all(&files.config);
+    let (code, idle) = compare_all(&files.config, None);
     assert_eq!((code, &idle["verdict"]), (Some(0), &json!("equal")), "{idle}");
     assert_eq!(idle["states"][0]["nodes"], json!([1, 2, 3]));
     let ends = AtomicBool::new(false);
@@ -57,7 +58,7 @@ fn nodes_that_follow_the_log_are_equal_under_load_and_without() {
         });
         wait_for("load", || (Some(files.status(1)?.commit) > idle["index"].as_u64()).then_some(()));
         for _ in 0..5 {
-            let (code, busy) = compare_all(&files.config);
+            let (code, busy) = compare_all(&files.config, None);
             assert_eq!((code, &busy["verdict"]), (Some(0), &json!("equal")), "{busy}");
             assert!(busy["index"].as_u64() > idle["index"].as_u64());
         }
@@ -68,7 +69,7 @@ fn nodes_that_follow_the_log_are_equal_under_load_and_without() {
     // A hung machine, which accepts connections and never responds.
     let _silent = TcpListener::bind(files.admin(1)).unwrap();
     let begin = Instant::now();
-    let (code, two) = compare(&files.config);
+    let (code, two) = compare_all(&files.config, Some(1));
     assert!(begin.elapsed() < Duration::from_secs(40), "not as long as hashing may take");
     assert_eq!((code, &two["verdict"]), (Some(3), &json!("equal")), "{two}");
     assert_eq!(two["missing"][0]["node"], 1);
@@ -105,7 +106,7 @@ fn a_service_that_reads_the_clock_is_found_out() {
     };
     let _nodes: Vec<Node> = (1..=3).map(start).collect();
     files.client().call(Kind::Write, b"now").unwrap();
-    let (code, found) = compare_all(&files.config);
+    let (code, found) = compare_all(&files.config, None);
     assert_eq!((code, &found["verdict"]), (Some(1), &json!("different")), "{found}");
     assert_eq!(found["states"].as_array().unwrap().len(), 3);
     let trouble = wait_for("word of it from the leader", || {

@@ -145,8 +145,8 @@ fn a_program_that_adds_runs_three_times_in_a_row() {
             let port = free.local_addr().unwrap();
             drop(free);
             let mut sums = Vec::new();
-            // The kernel does not timestamp packets yet. A node that is not scheduled meanwhile cannot detect the restart,
-            // and does not reply.
+            // The kernel does not timestamp packets yet. A node that is not scheduled meanwhile cannot detect the
+            // restart, and does not reply.
             for _ in 0..8 {
                 let answer = program(port, server, write, &add);
                 sums.extend(answer.map(|answer| match Response::parse(&answer) {

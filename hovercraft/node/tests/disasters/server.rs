@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::page::Step;
 use super::service::{ALL, DIRS, index_in};
 use super::site::Site;
+use crate::support::processes::assert_compares_equal;
 use crate::support::server::{ask, build, connect};
 use crate::support::{PATIENCE, wait_for};
 
@@ -137,7 +138,7 @@ fn skip(command: &str) -> String {
     site.restore();
     site.healthy();
     let counters = Proxy::start(&site).count();
-    assert_eq!(site.ctl(&["compare"]).0, Some(0));
+    assert_compares_equal(&site.files);
     counters
 }
 

@@ -7,7 +7,7 @@ use std::{fs, thread};
 
 use hovercraft_client::{Client, Kind, Options, SessionOptions};
 
-use crate::support::processes::{Process, ctl, log, said};
+use crate::support::processes::{Process, assert_compares_equal, ctl, log, said};
 use crate::support::{Files, PATIENCE, STEADY_TIMING, concurrently, wait_for};
 
 mod checker;
@@ -168,7 +168,7 @@ fn idle_time_counts_across_a_leader_change() {
     assert!(took >= Duration::from_secs(6), "{took:?}");
     testing::timely!(took < Duration::from_millis(7_500), "{took:?}");
     site.roll(leader, 1);
-    site.ctl(0, "compare", "");
+    assert_compares_equal(&site.files);
     assert_eq!(lateness(&mut client).len(), 1);
 }
 
@@ -234,7 +234,7 @@ fn a_service_is_upgraded_node_by_node_and_replayed_under_its_old_rules() {
     assert!(site.roll(2, 1).contains("to version 1 is in progress: node 3 to go"));
     site.ctl(1, "upgrade", "node 3: its program does not support version 1");
     write(&mut client, "w");
-    site.ctl(0, "compare", "");
+    assert_compares_equal(&site.files);
     assert!(site.roll(3, 1).contains("run `hovercraft-ctl upgrade`"));
     site.ctl(0, "upgrade", "the service now runs version 1");
     write(&mut client, "w");
@@ -268,13 +268,13 @@ fn a_service_is_upgraded_node_by_node_and_replayed_under_its_old_rules() {
     );
 
     // An old program stops at the switch.
-    site.ctl(0, "compare", "");
+    assert_compares_equal(&site.files);
     site.start(3, 1, &[]);
     site.wait_for_ctl(1, "health", "its program does not support version 2");
     let advice = "supports versions 0 to 1. Start a program that supports version 2";
     wait_for("the reason in the log", || log(&site.files, 3).contains(advice).then_some(()));
     site.roll(3, 2);
-    site.ctl(0, "compare", "");
+    assert_compares_equal(&site.files);
 }
 
 #[test]

@@ -114,6 +114,17 @@ pub(crate) fn ctl(config: &Path, args: &[&str]) -> Output {
     Command::new(CTL).arg("--config").arg(config).args(args).output().unwrap()
 }
 
+/// Asserts that `hovercraft-ctl compare` finds equal states. It waits while the leader's own comparison is running.
+#[track_caller]
+pub(crate) fn assert_compares_equal(files: &Files) {
+    let (code, out, err) = wait_for("comparison of all members", || {
+        let result = said(&ctl(&files.config, &["compare"]));
+        let is_busy = result.0 == Some(3) && result.1.contains("another comparison");
+        (!is_busy).then_some(result)
+    });
+    assert_eq!(code, Some(0), "{out}{err}");
+}
+
 pub(crate) fn said(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     (output.status.code(), text(&output.stdout), text(&output.stderr))
