@@ -47,7 +47,7 @@ fn check(row: &Value) {
 
 #[test]
 fn a_short_bench_measures_every_cell_beside_the_floor() {
-    let name = format!("t{}-bench", std::process::id());
+    let name = support::lab_name("bench");
     let file = std::env::temp_dir().join(format!("{name}.json"));
     let mut command = Command::new(support::program("hovercraft-lab"));
     command.args(["--name", &name, "bench", "--modes", "unreplicated,hovercraft"]);

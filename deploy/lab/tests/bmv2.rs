@@ -9,7 +9,7 @@ use crate::support;
 
 /// Runs `hovercraft-lab run`, or the quickstart, which is that; its JSON.
 fn run(test: &str, program: &Path, arguments: &[&str]) -> Value {
-    let name = format!("t{}-{test}", std::process::id());
+    let name = support::lab_name(test);
     let file = std::env::temp_dir().join(format!("{name}.json"));
     let mut command = Command::new(program);
     command.env("HOVERCRAFT_PROGRAMS", support::programs());

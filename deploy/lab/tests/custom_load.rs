@@ -9,7 +9,7 @@ use crate::support::{alone, directory, program};
 
 /// Runs the script as the load. Returns the exit status, the output, and the result of each check by its name.
 fn run(script: &str) -> (Option<i32>, String, Value) {
-    let name = format!("t{}-load", std::process::id());
+    let name = crate::support::lab_name("load");
     let report = std::env::temp_dir().join(format!("{name}.json"));
     let output = Command::new(program("hovercraft-lab"))
         .args(["run", "--name", &name, "--loopback", "--seconds", "3", "--rate", "7", "--json"])

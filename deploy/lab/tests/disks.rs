@@ -48,7 +48,7 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
 fn hc11d_a_run_cuts_the_power_of_all_and_nothing_is_lost() {
     let _alone = alone();
     let mut command = Command::new(program("hovercraft-lab"));
-    command.args(["--name", &format!("t{}-power", std::process::id())]);
+    command.args(["--name", &crate::support::lab_name("power")]);
     let output = command
         .args("run --durability disk --loopback --small-tables --seconds 4 --rate 500".split(' '))
         .output()

@@ -16,7 +16,7 @@ fn lab(arguments: &str) -> Option<String> {
         return None;
     }
     let output = Command::new(program("hovercraft-lab"))
-        .args(["--name", &format!("t{}-memcached", std::process::id())])
+        .args(["--name", &crate::support::lab_name("memcached")])
         .args(arguments.split(' '))
         .output()
         .unwrap();

@@ -14,10 +14,6 @@ use hovercraft_lab::state;
 use serde_json::Value;
 use testing::timely;
 
-fn name(test: &str) -> String {
-    format!("t{}-{test}", std::process::id())
-}
-
 fn quickstart(name: &str, arguments: &str) -> Command {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../quickstart.sh");
     let mut command = Command::new(script);
@@ -28,7 +24,7 @@ fn quickstart(name: &str, arguments: &str) -> Command {
 
 /// Runs it to the end; its JSON.
 fn result(test: &str, arguments: &str) -> Value {
-    let name = name(test);
+    let name = support::lab_name(test);
     let file: PathBuf = std::env::temp_dir().join(format!("{name}.json"));
     let output = quickstart(&name, arguments).arg("--json").arg(&file).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
@@ -100,7 +96,7 @@ fn one_server_has_no_leader_to_kill() {
 }
 
 fn interrupted_under_load_it_leaves_nothing(wire: &str) {
-    let name = name("interrupted");
+    let name = support::lab_name("interrupted");
     let mut command = quickstart(&name, &format!("--seconds 60 --rate 500{wire}"));
     let mut child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let history = support::directory(&name).join("history.jsonl");

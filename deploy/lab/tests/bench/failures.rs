@@ -11,7 +11,7 @@ use crate::support;
 /// Runs the command, checks that table, JSON and exit status agree, and returns the rows.
 fn bench(test: &str, arguments: &str) -> Vec<Value> {
     let _alone = support::alone();
-    let name = format!("t{}-{test}", std::process::id());
+    let name = support::lab_name(test);
     let file = std::env::temp_dir().join(format!("{name}.json"));
     let mut command = Command::new(support::program("hovercraft-lab"));
     command.args(["--name", &name, "bench", "--failures", "--scale", "0.02", "--json"]).arg(&file);

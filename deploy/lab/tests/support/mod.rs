@@ -2,6 +2,7 @@
 #![allow(dead_code, reason = "each test uses its part")]
 
 use std::fs;
+use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,6 +15,48 @@ use hovercraft_lab::wire::{self, Wire};
 /// A node that writes its arguments to its log and waits to be ended.
 const NODE: &str = "#!/bin/sh\necho \"$@\"\nexec sleep 600\n";
 
+/// A name for a lab. Its loopback addresses follow from a hash of 8 bits, so this process reserves them with a port.
+pub(crate) fn lab_name(test: &str) -> String {
+    static HELD: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+    let reserve = |letter: char| {
+        let plan = loopback_plan(format!("{letter}{}-{test}", std::process::id()));
+        let (network, _) = wire::choose(&plan).unwrap();
+        let socket = UdpSocket::bind((network.data(1).ip(), 8_199)).ok()?;
+        HELD.lock().unwrap().push(socket);
+        Some(plan.name)
+    };
+    ('a'..='t').rev().find_map(reserve).unwrap()
+}
+
+fn loopback_plan(name: String) -> Plan {
+    Plan {
+        name,
+        mode: Mode::Hovercraft,
+        aggregated: false,
+        admitted: None,
+        switches: 1,
+        nodes: 3,
+        spare: 0,
+        service: "kv".to_owned(),
+        threads: "split".to_owned(),
+        idle: "sleep".to_owned(),
+        audit: true,
+        small_log: None,
+        loopback: true,
+        wire: Some(Wire::Udp),
+        faults: None,
+        in_kernel: Vec::new(),
+        unicast: false,
+        disks: Disks::None,
+        bmv2: false,
+        node_program: PathBuf::new(),
+        other_program: None,
+        switch_program: PathBuf::new(),
+        lab_program: env!("CARGO_BIN_EXE_hovercraft-lab").into(),
+        ends_with_us: true,
+    }
+}
+
 /// A plan with a name of its own and idle nodes; the program is removed with the value.
 pub(crate) struct Idle {
     pub(crate) plan: Plan,
@@ -21,36 +64,11 @@ pub(crate) struct Idle {
 
 impl Idle {
     pub(crate) fn new(test: &str, nodes: u8, loopback: bool) -> Self {
-        let name = format!("t{}-{test}", std::process::id());
+        let name = lab_name(test);
         let node_program: PathBuf = std::env::temp_dir().join(format!("{name}-node"));
         fs::write(&node_program, NODE).unwrap();
         fs::set_permissions(&node_program, fs::Permissions::from_mode(0o755)).unwrap();
-        let plan = Plan {
-            name,
-            mode: Mode::Hovercraft,
-            aggregated: false,
-            admitted: None,
-            switches: 1,
-            nodes,
-            spare: 0,
-            service: "kv".to_owned(),
-            threads: "split".to_owned(),
-            idle: "sleep".to_owned(),
-            audit: true,
-            small_log: None,
-            loopback,
-            wire: Some(Wire::Udp),
-            faults: None,
-            in_kernel: Vec::new(),
-            unicast: false,
-            disks: Disks::None,
-            bmv2: false,
-            node_program,
-            other_program: None,
-            switch_program: PathBuf::new(),
-            lab_program: env!("CARGO_BIN_EXE_hovercraft-lab").into(),
-            ends_with_us: true,
-        };
+        let plan = Plan { nodes, loopback, node_program, ..loopback_plan(name) };
         Self { plan }
     }
 }
@@ -98,7 +116,7 @@ pub(crate) fn program(name: &str) -> PathBuf {
 /// A plan for three real nodes; none, with the reason on standard error, where this machine has not got the wire.
 pub(crate) fn real(test: &str, wire: Wire) -> Option<Plan> {
     let plan = Plan {
-        name: format!("t{}-{test}", std::process::id()),
+        name: lab_name(test),
         mode: Mode::Hovercraft,
         aggregated: false,
         admitted: None,
