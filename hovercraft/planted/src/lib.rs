@@ -2,13 +2,20 @@
 //! it.
 //!
 //! Protocol code calls [`is`] where it enforces a rule, and a test driver selects a bug with `plant`. Without the
-//! feature `on`, which no shipped program enables, the call is a constant and generates no code. One bug is active per
-//! process, and the checks do not know which.
+//! feature `on`, which no shipped program enables, the call is a constant and generates no code. The checks do not know
+//! which bug is active. `plant` affects the whole process. Tests share a process, so they use `during`, which affects
+//! only the calling thread.
 #![no_std]
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "on")]
-use core::sync::atomic::{AtomicU8, Ordering};
+extern crate std;
+
+#[cfg(feature = "on")]
+use core::{
+    cell::Cell,
+    sync::atomic::{AtomicU8, Ordering},
+};
 
 macro_rules! plants {
     ($($name:ident $text:literal $rules:literal $what:literal,)+) => {
@@ -159,6 +166,12 @@ impl Plant {
                 | Self::E7
         )
     }
+
+    /// Calls `run` with this bug active on the calling thread.
+    #[cfg(feature = "on")]
+    pub fn during<T>(self, run: impl FnOnce() -> T) -> T {
+        during(self as u8, run)
+    }
 }
 
 /// More bugs that can be planted. [`Plant`] is frozen, so new ones are added here.
@@ -207,7 +220,7 @@ impl Bug {
     #[must_use]
     pub fn is_planted(self) -> bool {
         #[cfg(feature = "on")]
-        return ACTIVE.load(Ordering::Relaxed) == self as u8;
+        return is_active(self as u8);
         #[cfg(not(feature = "on"))]
         false
     }
@@ -216,6 +229,12 @@ impl Bug {
     #[cfg(feature = "on")]
     pub fn plant(self) {
         ACTIVE.store(self as u8, Ordering::Relaxed);
+    }
+
+    /// Calls `run` with this bug active on the calling thread.
+    #[cfg(feature = "on")]
+    pub fn during<T>(self, run: impl FnOnce() -> T) -> T {
+        during(self as u8, run)
     }
 }
 
@@ -228,12 +247,36 @@ const NONE: u8 = u8::MAX;
 #[cfg(feature = "on")]
 static ACTIVE: AtomicU8 = AtomicU8::new(NONE);
 
+#[cfg(feature = "on")]
+std::thread_local! {
+    static ACTIVE_ON_THREAD: Cell<u8> = const { Cell::new(NONE) };
+}
+
+#[cfg(feature = "on")]
+#[inline]
+fn is_active(bug: u8) -> bool {
+    ACTIVE.load(Ordering::Relaxed) == bug || ACTIVE_ON_THREAD.get() == bug
+}
+
+#[cfg(feature = "on")]
+fn during<T>(bug: u8, run: impl FnOnce() -> T) -> T {
+    /// Removes the bug after a panic too.
+    struct Restore(u8);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            ACTIVE_ON_THREAD.set(self.0);
+        }
+    }
+    let _restore = Restore(ACTIVE_ON_THREAD.replace(bug));
+    run()
+}
+
 /// Whether this bug is active.
 #[cfg(feature = "on")]
 #[inline]
 #[must_use]
 pub fn is(plant: Plant) -> bool {
-    ACTIVE.load(Ordering::Relaxed) == plant as u8
+    is_active(plant as u8)
 }
 
 /// Whether this bug is active: never, in this build.

@@ -1,13 +1,8 @@
 //! Every scope as far as an ordinary run has time for, and the planted bugs, each found and seen again on real nodes.
 
-use std::sync::{Mutex, PoisonError};
-
 use hovercraft_model::explore::{Bounds, End, Explorer};
 use hovercraft_model::replay::replay;
 use hovercraft_model::scope::{self, Scope};
-
-/// Bugs are planted for a whole process: tests take turns.
-static TURN: Mutex<()> = Mutex::new(());
 
 fn bounds(states: usize) -> Bounds {
     Bounds { states, bytes: 1 << 30, blind: Vec::new(), progress: |_| {} }
@@ -15,7 +10,6 @@ fn bounds(states: usize) -> Bounds {
 
 #[test]
 fn no_order_of_events_breaks_a_rule() {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     for &scope in scope::ALL {
         let mut explorer = Explorer::new(scope, bounds(100_000));
         let end = explorer.run();
@@ -30,7 +24,6 @@ fn no_order_of_events_breaks_a_rule() {
 
 #[test]
 fn the_same_scope_gives_the_same_states() {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let scope = Scope::find("change").unwrap();
     let [one, other] = [(); 2].map(|()| {
         let mut explorer = Explorer::new(scope, bounds(5_000));
@@ -43,7 +36,6 @@ fn the_same_scope_gives_the_same_states() {
 
 #[test]
 fn a_path_without_a_fault_is_played_to_its_end() {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let scope = Scope::find("restart").unwrap();
     let mut explorer = Explorer::new(scope, bounds(2_000));
     explorer.run();
@@ -60,7 +52,6 @@ fn a_path_without_a_fault_is_played_to_its_end() {
 fn planted_bugs_are_found_and_seen_again() {
     use planted::Plant;
 
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let cases: &[(Plant, &str, &[&str], &str)] = &[
         (Plant::H8, "reuse", &[], "HC6c"),
         (Plant::R8, "change", &[], "HC2 "),
@@ -90,21 +81,22 @@ fn planted_bugs_are_found_and_seen_again() {
         (Plant::H8, "reuse", &["HC6c"], "state machine safety"),
         (Plant::R4, "change", &["HC2b"], "state machine safety"),
     ];
+    for plant in Plant::ALL.iter().filter(|plant| plant.is_for_model()) {
+        assert!(cases.iter().any(|case| case.0 == *plant), "{} has no case", plant.name());
+    }
     for &(plant, scope, blind, rule) in cases {
         let scope = Scope::find(scope).unwrap();
         let blind: Vec<_> = blind.iter().map(|&rule| rule.to_owned()).collect();
-        planted::plant(Some(plant));
-        let mut explorer =
-            Explorer::new(scope, Bounds { blind: blind.clone(), ..bounds(1_500_000) });
-        let end = explorer.run();
+        let bounds = Bounds { blind: blind.clone(), ..bounds(1_500_000) };
+        let mut explorer = plant.during(|| Explorer::new(scope, bounds));
+        let end = plant.during(|| explorer.run());
         let counts = explorer.counts();
         let End::Violated { violation, path } = end else {
             panic!("{} is not found in {}: {end:?}, {counts:?}", plant.name(), scope.name);
         };
         println!("{}: {violation:?} after {} events, {counts:?}", plant.name(), path.len());
         assert!(violation.rule.starts_with(rule), "{}: {violation:?}", plant.name());
-        let played = replay(scope, &mut explorer.machine.packets, &path, &blind);
-        planted::plant(None);
+        let played = plant.during(|| replay(scope, &mut explorer.machine.packets, &path, &blind));
         assert_eq!(played.violation, Some(violation), "{}", plant.name());
         // The same way without the bug breaks no rule.
         let played = replay(scope, &mut explorer.machine.packets, &path, &blind);
@@ -117,23 +109,19 @@ fn planted_bugs_are_found_and_seen_again() {
 fn planted_bugs_in_hints_and_ordered_sessions_are_found_and_seen_again() {
     use planted::Bug;
 
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     for (bug, scope, rule) in [
         (Bug::FalseHint, "hint", "election safety"),
         (Bug::HintInPartition, "hint", "leader completeness"),
         (Bug::OutOfOrder, "ordered", "HC22 an ordered session executes in order"),
     ] {
         let scope = Scope::find(scope).unwrap();
-        bug.plant();
-        let mut explorer = Explorer::new(scope, bounds(1_500_000));
-        let end = explorer.run();
+        let mut explorer = bug.during(|| Explorer::new(scope, bounds(1_500_000)));
+        let end = bug.during(|| explorer.run());
         let End::Violated { violation, path } = end else {
-            planted::plant(None);
             panic!("{bug:?} is not found: {end:?}, {:?}", explorer.counts());
         };
         println!("{bug:?}: {violation:?} after {} events, {:?}", path.len(), explorer.counts());
-        let with_bug = replay(scope, &mut explorer.machine.packets, &path, &[]);
-        planted::plant(None);
+        let with_bug = bug.during(|| replay(scope, &mut explorer.machine.packets, &path, &[]));
         assert_eq!(violation.rule, rule, "{bug:?}");
         assert_eq!(with_bug.violation, Some(violation), "{bug:?}");
         let without_bug = replay(scope, &mut explorer.machine.packets, &path, &[]);

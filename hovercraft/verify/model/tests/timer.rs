@@ -1,6 +1,4 @@
 //! One timer, one cancel and two leaders (design HC23c).
-//!
-//! A planted bug affects the whole process, so this is a program of its own with a single test.
 
 use hovercraft_model::timer::explore;
 
@@ -14,8 +12,7 @@ fn hc23c_a_timer_fires_once_and_never_after_its_cancel() {
 
     #[cfg(feature = "planted")]
     {
-        planted::Bug::CancelledTimerFires.plant();
-        let found = explore(STATES).unwrap_err();
+        let found = planted::Bug::CancelledTimerFires.during(|| explore(STATES)).unwrap_err();
         println!("{found}");
         assert!(found.starts_with("the timer fired after its cancel"), "{found}");
     }

@@ -3,7 +3,6 @@
 //!
 //! With a key the cluster serves on, and its nodes agree afterwards. Without one forged messages may disturb the cluster; nothing
 //! panics, loops, or goes uncounted. The ordinary run sends 200,000; `FUZZ_RUNS=n` as many as it says.
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 use core::time::Duration;
 use std::collections::BTreeMap;

@@ -1,5 +1,4 @@
 //! A small version of each figure's claim, and checks of the model against queueing theory.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};

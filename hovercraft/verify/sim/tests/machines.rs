@@ -1,6 +1,4 @@
 //! Timers, streams, session events and service versions under faults (design HC23, HC24).
-//!
-//! A planted bug affects the whole process, so this is a program of its own with a single test.
 
 use hovercraft_sim::machines::run;
 
@@ -42,8 +40,7 @@ fn machines_keep_their_rules_and_planted_bugs_are_found() {
         (planted::Bug::RetentionOutsideLog, &["exact gaps"]),
         (planted::Bug::CursorAcrossRestore, &["cursors"]),
     ] {
-        bug.plant();
-        let found = seeds.clone().find_map(|seed| run(seed).err());
+        let found = bug.during(|| seeds.clone().find_map(|seed| run(seed).err()));
         println!("{bug:?}: {:?}", found.as_ref().map(|found| found.rule));
         assert!(
             found.as_ref().is_some_and(|found| rules.contains(&found.rule)),

@@ -1,8 +1,5 @@
 //! The simulator finds the planted bugs in the handling of hints (design HC19).
-//!
-//! A planted bug affects the whole process, so this is a program of its own with a single test.
 #![cfg(feature = "planted")]
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use core::time::Duration;
 
@@ -57,10 +54,8 @@ fn hc19_planted_bugs_are_found() {
     ];
     for (bug, scenario, rule) in cases {
         for seed in 1..=4 {
-            planted::plant(None);
             assert_eq!(scenario(seed), Ok(()), "without {bug:?}, seed {seed}");
-            bug.plant();
-            let found = scenario(seed);
+            let found = bug.during(|| scenario(seed));
             let is_found = found.as_ref().is_err_and(|violation| violation.rule == rule);
             assert!(is_found, "{bug:?}, seed {seed}: {found:?}");
         }

@@ -1,6 +1,4 @@
 //! The simulator finds a request that is reported as not executed, though it was (design HC20c).
-//!
-//! A planted bug affects the whole process, so this is a program of its own with a single test.
 #![cfg(feature = "planted")]
 
 use core::time::Duration;
@@ -33,8 +31,7 @@ fn a_refusal_of_an_executed_request_is_found() {
     for seed in 1..4 {
         assert!(overload_with_a_new_leader(seed) > 0, "nothing was cancelled");
     }
-    Bug::RefusalOfExecuted.plant();
-    let panic =
-        catch_unwind(|| (1..4).map(overload_with_a_new_leader).sum::<u64>()).expect_err("found");
+    let run = || (1..4).map(overload_with_a_new_leader).sum::<u64>();
+    let panic = Bug::RefusalOfExecuted.during(|| catch_unwind(run)).expect_err("found");
     assert!(panic.downcast_ref::<String>().is_some_and(|text| text.starts_with("HC20c")));
 }

@@ -7,7 +7,7 @@ use hovercraft_sim::cluster::{Cluster, Recorded};
 use hovercraft_sim::disk::Disk;
 use raft_core::ids::NodeId;
 
-use crate::power::{judge, ms, with_disks};
+use super::power::{judge, ms, with_disks};
 
 const MODES: [Mode; 2] = [Mode::Hovercraft, Mode::Raft];
 

@@ -21,7 +21,7 @@ use hovercraft_sim::cluster::{Cluster, GROUP, address};
 use hovercraft_sim::disk::{DiskFault, DiskKnobs};
 use hovercraft_sim::knobs::Knobs;
 
-use crate::calm;
+use super::calm;
 
 /// A request that opens a session inside a session, or closes none, fits no entry: ordered, it would stand in the leader's log and
 /// make every other node refuse every append, for good (HC13).

@@ -5,7 +5,7 @@ use core::time::Duration;
 use hovercraft::replica::Mode;
 use hovercraft_sim::cluster::Cluster;
 
-use crate::power::{judge, ms, with_disks};
+use super::power::{judge, ms, with_disks};
 
 /// Clusters of three and five nodes under load, with their leader and followers.
 fn clusters() -> impl Iterator<Item = (Cluster, u8, Vec<u8>)> {

@@ -11,7 +11,7 @@ use hovercraft_sim::cluster::Cluster;
 use hovercraft_sim::node::{CLUSTER_KEY as OLD, ELECTION_TIMEOUT};
 use r2p2::service::state_hash;
 
-use crate::calm;
+use super::calm;
 
 const NEW: [u8; 32] = [8; 32];
 

@@ -49,7 +49,7 @@ fn a_node_behind_the_log_goes_on_from_a_snapshot() {
 #[test]
 fn answers_that_come_after_the_clients_copy_are_no_sign_of_a_small_mtu() {
     let ms = Duration::from_millis;
-    let mut cluster = crate::calm(1, Mode::Hovercraft, 3);
+    let mut cluster = super::calm(1, Mode::Hovercraft, 3);
     let leader = usize::from(cluster.settle().unwrap());
     // The leader keeps the bodies for an absent follower, so nobody says that it has no such body.
     cluster.network.isolate(cluster.nodes[leader % 3].endpoint);

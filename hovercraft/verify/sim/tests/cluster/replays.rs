@@ -17,8 +17,8 @@ use r2p2::service::state_hash;
 use raft_core::entry::Entry;
 use raft_core::ids::{LogIndex, NodeId, Term};
 
-use crate::calm;
-use crate::laggards::{behind, comes_back};
+use super::calm;
+use super::laggards::{behind, comes_back};
 
 /// Packets replayed to a node at a time.
 const BATCH: usize = 40;

@@ -10,7 +10,7 @@ use hovercraft_sim::knobs::Knobs;
 use hovercraft_sim::node::Node;
 use raft_core::ids::NodeId;
 
-use crate::contacts;
+use super::contacts;
 
 /// Votes in the configuration in force, as the leader sees it, in the life that it has now.
 fn votes(cluster: &Cluster, node: u8) -> bool {

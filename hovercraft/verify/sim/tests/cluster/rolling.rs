@@ -9,7 +9,7 @@ use hovercraft_sim::cluster::Cluster;
 use hovercraft_sim::history;
 use hovercraft_sim::knobs::Knobs;
 
-use crate::contacts;
+use super::contacts;
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)

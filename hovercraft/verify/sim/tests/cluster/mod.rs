@@ -1,5 +1,4 @@
 //! Whole clusters in one process, under a seed (design, section 8).
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod closed;
 mod contacts;
