@@ -36,7 +36,8 @@ impl Stall {
 
 impl Replica {
     /// Delays this node's candidacy if its log is full of unapplied entries, or if its application has stalled (HC12).
-    /// A leader in that state transfers leadership to a voter that has applied more.
+    /// A leader in that state transfers leadership to a voter that has applied more, once it has led for an election
+    /// timeout.
     pub(in crate::replica) fn check_stall(&mut self, now: Instant) {
         let diverged = self.has_diverged();
         if diverged && self.leads() {
@@ -58,6 +59,11 @@ impl Replica {
         let is_full = (room <= reserve || refuses || is_stalled) && applied < core.commit();
         core.set_campaign_delay(is_full || disk_trouble || diverged);
         if !is_leader(core) || !is_full || core.is_transferring() {
+            return;
+        }
+        // A new leader first has to answer the members that want to stop (HC11e). Otherwise it could return leadership
+        // to such a member forever.
+        if now < self.ordering.elected_at() + timeout {
             return;
         }
         let last = core.last_index();

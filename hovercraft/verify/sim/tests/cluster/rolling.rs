@@ -105,3 +105,26 @@ fn hc11e_nobody_misses_a_member_that_was_removed() {
     ask_to_end(&mut cluster, removed);
     leaves_soon(&mut cluster, removed);
 }
+
+/// The leader wants to stop, and its successors are too slow for the load. Each would return leadership to it (HC12).
+#[test]
+fn hc11e_the_fastest_node_of_an_overloaded_cluster_can_stop() {
+    for seed in 1..=3 {
+        let mut knobs = Knobs::usual(seed, 3, Mode::Hovercraft);
+        knobs.room.in_system_max = 10;
+        let mut cluster = Cluster::new(knobs, Weather::CALM);
+        let fastest = cluster.settle().unwrap();
+        cluster.add_client(Habits { open_max: 32, reads: 0, ..Habits::USUAL });
+        cluster.run_until(cluster.now + ms(20)).unwrap();
+        let (term, end) = (cluster.status(fastest).term, cluster.now + ms(1_500));
+        ask_to_end(&mut cluster, fastest);
+        while cluster.status(fastest).leaving != Leaving::Granted {
+            assert!(cluster.now < end, "seed {seed}: {:?}", cluster.status(fastest));
+            for node in cluster.nodes.iter_mut().filter(|node| node.id.number() != fastest) {
+                node.application_paused_until = cluster.now + ms(19);
+            }
+            cluster.run_until(cluster.now + ms(20)).unwrap();
+        }
+        assert_eq!(Some(cluster.status(fastest).term), term.next(), "seed {seed}");
+    }
+}
