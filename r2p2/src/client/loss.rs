@@ -13,6 +13,9 @@
 //! - D4. Early retries do not count as timeouts: they do not make a client leave the multicast group or a middlebox.
 //! - D5. The fallback timer does not retry a request whose reply may be queued behind replies that are still arriving
 //!   (RFC 6298, 5.3).
+//! - D6. After a reply of several packets, a probe waits twice as long. Such replies queue on the links of different
+//!   nodes, so their round trips differ more than a few samples show. A needless probe also adds a whole reply to the
+//!   leader's link, which delays the appends and causes more probes.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -69,6 +72,8 @@ pub(super) struct Loss {
     newest: Sent,
     /// When a reply of several packets last came.
     long_reply_at: Option<Instant>,
+    /// Whether the last measured reply had several packets.
+    was_long: bool,
     /// At this time, whatever was sent before this transmission counts as lost.
     gap: Option<(Instant, Sent)>,
     /// The transmission of the last such gap.
@@ -97,6 +102,7 @@ impl Loss {
             answered_at: Instant::ZERO,
             newest: (Instant::ZERO, 0),
             long_reply_at: None,
+            was_long: false,
             gap: None,
             handled: (Instant::ZERO, 0),
         }
@@ -265,6 +271,7 @@ impl Client {
         if !loss.is_adaptive {
             return;
         }
+        loss.was_long = is_long;
         if is_long {
             loss.long_reply_at = Some(loss.answered_at);
         }
@@ -287,7 +294,8 @@ impl Client {
     /// D1. The fallback timer takes over when the interval reaches it.
     #[inline]
     fn probe_due(&self, open: &Open) -> Option<Instant> {
-        let timeout = self.loss.probe_timeout(open.early).filter(|_| self.may_retry_early(open))?;
+        let doublings = open.early.saturating_add(self.loss.was_long.into()); // D6
+        let timeout = self.loss.probe_timeout(doublings).filter(|_| self.may_retry_early(open))?;
         (timeout < self.loss.timeout).then(|| open.sent_at.max(self.loss.answered_at) + timeout)
     }
 

@@ -88,3 +88,19 @@ fn appends_that_arrive_after_the_hint_do_not_delay_the_failover() {
         assert!(world.term() == term + 1 && world.leader().is_some(), "seed {seed}");
     }
 }
+
+#[test]
+fn many_new_clients_with_long_replies_retry_less_than_one_request_in_a_hundred() {
+    for (nodes, clients) in [(3, 100), (3, 150), (5, 100)] {
+        let (mut setup, mut workload) = (Setup::default(), Workload::default());
+        (setup.nodes, setup.clients, setup.link.bits_per_s) = (nodes, clients, 1_000_000_000);
+        setup.link.queue_bytes = 1_500_000;
+        (workload.open, workload.rate, workload.reply_bytes) = (1, 0, 6_000);
+        let mut world = World::new(setup);
+        world.offer(Some(workload));
+        let outcomes = measure(&mut world, 80);
+        let (retries, replies) = (outcomes.retries, outcomes.latencies.len() as u64);
+        println!("{nodes} nodes, {clients} clients: {retries} retries, {replies} replies");
+        assert!(100 * retries < replies);
+    }
+}

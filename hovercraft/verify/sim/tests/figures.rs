@@ -41,10 +41,10 @@ fn capacity(figure: &str, label: &str, at: usize) -> f64 {
 }
 
 /// The capacity at 1 Gbit/s, where the links are the limit on any reference machine.
-fn capacity_on_slow_links(figure: &str, label: &str, at: usize, clients: u32) -> f64 {
+fn capacity_on_slow_links(figure: &str, label: &str, at: usize) -> f64 {
     let mut slow = paper(figure, label, at);
     slow.system.link_mbit = 1_000;
-    closed(slow, clients).achieved_rps
+    closed(slow, 100).achieved_rps
 }
 
 #[track_caller]
@@ -94,7 +94,7 @@ fn figure_7_replication_adds_little_latency_and_costs_little_throughput() {
 #[test]
 fn figure_8_request_size_limits_raft_and_not_hovercraft() {
     // At the paper's link rate, batching hides the difference.
-    let rates = |mode| [0, 2].map(|at| capacity_on_slow_links("hovercraft-8", mode, at, 100));
+    let rates = |mode| [0, 2].map(|at| capacity_on_slow_links("hovercraft-8", mode, at));
     let ([raft_short, raft_long], [short, long]) = (rates("raft"), rates("hovercraft"));
     assert_ratio(raft_short, short, 0.7, 1.3);
     // Every node receives each body once, but the leader of `raft` also sends it twice.
@@ -104,7 +104,7 @@ fn figure_8_request_size_limits_raft_and_not_hovercraft() {
 #[test]
 fn figure_9_cluster_size_limits_raft_and_not_the_aggregator() {
     // At the paper's link rate, batching hides the difference.
-    let rates = |mode| [0, 3].map(|at| capacity_on_slow_links("hovercraft-9", mode, at, 100));
+    let rates = |mode| [0, 3].map(|at| capacity_on_slow_links("hovercraft-9", mode, at));
     let ([raft_3, raft_9], [three, nine]) = (rates("raft"), rates("hovercraft++"));
     assert_ratio(nine, three, 0.9, 1.1);
     assert_ratio(raft_9, raft_3, 0.2, 0.6);
@@ -112,9 +112,8 @@ fn figure_9_cluster_size_limits_raft_and_not_the_aggregator() {
 
 #[test]
 fn figure_10_reply_throughput_grows_with_the_nodes() {
-    // With more clients, the needless retries of their first few round trips dominate so short a run.
     let [one, three, five] = ["unreplicated", "3 nodes", "5 nodes"]
-        .map(|label| capacity_on_slow_links("hovercraft-10", label, 0, 64));
+        .map(|label| capacity_on_slow_links("hovercraft-10", label, 0));
     assert_ratio(one * 6_000.0 * 8.0, 1e9, 0.85, 1.0);
     assert_ratio(three, one, 2.5, 3.1);
     // Five nodes reach only about three times one link's rate, as in the progress case `slow-links`.
