@@ -35,7 +35,7 @@ fn machines_keep_their_rules_and_planted_bugs_are_found() {
         (planted::Bug::CancelledTimerFires, &["HC23c"]),
         (planted::Bug::VersionRaisedEarly, &["HC23a"]),
         (planted::Bug::SnapshotWithoutEvents, &["state machine safety", "HC24a", "exact gaps"]),
-        (planted::Bug::EventBeforeCommit, &["committed events", "events in order", "progress"]),
+        (planted::Bug::EventBeforeCommit, &["committed events"]),
         (planted::Bug::ProgressAheadOfEvents, &["progress"]),
         (planted::Bug::RetentionOutsideLog, &["exact gaps"]),
         (planted::Bug::CursorAcrossRestore, &["cursors"]),

@@ -47,13 +47,19 @@ impl Gateway {
     }
 }
 
-/// The planted bug `EventBeforeCommit`: a mirror that includes the events of the next entry, which is not committed.
-pub(super) fn speculate(replica: &Replica, application: &Application<Release>) -> Option<Mirror> {
+/// The planted bug `EventBeforeCommit`: a mirror that includes this stream's first event that is not committed.
+pub(super) fn speculate(
+    replica: &Replica,
+    application: &Application<Release>,
+    stream: u64,
+) -> Option<Mirror> {
     let (streams, _) = streams_of(application)?;
-    let index = replica.status().commit.next();
-    let Ok(Action::Emit { stream, .. }) = serde_json::from_slice(replica.body_at(index)?) else {
-        return None;
-    };
+    let status = replica.status();
+    let mut uncommitted = (1..=status.last.since(status.commit)).map(|at| status.commit.plus(at));
+    let index = uncommitted.find(|&index| {
+        let action = replica.body_at(index).and_then(|body| serde_json::from_slice(body).ok());
+        matches!(action, Some(Action::Emit { stream: to, .. }) if to == stream)
+    })?;
     let (mut streams, (key, body)) = (streams.clone(), event(replica.heard_us(), 0));
     streams.emit(stream, index.to_wire(), &key, &[&body]).ok()?;
     streams.commit();

@@ -97,12 +97,18 @@ impl Listeners {
                 });
                 found?;
             }
-            let early = Bug::EventBeforeCommit.is_planted();
-            let early = early.then(|| speculate(&host.replica, &host.application)).flatten();
-            let mirror = early.as_ref().unwrap_or(mirror);
             let source = Source { mirror, commit, is_closing: false, oracle };
             for listener in awake {
                 listener.receive(source, random.one_of(&[1, 100, 1_000]), summary)?;
+                // Any other listener might get an early progress report and no event, which is a different bug.
+                if Bug::EventBeforeCommit.is_planted()
+                    && listener.key.is_none()
+                    && listener.passed.is_some()
+                    && let Some(mirror) =
+                        &speculate(&host.replica, &host.application, listener.stream)
+                {
+                    listener.receive(Source { mirror, ..source }, usize::MAX, summary)?;
+                }
             }
         }
         Ok(())
