@@ -72,6 +72,9 @@ impl Clock {
 
 /// `span * by / of`, rounded down.
 fn scaled(span: Duration, by: u64, of: u64) -> Duration {
+    if by == of {
+        return span;
+    }
     let nanos = span.as_nanos().saturating_mul(by.into()) / u128::from(of);
     u64::try_from(nanos).map_or(Duration::MAX, Duration::from_nanos)
 }
