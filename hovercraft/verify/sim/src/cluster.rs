@@ -71,7 +71,7 @@ pub struct Recorded {
 }
 
 impl Recorded {
-    fn new(place: usize, arrival: &SimArrival<'_>) -> Self {
+    pub(crate) fn new(place: usize, arrival: &SimArrival<'_>) -> Self {
         let group = arrival.to != ArrivedAt::Own;
         Self { place, from: arrival.from, group, bytes: arrival.bytes.to_vec() }
     }
@@ -375,7 +375,7 @@ impl Cluster {
         }
     }
 
-    fn next_event(&self) -> Duration {
+    pub(crate) fn next_event(&self) -> Duration {
         let network = self.network.next_due().unwrap_or(Duration::MAX);
         let nodes = self.nodes.iter().map(Node::next_event);
         // Whoever stands still wakes up when it is time, to find what waits.

@@ -50,6 +50,11 @@ impl Kernel {
         })
     }
 
+    /// Whether it has checked a packet, and has not acted on it yet.
+    pub(crate) fn is_looking(&self) -> bool {
+        self.at_hand.is_some()
+    }
+
     pub(crate) fn lend(&mut self, now: Duration, replica: &Replica) {
         if replica.mandate(now, Duties { quorum: true, fast_ack: true }, &mut self.mandate) {
             self.lent_at = now;

@@ -44,6 +44,7 @@ pub mod random;
 mod replicas;
 pub mod report;
 pub mod run;
+mod scenarios;
 pub mod shrink;
 mod stops;
 pub mod switch;

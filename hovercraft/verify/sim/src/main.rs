@@ -14,7 +14,7 @@ use hovercraft_sim::experiment::{self, Effort};
 use hovercraft_sim::knobs::Knobs;
 use hovercraft_sim::load::Span;
 use hovercraft_sim::load::{redis, studies};
-use hovercraft_sim::plants::{Planted, known_seeds, look_for};
+use hovercraft_sim::plants::{Planted, known_seeds, look_for, run_scenario};
 use hovercraft_sim::report::{self, Report};
 use hovercraft_sim::run::Outcome;
 use hovercraft_sim::shrink::shrink;
@@ -36,7 +36,7 @@ struct Arguments {
 enum What {
     /// Simulate whole clusters under faults, one run per seed
     Run(RunArguments),
-    /// Plant each bug in turn, and search for a seed that detects it
+    /// Plant each bug in turn, and detect it with its scripted scenario or with a random seed
     Plant(PlantArguments),
     /// Measure throughput and latency at and above saturation, in virtual time
     Load(LoadArguments),
@@ -115,7 +115,13 @@ struct PlantArguments {
     /// Plant only every Nth bug, always the same ones
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..), conflicts_with = "bug")]
     one_of: u8,
-    /// First seed
+    /// Search random seeds for the bugs that have a scripted scenario too. Some need thousands of seeds
+    #[arg(long)]
+    no_scenarios: bool,
+    /// Plant only the bugs that have a scripted scenario
+    #[arg(long, conflicts_with = "no_scenarios")]
+    only_scenarios: bool,
+    /// First seed. It also selects the timing of the scenarios
     #[arg(long, default_value_t = 0)]
     from: u64,
     /// Maximum number of seeds per bug
@@ -257,19 +263,50 @@ fn plant(arguments: &PlantArguments) -> Result<bool> {
     let threads = threads(arguments.threads);
     println!("{:14} {:18} {:10} {:>6}  by", "bug", "sentence", "", "seeds");
     let known = arguments.known.as_deref().map(known_seeds).transpose()?.unwrap_or_default();
-    let mut table = Vec::new();
+    let (mut table, mut clean) = (Vec::new(), true);
     for plant in plants {
         let known = known.get(plant.name()).copied();
-        let planted = look_for(plant, known, arguments.from, arguments.seeds, threads);
+        let scripted = (!arguments.no_scenarios).then(|| run_scenario(plant, arguments.from));
+        let planted = match scripted.flatten() {
+            Some((planted, Ok(()))) => planted,
+            Some((planted, Err(violation))) => {
+                println!("the scenario of {} fails with nothing planted: {violation}", planted.bug);
+                clean = false;
+                planted
+            }
+            None if arguments.only_scenarios => continue,
+            None => look_for(plant, known, arguments.from, arguments.seeds, threads),
+        };
         print_row(&planted);
         table.push(planted);
     }
-    let clean = is_clean_without(&table);
+    clean &= is_clean_without(&table);
+    print_summary(&table);
     if let Some(path) = &arguments.json {
         let text = serde_json::to_string_pretty(&table).context("the table as JSON")?;
         std::fs::write(path, text).with_context(|| path.display().to_string())?;
     }
-    Ok(clean && table.iter().all(Planted::is_right))
+    Ok(clean && !table.is_empty() && table.iter().all(Planted::is_right))
+}
+
+/// Accounts for every bug, including those that this run did not plant.
+fn print_summary(table: &[Planted]) {
+    let passed = table.iter().filter(|planted| planted.is_right()).count();
+    println!(
+        "{} of {} bugs planted, {passed} with the expected result",
+        table.len(),
+        Plant::ALL.len()
+    );
+    for (is_for_model, reason) in
+        [(true, "left to the model checker's tests"), (false, "not selected")]
+    {
+        let plants = Plant::ALL.iter().filter(|plant| plant.is_for_model() == is_for_model);
+        let mut names: Vec<_> = plants.map(|plant| plant.name()).collect();
+        names.retain(|name| table.iter().all(|planted| planted.bug != *name));
+        if !names.is_empty() {
+            println!("{reason}: {}", names.join(", "));
+        }
+    }
 }
 
 fn print_row(planted: &Planted) {
@@ -284,7 +321,7 @@ fn print_row(planted: &Planted) {
         "{:14} {:18} {found:10} {:>6}  {} ({:.1} s): {}",
         planted.bug,
         planted.sentence,
-        planted.seeds,
+        if planted.seeds == 0 { "-".to_owned() } else { planted.seeds.to_string() },
         planted.by.unwrap_or("-"),
         planted.took.as_secs_f64(),
         planted.text.as_deref().or(times.as_deref()).unwrap_or("-")

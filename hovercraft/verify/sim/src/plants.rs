@@ -10,7 +10,9 @@ use planted::Plant;
 use serde::{Deserialize, Serialize};
 
 use crate::batch::{Extent, run_all, run_those};
+use crate::checks::{Found, Violation};
 use crate::coverage::APPLIED_TWICE;
+use crate::scenarios;
 
 /// The seeds by which an earlier run, whose table is in this file, found each bug. What a seed means changes with every new knob: it is
 /// a place to look first, and no more.
@@ -42,7 +44,7 @@ pub struct Planted {
     pub found: bool,
     /// For what only saves work: how often the rule behind it decided.
     pub covered: Option<u64>,
-    /// The first seed by which it was found.
+    /// The first seed by which it was found. `None` for a scripted scenario.
     pub seed: Option<u64>,
     /// Seeds run until then.
     pub seeds: u64,
@@ -59,6 +61,21 @@ pub struct Planted {
 const HARMLESS_SEEDS: u64 = 150;
 
 impl Planted {
+    fn new(plant: Plant, violation: Option<&Violation>, duplicates: u64, began: Instant) -> Self {
+        Self {
+            bug: plant.name(),
+            sentence: plant.rules(),
+            what: plant.what(),
+            found: violation.is_some(),
+            covered: plant.is_harmless().then_some(duplicates),
+            seed: None,
+            seeds: 0,
+            by: violation.map(|violation| violation.rule),
+            text: violation.map(|violation| violation.text.lines().next().unwrap_or("").to_owned()),
+            took: began.elapsed(),
+        }
+    }
+
     /// Found; or, where nothing may be found, nothing was, and the rule behind it had something to decide.
     #[must_use]
     pub fn is_right(&self) -> bool {
@@ -92,18 +109,26 @@ pub fn look_for(
     set(None);
     let first = totals.failures.first();
     let violation = first.and_then(|(_, outcome)| outcome.found.as_ref().err());
-    Planted {
-        bug: plant.name(),
-        sentence: plant.rules(),
-        what: plant.what(),
-        found: first.is_some(),
-        covered: plant.is_harmless().then(|| totals.coverage.of(APPLIED_TWICE)),
-        seed: first.map(|(seed, _)| *seed),
-        seeds: totals.seeds,
-        by: violation.map(|violation| violation.rule),
-        text: violation.map(|violation| violation.text.lines().next().unwrap_or("").to_owned()),
-        took: began.elapsed(),
-    }
+    let planted = Planted::new(plant, violation, totals.coverage.of(APPLIED_TWICE), began);
+    Planted { seed: first.map(|(seed, _)| *seed), seeds: totals.seeds, ..planted }
+}
+
+/// Runs this bug's scripted scenario, if it has one. Returns the results with the bug and without it. The bug counts as
+/// found only by the rule that the scenario names. `seed` varies the timing.
+///
+/// The bug affects the whole process.
+#[must_use]
+pub fn run_scenario(plant: Plant, seed: u64) -> Option<(Planted, Found)> {
+    let (scenario, rule) = scenarios::of(plant)?;
+    let began = Instant::now();
+    let without_bug = scenario.run(seed).found;
+    set(Some(plant));
+    let outcome = scenario.run(seed);
+    set(None);
+    let duplicates = outcome.coverage.of(APPLIED_TWICE);
+    let mut planted = Planted::new(plant, outcome.found.as_ref().err(), duplicates, began);
+    planted.found &= plant.is_harmless() || planted.by == Some(rule);
+    Some((planted, without_bug))
 }
 
 #[cfg(feature = "planted")]

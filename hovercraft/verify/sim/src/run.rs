@@ -32,6 +32,8 @@ const PROBES: u32 = 40;
 
 /// Rule that a stuck run breaks.
 pub(crate) const LIVENESS: &str = "liveness";
+/// The rule that a panic breaks.
+pub(crate) const ASSERTION: &str = "an assertion of the code's own";
 
 /// What became of a run.
 #[derive(Clone, Debug)]
@@ -62,12 +64,26 @@ pub fn run(seed: u64) -> Outcome {
 /// Runs a plan of faults, which may be a shorter one than the seed's.
 #[must_use]
 pub fn run_plan(knobs: &Knobs, plan: &Plan) -> Outcome {
+    run_with(knobs, |run| run.inject(plan))
+}
+
+/// Runs a script in place of a plan.
+pub(crate) fn run_script(knobs: &Knobs, script: impl FnOnce(&mut Cluster) -> Found) -> Outcome {
+    run_with(knobs, |run| script(&mut run.cluster))
+}
+
+fn run_with(knobs: &Knobs, faults: impl FnOnce(&mut Run) -> Found) -> Outcome {
     quiet_panics();
     let mut run = Run::new(knobs);
-    let caught = panic::catch_unwind(AssertUnwindSafe(|| run.go(plan)));
+    RUNNING.set(true);
+    let caught = panic::catch_unwind(AssertUnwindSafe(|| {
+        faults(&mut run)?;
+        run.finish()
+    }));
+    RUNNING.set(false);
     let found = caught.unwrap_or_else(|_| {
         let text = PANIC.with_borrow_mut(core::mem::take);
-        Err(Violation::new("an assertion of the code's own", text))
+        Err(Violation::new(ASSERTION, text))
     });
     run.outcome(found)
 }
@@ -105,14 +121,7 @@ impl Run {
         Self { cluster, undecided: false, story: Vec::new() }
     }
 
-    fn go(&mut self, plan: &Plan) -> Found {
-        RUNNING.set(true);
-        let result = self.phases(plan);
-        RUNNING.set(false);
-        result
-    }
-
-    fn phases(&mut self, plan: &Plan) -> Found {
+    fn inject(&mut self, plan: &Plan) -> Found {
         let leader = self.cluster.settle()?;
         self.tell(&format!("n{leader} leads"));
         for habits in self.cluster.knobs.clients.clone() {
@@ -136,7 +145,11 @@ impl Run {
             self.strike(planned.fault);
             self.cluster.draw_hints(leader);
         }
-        self.cluster.run_until(began + self.cluster.knobs.storm)?;
+        self.cluster.run_until(began + self.cluster.knobs.storm)
+    }
+
+    /// The phase without faults, and the checks of the history.
+    fn finish(&mut self) -> Found {
         self.tell("calm");
         self.cluster.calm();
         self.cluster.mend_disks();
@@ -452,7 +465,7 @@ impl Run {
 }
 
 /// Whether every living node votes, in the life that it has, and has applied all that the leader has in its log.
-fn members_agree(cluster: &Cluster) -> bool {
+pub(crate) fn members_agree(cluster: &Cluster) -> bool {
     if cluster.knobs.mode == Mode::Unreplicated {
         return true;
     }

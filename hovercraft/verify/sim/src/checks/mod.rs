@@ -68,7 +68,7 @@ impl fmt::Display for Violation {
 impl std::error::Error for Violation {}
 
 /// `Ok` when it holds.
-fn holds(rule: &'static str, holds: bool, text: impl FnOnce() -> String) -> Found {
+pub(crate) fn holds(rule: &'static str, holds: bool, text: impl FnOnce() -> String) -> Found {
     if holds { Ok(()) } else { Err(Violation::new(rule, text())) }
 }
 
