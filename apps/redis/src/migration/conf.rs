@@ -29,12 +29,16 @@ pub(super) fn read(file: &Path) -> Result<Vec<Directive>> {
     Ok(all)
 }
 
-/// The numbered lines of a file, except for comments and empty lines.
 fn lines(file: &Path) -> Result<Vec<(String, Vec<u8>)>> {
-    let name = file.display();
+    let name = file.display().to_string();
     let text = fs::read(file).with_context(|| format!("cannot read {name}"))?;
+    split_lines(&name, &text)
+}
+
+/// The numbered lines of a file, except for comments and empty lines.
+pub(super) fn split_lines(name: &str, text: &[u8]) -> Result<Vec<(String, Vec<u8>)>> {
     ensure!(!text.contains(&0), "{name} is not text, or is UTF-16. Save it as UTF-8");
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
+    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
     let mut lines = Vec::new();
     for (number, line) in (1..).zip(text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii)) {
         ensure!(
@@ -63,7 +67,7 @@ fn include(file: &Path, depth: usize, all: &mut Vec<Directive>) -> Result<()> {
     Ok(())
 }
 
-fn parse(place: &str, line: &[u8]) -> Result<Directive> {
+pub(super) fn parse(place: &str, line: &[u8]) -> Result<Directive> {
     // The quoting is that of inline commands.
     let frame = Scanner::default().next(&[b" ", line, b"\n"].concat(), usize::MAX);
     let Some(command) = frame.ok().flatten().and_then(|frame| frame.typed) else {
@@ -129,17 +133,11 @@ fn expand(path: &Path) -> Result<Vec<PathBuf>> {
 /// The `user` lines of the file that an `aclfile` directive names. That format has no quoting.
 pub(super) fn read_users(directive: &Directive, all: &[Directive]) -> Result<Vec<Directive>> {
     let lines = lines(&path_of(directive, all)?).context(directive.place.clone())?;
-    let user = |(place, line): (String, Vec<u8>)| {
-        let mut words = line.split(|&byte| byte == b' ').filter(|word| !word.is_empty());
-        ensure!(
-            words.next() == Some(b"user"),
-            "{place}: the line must start with `user` and a space"
-        );
-        Ok(Directive {
-            place,
-            name: "user".to_owned(),
-            arguments: words.map(<[u8]>::to_vec).collect(),
-        })
-    };
-    lines.into_iter().map(user).collect()
+    lines.into_iter().map(|(place, line)| parse_user(place, &line)).collect()
+}
+
+pub(super) fn parse_user(place: String, line: &[u8]) -> Result<Directive> {
+    let mut words = line.split(|&byte| byte == b' ').filter(|word| !word.is_empty());
+    ensure!(words.next() == Some(b"user"), "{place}: the line must start with `user` and a space");
+    Ok(Directive { place, name: "user".to_owned(), arguments: words.map(<[u8]>::to_vec).collect() })
 }

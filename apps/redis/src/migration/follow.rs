@@ -209,6 +209,11 @@ impl Follower<'_> {
         let (mut batch, mut has_more) = (Vec::new(), true);
         while has_more {
             has_more = reader.next(&mut batch)?;
+            if let Some(name) = reader.skipped_module.take() {
+                eprintln!(
+                    "hovercraft-redis: warning: the cluster runs no modules, so the global data of {name} is not copied"
+                );
+            }
             if batch.len() >= self.batch_bytes() || !has_more {
                 clock.tick(self.source);
                 self.apply(&batch, "", offset, clock)?;

@@ -8,7 +8,6 @@ use std::io::{self, Read};
 use anyhow::{Context, Result, bail, ensure};
 use redis_machine::resp;
 use redis_machine::wire::COMMAND_MAX;
-use stdio::eprintln;
 
 use super::checksum;
 
@@ -54,6 +53,8 @@ pub(crate) struct Reader<R> {
     collection: Option<Collection>,
     /// The current key's expiry time, in milliseconds since 1970.
     expiry: Option<i64>,
+    /// The module whose global data was skipped last.
+    pub(crate) skipped_module: Option<String>,
     /// Progress.
     pub(crate) keys: u64,
     pub(crate) position: u64,
@@ -69,6 +70,7 @@ impl<R: Read> Reader<R> {
             bytes: Vec::new(),
             collection: None,
             expiry: None,
+            skipped_module: None,
             keys: 0,
             position: 0,
         };
@@ -241,10 +243,7 @@ impl<R: Read> Reader<R> {
 
     /// Skips a module's data that belongs to no key. Servers with bundled modules write it even if those are unused.
     fn skip_module_data(&mut self) -> Result<()> {
-        let name = module_name(self.length()?);
-        eprintln!(
-            "hovercraft-redis: warning: the cluster runs no modules, so the global data of {name} is not copied"
-        );
+        self.skipped_module = Some(module_name(self.length()?));
         loop {
             self.bytes.clear();
             match self.length()? {

@@ -1,16 +1,4 @@
-//! Reads a frozen state of a server.
-//!
-//! The format (version 1) is [`MAGIC`] and a sequence of records of the runtime's protocol:
-//!
-//! | record | `a` | `b` | bytes |
-//! |---|---|---|---|
-//! | [`CPU`] | | | [`Cpu::to_bytes`] |
-//! | [`ENTRY`] | | its size, or 0 for memory | the path of a file in the work directory |
-//! | [`CONTENT`] | its offset | | a part of that file. Missing parts are zero. |
-//! | [`TRAILER`] | the hash of all earlier records | | |
-//!
-//! The files are `runtime`, `heap`, `files/{inode}` and `memory-{process}`. The last has runs of pages, each after its
-//! address and length, and ends with an empty run.
+//! Reads a frozen state of a server, in the format of [`crate::format`].
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
@@ -21,25 +9,15 @@ use std::time::Duration;
 
 use rustix::fs::{CWD, FileType, Mode, OFlags, fcntl_setfl, mknodat};
 
+use crate::format::{CONTENT, CPU, ENTRY, MAGIC, TRAILER, checksum};
 use crate::process::WorkDirectory;
 use crate::protocol::{self as p, CHUNK, Record, is_zero, mix, mix_bytes, put, records, word};
 use crate::{Cpu, Error, Step};
-
-pub(crate) const MAGIC: [u8; 8] = *b"HCSERV\x00\x01";
-pub(crate) const CPU: u8 = 1;
-pub(crate) const ENTRY: u8 = 2;
-pub(crate) const CONTENT: u8 = 3;
-pub(crate) const TRAILER: u8 = 4;
 
 /// No run of pages is longer.
 const RUN_MAX: usize = 1 << 20;
 const COPY_ENDED: &str =
     "the frozen copy of a server process has ended. The machine may be out of memory";
-
-/// Adds a record to the hash in the trailer.
-pub(crate) fn checksum(hash: u64, record: Record<'_>) -> u64 {
-    mix_bytes([record.kind.into(), record.a, record.b].into_iter().fold(hash, mix), record.bytes)
-}
 
 /// Hashes that are equal on equal replicas.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -18,6 +18,7 @@ use std::{fmt, io};
 mod call_names;
 mod checkpoint;
 mod cpu;
+mod format;
 mod instance;
 mod manifest;
 mod messages;

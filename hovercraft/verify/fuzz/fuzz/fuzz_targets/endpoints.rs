@@ -1,5 +1,0 @@
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    let _ = hovercraft_fuzz::r2p2::endpoints(bytes);
-});
