@@ -80,3 +80,22 @@ impl<'a> Draw<'a> {
         self.0.bytes(len).unwrap_or_default()
     }
 }
+
+/// The input from which [`Draw::framed`] returns these parts.
+pub(crate) fn join(parts: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let len = |part: &[u8]| u16::try_from(part.len()).unwrap_or_default().to_le_bytes();
+    parts.iter().flat_map(|part| [&len(part.as_ref()), part.as_ref()].concat()).collect()
+}
+
+/// The reverse of [`join`], for any input.
+pub(crate) fn split(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut draw = Draw::new(bytes);
+    core::iter::from_fn(move || (!draw.is_empty()).then(|| draw.framed(usize::MAX)))
+}
+
+/// A copy with one bit flipped, and that byte's offset. The bytes select the bit, and must not be empty.
+pub(crate) fn flip_bit(bytes: &[u8]) -> (Vec<u8>, usize) {
+    let (mut copy, bit) = (bytes.to_vec(), crc32fast::hash(bytes) as usize % (8 * bytes.len()));
+    copy[bit / 8] ^= 1 << (bit % 8);
+    (copy, bit / 8)
+}

@@ -6,31 +6,20 @@
 //! - libFuzzer, which looks for new ways through the code (`fuzz/`, driven by `cargo xtask fuzz`);
 //! - regression tests, with bytes that once failed.
 //!
-//! | file | what is fed |
-//! |---|---|
-//! | [`mod@replica`] | one node of a group: arbitrary well-formed messages, packets of clients, bytes and time |
-//! | [`mod@cluster`] | a group: which packet arrives when, and which never |
-//! | [`mod@closed`] | a group whose clients have keys: packets of strangers, and of a reader |
-//! | [`mod@consensus`] | the consensus core: any messages and proposals |
-//! | [`mod@wire`] | messages between nodes, configurations, MACs |
-//! | [`mod@r2p2`] | R2P2's headers and payloads, reassembly, client and server endpoint |
-//! | [`mod@frames`] | the network stack: Ethernet, VLAN, ARP, IPv4, UDP, ICMP, IGMP |
-//! | [`mod@ipv6`] | the IPv6 stack: UDP, ICMPv6, neighbour discovery, MLD |
-//! | [`mod@rdma`] | the rings and offers of RDMA peers |
-//! | [`mod@requests`] | what services read: requests, replies, snapshots |
-//! | [`mod@streams`] | frames, requests and records of event streams |
-//! | [`mod@machine`] | a state machine: any calls to its environment, and any snapshot |
-//! | [`mod@folder`] | a node's folder: any records under right checksums, any bytes spoilt |
-//! | [`mod@texts`] | `cluster.ron`; histories, audits and states |
+//! [`TARGETS`] lists them, and docs/internals/fuzzing.md describes their properties. A parser that is private to its
+//! crate is compiled here from its source file, with `#[path]`, so that it does not become public API.
 //!
 //! Invariants:
 //! - F1. A body depends on its bytes alone: no clock, no randomness, no file.
 //! - F2. A body says whether its bytes got past the first check, so that a run which tries nothing is noticed.
 #![forbid(unsafe_code)]
 
+mod access;
+mod chunked;
 pub mod closed;
 pub mod cluster;
 pub mod consensus;
+mod datagrams;
 mod draw;
 pub mod folder;
 mod forge;
@@ -39,14 +28,41 @@ mod group;
 mod host;
 pub mod ipv6;
 pub mod machine;
+mod observer;
 pub mod ordinary;
 pub mod r2p2;
+mod rdb;
 pub mod rdma;
+mod redis_codec;
+mod redis_texts;
 pub mod replica;
 pub mod requests;
+mod resp;
+mod server;
+mod snapshot;
+mod store;
 pub mod streams;
 pub mod texts;
 pub mod wire;
+
+// The included parsers refer to these names as `crate::NAME`.
+#[allow(dead_code, reason = "only the parser is fuzzed")]
+#[path = "../../../../apps/redis/src/input.rs"]
+mod input;
+#[allow(dead_code, reason = "only the parser is fuzzed")]
+#[path = "../../../../dataplane/src/peer_cache.rs"]
+mod peer_cache;
+#[path = "../../../../apps/server/runtime/src/protocol.rs"]
+mod protocol;
+#[allow(dead_code, reason = "only the parser is fuzzed")]
+#[path = "../../../../apps/server/service/src/secret.rs"]
+mod secret;
+#[allow(dead_code, reason = "only the parser is fuzzed")]
+#[path = "../../../../apps/redis/src/words.rs"]
+mod words;
+extern crate alloc;
+use dataplane::backend;
+use server_host::Cpu;
 
 /// One fuzz target.
 #[derive(Clone, Copy, Debug)]
@@ -234,6 +250,141 @@ pub const TARGETS: &[Target] = &[
         seeds: texts::evidence,
         len_max: 2_048,
         runs: 5_000,
+        useful: 100,
+    },
+    Target {
+        name: "resp",
+        what: "Redis commands and replies",
+        body: resp::resp,
+        seeds: resp::seeds,
+        len_max: 1_024,
+        runs: 2_000,
+        useful: 300,
+    },
+    Target {
+        name: "rdb",
+        what: "RDB files",
+        body: rdb::rdb,
+        seeds: rdb::seeds,
+        len_max: 2_048,
+        runs: 1_000,
+        useful: 100,
+    },
+    Target {
+        name: "redis-conf",
+        what: "redis.conf",
+        body: redis_texts::conf,
+        seeds: redis_texts::conf_seeds,
+        len_max: 1_024,
+        runs: 3_000,
+        useful: 200,
+    },
+    Target {
+        name: "acl",
+        what: "ACL rules, ACL files and glob patterns",
+        body: redis_texts::acl,
+        seeds: redis_texts::acl_seeds,
+        len_max: 512,
+        runs: 2_000,
+        useful: 200,
+    },
+    Target {
+        name: "redis-wire",
+        what: "messages between Redis proxies and nodes",
+        body: redis_codec::messages,
+        seeds: redis_codec::message_seeds,
+        len_max: 512,
+        runs: 5_000,
+        useful: 200,
+    },
+    Target {
+        name: "redis-state",
+        what: "the state in a snapshot of the Redis service",
+        body: redis_codec::state,
+        seeds: redis_codec::state_seeds,
+        len_max: 1_024,
+        runs: 1_000,
+        useful: 100,
+    },
+    Target {
+        name: "store",
+        what: "commands, replies and events of the store",
+        body: store::commands,
+        seeds: store::command_seeds,
+        len_max: 2_048,
+        runs: 500,
+        useful: 200,
+    },
+    Target {
+        name: "store-state",
+        what: "snapshots of the store",
+        body: store::state,
+        seeds: store::state_seeds,
+        len_max: 2_048,
+        runs: 1_000,
+        useful: 100,
+    },
+    Target {
+        name: "txn-script",
+        what: "the input of kvctl txn",
+        body: store::txn_script,
+        seeds: store::script_seeds,
+        len_max: 512,
+        runs: 2_000,
+        useful: 100,
+    },
+    Target {
+        name: "checkpoint",
+        what: "checkpoints of an unmodified server",
+        body: server::checkpoint,
+        seeds: server::checkpoint_seeds,
+        len_max: 1_024,
+        runs: 3_000,
+        useful: 100,
+    },
+    Target {
+        name: "server-wire",
+        what: "requests and replies of the server service",
+        body: server::messages,
+        seeds: server::message_seeds,
+        len_max: 1_024,
+        runs: 3_000,
+        useful: 200,
+    },
+    Target {
+        name: "observer",
+        what: "frames of an observer's log stream and files",
+        body: observer::observer,
+        seeds: observer::seeds,
+        len_max: 1_024,
+        runs: 2_000,
+        useful: 200,
+    },
+    Target {
+        name: "snapshot",
+        what: "snapshot files and their session tables",
+        body: snapshot::snapshot,
+        seeds: snapshot::seeds,
+        len_max: 2_048,
+        runs: 1_000,
+        useful: 100,
+    },
+    Target {
+        name: "datagrams",
+        what: "fragments and coalesced datagrams",
+        body: datagrams::datagrams,
+        seeds: datagrams::seeds,
+        len_max: 4_096,
+        runs: 2_000,
+        useful: 200,
+    },
+    Target {
+        name: "access",
+        what: "sealed lists of client keys",
+        body: access::access,
+        seeds: access::seeds,
+        len_max: 1_024,
+        runs: 2_000,
         useful: 100,
     },
 ];

@@ -8,7 +8,7 @@ use hovercraft_machine::harness::Harness;
 use hovercraft_machine::{Caller, CloseReason, Env, Machine, Runtime, StreamError, StreamOptions};
 use r2p2::service::events::Event;
 use r2p2::service::{
-    Context, Outcome, Reply, RestoreError, Service as _, Snapshot, SnapshotBytes, SnapshotReader,
+    Context, Outcome, Reply, RestoreError, Service, Snapshot, SnapshotBytes, SnapshotReader,
 };
 
 use crate::draw::Draw;
@@ -188,7 +188,7 @@ pub fn machine(bytes: &[u8]) -> bool {
 
 type Unchecked = Runtime<Scripted<false>>;
 
-fn bytes_of(runtime: &Unchecked) -> Vec<u8> {
+pub(crate) fn bytes_of(runtime: &impl Service) -> Vec<u8> {
     let (mut snapshot, mut bytes, mut buffer) = (runtime.snapshot(), Vec::new(), [0; 256]);
     while let len @ 1.. = snapshot.read(&mut buffer) {
         bytes.extend_from_slice(&buffer[..len]);

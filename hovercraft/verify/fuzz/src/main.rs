@@ -1,8 +1,7 @@
 //! `cargo xtask fuzz`: runs the fuzz targets under libFuzzer, one after the other, and says how far each came.
 //!
-//! Needs `cargo-fuzz` and a C++ compiler, which is said by name when it is missing. The instrumentation wants `RUSTC_BOOTSTRAP=1`
-//! with a stable toolchain; it is set here. Corpora stand in `target/fuzz/corpus`, and are begun with each target's own seeds; a run
-//! goes on from where the last one was.
+//! It builds the program in `fuzz/` with coverage instrumentation, which needs a C++ compiler. Each corpus in
+//! `target/fuzz/corpus` starts with the target's seeds, and is kept for the next run.
 #![forbid(unsafe_code)]
 
 use std::fs;
@@ -84,8 +83,8 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3);
     let root = root.context("this crate stands in the workspace")?;
     std::env::set_current_dir(root)?;
-    need("cargo", &["fuzz", "--version"], "cargo install cargo-fuzz --locked")?;
     need("c++", &["--version"], "apt-get install g++")?;
+    let program = build(arguments.sanitizer)?;
     let wanted = &arguments.target;
     let chosen =
         |target: &&Target| wanted.is_empty() || wanted.iter().any(|name| name == target.name);
@@ -95,7 +94,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     );
     let mut all = Vec::new();
     for target in TARGETS.iter().filter(chosen) {
-        let reached = fuzz(target, arguments).with_context(|| target.name)?;
+        let reached = fuzz(&program, target, arguments).with_context(|| target.name)?;
         println!(
             "{:<12} {:>8} {:>12} {:>8} {:>9} {:>8} {:>8}",
             reached.target,
@@ -107,7 +106,12 @@ fn run(arguments: &Arguments) -> Result<bool> {
             reached.crashes.len()
         );
         for crash in &reached.crashes {
-            println!("  again: {}", again(target, arguments.sanitizer, crash));
+            println!(
+                "  again: FUZZ_TARGET={} {} {}",
+                target.name,
+                program.display(),
+                crash.display()
+            );
         }
         all.push(reached);
     }
@@ -126,27 +130,35 @@ fn need(program: &str, arguments: &[&str], remedy: &str) -> Result<()> {
     Ok(())
 }
 
-const BEFORE: [&str; 5] = [
-    "fuzz",
-    "run",
-    "--fuzz-dir=hovercraft/verify/fuzz/fuzz",
-    "--target-dir=target/fuzz",
-    "--sanitizer",
-];
+/// The compiler flags for the coverage feedback that libFuzzer needs.
+const INSTRUMENTATION: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
+    -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
+    -Cllvm-args=-sanitizer-coverage-trace-compares";
 
-fn sanitizer(of: Sanitizer) -> &'static str {
-    match of {
-        Sanitizer::None => "none",
-        Sanitizer::Address => "address",
+/// Builds the libFuzzer program, and returns its path.
+fn build(sanitizer: Sanitizer) -> Result<PathBuf> {
+    let host =
+        Command::new("rustc").arg("--print=host-tuple").output().context("cannot run rustc")?;
+    let host = str::from_utf8(&host.stdout)?.trim();
+    let mut cargo = Command::new("cargo");
+    cargo.args(["build", "--release", "--manifest-path=hovercraft/verify/fuzz/fuzz/Cargo.toml"]);
+    // With an explicit target, the flags do not apply to build scripts and macros.
+    cargo
+        .args(["--target-dir=target/fuzz", "--target", host])
+        .env_remove("CARGO_ENCODED_RUSTFLAGS");
+    match sanitizer {
+        Sanitizer::None => cargo.env("RUSTFLAGS", INSTRUMENTATION),
+        Sanitizer::Address => cargo
+            .env("RUSTFLAGS", format!("{INSTRUMENTATION} -Zsanitizer=address"))
+            .env("RUSTC_BOOTSTRAP", "1"),
+    };
+    if !cargo.status().context("cannot run cargo")?.success() {
+        bail!("cannot build the libFuzzer program");
     }
+    Ok(Path::new("target/fuzz").join(host).join("release/hovercraft-fuzz-targets"))
 }
 
-fn again(target: &Target, with: Sanitizer, input: &Path) -> String {
-    let (before, with, input) = (BEFORE.join(" "), sanitizer(with), input.display());
-    format!("RUSTC_BOOTSTRAP=1 cargo {before} {with} {} {input}", target.name)
-}
-
-fn fuzz(target: &'static Target, arguments: &Arguments) -> Result<Reached> {
+fn fuzz(program: &Path, target: &'static Target, arguments: &Arguments) -> Result<Reached> {
     let corpus = Path::new("target/fuzz/corpus").join(target.name);
     let artifacts = Path::new("target/fuzz/artifacts").join(target.name);
     fs::create_dir_all(&corpus)?;
@@ -154,9 +166,9 @@ fn fuzz(target: &'static Target, arguments: &Arguments) -> Result<Reached> {
     for (number, seed) in (target.seeds)().into_iter().enumerate() {
         fs::write(corpus.join(format!("seed-{number}")), seed)?;
     }
-    let mut command = Command::new("cargo");
-    command.env("RUSTC_BOOTSTRAP", "1").args(BEFORE).arg(sanitizer(arguments.sanitizer));
-    command.arg(target.name).arg(&corpus).arg("--");
+    let mut command = Command::new(program);
+    // Otherwise each of a parser's errors may capture a backtrace, which is slow.
+    command.env("RUST_LIB_BACKTRACE", "0").env("FUZZ_TARGET", target.name).arg(&corpus);
     command.arg(format!("-max_total_time={}", arguments.seconds));
     command.arg(format!("-max_len={}", target.len_max));
     command.arg(format!("-artifact_prefix={}/", artifacts.display()));

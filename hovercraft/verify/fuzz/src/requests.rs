@@ -4,7 +4,7 @@ use kv::{Kv, Request, Response};
 use r2p2::service::{Context, Reply, Service, SnapshotBytes, state_hash};
 use synthetic::{Pace, Synthetic};
 
-use crate::draw::Draw;
+use crate::draw::{Draw, join};
 
 const REPLY_MAX: usize = 4_096;
 const REQUESTS_MAX: usize = 100;
@@ -97,13 +97,5 @@ pub fn seeds() -> Vec<Vec<u8>> {
     }
     synthetic::Request { service_time_us: 3, reply_size: 9, body: b"body" }.encode(&mut bytes);
     all.push(bytes);
-    let framed = |requests: &[Vec<u8>]| {
-        let mut bytes = Vec::new();
-        for request in requests {
-            bytes.extend(u16::try_from(request.len()).unwrap_or_default().to_le_bytes());
-            bytes.extend(request);
-        }
-        bytes
-    };
-    all.chunks(1).map(framed).chain([framed(&all)]).collect()
+    all.chunks(1).map(join).chain([join(&all)]).collect()
 }

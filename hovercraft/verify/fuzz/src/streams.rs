@@ -48,6 +48,9 @@ pub fn streams(bytes: &[u8]) -> bool {
             let is_genuine = framed(is_signed, frame.payload) == bytes[..frame.len];
             assert_eq!(channel(is_signed).accept(Role::Client, &frame), is_genuine);
         }
+        for len in 0..frame.len {
+            assert_eq!(Frame::parse(&bytes[..len], REQUEST_FRAME_MAX), Ok(None), "a partial frame");
+        }
         payload = frame.payload;
     }
     if let Some(cursor) = str::from_utf8(payload).ok().and_then(|it| it.parse::<Cursor>().ok()) {
