@@ -117,7 +117,8 @@ pub(crate) fn state_seeds() -> Vec<Vec<u8>> {
         let tracking = "1 7 3 0 0  1 k 1 1 7 3  0";
         let import = "loading source id 1 1 0 1 7 1 '";
         let statistics = "8 0 0 0 0 0 0 0 0 0 0  0 0 0 0";
-        let keys = "2 a 100 1700000000000000 1 1 0 1 5  b 9000000000 1700000000000001 3 3 1 0 5";
+        let keys =
+            "2 a 100 1700000000000000 1 1 0 1 5  b 900000000000000000 1700000000000001 3 3 1 0 5";
         let ledger =
             format!("1000000 0 1700000000000001 {policy} 0 10 1  128 64 128 64 512 0 {keys}");
         format!("{} {users} 0 0 {tracking} 0 0 {import} 0 0 {statistics} 0 0 {ledger}", base(3))

@@ -177,6 +177,9 @@ pub(crate) struct Ledger {
     index: Index,
 }
 
+/// No real key or data set is larger.
+const BYTES_MAX: u64 = 1 << 60;
+
 impl Coded for Ledger {
     fn put(&self, out: &mut Vec<u8>) {
         ((self.limit, self.evicted), (self.clock_us, (self.policy, self.encodings))).put(out);
@@ -194,7 +197,12 @@ impl Coded for Ledger {
         let mut ledger =
             Self { limit, evicted, policy, encodings, clock_us, streams, ..Self::default() };
         for _ in 0..usize::take(bytes)? {
-            ledger.set(take_bytes(bytes)?, Record::take(bytes)?);
+            let (key, record) = (take_bytes(bytes)?, Record::take(bytes)?);
+            // A snapshot is decoded before its hash is checked, so a corrupt size must not overflow.
+            if record.bytes.max(ledger.index.total) > BYTES_MAX {
+                return None;
+            }
+            ledger.set(key, record);
         }
         Some(ledger)
     }
@@ -326,5 +334,26 @@ impl Ledger {
     pub(crate) fn evict(&mut self, key: &[u8]) {
         self.remove(key);
         self.evicted += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_that_would_overflow_are_refused() {
+        let is_decoded = |keys: u8, bytes: u64| {
+            // Default settings, no streams, and the number of records.
+            let mut encoded = [&[0; 13][..], &[keys]].concat();
+            for key in 0..keys {
+                put_bytes(&mut encoded, &[0, key]);
+                Record { bytes, ..Record::default() }.put(&mut encoded);
+            }
+            Ledger::take(&mut &encoded[..]).is_some()
+        };
+        assert!(is_decoded(32, 1 << 40));
+        assert!(!is_decoded(1, u64::MAX));
+        assert!(!is_decoded(32, BYTES_MAX));
     }
 }
