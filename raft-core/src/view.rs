@@ -70,7 +70,14 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
         self.commit.leader_commit()
     }
 
-    /// The former name of [`Self::leader_commit`].
+    /// A former name of [`Self::leader_commit`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn word_of_commit(&self) -> Option<LogIndex> {
+        self.leader_commit()
+    }
+
+    /// A former name of [`Self::leader_commit`].
     #[doc(hidden)]
     #[must_use]
     pub fn commit_notification(&self) -> Option<LogIndex> {
@@ -234,5 +241,25 @@ impl<E: Command, C: Clone + Eq + Debug> Raft<E, C> {
     #[must_use]
     pub const fn counters(&self) -> &Counters {
         &self.counters
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+    use crate::ids::Incarnation;
+
+    #[test]
+    fn former_names_report_the_leaders_commit_index() {
+        let me = Member { id: NodeId::new(0).unwrap(), incarnation: Incarnation::from_wire(1) };
+        let mut raft = Raft::<u64, ()>::outside(me, Config::default(), (), Instant::ZERO);
+        raft.commit.name_first_of_term(LogIndex::from_wire(5));
+        for (reported, expected) in [(4, None), (8, Some(LogIndex::from_wire(8)))] {
+            raft.commit.hear(LogIndex::from_wire(reported));
+            assert_eq!(raft.word_of_commit(), expected);
+            assert_eq!(raft.commit_notification(), expected);
+        }
+        assert_eq!(raft.commit(), LogIndex::ZERO, "this log is not verified that far");
     }
 }
