@@ -17,7 +17,7 @@ use rustdoc_types::{
 pub(crate) const EXHAUSTIVE: &str = " exhaustive {";
 
 /// Traits that rustdoc shows and that stable Rust cannot name.
-const UNSTABLE_TRAITS: [&str; 3] = ["Freeze", "StructuralPartialEq", "UnsafeUnpin"];
+const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
 
 /// The public API of one crate.
 #[derive(Debug, Default)]

@@ -34,8 +34,7 @@ fn main() -> Result<ExitCode> {
         _ => bail!("usage: api-check check|release JSON_DIRECTORY LISTING_DIRECTORY"),
     };
     let current = read_all(json, "json", listing::of_crate)?;
-    let released =
-        read_all(listings, "txt", |file| Ok(listing::from_text(&fs::read_to_string(file)?)))?;
+    let released = read_released(listings)?;
     // The first release has nothing to be compatible with.
     let is_first = is_release && released.is_empty();
     let problems = if is_first { Vec::new() } else { problems(&released, &current) };
@@ -47,13 +46,25 @@ fn main() -> Result<ExitCode> {
         return Ok(ExitCode::FAILURE);
     }
     if is_release {
-        for (name, Listing { lines, .. }) in &current {
-            fs::write(listings.join(name).with_extension("txt"), listing::to_text(lines))?;
-        }
+        record(listings, &released, &current)?;
     }
     let count: usize = released.values().map(|listing| listing.lines.len()).sum();
     println!("{count} released items of {} crates are unchanged", released.len());
     Ok(ExitCode::SUCCESS)
+}
+
+fn read_released(listings: &Path) -> Result<Api> {
+    read_all(listings, "txt", |file| Ok(listing::from_text(&fs::read_to_string(file)?)))
+}
+
+/// Adds the current lines to the listings. Released lines stay: only they describe a moved item under its old path.
+fn record(listings: &Path, released: &Api, current: &Api) -> Result<()> {
+    for (name, Listing { lines, .. }) in current {
+        let before = released.get(name).into_iter().flat_map(|listing| &listing.lines);
+        let all = before.chain(lines).cloned().collect();
+        fs::write(listings.join(name).with_extension("txt"), listing::to_text(&all))?;
+    }
+    Ok(())
 }
 
 fn read_all(

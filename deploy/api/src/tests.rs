@@ -13,13 +13,14 @@ const RELEASED: &str = "
     #[non_exhaustive] pub enum Error { Late, }
     pub trait Service { fn execute(&self); }
     impl Context { pub fn new(id: Id) -> Self { Self::make() } fn make() -> Self { loop {} } }
+    impl Context { #[doc(hidden)] pub fn former_name(&self) {} }
+    #[doc(hidden)] pub mod bench { pub fn turn(count: u8) {} }
 ";
 
 fn api(directory: &Path, source: &str) -> Api {
     fs::write(directory.join("sample.rs"), source).unwrap();
-    let mut rustdoc = Command::new("rustdoc");
-    rustdoc.env("RUSTC_BOOTSTRAP", "1").arg(directory.join("sample.rs")).arg("-o").arg(directory);
-    rustdoc.args(["--edition=2024", "-Zunstable-options", "--output-format=json"]);
+    let mut rustdoc = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/rustdoc-json.sh"));
+    rustdoc.arg("--edition=2024").arg(directory.join("sample.rs")).arg("-o").arg(directory);
     let output = rustdoc.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     read_all(directory, "json", listing::of_crate).unwrap()
@@ -55,6 +56,8 @@ fn breaking_changes_are_found() {
         ("fn execute(&self);", "fn execute(&self); fn generic<T>(&self) {}"),
         ("pub fn new(id: Id)", "pub fn new(id: &Id)"),
         ("pub fn new", "fn new"),
+        ("former_name", "other_name"),
+        ("count: u8", "count: u16"),
         ("Clone, Debug", "Debug"),
         ("Id(u8)", "Id(*const u8)"),
         ("pub use inner::Id;", "use inner::Id;"),
@@ -73,6 +76,8 @@ fn compatible_changes_are_accepted() {
         ("(id: Id)", "(renamed: Id)"),
         ("pub fn new", "#[must_use] #[deprecated] pub const fn new"),
         ("pub retries: u8,", "pub retries: u8, pub timeout: u8,"),
+        ("pub fn new", "#[doc(hidden)] pub fn new"),
+        ("#[doc(hidden)]", ""),
         ("Late,", "Late, Lost,"),
         ("fn execute(&self);", "fn execute(&self); fn query(&self) {}"),
         ("Clone, Debug", "Clone, Debug, Default"),
@@ -81,6 +86,19 @@ fn compatible_changes_are_accepted() {
     for (change, found) in changes.iter().zip(after("compatible", &changes)) {
         assert_eq!(found, [""; 0], "{change:?}");
     }
+}
+
+#[test]
+fn a_release_keeps_the_lines_of_earlier_releases() {
+    let directory = std::env::temp_dir().join(format!("api-record-{}", std::process::id()));
+    fs::create_dir_all(&directory).unwrap();
+    for text in ["pub struct old::Id\nimpl Clone+Send for Id\n", "pub use old::Id\n"] {
+        let current = [("old".to_owned(), listing::from_text(text))].into();
+        record(&directory, &read_released(&directory).unwrap(), &current).unwrap();
+    }
+    let text = fs::read_to_string(directory.join("old.txt")).unwrap();
+    fs::remove_dir_all(directory).unwrap();
+    assert_eq!(text, "pub struct old::Id\npub use old::Id\nimpl Clone+Send for Id\n");
 }
 
 #[test]
