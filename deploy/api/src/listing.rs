@@ -10,14 +10,18 @@ use anyhow::{Context as _, Result, ensure};
 use public_api::PublicItem;
 use public_api::tokens::Token;
 use rustdoc_types::{
-    Attribute, Crate, FORMAT_VERSION, Id, Item, ItemEnum, Struct, StructKind, VariantKind,
+    Attribute, Crate, FORMAT_VERSION, Id, Impl, Item, ItemEnum, Struct, StructKind, VariantKind,
 };
 
 /// Starts the list of fields or variants on the line of an exhaustive type.
 pub(crate) const EXHAUSTIVE: &str = " exhaustive {";
 
-/// Traits that rustdoc shows and that stable Rust cannot name.
-const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
+/// Traits that rustdoc shows, and that are internal to the compiler or to `zerocopy`.
+const UNSTABLE_TRAITS: [&str; 5] =
+    ["Freeze", "HasTag", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
+
+/// Traits that `zerocopy` derives. Their associated items are its internals, except for `PointerMetadata`.
+const OPAQUE_TRAITS: [&str; 2] = ["HasTag", "KnownLayout"];
 
 /// The public API of one crate.
 #[derive(Debug, Default)]
@@ -53,13 +57,19 @@ fn line(docs: &Crate, public: &PublicItem) -> Option<String> {
     match (&item.inner, parent.map(|parent| &parent.inner)) {
         // The items of an inherent `impl` have their own lines.
         (ItemEnum::Impl(block), _) => {
-            let name = block.trait_.as_ref()?.path.rsplit("::").next()?;
+            let name = trait_name(block)?;
             if block.is_negative || UNSTABLE_TRAITS.contains(&name) {
                 return None;
             }
         }
         // The trait fixes the signatures of its methods.
         (ItemEnum::Function(_), Some(ItemEnum::Impl(block))) if block.trait_.is_some() => {
+            return None;
+        }
+        (_, Some(ItemEnum::Impl(block)))
+            if trait_name(block).is_some_and(|name| OPAQUE_TRAITS.contains(&name))
+                && item.name.as_deref() != Some("PointerMetadata") =>
+        {
             return None;
         }
         // Users can neither construct nor match a tuple struct with private fields. Its public fields have their own lines.
@@ -71,6 +81,10 @@ fn line(docs: &Crate, public: &PublicItem) -> Option<String> {
         _ => {}
     }
     Some(render(public) + &members(docs, item).unwrap_or_default())
+}
+
+fn trait_name(block: &Impl) -> Option<&str> {
+    block.trait_.as_ref()?.path.rsplit("::").next()
 }
 
 /// Renders an item with its own full path, and other types by name only: moving a type between private modules is compatible.
