@@ -2,7 +2,8 @@
 # Checks the public API of the library crates against the released API in deploy/api/released.
 #
 #   deploy/api.sh              fails if a released item is gone or has changed, or if a new type is exhaustive
-#   deploy/api.sh --release    checks, then adds the new items to the released API
+#   deploy/api.sh --all        also checks the features `planted/on` and `peers`, which needs a further build
+#   deploy/api.sh --release    checks everything, then adds the new items to the released API
 set -euo pipefail
 
 here=$(dirname "$(readlink -f "$0")")
@@ -13,7 +14,7 @@ case ${1:-} in
     sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' "$0"
     exit 0
     ;;
-'') action=check ;;
+'' | --all) action=check ;;
 --release) action=release ;;
 *) missing "unknown option $1; see --help" ;;
 esac
@@ -24,14 +25,22 @@ command -v jq >/dev/null || install jq
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 features=(--features "$ALL_BACK_ENDS,hovercraft-client/test-server")
 
-# The API of dpdk-sys is generated from the installed DPDK. The crate testing serves this workspace's tests only.
-unlisted='^(dpdk_sys|testing)$'
+# The API of dpdk-sys is generated from the installed DPDK.
+unlisted='^dpdk_sys$'
 mapfile -t crates < <(cargo metadata --locked --no-deps --format-version 1 |
     jq -r --arg unlisted "$unlisted" '.packages[].targets[] | select(.kind == ["lib"]).name | select(test($unlisted) | not)')
 
 json=$(mktemp -d)
 trap 'rm -rf "$json"' EXIT
-RUSTDOC=$here/api/rustdoc-json.sh RUSTDOCFLAGS='-D warnings' document --quiet --workspace --lib "${features[@]}"
+export RUSTDOC=$here/api/rustdoc-json.sh RUSTDOCFLAGS='-D warnings'
+document --quiet --workspace --lib "${features[@]}"
 for crate in "${crates[@]}"; do mv "$target/doc/$crate.json" "$json/"; done
 cargo build --quiet --locked -p api-check
 "$target/debug/api-check" "$action" "$json" deploy/api/released
+if [ $# -gt 0 ]; then
+    # These have their own listings, because `planted::is` is `const` only without the feature.
+    document --quiet -p planted -p raft-core-peers --all-features
+    mkdir "$json/features"
+    mv "$target"/doc/{planted,raft_core_peers}.json "$json/features/"
+    "$target/debug/api-check" "$action" "$json/features" deploy/api/released/features
+fi
