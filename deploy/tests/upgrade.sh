@@ -45,6 +45,17 @@ health_says() {
     fail "health does not say \"$1\" after $try checks: $(cat "$work/health")"
 }
 
+# A member gives no hash during the leader's own comparison. A difference is final, and is never retried.
+compare() {
+    local try
+    for try in {1..100}; do
+        ctl compare --json >"$work/comparison" && return
+        ! grep -q '"verdict":"different"' "$work/comparison" || fail "the states differ: $(cat "$work/comparison")"
+        sleep 0.2
+    done
+    fail "no complete comparison in $try tries: $(cat "$work/comparison")"
+}
+
 # replace N FOLDER: stops a node as its operator would, and starts that release in its place.
 replace() {
     lab kill --node "$1" --signal TERM >/dev/null
@@ -98,7 +109,7 @@ well
 
 touch "$work/stop"
 wait
-ctl compare >/dev/null || fail 'the states differ'
+compare
 if [ "$durability" = disk ]; then
     # With no other node to get the state from, each has to read what both releases wrote.
     lab power-cut >/dev/null
