@@ -103,7 +103,7 @@ hovercraft_client *hovercraft_connect_with(const char *config, const hovercraft_
  */
 const char *hovercraft_session_end(hovercraft_client *client);
 
-/* The version of the library, such as "0.2.0". */
+/* The version of the library, such as "0.3.0". */
 const char *hovercraft_version(void);
 
 /* Waits up to two seconds for requests in flight, closes the session and frees the client. NULL is ignored. */

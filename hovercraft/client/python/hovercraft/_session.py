@@ -51,7 +51,7 @@ class _Session:
             named = _named({"group": group, **timeouts, **flags})
             self.client = self.library.hovercraft_connect_with(path, named, len(named), why, len(why))
         else:
-            raise ConnectError("`ordered`, `keep_alive` and group names need a libhovercraft_c later than 0.2.0")
+            raise ConnectError("`ordered`, `keep_alive` and group names need libhovercraft_c 0.2.0 or later")
         if not self.client:
             raise ConnectError(why.value.decode(errors="replace"))
 

@@ -118,7 +118,7 @@ class _Handle:
     def __init__(self, kind: str, open_with: Callable[..., int]) -> None:
         self.library = _library.load()
         if not hasattr(self.library, "hovercraft_listen"):
-            raise Unsupported("listeners and readers need a libhovercraft_c later than 0.2.0")
+            raise Unsupported("listeners and readers need libhovercraft_c 0.2.0 or later")
         self._kind, self._open_with = kind, open_with
         self._pid, self._lock = os.getpid(), threading.Lock()
         self._is_closed = False
