@@ -35,7 +35,9 @@ trap 'rm -rf "$json"' EXIT
 export RUSTDOC=$here/api/rustdoc-json.sh RUSTDOCFLAGS='-D warnings'
 document --quiet --workspace --lib "${features[@]}"
 for crate in "${crates[@]}"; do mv "$target/doc/$crate.json" "$json/"; done
-cargo build --quiet --locked -p api-check
+# With the selection of the test build, whose dependencies are then reused.
+cargo build --quiet --locked --workspace --exclude hovercraft-sim --exclude hovercraft-model --features "$ALL_BACK_ENDS" \
+    --bin api-check --test links
 "$target/debug/api-check" "$action" "$json" deploy/api/released
 if [ $# -gt 0 ]; then
     # These have their own listings, because `planted::is` is `const` only without the feature.

@@ -80,7 +80,7 @@ for script in .ci/run deploy/*.sh; do
     [ "$(head -c 2 "$script")" != '#!' ] || [ -x "$script" ] || complain "$script cannot be executed"
 done
 if command -v shellcheck >/dev/null; then
-    shellcheck -x .ci/run deploy/*.sh deploy/*/*.sh deploy/tests/{nics,rdma}/*.sh deploy/guest/init deploy/package/debian/* || complain "shellcheck reports problems in the scripts"
+    shellcheck -x .ci/run deploy/*.sh deploy/*/*.sh deploy/tests/{nics,rdma,upgrade}/*.sh deploy/guest/init deploy/package/debian/* || complain "shellcheck reports problems in the scripts"
 else
     skip 'shell scripts' 'shellcheck is not installed'
 fi

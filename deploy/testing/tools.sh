@@ -17,7 +17,7 @@ install_packages() {
     local packages
     packages=$(
         absent_for_dpdk
-        absent clang llvm-strip:llvm valgrind jq redis-server openssl memcached memcslap:libmemcached-tools shellcheck ps:procps
+        absent clang llvm-strip:llvm valgrind curl jq redis-server openssl memcached memcslap:libmemcached-tools shellcheck ps:procps
         has_venv || echo python3-venv
         ! has_namespaces || absent sshd:openssh-server ssh:openssh-client nft:nftables
     )

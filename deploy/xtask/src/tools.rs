@@ -78,7 +78,9 @@ pub(crate) fn run(name: &str, arguments: impl Iterator<Item = String>) -> ExitCo
     };
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    command.args(["run", "--quiet", "--profile", "proof", "--package", task.package]);
+    // The fuzzing driver only builds and starts the optimized fuzzer.
+    let profile = if task.name == "fuzz" { "quick" } else { "proof" };
+    command.args(["run", "--quiet", "--profile", profile, "--package", task.package]);
     if !task.features.is_empty() {
         command.args(["--features", task.features]);
     }
