@@ -138,8 +138,7 @@ fn read_until(lines: &mut BufReader<ChildStdout>, condition: impl Fn(&Value) -> 
 }
 
 fn signal(child: &Child, name: &str) {
-    let sent = Command::new("kill").args(["-s", name, &child.id().to_string()]).status().unwrap();
-    assert!(sent.success());
+    testing::signal(child.id(), &format!("-{name}"));
 }
 
 #[test]

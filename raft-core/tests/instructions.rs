@@ -48,6 +48,7 @@ fn per_entry(work: &str) -> (u64, u64) {
 
 #[test]
 fn an_entry_at_batch_1_costs_no_more_than_it_did() {
+    testing::needs!("valgrind");
     let (all, leader) = per_entry("work_at_batch_1");
     assert!(leader > 0 && leader < all);
     assert!(all <= 5_900 && leader <= 2_800, "{all} instructions, {leader} of the leader");
@@ -55,6 +56,7 @@ fn an_entry_at_batch_1_costs_no_more_than_it_did() {
 
 #[test]
 fn an_entry_at_batch_64_costs_no_more_than_it_did() {
+    testing::needs!("valgrind");
     let (all, leader) = per_entry("work_at_batch_64");
     assert!(leader > 0 && leader < all);
     assert!(all <= 490 && leader <= 277, "{all} instructions, {leader} of the leader");

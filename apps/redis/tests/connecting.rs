@@ -180,6 +180,7 @@ fn is_served(mut client: TlsClient) -> bool {
 
 #[test]
 fn plain_tls_and_unix_clients_share_the_data() {
+    testing::needs!("redis-server", "openssl");
     let setup = Setup::new("together");
     let options = format!("{TLS} --tls-ca-cert-file ca.crt --listen 127.0.0.1:0 --unix-socket s");
     let proxy = setup.start("", &options);
@@ -202,6 +203,7 @@ fn plain_tls_and_unix_clients_share_the_data() {
 
 #[test]
 fn tls_delivers_everything_to_a_client_that_reads_late_and_has_stopped_sending() {
+    testing::needs!("redis-server", "openssl");
     let setup = Setup::new("long");
     let proxy = setup.start("", &format!("{TLS} --tls-auth-clients no"));
     let mut client = setup.client(&proxy.next_address(), "ca", None);
@@ -220,6 +222,7 @@ fn tls_delivers_everything_to_a_client_that_reads_late_and_has_stopped_sending()
 
 #[test]
 fn commands_that_arrive_with_the_end_of_the_handshake_are_executed() {
+    testing::needs!("redis-server", "openssl");
     let setup = Setup::new("early");
     let proxy = setup.start("", &format!("{TLS} --tls-auth-clients no"));
     let address = proxy.next_address();
@@ -235,6 +238,7 @@ fn commands_that_arrive_with_the_end_of_the_handshake_are_executed() {
 
 #[test]
 fn client_certificates_are_required_optional_or_ignored() {
+    testing::needs!("redis-server", "openssl");
     let setup = Setup::new("modes");
     setup.authority("other-ca");
     setup.issue("other", "other-ca");
@@ -262,6 +266,7 @@ fn client_certificates_are_required_optional_or_ignored() {
 
 #[test]
 fn sighup_replaces_all_certificates_or_none() {
+    testing::needs!("redis-server", "openssl");
     let setup = Setup::new("reload");
     setup.run("cp ca.crt trusted.crt");
     let proxy = setup.start("", &format!("{TLS} --tls-ca-cert-file trusted.crt"));
@@ -294,6 +299,7 @@ fn sighup_replaces_all_certificates_or_none() {
 
 #[test]
 fn stalled_handshakes_do_not_use_up_the_descriptors() {
+    testing::needs!("redis-server", "openssl");
     let setup = Setup::new("stalled");
     let proxy =
         setup.start("ulimit -n 160", &format!("{TLS} --tls-auth-clients no --listen 127.0.0.1:0"));
@@ -315,6 +321,7 @@ fn stalled_handshakes_do_not_use_up_the_descriptors() {
 
 #[test]
 fn the_proxy_raises_its_limit_of_open_files_and_survives_sighup_without_tls() {
+    testing::needs!("redis-server", "openssl");
     let setup = Setup::new("limit");
     let proxy = setup.start("ulimit -Sn 32", "--listen 127.0.0.1:0");
     let address = proxy.next_address();
@@ -326,6 +333,7 @@ fn the_proxy_raises_its_limit_of_open_files_and_survives_sighup_without_tls() {
 
 #[test]
 fn certificates_are_read_in_the_forms_that_people_save() {
+    testing::needs!("redis-server", "openssl");
     let setup = Setup::new("forms");
     for form in [
         r"printf '\xef\xbb\xbf'; sed 's/$/\r/' $1",
@@ -346,6 +354,7 @@ fn certificates_are_read_in_the_forms_that_people_save() {
 
 #[test]
 fn an_unusable_file_is_named_with_a_remedy_that_works() {
+    testing::needs!("redis-server", "openssl");
     let setup = Setup::new("errors");
     setup.run(
         "openssl pkey -in server.key -aes256 -passout pass:secret -out locked
@@ -393,6 +402,7 @@ fn an_unusable_file_is_named_with_a_remedy_that_works() {
 
 #[test]
 fn a_unix_socket_replaces_only_a_stale_socket_and_is_removed_at_exit() {
+    testing::needs!("redis-server", "openssl");
     let setup = Setup::new("unix");
     let path = setup.directory.join("s");
     let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o777;

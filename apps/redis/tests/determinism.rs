@@ -21,6 +21,7 @@ const LEXICAL_READS: &str = "zlexcount z [m% +|zlexcount z (m% [m%|zrangebylex z
 /// A plain server that keeps the set as a listpack is the reference: earlier releases gave its results for small sets.
 #[test]
 fn m1_lexical_ranges_over_unequal_scores_do_not_depend_on_the_skip_list() {
+    testing::needs!("redis-server");
     for mut draw in Draw::seeds() {
         let (plain, (mut log, [mut redis])) = (Plain::start(), Log::begin());
         let mut reference = plain.client();
@@ -50,6 +51,7 @@ fn m1_lexical_ranges_over_unequal_scores_do_not_depend_on_the_skip_list() {
 
 #[test]
 fn a_lexical_removal_keeps_the_name_of_its_event() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::begin();
     log.write(&mut redis, 0, "zadd z 1 b 2 a 3 c; config set notify-keyspace-events Kz");
     log.write(&mut redis, 2, "subscribe __keyspace@0__:z");
@@ -69,6 +71,7 @@ const BY_TIMER: [&str; 5] = [
 
 #[test]
 fn a_proxy_keeps_data_with_timers_out_of_the_log() {
+    testing::needs!("redis-server");
     let server = server();
     let door = Running::before(&server);
     let mut client = door.client();
@@ -85,6 +88,7 @@ fn a_proxy_keeps_data_with_timers_out_of_the_log() {
 
 #[test]
 fn m1_with_rules_2_nodes_refuse_data_with_timers_in_scripts_too() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::begin();
     for is_raised in [false, true] {
         for command in BY_TIMER {
@@ -102,6 +106,7 @@ fn m1_with_rules_2_nodes_refuse_data_with_timers_in_scripts_too() {
 
 #[test]
 fn rules_are_raised_through_the_log_and_stand_in_snapshots_and_digests() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis, mut other]) = Log::begin();
     log.is_old = true;
     assert!(log.write(&mut redis, 0, RAISE).contains(NOT_SUPPORTED));

@@ -11,6 +11,7 @@ use crate::support::{Running, eventually, server};
 
 #[test]
 fn queues_and_streams_wake_clients_of_another_door() {
+    testing::needs!("redis-server");
     let server = server();
     let doors = [(); 2].map(|()| Running::before(&server));
     let [mut one, mut other] = [0, 1].map(|door| doors[door].client());
@@ -40,6 +41,7 @@ fn queues_and_streams_wake_clients_of_another_door() {
 
 #[test]
 fn messages_come_in_order_between_subscribe_and_unsubscribe() {
+    testing::needs!("redis-server");
     let server = server();
     let doors = [(); 2].map(|()| Running::before(&server));
     let [mut two, mut three, mut sender] = [0, 1, 1].map(|door| doors[door].client());
@@ -67,6 +69,7 @@ fn messages_come_in_order_between_subscribe_and_unsubscribe() {
 
 #[test]
 fn a_long_message_is_fetched_by_a_door_that_is_never_idle() {
+    testing::needs!("redis-server");
     let server = server();
     let door = Running::before(&server);
     let [mut listener, mut sender, mut busy] = [(); 3].map(|()| door.client());
@@ -87,6 +90,7 @@ fn a_long_message_is_fetched_by_a_door_that_is_never_idle() {
 
 #[test]
 fn d2_writes_are_executed_once_and_in_order_though_packets_and_sessions_are_lost() {
+    testing::needs!("redis-server");
     let (server, mut settings) = (server(), Settings::default());
     settings.options.retry_after = Duration::from_millis(2);
     let door = Running::with(&server, settings);
@@ -106,6 +110,7 @@ fn d2_writes_are_executed_once_and_in_order_though_packets_and_sessions_are_lost
 
 #[test]
 fn d3_a_cluster_that_is_down_is_named_and_the_door_goes_on_when_it_is_back() {
+    testing::needs!("redis-server");
     let server = server();
     // The timeout also applies while the cluster is up, where it has to outlast stalls of the machine.
     let door =
@@ -127,6 +132,7 @@ fn d3_a_cluster_that_is_down_is_named_and_the_door_goes_on_when_it_is_back() {
 
 #[test]
 fn values_longer_than_a_request_or_a_reply_of_the_cluster_go_in_parts() {
+    testing::needs!("redis-server");
     let server = server();
     let door = Running::before(&server);
     let (mut client, value) = (door.client(), "0123456789abc".repeat(100_000));
@@ -138,6 +144,7 @@ fn values_longer_than_a_request_or_a_reply_of_the_cluster_go_in_parts() {
 
 #[test]
 fn typed_lines_slow_senders_and_wrong_bytes() {
+    testing::needs!("redis-server");
     let server = server();
     let door = Running::before(&server);
     for (sent, replies) in [
@@ -169,6 +176,7 @@ fn typed_lines_slow_senders_and_wrong_bytes() {
 
 #[test]
 fn a_client_that_sends_after_the_proxy_has_closed_it_gets_all_replies() {
+    testing::needs!("redis-server");
     let server = server();
     let proxy = Running::before(&server);
     // More than the client's receive window, so a part of the reply waits in the proxy's socket.
@@ -187,6 +195,7 @@ fn a_client_that_sends_after_the_proxy_has_closed_it_gets_all_replies() {
 
 #[test]
 fn a_password_is_asked_for() {
+    testing::needs!("redis-server");
     let server = server();
     let door =
         Running::with(&server, Settings { password: Some("secret".into()), ..Settings::default() });

@@ -108,6 +108,7 @@ fn change(draw: &mut Draw) -> String {
 
 #[test]
 fn the_accounted_size_equals_a_new_measurement_after_any_command() {
+    testing::needs!("redis-server");
     for mut draw in Draw::seeds() {
         // A value that has shrunk keeps its large encoding, which a new measurement cannot know.
         let mut one =
@@ -127,6 +128,7 @@ fn the_accounted_size_equals_a_new_measurement_after_any_command() {
 
 #[test]
 fn a_trimmed_stream_is_accounted_within_one_run_of_its_entries() {
+    testing::needs!("redis-server");
     let mut one = Alone::with("maxmemory 1gb");
     let add = |count, len| {
         format!("eval for~i=1,{count}~do~redis.call('xadd','x','*','f',('v'):rep({len}))~end 0")
@@ -145,6 +147,7 @@ fn a_trimmed_stream_is_accounted_within_one_run_of_its_entries() {
 
 #[test]
 fn replicas_evict_the_same_keys_whatever_they_read_however_they_batch_and_after_snapshots() {
+    testing::needs!("redis-server");
     for mut draw in Draw::seeds() {
         let (mut log, [mut reader, mut batched, mut restored]) = Log::upgraded();
         let (mut reported, mut refused) = (0, 0);
@@ -198,6 +201,7 @@ fn replicas_evict_the_same_keys_whatever_they_read_however_they_batch_and_after_
 
 #[test]
 fn each_policy_evicts_its_own_choice() {
+    testing::needs!("redis-server");
     let mut one = Alone::with("lfu-log-factor 0");
     for (policy, victims) in POLICIES.into_iter().zip(["a", "b", "abcde", "c", "d", "cde", "e", ""])
     {
@@ -219,6 +223,7 @@ fn each_policy_evicts_its_own_choice() {
 
 #[test]
 fn idle_times_and_frequencies_follow_log_time() {
+    testing::needs!("redis-server");
     let mut one = Alone::with("maxmemory 0");
     assert!(one.write("set k v; object idletime k").contains("set maxmemory"));
     one.write("config set maxmemory 1gb");
@@ -245,6 +250,7 @@ fn idle_times_and_frequencies_follow_log_time() {
 
 #[test]
 fn scripts_and_functions_get_oom_by_their_flags() {
+    testing::needs!("redis-server");
     let mut one = Alone::with("maxmemory 0");
     let set = "return~redis.call('set','k','v')";
     let functions = ["", "'allow-oom'"].map(|flag| {
@@ -272,6 +278,7 @@ fn scripts_and_functions_get_oom_by_their_flags() {
 
 #[test]
 fn settings_are_checked_and_need_rules_3() {
+    testing::needs!("redis-server");
     let (log, [redis]) = Log::begin();
     let mut one = Alone(log, redis);
     for command in
@@ -304,6 +311,7 @@ fn settings_are_checked_and_need_rules_3() {
 
 #[test]
 fn a_full_queue_refuses_a_fast_writer_and_can_be_drained() {
+    testing::needs!("redis-server");
     let server = server();
     let proxies = [Running::before(&server), Running::before(&server)];
     let [mut writer, mut reader] = proxies.each_ref().map(Running::client);
@@ -336,6 +344,7 @@ fn a_full_queue_refuses_a_fast_writer_and_can_be_drained() {
 
 #[test]
 fn keys_that_are_only_read_stay_in_a_cache() {
+    testing::needs!("redis-server");
     let server = server();
     let proxies = [Running::before(&server), Running::before(&server)];
     let [mut writer, mut reader] = proxies.each_ref().map(Running::client);

@@ -28,6 +28,7 @@ const WRITES: &str = "spop set; incrbyfloat float 0.1; expire hash 5000; multi; 
 
 #[test]
 fn all_types_and_later_writes_arrive_from_disk_and_diskless_sources() {
+    testing::needs!("redis-server");
     for (settings, options) in [
         ("repl-diskless-sync no\nrequirepass secret\nmaxmemory-policy allkeys-lfu", ""),
         (
@@ -63,6 +64,7 @@ fn all_types_and_later_writes_arrive_from_disk_and_diskless_sources() {
 
 #[test]
 fn a_source_with_tls_and_client_certificates_is_followed() {
+    testing::needs!("redis-server", "openssl");
     let target = Target::start();
     let mut openssl = Command::new("sh");
     openssl.current_dir(target.files.path("")).args(["-ec", "
@@ -90,6 +92,7 @@ fn a_source_with_tls_and_client_certificates_is_followed() {
 
 #[test]
 fn i1_i4_each_write_arrives_once_although_followers_links_and_packets_are_lost() {
+    testing::needs!("redis-server");
     let (source, target) = (Standalone::start("repl-backlog-size 64mb"), Target::start());
     let (mut old, mut writer, acknowledged) = (source.client(), source.client(), AtomicU64::new(0));
     let mut follower = target.follow(&source, "");
@@ -145,6 +148,7 @@ fn i1_i4_each_write_arrives_once_although_followers_links_and_packets_are_lost()
 
 #[test]
 fn i2_no_key_expires_while_the_stream_lags() {
+    testing::needs!("redis-server");
     let (source, target) = (Standalone::start(""), Target::start());
     let (mut old, mut new) = (source.client(), target.client());
     old.ask("set session 1 ex 600");
@@ -167,6 +171,7 @@ fn i2_no_key_expires_while_the_stream_lags() {
 
 #[test]
 fn data_is_overwritten_only_on_request_and_a_cut_over_needs_a_complete_copy() {
+    testing::needs!("redis-server");
     let (source, target) = (Standalone::start(""), Target::start());
     let (mut old, mut new, mut blocked) = (source.client(), target.client(), target.client());
     let [follow, cut_over] =
@@ -197,6 +202,7 @@ fn data_is_overwritten_only_on_request_and_a_cut_over_needs_a_complete_copy() {
 
 #[test]
 fn a_write_that_the_cluster_cannot_apply_prevents_the_cut_over_until_it_is_repaired() {
+    testing::needs!("redis-server");
     let (source, target) = (Standalone::start("databases 32"), Target::start());
     let (mut old, follower) = (source.client(), target.follow(&source, ""));
     old.ask("select 20; set k v");
@@ -236,6 +242,7 @@ fn scripted(rdb: &'static [u8], stream: &'static str) -> String {
 
 #[test]
 fn unsupported_and_corrupt_data_is_named_and_relative_times_count_from_the_sources_clock() {
+    testing::needs!("redis-server");
     const EMPTY: &[u8] = b"REDIS0009\xff\0\0\0\0\0\0\0\0";
     let target = Target::start();
     for (rdb, stream, error) in [
@@ -263,6 +270,7 @@ fn unsupported_and_corrupt_data_is_named_and_relative_times_count_from_the_sourc
 
 #[test]
 fn sync_needs_a_login_and_is_only_for_rdb_files() {
+    testing::needs!("redis-server");
     let target = Target::start();
     let mut admin = target.client();
     assert!(admin.ask("sync").contains("redis-cli --rdb"));

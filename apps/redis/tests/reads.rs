@@ -106,6 +106,7 @@ fn fill(key: &str, len: usize) -> String {
 
 #[test]
 fn pipelines_of_several_clients_are_answered_in_order_outside_the_log() {
+    testing::needs!("redis-server");
     let (server, seen) = Pair::start(false);
     let door = Running::before(&server);
     let mut clients = [(); 12].map(|()| door.client());
@@ -124,6 +125,7 @@ fn pipelines_of_several_clients_are_answered_in_order_outside_the_log() {
 
 #[test]
 fn a_long_reply_is_one_version_of_a_changing_value_and_stays_outside_the_log() {
+    testing::needs!("redis-server");
     let (server, seen) = Pair::start(false);
     let door = Running::before(&server);
     let [mut writer, mut readers @ ..] = [(); 4].map(|()| door.client());
@@ -145,6 +147,7 @@ fn a_long_reply_is_one_version_of_a_changing_value_and_stays_outside_the_log() {
 
 #[test]
 fn reads_beside_a_write_do_not_pile_up_in_its_reply() {
+    testing::needs!("redis-server");
     let (server, seen) = Pair::start(false);
     let door = Running::before(&server);
     let mut client = door.client();
@@ -158,6 +161,7 @@ fn reads_beside_a_write_do_not_pile_up_in_its_reply() {
 
 #[test]
 fn replies_are_not_fetched_faster_than_the_client_reads_them() {
+    testing::needs!("redis-server");
     let server = server();
     let door = Running::before(&server);
     let [mut slow, mut other] = [(); 2].map(|()| door.client());
@@ -179,6 +183,7 @@ fn replies_are_not_fetched_faster_than_the_client_reads_them() {
 
 #[test]
 fn long_replies_come_from_a_cluster_with_an_older_node() {
+    testing::needs!("redis-server");
     let (server, _) = Pair::start(true);
     let door = Running::before(&server);
     let mut client = door.client();
@@ -194,6 +199,7 @@ fn long_replies_come_from_a_cluster_with_an_older_node() {
 
 #[test]
 fn m5_a_write_postpones_only_steps_that_change_nothing() {
+    testing::needs!("redis-server");
     let (mut log, [mut new, mut old]) = Log::begin();
     let (value, get) = ("v".repeat(600), encoded("get k"));
     log.heads[0].reply_max = 1_000;
@@ -223,6 +229,7 @@ fn m5_a_write_postpones_only_steps_that_change_nothing() {
 
 #[test]
 fn m5_a_key_that_expires_for_a_postponed_job_still_wakes_its_waiters() {
+    testing::needs!("redis-server");
     let (mut log, [mut postponing, mut executing]) = Log::upgraded();
     let fill = "eval for~n=1,3000~do~redis.call('set',n,'v','px',50)~end 0";
     let value = "v".repeat(600);
@@ -249,6 +256,7 @@ fn m5_a_key_that_expires_for_a_postponed_job_still_wakes_its_waiters() {
 
 #[test]
 fn a_proxy_has_the_server_recorded_before_its_first_command() {
+    testing::needs!("redis-server");
     let (server, seen) = Pair::start(true);
     assert_eq!(Running::before(&server).client().ask("incr n"), ":1");
     assert!(seen.records.load(Relaxed) > 0);

@@ -130,6 +130,7 @@ impl Log {
 
 #[test]
 fn m1_replicas_stay_equal_whatever_they_read_however_batches_are_cut_and_after_snapshots() {
+    testing::needs!("redis-server");
     for mut draw in Draw::seeds() {
         let (mut log, [mut reader, mut batched, mut restored]) = Log::begin();
         for round in 1..=150 {
@@ -174,6 +175,7 @@ fn m1_replicas_stay_equal_whatever_they_read_however_batches_are_cut_and_after_s
 
 #[test]
 fn digests_tell_values_times_functions_and_groups_apart() {
+    testing::needs!("redis-server");
     let (mut log, [mut one, mut other]) = Log::begin();
     let library = "function load #!lua~name=l\nredis.register_function('f',function()~end)";
     for change in ["set k w keepttl", "pexpire k 9001", library, "xgroup create x g 0"] {
@@ -189,6 +191,7 @@ fn digests_tell_values_times_functions_and_groups_apart() {
 
 #[test]
 fn m2_keys_expire_by_log_time_and_in_writes_alone() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::begin();
     assert_eq!(log.write(&mut redis, 0, "set k v px 5; time"), "+OK; *[1700000000 0]");
     log.context.log_time_us = 5_999;
@@ -203,6 +206,7 @@ fn m2_keys_expire_by_log_time_and_in_writes_alone() {
 
 #[test]
 fn m3_a_snapshot_is_of_its_moment_and_has_the_replies_that_doors_may_ask_for_again() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis, mut other]) = Log::begin();
     let entry = log.entry(0, &encoded("incr n"), false);
     let reply = apply(&mut redis, &entry, false);
@@ -220,6 +224,7 @@ fn m3_a_snapshot_is_of_its_moment_and_has_the_replies_that_doors_may_ask_for_aga
 
 #[test]
 fn m4_the_longest_waiter_is_served_unless_its_door_has_died() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::begin();
     for client in [1, 3, 2] {
         assert_eq!(log.write(&mut redis, client, "blpop q 0"), "");
@@ -237,6 +242,7 @@ fn m4_the_longest_waiter_is_served_unless_its_door_has_died() {
 
 #[test]
 fn m4_nothing_is_taken_for_a_client_or_a_door_that_is_gone() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::begin();
     log.write(&mut redis, 1, "blpop q 0");
     log.write(&mut redis, 0, "rpush q a; xgroup create s g $ mkstream");
@@ -257,6 +263,7 @@ fn m4_nothing_is_taken_for_a_client_or_a_door_that_is_gone() {
 
 #[test]
 fn much_mail_does_not_come_with_the_replies_of_others() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::begin();
     log.write(&mut redis, 2, "blpop q 0");
     assert_eq!(log.write(&mut redis, 0, &format!("rpush q {}", "x".repeat(50_000))), ":1");
@@ -266,6 +273,7 @@ fn much_mail_does_not_come_with_the_replies_of_others() {
 
 #[test]
 fn m1_no_reply_tells_how_a_node_has_stored_a_value() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::begin();
     log.write(
         &mut redis,
@@ -294,6 +302,7 @@ fn m1_no_reply_tells_how_a_node_has_stored_a_value() {
 
 #[test]
 fn a_slow_read_that_comes_again_is_executed_once() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::begin();
     let script = log.write(&mut redis, 0, "script load for~i=1,2e7~do~end");
     let entry = log.entry(0, &encoded(&format!("evalsha_ro {script} 0")), true);
@@ -303,6 +312,7 @@ fn a_slow_read_that_comes_again_is_executed_once() {
 
 #[test]
 fn m1_an_endless_script_is_stopped_at_the_same_step_on_every_node() {
+    testing::needs!("redis-server");
     let (mut log, [mut one, mut other]) = Log::begin();
     let set =
         "config get lua-time-limit; config set LUA-TIME-LIMIT 3; config get busy-reply-threshold";
@@ -343,6 +353,7 @@ fn m1_an_endless_script_is_stopped_at_the_same_step_on_every_node() {
 
 #[test]
 fn m1_whether_a_library_loads_in_time_goes_by_its_steps() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::begin();
     let mut load = |steps| {
         let code = format!("for~i=1,{steps}~do~end~redis.register_function('f',function()~end)");
@@ -354,6 +365,7 @@ fn m1_whether_a_library_loads_in_time_goes_by_its_steps() {
 
 #[test]
 fn a_scan_that_goes_from_node_to_node_misses_nothing() {
+    testing::needs!("redis-server");
     let (mut log, mut nodes) = Log::begin::<2>();
     log.write(&mut nodes[0], 0, "eval for~i=1,3000~do~redis.call('set',i,i)~end~for~i=501,3000~do~redis.call('del',i)~end 0");
     let mut snapshot = nodes[0].snapshot();
@@ -375,6 +387,7 @@ fn a_scan_that_goes_from_node_to_node_misses_nothing() {
 
 #[test]
 fn damaged_requests_and_commands_that_no_door_sends_end_no_server() {
+    testing::needs!("redis-server");
     for mut draw in Draw::seeds() {
         let (mut log, [mut redis]) = Log::begin();
         for command in [

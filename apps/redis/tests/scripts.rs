@@ -34,6 +34,7 @@ fn rounds(log: &mut Log, nodes: &mut [Redis; 2], setup: &str, body: &str) -> [us
 
 #[test]
 fn m1_with_rules_2_the_budget_counts_replies_and_arguments() {
+    testing::needs!("redis-server");
     let (mut log, mut nodes) = Log::begin::<2>();
     on_both(&mut log, &mut nodes, &format!("{DATA}; config set hovercraft-rules 2"));
     let mut snapshot = nodes[0].snapshot();
@@ -66,6 +67,7 @@ fn m1_with_rules_2_the_budget_counts_replies_and_arguments() {
 
 #[test]
 fn with_rules_1_only_a_script_that_cannot_write_counts_data() {
+    testing::needs!("redis-server");
     let (mut log, mut nodes) = Log::begin::<2>();
     on_both(&mut log, &mut nodes, &format!("{DATA}; zadd z 1 b 2 a"));
     // The counts of release 0.1.0: old logs have to replay to the same state.
@@ -79,6 +81,7 @@ fn with_rules_1_only_a_script_that_cannot_write_counts_data() {
 /// Redis 7.0 has no `os`, and both nodes give the same error.
 #[test]
 fn m1_os_clock_is_the_same_on_every_node() {
+    testing::needs!("redis-server");
     let (mut log, mut nodes) = Log::begin::<2>();
     let script = "local~n=0~while~os.clock()<0.01~do~n=n+1~end~redis.call('set','k',n..os.clock())~return~redis.call('get','k')";
     let reply = on_both(&mut log, &mut nodes, &format!("eval {script} 0"));
@@ -112,6 +115,7 @@ fn fill(add: &str, remove: &str) -> String {
 
 #[test]
 fn p2_a_scan_in_a_script_pages_and_returns_each_element_once_while_the_table_changes() {
+    testing::needs!("redis-server");
     for (scan, add, remove) in TABLES {
         let (mut log, mut nodes) = unlike_nodes(&fill(add, remove));
         // It removes each original element that it finds, and adds others at first.
@@ -138,6 +142,7 @@ fn calls(log: &mut Log, redis: &mut Redis, command: &str) -> u32 {
 
 #[test]
 fn p3_a_page_or_a_random_choice_reads_only_a_small_part_of_the_table() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::upgraded();
     let choices = ["'randomkey'", "'spop','t'", "'hrandfield','t'", "'zrandmember','t'"];
     for ((scan, add, _), choice) in TABLES.into_iter().zip(choices) {
@@ -157,6 +162,7 @@ fn p3_a_page_or_a_random_choice_reads_only_a_small_part_of_the_table() {
 
 #[test]
 fn m1_a_zero_byte_in_a_name_does_not_hide_a_command_from_the_machine() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::upgraded();
     let script = "local~ran=0~for~n=1,2000~do~if~pcall(redis.call,'lolwut\\0'..n)~or~\
         pcall(redis.call,'memory','stats\\0'..n)~then~ran=ran+1~end~end~\
@@ -166,6 +172,7 @@ fn m1_a_zero_byte_in_a_name_does_not_hide_a_command_from_the_machine() {
 
 #[test]
 fn a_script_cannot_tell_the_commands_that_release_0_1_0_lacks_from_unknown_ones() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::begin();
     let errors = ["hc.upgrade", "hc.memory", "hc.nothing"]
         .map(|name| log.write(&mut redis, 0, &format!("eval return~redis.pcall('{name}').err 0")));
@@ -175,6 +182,7 @@ fn a_script_cannot_tell_the_commands_that_release_0_1_0_lacks_from_unknown_ones(
 
 #[test]
 fn p1_options_small_collections_and_expired_keys_in_a_scan() {
+    testing::needs!("redis-server");
     let (mut log, mut nodes) = unlike_nodes(&fill("'set',e,1", "'del',e"));
     let mut call = |words: &str| {
         on_both(&mut log, &mut nodes, &format!("eval return~redis.pcall(unpack(ARGV)) 0 {words}"))
@@ -200,6 +208,7 @@ fn large_set(thousands: usize) -> String {
 
 #[test]
 fn m1_random_choices_from_large_tables_are_equal_on_all_nodes_and_fair() {
+    testing::needs!("redis-server");
     let (mut log, mut nodes) = unlike_nodes(&large_set(2));
     let script = "for~i=1,149~do~redis.call('set',i,1)~end~local~seen,keys,sum={},0,0~for~i=1,1500~do~\
         local~k=redis.call('randomkey')~seen[k]=(seen[k]~or~0)+1~end~\
@@ -215,6 +224,7 @@ fn m1_random_choices_from_large_tables_are_equal_on_all_nodes_and_fair() {
 /// A scan that has deleted most members leaves the others in a narrow range of positions.
 #[test]
 fn a_pop_finds_members_behind_a_gap() {
+    testing::needs!("redis-server");
     let (mut log, [mut redis]) = Log::upgraded();
     let script = "local~c=0~for~i=1,29~do~local~page=redis.call('sscan','t',c,'count',1000)~c=page[1]~\
         redis.call('srem','t',unpack(page[2]))~end~redis.call('sadd','t',unpack(ARGV))~\
@@ -227,6 +237,7 @@ fn a_pop_finds_members_behind_a_gap() {
 
 #[test]
 fn a_script_that_declares_no_writes_may_use_commands_that_differ_between_nodes() {
+    testing::needs!("redis-server");
     const BODY: &str = "return~redis.call('memory','usage','k')>0";
     let (mut log, mut nodes) = unlike_nodes("redis.call('set','k','v')");
     let mut both = |commands: &str| on_both(&mut log, &mut nodes, commands);
@@ -257,6 +268,7 @@ fn a_script_that_declares_no_writes_may_use_commands_that_differ_between_nodes()
 
 #[test]
 fn scripts_of_eval_are_dropped_if_the_server_alone_would_drop_them() {
+    testing::needs!("redis-server");
     let (mut log, mut nodes) = unlike_nodes("return");
     let drops = log.say(&mut nodes[0], 0, "info stats", true).contains("evicted_scripts");
     let [pinned, used, unused] = ["pinned", "used", "unused"].map(|name| {

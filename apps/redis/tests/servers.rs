@@ -42,6 +42,7 @@ impl Drop for Plain {
 
 #[test]
 fn pipelines_and_transactions_of_three_clients_are_answered_as_by_redis_alone() {
+    testing::needs!("redis-server");
     let all = format!("{PLAIN}{}|discard|flushdb|exec 1", "|multi|exec|exec|watch k@".repeat(3));
     for mut draw in Draw::seeds() {
         let (plain, server) = (Plain::start(), server());
@@ -62,6 +63,7 @@ fn pipelines_and_transactions_of_three_clients_are_answered_as_by_redis_alone() 
 
 #[test]
 fn a_dump_of_redis_alone_is_a_beginning_and_a_damaged_one_is_refused() {
+    testing::needs!("redis-server");
     let plain = Plain::start();
     plain.client().ask("set k v; set brief v exat 4000000000; save");
     let dump = fs::read(plain.1.join("dump.rdb")).unwrap();
@@ -76,6 +78,7 @@ fn a_dump_of_redis_alone_is_a_beginning_and_a_damaged_one_is_refused() {
 
 #[test]
 fn what_fails_is_told_by_name() {
+    testing::needs!("redis-server");
     let program =
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("redis-server-{}", std::process::id()));
     for (version, life, told) in [
@@ -109,6 +112,7 @@ fn what_fails_is_told_by_name() {
 /// Redis 7.0 rejects `HEXPIRE`: there the hash is an ordinary one, and has to be let in.
 #[test]
 fn a_hash_comes_in_by_a_dump_or_by_restore_unless_its_fields_expire() {
+    testing::needs!("redis-server");
     let plain = Plain::start();
     let mut client = plain.client();
     for value in ["short".to_owned(), "long".repeat(100)] {

@@ -43,6 +43,7 @@ fn woken(log: &Log, node: &impl Service) -> Vec<(u8, u8)> {
 
 #[test]
 fn other_proxies_are_woken_for_messages_elements_and_timeouts() {
+    testing::needs!("redis-server");
     let (mut log, mut nodes) = begin::<1>();
     log.write(&mut nodes[0], 1, "subscribe c");
     log.write(&mut nodes[0], 2, "subscribe c");
@@ -62,6 +63,7 @@ fn other_proxies_are_woken_for_messages_elements_and_timeouts() {
 
 #[test]
 fn a_mass_expiry_takes_several_entries_and_no_command_sees_an_expired_key() {
+    testing::needs!("redis-server");
     let (mut log, mut nodes) = begin::<1>();
     let fill = "eval for~n=1,5000~do~redis.call('set',n,'v','px',50)~end 0";
     log.write(&mut nodes[0], 0, &format!("config set notify-keyspace-events Ex; {fill}"));
@@ -80,6 +82,7 @@ fn a_mass_expiry_takes_several_entries_and_no_command_sees_an_expired_key() {
 
 #[test]
 fn m1_timers_have_the_same_effect_inside_and_outside_a_batch() {
+    testing::needs!("redis-server");
     const TIMED: &str = "set k@ v px 9|set k@ v px 30|blpop l@ 0.02|subscribe c|publish c m";
     let mut draw = Draw::seeds().next().unwrap();
     let (mut log, mut nodes) = begin::<2>();
@@ -115,6 +118,7 @@ fn m1_timers_have_the_same_effect_inside_and_outside_a_batch() {
 
 #[test]
 fn a_publisher_waits_for_a_proxy_that_is_behind_unless_it_is_silent() {
+    testing::needs!("redis-server");
     let (mut log, [mut node]) = begin();
     log.write(&mut node, 1, "subscribe c");
     let publish = format!("publish c {}", "m".repeat(200_000));

@@ -34,6 +34,7 @@ fn invalidated<S: Read + Write>(client: &mut Client<S>) -> String {
 
 #[test]
 fn t1_no_stale_value_stays_cached_when_a_read_races_with_a_write() {
+    testing::needs!("redis-server");
     let server = server();
     let proxies = [Running::before(&server), Running::before(&server)];
     let mut writers = proxies.each_ref().map(Running::client);
@@ -62,6 +63,7 @@ fn t1_no_stale_value_stays_cached_when_a_read_races_with_a_write() {
 
 #[test]
 fn the_keys_of_reads_are_those_that_redis_tracks() {
+    testing::needs!("redis-server");
     const READS: [&str; 18] = [
         "get a",
         "mget a b",
@@ -97,6 +99,7 @@ fn the_keys_of_reads_are_those_that_redis_tracks() {
 
 #[test]
 fn every_kind_of_change_through_another_proxy_invalidates() {
+    testing::needs!("redis-server");
     let server = server();
     let proxies = [Running::before(&server), Running::before(&server)];
     let mut readers = ["", "bcast prefix k"].map(|options| tracking(&proxies[0], options));
@@ -135,6 +138,7 @@ fn every_kind_of_change_through_another_proxy_invalidates() {
 
 #[test]
 fn optin_optout_and_noloop_select_the_invalidations() {
+    testing::needs!("redis-server");
     let server = server();
     let proxy = Running::before(&server);
     let mut writer = proxy.client();
@@ -162,6 +166,7 @@ fn optin_optout_and_noloop_select_the_invalidations() {
 
 #[test]
 fn redirected_invalidations_reach_a_subscriber_until_it_leaves() {
+    testing::needs!("redis-server");
     let server = server();
     let proxy = Running::before(&server);
     let (mut target, mut writer) = (proxy.client(), proxy.client());
@@ -186,6 +191,7 @@ fn redirected_invalidations_reach_a_subscriber_until_it_leaves() {
 
 #[test]
 fn wrong_options_change_nothing_and_a_client_that_leaves_is_forgotten() {
+    testing::needs!("redis-server");
     let server = server();
     let proxy = Running::before(&server);
     let (mut client, mut other) = (tracking(&proxy, "bcast prefix ab"), tracking(&proxy, ""));
@@ -236,6 +242,7 @@ fn on_both(log: &mut Log, nodes: &mut [Redis; 2], client: usize, commands: &str)
 
 #[test]
 fn t2_the_table_is_bounded_and_survives_a_snapshot() {
+    testing::needs!("redis-server");
     let (mut log, mut nodes) = Log::upgraded::<2>();
     on_both(&mut log, &mut nodes, 0, "sadd s a b c d e f g h");
     on_both(
@@ -264,6 +271,7 @@ fn t2_the_table_is_bounded_and_survives_a_snapshot() {
 
 #[test]
 fn m1_the_table_and_the_invalidations_are_equal_on_all_nodes() {
+    testing::needs!("redis-server");
     const SETUP: &str = "tracking on loop|tracking on noloop|tracking on noloop k l|tracking on loop s0|tracking off|\
         config set tracking-table-max-keys #";
     for mut draw in Draw::seeds() {

@@ -41,6 +41,7 @@ impl Service for Upgrading {
 
 #[test]
 fn a_proxy_notices_an_upgrade_although_a_password_denies_its_poll() {
+    testing::needs!("redis-server");
     let upgrades = Arc::<AtomicBool>::default();
     let service = Upgrading(Redis::start().unwrap(), Arc::clone(&upgrades));
     let server = TestServer::start(Mode::Raft, Box::new(service), 4_096);

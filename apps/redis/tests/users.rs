@@ -64,6 +64,7 @@ fn cluster(server: &TestServer) -> ([Running; 2], Client<TcpStream>) {
 
 #[test]
 fn rules_hold_at_every_proxy_also_for_the_commands_that_it_answers() {
+    testing::needs!("redis-server");
     let server = server();
     let (proxies, mut admin) = cluster(&server);
     set_user(&mut admin, "ann on >secret ~a:* &news +@all -@admin -wait (+get %R~b:*)");
@@ -134,6 +135,7 @@ fn rules_hold_at_every_proxy_also_for_the_commands_that_it_answers() {
 
 #[test]
 fn transactions_and_scripts_are_checked_command_by_command() {
+    testing::needs!("redis-server");
     let server = server();
     let (proxies, mut admin) = cluster(&server);
     set_user(&mut admin, "ann on nopass ~a:* +@all -del");
@@ -176,6 +178,7 @@ fn transactions_and_scripts_are_checked_command_by_command() {
 
 #[test]
 fn a_change_reaches_idle_blocked_and_subscribed_clients_of_another_proxy() {
+    testing::needs!("redis-server");
     let server = server();
     let (proxies, mut admin) = cluster(&server);
     set_user(&mut admin, "ann on nopass ~* &a &b &p* +@all");
@@ -203,6 +206,7 @@ fn a_change_reaches_idle_blocked_and_subscribed_clients_of_another_proxy() {
 
 #[test]
 fn the_default_user_has_a_password_and_a_password_file_only_adds_a_check() {
+    testing::needs!("redis-server");
     let server = server();
     let open = Running::before(&server);
     let guarded =
@@ -247,6 +251,7 @@ fn the_default_user_has_a_password_and_a_password_file_only_adds_a_check() {
 
 #[test]
 fn an_acl_file_seeds_a_cluster_and_is_loaded_again_only_on_request() {
+    testing::needs!("redis-server");
     let (server, file) =
         (server(), env::temp_dir().join(format!("hovercraft-{}.acl", process::id())));
     let start = |text: &str, replaces| {
@@ -293,6 +298,7 @@ fn as_user(user: &str, commands: &str) -> Vec<u8> {
 
 #[test]
 fn a_restored_node_has_the_same_users_rules_and_digest() {
+    testing::needs!("redis-server");
     const RULES: &str = "+@all -@all +@read -@write +@admin -@dangerous +client -client +client|id -client|kill -client|list \
         +config|get -config|set +xinfo -xinfo|stream +select|0 +get -get ~a* %R~b %W~c allkeys resetkeys &c allchannels \
         resetchannels on off nopass reset (+get_~s) (+@all_%R~*_&d) clearselectors";
@@ -341,6 +347,7 @@ fn a_restored_node_has_the_same_users_rules_and_digest() {
 
 #[test]
 fn acl_log_does_not_depend_on_what_may_differ_between_nodes() {
+    testing::needs!("redis-server");
     let (mut log, mut all) = Log::upgraded::<1>();
     run(&mut log, &mut all, 0, &literal("acl setuser ann on ~a +@all"));
     run(&mut log, &mut all, 0, &encoded("setrange a 700000 v"));

@@ -58,6 +58,7 @@ fn subscriber(proxy: &Running) -> Plain {
 
 #[test]
 fn v2_a_sentinel_client_survives_the_death_of_its_proxy() {
+    testing::needs!("redis-server");
     let setup = Setup::new("sentinel-death");
     let (first, first_master, seed) = start(&setup, PORTS);
     let (_second, second_master, second_sentinel) = start(&setup, PORTS);
@@ -85,6 +86,7 @@ fn v2_a_sentinel_client_survives_the_death_of_its_proxy() {
 
 #[test]
 fn v1_a_proxy_that_is_cut_off_names_no_master() {
+    testing::needs!("redis-server");
     let setup = Setup::new("sentinel-cut");
     let (_proxy, master, sentinel) = start(&setup, PORTS);
     let mut listener = client(&sentinel);
@@ -102,6 +104,7 @@ fn v1_a_proxy_that_is_cut_off_names_no_master() {
 
 #[test]
 fn the_sentinel_port_has_its_own_password_commands_and_addresses() {
+    testing::needs!("redis-server");
     let setup = Setup::new("sentinel-port");
     setup.run("echo one > data; echo two > sentinel");
     let (_proxy, master, sentinel) = start(
@@ -161,6 +164,7 @@ fn the_sentinel_port_has_its_own_password_commands_and_addresses() {
 
 #[test]
 fn clients_of_all_proxies_are_listed_unblocked_and_killed() {
+    testing::needs!("redis-server");
     let server = server();
     let proxies = [(); 2].map(|()| Running::before(&server));
     let (mut admin, mut remote) = (proxies[0].client(), subscriber(&proxies[1]));
@@ -197,6 +201,7 @@ fn clients_of_all_proxies_are_listed_unblocked_and_killed() {
 
 #[test]
 fn the_buffers_of_an_idle_client_shrink() {
+    testing::needs!("redis-server");
     let server = server();
     let proxy = Running::before(&server);
     let (mut idle, mut admin) = (proxy.client(), proxy.client());
@@ -211,6 +216,7 @@ fn the_buffers_of_an_idle_client_shrink() {
 
 #[test]
 fn a_proxy_that_is_cut_off_refuses_to_list_clients_and_recovers() {
+    testing::needs!("redis-server");
     let server = server();
     let settings = Settings { timeout: Duration::from_secs(2), ..Settings::default() };
     let proxy = Running::with(&server, settings);
@@ -224,6 +230,7 @@ fn a_proxy_that_is_cut_off_refuses_to_list_clients_and_recovers() {
 
 #[test]
 fn counters_count_the_commands_of_clients_and_outlast_a_proxy() {
+    testing::needs!("redis-server");
     let server = server();
     let (first, second) = (Running::before(&server), Running::before(&server));
     let (mut one, mut other) = (first.client(), second.client());
@@ -274,6 +281,7 @@ fn counters_count_the_commands_of_clients_and_outlast_a_proxy() {
 
 #[test]
 fn the_slow_log_has_the_commands_of_all_proxies_without_secrets() {
+    testing::needs!("redis-server");
     let server = server();
     let proxies = [(); 2].map(|()| Running::before(&server));
     let [mut one, mut other] = [0, 1].map(|place| proxies[place].client());
@@ -294,6 +302,7 @@ fn the_slow_log_has_the_commands_of_all_proxies_without_secrets() {
 
 #[test]
 fn s1_measurements_reach_replicas_only_through_the_log_and_survive_a_snapshot() {
+    testing::needs!("redis-server");
     let (mut log, [mut reader, mut other]) = Log::upgraded();
     let write = |log: &mut Log, all: [&mut Redis; 2], step: &[&[u8]], commands: &str| {
         let mut steps = b"!".to_vec();
@@ -323,6 +332,7 @@ fn s1_measurements_reach_replicas_only_through_the_log_and_survive_a_snapshot() 
 
 #[test]
 fn a_date_that_a_wrong_clock_has_moved_is_reported_and_set_back() {
+    testing::needs!("redis-server");
     let setup = Setup::new("clock");
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap();
     let wall_us = (now + Duration::from_secs(7_200)).as_micros().try_into().unwrap();

@@ -44,6 +44,7 @@ fn arrives(bridged: &Bridged, tries: u32) -> bool {
 
 #[test]
 fn only_a_program_that_is_attached_first_runs_before_one_that_ends_the_chain() {
+    testing::needs!("clang");
     let bridged = match Bridged::new(2) {
         Ok(bridged) => bridged,
         Err(why) => return skipped("the order of tc programs", &why),
@@ -64,6 +65,7 @@ fn only_a_program_that_is_attached_first_runs_before_one_that_ends_the_chain() {
 
 #[test]
 fn b1_the_program_of_a_killed_process_stops_and_its_filter_is_reused() {
+    testing::needs!("clang");
     const CHILD: &str = "HOVERCRAFT_TEST_DROPS_ALL";
     if std::env::var_os(CHILD).is_some() {
         let program = Program::attach(object(INGRESS), OWN.into()).unwrap();
@@ -98,6 +100,7 @@ fn b1_the_program_of_a_killed_process_stops_and_its_filter_is_reused() {
 
 #[test]
 fn an_egress_program_never_runs_on_an_ingress_qdisc() {
+    testing::needs!("clang");
     let bridged = match Bridged::new(2) {
         Ok(bridged) => bridged,
         Err(why) => return skipped("tc programs beside an ingress qdisc", &why),

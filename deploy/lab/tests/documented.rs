@@ -115,14 +115,12 @@ fn a_broken_node_is_replaced_as_readme_says() {
 #[test]
 fn the_labs_page_can_be_typed() {
     let _alone = alone();
-    let namespaces = hovercraft_lab::network::namespaces_possible();
     for block in blocks(&docs().join("guide/lab.md")) {
         let first = block.iter().position(|line| line.contains("hovercraft-lab up"));
         let Some(first) = first else { continue };
         let last = block.iter().position(|line| line.ends_with("hovercraft-lab down"));
         let commands = &block[first..last.map_or(block.len(), |last| last + 1)];
-        if let (Err(why), true) = (&namespaces, commands[0].contains("--faults")) {
-            testing::skip(format_args!("{}: {why:#}", commands[0]));
+        if commands[0].contains("--faults") && !crate::support::has_dpdk() {
             continue;
         }
         let (said, all) = Apart::new().run(commands);

@@ -40,7 +40,7 @@ struct Cluster {
 }
 
 fn up(test: &str, wire: Wire) -> Option<Cluster> {
-    let mut plan = real(test, wire)?;
+    let mut plan = real(test, wire).filter(|_| crate::support::has_dpdk())?;
     plan.faults = Some(7);
     let mut lab = Lab::up(&plan, &mut |line| eprintln!("{line}")).unwrap();
     let leader = lab.wait_for_leader(PATIENCE, &|| false).unwrap().unwrap();

@@ -27,6 +27,7 @@ fn lab(arguments: &str) -> Option<String> {
 
 #[test]
 fn the_history_is_linearizable_when_the_leader_is_killed() {
+    testing::needs!("memcached");
     let _alone = alone();
     let json = std::env::temp_dir().join(format!("t{}-memcached.json", std::process::id()));
     let run = "run --service memcached --loopback --seconds 3 --rate 300 --json";
@@ -45,6 +46,7 @@ fn the_history_is_linearizable_when_the_leader_is_killed() {
 
 #[test]
 fn the_benchmark_measures_each_system_and_a_checkpoint() {
+    testing::needs!("memcached", "redis-server");
     let _alone = alone();
     let Some(text) = lab("bench-server --connections 2 --rounds 1 --seconds 0.1 --checkpoint 8")
     else {

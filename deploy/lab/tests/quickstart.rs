@@ -134,9 +134,10 @@ fn clusters() -> Vec<(&'static str, String)> {
 }
 
 fn every_cluster() -> Vec<(&'static str, String)> {
-    let namespaces = hovercraft_lab::network::namespaces_possible();
-    let (best, udp) =
-        if namespaces.is_ok() { ("af_packet", "udp") } else { ("loopback", "loopback") };
+    let has_dpdk = support::has_dpdk();
+    let udp =
+        if hovercraft_lab::network::namespaces_possible().is_ok() { "udp" } else { "loopback" };
+    let best = if has_dpdk { "af_packet" } else { udp };
     let mut clusters = vec![
         (best, format!("{RAFT} --threads split")),
         (udp, "--mode hovercraft --nodes 5 --threads split --wire udp".to_owned()),
@@ -145,13 +146,11 @@ fn every_cluster() -> Vec<(&'static str, String)> {
         (best, format!("{SYNTHETIC} --threads split")),
         ("loopback", format!("{HOVERCRAFT} --threads split --loopback")),
     ];
-    // As root the quickstart sees to DPDK.
-    match namespaces {
-        Ok(()) => clusters.extend(["xdp", "vhost", "inproc"].into_iter().flat_map(|wire| {
+    if has_dpdk {
+        clusters.extend(["xdp", "vhost", "inproc"].into_iter().flat_map(|wire| {
             let on_it = |cluster| (wire, format!("{cluster} --wire {wire}"));
             [HOVERCRAFT, SYNTHETIC, RAFT].map(on_it)
-        })),
-        Err(why) => testing::skip(format_args!("vhost, inproc: {why:#}")),
+        }));
     }
     clusters
 }
@@ -163,7 +162,7 @@ fn the_quickstart() {
         let arguments = format!("{arguments} --seconds 4 --rate 750");
         kills_leader_and_loses_nothing(&format!("q{place}"), wire, &arguments);
     }
-    if hovercraft_lab::network::namespaces_possible().is_ok() {
+    if support::has_dpdk() {
         let wires =
             if support::in_full() { &["af_packet", "udp", "xdp"][..] } else { &["af_packet"] };
         for wire in wires {
@@ -172,7 +171,7 @@ fn the_quickstart() {
         }
     }
     interrupted_under_load_it_leaves_nothing("");
-    if support::in_full() && hovercraft_lab::network::namespaces_possible().is_ok() {
+    if support::in_full() && support::has_dpdk() {
         interrupted_under_load_it_leaves_nothing(" --wire inproc");
     }
 }

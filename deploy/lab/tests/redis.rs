@@ -88,6 +88,7 @@ fn health_warns_before_the_limit(directory: &Path, client: &mut Client) {
 
 #[test]
 fn a_cluster_begins_with_a_dump_and_its_clients_outlive_each_of_its_servers() {
+    testing::needs!("redis-server");
     let (_alone, idle) = (alone(), Idle::new("redis", 3, true));
     // Version 9, database 0, the string n = 7, the end, no checksum.
     let dump = idle.plan.node_program.with_extension("rdb");
@@ -143,6 +144,7 @@ fn a_cluster_begins_with_a_dump_and_its_clients_outlive_each_of_its_servers() {
 
 #[test]
 fn a_door_that_exec_has_started_ends_with_its_lab() {
+    testing::needs!("redis-server");
     let (_alone, idle) = (alone(), Idle::new("redis-exec", 1, true));
     let lab = Lab::up(&on_loopback(&idle), &mut |_| ()).unwrap();
     let mut exec = Command::new(env!("CARGO_BIN_EXE_hovercraft-lab"));
@@ -163,6 +165,7 @@ fn a_door_that_exec_has_started_ends_with_its_lab() {
 
 #[test]
 fn histories_hold_over_a_power_cut_and_in_a_long_run_under_torment() {
+    testing::needs!("redis-server");
     let (_alone, idle) = (alone(), Idle::new("redis-disk", 3, true));
     let cluster = Plan { disks: Disks::Simulated, ..on_loopback(&idle) };
     let (load_program, length) = (program("lancet"), Duration::from_secs(3));

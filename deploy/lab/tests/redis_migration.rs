@@ -152,6 +152,7 @@ fn move_in(lab: &mut Lab, source: SocketAddr, acknowledged: &AtomicU64) {
 /// With `--long`, the source has a million keys of 1 kB.
 #[test]
 fn a_live_redis_moves_in_without_losing_a_write_and_is_exported_again() {
+    testing::needs!("redis-server");
     let (_alone, idle) = (alone(), Idle::new("redis-move", 3, true));
     let (mut lab, keys) = (cluster(&idle, ""), if in_full() { 1_000_000 } else { 2_000 });
     let directory = lab.view.path.clone();
@@ -204,6 +205,7 @@ fn a_live_redis_moves_in_without_losing_a_write_and_is_exported_again() {
 
 #[test]
 fn an_incomplete_import_is_not_exported_silently() {
+    testing::needs!("redis-server");
     let (_alone, idle) = (alone(), Idle::new("redis-partial", 3, true));
     let lab = cluster(&idle, "");
     let directory = lab.view.path.clone();
@@ -235,6 +237,7 @@ fn an_incomplete_import_is_not_exported_silently() {
 /// The procedure of "Upgrading the servers" in docs/guide/redis-migration.md.
 #[test]
 fn a_new_cluster_takes_over_keys_settings_users_and_scripts() {
+    testing::needs!("redis-server");
     let (_alone, idle) = (alone(), Idle::new("redis-upgrade", 3, true));
     let (lab, dump) = (cluster(&idle, ""), idle.plan.node_program.with_extension("rdb"));
     let start_proxy =

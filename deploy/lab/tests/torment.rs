@@ -82,6 +82,9 @@ fn hc9_hc10_so_is_one_with_an_aggregator_and_a_middlebox() {
 }
 
 pub(crate) fn survives(mut cluster: Plan, kinds: &[Kind]) {
+    if !crate::support::has_dpdk() {
+        return;
+    }
     (cluster.faults, cluster.small_log, cluster.spare) = (Some(3), Some(torment::LOG), 1);
     let plan = torment::Plan {
         cluster,

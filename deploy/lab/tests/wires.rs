@@ -32,6 +32,9 @@ fn lab(arguments: &[&str]) -> (Option<i32>, String) {
 /// The history check finds stale reads on every wire, with separate processes and with `--wire inproc`.
 #[test]
 fn a_stale_answer_is_found_on_every_wire() {
+    if !cfg!(feature = "dpdk") {
+        return testing::skip("the example `stale` needs the feature dpdk");
+    }
     let _alone = alone();
     let every = [Wire::Udp, Wire::Inproc, Wire::Xdp, Wire::AfPacket, Wire::Vhost];
     for wire in &every[..if support::in_full() { every.len() } else { 2 }] {

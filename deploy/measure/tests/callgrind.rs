@@ -36,6 +36,7 @@ fn counts_of(work: &str, toggle: Option<&str>) -> Result<Counts, Error> {
 
 #[test]
 fn twice_the_work_is_twice_the_instructions() {
+    testing::needs!("valgrind");
     let [one, two, four] = ["work_of_1000", "work_of_2000", "work_of_4000"]
         .map(|work| counts_of(work, Some("*sum_up_to*")).unwrap());
     assert_eq!(four.total - two.total, 2 * (two.total - one.total));
@@ -47,6 +48,7 @@ fn twice_the_work_is_twice_the_instructions() {
 
 #[test]
 fn without_a_toggle_everything_counts_and_functions_stand_by_themselves() {
+    testing::needs!("valgrind");
     let all = counts_of("work_of_2000", None).unwrap();
     let some = counts_of("work_of_2000", Some("*sum_up_to*")).unwrap();
     assert!(all.total > 10 * some.total, "{} and {}", all.total, some.total);
@@ -56,6 +58,7 @@ fn without_a_toggle_everything_counts_and_functions_stand_by_themselves() {
 
 #[test]
 fn a_program_that_fails_and_a_function_that_is_not_called_are_errors() {
+    testing::needs!("valgrind");
     let error = instructions(Path::new("/bin/cat"), &["/no/such/file"], None).unwrap_err();
     assert!(matches!(error, Error::Failed { .. }), "{error}");
     assert!(error.to_string().contains("/no/such/file"), "{error}");

@@ -161,7 +161,7 @@ const ONE_SHAPE: [&str; 11] = [
 /// Instructions are counted, split, and compared with an earlier run. Each count takes seconds.
 #[test]
 fn instructions_are_counted_and_compared() {
-    assert!(measure::callgrind::available(), "{}", measure::callgrind::Error::Missing);
+    testing::needs!("valgrind");
     let found = rows("first.json", &ONE_SHAPE);
     let leader = found[0]["leader_instructions_per_op"].as_f64().unwrap();
     let whole = found[0]["instructions_per_op"].as_f64().unwrap();

@@ -88,8 +88,7 @@ fn a_node_on_dpdk_announces_itself_tells_its_totals_and_ends_when_asked() {
         }
         // The first ARP probe for the address is sent immediately.
         std::thread::sleep(core::time::Duration::from_millis(500));
-        let killed = Command::new("kill").args(["-TERM", &node.0.id().to_string()]).status();
-        assert!(killed.unwrap().success());
+        testing::signal(node.0.id(), "-TERM");
         let end = wait_for("the end", || node.0.try_wait().unwrap());
         let said = fs::read_to_string(&log).unwrap();
         assert_eq!(end.code(), Some(0), "{said}");

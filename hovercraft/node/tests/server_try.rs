@@ -40,6 +40,7 @@ fn report(words: &str) -> Value {
 
 #[test]
 fn memcached_is_deterministic_with_full_windows() {
+    testing::needs!("memcached");
     let files = Files::new(1, "");
     let [out, err] = ["out.log", "err.log"].map(|name| files.directory.join(name));
     let mut command = command(&[], &["memcached", "-p", "11211"]);
@@ -118,6 +119,7 @@ fn unsupported_calls_crashes_and_spins_are_reported() {
 
 #[test]
 fn a_trial_that_tests_nothing_fails() {
+    testing::needs!("memcached");
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let mut on_taken_port = Command::new(CTL);

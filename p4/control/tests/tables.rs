@@ -87,6 +87,7 @@ const FAKE: &str = include_str!("fake_bfrt.py");
 
 #[test]
 fn a_tofinos_script_writes_everything_once() {
+    testing::needs!("python3");
     let directory = std::env::temp_dir().join(format!("hovercraft-tofino-{}", std::process::id()));
     fs::create_dir_all(&directory).unwrap();
     let [script, changed, fake] =

@@ -55,6 +55,7 @@ fn in_child(node: impl FnOnce()) -> (Option<i32>, String) {
 
 #[test]
 fn r3_a_failed_snapshot_is_an_error_with_a_remedy() {
+    testing::needs!("redis-server");
     let (status, log) = in_child(|| {
         let redis = Redis::start().unwrap();
         let mut snapshot = redis.snapshot();
@@ -103,11 +104,13 @@ fn assert_refused((status, log): (Option<i32>, String), own: &str) {
 
 #[test]
 fn r4_a_node_with_another_server_does_not_follow_the_log() {
+    testing::needs!("redis-server");
     assert_refused(in_child(|| connect(&mut server("Valkey", "7.0.1"))), "Valkey 7.0.1");
 }
 
 #[test]
 fn r4_a_node_with_another_server_does_not_take_a_snapshot() {
+    testing::needs!("redis-server");
     let ended = in_child(|| {
         let [mut first, mut second] = [(); 2].map(|()| server("Redis", "7.0.1"));
         connect(&mut first);
@@ -119,6 +122,7 @@ fn r4_a_node_with_another_server_does_not_take_a_snapshot() {
 
 #[test]
 fn r4_the_record_is_in_no_digest_and_in_no_rdb_file() {
+    testing::needs!("redis-server");
     let (status, log) = in_child(|| {
         let (mut old, mut new) = (server("Redis", "7.0.1"), server("Redis", "8.0.0"));
         assert_eq!(execute(&mut old, Ask::Hello as u8, &[0]), b"\0Redis 7.0.1");

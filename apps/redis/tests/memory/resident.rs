@@ -72,6 +72,7 @@ fn resident_per_accounted_byte(add: &str, take: &str) -> f64 {
 /// A long run measures all shapes.
 #[test]
 fn the_resident_memory_follows_the_accounted_size() {
+    testing::needs!("redis-server");
     let is_long = std::env::var("HOVERCRAFT_TESTS").as_deref() == Ok("long");
     let ratios =
         SHAPES[..if is_long { SHAPES.len() } else { 1 }].iter().map(|(name, add, take)| {

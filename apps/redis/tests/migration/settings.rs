@@ -26,6 +26,7 @@ const CONF: &str = "\u{feff}# A comment with an 'open quote\r\n\
 
 #[test]
 fn a_redis_conf_is_explained_and_applied() {
+    testing::needs!("redis-server");
     let target = Target::start();
     target.files.write("redis.conf", CONF);
     target.files.write("conf.d/a.conf", "hash-max-ziplist-entries 5\nslowlog-max-len 7");
@@ -90,6 +91,7 @@ fn mistakes_in_a_redis_conf_are_reported_with_their_line() {
 
 #[test]
 fn values_keep_their_encoding_through_a_prepared_rdb_file_and_a_snapshot() {
+    testing::needs!("redis-server");
     let plain = Standalone::start("hash-max-listpack-value 500");
     plain.client().ask(&format!("hset h f {}; save", "v".repeat(400)));
     let files = &plain.files;

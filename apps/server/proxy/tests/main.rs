@@ -47,6 +47,7 @@ fn transfer(address: SocketAddr, rounds: usize, midway: impl FnOnce()) {
 
 #[test]
 fn no_byte_is_lost_when_the_leader_dies_and_buffers_overflow() {
+    testing::needs!("memcached");
     let mut nodes = Nodes::new(MEMCACHED, r#"resources: (receive_buffer: "64KiB")"#);
     let (_proxy, address) = nodes.proxy("proxy");
     let (idle, leader) = (connect(address), nodes.leader());
@@ -57,6 +58,7 @@ fn no_byte_is_lost_when_the_leader_dies_and_buffers_overflow() {
 
 #[test]
 fn a_client_that_does_not_read_delays_nobody() {
+    testing::needs!("memcached");
     let nodes = Nodes::new(MEMCACHED, "");
     let (proxy, address) = nodes.proxy("proxy");
     let (mut slow, (set, value)) = (connect(address), set_request(0));
@@ -80,6 +82,7 @@ fn a_client_that_does_not_read_delays_nobody() {
 
 #[test]
 fn a_crash_and_a_restart_close_the_connections() {
+    testing::needs!("memcached");
     let nodes = Nodes::new(&MEMCACHED.replace(r#""-p""#, r#""-A", "-p""#), "");
     let ((_proxy, address), mut control) = (nodes.proxy("proxy"), nodes.control());
     assert_eq!(ask(&connect(address), "shutdown\r\n", 1), "");
@@ -101,6 +104,7 @@ fn a_crash_and_a_restart_close_the_connections() {
 
 #[test]
 fn a_dead_proxy_loses_only_its_own_connections() {
+    testing::needs!("memcached");
     let nodes = Nodes::new(MEMCACHED, r#"limits: (session_expiry: "10s")"#);
     let ((first, one), (_second, other)) = (nodes.proxy("first"), nodes.proxy("second"));
     let (one, other, mut control) = (connect(one), connect(other), nodes.control());
@@ -114,6 +118,7 @@ fn a_dead_proxy_loses_only_its_own_connections() {
 
 #[test]
 fn bad_requests_and_a_bad_command_fail_cleanly() {
+    testing::needs!("memcached");
     let nodes = Nodes::new(r#"command: ["memcached", "--no-such-option"], ports: [11211]"#, "");
     let options = Options { connect_timeout: PATIENCE, ..Options::default() };
     let mut client = Client::connect(&nodes.cluster, &options).unwrap();
@@ -169,6 +174,7 @@ fn plant(nodes: &Nodes, id: usize, text: &[u8], byte: u8) {
 
 #[test]
 fn check_before_withholds_a_planted_difference() {
+    testing::needs!("memcached");
     let nodes = Nodes::new(&format!("{MEMCACHED}, check: before"), "");
     let (_proxy, address) = nodes.proxy("proxy");
     let client = connect(address);
@@ -187,6 +193,7 @@ fn check_before_withholds_a_planted_difference() {
 
 #[test]
 fn check_later_finds_a_planted_difference_and_repairs_the_node() {
+    testing::needs!("memcached");
     let nodes = Nodes::new(MEMCACHED, r#"durability: disk, data_dir: "d{id}""#);
     let (_proxy, address) = nodes.proxy("proxy");
     let (client, wrong) = (connect(address), nodes.leader());
@@ -205,6 +212,7 @@ fn check_later_finds_a_planted_difference_and_repairs_the_node() {
 
 #[test]
 fn a_connection_outlives_a_restart_of_all_nodes_from_their_snapshots() {
+    testing::needs!("memcached");
     let mut nodes =
         Nodes::new(MEMCACHED, r#"durability: disk, data_dir: "d{id}", snapshot_after: "1MiB""#);
     let (_proxy, address) = nodes.proxy("proxy");

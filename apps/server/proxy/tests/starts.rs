@@ -21,6 +21,7 @@ fn has_limit(address: SocketAddr, connections: u32) -> bool {
 
 #[test]
 fn nodes_restart_and_join_after_the_hosts_files_have_changed() {
+    testing::needs!("memcached");
     let mut nodes = Nodes::stopped(SCRIPTED, r#"durability: disk, data_dir: "d{id}""#);
     install(&nodes, 500);
     (1..=3).for_each(|id| nodes.start(id));
@@ -43,6 +44,7 @@ fn nodes_restart_and_join_after_the_hosts_files_have_changed() {
 
 #[test]
 fn a_node_with_another_secret_is_refused() {
+    testing::needs!("memcached");
     let mut nodes = Nodes::stopped(MEMCACHED, "");
     let [secret, config] = ["secret", "other.ron"].map(|name| nodes.directory.join(name));
     fs::write(&secret, [7; 32]).unwrap();

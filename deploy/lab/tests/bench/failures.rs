@@ -54,6 +54,7 @@ fn check_measured(rows: &[Value]) {
 
 fn has_namespaces() -> bool {
     network::namespaces_possible().inspect_err(|why| testing::skip(format_args!("{why:#}"))).is_ok()
+        && testing::has("nft")
 }
 
 #[test]
@@ -66,6 +67,7 @@ fn a_few_cases_are_measured() {
 
 #[test]
 fn a_redis_node_returns_after_a_slow_save() {
+    testing::needs!("redis-server");
     let rows = bench("rdb", "--cases rdb");
     assert_eq!(cases(&rows), ["rdb"]);
     check_measured(&rows);
@@ -83,6 +85,7 @@ fn a_failed_case_is_shown_and_the_next_one_runs() {
 
 #[test]
 fn all_cases_are_measured() {
+    testing::needs!("redis-server");
     if !support::in_full() {
         return testing::skip("runs with --long");
     }

@@ -153,3 +153,8 @@ pub(crate) fn real(test: &str, wire: Wire) -> Option<Plan> {
         }
     }
 }
+
+/// Whether labs can use DPDK in namespaces, which packet faults need too. If not, this reports a skip.
+pub(crate) fn has_dpdk() -> bool {
+    real("probe", Wire::Vhost).is_some()
+}

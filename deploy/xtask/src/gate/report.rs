@@ -1,5 +1,6 @@
 //! The gate's output.
 
+use std::fmt::Display;
 use std::fs;
 use std::io::{self, Write};
 
@@ -11,6 +12,8 @@ use super::step::Step;
 const STEP_SECONDS_MAX: u64 = 20 * 60;
 /// How many lines of a failed step's log are shown.
 const TAIL: usize = 120;
+/// How many skips with the same reason are listed by name.
+const SKIPS_LISTED: usize = 10;
 
 /// Each line starts with the step's name and the shortest run that includes it.
 pub(super) fn list(steps: &[Step], out: &mut dyn Write) -> io::Result<()> {
@@ -45,7 +48,7 @@ pub(super) fn summary(
     let [passed, failed, skipped] = [Outcome::Passed, Outcome::Failed, Outcome::Skipped]
         .map(|outcome| names(&|it| it.outcome == outcome));
 
-    section("Skipped", &notes("skipped"), out)?;
+    section("Skipped", &by_reason(&notes("skipped")), out)?;
     section("Repeated after a missed time limit", &notes("late"), out)?;
     section("Took over 20 minutes", &names(&|it| it.seconds > STEP_SECONDS_MAX), out)?;
     section(
@@ -89,7 +92,27 @@ pub(super) fn summary(
     Ok(failed.is_empty() && not_run.is_empty() && unexpected.is_empty())
 }
 
-fn section(title: &str, lines: &[&str], out: &mut dyn Write) -> io::Result<()> {
+/// One missing program can skip a hundred tests, so checks with a common reason share a line.
+fn by_reason(skips: &[&str]) -> Vec<String> {
+    fn reason(skip: &str) -> &str {
+        skip.rsplit(": ").next().unwrap_or(skip)
+    }
+    let line = |skip: &&str| {
+        let alike: Vec<_> = skips.iter().filter(|it| reason(it) == reason(skip)).collect();
+        match alike.len() {
+            ..=SKIPS_LISTED => Some((*skip).to_owned()),
+            count => (alike[0] == skip).then(|| {
+                format!(
+                    "{count} checks, named in the .notes files beside the logs: {}",
+                    reason(skip)
+                )
+            }),
+        }
+    };
+    skips.iter().filter_map(line).collect()
+}
+
+fn section(title: &str, lines: &[impl Display], out: &mut dyn Write) -> io::Result<()> {
     if !lines.is_empty() {
         writeln!(out, "\n{title}:")?;
     }

@@ -37,8 +37,11 @@ fn enter(namespace: &File) {
 impl Network {
     /// Moves the calling thread into the client's namespace, until the value is dropped. Without root, reports a skip.
     pub(super) fn enter() -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            testing::skip("network namespaces need root");
+        if !Command::new("unshare").args(["--net", "true"]).output().unwrap().status.success() {
+            testing::skip("needs root with the right to create network namespaces");
+            return None;
+        }
+        if !["ip", "nft"].into_iter().all(testing::has) {
             return None;
         }
         let network = Self {

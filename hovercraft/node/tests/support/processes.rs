@@ -58,8 +58,7 @@ impl Process {
     }
 
     pub(crate) fn signal(&self, name: &str) {
-        let killed = Command::new("kill").args([name, &self.0.id().to_string()]).status();
-        assert!(killed.unwrap().success());
+        testing::signal(self.0.id(), name);
     }
 
     /// Waits for the process to exit. Returns the exit code, or `None` after a signal.
