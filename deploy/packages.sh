@@ -21,7 +21,17 @@ compiles() {
 deploy_directory=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 
 # Prints Cargo's target directory.
-target_directory() { (cd "$deploy_directory/.." && realpath -m "${CARGO_TARGET_DIR:-target}"); }
+target_directory() { (cd "$deploy_directory/.." && realpath -m "${CARGO_TARGET_DIR:-${CARGO_BUILD_TARGET_DIR:-target}}"); }
+
+# Makes Cargo write where the scripts look for programs, whatever its configuration says.
+claim_target_directory() {
+    CARGO_TARGET_DIR=$(target_directory)
+    export CARGO_TARGET_DIR
+    unset CARGO_BUILD_TARGET
+    if ! mkdir -p "$CARGO_TARGET_DIR" || [ -n "$(find "$CARGO_TARGET_DIR" -maxdepth 1 ! -writable)" ]; then
+        missing "cannot write in $CARGO_TARGET_DIR. Set CARGO_TARGET_DIR to a directory of your own"
+    fi
+}
 
 # with_progress LOG WHAT COMMAND...: appends the command's output to a log. Every 20 s, it prints the log's last line.
 with_progress() {

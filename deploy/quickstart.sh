@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds HovercRaft, starts a cluster on this machine, applies load, and kills the leader during the load. It prints the
 # clients' throughput and latency and whether the history is linearizable. It then stops the cluster and runs a short
-# benchmark.
+# benchmark, unless --json or --keep is given. Further options go to `hovercraft-lab run`.
 #
 #   deploy/quickstart.sh [--mode raft|hovercraft|hovercraft++|unreplicated] [--nodes 3|5|7]
 #                        [--service kv|synthetic|redis|memcached] [--middlebox [LIMIT]] [--switch bmv2]
@@ -79,6 +79,7 @@ fi
 
 # run PROGRAMS
 run() {
+    [ -x "$1/hovercraft-lab" ] || missing "there is no program $1/hovercraft-lab"
     local in_guest=("$here/guest/quickstart.sh" "$(realpath "$1")" "$nodes" "${for_guest[@]}")
     case $wire in
     pci) exec "${guest[@]}" -- "${in_guest[@]}" ;;

@@ -6,6 +6,7 @@ here=$(dirname "$(readlink -f "$0")")
 # shellcheck source=deploy/packages.sh
 . "$here/packages.sh"
 cd "$here/.."
+claim_target_directory
 need_all
 # In its own directory, so that it never waits for another build.
 exec cargo run --quiet --locked --target-dir "$(target_directory)/xtask" --package xtask -- test "$@"

@@ -4,11 +4,19 @@
 # has_option PATTERN: whether build_for was given a matching option. The pattern has no dashes, and may include the value.
 has_option() { [[ $options =~ \ --($1)\  ]]; }
 
+# check_value OPTION VALUES: refuses a mistyped value that would select the wrong build. The lab checks the other options.
+check_value() {
+    if has_option "$1" && ! has_option "$1 ($2)"; then
+        printf 'quickstart.sh: --%s needs one of %s\n' "$1" "${2//\\/}" >&2
+        exit 2
+    fi
+}
+
 # Succeeds if the build gets DPDK, which it installs. Otherwise it prints the reason for a fallback.
 prepare_dpdk() {
-    if has_option 'wire (af_packet|vhost|inproc|pci)|faults|scenario'; then
+    if has_option 'wire (af_packet|vhost|inproc|pci)|faults'; then
         need_dpdk
-    elif has_option 'wire|loopback|in-kernel|switch bmv2'; then
+    elif has_option 'wire|loopback|in-kernel|switch bmv2' && ! has_option scenario; then
         return 1
     elif ! has_namespaces; then
         echo 'skipped: DPDK, because its virtual network needs root with the right to create network namespaces' >&2
@@ -33,18 +41,25 @@ cargo_with_progress() {
 
 # build_for PROFILE OPTION...
 build_for() {
-    local profile=$1 options=" ${*:2} " start=$SECONDS crate overrides=() optimized=() needs=()
+    local profile=$1 options=" ${*:2} " start=$SECONDS word crate overrides=() optimized=() needs=()
     local crates=(hovercraft-node hovercraft-lab lancet-rs) programs=(hovercraft-node hovercraft-lab lancet)
     local features=(hovercraft-node/services)
-    options=${options//=/ }
+    options=${options%% -- *}
+    options="${options//=/ } "
+    # A scenario is a file without an option's name. Its faults need the switch.
+    for word in "${@:2}"; do [[ ! -f $word || -x $word || $word == *.json ]] || options+='--scenario '; done
+
+    check_value wire 'udp|xdp|af_packet|vhost|inproc|pci|rdma'
+    check_value mode 'raft|hovercraft|hovercraft\+\+|unreplicated'
+    has_option node-program || check_value service 'kv|synthetic|redis|memcached|memcached-before|server'
 
     ! has_option 'wire (af_packet|vhost|xdp|pci|rdma)|ipv6|faults' || has_namespaces ||
-        missing 'these options need root with the right to create network namespaces. Without them, the nodes use loopback addresses'
+        missing "--${BASH_REMATCH[1]} needs root with the right to create network namespaces. Omit it to use loopback addresses"
     [ "$profile" = quickstart ] || features+=(hovercraft-node/jemalloc) needs+=(make)
     ! has_option 'wire xdp|in-kernel' || features+=(hovercraft-node/xdp)
     ! has_option 'wire inproc' || features+=(hovercraft-lab/dpdk) needs+=(make)
     ! has_option keep || crates+=(kvctl) programs+=(kvctl)
-    if has_option 'mode hovercraft[^ ]+|middlebox|wire vhost|faults|scenario|keep'; then
+    if has_option 'mode hovercraft[^ ]+|middlebox|switch bmv2|wire vhost|faults|scenario|keep'; then
         features+=(hovercraft-node/tools) programs+=(hovercraft-switch hovercraft-ctl)
     fi
     if has_option 'service redis'; then
@@ -57,6 +72,7 @@ build_for() {
     for crate in "${optimized[@]}"; do overrides+=(--config "profile.quickstart.package.$crate.opt-level=2"); done
 
     need_rust
+    claim_target_directory
     install_listed < <(absent_basics && absent "${needs[@]}")
     if prepare_dpdk; then features+=(hovercraft-node/dpdk); fi
     # Without the question mark, a feature also enables the lab's optional dependency on the node, with its defaults.

@@ -1,0 +1,36 @@
+#!/usr/bin/env bash
+# Tests what deploy/quickstart.sh builds for its options, with a mock Cargo and a mock lab.
+set -euo pipefail
+cd "$(dirname "$(readlink -f "$0")")/../.."
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+mkdir "$work"/{bin,quickstart,release}
+cat >"$work/bin/cargo" <<'MOCK'
+#!/bin/sh
+echo "${0##*/} $*"
+exit "${MOCK_STATUS:-0}"
+MOCK
+chmod +x "$work/bin/cargo"
+for program in {quickstart,release}/hovercraft-lab bin/redis-server; do cp "$work/bin/cargo" "$work/$program"; done
+
+# check STATUS WANTED UNWANTED OPTION...: the two patterns apply to the output and to Cargo's command line.
+check() {
+    local status=0 output
+    : >"$work/quickstart.log"
+    output=$(PATH=$work/bin:$PATH CARGO_TARGET_DIR=$work deploy/quickstart.sh "${@:4}" 2>&1) || status=$?
+    output+=$(<"$work/quickstart.log")
+    [[ $status != "$1" || ! $output =~ $2 || $output =~ $3 ]] || return 0
+    printf 'FAILED with status %d: %s\n%s\n' "$status" "${*:4}" "$output"
+    exit 1
+}
+
+check 0 'run --headline --wire udp.*--profile quickstart' 'dpdk|jemalloc|tools|kvctl|redis' --wire udp
+check 0 'profile release.*jemalloc' 'headline.*--release' --release --loopback
+check 0 'tools.*bin=hovercraft-switch' kvctl --loopback --mode=hovercraft++
+check 0 'bin=hovercraft-switch' kvctl deploy/lab/scenarios/power-cut.ron
+check 0 'bin=kvctl.*bin=hovercraft-ctl' proxy --loopback --keep
+check 0 'redis-service.opt-level=2.*bin=hovercraft-redis' proxy --loopback --service redis
+check 2 'needs one of udp' cargo --wire upd
+check 2 'needs one of kv' cargo --service
+MOCK_STATUS=101 check 1 'building failed' headline --loopback
+echo 'each option selects its programs'
