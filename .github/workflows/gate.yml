@@ -36,9 +36,13 @@ jobs:
         env:
           ONLY: ${{ inputs.only }}
       - if: always()
+        run: echo "LOGS=logs-$ONLY" | tr -d '*' >>"$GITHUB_ENV"
+        env:
+          ONLY: ${{ inputs.only || 'ordinary' }}
+      - if: always()
         uses: actions/upload-artifact@v4
         with:
-          name: logs-${{ job.container.id }}
+          name: ${{ env.LOGS }}
           path: |
             target/gate/*.log
             target/gate/*.tsv

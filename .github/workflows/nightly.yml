@@ -42,4 +42,4 @@ jobs:
         env:
           # This machine has no DPDK, which would be an unexpected skip.
           CI: ''
-      - run: "! grep SKIPPED target/gate/containers.log"
+      - run: cat target/gate/containers.log && ! grep SKIPPED target/gate/containers.log

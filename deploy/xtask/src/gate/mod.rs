@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! 1. A run passes only if each selected step has passed or is listed as skipped. In CI, each skip must be expected.
-//! 2. A failed check does not run again on the same source, unless the user names it or starts a new run.
+//! 2. A failed check does not run again on the same source, unless the user starts a new run.
 //! 3. No step outlives the gate.
 
 mod journal;
@@ -44,7 +44,10 @@ struct Workspace {
 
 impl Workspace {
     fn find() -> io::Result<Self> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize()?;
+        // Not the directory in which this program was built: the checkout may be a copy.
+        let current = env::current_dir()?;
+        let root = current.ancestors().find(|it| it.join("deploy/testing/steps.sh").is_file());
+        let root = root.ok_or_else(|| io::Error::other("run this inside a checkout"))?.to_owned();
         let target = root.join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
         let mut bash = Command::new("bash");
         let sum = bash
@@ -87,7 +90,8 @@ pub(crate) fn main(words: impl Iterator<Item = String>) -> ExitCode {
             let shown = if options.help {
                 writeln!(out, "{}", options::HELP)
             } else {
-                report::list(&selected, out)
+                let empty = Journal { seed: 0, records: Vec::new() };
+                report::list(&schedule::pending(table::STEPS, &selected, &empty, ""), out)
             };
             match shown {
                 Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
@@ -111,14 +115,12 @@ fn run(
 ) -> io::Result<bool> {
     let started = Instant::now();
     let _lock = workspace.lock()?;
-    // Reproducing one step must not discard the results of a whole run.
-    let name =
-        if options.names_steps() && !options.resume { "only" } else { options.mode().name() };
+    let name = options.journal_name();
     let file = workspace.results.join(format!("{name}.tsv"));
     let mut journal = if options.resume {
         Journal::read(&file).map_err(|why| {
             io::Error::other(format!(
-                "cannot resume the {name} run: {}: {why}. Omit --resume to start a new run",
+                "cannot resume: {}: {why}. Give the options of the earlier run, or omit --resume",
                 file.display()
             ))
         })?
@@ -126,8 +128,7 @@ fn run(
         let random = u32::try_from(RandomState::new().hash_one(()) >> 34).unwrap_or_default();
         Journal { seed: options.seed.unwrap_or(random), records: Vec::new() }
     };
-    let pending =
-        schedule::pending(table, selected, options.names_steps(), &journal, &workspace.revision);
+    let pending = schedule::pending(table, selected, &journal, &workspace.revision);
     journal.records.retain(|record| pending.iter().all(|step| step.name != record.name));
     journal.write(&file)?;
     writeln!(

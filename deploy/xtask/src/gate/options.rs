@@ -1,5 +1,7 @@
 //! The gate's command line, and the steps that it selects.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use super::step::{Mode, Step};
 
 pub(super) const HELP: &str = "\
@@ -14,8 +16,8 @@ Without --quick or --long, this is the ordinary run, which CI starts on each pus
   --list         show the selected steps and their commands. With no other option, show all steps
   --only NAMES   run these steps and their prerequisites. Separate names with commas. 'chaos-*' selects by prefix
   --keep-going   continue after a failure
-  --resume       continue the last run of this mode, with its seed. Passed steps do not run again. A failed step runs
-                 again if the source has changed, or if --only names it
+  --resume       continue the last run that had the same mode and --only, with its seed. Passed steps do not run
+                 again. A failed step runs again only if the source has changed
   --seed N       the first seed of the long steps (default: random)
 
 Each step's output is in target/gate/NAME.log.
@@ -71,7 +73,17 @@ impl Options {
         self.mode.unwrap_or_default()
     }
 
-    pub(super) fn names_steps(&self) -> bool {
+    /// Each selection has its own journal, so that reproducing one step keeps the results of a whole run.
+    pub(super) fn journal_name(&self) -> String {
+        let mode = self.mode().name();
+        if self.names_steps() {
+            format!("{mode}-{:x}", BuildHasherDefault::<DefaultHasher>::new().hash_one(&self.only))
+        } else {
+            mode.to_owned()
+        }
+    }
+
+    fn names_steps(&self) -> bool {
         !self.only.is_empty()
     }
 

@@ -8,11 +8,10 @@ use super::step::{Lane, Step};
 /// How many steps run at idle priority at the same time, beside the one in [`Lane::Lint`].
 const BACKGROUND_MAX: usize = 2;
 
-/// The steps that have to run, in the order of the table. `by_name` forces the selected ones to run again.
+/// The steps that have to run, in the order of the table.
 pub(super) fn pending(
     table: &[Step],
     selected: &[Step],
-    by_name: bool,
     journal: &Journal,
     revision: &str,
 ) -> Vec<Step> {
@@ -21,11 +20,8 @@ pub(super) fn pending(
     };
     let is_settled =
         |name| journal.outcome(name) == Some(Outcome::Passed) || is_current(name, Outcome::Failed);
-    let mut names: BTreeSet<&str> = selected
-        .iter()
-        .map(|step| step.name)
-        .filter(|&name| by_name || !is_settled(name))
-        .collect();
+    let mut names: BTreeSet<&str> =
+        selected.iter().map(|step| step.name).filter(|&name| !is_settled(name)).collect();
     for step in table.iter().rev() {
         if names.contains(step.name) {
             // Prerequisites build programs, which must match the source.

@@ -53,6 +53,7 @@ pub(super) const STEPS: &[Step] = &[
     background("unit-tests", r#"nextest debug -P background -E "$CPU_BOUND""#).after("build"),
     background("instructions", "instructions debug reference-debug.json --batch 16").after("build").programs("valgrind"),
     background("host-script", "deploy/tests/host.sh").programs("jq"),
+    background("quickstart-script", "deploy/tests/quickstart.sh"),
     background("benchmark-script", "deploy/tests/benchmark.sh").programs("jq"),
     background("dependencies", "cargo_tool cargo-deny 0.19.0; cargo deny --locked check bans licenses sources"),
     background("workflows", "actionlint .github/workflows/*.yml").only_with(&[ACTIONLINT]),

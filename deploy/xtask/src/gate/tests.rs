@@ -59,11 +59,11 @@ fn a_failure_ends_the_ordinary_run_and_shows_its_log() {
 #[test]
 fn a_long_run_continues_and_resumes_without_retrying_a_failure() {
     let mut gate = Gate::new("resume");
-    assert!(gate.run(WITH_FAILURE, "--long --resume").1.contains("cannot resume the long run"));
+    assert!(gate.run(WITH_FAILURE, "--long --resume").1.contains("cannot resume"));
     assert_eq!(gate.steps(WITH_FAILURE, "--long --seed 7"), (false, "build bad good".into()));
     assert_eq!(gate.steps(WITH_FAILURE, "--long --only g*"), (true, "good".into()));
     assert_eq!(gate.steps(WITH_FAILURE, "--long --resume"), (false, String::new()));
-    assert_eq!(gate.steps(WITH_FAILURE, "--long --resume --only bad"), (false, "bad".into()));
+    assert_eq!(gate.steps(WITH_FAILURE, "--long --resume --only g*"), (true, String::new()));
 
     gate.0.revision = "2".to_owned();
     let mut fixed = WITH_FAILURE.to_vec();
