@@ -7,6 +7,7 @@ mod aggregator;
 mod bmv2;
 mod data_directories;
 mod inproc;
+mod loopback;
 mod place;
 mod processes;
 mod releases;
@@ -16,6 +17,7 @@ mod view;
 
 use std::fs::{self, File};
 use std::io::Read as _;
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::thread;
@@ -115,6 +117,8 @@ pub struct Lab {
     ends_with_us: bool,
     /// Switches, aggregators and middleboxes that were killed on purpose.
     killed: Vec<Identity>,
+    /// Keeps other labs off this one's loopback addresses.
+    _reservation: Option<UdpSocket>,
 }
 
 /// A running lab.
@@ -208,6 +212,7 @@ impl Lab {
             say(&format!("stopped {ended} processes that an earlier run left behind"));
         }
         let (network, reasons) = wire::choose(plan)?;
+        let (network, _reservation) = loopback::reserve(network, plan.host_count())?;
         nics.check(plan, network)?;
         crate::kernel::check(&plan.in_kernel, network)?;
         reasons.iter().for_each(|reason| say(reason));
@@ -226,7 +231,8 @@ impl Lab {
         let view = View { path: directory.path().to_owned(), state, cluster };
         let ends_with_us = plan.ends_with_us;
         let (children, killed) = (Vec::new(), Vec::new());
-        let mut lab = Self { view, directory, children, keep: false, ends_with_us, killed };
+        let mut lab =
+            Self { view, directory, children, keep: false, ends_with_us, killed, _reservation };
         lab.start_disks(plan, say)?;
         lab.start(plan)?;
         Ok(lab)

@@ -56,7 +56,15 @@ impl Lab {
         let directory = Directory::lock(name)?;
         let view = View::of(name)?;
         let (children, killed) = (Vec::new(), Vec::new());
-        Ok(Self { view, directory, children, keep: true, ends_with_us: false, killed })
+        Ok(Self {
+            view,
+            directory,
+            children,
+            keep: true,
+            ends_with_us: false,
+            killed,
+            _reservation: None,
+        })
     }
 
     /// The name and log tail of each switch, aggregator or middlebox that exited unexpectedly.

@@ -2,7 +2,6 @@
 #![allow(dead_code, reason = "each test uses its part")]
 
 use std::fs;
-use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,17 +14,9 @@ use hovercraft_lab::wire::{self, Wire};
 /// A node that writes its arguments to its log and waits to be ended.
 const NODE: &str = "#!/bin/sh\necho \"$@\"\nexec sleep 600\n";
 
-/// A name for a lab. Its loopback addresses follow from a hash of 8 bits, so this process reserves them with a port.
+/// A name that no other test's lab has.
 pub(crate) fn lab_name(test: &str) -> String {
-    static HELD: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
-    let reserve = |letter: char| {
-        let plan = loopback_plan(format!("{letter}{}-{test}", std::process::id()));
-        let (network, _) = wire::choose(&plan).unwrap();
-        let socket = UdpSocket::bind((network.data(1).ip(), 8_199)).ok()?;
-        HELD.lock().unwrap().push(socket);
-        Some(plan.name)
-    };
-    ('a'..='t').rev().find_map(reserve).unwrap()
+    format!("t{}-{test}", std::process::id())
 }
 
 fn loopback_plan(name: String) -> Plan {
